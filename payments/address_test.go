@@ -79,6 +79,11 @@ func TestAddress_EachDeviceIsNotifiedOnce(t *testing.T) {
 		t.Errorf("got %+v, want %+v first", got, want)
 	}
 
+	hops := w.send(request{method: http.MethodGet, path: "/payments/" + string(idOf("u1", keyK1)) + "/hops", token: "t-m1"})
+	if hops.status != http.StatusOK || strings.Contains(hops.body, `"device"`) {
+		t.Errorf("the merchant got %d %s, want the hops without the buyer's devices", hops.status, hops.body)
+	}
+
 	want(t, w.address("DELETE", "D1", ""), http.StatusNoContent, "")
 	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 	w.deliver()

@@ -12,8 +12,8 @@ import (
 // principal is an authenticated client. Exactly one field is set.
 //
 // A buyer can pay, view their payments and refund them within Config.BuyerRefunds. A merchant can
-// view its balance, and view and refund payments made to it. An operator can view and refund any
-// payment and resolve unknown outcomes.
+// create payments to itself, view its balance, and view and refund payments made to it. An operator
+// can view and refund any payment and resolve unknown outcomes.
 type principal struct{ buyer, merchant, operator string }
 
 // Stored caller names of merchants and operators have these prefixes. A buyer's name must not.
@@ -67,6 +67,15 @@ func (s *System) caller(r *http.Request) (string, error) {
 		err = s.unauthorized(r, "a buyer's bearer token is required")
 	}
 	return p.buyer, err
+}
+
+// payer authenticates a client that may create payments, and returns its caller name.
+func (s *System) payer(r *http.Request) (string, error) {
+	p, err := s.authenticate(r)
+	if err == nil && p.operator != "" {
+		return "", s.unauthorized(r, "a merchant's or a buyer's bearer token is required")
+	}
+	return p.String(), err
 }
 
 // forOperators restricts an endpoint to operators and passes it the operator's name.

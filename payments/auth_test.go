@@ -35,7 +35,7 @@ func TestAuth_PermissionsByRole(t *testing.T) {
 		{"t-u1", "POST", paid + "/refunds", 201},
 		{"t-m1", "POST", paid + "/refunds", 201},
 		{"op-alice", "POST", paid + "/refunds", 201},
-		{"t-m1", "POST", "/payments", 401},
+		{"t-m1", "POST", "/payments", 400},
 		{"op-alice", "POST", "/payments", 401},
 		{"t-m1", "GET", "/operator/unknown", 401},
 	} {

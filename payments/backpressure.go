@@ -35,9 +35,14 @@ type pressure struct {
 // latePeriod is a run of deliveries that all exceeded Config.MaxLag.
 type latePeriod struct{ first, last time.Time }
 
-// admit rejects a new payment during overload. It runs when the key is claimed, so it precedes the
-// charge, leaves the key unused and never affects retries of accepted payments.
+// admit rejects a new payment during overload or to an unknown merchant. It runs when the key is
+// claimed, so it precedes the charge, leaves the key unused and never affects retries of accepted
+// payments.
 func (s *System) admit(merchantID string) error {
+	if !s.deps.IsMerchant(merchantID) {
+		return errUnknownMerchant
+	}
+
 	p := &s.pressure
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,8 +1,10 @@
 package payments
 
 import (
+	"cmp"
 	"context"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -32,13 +34,20 @@ func (s *System) decodePayment(r *http.Request, scope retryproof.Scope, body []b
 		// Query parameters are not fingerprinted, so a retry could change them unnoticed.
 		return transfer{}, invalid("POST /payments does not accept query parameters")
 	}
-	order, err := ParseOrder(body, s.config.Merchants, s.deps.Currencies)
+	merchant, byMerchant := strings.CutPrefix(scope.Caller, asMerchant)
+	if !byMerchant {
+		merchant = ""
+	}
+	order, err := parseOrder(body, merchant, s.config.Merchants, s.deps.Currencies)
 	if err != nil {
 		return transfer{}, err
 	}
 	device, err := readDevice(r.Header)
 	if err != nil {
 		return transfer{}, err
+	}
+	if byMerchant && device.device != "" {
+		return transfer{}, invalid(HeaderDevice + " requires a buyer's token")
 	}
 
 	// Record the action before the claim. Otherwise recovery could charge a payment that is not
@@ -49,14 +58,18 @@ func (s *System) decodePayment(r *http.Request, scope retryproof.Scope, body []b
 	}
 
 	return transfer{
-		PaymentID:  id,
-		Buyer:      scope.Caller,
-		OrderID:    order.OrderID,
-		MerchantID: order.MerchantID,
-		Amount:     order.Amount,
-		Currency:   order.Currency,
-		Method:     order.Method,
-		Trace:      s.deps.Tracer.Parent(r.Context()),
+		PaymentID:    id,
+		Buyer:        cmp.Or(order.Buyer, scope.Caller),
+		OrderID:      order.OrderID,
+		MerchantID:   order.MerchantID,
+		Amount:       order.Amount,
+		Currency:     order.Currency,
+		Method:       order.Method,
+		Trace:        s.deps.Tracer.Parent(r.Context()),
+		ByMerchant:   byMerchant,
+		Customer:     order.Customer,
+		Description:  order.Description,
+		ReceiptEmail: order.ReceiptEmail,
 	}, nil
 }
 
@@ -64,7 +77,8 @@ func (s *System) decodePayment(r *http.Request, scope retryproof.Scope, body []b
 func (t transfer) payment(o outcome) Payment {
 	return Payment{
 		ID:          t.PaymentID,
-		Caller:      t.Buyer,
+		Caller:      t.caller(),
+		Buyer:       t.namedBuyer(),
 		OrderID:     t.OrderID,
 		MerchantID:  t.MerchantID,
 		Amount:      t.Amount,
@@ -85,6 +99,9 @@ func (charging) id(scope retryproof.Scope) retryproof.ID {
 }
 
 func (s charging) save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcome) error {
+	if err := holdOrder(tx, t, o.state); err != nil {
+		return err
+	}
 	if o.state == "" {
 		PaymentsTable.Delete(tx, store.S(a.ID))
 		return nil
@@ -107,12 +124,15 @@ func (s charging) send(ctx context.Context, key string, t transfer) (record, err
 
 	s.countHop(t.PaymentID, hopPSP, "calls")
 	charge, err := s.deps.PSP.Charge(ctx, psp.ChargeRequest{
-		Key:       key,
-		Reference: s.reference(t.PaymentID),
-		Amount:    t.Amount,
-		Currency:  t.Currency,
-		Method:    t.Method,
-		Backup:    backup,
+		Key:          key,
+		Reference:    s.reference(t.PaymentID),
+		Amount:       t.Amount,
+		Currency:     t.Currency,
+		Method:       t.Method,
+		Customer:     t.Customer,
+		Description:  t.Description,
+		ReceiptEmail: t.ReceiptEmail,
+		Backup:       backup,
 	})
 	return chargeRecord(charge), err
 }

@@ -25,7 +25,7 @@ func TestNew_ReportsAllErrors(t *testing.T) {
 		t.Fatal("got no error")
 	}
 
-	for _, want := range []string{"Deps.DB", "Deps.Queue", "Deps.PSP", "Deps.Push", "Deps.Authenticate", "PSPWindow", "Workers",
+	for _, want := range []string{"Deps.DB", "Deps.Queue", "Deps.PSP", "Deps.Authenticate", "PSPWindow", "Workers",
 		"InboxRetention", "ResponseTTL", "AlertAfter"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not in: %v", want, err)

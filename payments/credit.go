@@ -51,6 +51,9 @@ func (s *System) aroundCredit(
 	if err := apply(context.WithValue(ctx, eventKey{}, event)); err != nil {
 		return err
 	}
+	if !s.notifies(event.Caller) {
+		return nil
+	}
 	return s.notifier.Submit(ctx, notificationKey(m.ID))
 }
 
@@ -117,14 +120,20 @@ func (s *System) credit(tx *store.Tx, e succeededEvent) error {
 		State:     notify.Pending,
 		CreatedAt: now,
 	}
-	if err := notification.Check(); err != nil {
-		return err
+	if s.notifies(e.Caller) {
+		if err := notification.Check(); err != nil {
+			return err
+		}
+		notify.Add(tx, now, notification)
 	}
-	notify.Add(tx, now, notification)
 
 	postings := entry(id, transit, MerchantAccount(e.MerchantID), amount, e.Currency)
 	return ledger.Post(tx, postings, cmp.Or(e.At, now))
 }
+
+// notifies reports whether the caller of a payment gets notifications. A merchant informs its own
+// customers.
+func (s *System) notifies(caller string) bool { return s.deps.Push != nil && isBuyerName(caller) }
 
 // printable reduces untrusted text to one line without control and format characters, which could
 // reorder the text around it on the screen.

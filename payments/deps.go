@@ -70,16 +70,19 @@ type Deps struct {
 	Queue queue.Queue
 	// PSP is the card processor. Required.
 	PSP PSP
-	// Push sends notifications. If it also implements [Devices], the API accepts device
-	// addresses. Required.
+	// Push sends notifications to authenticated buyers. If it also implements [Devices], the API
+	// accepts device addresses. Optional.
 	Push notify.Sender
 
 	// Authenticate maps a bearer token to a buyer, or returns false. Names that start with
-	// "merchant " or "operator " are reserved and rejected. Required.
+	// "merchant " or "operator " are reserved and rejected. This or Merchant is required.
 	Authenticate func(token string) (caller string, ok bool)
-	// Merchant maps a bearer token to a merchant, which can view its balance and view and refund
-	// its payments. Defaults to rejecting every token.
+	// Merchant maps a bearer token to a merchant, which can create, view and refund its payments and
+	// view its balance. Defaults to rejecting every token.
 	Merchant func(token string) (merchant string, ok bool)
+	// IsMerchant reports whether a merchant accepts new payments. Unlike Config.Merchants, it may
+	// change over time and does not affect retries. It must not block. Defaults to true for all.
+	IsMerchant func(merchant string) bool
 	// Operator maps a bearer token to an operator, who can view every payment and resolve unknown
 	// outcomes. Defaults to rejecting every token.
 	Operator func(token string) (name string, ok bool)
@@ -116,6 +119,12 @@ type Deps struct {
 
 func (d Deps) withDefaults() Deps {
 	rejectAll := func(string) (string, bool) { return "", false }
+	if d.Authenticate == nil {
+		d.Authenticate = rejectAll
+	}
+	if d.IsMerchant == nil {
+		d.IsMerchant = func(string) bool { return true }
+	}
 	if d.Merchant == nil {
 		d.Merchant = rejectAll
 	}
@@ -147,8 +156,7 @@ func (d Deps) validate() error {
 	need("DB", d.DB == nil)
 	need("Queue", d.Queue == nil)
 	need("PSP", d.PSP == nil)
-	need("Push", d.Push == nil)
-	need("Authenticate", d.Authenticate == nil)
+	need("Merchant or Deps.Authenticate", d.Merchant == nil && d.Authenticate == nil)
 	return errors.Join(errs...)
 }
 

@@ -19,7 +19,7 @@ const duplicateTransaction = "duplicate_transaction"
 
 // checkOrderWindow returns a Failure if another payment holds the order's slot in the window.
 func (s *System) checkOrderWindow(ctx context.Context, t transfer) error {
-	if s.deps.Window == nil {
+	if s.deps.Window == nil || t.ByMerchant {
 		return nil
 	}
 	if s.orderIsTaken(ctx, t) {
@@ -70,6 +70,9 @@ var paidOrders = store.NewTable("paid_orders", func(o *paidOrder, c *store.Colum
 func markOrderPaid(tx *store.Tx, t transfer) retryproof.ID {
 	if t.RefundID != "" {
 		return ""
+	}
+	if t.ByMerchant {
+		return otherLivePayment(tx, t)
 	}
 
 	order := retryproof.Derive("order", t.Buyer, t.MerchantID, t.OrderID)

@@ -244,10 +244,16 @@ func guardOf(f queue.Features) (guard, retention string) {
 }
 
 func (s *System) showHops(r *http.Request) (any, error) {
-	p, _, err := s.authorizedPayment(r)
+	p, who, err := s.authorizedPayment(r)
 	if err != nil {
 		return nil, err
 	}
+
 	table, err := s.hops(r.Context(), p)
+	if who.merchant != "" {
+		for i := range table {
+			table[i].Messages = nil // they name the buyer's devices
+		}
+	}
 	return map[string]any{"payment_id": p.ID, "state": publicState(p.State), "hops": table}, err
 }

@@ -7,13 +7,26 @@ info:
     A payment API that is safe to retry. Send one Idempotency-Key per payment or refund, and the same key with every
     retry. Amounts are integers in the card processor's minor units; see GET /currencies. docs/reference/http-api.md describes each response.
 servers: [{url: /}]
-security: [{buyer: []}]
+security: [{merchant: []}, {buyer: []}]
 
 paths:
   /payments:
+    get:
+      operationId: listPayments
+      summary: List the payments to a merchant, or of a buyer, oldest first
+      parameters:
+        - {name: order_id, in: query, description: "Merchants only. The order's payments, grouped by who created them", schema: {type: string, minLength: 1, maxLength: 200}}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 100, default: 100}}
+        - {name: cursor, in: query, description: The next_cursor of the previous page, schema: {type: string}}
+      responses:
+        "200": {description: One page, content: {application/json: {schema: {$ref: "#/components/schemas/Payments"}}}}
+        default: {$ref: "#/components/responses/Problem"}
     post:
       operationId: pay
       summary: Charge a card, once per key
+      description: >
+        With a merchant's token, an order can have one live payment. Another key for it gets 409 state-changed until
+        that payment has failed or is fully refunded.
       parameters: [{$ref: "#/components/parameters/Key"}, {$ref: "#/components/parameters/Prefer"}, {$ref: "#/components/parameters/DeviceID"}, {$ref: "#/components/parameters/DeviceAction"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Order"}}}}
       responses:
@@ -283,6 +296,7 @@ paths:
 
 components:
   securitySchemes:
+    merchant: {type: http, scheme: bearer}
     buyer: {type: http, scheme: bearer}
     operator: {type: http, scheme: bearer}
 
@@ -329,11 +343,19 @@ components:
 
   schemas:
     Order:
-      type: object # other members are ignored
-      required: [order_id, amount, currency, payment_method, merchant_id]
-      properties: {order_id: {type: string, minLength: 1, maxLength: 200}, amount: {type: integer, format: int64, minimum: 1}, currency: {type: string,
-        pattern: "^[A-Z]{3}$"}, payment_method: {type: string, minLength: 1, maxLength: 200}, merchant_id: {type: string, minLength: 1,
-        maxLength: 200}}
+      type: object
+      description: Processor options such as capture_method are rejected. Other members are ignored and not fingerprinted
+      required: [order_id, amount, currency, payment_method]
+      properties:
+        order_id: {type: string, minLength: 1, maxLength: 200}
+        amount: {type: integer, format: int64, minimum: 1}
+        currency: {type: string, pattern: "^[A-Z]{3}$"}
+        payment_method: {type: string, minLength: 1, maxLength: 200}
+        buyer: {type: string, nullable: true, maxLength: 200, description: "The merchant's ID for its customer. Required with a merchant's token, and rejected with a buyer's"}
+        merchant_id: {type: string, minLength: 1, maxLength: 200, description: "Required with a buyer's token. A merchant's token implies it"}
+        customer: {type: string, nullable: true, maxLength: 200, description: "The processor's customer that owns payment_method. Merchants only"}
+        description: {type: string, nullable: true, maxLength: 1000, description: Passed on to the processor}
+        receipt_email: {type: string, nullable: true, maxLength: 200, description: Where the processor sends a receipt}
     RefundOrder:
       type: object # other members are ignored
       required: [amount]
@@ -344,7 +366,14 @@ components:
       required: [id, state]
       properties: {id: {type: string}, state: {type: string, enum: [PROCESSING, SUCCEEDED, FAILED, VOID]}, amount: {type: integer, format: int64},
         currency: {type: string, pattern: "^[A-Z]{3}$"}, order_id: {type: string}, merchant_id: {type: string}, payment_method: {type: string},
-        decline_code: {type: string}, refunded: {type: integer, format: int64}}
+        buyer: {type: string}, decline_code: {type: string}, refunded: {type: integer, format: int64}}
+    Payments:
+      type: object
+      additionalProperties: false
+      required: [payments]
+      properties:
+        payments: {type: array, items: {$ref: "#/components/schemas/Payment"}}
+        next_cursor: {type: string, description: Absent on the last page}
     Refund:
       type: object
       additionalProperties: false
@@ -434,7 +463,7 @@ components:
       properties: {id: {type: string}, state: {type: string, enum: [PENDING, UNKNOWN, SUCCEEDED, FAILED, VOID]}, amount: {type: integer,
         format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, order_id: {type: string}, merchant_id: {type: string},
         payment_method: {type: string}, decline_code: {type: string}, caller: {type: string}, created_at: {type: string, format: date-time},
-        by: {type: string}}
+        buyer: {type: string}, by: {type: string}}
     Evidence:
       type: object
       additionalProperties: false
@@ -446,7 +475,7 @@ components:
       required: [id, state, caller, refunded, created_at, updated_at, evidence, refunds]
       properties: {id: {type: string}, state: {type: string, enum: [PENDING, UNKNOWN, SUCCEEDED, FAILED, VOID]}, amount: {type: integer,
         format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, order_id: {type: string}, merchant_id: {type: string},
-        payment_method: {type: string}, decline_code: {type: string}, caller: {type: string}, charge_id: {type: string}, refunded: {type: integer,
+        payment_method: {type: string}, decline_code: {type: string}, caller: {type: string}, buyer: {type: string}, charge_id: {type: string}, refunded: {type: integer,
         format: int64}, created_at: {type: string, format: date-time}, updated_at: {type: string, format: date-time}, evidence: {type: array,
         items: {$ref: "#/components/schemas/Evidence"}}, refunds: {type: array, items: {$ref: "#/components/schemas/OperatorRefund"}},
         hops: {type: array, items: {$ref: "#/components/schemas/Hop"}}}

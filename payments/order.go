@@ -1,7 +1,9 @@
 package payments
 
 import (
+	"cmp"
 	"fmt"
+	"net/mail"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,21 +20,53 @@ type Order struct {
 	Amount     int64
 	Currency   string
 	Method     string
+
+	// Buyer is the merchant's own ID for its customer. Only a merchant sends it.
+	Buyer string
+
+	// These optional fields are passed on; see [psp.ChargeRequest]. Only a merchant may send Customer.
+	Customer     string
+	Description  string
+	ReceiptEmail string
 }
 
-// MaxFieldBytes is the maximum length of an order's string fields.
+// MaxFieldBytes is the maximum length of an order's string fields other than the description.
 const MaxFieldBytes = 200
 
-// Fingerprint hashes the order's fields. A field added in a later release must be marked with
-// Since, so that retries still match during a rolling deployment.
+// maxDescriptionBytes is within Stripe's limit of 1,000 characters.
+const maxDescriptionBytes = 1000
+
+// orderField is a string member of an order's JSON form.
+type orderField struct {
+	name  string
+	value *string
+}
+
+func (o *Order) optionalFields() []orderField {
+	return []orderField{
+		{"buyer", &o.Buyer},
+		{"customer", &o.Customer},
+		{"description", &o.Description},
+		{"receipt_email", &o.ReceiptEmail},
+	}
+}
+
+// Fingerprint hashes the order's fields, omitting optional ones that are empty. A field added in a
+// later release must be marked with Since, so that retries still match during a rolling deployment.
 func (o Order) Fingerprint() retryproof.Fingerprint {
-	return retryproof.FingerprintOf(
+	fields := []retryproof.Field{
 		retryproof.Text("order_id", o.OrderID),
 		retryproof.Int("amount", o.Amount),
 		retryproof.Text("currency", o.Currency),
 		retryproof.Text("payment_method", o.Method),
 		retryproof.Text("merchant_id", o.MerchantID),
-	)
+	}
+	for _, f := range o.optionalFields() {
+		if *f.value != "" {
+			fields = append(fields, retryproof.Text(f.name, *f.value))
+		}
+	}
+	return retryproof.FingerprintOf(fields...)
 }
 
 // check returns an error for the first invalid field.
@@ -51,21 +85,63 @@ func (o Order) check(merchants []string, currencies psp.Currencies) error {
 	if err := checkField("payment_method", o.Method); err != nil {
 		return err
 	}
-	return currencies.CheckCharge(o.Amount, o.Currency)
+	return cmp.Or(currencies.CheckCharge(o.Amount, o.Currency), o.checkOptional())
+}
+
+func (o Order) checkOptional() error {
+	for _, f := range o.optionalFields() {
+		limit := MaxFieldBytes
+		if f.value == &o.Description {
+			limit = maxDescriptionBytes
+		}
+		if err := checkText(f.name, *f.value, limit); err != nil {
+			return err
+		}
+	}
+
+	if o.ReceiptEmail != "" {
+		if address, err := mail.ParseAddress(o.ReceiptEmail); err != nil || address.Address != o.ReceiptEmail {
+			return invalid("receipt_email must be an address such as ann@example.com, without a name")
+		}
+	}
+	return nil
+}
+
+// checkSender checks the fields that depend on who sent the order: merchant, or a buyer if that is empty.
+func (o Order) checkSender(merchant string) error {
+	switch {
+	case merchant == "" && (o.Buyer != "" || o.Customer != ""):
+		return invalid("buyer and customer require a merchant's token")
+	case merchant == "":
+		return nil
+	case o.MerchantID != merchant:
+		return retryproof.Reject(retryproof.CodeForbidden,
+			"merchant_id is not the merchant of this token; omit it", nil)
+	case o.Buyer == "":
+		return invalid("buyer is missing; send your ID for the customer, or for a guest's session")
+	}
+	return nil
 }
 
 // checkField rejects a value that is empty, too long or contains control characters.
 func checkField(name, value string) error {
-	switch {
-	case value == "":
+	if value == "" {
 		return invalid(name + " is missing")
-	case len(value) > MaxFieldBytes:
-		return invalid(fmt.Sprintf("%s is longer than %d bytes", name, MaxFieldBytes))
+	}
+	return checkText(name, value, MaxFieldBytes)
+}
+
+func checkText(name, value string, limit int) error {
+	switch {
+	case len(value) > limit:
+		return invalid(fmt.Sprintf("%s is longer than %d bytes", name, limit))
 	case strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || r == 0x7f }):
 		return invalid(name + " has a control character")
 	}
 	return nil
 }
+
+var errUnknownMerchant = invalid("merchant_id is not a known merchant")
 
 // checkMerchant validates the ID's syntax and, if merchants is not empty, that it is listed.
 func checkMerchant(id string, merchants []string) error {
@@ -76,7 +152,7 @@ func checkMerchant(id string, merchants []string) error {
 		return invalid(`merchant_id must be usable as a URL segment: not "." or "..", and no slash, backslash or %`)
 	}
 	if len(merchants) > 0 && !slices.Contains(merchants, id) {
-		return invalid("merchant_id is not a known merchant")
+		return errUnknownMerchant
 	}
 	return nil
 }
@@ -88,33 +164,44 @@ func isSegment(name string) bool {
 	return name != "." && name != ".." && !strings.ContainsAny(name, `/\%`)
 }
 
-// ParseOrder parses and validates the body of POST /payments. Unknown members, such as a client
-// timestamp, are ignored. Each known member must appear once and have the right type. An empty
-// merchants list allows any merchant. Errors have CodeInvalid.
+// ParseOrder parses and validates the body of a buyer's POST /payments. Unknown members, such as a
+// client timestamp, are ignored, except for processor options such as capture_method. Each known
+// member must appear once and have the right type. An empty merchants list allows any merchant.
+// Errors have CodeInvalid.
 //
 // The amount must consist of digits only. 3000.0, 3e3, "3000" and -0 are rejected, so that the
 // fingerprinted amount is exactly the amount sent to the processor.
 func ParseOrder(body []byte, merchants []string, currencies psp.Currencies) (Order, error) {
+	return parseOrder(body, "", merchants, currencies)
+}
+
+// parseOrder is ParseOrder for an order from the given merchant, or from a buyer if that is empty.
+func parseOrder(body []byte, merchant string, merchants []string, currencies psp.Currencies) (Order, error) {
 	members, err := idempotency.ObjectMembers(body) // strict: UTF-8, surrogates, repeated members
 	if err != nil {
 		return Order{}, err
 	}
+	if err := rejectOptions(members); err != nil {
+		return Order{}, err
+	}
 
-	var o Order
-	for _, f := range []struct {
-		name string
-		to   *string
-	}{
+	o := Order{MerchantID: merchant}
+	required := []orderField{
 		{"order_id", &o.OrderID},
 		{"merchant_id", &o.MerchantID},
 		{"currency", &o.Currency},
 		{"payment_method", &o.Method},
-	} {
+	}
+	for i, f := range append(required, o.optionalFields()...) {
+		optional := i >= len(required) || *f.value != ""
 		m, ok := memberNamed(members, f.name)
-		if !ok {
+		switch {
+		case optional && (!ok || string(m.Value) == "null"):
+			continue
+		case !ok:
 			return Order{}, invalid(f.name + " is missing")
 		}
-		if *f.to, ok = m.Text(); !ok {
+		if *f.value, ok = m.Text(); !ok {
 			return Order{}, invalid(f.name + " must be a string")
 		}
 	}
@@ -122,8 +209,42 @@ func ParseOrder(body []byte, merchants []string, currencies psp.Currencies) (Ord
 	if o.Amount, err = readAmount(members); err != nil {
 		return Order{}, err
 	}
-	return o, o.check(merchants, currencies)
+	return o, cmp.Or(o.checkSender(merchant), o.check(merchants, currencies))
 }
+
+// unsupportedOptions are the parameters of Stripe's PaymentIntents and Charges that change when,
+// how or for whom a card is charged (docs.stripe.com/api/payment_intents/create). Ignoring one
+// would move money in a way that the caller did not intend.
+var unsupportedOptions = []string{
+	"amount_details", "application_fee", "application_fee_amount", "automatic_payment_methods",
+	"capture", "capture_method", "confirm", "confirmation_method", "confirmation_token",
+	"destination", "error_on_requires_action", "excluded_payment_method_types", "mandate",
+	"mandate_data", "off_session", "on_behalf_of", "payment_method_configuration",
+	"payment_method_data", "payment_method_options", "payment_method_types", "radar_options",
+	"return_url", "setup_future_usage", "shipping", "statement_descriptor",
+	"statement_descriptor_suffix", "transfer_data", "transfer_group", "use_stripe_sdk",
+}
+
+// rejectOptions also rejects other spellings of an option, such as captureMethod.
+func rejectOptions(members []idempotency.Member) error {
+	for _, m := range members {
+		if option, ok := optionsBySpelling[foldName(m.Name)]; ok && string(m.Value) != "null" {
+			return invalid(option + " is not supported; remove it. Every payment is a card charge " +
+				"that is captured immediately")
+		}
+	}
+	return nil
+}
+
+var optionsBySpelling = func() map[string]string {
+	options := map[string]string{}
+	for _, name := range unsupportedOptions {
+		options[foldName(name)] = name
+	}
+	return options
+}()
+
+func foldName(name string) string { return strings.ToLower(strings.ReplaceAll(name, "_", "")) }
 
 func memberNamed(members []idempotency.Member, name string) (idempotency.Member, bool) {
 	for _, m := range members {

@@ -1,6 +1,7 @@
 package payments
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"slices"
@@ -83,7 +84,8 @@ func (s *System) decodeRefund(r *http.Request, scope retryproof.Scope, body []by
 	return transfer{
 		RefundID:   id,
 		PaymentID:  p.ID,
-		Buyer:      p.Caller,
+		Buyer:      cmp.Or(p.Buyer, p.Caller),
+		ByMerchant: p.Buyer != "",
 		OrderID:    p.OrderID,
 		MerchantID: p.MerchantID,
 		Amount:     amount,
@@ -142,6 +144,9 @@ func (s refunding) save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcom
 	row := t.refund(o)
 	row.Caller, row.CreatedAt, row.UpdatedAt = a.Scope.Caller, a.CreatedAt, s.deps.Clock.Now()
 	RefundsTable.Put(tx, &row)
+	if t.ByMerchant && o.state == retryproof.StateSucceeded {
+		refundOrder(tx, t.MerchantID, t.OrderID, t.PaymentID, t.Amount)
+	}
 	return reserve(tx, t, row.reserved()-old.reserved())
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -82,21 +83,27 @@ func (s *System) Replay(ctx context.Context, from, to time.Time) (Replayed, erro
 	return result, nil
 }
 
-// replayEvent handles one success. Applying an event records a notification, so the notification
-// shows whether it was applied.
+// replayEvent handles one success. Its journal entry shows whether the event was applied.
 func (s *System) replayEvent(ctx context.Context, op *operation, id retryproof.ID, result *Replayed) error {
 	result.Events++
 	eventID := id.Sub("SUCCEEDED")
-	notification, err := s.notification(ctx, eventID)
-	if err != nil || notification != nil && notification.State != notify.Pending {
+	applied, err := ledger.Posted(ctx, s.deps.DB, eventID)
+	if err != nil {
 		return err
 	}
-
-	if notification == nil {
+	if !applied {
 		if err := s.applyLostEvent(ctx, op, id); err != nil {
 			return err
 		}
 		result.Applied++
+	}
+
+	if s.deps.Push == nil {
+		return nil
+	}
+	notification, err := s.notification(ctx, eventID)
+	if err != nil || notification == nil || notification.State != notify.Pending {
+		return err
 	}
 	return s.notifier.Finish(ctx, notificationKey(eventID))
 }

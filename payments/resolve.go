@@ -41,7 +41,7 @@ var errNotReadable = &retryproof.Error{
 
 // resolvePayment serves POST /payments/resolve.
 func (s *System) resolvePayment(r *http.Request) (any, error) {
-	caller, err := s.caller(r)
+	caller, err := s.payer(r)
 	if err != nil {
 		return nil, err
 	}

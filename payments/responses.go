@@ -24,6 +24,7 @@ type paymentBody struct {
 	Currency      string        `json:"currency,omitempty"`
 	OrderID       string        `json:"order_id,omitempty"`
 	MerchantID    string        `json:"merchant_id,omitempty"`
+	Buyer         string        `json:"buyer,omitempty"`
 	PaymentMethod string        `json:"payment_method,omitempty"`
 	DeclineCode   string        `json:"decline_code,omitempty"`
 }
@@ -36,6 +37,7 @@ func bodyOf(p Payment) paymentBody {
 		Currency:      p.Currency,
 		OrderID:       p.OrderID,
 		MerchantID:    p.MerchantID,
+		Buyer:         p.Buyer,
 		PaymentMethod: p.Method,
 		DeclineCode:   p.DeclineCode,
 	}

@@ -17,7 +17,8 @@ func (s *System) routes() http.Handler {
 
 	m := http.NewServeMux()
 	for pattern, serve := range map[string]http.Handler{ // order: irrelevant to the mux
-		"POST /payments":                      s.charges.serve(s.caller, s.decodePayment, paymentScope),
+		"POST /payments":                      s.charges.serve(s.payer, s.decodePayment, paymentScope),
+		"GET /payments":                       endpoint(s.listPayments),
 		"POST /webhooks/psp":                  endpoint(s.webhook),
 		"POST /payments/resolve":              endpoint(s.resolvePayment),
 		"POST /payments/{id}/refunds":         s.refunds.serve(s.refunder, s.decodeRefund, refundScope),

@@ -14,7 +14,7 @@ func TestRoutes_UnknownPathOrMethodReturnsProblem(t *testing.T) {
 		want(t, w.get(path), http.StatusNotFound, retryproof.CodeNotFound)
 	}
 
-	for path, allow := range map[string]string{"/payments": "POST", "/payments/x": "GET", "/payments/x/refunds": "GET, POST", "/readyz": "GET"} {
+	for path, allow := range map[string]string{"/payments": "GET, POST", "/payments/x": "GET", "/payments/x/refunds": "GET, POST", "/readyz": "GET"} {
 		got := w.send(request{method: http.MethodDelete, path: path})
 		want(t, got, http.StatusMethodNotAllowed, "method-not-allowed")
 		if got.header.Get("Allow") != allow || got.header.Get("Content-Type") != "application/problem+json" {

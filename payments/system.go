@@ -192,7 +192,12 @@ func (s *System) PruneOnce(ctx context.Context) (int, error) { return s.runTasks
 
 // NotifyOnce sends one batch of due notifications: retries, and those whose message was lost before
 // they were sent.
-func (s *System) NotifyOnce(ctx context.Context) (int, error) { return s.notifier.RunOnce(ctx) }
+func (s *System) NotifyOnce(ctx context.Context) (int, error) {
+	if s.deps.Push == nil {
+		return 0, nil
+	}
+	return s.notifier.RunOnce(ctx)
+}
 
 // runTasks runs one step of each task whose name has the prefix.
 func (s *System) runTasks(ctx context.Context, prefix string) (total int, err error) {

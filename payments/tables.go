@@ -15,12 +15,14 @@ import (
 
 // Payment is a row of the payments table.
 type Payment struct {
-	// ID is derived from the buyer and the idempotency key.
+	// ID is derived from the caller and the idempotency key.
 	ID retryproof.ID
 	// Installation identifies the database that holds the payment.
 	Installation retryproof.InstallationID
-	// Caller is the authenticated buyer.
-	Caller         string
+	// Caller created the payment. It is a buyer, or a name such as "merchant m1".
+	Caller string
+	// Buyer is the merchant's own ID for its customer, if the merchant is the caller.
+	Buyer          string
 	IdempotencyKey retryproof.Key
 	OrderID        string
 	MerchantID     string
@@ -88,6 +90,7 @@ var PaymentsTable = store.NewTable("payments", paymentColumns,
 	store.Index{Name: "created", By: []string{"created_at"}},
 	store.Index{Name: "orders", By: []string{"order_id", "merchant_id", "caller", "created_at"}},
 	store.Index{Name: "buyers", By: []string{"caller", "created_at"}},
+	store.Index{Name: "merchants", By: []string{"merchant_id", "created_at"}},
 	store.Index{Name: "keys", By: []string{"idempotency_key", "created_at"}},
 )
 
@@ -97,6 +100,7 @@ func paymentColumns(p *Payment, c *store.Columns) {
 	c.Installation(&p.Installation)
 	store.Text(c, "idempotency_key", &p.IdempotencyKey)
 	store.Text(c, "caller", &p.Caller)
+	store.Text(c, "buyer", &p.Buyer)
 	store.Text(c, "order_id", &p.OrderID)
 	store.Text(c, "merchant_id", &p.MerchantID)
 	store.Int(c, "amount", &p.Amount)
@@ -143,7 +147,7 @@ func Tables() []*store.Schema { return slices.Concat(serviceTables(), retryproof
 func serviceTables() []*store.Schema {
 	return slices.Concat(
 		[]*store.Schema{PaymentsTable.Schema, RefundsTable.Schema, hopCounts.Schema, recounts.Schema, zones.Schema},
-		[]*store.Schema{paidOrders.Schema},
+		[]*store.Schema{paidOrders.Schema, liveOrders.Schema},
 		[]*store.Schema{comparisons.Schema, missingRecords.Schema, dailyRuns.Schema},
 		ledger.Tables(),
 		notify.Tables(),

@@ -26,6 +26,31 @@ type transfer struct {
 
 	// RebuiltFrom is the creation time of the processor's record, if the request was rebuilt from it.
 	RebuiltFrom time.Time `json:"rebuilt_from,omitzero"`
+
+	// ByMerchant reports that the merchant created the payment. Buyer is then the merchant's own ID
+	// for its customer, which is unrelated to the names of authenticated buyers.
+	ByMerchant bool `json:"by_merchant,omitempty"`
+
+	// These are passed on with a charge.
+	Customer     string `json:"customer,omitempty"`
+	Description  string `json:"description,omitempty"`
+	ReceiptEmail string `json:"receipt_email,omitempty"`
+}
+
+// caller returns the name of the client that created the payment.
+func (t transfer) caller() string {
+	if t.ByMerchant {
+		return asMerchant + t.MerchantID
+	}
+	return t.Buyer
+}
+
+// namedBuyer returns the buyer that a merchant has named, or "" if the buyer is the caller.
+func (t transfer) namedBuyer() string {
+	if t.ByMerchant {
+		return t.Buyer
+	}
+	return ""
 }
 
 // id returns the ID of the payment or refund, which is also the ID of its operation.
@@ -43,11 +68,15 @@ func (t transfer) Fingerprint() retryproof.Fingerprint {
 		)
 	}
 	return Order{
-		OrderID:    t.OrderID,
-		MerchantID: t.MerchantID,
-		Amount:     t.Amount,
-		Currency:   t.Currency,
-		Method:     t.Method,
+		OrderID:      t.OrderID,
+		MerchantID:   t.MerchantID,
+		Amount:       t.Amount,
+		Currency:     t.Currency,
+		Method:       t.Method,
+		Buyer:        t.namedBuyer(),
+		Customer:     t.Customer,
+		Description:  t.Description,
+		ReceiptEmail: t.ReceiptEmail,
 	}.Fingerprint()
 }
 
@@ -185,7 +214,7 @@ func (t transfer) succeededAt(at time.Time) succeededEvent {
 	return succeededEvent{
 		RefundID:   t.RefundID,
 		PaymentID:  t.PaymentID,
-		Caller:     t.Buyer,
+		Caller:     t.caller(),
 		OrderID:    t.OrderID,
 		MerchantID: t.MerchantID,
 		Amount:     t.Amount,

@@ -25,6 +25,7 @@ func TestServe_EmulatorWithRealBuyersIsOptIn(t *testing.T) {
 		{"sk_test_1", []string{"--tokens", tokens}, []string{"--psp emulator", "--push emulator"}},
 		{"", []string{"--tokens", tokens, "--psp", "emulator"}, []string{"--push emulator"}},
 		{"", []string{"--tokens", tokens, "--push", "emulator"}, []string{"--psp emulator"}},
+		{"", []string{"--merchants", tokens}, []string{"--psp emulator"}},
 		{"sk_live_1", nil, []string{"STRIPE_API_KEY is a live key"}},
 		{"rk_live_1", []string{"--psp", "https://api.stripe.com"}, []string{"STRIPE_API_KEY is a live key"}},
 		{

@@ -122,6 +122,12 @@ func postEntry(tx *store.Tx, entry []Posting, at time.Time) error {
 
 var errRefReused = store.Invalid("ledger: the ref already has an entry with different postings")
 
+// Posted reports whether ref has an entry.
+func Posted(ctx context.Context, db store.DB, ref string) (bool, error) {
+	first, err := postings.Find(ctx, db, store.S(ref), store.N(0))
+	return first != nil, err
+}
+
 // Balance returns the sum of an account's postings in minor units, or 0 if it has none. For
 // accounts other than "merchant:…" it scans the whole journal, so use those only in audits and
 // tests. A sum that overflows int64 returns CodeInvalid.

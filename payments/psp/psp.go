@@ -38,6 +38,12 @@ type ChargeRequest struct {
 	Currency string
 	// Method is the payment method, for example "pm_1".
 	Method string
+	// Customer is the PSP's ID of the customer that Method belongs to, such as "cus_1". Optional.
+	Customer string
+	// Description appears in the PSP's dashboard and on receipts. Optional.
+	Description string
+	// ReceiptEmail is the address to which the PSP sends a receipt. Optional.
+	ReceiptEmail string
 	// Backup is opaque ASCII text that the PSP stores with the charge and returns with it, so that
 	// the payment can be rebuilt if the database loses it. Optional; see [AddBackup].
 	Backup string

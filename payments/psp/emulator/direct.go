@@ -41,6 +41,12 @@ func (d Direct) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, er
 		"metadata[" + referenceKey + "]": {r.Reference},
 		"payment_method_types[0]":        {"card"},
 	}
+	details := map[string]string{"customer": r.Customer, "description": r.Description, "receipt_email": r.ReceiptEmail}
+	for name, value := range details { // order: the form is sorted when it is encoded
+		if value != "" {
+			form.Set(name, value)
+		}
+	}
 
 	a, err := d.send(ctx, Request{
 		Method: http.MethodPost,

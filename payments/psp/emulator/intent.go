@@ -92,6 +92,8 @@ func executeCreate(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 		Amount:        amount,
 		Currency:      currency,
 		Method:        k.form.values["payment_method"],
+		Customer:      k.form.values["customer"],
+		ReceiptEmail:  k.form.values["receipt_email"],
 		Description:   k.form.values["description"],
 		Metadata:      k.form.metadata,
 		Created:       now,

@@ -28,6 +28,9 @@ type intent struct {
 	Metadata    map[string]string `json:"metadata,omitempty"`
 	Created     time.Time         `json:"created"`
 	Status      string            `json:"status"`
+	// Customer is not checked, because the emulator has no customers. No receipt is sent.
+	Customer     string `json:"customer,omitempty"`
+	ReceiptEmail string `json:"receipt_email,omitempty"`
 	// ExplicitTypes reports whether the PaymentIntent was created with payment_method_types.
 	ExplicitTypes bool `json:"explicit_types,omitempty"`
 	// Attempts counts confirmations. Charge and event IDs are derived from it.
@@ -95,6 +98,8 @@ type intentJSON struct {
 	ConfirmationMethod string            `json:"confirmation_method"`
 	Created            int64             `json:"created"`
 	Currency           string            `json:"currency"`
+	Customer           *string           `json:"customer"`
+	ReceiptEmail       *string           `json:"receipt_email"`
 	Description        *string           `json:"description"`
 	LastPaymentError   *errorJSON        `json:"last_payment_error"`
 	LatestCharge       any               `json:"latest_charge"`
@@ -115,6 +120,8 @@ func (i *intent) render(now time.Time, expandCharge bool) *intentJSON {
 		ConfirmationMethod: "automatic",
 		Created:            i.Created.Unix(),
 		Currency:           i.Currency,
+		Customer:           optional(i.Customer),
+		ReceiptEmail:       optional(i.ReceiptEmail),
 		Description:        optional(i.Description),
 		Metadata:           i.Metadata,
 		PaymentMethod:      optional(i.Method),

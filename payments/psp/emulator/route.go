@@ -23,7 +23,7 @@ var (
 	createParams = []string{
 		"amount", "currency", "payment_method", "confirm", "metadata", "description", "expand", "payment_method_types",
 		"automatic_payment_methods", "off_session", "error_on_requires_action", "return_url", "receipt_email",
-		"statement_descriptor_suffix",
+		"statement_descriptor_suffix", "customer",
 	}
 	confirmParams = []string{"payment_method", "expand", "off_session", "error_on_requires_action", "return_url", "receipt_email"}
 	refundParams  = []string{"payment_intent", "charge", "amount", "reason", "metadata", "expand"}

@@ -215,6 +215,7 @@ func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 		PaymentMethodTypes: []*string{new("card")},
 	}
 
+	p.Customer, p.Description, p.ReceiptEmail = optional(r.Customer), optional(r.Description), optional(r.ReceiptEmail)
 	psp.AddBackup(p.Metadata, r.Backup)
 	p.SetIdempotencyKey(r.Key)
 	intent, err := c.api.V1PaymentIntents.Create(ctx, p)
@@ -332,4 +333,12 @@ func chargeOf(i *stripesdk.PaymentIntent, wasReplayed bool) psp.Charge {
 
 func replayed(r *stripesdk.APIResponse) bool {
 	return r != nil && r.Header.Get("Idempotent-Replayed") == "true"
+}
+
+// optional omits an empty parameter, which Stripe would treat as a request to unset it.
+func optional(value string) *string {
+	if value == "" {
+		return nil
+	}
+	return &value
 }

@@ -85,6 +85,9 @@ func (s *secrets) need(name string) string {
 	return value
 }
 
+// noPush is the --push value that disables notifications.
+const noPush = "none"
+
 // checkPush rejects unknown and duplicate --push values.
 func checkPush(names []string) error {
 	var errs []error
@@ -92,11 +95,11 @@ func checkPush(names []string) error {
 		if slices.Contains(names[:i], name) {
 			errs = append(errs, fmt.Errorf("--push lists %s twice", name))
 		}
-		if pushProviders[name] != nil || name == emulated {
+		if pushProviders[name] != nil || name == emulated || name == noPush && len(names) == 1 {
 			continue
 		}
 		if _, err := cli.WebURL("push", name); err != nil {
-			errs = append(errs, fmt.Errorf("%w, or one of apns, fcm, webpush, smtp, gateway, emulator", err))
+			errs = append(errs, fmt.Errorf("%w, or one of apns, fcm, webpush, smtp, gateway, emulator, or none alone", err))
 		}
 	}
 
@@ -107,8 +110,11 @@ func checkPush(names []string) error {
 // directly; the others are called for each registered device.
 func (s *service) openPush(ctx context.Context) error {
 	names := s.flags.Push
-	if len(names) == 0 {
+	if len(names) == 0 && s.tokens.demo {
 		names = []string{emulated}
+	}
+	if len(names) == 0 || names[0] == noPush {
+		return nil
 	}
 
 	channels := map[string]delivery.Channel{}

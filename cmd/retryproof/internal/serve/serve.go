@@ -35,12 +35,12 @@ type Command struct {
 	Window       string        `type:"address" env:"RETRYPROOF_WINDOW" help:"Valkey or Redis URL (valkey://…, redis://…) used to decline an order that is paid again with a different key within 10 minutes. Accepts file:PATH. Default: disabled." placeholder:"URL"`
 	Keys         string        `type:"address" env:"RETRYPROOF_KEYS" help:"Separate store for idempotency keys and responses. With valkey://… or redis://…, --store stays authoritative; etcd://HOST:PORT,… is authoritative across regions. Accepts file:PATH. Default: --store." placeholder:"URL"`
 	PSP          string        `name:"psp" help:"Payment provider: https://api.stripe.com, a compatible URL, or emulator (charges no cards; the demo default). Credentials are read from STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET." placeholder:"URL"`
-	Push         []string      `help:"Notification providers: apns, fcm, webpush, smtp, gateway, emulator (the demo default), or another server's /outside/push URL. Credentials are read from the environment." placeholder:"NAME,…"`
+	Push         []string      `help:"Notification providers: apns, fcm, webpush, smtp, gateway, emulator (the demo default), none (the default without --tokens), or another server's /outside/push URL. Credentials are read from the environment." placeholder:"NAME,…"`
 	TLSCert      string        `name:"tls-cert" help:"PEM certificate chain. With it, --listen serves HTTPS, and so does --admin-listen unless it is on loopback. Reloaded on change." placeholder:"FILE"`
 	TLSKey       string        `name:"tls-key" help:"PEM private key for --tls-cert." placeholder:"FILE"`
 	AdminListen  string        `name:"admin-listen" help:"Private address for /metrics, the operator API and console, and health checks. Default: served on --listen." placeholder:"HOST:PORT"`
-	Tokens       string        `help:"JSON file that maps bearer tokens to buyer names; reloaded on change. Without it, serve runs the loopback-only demo with two buyers." placeholder:"FILE"`
-	Merchants    string        `help:"JSON file that maps bearer tokens to merchant IDs; reloaded on change. Demo tokens: demo-m1, demo-m2." placeholder:"FILE"`
+	Tokens       string        `help:"JSON file that maps bearer tokens to buyer names; reloaded on change. Only for apps that pay without a shop's backend." placeholder:"FILE"`
+	Merchants    string        `help:"JSON file that maps bearer tokens to merchant IDs; reloaded on change. Without it or --tokens, serve runs the loopback-only demo with the tokens demo-m1, demo-m2, demo-u1 and demo-u2." placeholder:"FILE"`
 	Operators    string        `help:"JSON file that maps bearer tokens to operator names; reloaded on change. Demo token: demo-operator." placeholder:"FILE"`
 	BuyerRefunds time.Duration `name:"buyer-refunds" help:"How long after paying a buyer may refund without the merchant. Default: disabled (24h in the demo)." placeholder:"TIME"`
 	totalsFlags
@@ -224,25 +224,24 @@ const emulated = "emulator"
 // public tokens.
 func (c *Command) checkProviders() error {
 	var errs []error
-	for _, o := range []struct{ flag, value, real, fake string }{
-		{"psp", c.PSP, "https://api.stripe.com", "no card is charged"},
-		{"push", strings.Join(c.Push, ","), "fcm, apns or webpush", "no notification is delivered"},
-	} {
-		switch {
-		case o.value == "" && c.Tokens != "":
-			errs = append(errs,
-				fmt.Errorf("--tokens enables real buyers, but without --%s %s: set --%s %s, or --%s %s if that is intended",
-					o.flag, o.fake, o.flag, o.real, o.flag, emulated))
-		case o.flag == "psp" && o.value != "" && o.value != emulated:
-			_, err := cli.WebURL(o.flag, o.value)
-			errs = append(errs, err)
-		}
+	demo := c.Tokens == "" && c.Merchants == ""
+	switch {
+	case c.PSP == "" && !demo:
+		errs = append(errs, errors.New("without --psp no card is charged: "+
+			"set --psp https://api.stripe.com, or --psp emulator if that is intended"))
+	case c.PSP != "" && c.PSP != emulated:
+		_, err := cli.WebURL("psp", c.PSP)
+		errs = append(errs, err)
+	}
+	if c.Tokens != "" && len(c.Push) == 0 {
+		errs = append(errs, errors.New("without --push the buyers in --tokens get no notifications: "+
+			"set --push fcm, apns or webpush, or --push none or --push emulator if that is intended"))
 	}
 
 	errs = append(errs, checkPush(c.Push))
-	if c.Tokens == "" && strings.Contains(os.Getenv("STRIPE_API_KEY"), "_live_") {
+	if demo && strings.Contains(os.Getenv("STRIPE_API_KEY"), "_live_") {
 		errs = append(errs,
-			errors.New("STRIPE_API_KEY is a live key, and any local user can pay with the demo tokens: set --tokens FILE or use a test key"))
+			errors.New("STRIPE_API_KEY is a live key, and any local user can pay with the demo tokens: set --merchants or --tokens FILE, or use a test key"))
 	}
 
 	return errors.Join(errs...)

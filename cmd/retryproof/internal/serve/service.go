@@ -74,6 +74,11 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		MaxLag:       c.MaxLag,
 		BuyerRefunds: c.BuyerRefunds,
 	}
+	if c.Merchants != "" {
+		s.deps.IsMerchant = s.tokens.Knows(server.Merchant)
+	} else if !s.tokens.demo {
+		s.log.Warn("buyers can pay any merchant_id: set --merchants to accept only known merchants")
+	}
 	if s.tokens.demo {
 		s.config.Merchants = slices.Sorted(maps.Keys(demoOpening))
 		s.config.BuyerRefunds = cmp.Or(c.BuyerRefunds, 24*time.Hour)

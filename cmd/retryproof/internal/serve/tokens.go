@@ -27,9 +27,9 @@ func demoTokens() *tokens {
 // openTokens loads the token files. A role without a file has no tokens. With no files at all it
 // returns the demo tokens.
 func openTokens(buyers, merchants, operators string) (*tokens, error) {
-	if buyers == "" {
-		if merchants != "" || operators != "" {
-			return nil, cli.Misusef("--merchants and --operators require --tokens; without it the public demo tokens are active")
+	if buyers == "" && merchants == "" {
+		if operators != "" {
+			return nil, cli.Misusef("--operators requires --merchants or --tokens; without them the public demo tokens are active")
 		}
 		return demoTokens(), nil
 	}
@@ -49,7 +49,7 @@ func (t *tokens) checkListen(flag, address string) error {
 		return cli.Misusef("--%s %w", flag, err)
 	}
 	if host, _, _ := net.SplitHostPort(address); t.demo && !cli.Loopback(host) {
-		return cli.Misusef("--%s %s is not loopback, and the demo's tokens are public: set --tokens FILE, or listen on 127.0.0.1",
+		return cli.Misusef("--%s %s is not loopback, and the demo's tokens are public: set --merchants or --tokens FILE, or listen on 127.0.0.1",
 			flag, address)
 	}
 

@@ -52,6 +52,8 @@ type TokenFile struct {
 type Tokens struct {
 	files []TokenFile
 	now   atomic.Pointer[tokenList]
+	// known holds the identities that have a token.
+	known atomic.Pointer[map[Identity]bool]
 	// read is the file state at the last successful load; failed identifies the last logged
 	// failure.
 	read, failed string
@@ -64,7 +66,7 @@ func FixedTokens(identities map[string]Identity) *Tokens {
 		list[sha256.Sum256([]byte(token))] = who
 	}
 
-	t.now.Store(&list)
+	t.replace(list)
 	return t
 }
 
@@ -125,7 +127,7 @@ func (t *Tokens) load() error {
 		}
 	}
 
-	t.now.Store(&all)
+	t.replace(all)
 	return cmp.Or(errs...)
 }
 
@@ -209,6 +211,20 @@ func (t *Tokens) As(r Role) func(token string) (string, bool) {
 		who, known := (*t.now.Load())[sha256.Sum256([]byte(token))]
 		return who.Name, known && who.Role == r
 	}
+}
+
+func (t *Tokens) replace(list tokenList) {
+	known := map[Identity]bool{}
+	for _, who := range list {
+		known[who] = true
+	}
+	t.known.Store(&known)
+	t.now.Store(&list)
+}
+
+// Knows returns a function that reports whether a name has a token with role r.
+func (t *Tokens) Knows(r Role) func(name string) bool {
+	return func(name string) bool { return (*t.known.Load())[Identity{r, name}] }
 }
 
 // Bearer authenticates the request's bearer token.

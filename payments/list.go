@@ -1,0 +1,135 @@
+package payments
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+)
+
+// maxListed is the default and the maximum page size of GET /payments.
+const maxListed = 100
+
+// paymentList is the response of GET /payments.
+type paymentList struct {
+	Payments   []currentPayment `json:"payments"`
+	NextCursor string           `json:"next_cursor,omitempty"`
+}
+
+// listCursor is the position of the last payment of a page. Its ID alone would not do, because a
+// payment that never reached the processor is deleted.
+type listCursor struct {
+	Caller    string        `json:"c"`
+	CreatedAt int64         `json:"t"` // Unix microseconds
+	ID        retryproof.ID `json:"i"`
+}
+
+type listQuery struct {
+	order string
+	limit int
+	after listCursor
+}
+
+// listPayments serves GET /payments.
+func (s *System) listPayments(r *http.Request) (any, error) {
+	who, err := s.authenticate(r)
+	if err != nil {
+		return nil, err
+	}
+	if who.operator != "" {
+		return nil, retryproof.Reject(retryproof.CodeForbidden, "operators search with GET /operator/payments", nil)
+	}
+
+	query, err := parseListQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, err
+	}
+	if query.order != "" && who.merchant == "" {
+		return nil, invalid("order_id requires a merchant's token")
+	}
+
+	rows, err := PaymentsTable.Rows(r.Context(), s.deps.DB, query.list(who))
+	if err != nil {
+		return nil, err
+	}
+
+	body := paymentList{Payments: []currentPayment{}}
+	if len(rows) > query.limit {
+		rows = rows[:query.limit]
+		last := rows[len(rows)-1]
+		cursor := listCursor{last.Caller, last.CreatedAt.UnixMicro(), last.ID}
+		body.NextCursor = base64.RawURLEncoding.EncodeToString(jsonOf(cursor))
+	}
+	for _, p := range rows {
+		body.Payments = append(body.Payments, currentPayment{bodyOf(*p), p.Refunded})
+	}
+	return body, nil
+}
+
+// list returns the range of the page, plus one row that shows whether another page follows. The
+// prefix comes from the token, so no cursor reaches the payments of others.
+func (q listQuery) list(who principal) store.List {
+	list := store.List{Limit: q.limit + 1}
+	position := []store.Value{store.N(q.after.CreatedAt), store.S(q.after.ID)}
+	switch {
+	case q.order != "":
+		list.Index, list.Prefix = "orders", []store.Value{store.S(q.order), store.S(who.merchant)}
+		position = slices.Insert(position, 0, store.S(q.after.Caller))
+	case who.merchant != "":
+		list.Index, list.Prefix = "merchants", []store.Value{store.S(who.merchant)}
+	default:
+		list.Index, list.Prefix = "buyers", []store.Value{store.S(who.buyer)}
+	}
+
+	if q.after.ID != "" {
+		list.After = slices.Concat(list.Prefix, position)
+	}
+	return list
+}
+
+// parseListQuery rejects unknown parameters, because a misspelled filter would return the payments
+// of other orders.
+func parseListQuery(raw string) (listQuery, error) {
+	query := listQuery{limit: maxListed}
+	values, err := url.ParseQuery(raw)
+	if err != nil {
+		return query, invalid("the query string is malformed")
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		value := values.Get(name)
+		switch {
+		case len(values[name]) > 1:
+			err = invalid("a query parameter is repeated")
+		case name == "order_id":
+			query.order, err = value, checkField(name, value)
+		case name == "limit":
+			if query.limit, err = strconv.Atoi(value); err != nil || query.limit < 1 || query.limit > maxListed {
+				err = invalid("limit must be from 1 to " + strconv.Itoa(maxListed))
+			}
+		case name == "cursor":
+			query.after, err = parseCursor(value)
+		default:
+			err = invalid("GET /payments accepts only order_id, limit and cursor")
+		}
+		if err != nil {
+			return query, err
+		}
+	}
+	return query, retryproof.CheckText("order_id", query.order)
+}
+
+func parseCursor(text string) (cursor listCursor, _ error) {
+	data, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil || json.Unmarshal(data, &cursor) != nil || cursor.ID == "" ||
+		retryproof.CheckIDs("cursor", cursor.Caller, string(cursor.ID)) != nil {
+		return cursor, invalid("cursor must be the next_cursor of an earlier page")
+	}
+	return cursor, nil
+}
