@@ -65,10 +65,16 @@ var requirements = []requirement{
 	},
 }
 
+const noSelectLimit = "18446744073709551615"
+
 func (d *database) loadSettings(ctx context.Context) error {
-	schema, err := d.catalog(ctx, "SELECT DATABASE()")
+	// LIMIT overrides sql_select_limit, which would silently truncate every other query.
+	schema, err := d.catalog(ctx, "SELECT DATABASE(), @@sql_select_limit LIMIT 1")
 	if err != nil {
 		return err
+	}
+	if limit := schema[0][1]; limit != noSelectLimit {
+		return unsafeSetup("sql_select_limit is "+limit+", so queries can miss rows", "set it to DEFAULT")
 	}
 	if schema[0][0] == "" {
 		return store.Invalid("mysql: no database is selected; add its name to the URL or DSN")
@@ -89,7 +95,7 @@ func (d *database) loadSettings(ctx context.Context) error {
 	}
 	s.isolation = store.Isolation(slices.Index(isolationNames, s.variables[s.isolationVariable]))
 	if s.maxPacket, err = strconv.Atoi(s.variables["max_allowed_packet"]); err != nil {
-		return unsafeSetup("the server did not report max_allowed_packet", "remove sql_select_limit if it is set")
+		return unsafeSetup("the server did not report max_allowed_packet", "check that it is MySQL or MariaDB")
 	}
 
 	d.settings = s

@@ -1,10 +1,12 @@
 package mysql_test
 
 import (
+	"context"
 	"database/sql"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
@@ -83,6 +85,32 @@ func TestNew_RejectsUnsafeTables(t *testing.T) {
 
 	execute(t, handle, "ALTER TABLE retryproof_idempotency_keys MODIFY id varchar(255)")
 	wantRejected(t, dsn, "idempotency_keys.id")
+}
+
+func TestNew_RejectsSelectLimit(t *testing.T) {
+	t.Parallel()
+	dsn := newDSN(t)
+	newStore(t, connect(t, dsn), mysql.Config{})
+
+	for _, limit := range []string{"1000", "1", "0"} {
+		wantRejected(t, dsn+"&sql_select_limit="+limit, "sql_select_limit")
+	}
+}
+
+// A request needs two of the wrapper's connections, so a limit would deadlock requests under load.
+func TestPool_RejectsConnectionLimit(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, connect(t, newDSN(t)), mysql.Config{Features: keysOnly})
+	s.Pool().SetMaxOpenConns(1)
+
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+
+	fx := txtest.FromSQL(s, s.Pool())
+	err := fx.Transact(ctx, store.TxOptions{}, func(ctx context.Context, _ txtest.Tx) error {
+		return fx.Exec(ctx, txtest.Insert(1))
+	})
+	wantNotDone(t, err, retryproof.CodePermanent)
 }
 
 func TestStore_RejectsUnsafeServer(t *testing.T) {

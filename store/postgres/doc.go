@@ -47,7 +47,8 @@
 // transaction has ended, the call fails. Inside a transaction:
 //
 //   - Begin sets a savepoint. It cannot raise the isolation level, and read-only mode is not
-//     enforced. Savepoints must nest, and rolling one back undoes every statement since it was set.
+//     enforced. Savepoints must nest, and rolling one back fails the whole transaction if that would
+//     undo a write made outside it.
 //   - Statements run one at a time, and query results are read into memory. Code may therefore query
 //     from several goroutines or while iterating over rows.
 //   - A failed statement aborts the transaction. To continue after an expected error, use

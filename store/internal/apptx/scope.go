@@ -14,8 +14,19 @@ import (
 // store.DB. It is safe for concurrent use; calls run one at a time.
 type Scope struct {
 	tx        *transaction
+	parent    *Scope // nil for the root
 	savepoint string // empty for the root
 	committed bool   // the application has called Commit on the root
+	wrote     bool   // a write went through this scope or a committed child
+	shared    bool   // rolling back would also undo a write that belongs to an outer scope
+}
+
+// noteWrite records a successful write of s. It also lies inside every savepoint set after s.
+func (t *transaction) noteWrite(s *Scope) {
+	s.wrote = true
+	for _, inner := range t.scopes[slices.Index(t.scopes, s)+1:] {
+		inner.shared = true
+	}
 }
 
 // locked runs f with exclusive use of the connection, provided that the scope is still usable.
@@ -44,20 +55,32 @@ func (s *Scope) locked(ctx context.Context, f func(t *transaction) error) error 
 // the transaction.
 func (s *Scope) Do(ctx context.Context, run func() error, statements ...string) error {
 	return s.locked(ctx, func(t *transaction) error {
-		if t.Intercept != nil {
-			return t.intercept(ctx, strings.Join(statements, "\n;"), run)
-		}
-
-		var found traits
-		for _, statement := range statements {
-			found |= inspect(statement)
-		}
-
-		if err := t.admit(ctx, found); err != nil {
+		if err := t.send(ctx, run, statements); err != nil {
 			return err
 		}
-		return run()
+
+		// COPY has no statement text.
+		if len(t.scopes) > 1 && (len(statements) == 0 || slices.ContainsFunc(statements, mayWrite)) {
+			t.noteWrite(s)
+		}
+		return nil
 	})
+}
+
+func (t *transaction) send(ctx context.Context, run func() error, statements []string) error {
+	if t.Intercept != nil {
+		return t.intercept(ctx, strings.Join(statements, "\n;"), run)
+	}
+
+	var found traits
+	for _, statement := range statements {
+		found |= inspect(statement)
+	}
+
+	if err := t.admit(ctx, found); err != nil {
+		return err
+	}
+	return run()
 }
 
 func (t *transaction) intercept(ctx context.Context, statement string, run func() error) error {
@@ -110,7 +133,7 @@ func (s *Scope) Begin(ctx context.Context, isolation store.Isolation) (*Scope, e
 		)
 	}
 
-	nested := &Scope{tx: s.tx}
+	nested := &Scope{tx: s.tx, parent: s}
 	err := s.locked(ctx, func(t *transaction) error {
 		// Writes deferred so far must survive a rollback to the new savepoint.
 		if err := t.flush(ctx); err != nil {
@@ -142,12 +165,16 @@ func (s *Scope) Commit(ctx context.Context) error {
 
 		last := len(t.scopes) - 1
 		if t.scopes[last] != s {
-			return t.fail(Aborted("nested transactions overlap; finish the inner one first"))
+			return t.fail(Aborted("nested transactions overlap; do not run them concurrently"))
 		}
 		if err := t.Conn.Exec(ctx, "RELEASE SAVEPOINT "+s.savepoint); err != nil {
 			return err
 		}
+
 		t.scopes = t.scopes[:last]
+		if s.wrote {
+			t.noteWrite(s.parent)
+		}
 		return nil
 	})
 	if err != nil {
@@ -156,7 +183,8 @@ func (s *Scope) Commit(ctx context.Context) error {
 	return err
 }
 
-// Rollback rolls back to the savepoint. On the root it dooms the transaction.
+// Rollback rolls back to the savepoint. It dooms the transaction instead if s is the root, or if
+// that would undo another scope's write, which has already reported success.
 func (s *Scope) Rollback(ctx context.Context) error {
 	// A rollback must take effect even if ctx is canceled.
 	return s.locked(context.WithoutCancel(ctx), func(t *transaction) error {
@@ -166,6 +194,12 @@ func (s *Scope) Rollback(ctx context.Context) error {
 		if s.savepoint == "" {
 			t.failure = Aborted("the function called Rollback")
 			return nil
+		}
+		if s.shared {
+			return t.fail(Aborted(
+				"rolling back a nested transaction would also undo a write made outside it; " +
+					"write through the nested transaction, or after it has ended",
+			))
 		}
 
 		ctx, cancel := sqltable.CleanupContext(ctx)

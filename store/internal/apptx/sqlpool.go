@@ -45,6 +45,11 @@ type joined struct {
 // rootKey is the context key with which Run passes the root scope to BeginTx.
 type rootKey struct{}
 
+var errLimited = misuse(
+	"store: the pool wrapper has a connection limit",
+	"call SetMaxOpenConns on the original *sql.DB, not on Pool() or GORM's DB()",
+)
+
 // NewSQLPool returns a pool that joins the transactions of owner. Only Within uses tables.
 func NewSQLPool(owner store.DB, tables *sqltable.DB, acquire Acquire) *SQLPool {
 	p := &SQLPool{owner: owner, tables: tables, acquire: acquire}
@@ -63,6 +68,12 @@ func (p *SQLPool) Run(ctx context.Context, config Config, conn sqltable.Query, f
 	}()
 
 	return Run(ctx, config, func(scope *Scope) (err error) {
+		// A transaction holds one virtual connection while it waits for others, so a limit would
+		// deadlock requests, but only under load.
+		if p.DB.Stats().MaxOpenConnections > 0 {
+			return errLimited
+		}
+
 		root := &joined{scope, conn}
 		if tx, err = p.DB.BeginTx(context.WithValue(ctx, rootKey{}, root), nil); err != nil {
 			return store.Unavailable(err)

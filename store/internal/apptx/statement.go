@@ -1,6 +1,7 @@
 package apptx
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -43,6 +44,26 @@ func inspect(sql string) (found traits) {
 		}
 	}
 	return found
+}
+
+var modifiesData = regexp.MustCompile(`(?i)\b(insert|update|delete|merge)\b`)
+
+// mayWrite reports whether text may change rows. It misses a SELECT of a function that writes.
+func mayWrite(sql string) bool {
+	for sql != "" {
+		words, rest := nextStatement(sql)
+		switch strings.ToLower(words[0]) {
+		case "", "select", "values", "show", "set", "savepoint", "release", "rollback":
+		case "with":
+			if modifiesData.MatchString(sql) {
+				return true
+			}
+		default:
+			return true
+		}
+		sql = rest
+	}
+	return false
 }
 
 // nextStatement returns the leading words of the first statement and the text after its semicolon.

@@ -30,6 +30,21 @@ func TestInspect_ClassifiesStatements(t *testing.T) {
 	}
 }
 
+func TestMayWrite_ClassifiesStatements(t *testing.T) {
+	t.Parallel()
+	for sql, want := range map[string]bool{
+		"-- name: Get :one\nSELECT 1 FOR UPDATE;":              false,
+		"WITH a AS (SELECT updated_at FROM b) SELECT * FROM a": false,
+		"WITH a AS (DELETE FROM b RETURNING id) TABLE a":       true,
+		"SELECT 1; insert into a values (1)":                   true,
+		"CALL audit()":                                         true,
+	} {
+		if got := mayWrite(sql); got != want {
+			t.Errorf("mayWrite(%q) = %v, want %v", sql, got, want)
+		}
+	}
+}
+
 func FuzzInspect(f *testing.F) {
 	f.Add(`'; COMMIT; $a$ /* E'\`)
 	f.Fuzz(func(t *testing.T, text string) {

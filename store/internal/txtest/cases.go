@@ -23,6 +23,8 @@ func Run(t *testing.T, open func(*testing.T) Fixture) {
 		{"Savepoint_DiscardsOnlyItsEvents", savepoints},
 		{"Savepoint_SetByStatement", savepointStatements},
 		{"Savepoint_UnfinishedPreventsCommit", unfinishedSavepoint},
+		{"Savepoint_NeverDiscardsOtherWrites", savepointWithOtherWrites},
+		{"Savepoint_AllowsOtherReads", savepointWithOtherReads},
 		{"Commit_IsPostponed", commitPostponed},
 		{"Commit_DeferredConstraintIsNotConflict", deferredConstraint},
 		{"Transact_CannotBeEndedEarly", endedEarly},
@@ -149,6 +151,51 @@ func unfinishedSavepoint(t *testing.T, fx Fixture) {
 	})
 	wantError(t, err, store.ErrAborted)
 	fx.Want(t, "[]", "[]")
+}
+
+// On a plain pool these writes are independent of the repository's transaction and survive its
+// rollback. Here they cannot, so nothing may commit.
+func savepointWithOtherWrites(t *testing.T, fx Fixture) {
+	for _, write := range []func(context.Context) error{
+		func(ctx context.Context) error { return fx.Exec(ctx, Insert(2)) },
+		func(ctx context.Context) error {
+			other, err := fx.Begin(ctx, false)
+			Must(t, err)
+			return errors.Join(other.Exec(ctx, Insert(3)), other.Commit(ctx))
+		},
+	} {
+		err := fx.Run(t, func(ctx context.Context, _ Tx) error {
+			nested, err := fx.Begin(ctx, false)
+			Must(t, err, write(ctx))
+			_ = nested.Rollback(ctx)
+			return nil
+		})
+		wantError(t, err, store.ErrAborted)
+	}
+
+	Must(t, fx.Run(t, func(ctx context.Context, _ Tx) error {
+		nested, err := fx.Begin(ctx, false)
+		Must(t, err, fx.Exec(ctx, Insert(4)))
+		return nested.Commit(ctx)
+	}))
+	fx.Want(t, "[4]", "[]")
+}
+
+func savepointWithOtherReads(t *testing.T, fx Fixture) {
+	Must(t, fx.Run(t, func(ctx context.Context, _ Tx) error {
+		Must(t, fx.Exec(ctx, Insert(1)))
+		nested, err := fx.Begin(ctx, false)
+		Must(t, err, nested.Exec(ctx, Insert(2)), fx.Exec(ctx, "SELECT id FROM orders"))
+
+		other, err := fx.Begin(ctx, false)
+		Must(t, err, other.Exec(ctx, "SELECT id FROM orders"), other.Commit(ctx))
+
+		if fx.Exec(ctx, Insert(1)) == nil {
+			t.Error("duplicate order was inserted")
+		}
+		return nested.Rollback(ctx)
+	}))
+	fx.Want(t, "[1]", "[]")
 }
 
 func commitPostponed(t *testing.T, fx Fixture) {
