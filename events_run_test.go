@@ -91,6 +91,36 @@ func TestRun_CommitWakesRelayAndConsumer(t *testing.T) {
 	})
 }
 
+// slowScans models a table with many deleted rows that an old snapshot can still see.
+type slowScans struct{ *faultyDB }
+
+func (s slowScans) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	if l.Table.Name != "outbox_events" && l.Table.Name != "queue_messages" {
+		return s.Store.List(ctx, l)
+	}
+	_ = clock.System().Sleep(ctx, 400*time.Millisecond)
+	return s.faultyDB.List(ctx, l)
+}
+
+func TestRun_SlowPollsAreSpacedOut(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := newApp(t, systemClock)
+		var err error
+		a.Client, err = retryproof.New(slowScans{a.db}, retryproof.Config{Service: "shop"})
+		a.must(err)
+		a.must(a.Subscribe("billing", counting("ann")))
+		a.background()
+
+		a.pass(80 * time.Second)
+		a.atMost("polls of the relay and the subscription", a.db.lists.Load(), 20)
+
+		a.must(a.publish(nil, retryproof.Event{}))
+		a.pass(3 * time.Second)
+		a.wantBalance("ann", 1)
+	})
+}
+
 func TestRun_RelaysScale(t *testing.T) {
 	t.Parallel()
 	throughput := func(relays int) (n int64) {

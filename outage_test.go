@@ -23,17 +23,23 @@ func TestSubscribe_UnacknowledgedCommitIsNotDeadLettered(t *testing.T) {
 		return credit(ctx, tx, "ann", 1)
 	}, retryproof.WithMaxAttempts(1)))
 
-	// A recent success makes the next failure look specific to its message.
-	a.must(q.Send(t.Context(), queue.Message{ID: "1", Group: "g"}))
-	a.wantStep("consume:billing", 1)
-
-	a.db.intercept = func(name string, call func() error) error {
+	unconfirmed := func(name string, call func() error) error {
 		if name == "inbox.apply" {
 			return store.Unconfirmed(errBoom)
 		}
 		return call()
 	}
-	a.must(q.Send(t.Context(), queue.Message{ID: "2", Group: "g"}))
+	a.db.intercept = unconfirmed
+	a.must(q.Send(t.Context(), queue.Message{ID: "1", Group: "g"}))
+	_, _ = a.step("consume:billing")
+
+	// A success in between makes the next failure look specific to its message.
+	a.db.intercept = nil
+	a.must(q.Send(t.Context(), queue.Message{ID: "2", Group: "other"}))
+	a.wantStep("consume:billing", 1)
+
+	a.db.intercept = unconfirmed
+	a.clock.Advance(time.Second)
 	_, _ = a.step("consume:billing")
 	a.wantBalance("ann", 1)
 

@@ -10,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 )
@@ -128,14 +129,15 @@ type OutboxConfig struct {
 	Relays int
 
 	// PollInterval is how often an idle process looks for events that other processes have left.
-	// Its own commits wake it immediately. Defaults to 1 second.
+	// Its own commits wake it immediately. Slow queries lengthen the interval, up to 10 seconds.
+	// Defaults to 1 second.
 	PollInterval time.Duration
 
 	// Lease is how long the events of a crashed relay wait for another one. Defaults to 15 seconds.
 	Lease time.Duration
 
 	// MaxAttempts is the number of failed sends after which an event is dead-lettered, provided that
-	// the broker accepts other events. Defaults to 20.
+	// the broker has accepted other events since its first failure. Defaults to 20.
 	MaxAttempts int
 }
 
@@ -153,7 +155,7 @@ func (c OutboxConfig) pollInterval() time.Duration { return cmp.Or(c.PollInterva
 func (c *Client[Tx]) addRelays(to Sender) error {
 	config := c.config.Outbox
 	lease := cmp.Or(config.Lease, 15*time.Second)
-	backlog := new(worker.Signal)
+	backlog, detector := new(worker.Signal), new(poison.Detector)
 	for i := range cmp.Or(config.Relays, 1) {
 		// Only a backlog wakes the additional relays, which would otherwise compete for a few events.
 		wake, idle := &c.wakeRelay, config.pollInterval()
@@ -167,6 +169,7 @@ func (c *Client[Tx]) addRelays(to Sender) error {
 			MaxAttempts: config.MaxAttempts,
 			Wake:        wake,
 			Backlog:     backlog,
+			Poison:      detector,
 			Clock:       c.config.Clock,
 			Rand:        c.config.Rand,
 			Observe:     c.observeEvent,
@@ -176,10 +179,11 @@ func (c *Client[Tx]) addRelays(to Sender) error {
 		}
 
 		c.tasks.Add(worker.Loop{
-			Name: "relay",
-			Step: c.afterSubscribing(relay.RunOnce),
-			Idle: idle,
-			Wake: wake,
+			Name:  "relay",
+			Step:  c.afterSubscribing(relay.RunOnce),
+			Idle:  idle,
+			Polls: true,
+			Wake:  wake,
 		})
 	}
 	return nil

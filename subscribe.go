@@ -88,7 +88,8 @@ func WithMessageID(extract func(Message) (string, error)) SubscribeOption {
 }
 
 // WithMaxAttempts sets the number of deliveries after which a failing message is dead-lettered.
-// The default is 20, which takes about 15 minutes.
+// The default is 20, which takes about 15 minutes. Retries continue beyond that until another
+// message has succeeded, so that an outage dead-letters nothing.
 func WithMaxAttempts(n int) SubscribeOption { return func(s *subscription) { s.maxAttempts = n } }
 
 // WithHandlerTimeout limits the handling of one batch. The default is 80% of the queue's
@@ -184,6 +185,7 @@ func (c *Client[Tx]) addConsumer(name string, s *subscription, consumer *inbox.C
 	}
 	if c.local != nil {
 		loop.Idle, loop.Wake = c.config.Outbox.pollInterval(), c.local.Signal(s.consumer)
+		loop.Polls = true
 	}
 
 	c.consumers[name] = consumer

@@ -229,13 +229,17 @@ func TestSubscribe_PanicGoexitAndTimeoutAreFailures(t *testing.T) {
 		"24s":               func(ctx context.Context, s *subscriber) { _ = s.clock.Sleep(ctx, time.Hour) },
 		"timeout":           func(_ context.Context, s *subscriber) { s.clock.Advance(40 * time.Second) },
 	} {
-		s := newSubscriber(t, nil, retryproof.WithMaxAttempts(1))
+		s := newSubscriber(t, errBoom, retryproof.WithMaxAttempts(2))
+		s.send("a", "bad")
+		_, _ = s.step("consume:billing")
+		s.send("b", "")
+		s.wantStep("consume:billing", 1)
+
+		s.clock.Advance(time.Second)
 		s.onBad = func(ctx context.Context) error {
 			misbehave(ctx, s)
 			return errDown
 		}
-		s.send("a1", "")
-		s.send("a2", "bad")
 
 		var worker sync.WaitGroup
 		worker.Go(func() { s.consume(2) })

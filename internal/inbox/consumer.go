@@ -31,6 +31,7 @@ import (
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
@@ -125,8 +126,8 @@ type Consumer struct {
 	subscribed atomic.Bool
 	stalled    atomic.Bool // a message is running out of attempts, and none has succeeded since
 
-	// lastSuccess, in Unix nanoseconds, distinguishes a poison message from an outage.
-	lastSuccess atomic.Int64
+	poison  poison.Detector // by content digest
+	streaks streaks
 
 	// hung holds the content digests of the messages whose abandoned handlers are still running.
 	hung sync.Map //nolint:forbidigo // empty in the simulator, which abandons no handler

@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 )
@@ -31,9 +32,17 @@ func (c *Consumer) shouldDeadLetter(d queue.Delivery, cause error) bool {
 		return true
 	}
 
-	last := c.lastSuccess.Load()
-	othersSucceed := last != 0 && c.config.Clock.Now().Sub(time.Unix(0, last)) < 2*maxBackoff
-	return othersSucceed && !isOutage(cause)
+	recently := c.config.Clock.Now().Add(-2 * maxBackoff)
+	return !isOutage(cause) && c.poison.IsPoison(c.records.contentDigest(d.Message), recently)
+}
+
+// retryDelay returns the delay after a failed delivery.
+func (c *Consumer) retryDelay(d queue.Delivery, cause error) time.Duration {
+	suspect := d.Attempt < c.config.MaxAttempts && !isOutage(cause) && !errors.Is(cause, ErrUnknownType)
+	if suspect && c.streaks.has(d.Group) {
+		return c.backoff().Min
+	}
+	return c.backoff().After(d.Attempt)
 }
 
 func isPermanent(err error) bool {
@@ -50,9 +59,14 @@ func isOutage(err error) bool {
 	return false
 }
 
-func (c *Consumer) noteSuccess() {
-	c.lastSuccess.Store(c.config.Clock.Now().UnixNano())
+// noteSuccess records that the handler has worked for a message. A duplicate does not run it.
+func (c *Consumer) noteSuccess(began poison.Tick) {
+	c.poison.Succeeded(began, c.config.Clock.Now())
 	c.stalled.Store(false)
+}
+
+func (c *Consumer) noteFailure(d queue.Delivery) {
+	c.poison.Failed(c.records.contentDigest(d.Message), c.config.Clock.Now())
 }
 
 // maxCrashes is the number of consecutive unfinished attempts that make a dead letter. A single one
@@ -141,6 +155,7 @@ func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, cause error
 		return err
 	}
 
+	c.poison.Remove(c.records.contentDigest(d.Message))
 	c.config.Logger.Error("message dead-lettered; fix the cause and redrive it",
 		"id", core.EscapeID(letter.Key), "type", core.EscapeID(d.Type), "position", d.Position, "reason", letter.Reason)
 	c.config.Observe(ObservedDeadLettered, d)

@@ -80,7 +80,11 @@ func (r *round) attempt(ctx context.Context, b *Batch) error {
 	now := r.config.Clock.Now()
 	defer r.held.add(b.Deliveries, r.began, now.Add(r.config.Timeout))()
 
+	began := r.poison.Begin()
 	err := r.applyWithTimeout(ctx, b)
+	if err == nil && slices.Contains(b.First, true) {
+		r.noteSuccess(began)
+	}
 	if err == nil || r.config.Clock.Now().Sub(now) > batchTarget {
 		r.resize(len(b.Deliveries), now)
 	}
@@ -115,18 +119,25 @@ func (r *round) deliver(ctx context.Context, d queue.Delivery) {
 
 func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
 	if late := r.ack(ctx, deliveries...); !late {
-		r.noteSuccess()
+		for _, d := range deliveries {
+			if r.streaks.end(d.Group); d.Attempt > 1 {
+				r.poison.Remove(r.records.contentDigest(d.Message))
+			}
+		}
 		return
 	}
 
 	// A message that is never acknowledged in time would block its group forever.
-	if d := deliveries[0]; len(deliveries) == 1 && r.shouldDeadLetter(d, errLate) {
-		r.report(r.deadLetter(ctx, d, errLate))
+	if d := deliveries[0]; len(deliveries) == 1 {
+		if r.noteFailure(d); r.shouldDeadLetter(d, errLate) {
+			r.report(r.deadLetter(ctx, d, errLate))
+		}
 	}
 }
 
 // fail dead-letters a failed message or schedules its redelivery.
 func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
+	r.noteFailure(d)
 	r.config.Observe(ObservedFailed, d)
 	r.report(fmt.Errorf("inbox: message %s: %w", core.EscapeID(d.ID), cause))
 
@@ -136,12 +147,15 @@ func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
 	if r.shouldDeadLetter(d, cause) {
 		err := r.deadLetter(ctx, d, cause)
 		if err == nil {
+			if d.Group != "" && !isPermanent(cause) {
+				r.streaks.begin(d.Group)
+			}
 			r.ack(ctx, d)
 			return
 		}
 		r.report(err)
 	}
-	r.nack(ctx, d, r.backoff().After(d.Attempt))
+	r.nack(ctx, d, r.retryDelay(d, cause))
 }
 
 // probe looks for evidence that d is a poison message when it blocks all other messages. It handles
@@ -158,8 +172,9 @@ func (r *round) probe(ctx context.Context, d queue.Delivery) {
 
 	// Start at the far end, because bad messages often arrive together.
 	other := behind[len(behind)-1-excess%len(behind)]
-	if !r.isHung(other) && errors.Is(r.applyWithTimeout(ctx, &Batch{Deliveries: []queue.Delivery{other}, DryRun: true}), ErrDryRun) {
-		r.noteSuccess()
+	began, dryRun := r.poison.Begin(), &Batch{Deliveries: []queue.Delivery{other}, DryRun: true}
+	if !r.isHung(other) && errors.Is(r.applyWithTimeout(ctx, dryRun), ErrDryRun) {
+		r.noteSuccess(began)
 	}
 }
 

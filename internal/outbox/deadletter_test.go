@@ -139,12 +139,18 @@ func TestDeadLetter_RequiresRecentSuccess(t *testing.T) {
 	}{{time.Minute - time.Microsecond, 1}, {time.Minute, 0}} {
 		t.Run(c.after.String(), func(t *testing.T) {
 			b := newFixture(t)
-			b.insert("good", "f1")
-			r := b.relay(outbox.Config{MaxAttempts: 1})
-			b.run(r, 1)
+			r := b.relay(outbox.Config{MaxAttempts: 2})
 			b.insert("bad", "e1")
-			b.clock.Advance(c.after)
 			b.queue = func(context.Context, queue.Message) error { return errReset }
+			_, _ = r.RunOnce(context.Background())
+
+			fail := b.queue
+			b.queue = nil
+			b.insert("good", "f1")
+			b.run(r, 1)
+
+			b.queue = fail
+			b.clock.Advance(c.after)
 			_, _ = r.RunOnce(context.Background())
 			b.wantStats(1-c.want, c.want)
 		})

@@ -28,6 +28,7 @@ import (
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 )
@@ -47,8 +48,8 @@ type Config struct {
 	MaxBackoff  time.Duration // defaults to 30 s
 
 	// MaxAttempts is the number of failures after which an event is dead-lettered if other events
-	// are being sent. CodePermanent dead-letters it immediately, and CodeUnavailable is not
-	// counted. Defaults to 20.
+	// have been sent since its first failure. CodePermanent dead-letters it immediately, and
+	// CodeUnavailable is not counted. Defaults to 20.
 	MaxAttempts int
 
 	// DeadLetterAfter is how long an event beyond MaxAttempts is retried while nothing else is sent
@@ -58,6 +59,7 @@ type Config struct {
 
 	Wake    *worker.Signal                   // of the relay's loop; optional
 	Backlog *worker.Signal                   // notified if a claim leaves events for other relays; optional
+	Poison  *poison.Detector                 // shared by the relays of a process; defaults to a new one
 	Observe func(event string, e core.Event) // optional
 	Clock   clock.Clock                      // defaults to the system clock
 	Rand    entropy.Source                   // for the lease token and jitter; defaults to crypto/rand
@@ -81,6 +83,7 @@ func (c Config) withDefaults() Config {
 	c.DeadLetterAfter = cmp.Or(c.DeadLetterAfter, 24*time.Hour)
 	c.Clock = cmp.Or(c.Clock, clock.System())
 	c.Rand = cmp.Or(c.Rand, entropy.System())
+	c.Poison = cmp.Or(c.Poison, new(poison.Detector))
 	if c.Observe == nil {
 		c.Observe = func(string, core.Event) {}
 	}
@@ -114,11 +117,10 @@ type Relay struct {
 	config Config
 	token  string
 
-	mu       sync.Mutex
-	claims   int // makes the token of each claim unique
-	size     int // of the next batch
-	cursor   Cursor
-	lastSent time.Time // distinguishes a poison event from an outage
+	mu     sync.Mutex
+	claims int // makes the token of each claim unique
+	size   int // of the next batch
+	cursor Cursor
 
 	// rejections counts consecutive CodeUnavailable errors per event, so that its backoff grows
 	// although its stored attempts do not.
@@ -197,7 +199,7 @@ func (r *Relay) claim(ctx context.Context, c *ClaimParams) ([]Row, error) {
 // shouldDeadLetter applies Config.MaxAttempts and Config.DeadLetterAfter.
 func (r *Relay) shouldDeadLetter(row Row, cause error) bool {
 	permanent := core.OutcomeOf(cause) == core.NotDone && core.CodeOf(cause) == core.CodePermanent
-	alive := !r.lastSent.IsZero() && r.config.Clock.Now().Sub(r.lastSent) < 2*r.config.MaxBackoff
+	alive := r.config.Poison.IsPoison(row.identity(), r.config.Clock.Now().Add(-2*r.config.MaxBackoff))
 	return permanent || row.Attempts >= r.config.MaxAttempts && (alive || r.failedFor(row.Attempts) >= r.config.DeadLetterAfter)
 }
 

@@ -157,11 +157,14 @@ func (r *Relay) record(ctx context.Context, l *lane, n int, result error) {
 
 func (r *Relay) noteSent(row Row) {
 	r.config.Observe(ObservedSent, row.Event)
+	r.config.Poison.Succeeded(r.config.Poison.Begin(), r.config.Clock.Now())
+	if row.Attempts > 1 {
+		r.config.Poison.Remove(row.identity())
+	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.rejections, row.ID)
-	r.lastSent = r.config.Clock.Now()
 }
 
 // noteFailed schedules a retry or reports a dead letter. specific is false if the error was
@@ -178,7 +181,9 @@ func (r *Relay) noteFailed(row Row, cause error, specific bool) (_ Failure, dead
 		failures += r.countRejection(row.ID)
 	} else {
 		delete(r.rejections, row.ID)
+		r.config.Poison.Failed(row.identity(), r.config.Clock.Now())
 		if specific && r.shouldDeadLetter(row, cause) {
+			r.config.Poison.Remove(row.identity())
 			return f, true
 		}
 	}

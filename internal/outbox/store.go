@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"context"
+	"strconv"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
@@ -23,6 +24,9 @@ type Row struct {
 }
 
 func (r *Row) same(other Row) bool { return r.ID == other.ID && r.Seq == other.Seq }
+
+// identity is equal for rows that are the same.
+func (r *Row) identity() string { return strconv.FormatInt(r.Seq, 10) + " " + r.ID }
 
 // Store holds events until the queue has acknowledged them.
 type Store interface {

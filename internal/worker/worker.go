@@ -34,6 +34,10 @@ type Loop struct {
 	// Idle is the pause after a call that found no work. Defaults to 100 ms.
 	Idle time.Duration
 
+	// Polls lengthens the pause after a slow call that found no work, up to MaxBackoff. On
+	// PostgreSQL, such a call visits every deleted row that an old snapshot keeps from being vacuumed.
+	Polls bool
+
 	// MaxBackoff limits the pause after errors, which doubles from Idle. Defaults to 10 s.
 	MaxBackoff time.Duration
 
@@ -140,11 +144,15 @@ type runner struct {
 // the retry delay of events and messages, during which a failing step also looks idle.
 const quietPeriod = 2 * time.Minute
 
+// pausePerPoll is the ratio of a pause to the empty poll before it; see [Loop.Polls].
+const pausePerPoll = 20
+
 // run calls the step until ctx ends.
 func (c *runner) run(ctx context.Context) {
 	idle, limit := cmp.Or(c.Idle, 100*time.Millisecond), cmp.Or(c.MaxBackoff, 10*time.Second)
 	idleFailures := 0
 	for ctx.Err() == nil {
+		began := c.config.Clock.Now()
 		n, err := c.once()
 		pause := time.Duration(0)
 		// A partial failure causes no pause: one bad message must not slow down the others.
@@ -156,6 +164,9 @@ func (c *runner) run(ctx context.Context) {
 			pause = backoff.Doubling{Min: min(idle, limit), Max: limit}.After(idleFailures)
 		default:
 			idleFailures, pause = 0, idle
+			if c.Polls {
+				pause = max(idle, min(pausePerPoll*c.config.Clock.Now().Sub(began), limit))
+			}
 		}
 		if pause > 0 {
 			jitter := time.Duration(entropy.Fraction(c.config.Rand) * float64(pause) / 4)

@@ -25,7 +25,8 @@ type Key struct {
 	EventID string
 	Channel string
 
-	// Source is the event's producer, from Message.Source. Event IDs are unique only per source.
+	// Source is the scope in which EventID is unique. For a message from any producer, join
+	// Message.Source, Service and Type, as the inbox does.
 	Source string
 
 	// Consumer names the service and subscription that notifies. It may be empty if there is only one.

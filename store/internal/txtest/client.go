@@ -208,10 +208,11 @@ func (s service[T]) subscription(t *testing.T) {
 		return s.insert(ctx, id)
 	}, retryproof.WithMaxAttempts(1)))
 
-	events := []retryproof.Event{{Type: "orphan"}}
+	events := []retryproof.Event{{Type: "orphan", Group: "g"}}
 	for i := range good {
 		events = append(events, retryproof.Event{ID: strconv.Itoa(400 + i), Type: "NULL", Body: awkward})
 	}
+	events[good].Group = "g" // If the orphan is handled last, this one shows that there is no outage.
 	Must(t, s.Client.Transact(t.Context(), func(ctx context.Context, tx T) error {
 		return s.Publish(ctx, tx, events...)
 	}))

@@ -1,0 +1,94 @@
+package retryproof_test
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/store"
+)
+
+// drainFor runs the tasks once per second.
+func (a *app) drainFor(d time.Duration) {
+	for range d / time.Second {
+		a.drain()
+		a.clock.Advance(time.Second)
+	}
+}
+
+func TestSubscribe_OutageAfterSuccessDeadLettersNothing(t *testing.T) {
+	eachQueue(t, func(a *app) {
+		var outage error
+		a.must(a.Subscribe("billing", func(ctx context.Context, tx store.DB, _ retryproof.Message) error {
+			a.must(credit(ctx, tx, "ann", 1))
+			return outage
+		}, retryproof.WithMaxAttempts(3)))
+		a.must(a.publish(nil, retryproof.Event{}))
+		a.drain()
+
+		outage = errBoom
+		a.must(a.publish(nil, append(numbered(3, ""), numbered(3, "g")...)...))
+		a.drainFor(time.Minute)
+		equal(a, "stats in the outage", a.stats(), retryproof.Stats{ConsumerLag: 6})
+	})
+}
+
+func TestSubscribe_DuplicateDoesNotDisproveOutage(t *testing.T) {
+	t.Parallel()
+	s := newSubscriber(t, errBoom, retryproof.WithMaxAttempts(3))
+	s.send("a", "")
+	s.consume(1)
+
+	s.send("b", "bad")
+	for range 5 {
+		s.send("a", "") // succeeds without the handler
+		s.consume(1)
+	}
+	s.want(1, 1, 0)
+}
+
+func TestPublish_OutageAfterSuccessDeadLettersNothing(t *testing.T) {
+	t.Parallel()
+	broker := new(sender)
+	a := newApp(t, broker.use, func(c *retryproof.Config) { c.Outbox.MaxAttempts = 3 })
+	a.must(a.publish(nil, retryproof.Event{}))
+	a.drain()
+
+	broker.err = errBoom
+	a.must(a.publish(nil, numbered(5, "")...))
+	a.drainFor(time.Minute)
+	equal(t, "dead letters", a.stats().OutboxDeadLetters, 0)
+}
+
+// Forty full backoffs, one after the other, would take more than nine hours.
+func TestSubscribe_RunOfPoisonInOneGroupBacksOffOnce(t *testing.T) {
+	t.Parallel()
+	s := newQueueApp(t, func(*queue.Features) {})
+	s.must(s.Subscribe("billing", func(ctx context.Context, tx store.DB, m retryproof.Message) error {
+		if n, _ := strconv.Atoi(strings.TrimPrefix(m.ID, "g")); n < 40 || n == 60 {
+			return errBoom
+		}
+		return credit(ctx, tx, "ann", 1)
+	}))
+	s.must(s.publish(nil, numbered(100, "g")...))
+	s.wantStep("relay", 64)
+	s.wantStep("relay", 36)
+
+	var waited time.Duration
+	for len(s.queue.delays) < 40*19+3 {
+		before := len(s.queue.delays)
+		_, _ = s.step("consume:billing")
+		if len(s.queue.delays) > before {
+			waited += s.queue.delays[before]
+			s.clock.Advance(s.queue.delays[before])
+		}
+	}
+	s.want(20, 40, 40)
+	s.atMost("minutes", int64(waited/time.Minute), 27)
+	equal(t, "delays after a success", fmt.Sprint(s.queue.delays[40*19:]), "[1s 2s 4s]")
+}
