@@ -26,6 +26,14 @@ var setups = map[string]setup{
 
 	"embedded": {"kill,restore", func(d *deployment) { startSingle(d, d.t.TempDir(), "") }},
 
+	"events-database":      {"", eventsViaDatabase},
+	"events-nats":          {"", eventsViaNATS},
+	"events-nats-cluster":  {"", eventsViaNATSCluster},
+	"events-kafka":         {"", eventsViaKafka},
+	"events-kafka-cluster": {"", eventsViaKafkaCluster},
+	"events-rabbitmq":      {"", eventsViaRabbitMQ},
+	"events-sns":           {"", eventsViaSNS},
+
 	"small-disk": {"", func(d *deployment) { startSingle(d, d.smallDisk(), "") }},
 
 	"postgres": {"kill+db-black-hole", func(d *deployment) {

@@ -3,6 +3,7 @@
     python scripts/awslocal.py [--host=127.0.0.1] PORT [JOURNAL]
 
 - Requests are serialized, because a moto rollback also discards concurrent writes.
+- SQS long polls wait outside that lock.
 - Conditions are checked before the first write, which avoids moto's copy of the whole table.
 - Transactions are deduplicated by ClientRequestToken.
 - For speed, a query scans only its partition and items are serialized in one step.
@@ -17,6 +18,7 @@ import logging
 import os
 import re
 import threading
+import time
 import types
 
 from moto.dynamodb import models, responses
@@ -105,6 +107,8 @@ class SerialApp:
             self.journal = open(journal, "ab", buffering=0)
 
     def __call__(self, environ, start):
+        if environ.get("HTTP_X_AMZ_TARGET") == "AmazonSQS.ReceiveMessage":
+            return self.long_poll(environ, start)
         with self.lock:
             target = environ.get("HTTP_X_AMZ_TARGET", "")
             if self.journal and not READS.search(target.encode()):
@@ -113,6 +117,20 @@ class SerialApp:
                 headers = {"X-Amz-Target": target, "Authorization": environ.get("HTTP_AUTHORIZATION", ""), "Content-Type": environ.get("CONTENT_TYPE", "")}
                 self.journal.write(json.dumps([headers, base64.b64encode(body).decode()]).encode() + b"\n")
             return list(self.app(environ, start))
+
+    def long_poll(self, environ, start):
+        """Repeat a short poll, so that waiting for messages does not block the senders."""
+        request = json.loads(environ["wsgi.input"].read(int(environ["CONTENT_LENGTH"])))
+        deadline = time.monotonic() + request.pop("WaitTimeSeconds", 0)
+        body, heads = json.dumps(request).encode(), []
+        while True:
+            short = {**environ, "wsgi.input": io.BytesIO(body), "CONTENT_LENGTH": str(len(body))}
+            with self.lock:
+                response = b"".join(self.app(short, lambda *head: heads.append(head)))
+            if b"ReceiptHandle" in response or not heads[-1][0].startswith("200") or time.monotonic() >= deadline:
+                start(*heads[-1])
+                return [response]
+            time.sleep(0.5)
 
 
 if __name__ == "__main__":

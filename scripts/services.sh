@@ -457,7 +457,7 @@ export HOME='$home' ERL_EPMD_ADDRESS=127.0.0.1 ERL_EPMD_PORT=$epmd RUNNING_UNDER
   RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS='-kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none'
 setsid '$rabbitmq' >>log 2>&1 </dev/null &
 echo "\$!" >pid
-for ((i = 0; i < 600; i++)); do
+for ((i = 0; i < 3000; i++)); do
   if (exec 3<>/dev/tcp/127.0.0.1/$amqp) 2>/dev/null; then exit 0; fi
   kill -0 "\$(<pid)" || exit 1
   sleep 0.1
@@ -485,7 +485,7 @@ if [[ -f pid ]]; then
 fi
 setsid $2 >>log 2>&1 </dev/null &
 echo "\$!" >pid
-for ((i = 0; i < 600; i++)); do
+for ((i = 0; i < 3000; i++)); do
   if (exec 3<>/dev/tcp/127.0.0.1/$port) 2>/dev/null; then exit 0; fi
   kill -0 "\$(<pid)" || exit 1
   sleep 0.1
