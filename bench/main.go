@@ -11,15 +11,26 @@ import (
 	"os"
 	"os/signal"
 	"regexp"
+	"runtime"
 	"slices"
+	"strings"
 	"time"
 )
 
 type options struct {
 	postgres, nats, kafka   string
-	binary, only, out       string
+	binary, only, out, note string
 	rounds, events, backlog int
 	duration, latency       time.Duration
+}
+
+func (o options) command() string {
+	return fmt.Sprintf("bench/run.sh -only '%s' -rounds %d -events %d -backlog %d -duration %v -latency %v",
+		o.only, o.rounds, o.events, o.backlog, o.duration, o.latency)
+}
+
+func (o options) conditions() string {
+	return strings.TrimSpace(fmt.Sprintf("%d cores, %s. %s", runtime.NumCPU(), runtime.Version(), o.note))
 }
 
 // scenario is one workload. The other contenders are compared with the first.
@@ -47,7 +58,8 @@ func main() {
 	}
 	flag.StringVar(&o.binary, "retryproof", "retryproof", "path of the retryproof binary")
 	flag.StringVar(&o.only, "only", "", "run only the scenarios whose name matches this regular expression")
-	flag.StringVar(&o.out, "out", "results", "write the report to this path with .md and .svg appended")
+	flag.StringVar(&o.out, "out", "results", "update the report at this path with .md, .svg and .json appended")
+	flag.StringVar(&o.note, "note", "", "describe the machine and its load in the report")
 	flag.IntVar(&o.rounds, "rounds", 3, "trials per contender")
 	flag.IntVar(&o.events, "events", 4000, "events per throughput trial")
 	flag.IntVar(&o.backlog, "backlog", 1_000_000, "waiting events in the backlog scenario")
@@ -81,14 +93,21 @@ func run(o options) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 
+	saved, err := loadResults(o.out + ".json")
+	if err != nil {
+		return err
+	}
+
 	var errs []error
-	for i, s := range selected {
-		errs = append(errs, s.measure(ctx, o), writeReport(o, selected[:i+1]))
+	for _, s := range selected {
+		errs = append(errs, s.measure(ctx, o))
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
+		saved.record(s, o)
+		errs = append(errs, writeReport(o.out, saved))
 	}
-	fmt.Print(table(o, selected))
+	fmt.Print(table(selected))
 	return errors.Join(errs...)
 }
 

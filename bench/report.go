@@ -1,20 +1,45 @@
 package main
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"html"
 	"os"
-	"runtime"
+	"path/filepath"
 	"slices"
 	"strings"
 )
 
-func writeReport(o options, done []scenario) error {
+func writeReport(out string, r results) error {
+	raw, err := json.Marshal(r)
 	return errors.Join(
-		os.WriteFile(o.out+".md", []byte(table(o, done)), 0o644),
-		os.WriteFile(o.out+".svg", []byte(chart(done)), 0o644),
+		err,
+		os.WriteFile(out+".json", append(raw, '\n'), 0o644),
+		os.WriteFile(out+".md", []byte(report(out, r)), 0o644),
+		os.WriteFile(out+".svg", []byte(chart(r.scenarios())), 0o644),
 	)
+}
+
+func report(out string, r results) string {
+	var b strings.Builder
+	done := r.scenarios()
+	fmt.Fprintf(&b, "# Benchmark results\n\n![The medians of the table below](%s.svg)\n\n", filepath.Base(out))
+	b.WriteString(table(done))
+
+	b.WriteString("\n## Commands and conditions\n")
+	conditions := ""
+	for i, s := range done {
+		run := r[s.name]
+		if run.Conditions != conditions {
+			conditions = run.Conditions
+			fmt.Fprintf(&b, "\n%s\n\n", conditions)
+		}
+		if !slices.ContainsFunc(done[:i], func(o scenario) bool { return r[o.name].Command == run.Command }) {
+			fmt.Fprintf(&b, "- `%s`\n", run.Command)
+		}
+	}
+	return b.String()
 }
 
 // values returns a contender's results in one unit, by round.
@@ -51,11 +76,8 @@ func ratio(first, c *contender, unit int) string {
 	return fmt.Sprintf("%.2f", median(ratios))
 }
 
-func table(o options, done []scenario) string {
+func table(done []scenario) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "# Benchmark results\n\n%d cores, %s. Reproduce with\n", runtime.NumCPU(), runtime.Version())
-	fmt.Fprintf(&b, "`bench/run.sh -rounds %d -events %d -backlog %d -duration %v -latency %v`.\n\n",
-		o.rounds, o.events, o.backlog, o.duration, o.latency)
 	b.WriteString("| Scenario | Contender | Median | Range | First ÷ this |\n|---|---|--:|--:|--:|\n")
 
 	for _, s := range done {

@@ -80,7 +80,11 @@ func retryproofPipeline(t *trial, b broker) (publishFunc, error) {
 		t.cleanup(func() { q.Close() })
 		config.Queue = q
 	case viaKafka:
-		q, err := kafka.Open(t.ctx, t.kafka, kafka.Config{Topic: t.name, Partitions: kafkaPartitions}, t.kafkaDialer().option())
+		// A topic that the driver creates would sync every write, unlike those of the other contenders.
+		if err := t.createTopic(kafkaPartitions); err != nil {
+			return nil, err
+		}
+		q, err := kafka.Open(t.ctx, t.kafka, kafka.Config{Topic: t.name}, t.kafkaDialer().option())
 		if err != nil {
 			return nil, err
 		}

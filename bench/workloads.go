@@ -89,7 +89,10 @@ func publishAll(publish publishFunc, n, groups int) error {
 	return nil
 }
 
-// eventWorkload warms a pipeline up with event 0, measures it, and verifies the order within groups.
+// warmUpEvents is enough to open connections, prepare statements and write to most partitions.
+const warmUpEvents = 64
+
+// eventWorkload warms a pipeline up, measures it, and verifies the order within groups.
 func eventWorkload(b broker, start pipeline, ordered bool, measure func(*trial, publishFunc) (float64, error)) workload {
 	return func(t *trial) ([]float64, error) {
 		if b == viaNATS && t.nats == "" || b == viaKafka && t.kafka == "" {
@@ -99,10 +102,12 @@ func eventWorkload(b broker, start pipeline, ordered bool, measure func(*trial, 
 		if err != nil {
 			return nil, err
 		}
-		if err := publish(event{Group: "g0"}); err != nil {
-			return nil, err
+		for i := range int64(warmUpEvents) {
+			if err := publish(event{i - warmUpEvents, fmt.Sprint("w", i)}); err != nil {
+				return nil, err
+			}
 		}
-		if err := t.awaitApplied(1); err != nil {
+		if err := t.awaitApplied(warmUpEvents); err != nil {
 			return nil, err
 		}
 
@@ -129,7 +134,7 @@ func throughput(groups int) func(*trial, publishFunc) (float64, error) {
 		if err := publishAll(publish, t.events, groups); err != nil {
 			return 0, err
 		}
-		if err := t.awaitApplied(int64(t.events) + 1); err != nil {
+		if err := t.awaitApplied(int64(t.events) + warmUpEvents); err != nil {
 			return 0, err
 		}
 
@@ -151,11 +156,11 @@ func idleLatency(t *trial, publish publishFunc) (float64, error) {
 		if err := publish(event{int64(len(began)), fmt.Sprint("g", len(began))}); err != nil {
 			return 0, err
 		}
-		if err := t.sleep(50*time.Millisecond + rand.N(150*time.Millisecond)); err != nil {
+		if err := t.sleep(30*time.Millisecond + rand.N(60*time.Millisecond)); err != nil {
 			return 0, err
 		}
 	}
-	if err := t.awaitApplied(int64(len(began)) + 1); err != nil {
+	if err := t.awaitApplied(int64(len(began)) + warmUpEvents); err != nil {
 		return 0, err
 	}
 

@@ -1,0 +1,58 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+)
+
+// results holds the raw measurements by scenario. They are stored beside the report, so that a run
+// with -only replaces just its own scenarios.
+type results map[string]result
+
+type result struct {
+	Command    string                 `json:"command"`
+	Conditions string                 `json:"conditions"`
+	Rounds     map[string][][]float64 `json:"rounds"` // by contender; a failed one is absent
+}
+
+func loadResults(path string) (results, error) {
+	saved := results{}
+	data, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return saved, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(data, &saved)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w; delete it to start a new report", path, err)
+	}
+	return saved, nil
+}
+
+func (r results) record(s scenario, o options) {
+	rounds := map[string][][]float64{}
+	for _, c := range s.contenders {
+		if c.err == nil {
+			rounds[c.name] = c.rounds
+		}
+	}
+	r[s.name] = result{Command: o.command(), Conditions: o.conditions(), Rounds: rounds}
+}
+
+// scenarios returns the scenarios that have results, with their contenders' rounds filled in.
+func (r results) scenarios() []scenario {
+	done := slices.DeleteFunc(scenarios(), func(s scenario) bool { return r[s.name].Rounds == nil })
+	for _, s := range done {
+		for _, c := range s.contenders {
+			if c.rounds = r[s.name].Rounds[c.name]; c.rounds == nil {
+				c.err = errors.New("failed")
+			}
+		}
+	}
+	return done
+}
