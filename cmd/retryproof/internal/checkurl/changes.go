@@ -196,16 +196,18 @@ func (t *trial) significant(v variant, first, got response) bool {
 
 // reuseKeyConcurrently catches a server that compares fingerprints only with finished requests.
 func reuseKeyConcurrently(ctx context.Context, t *trial, v variant) error {
-	r := t.request()
-	both, err := t.together(ctx, []request{r, v.apply(r)})
-	if err != nil {
-		return err
-	}
+	for range 3 { // a busy server may not overlap them every time
+		r := t.request()
+		both, err := t.together(ctx, []request{r, v.apply(r)})
+		if err != nil {
+			return err
+		}
 
-	a, b := both[0], both[1]
-	if a.accepted() && b.accepted() {
-		return violation(notExecuted, "two simultaneous requests with one key and a different %s both succeeded: "+
-			"%s and %s", v.name, a, b)
+		if a, b := both[0], both[1]; a.accepted() && b.accepted() {
+			return violation(notExecuted,
+				"two simultaneous requests with one key and a different %s both succeeded: %s and %s",
+				v.name, a, b)
+		}
 	}
 
 	return t.reset(ctx)

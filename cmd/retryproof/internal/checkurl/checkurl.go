@@ -175,7 +175,7 @@ func (p *prober) selects(e experiment) bool {
 // missing returns the reason why an experiment will not run, or nil.
 func (p *prober) missing(e experiment) *gap {
 	if !p.selects(e) {
-		return &gap{What: "not selected", Flag: "--only " + e.Code}
+		return &gap{What: notSelected, Flag: "--only " + e.Code}
 	}
 	if e.needs == nil {
 		return nil

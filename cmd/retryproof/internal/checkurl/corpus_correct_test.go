@@ -15,7 +15,7 @@ import (
 // correctServers follow different conventions. They get no flag that describes a convention,
 // unless HTTP gives a client no way to recognize it.
 var correctServers = []server{
-	{name: "follows the IETF draft", args: []string{"--lifetime", "24h"}},
+	{name: "follows the IETF draft", args: []string{"--lifetime", "2m"}},
 	{name: "has no counter", counter: []string{}},
 	{name: "blocks duplicates", change: func(s *shop) { s.running = s.waitAndRetry }},
 	{name: "returns 423 while running", change: whileRunning(failure(423, "locked"))},
@@ -85,6 +85,9 @@ var correctServers = []server{
 			s.forget(func(e *entry) bool { return !e.done() && since(e.created) > 5*time.Second })
 			s.deduplicate(c)
 		}
+	}},
+	{name: "is killed slowly", args: []string{"--only", "server-killed"}, change: func(s *shop) {
+		s.killDelay = 1530 * time.Millisecond
 	}},
 	{name: "limits the request rate", change: func(s *shop) {
 		var n atomic.Int64
@@ -319,6 +322,10 @@ var undecidableServers = []server{
 	{name: "counts occasional traffic", finding: "counter", counter: countURL, change: func(s *shop) {
 		began := now()
 		countWith(func(n int) int { return n + int(since(began)/(4*time.Second)) })(s)
+	}},
+	{name: "counts rare traffic", counter: countURL, change: func(s *shop) {
+		began := now()
+		countWith(func(n int) int { return n + int(since(began)/(13*time.Second)) })(s)
 	}},
 	{name: "counts one foreign order", finding: "not reproduced", counter: countURL,
 		change: countWith(func(n int) int { return n + min(n/8, 1) })},

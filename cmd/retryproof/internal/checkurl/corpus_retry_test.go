@@ -243,6 +243,9 @@ var retryBugs = []server{
 	{name: "stays locked after a crash", finding: "server-killed", change: func(s *shop) {
 		s.restart = func() {}
 	}},
+	{name: "stays locked after a slow kill", finding: "server-killed", change: func(s *shop) {
+		s.restart, s.killDelay = func() {}, 1530*time.Millisecond
+	}},
 
 	{name: "expires keys within seconds", finding: "late-retry", change: func(s *shop) {
 		expireAfter(s, 300*time.Millisecond)
@@ -256,8 +259,8 @@ var retryBugs = []server{
 	{
 		name:    "expires keys with their responses",
 		finding: "retry-horizon",
-		change:  func(s *shop) { expireAfter(s, 24*time.Hour) },
-		args:    []string{"--lifetime", "24h"},
+		change:  func(s *shop) { expireAfter(s, 20*time.Second) },
+		args:    []string{"--lifetime", "20s"},
 	},
 }
 

@@ -178,11 +178,15 @@ func TestCorpus_CorrectServersPass(t *testing.T) {
 	})
 }
 
-// The finding of these servers is a part of the reason.
+// The finding of these servers is a part of the reason. It is empty if the disturbance may fall
+// between experiments, so that a pass is correct too.
 func TestCorpus_UnreliableEvidenceIsInconclusive(t *testing.T) {
 	t.Parallel()
 	each(t, undecidableServers, func(t *testing.T, s server, counter []string) {
 		r := s.check(t, counter...)
+		if s.finding == "" && r.Outcome == outcomePass {
+			return
+		}
 		if r.Outcome != outcomeInconclusive || !strings.Contains(text(r), s.finding) {
 			t.Errorf("%q: got %s, want inconclusive with %q\n%s", counter, r.Outcome, s.finding, text(r))
 		}

@@ -38,6 +38,7 @@ const (
 type counter struct {
 	kind counterKind
 	step float64       // the change that one request causes, such as 2 for double-entry rows
+	idle time.Duration // how long it has been watched for other traffic
 	lag  time.Duration // the longest delay seen between a response and its side effect
 }
 

@@ -109,9 +109,8 @@ func isExcess(err error) bool {
 }
 
 func serverKilled(ctx context.Context, t *trial) error {
-	patience := cmp.Or(t.Wait, defaultCrashWait)
+	interrupted := false
 	for _, m := range t.moments(0.2, 0.5, 0.8) {
-		when := "a restart " + m.name
 		r := t.request()
 		t.expect(r)
 
@@ -131,24 +130,69 @@ func serverKilled(ctx context.Context, t *trial) error {
 			return err
 		}
 
-		got, err := t.retry(ctx, r, patience)
-		if err != nil {
-			return err
-		}
-		if got.outcome == failed && !first.ok() {
-			return fmt.Errorf("%v after %s, the retry still returned %s: "+
-				"if the server needs longer, raise --wait; if it needs an operator, use --skip server-killed",
-				patience, when, got)
-		}
-		if !got.ok() {
-			return violation(neverLearns, "%v after %s, the retry returned %s (if a lease lasts longer, raise --wait)",
-				patience, when, got)
-		}
-
-		if err := t.agree(ctx, r, []response{first, got}, when, t.wait()); err != nil {
+		interrupted = interrupted || !first.ok()
+		if err := retryAfterRestart(ctx, t, r, first, "a restart "+m.name); err != nil {
 			return err
 		}
 	}
 
+	// The command may take longer to kill the server than a request takes to finish.
+	for round := 0; round < 2 && !interrupted; round++ {
+		r, last, err := restartUnderLoad(ctx, t)
+		if err != nil {
+			return err
+		}
+
+		interrupted = !last.ok()
+		if err := retryAfterRestart(ctx, t, r, last, "a restart during a series of requests"); err != nil {
+			return err
+		}
+	}
+
+	if !interrupted {
+		t.gaps = append(t.gaps, gap{What: "no restart interrupted a request", Flag: "--restart with kill -9"})
+	}
+
 	return nil
+}
+
+// restartUnderLoad sends new requests one after another while --restart runs, until one fails. It
+// returns the last one.
+func restartUnderLoad(ctx context.Context, t *trial) (r request, last response, err error) {
+	const maxSeries = 100
+
+	restarted := make(chan error, 1)
+	go func() { restarted <- t.command(ctx, "--restart", t.Restart) }()
+
+	for sent := 1; ; sent++ {
+		r = t.request()
+		last, err = t.send(ctx, r, delivery{})
+		if err != nil || !last.ok() || len(restarted) > 0 || sent == maxSeries {
+			t.expect(r)
+			return r, last, cmp.Or(<-restarted, err)
+		}
+
+		if t.counter.kind == byTotal { // other counters see only the requests that are watched
+			t.want++
+		}
+	}
+}
+
+// retryAfterRestart verifies that a request takes effect once, whatever its first attempt returned.
+func retryAfterRestart(ctx context.Context, t *trial, r request, first response, when string) error {
+	patience := cmp.Or(t.Wait, defaultCrashWait)
+	got, err := t.retry(ctx, r, patience)
+	switch {
+	case err != nil:
+		return err
+	case got.outcome == failed && !first.ok():
+		return fmt.Errorf("%v after %s, the retry still returned %s: "+
+			"if the server needs longer, raise --wait; if it needs an operator, use --skip server-killed",
+			patience, when, got)
+	case !got.ok():
+		return violation(neverLearns, "after %s, the retry returned %s (if a lease exceeds %v, raise --wait)",
+			when, got, patience)
+	}
+
+	return t.agree(ctx, r, []response{first, got}, when, t.wait())
 }

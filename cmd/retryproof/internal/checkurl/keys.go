@@ -34,7 +34,9 @@ func (r request) withoutKey() request {
 
 // collide sends two new requests whose keys a server might confuse. If the first is accepted and
 // the second is not executed, it describes the second response.
-func collide(ctx context.Context, t *trial, a, b request, when string) (accepted bool, collision string, err error) {
+func collide(
+	ctx context.Context, t *trial, a, b request, when string,
+) (accepted bool, collision string, err error) {
 	first, err := t.attempt(ctx, a, when)
 	if err != nil || !first.accepted() {
 		return false, "", err
@@ -123,7 +125,9 @@ func keyCase(ctx context.Context, t *trial) error {
 	// Not a UUID, since those are equal in either case.
 	key := "key" + strings.ReplaceAll(uuid.NewString(), "-", "")[:24]
 	a, b := t.request().withKey(key), t.request().withKey(strings.ToUpper(key))
-	if got, err := t.attempt(ctx, t.request().withKey("X"+b.key[1:]), "an uppercase key"); err != nil || !got.accepted() {
+
+	got, err := t.attempt(ctx, t.request().withKey("X"+b.key[1:]), "an uppercase key")
+	if err != nil || !got.accepted() {
 		return err
 	}
 	if err := t.reset(ctx); err != nil {

@@ -25,6 +25,9 @@ const (
 // errNotRun is the result of the experiments after the run has stopped.
 var errNotRun = errors.New("not run")
 
+// notSelected is the reason for experiments that --only or --skip excludes.
+const notSelected = "not selected"
+
 // gap is something that was not tested.
 type gap struct {
 	Code string `json:"code,omitempty"`
@@ -186,8 +189,16 @@ func (r *report) print(out cli.Output, format string) error {
 	}
 
 	fmt.Fprintln(w, "\nnot tested:")
+	var unselected []string
 	for _, g := range r.NotTested {
+		if g.What == notSelected {
+			unselected = append(unselected, g.Code)
+			continue
+		}
 		fmt.Fprintf(w, "  %-16s %s\n", cmp.Or(g.Code, "all"), clip.Line(g.String()))
+	}
+	if len(unselected) > 0 {
+		fmt.Fprintf(w, "  %-16s use --only %s\n", notSelected, strings.Join(unselected, ","))
 	}
 	if len(r.NotTested) == 0 {
 		fmt.Fprintln(w, "  nothing")

@@ -99,7 +99,9 @@ func (p *prober) fraction(f float64) time.Duration { return time.Duration(f * fl
 
 // agree retries a request that has been sent several times, and verifies that every success
 // reported the same result and that it had one side effect.
-func (t *trial) agree(ctx context.Context, r request, earlier []response, when string, patience time.Duration) error {
+func (t *trial) agree(
+	ctx context.Context, r request, earlier []response, when string, patience time.Duration,
+) error {
 	last, err := t.resolve(ctx, r, "the retry after "+when, patience)
 	if err != nil {
 		return err
@@ -261,7 +263,8 @@ func lostResponse(ctx context.Context, t *trial) error {
 	}
 
 	if t.Body != "" {
-		if err := interrupt(ctx, t, delivery{truncate: true}, "a disconnect in the middle of the body", true); err != nil {
+		const when = "a disconnect in the middle of the body"
+		if err := interrupt(ctx, t, delivery{truncate: true}, when, true); err != nil {
 			return err
 		}
 	}
@@ -302,8 +305,8 @@ func interrupt(ctx context.Context, t *trial, how delivery, when string, later b
 	return t.agree(ctx, r, []response{got}, when, t.wait())
 }
 
-// equivalent retries a request in a form that differs in nothing the customer chose. If the server
-// rejects that, the client at least learns that something is wrong, so severe is optional.
+// equivalent retries a request in a form that differs in nothing the customer chose. A rejection is
+// an error if severe is set, and otherwise a warning.
 func equivalent(ctx context.Context, t *trial, change func(request) request, when string, severe bool) error {
 	r := t.request()
 	first, err := t.create(ctx, r)

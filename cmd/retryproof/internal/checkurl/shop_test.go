@@ -27,8 +27,9 @@ type shop struct {
 	execute     func(*call, *entry)
 	render      func(order) reply
 
-	list    func(*call, []order)
-	restart func() // runs after the requests in flight have been aborted
+	list      func(*call, []order)
+	killDelay time.Duration // how long the restart command takes to act
+	restart   func()        // runs after the requests in flight have been aborted
 
 	mu      sync.Mutex // never held during a pause
 	orders  []order
@@ -330,12 +331,13 @@ func (s *shop) waitAndRetry(c *call, _ *entry) {
 }
 
 // shell implements the commands of the fault flags.
-func (s *shop) shell(_ context.Context, command string, _ io.Writer) error {
+func (s *shop) shell(ctx context.Context, command string, _ io.Writer) error {
 	if command != "restart" {
 		s.locked(func() { s.down = command == "outage" })
 		return nil
 	}
 
+	_ = sleep(ctx, s.killDelay)
 	s.locked(func() {
 		s.kill()
 		s.alive, s.kill = context.WithCancel(context.Background())

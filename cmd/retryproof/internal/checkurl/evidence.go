@@ -1,0 +1,174 @@
+package checkurl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// This file decides whether an observation is the server's fault.
+
+// maxRuns is how often an experiment runs to reproduce a miscount.
+const maxRuns = 4
+
+// try runs an experiment. Before it blames the server for a miscount, it verifies the counter,
+// and reproduces the miscount if other traffic or a delay could explain it.
+func (p *prober) try(ctx context.Context, e experiment) (*trial, error) {
+	var suspects []*miscount
+	for run := 1; ; run++ {
+		t := &trial{prober: p, patient: suspects != nil}
+		began := now()
+		err := t.run(ctx, e)
+
+		var m *miscount
+		if !errors.As(err, &m) {
+			if err != nil || suspects == nil {
+				return t, t.confirm(ctx, err)
+			}
+		} else {
+			took := since(began)
+			if err := p.checkCounter(ctx, m, took); err != nil {
+				return t, err
+			}
+
+			attributed := m.excess() && p.counter.kind != byTotal
+			if attributed || m.reproduces(suspects) {
+				return t, m.finding()
+			}
+			suspects = append(suspects, m)
+		}
+
+		if run == maxRuns || since(began) > 10*time.Minute {
+			return t, fmt.Errorf("%s, but this was not reproduced: %s", suspects[0].Error(), counterHint)
+		}
+	}
+}
+
+// reproduces reports whether m repeats earlier miscounts. Other traffic strikes at random steps, so
+// it takes one at the same step, or two at any.
+func (m *miscount) reproduces(earlier []*miscount) bool {
+	alike := 0
+	for _, e := range earlier {
+		if e.excess() != m.excess() {
+			continue
+		}
+		if alike++; alike == 2 || e.when == m.when {
+			return true
+		}
+	}
+	return false
+}
+
+func (m *miscount) finding() error {
+	if m.excess() {
+		return violation(paidTwice, "%v", m)
+	}
+	return violation(notExecuted, "%v", m)
+}
+
+func (t *trial) run(ctx context.Context, e experiment) error {
+	if err := t.reset(ctx); err != nil {
+		return err
+	}
+	if err := e.run(ctx, t); err != nil {
+		return err
+	}
+	return t.finish(ctx)
+}
+
+// confirm checks a finding that is based on responses. A failed retry proves nothing if ordinary
+// requests fail too, for example because a token has expired.
+func (t *trial) confirm(ctx context.Context, err error) error {
+	var f *finding
+	if !errors.As(err, &f) {
+		return err
+	}
+
+	if made, more, err := t.excess(ctx); err == nil && more {
+		f.observed += fmt.Sprintf("; side effects: %.4g, expected %d", made, t.want)
+		if f.impact != "" {
+			f.impact = paidTwice
+		}
+	}
+	if f.impact != neverLearns {
+		return f
+	}
+
+	got, err := t.retry(ctx, t.request(), t.shortWait())
+	if err != nil {
+		return err
+	}
+	if !got.ok() {
+		return fatalf("an ordinary request returned %s: %s", got, t.hint(got))
+	}
+
+	return f
+}
+
+// checkCounter verifies that the counter is idle without requests, and counts an ordinary one.
+func (p *prober) checkCounter(ctx context.Context, m *miscount, took time.Duration) error {
+	unreliable := func(problem string) error {
+		return fatalf("%s, but the counter %s: %s", m.Error(), problem, counterHint)
+	}
+
+	t := &trial{prober: p}
+	if err := t.reset(ctx); err != nil {
+		return err
+	}
+	if p.counter.kind == byTotal {
+		// Traffic that disturbed a trial is likely to recur within a few times its duration.
+		watch := time.Second
+		if m.excess() {
+			watch = max(watch, min(max(3*took, 10*time.Second), 2*time.Minute)-p.counter.idle)
+		}
+
+		p.counter.idle += watch
+		if err := sleep(ctx, watch); err != nil {
+			return err
+		}
+		if err := t.verify(ctx, ""); errors.As(err, new(*miscount)) {
+			return unreliable("also changes while the checker is idle")
+		}
+	}
+
+	before, err := p.read(ctx, p.sample.unique)
+	if err != nil {
+		return err
+	}
+	if err := t.finish(ctx); errors.As(err, new(*miscount)) {
+		return unreliable("is also wrong for an ordinary request")
+	} else if err != nil {
+		return err
+	}
+
+	if p.counter.kind != byRecord || m.excess() {
+		return nil
+	}
+
+	// A record that is missing from a full page may be on another, unless this one has the newest.
+	after, err := p.read(ctx, "")
+	if err == nil && after.total <= before.total && !t.listsNewest(after.records) {
+		return unreliable("has stopped growing")
+	}
+
+	return err
+}
+
+// listsNewest reports whether this trial's record is at either end of a page that is long enough
+// for an experiment's recent records.
+func (t *trial) listsNewest(records []string) bool {
+	const minPage = 10
+	if len(records) < minPage {
+		return false
+	}
+
+	ends := reading{records: []string{records[0], records[len(records)-1]}}
+	for unique := range t.seen { // order: independent
+		if ends.containing(unique) > 0 {
+			return true
+		}
+	}
+
+	return false
+}
