@@ -40,7 +40,8 @@ type Config struct {
 //	GET  unknown.json?name=&contains=&after=&limit=  (also conflicts, dead-letters and actions)
 //	POST actions.json                                (a Command; returns a Page of Action)
 //
-// Cross-origin POST requests are rejected, so cookies and Basic authentication are safe to use.
+// Cross-origin POST requests are rejected, and an Access-Control-Allow-Origin header from earlier
+// middleware is removed, so cookies and Basic authentication are safe to use.
 func (a *Admin) Handler(config Config) (http.Handler, error) {
 	if config.Authorize == nil {
 		return nil, invalid("admin: Config.Authorize is required, because the console shows and changes stored requests")
@@ -62,6 +63,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Referrer-Policy", "same-origin")
 	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Del("Access-Control-Allow-Origin") // set by the application's CORS middleware
 
 	actor, err := h.authorize(r)
 	if err != nil {

@@ -45,6 +45,20 @@ func send(h http.Handler, request, body string, headers ...string) *httptest.Res
 	return w
 }
 
+// CORS middleware that allows every origin is common, and would let any site read stored requests.
+func TestHandler_OverridesCORS(t *testing.T) {
+	t.Parallel()
+	console := must(newShop(t).Handler(admin.Config{Authorize: as("olga", nil)}))
+	cors := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Access-Control-Allow-Origin", r.Header.Get("Origin"))
+		console.ServeHTTP(w, r)
+	})
+
+	w := send(cors, "GET /unknown.json", "", "Origin", "https://other.example")
+	equal(t, "status", w.Code, http.StatusOK)
+	equal(t, "allowed origin", w.Header().Get("Access-Control-Allow-Origin"), "")
+}
+
 func TestHandler_RequiresAuthorization(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
