@@ -9,7 +9,8 @@
 #   docker compose -f deploy/compose-regions.yml kill r1 r1-postgres
 #   docker compose -f deploy/compose-regions.yml exec r2-postgres pg_ctl promote
 #
-# See docs/guides/failover.md for automatic failover with Patroni. No real card is charged.
+# Both serve every merchant. They could forward to a home Region only if their URLs used https.
+# See docs/guides/regions.md, and failover.md for automatic failover. No real card is charged.
 services:
   processor:
     image: retryproof
@@ -39,20 +40,38 @@ services:
     healthcheck: *healthcheck
     depends_on: {r1-postgres: {condition: service_healthy}}
 
+  # These run once, to create the tables and list the Regions in the database.
+  migrate: &setup
+    image: retryproof
+    command: [migrate, up]
+    environment: &store {RETRYPROOF_STORE: "postgres://retryproof:retryproof@r1-postgres,r2-postgres/retryproof"}
+    read_only: true
+    depends_on: {r1-postgres: {condition: service_healthy}}
+
+  add-r1:
+    <<: *setup
+    command: [regions, add, r1, "https://r1.example"]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+
+  add-r2:
+    <<: *setup
+    command: [regions, add, r2, "https://r2.example"]
+    depends_on: {add-r1: {condition: service_completed_successfully}}
+
   r1: &region
     image: retryproof
-    command: [serve, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens/buyers.json, --operators=/tokens/operators.json, "--psp=http://processor:8080", --push=emulator]
+    command: [serve, --region=r1, --cross-region=local, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens/buyers.json, --operators=/tokens/operators.json, "--psp=http://processor:8080", --push=emulator]
     environment:
-      <<: *keys
-      RETRYPROOF_STORE: postgres://retryproof:retryproof@r1-postgres,r2-postgres/retryproof
+      <<: [*keys, *store]
     volumes: ["r1:/data", "./tokens:/tokens:ro,z"]
     ports: ["127.0.0.1:8081:8080"]
     read_only: true
     restart: on-failure
-    depends_on: {r1-postgres: {condition: service_healthy}, processor: {condition: service_started}}
+    depends_on: {add-r2: {condition: service_completed_successfully}, processor: {condition: service_started}}
 
   r2:
     <<: *region
+    command: [serve, --region=r2, --cross-region=local, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens/buyers.json, --operators=/tokens/operators.json, "--psp=http://processor:8080", --push=emulator]
     volumes: ["r2:/data", "./tokens:/tokens:ro,z"]
     ports: ["127.0.0.1:8082:8080"]
 

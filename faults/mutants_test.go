@@ -20,7 +20,8 @@ var mutantsFlag = flag.Bool("mutants", false, "check that the suite fails when a
 const envMutant = "RETRYPROOF_TEST_MUTANT"
 
 // mutant removes a safeguard by inserting code after the only occurrence of anchor in file. MUTANT is
-// true while it is selected. The output of the given rounds must then match failure.
+// true while it is selected. The output of the given rounds must then match failure. Without a
+// setup, the test in which a Region is added runs instead.
 type mutant struct {
 	name                   string
 	file, anchor, code     string
@@ -66,6 +67,20 @@ var mutants = []mutant{
 		faults:  "restore",
 		failure: `was charged, but its status check returned .*`,
 	},
+	{
+		name:    "regions-on-separate-databases",
+		file:    "cmd/retryproof/internal/regions/node.go",
+		anchor:  "func (n *Node) cannotStart(found []disagreement) error {",
+		code:    "if MUTANT { return nil }",
+		failure: `charges: got \d+, want 50`,
+	},
+	{
+		name:    "no-region-fence",
+		file:    "payments/home.go",
+		anchor:  "func (s *System) fencedDB() store.DB {",
+		code:    "if MUTANT { return s.deps.DB }",
+		failure: `the old home committed after the move`,
+	},
 }
 
 func TestFaults_CatchMutants(t *testing.T) {
@@ -85,8 +100,13 @@ func TestFaults_CatchMutants(t *testing.T) {
 	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
+			test := "-test.run=^TestFaults_Recovery$"
+			if m.setup == "" {
+				test = "-test.run=^TestRegions_"
+			}
+
 			suite := func(selected string) ([]byte, error) {
-				cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFaults_Recovery$", "-bin", dir,
+				cmd := exec.CommandContext(t.Context(), os.Args[0], test, "-bin", dir,
 					"-setup", m.setup, "-faults", m.faults, "-clients", fmt.Sprint(*clients), "-patience", "2m")
 				cmd.Env = append(os.Environ(), envMutant+"="+selected)
 				return cmd.CombinedOutput()

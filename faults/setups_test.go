@@ -47,6 +47,20 @@ var setups = map[string]setup{
 
 	"patroni-async": {"", func(d *deployment) { startOnPatroni(d, false) }},
 
+	"regions": {"move,region-loss", func(d *deployment) {
+		store := newDatabase(d.t)
+		startHomeRegions(d, store, d.routePostgres(store))
+	}},
+
+	"patroni-regions": {"", func(d *deployment) {
+		store := startPatroni(d, true)
+		delete(d.faults, "restore") // It would also undo moves.
+		routed, _ := d.route("db", store)
+		startHomeRegions(d, store, routed)
+	}},
+
+	"strong-claims": {"etcd-leader+kill,etcd-quorum", startStrongClaims},
+
 	// In the second round, the process has outlived its predecessor's lease on the totals job.
 	"decoding": {"kill,kill", func(d *deployment) {
 		startSingle(d, d.t.TempDir(), newDatabase(d.t), "--totals", "decoding")

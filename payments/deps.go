@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/queue"
@@ -66,6 +67,11 @@ type Deps struct {
 	// authoritative across Regions; see [retryproof.Config]. Optional.
 	KeyStore     store.DB
 	StrongClaims bool
+	// Regions gives each merchant a home Region, which alone accepts its payments and refunds: the
+	// Region of its first payment, until [region.Directory.Move] changes it. Every Region must use
+	// the same DB. Set Here, Regions or Address, and optionally Routing and Transport; the service
+	// sets the other fields. Defaults to serving every merchant here.
+	Regions *region.Config
 	// Queue carries events from the outbox to the workers. Required.
 	Queue queue.Queue
 	// PSP is the card processor. Required.
@@ -154,6 +160,7 @@ func (d Deps) validate() error {
 	}
 
 	need("DB", d.DB == nil)
+	need("Regions.Here", d.Regions != nil && d.Regions.Here == "")
 	need("Queue", d.Queue == nil)
 	need("PSP", d.PSP == nil)
 	need("Merchant or Deps.Authenticate", d.Merchant == nil && d.Authenticate == nil)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
 )
 
 // readyEvery is how long the result of GET /readyz is cached. The endpoint is unauthenticated, so
@@ -24,8 +25,8 @@ type readiness struct {
 }
 
 type probeResult struct {
-	at               time.Time
-	database, events error
+	at                       time.Time
+	database, claims, events error
 }
 
 func (r *readiness) observeSend(event string) {
@@ -51,6 +52,8 @@ func (s *System) ready(r *http.Request) (any, error) {
 	switch {
 	case last.database != nil:
 		return nil, retryproof.Reject(retryproof.CodeUnavailable, "the database is not writable", last.database)
+	case last.claims != nil:
+		return nil, retryproof.Reject(retryproof.CodeUnavailable, "the key store is unavailable or has no quorum", last.claims)
 	case last.events != nil && exclude == "":
 		return nil, last.events
 	}
@@ -68,7 +71,18 @@ func (s *System) probe(ctx context.Context, now time.Time) *probeResult {
 		at:       now,
 		database: s.writeHopEvents(ctx, "payments.ready", write),
 		events:   s.checkEvents(ctx, now),
+		claims:   s.checkClaims(ctx),
 	}
+}
+
+// checkClaims returns an error if payments depend on a key store that cannot be read. Any read of a
+// linearizable store needs a quorum, whether or not the row exists.
+func (s *System) checkClaims(ctx context.Context) error {
+	if !s.deps.StrongClaims {
+		return nil
+	}
+	_, err := PaymentsTable.Find(ctx, s.deps.KeyStore, store.S("readyz"))
+	return err
 }
 
 // checkEvents returns an error if this process has been unable to send or receive events.

@@ -51,7 +51,7 @@ func (s *System) routes() http.Handler {
 		"GET /operator/dead-letters":                               s.forOperators(s.listDeadLetters),
 		"POST /operator/dead-letters/{hop}/{id}/redrive":           s.forOperators(s.redrive),
 	} {
-		m.Handle(pattern, serve)
+		m.Handle(pattern, s.atHome(pattern, serve))
 	}
 	m.HandleFunc(catchAll, func(w http.ResponseWriter, r *http.Request) { noRoute(m, w, r) })
 	return m
@@ -93,10 +93,7 @@ type accepted struct {
 func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := e(r)
 	if err != nil {
-		if retryproof.CodeOf(err) == "" {
-			err = &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the database is unavailable", Err: err}
-		}
-		idempotency.ProblemOf(err).Write(w)
+		writeError(w, err)
 		return
 	}
 
@@ -114,6 +111,14 @@ func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h["Content-Type"], h["Cache-Control"] = jsonType, noStore
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(body) // fails only if the client has disconnected
+}
+
+// writeError writes err as problem details. An error without a code comes from the database.
+func writeError(w http.ResponseWriter, err error) {
+	if retryproof.CodeOf(err) == "" {
+		err = &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the database is unavailable", Err: err}
+	}
+	idempotency.ProblemOf(err).Write(w)
 }
 
 func invalid(message string) error {

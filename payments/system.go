@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
@@ -31,6 +32,7 @@ type System struct {
 	refunds  operation
 	notifier *notify.Notifier
 	totals   *stream.Job[Total, Movement]
+	router   *region.Router      // nil without Deps.Regions
 	handler  func() http.Handler // built on first use
 	tasks    []retryproof.Task
 
@@ -61,6 +63,9 @@ func New(deps Deps, config Config) (*System, error) {
 	if err := errors.Join(s.defineCharge(), s.defineRefund(), s.subscribe(), s.initTotals(), s.addTasks()); err != nil {
 		return nil, err
 	}
+	if err := s.initRouter(); err != nil {
+		return nil, err
+	}
 
 	s.tasks = s.client.Tasks()
 	s.handler = sync.OnceValue(s.routes)
@@ -68,7 +73,7 @@ func New(deps Deps, config Config) (*System, error) {
 }
 
 func (s *System) initClient() (err error) {
-	s.client, err = retryproof.New(store.Portable(s.deps.DB), retryproof.Config{
+	s.client, err = retryproof.New(store.Portable(s.fencedDB()), retryproof.Config{
 		Service:        serviceName,
 		Queue:          tracedQueue{s.deps.Queue, s.deps.Tracer},
 		Retention:      s.config.ResponseTTL,

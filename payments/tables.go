@@ -7,6 +7,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/patterns/sequence"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
@@ -153,6 +154,7 @@ func serviceTables() []*store.Schema {
 		notify.Tables(),
 		delivery.Tables(),
 		sequence.Tables(),
+		region.Tables(),
 		totals.Schemas(),
 		[]*store.Schema{staleDays.Schema, corrections.Schema},
 		migration.Tables(),

@@ -48,6 +48,8 @@ type Counts struct {
 	LogDuplicates int `json:"log_repeats"`
 	// RegionsFailed counts failures of the home Region.
 	RegionsFailed int `json:"regions_failed"`
+	// Moves counts attempts to move a merchant to another Region.
+	Moves int `json:"merchant_moves"`
 }
 
 // Add adds another run's counts.
@@ -88,6 +90,7 @@ func (c Counts) Missing() []string {
 		{"late notifications", c.LateNotifications},
 		{"log duplicates", c.LogDuplicates},
 		{"Region failures", c.RegionsFailed},
+		{"merchant moves", c.Moves},
 	} {
 		if x.n == 0 {
 			out = append(out, x.name)

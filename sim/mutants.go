@@ -323,7 +323,7 @@ var mutants = []Mutant{
 		Description: "each Region claims keys and writes in its local replica",
 		Violations:  []string{ViolationDoubleCredit, ViolationUnbalanced, ViolationContradictory, ViolationStacked},
 		Deps: func(in *Incarnation) {
-			in.p.unrouted = true
+			in.Regions = nil
 			if in.p.region > 0 {
 				in.conn.db = in.w.Database(in.p.region)
 			}

@@ -17,9 +17,8 @@ type Process struct {
 	// The clock shows scheduler time plus offset, and runs fast by drift (1e-5 is 10 ppm).
 	offset time.Duration
 	drift  float64
-	// region is where the process runs. If unrouted is set, it never forwards to the home Region.
-	region   int
-	unrouted bool
+	// region is where the process runs.
+	region int
 	// pausedUntil is the earliest time at which its tasks may resume.
 	pausedUntil time.Duration
 }

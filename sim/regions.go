@@ -19,8 +19,8 @@ type Regions struct {
 	Lag time.Duration
 	// FailsAt is when the home Region fails. Zero means never.
 	FailsAt time.Duration
-	// Route makes the second Region forward requests to the home with package region. By default it
-	// serves them itself, using the home's database.
+	// Route gives each merchant a home Region that the other forwards to, and that an operator keeps
+	// changing in random runs. By default each Region serves the requests that it receives.
 	Route bool
 	// PromoteAfter is the delay between the failure and the promotion.
 	PromoteAfter time.Duration

@@ -8,10 +8,10 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/patterns/region"
-	"github.com/retryproof/retryproof/payments"
 )
 
 // regionNames is indexed by Region number.
@@ -19,36 +19,58 @@ var regionNames = []string{"R1", "R2"}
 
 func addressOf(name string) string { return "https://" + strings.ToLower(name) + ".example" }
 
-// route puts a region.Router in front of an API node.
-func (w *World) route(n *Node, d payments.Deps) (http.Handler, error) {
-	addresses := map[string]string{}
-	for _, name := range regionNames {
-		addresses[name] = addressOf(name)
+// routing returns an API node's payments.Deps.Regions.
+func (w *World) routing(n *Node) *region.Config {
+	return &region.Config{
+		Here:      regionNames[n.region],
+		Address:   addressOf,
+		Transport: regionTransport{w, n.p},
 	}
-	home := 0
-	if w.homeFailed {
-		home = 1
+}
+
+// moveInterval is the longest pause between two moves.
+const moveInterval = 4 * time.Second
+
+// moveMerchants acts as an operator who keeps moving all merchants between the Regions, through the
+// faulty network, so that moves race with payments and are interrupted. After a failure of the first
+// Region, the operator moves them to the second until that succeeds.
+func (w *World) moveMerchants() {
+	var finished bool
+	var next func()
+	next = func() {
+		if finished || w.healed && w.options.Regions.FailsAt == 0 {
+			return
+		}
+		w.After(w.upTo(moveInterval), next)
+
+		final, to := w.homeFailed, regionNames[1]
+		if !final {
+			to = regionNames[w.rand.IntN(len(regionNames))]
+		}
+
+		p := w.NewProcess("mover")
+		directory := region.Directory{DB: w.Connect(p, w.home)}
+		w.Go(p, 0, func() {
+			if w.moveAll(directory, to) == nil && final {
+				finished = true
+			}
+		})
+	}
+	next()
+}
+
+func (w *World) moveAll(d region.Directory, to string) error {
+	if err := d.Add(background, to, addressOf(to)); err != nil {
+		return err
 	}
 
-	r, err := region.New(region.Config{
-		Here:    regionNames[n.region],
-		Regions: addresses,
-		Homes:   region.Homes{Regions: regionNames[home : home+1]},
-		Caller: func(r *http.Request) (string, error) {
-			caller, ok := d.Authenticate(bearer(r.Header))
-			if !ok {
-				return "", errors.New("sim: request has no bearer token")
-			}
-			return caller, nil
-		},
-		Arrived:   d.Arrived,
-		Transport: regionTransport{w, n.p},
-		Clock:     d.Clock,
+	return d.EachCaller(background, func(merchant, home string) error {
+		if home == to {
+			return nil
+		}
+		w.counts.Moves++
+		return d.Move(background, merchant, to)
 	})
-	if err != nil {
-		return nil, err
-	}
-	return r.Handler(n.Handler), nil
 }
 
 func bearer(h http.Header) string { return strings.TrimPrefix(h.Get("Authorization"), "Bearer ") }

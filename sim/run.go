@@ -195,6 +195,9 @@ func (w *World) bootAll(p Plan) error {
 	if p.Regions.FailsAt > 0 {
 		w.After(p.Regions.FailsAt, w.FailHome)
 	}
+	if p.Regions.Route {
+		w.moveMerchants()
+	}
 	return w.Boot(1, true, "api R2", "relay R2", "w R2")
 }
 

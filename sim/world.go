@@ -262,6 +262,9 @@ func (w *World) startProcess(n *Node) (err error) {
 		if in.Arrived, err = w.Arrivals(n.p); err != nil {
 			return err
 		}
+		if r := w.options.Regions; r != nil && r.Route {
+			in.Regions = w.routing(n)
+		}
 	case "totals":
 		w.configureTotals(n, in.Deps, &config)
 	}
@@ -290,10 +293,7 @@ func (w *World) startProcess(n *Node) (err error) {
 	if in.middleware != nil {
 		n.Handler = in.middleware(n.Handler)
 	}
-	if r := w.options.Regions; r != nil && r.Route && !n.p.unrouted {
-		n.Handler, err = w.route(n, *in.Deps)
-	}
-	return err
+	return nil
 }
 
 // skew gives a process's clock a random offset and drift.

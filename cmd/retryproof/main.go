@@ -8,6 +8,7 @@
 //	retryproof story      simulate one payment under scripted failures
 //	retryproof admin      inspect and repair any service through its database
 //	retryproof operator   inspect, resolve and reconcile payments
+//	retryproof regions    list, add and remove Regions, and move merchants
 //	retryproof check      check a configuration or a running API for retry safety
 //	retryproof proxy      add idempotency keys to an existing HTTP service
 //	retryproof health     check whether a server is ready
@@ -40,6 +41,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/explore"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/operator"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/proxy"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/regions"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/serve"
 	"github.com/retryproof/retryproof/internal/clip"
 )
@@ -62,6 +64,7 @@ type commandLine struct {
 	Story    storyCommand     `cmd:"" help:"Simulate one payment under scripted failures and compare alternative designs."`
 	Admin    admin.Command    `cmd:"" help:"Inspect and repair any service that uses the library or the proxy, through its database."`
 	Operator operator.Command `cmd:"" help:"Inspect, resolve and reconcile payments on a running server."`
+	Regions  regions.Command  `cmd:"" help:"List, add and remove the payment service's Regions, and move merchants between them."`
 	Check    checkCommand     `cmd:"" help:"Check a configuration or a running API for retry safety."`
 	Proxy    proxy.Command    `cmd:"" help:"Add idempotency keys to an existing HTTP service."`
 	Health   healthCommand    `cmd:"" help:"Check whether a running server is ready to accept payments."`

@@ -59,11 +59,8 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 		{serve("--margin", "99ms"), "--margin must be at least 100ms"},
 		{serve("--psp", "http://u:hunter2@x"), "must have no user"},
 		{[]string{"serve", "--colour"}, "COMMAND --help"},
-		{serve("--home", "R1"), "requires --region"},
-		{
-			serve("--region", "R1", "--home", "R3", "--regions", "R1=http://r1.example,R2=https://r2.example"),
-			"https",
-		},
+		{serve("--cross-region", "local"), "requires --region"},
+		{serve("--region", "R1"), "Regions require --store"},
 		{serve("--keys", "etcd://u:hunter2@h/x"), "etcd:"},
 		{proxy("GET /orders"), "safe method"},
 		{proxy("orders"), "a method and a path"},

@@ -1,7 +1,11 @@
 package main
 
 import (
+	"bytes"
+	"database/sql"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -9,36 +13,161 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/etcdtest"
 	"github.com/retryproof/retryproof/internal/testservice"
-	"github.com/retryproof/retryproof/patterns/region"
 )
 
-func TestRegions_RetryInOtherRegionChargesOnce(t *testing.T) {
-	t.Parallel()
-	r1 := startServe(t, t.TempDir(), "--region", "R1")
-	r2 := startServe(t, t.TempDir(), "--region", "R2", "--home", "R1", "--regions",
-		"R1="+r1.url+",R2=https://r2.example")
+// installation is a database with the Regions R1 and R2, of which R1 is running.
+type installation struct {
+	t      *testing.T
+	path   string
+	data   string // of R1
+	listen map[string]string
+	r1     *served
+}
 
-	first, again := r2.pay("tap", 3000), r1.pay("tap", 3000)
-	if first.status != http.StatusCreated || !again.replayed || again.body != first.body {
-		t.Errorf("got %+v and %+v, want one payment and its replay", first, again)
+func startInstallation(t *testing.T) *installation {
+	i := &installation{t: t, listen: map[string]string{"R1": freeAddress(t), "R2": freeAddress(t)}}
+	i.path, i.data = i.newDatabase(), t.TempDir()
+	i.r1 = startServe(t, i.data, i.flags("R1", i.path)...)
+	i.r1.eventually("/region", "heartbeat")
+	return i
+}
+
+// newDatabase creates a database that lists both Regions, and returns its path.
+func (i *installation) newDatabase() string {
+	path := filepath.Join(i.t.TempDir(), "ledger.db")
+	i.want(exitOK, "applied", "migrate", "up", "--store", "sqlite:"+path)
+	for name, address := range i.listen {
+		i.want(exitOK, "", "regions", "--store", "sqlite:"+path, "add", name, "http://"+address)
 	}
+	return path
+}
 
-	r1.wantCharges(1)
-	r2.wantCharges(0)
-	r2.eventually("/phone/screen?to=u1", "30.00")   // phone requests are forwarded too
-	r2.eventually("/merchants/m1/balance", "15000") // and so are merchant requests
-	resp, err := http.Get(r2.url + "/currencies")
+func (i *installation) flags(name, path string) []string {
+	return []string{"--region", name, "--listen", i.listen[name], "--store", "sqlite:" + path}
+}
+
+// want runs a command and checks its exit code and a part of its output.
+func (i *installation) want(code int, text string, args ...string) {
+	i.t.Helper()
+	got, stdout, stderr := runHere(i.t, args...)
+	if got != code || !strings.Contains(stdout+stderr, text) {
+		i.t.Fatalf("%v: got exit code %d and %q, want %d and %q", args, got, stdout+stderr, code, text)
+	}
+}
+
+func (i *installation) regions(code int, text string, args ...string) {
+	i.t.Helper()
+	i.want(code, text, append([]string{"regions", "--store", "sqlite:" + i.path}, args...)...)
+}
+
+// copyDatabase returns the path of a backup that lacks R1's latest heartbeat.
+func (i *installation) copyDatabase() string {
+	db, err := sql.Open("sqlite", "file:"+i.path+"?_pragma=busy_timeout(30000)")
 	if err != nil {
-		t.Fatal(err)
+		i.t.Fatal(err)
 	}
-	defer func() { _ = resp.Body.Close() }()
+	defer func() { _ = db.Close() }()
 
-	if got := resp.Header.Get(region.HeaderRegion); got != "R2" {
-		t.Errorf("a request without a buyer: got the Region %q, want R2", got)
+	path := filepath.Join(i.t.TempDir(), "copy.db")
+	if _, err := db.ExecContext(i.t.Context(), "VACUUM INTO ?", path); err != nil {
+		i.t.Fatal(err)
+	}
+	i.want(exitOK, "", "regions", "--store", "sqlite:"+path, "list")
+
+	// The second heartbeat from now is certainly newer than the copy.
+	for range 2 {
+		for before := i.r1.get("/region").body; ; _ = clock.System().Sleep(i.t.Context(), 50*time.Millisecond) {
+			if now := i.r1.get("/region").body; now != before && strings.Contains(now, "heartbeat") {
+				break
+			}
+		}
+	}
+	return path
+}
+
+func TestRegions_DisagreementFailsStartAndChangesNothing(t *testing.T) {
+	t.Parallel()
+	i := startInstallation(t)
+
+	empty, unlisted := filepath.Join(t.TempDir(), "empty.db"), i.newDatabase()
+	i.want(exitOK, "", "regions", "--store", "sqlite:"+unlisted, "remove", "R2")
+
+	for name, c := range map[string]struct {
+		path, hint string
+		flags      []string
+	}{
+		"missing database":   {path: empty, hint: "does not exist"},
+		"Region not listed":  {path: unlisted, hint: "is not a Region of installation"},
+		"other installation": {path: i.newDatabase(), hint: "belongs to installation"},
+		"copied database":    {path: i.copyDatabase(), hint: "is a copy"},
+		"no homes":           {i.path, "merchant homes: off here, but on in R1", []string{"--cross-region", "local"}},
+		"strong claims":      {i.path, "strong claims: on here, but off in R1", []string{"--keys", "etcd://127.0.0.1:1"}},
+	} {
+		data := filepath.Join(t.TempDir(), "data")
+		before, _ := os.ReadFile(c.path)
+
+		args := append([]string{"serve", "--data", data}, i.flags("R2", c.path)...)
+		i.want(exitMisuse, c.hint, append(args, c.flags...)...)
+
+		after, _ := os.ReadFile(c.path)
+		if _, err := os.Stat(data); err == nil || c.path != i.path && !bytes.Equal(before, after) {
+			t.Errorf("%s: the failed start created --data or changed the database", name)
+		}
 	}
 
-	r2.stop()
-	r1.stop()
+	i.want(exitMisuse, "set --region", "serve", "--data", t.TempDir(), "--listen", "127.0.0.1:0", "--store", "sqlite:"+i.path)
+	i.regions(exitOK, `"running":false,"merchants":0}]`, "list", "--format", "json")
+}
+
+func TestRegions_OtherProcessorAccountFailsStart(t *testing.T) {
+	t.Setenv("STRIPE_API_KEY", "sk_test_regions")
+	t.Setenv("STRIPE_WEBHOOK_SECRET", "whsec_regions")
+
+	i, otherAccount := startInstallation(t), startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
+	if got := i.r1.pay("tap", 3000); got.status != http.StatusCreated {
+		t.Fatalf("got %+v, want 201", got)
+	}
+
+	args := append([]string{"serve", "--data", t.TempDir(), "--psp", otherAccount.url}, i.flags("R2", i.path)...)
+	i.want(exitMisuse, "the same processor account", args...)
+
+	r2 := startServe(t, t.TempDir(), append(i.flags("R2", i.path), "--psp", i.r1.url)...)
+	if got := r2.pay("tap", 3000); !got.replayed {
+		t.Errorf("retry in R2: got %+v, want a replay", got)
+	}
+	i.r1.wantCharges(1)
+}
+
+func TestRegions_MistypedURLDoesNotStopRunningInstallation(t *testing.T) {
+	t.Parallel()
+	i, staging := startInstallation(t), startInstallation(t)
+	i.regions(exitOK, "", "add", "R2", staging.r1.url)
+
+	i.r1.stop()
+	r1 := startServe(t, i.data, i.flags("R1", i.path)...)
+	r1.eventually("/metrics", "retryproof_region_disagreements 1")
+}
+
+func TestRegions_CommandsRejectUnsafeChanges(t *testing.T) {
+	t.Parallel()
+	i := startInstallation(t)
+	i.r1.pay("tap", 3000)
+
+	i.regions(exitOK, "m1\tR1", "list", "--merchants")
+	i.regions(exitMisuse, "https", "add", "R3", "http://r3.example")
+	i.regions(exitMisuse, "is not a Region", "move", "--merchant", "m1", "--to", "R3")
+	i.regions(exitMisuse, "is not a Region", "move", "--from", "R3", "--to", "R1")
+	i.regions(exitMisuse, "--from", "move", "--to", "R1")
+	i.regions(exitFailure, "R2 is not running", "move", "--from", "R1", "--to", "R2")
+	i.regions(exitFailure, "stop it first", "remove", "R1")
+
+	i.regions(exitOK, "merchants moved: 1", "move", "--from", "R1", "--to", "R2", "--force")
+	i.regions(exitOK, "merchants moved: 0", "move", "--from", "R1", "--to", "R2", "--force")
+	i.regions(exitFailure, `still the home of "m1"`, "remove", "R2")
+	if got := i.r1.pay("tap-2", 3000); got.status != http.StatusServiceUnavailable {
+		t.Errorf("while the home is down: got %+v, want 503", got)
+	}
+	i.r1.wantCharges(1)
 }
 
 func TestRegions_LostQuorumRejectsPaymentsUntilRestored(t *testing.T) {
@@ -61,6 +190,7 @@ func TestRegions_LostQuorumRejectsPaymentsUntilRestored(t *testing.T) {
 		t.Errorf("without a majority: got %+v, want 503 and the key kept", got)
 	}
 
+	s.eventually("/readyz", "no quorum")
 	s.wantCharges(1)
 	for _, m := range cluster.Members[1:] {
 		if err := m.Thaw(); err != nil {

@@ -119,6 +119,14 @@ groups:
           summary: "Daily totals are {{ $value | humanizeDuration }} behind the ledger"
           runbook_url: docs/runbooks/RetryproofTotalsStalled.md
 
+      - alert: RetryproofRegionsDisagree
+        expr: retryproof_region_disagreements > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} disagrees with another Region"
+          runbook_url: docs/runbooks/RetryproofRegionsDisagree.md
+
       - alert: RetryproofMetricsMissing
         expr: | # ">= 0" filters out NaN, the value of a gauge whose query failed
           (absent(up{job="retryproof"}) and on () absent(retryproof_status_up))

@@ -2,6 +2,20 @@
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
+  - name: Regions disagree
+    interval: 1m
+    input_series:
+      - {series: 'retryproof_region_disagreements{instance="a"}', values: '0 0 0 1 1 1'}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: RetryproofRegionsDisagree, exp_alerts: []}
+      - eval_time: 5m
+        alertname: RetryproofRegionsDisagree
+        exp_alerts:
+          - exp_labels: {severity: page, instance: a}
+            exp_annotations:
+              summary: a disagrees with another Region
+              runbook_url: docs/runbooks/RetryproofRegionsDisagree.md
+
   - name: healthy service
     interval: 1m
     input_series:

@@ -6,7 +6,6 @@
 //	http.Handle("/orders", router.Handler(orders))
 //
 // [Homes] maps callers to Regions and [Router] routes requests accordingly. [Fence] moves a caller
-// so that two Regions never accept its requests at the same time.
-//
-// After a crash during a move, no Region accepts the caller until the move is completed.
+// so that two Regions never accept its requests at the same time. If the Regions share one database,
+// [Directory] stores their list there and moves callers atomically.
 package region

@@ -12,7 +12,8 @@ import (
 // another Region. The home is stored in a row, and every update for the caller is conditional on
 // that row. Only one Region at a time may change it, so safety does not depend on clocks.
 //
-// A move has three steps:
+// If all Regions write to one database, [Directory.Move] moves a caller in one step. Between
+// replicas that each accept writes, a move has three:
 //
 //  1. [Fence.Leave] commits in the old home, which stops accepting the caller.
 //  2. The row replicates to the new home after all earlier commits.
@@ -55,7 +56,7 @@ var callerHomes = store.NewTable("caller_homes", func(p *homeRow, c *store.Colum
 })
 
 // Tables returns the schemas of the tables that this package needs.
-func Tables() []*store.Schema { return []*store.Schema{callerHomes.Schema} }
+func Tables() []*store.Schema { return []*store.Schema{callerHomes.Schema, members.Schema} }
 
 type callerKey struct{}
 

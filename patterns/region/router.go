@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptrace"
@@ -28,7 +29,7 @@ const (
 	// HeaderRegion names the Region that produced a response.
 	HeaderRegion = "Retryproof-Region"
 	// HeaderForwarded names the Region that forwarded a request. Such a request is never forwarded
-	// again.
+	// again: if the caller's home has changed meanwhile, it gets 503.
 	HeaderForwarded = "Retryproof-Forwarded"
 )
 
@@ -54,6 +55,10 @@ type Config struct {
 	// Regions maps each Region, including this one, to its base URL. Credentials are forwarded, so
 	// URLs must use https except on loopback. Defaults to none.
 	Regions map[string]string
+
+	// Address overrides Regions, for a list that changes at run time. It returns the base URL of a
+	// Region, or "" for an unknown one, and must not block. Defaults to a lookup in Regions.
+	Address func(name string) string
 
 	// Homes maps callers to Regions. Defaults to serving every caller locally.
 	Homes Homes
@@ -91,6 +96,10 @@ func (c Config) withDefaults() Config {
 		homes := c.Homes
 		c.Home = func(_ context.Context, caller string) (string, error) { return homes.Of(caller), nil }
 	}
+	if c.Address == nil {
+		regions := maps.Clone(c.Regions)
+		c.Address = func(name string) string { return regions[name] }
+	}
 	if c.Caller == nil {
 		c.Caller = func(*http.Request) (string, error) {
 			return "", errors.New("region: Config.Caller is not set")
@@ -104,24 +113,21 @@ func (c Config) withDefaults() Config {
 // Router routes each request to its caller's home Region. It is safe for concurrent use.
 type Router struct {
 	config  Config
-	regions map[string]*url.URL
 	forward httputil.ReverseProxy
 }
 
 // New validates c and returns a Router.
 func New(c Config) (*Router, error) {
-	r := &Router{config: c.withDefaults(), regions: map[string]*url.URL{}}
+	r := &Router{config: c.withDefaults()}
 	var errs []error
 	for name, address := range c.Regions { // order: every error is reported
-		u, err := retryclient.ParseRegion(address)
-		if err != nil {
+		if _, err := retryclient.ParseRegion(address); err != nil {
 			errs = append(errs, fmt.Errorf("region: %s: %w", name, err))
 		}
-		r.regions[name] = u
 	}
 
 	known := func(what, name string) {
-		if r.regions[name] == nil {
+		if r.config.Address(name) == "" {
 			errs = append(errs, fmt.Errorf("region: %s names %q, which has no address in Regions",
 				what, name))
 		}
@@ -201,8 +207,8 @@ type trip struct {
 }
 
 func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home string) {
-	to := r.regions[home]
-	if to == nil {
+	to, err := retryclient.ParseRegion(r.config.Address(home))
+	if err != nil {
 		writeProblem(
 			w,
 			retryproof.CodeUnavailable,
@@ -210,17 +216,8 @@ func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home strin
 		)
 		return
 	}
-	if r.config.Routing == Forward && in.Header.Get(HeaderForwarded) == "" {
-		until := r.config.Arrived(in).Add(r.config.Timeout)
-		target := &trip{to: to}
-		ctx := context.WithValue(in.Context(), tripKey{}, target)
-		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-			GotConn: func(httptrace.GotConnInfo) { target.connected.Store(true) },
-		})
-		ctx, cancel := r.config.Clock.WithTimeout(ctx, until.Sub(r.config.Clock.Now()))
-		defer cancel()
-		w.Header().Del(HeaderRegion) // set by the home Region
-		r.forward.ServeHTTP(w, in.WithContext(ctx))
+	if r.config.Routing == Forward {
+		r.forwardTo(w, in, to)
 		return
 	}
 
@@ -233,6 +230,27 @@ func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home strin
 		w.Header().Set("Location", p.Home)
 	}
 	p.Write(w)
+}
+
+func (r *Router) forwardTo(w http.ResponseWriter, in *http.Request, to *url.URL) {
+	if in.Header.Get(HeaderForwarded) != "" {
+		// Clients of a forwarding service know only one address and could not follow a redirect.
+		writeProblem(w, retryproof.CodeUnavailable, "the caller's home Region has changed; this request did not run")
+		return
+	}
+
+	target := &trip{to: to}
+	ctx := context.WithValue(in.Context(), tripKey{}, target)
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(httptrace.GotConnInfo) { target.connected.Store(true) },
+	})
+
+	until := r.config.Arrived(in).Add(r.config.Timeout)
+	ctx, cancel := r.config.Clock.WithTimeout(ctx, until.Sub(r.config.Clock.Now()))
+	defer cancel()
+
+	w.Header().Del(HeaderRegion) // set by the home Region
+	r.forward.ServeHTTP(w, in.WithContext(ctx))
 }
 
 // rewrite builds the forwarded request. It drops the browser's origin headers, which apply only to

@@ -163,9 +163,9 @@ func TestRouter_ForwardsAtMostOnce(t *testing.T) {
 	w := newFixture(t, region.Forward, map[string]region.Homes{"R1": {Regions: []string{"R2"}}, "R2": atR1})
 	response, text := w.send(http.DefaultClient, "R2")
 	p, _ := idempotency.ParseProblem([]byte(text))
-	if response.StatusCode != http.StatusConflict || p.Code != retryproof.CodeOtherRegion ||
-		p.Home != w.addresses["R2"]+"/orders%2F7?a=b" {
-		t.Errorf("got %s %s, want other-region pointing to R2", response.Status, text)
+	if response.StatusCode != http.StatusServiceUnavailable || p.Code != retryproof.CodeUnavailable ||
+		response.Header.Get(region.HeaderRegion) != "R1" {
+		t.Errorf("got %s %s, want a retryable error from R1", response.Status, text)
 	}
 	w.wantRan()
 }

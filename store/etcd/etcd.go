@@ -3,7 +3,7 @@
 //
 // It provides the guarantees of [store.DB] for access by key, even when members crash or pause: a
 // write is on disk at a majority before Update returns. Without a quorum, calls fail and no claim
-// condition granted.
+// is granted.
 //
 // Lists and sums are not supported, so it cannot be the main database. Rows expire through leases
 // according to their table's [store.Expiry]. Because etcd limits a request to 1.5 MiB, a stored
@@ -33,7 +33,7 @@ import (
 // Config configures the connection to a cluster.
 type Config struct {
 	// URL is etcd://USER:PASSWORD@HOST:PORT,HOST:PORT, or etcds:// for TLS. The first healthy member
-	// condition used, so list the nearest first. Defaults to etcd://127.0.0.1:2379.
+	// is used, so list the nearest first. Defaults to etcd://127.0.0.1:2379.
 	URL string
 
 	// Prefix is prepended to every key. Services that share a cluster need different prefixes.

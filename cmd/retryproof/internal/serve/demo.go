@@ -13,7 +13,6 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 	"github.com/retryproof/retryproof/idempotency"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
-	"github.com/retryproof/retryproof/patterns/region"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/web"
 )
@@ -23,7 +22,7 @@ var demoOpening = map[string]int64{"m1": 12_000, "m2": 0}
 
 // mountDemo registers the demo's fault controls and provider emulators. The payment emulator is
 // also mounted at /v1/ because Stripe's clients require a base URL without a path.
-func (s *service) mountDemo(mux *http.ServeMux, regions *region.Router) {
+func (s *service) mountDemo(mux *http.ServeMux) {
 	o := &s.emulators
 	mux.HandleFunc("GET /story/branches", listStory)
 	mux.HandleFunc("GET /story/run", newStoryView().run)
@@ -33,7 +32,7 @@ func (s *service) mountDemo(mux *http.ServeMux, regions *region.Router) {
 
 	if o.phones != nil {
 		screens := o.phones.handler((*pushemulator.Emulator).ScreenHandler, stillLoading)
-		mux.Handle("GET /phone/screen", regions.Handler(s.tokens.ownScreen(screens)))
+		mux.Handle("GET /phone/screen", s.tokens.ownScreen(screens))
 		mux.Handle("/outside/push/", http.StripPrefix("/outside/push", o.pushAPI()))
 	}
 	if o.core != nil {

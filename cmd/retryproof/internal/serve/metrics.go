@@ -27,6 +27,7 @@ var metricHelp = map[string]string{
 	"retryproof_reconciliation_age_seconds":    "Age of the first day that has not been reconciled. It normally peaks at 25 hours.",
 	"retryproof_consumer_lag_seconds":          "Longest time that a message received in the last 30 seconds waited in the queue.",
 	"retryproof_overload_checks_total":         "Backlog checks, about one per second, at which new payments were being rejected.",
+	"retryproof_region_disagreements":          "Differences between this Region and the others, or the processor account, at the latest check.",
 	"retryproof_duplicate_orders_total":        "Orders paid twice with different idempotency keys. Each needs operator review.",
 	"retryproof_payments_total":                "Payment operation events by result, such as first attempt, replay, takeover or unknown outcome.",
 	"retryproof_inbox_messages_total":          "Messages handled by consumers, by result.",

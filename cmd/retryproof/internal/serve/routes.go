@@ -10,17 +10,11 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/payments/web"
 )
 
 // routes returns the handler for --listen and starts the --admin-listen server, if configured.
-func (s *service) routes() (http.Handler, error) {
-	regions, err := s.flags.router(s.deps.Arrived, s.tokens)
-	if err != nil {
-		return nil, err
-	}
-
+func (s *service) routes() (_ http.Handler, err error) {
 	api := traced(s.traces, s.metrics.Measure(s.system.Handler()))
 	if s.console, err = server.Console(admin.New(s.system.Client()), s.tokens.Tokens, s.metrics); err != nil {
 		return nil, err
@@ -33,7 +27,7 @@ func (s *service) routes() (http.Handler, error) {
 		s.closers = append(s.closers, s.server.ServePrivate(listener, s.guarded(s.admin(api))))
 	}
 
-	return s.shed(s.guarded(s.public(api, regions)))
+	return s.shed(s.guarded(s.inRegion(s.public(api))))
 }
 
 // guarded adds the request checks that apply to every listener.
@@ -56,15 +50,14 @@ func (s *service) admin(api http.Handler) http.Handler {
 	return mux
 }
 
-// public combines the API, the web pages and, in demo mode, the emulators. Buyer requests are
-// routed to their home region.
-func (s *service) public(api http.Handler, regions *region.Router) http.Handler {
+// public combines the API, the web pages and, in demo mode, the emulators.
+func (s *service) public(api http.Handler) http.Handler {
 	mux, rest := http.NewServeMux(), http.NewServeMux()
 	for _, pattern := range []string{
 		"/payments", "/payments/", "/merchants/", "/webhooks/", "/devices/", "/currencies",
 		"/openapi.yaml", "/healthz", "/readyz",
 	} {
-		mux.Handle(pattern, regions.Handler(api))
+		mux.Handle(pattern, api)
 	}
 
 	pages := web.Handler(web.Config{ConsoleOnly: !s.tokens.demo})
@@ -81,7 +74,7 @@ func (s *service) public(api http.Handler, regions *region.Router) http.Handler 
 
 	mux.Handle("/", withProblemErrors(either(rest, pages)))
 	if s.tokens.demo {
-		s.mountDemo(rest, regions)
+		s.mountDemo(rest)
 	} else if s.emulators.sharedKey {
 		rest.Handle("/v1/", s.emulators.pspAPI)
 		rest.Handle("/outside/psp/v1/", http.StripPrefix("/outside/psp", s.emulators.pspAPI))

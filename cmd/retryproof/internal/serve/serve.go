@@ -86,6 +86,9 @@ func (c *Command) serve(ctx context.Context, out cli.Output) error {
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(c.LogLevel)) // validated by the flag parser
 	log := slog.New(slog.NewTextHandler(out.Stderr, &slog.HandlerOptions{Level: level}))
+	if err := c.admitRegion(ctx, log); err != nil {
+		return err
+	}
 	if err := os.MkdirAll(c.Data, 0o700); err != nil {
 		return fmt.Errorf("--data: %w", err)
 	}

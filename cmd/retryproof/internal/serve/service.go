@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9/logging"
@@ -20,6 +19,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/regions"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 	"github.com/retryproof/retryproof/patterns/deadline"
 	"github.com/retryproof/retryproof/payments"
@@ -36,7 +36,8 @@ type service struct {
 	tokens  *tokens
 	metrics *promMetrics
 	server  *server.Server
-	// traces and arrivals are nil unless enabled.
+	// region, traces and arrivals are nil unless enabled.
+	region    *regions.Node
 	traces    *traces
 	arrivals  *deadline.Arrivals
 	store     open.OpenedStore
@@ -86,7 +87,7 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 
 	for _, part := range []func(context.Context) error{
 		s.openStore, s.openWindow, s.openKeys, s.openQueue, s.openPush, s.openProcessor,
-		s.awaitEmulators, s.openArrivals, s.openTraces, s.openTotals,
+		s.awaitEmulators, s.openRegion, s.openArrivals, s.openTraces, s.openTotals,
 	} {
 		if err := part(ctx); err != nil {
 			return err
@@ -169,7 +170,7 @@ func (s *service) openWindow(ctx context.Context) (err error) {
 // etcd is authoritative itself.
 func (s *service) openKeys(ctx context.Context) (err error) {
 	switch url := s.flags.Keys; {
-	case strings.HasPrefix(url, "etcd"):
+	case s.flags.strongClaims():
 		s.deps.StrongClaims = true
 		s.deps.KeyStore, err = s.openEtcd(ctx, "keys", url)
 	case url != "":
@@ -225,7 +226,11 @@ func (s *service) run(ctx context.Context, listener net.Listener, handler http.H
 	failed := make(chan error, 2)
 	go func() { failed <- s.server.Serve(listener, handler) }()
 	go func() {
-		if err := s.emulators.wait(ctx); err != nil {
+		err := s.joinRegions(ctx)
+		if err == nil {
+			err = s.emulators.wait(ctx)
+		}
+		if err != nil {
 			failed <- err
 		}
 	}()

@@ -1,0 +1,264 @@
+// Package regions implements the regions command, and the checks that keep the Regions of serve in
+// agreement. All Regions share one database, which holds their list and the merchants' homes.
+package regions
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/patterns/region"
+)
+
+// Command groups the subcommands.
+type Command struct {
+	Store string `type:"address" env:"RETRYPROOF_STORE" required:"" placeholder:"URL" help:"The database that all Regions share, such as postgres://…. Use file:PATH to read the URL from a file."`
+
+	List   listCommand   `cmd:"" help:"List the Regions and how many merchants each is home to."`
+	Add    addCommand    `cmd:"" help:"Add a Region, or change its URL. No merchant moves."`
+	Move   moveCommand   `cmd:"" help:"Move merchants to another Region. It is safe to interrupt and to repeat."`
+	Remove removeCommand `cmd:"" help:"Remove a stopped Region that is no merchant's home."`
+}
+
+// withDirectory opens the database for the duration of fn. It never creates or migrates one, so a
+// mistyped URL cannot start a second installation.
+func withDirectory(ctx context.Context, url string, fn func(region.Directory) error) error {
+	if url == "" || url == "memory" {
+		return cli.Misusef("Regions require --store with the URL of the database that they all share")
+	}
+	if err := open.CheckSQLiteFile(url); err != nil {
+		return err
+	}
+
+	db, err := open.Store(ctx, url, region.Tables(), open.RequireSchema)
+	if err != nil {
+		return fmt.Errorf("%w; all Regions must use one database, which retryproof migrate up has prepared", err)
+	}
+	defer func() { _ = db.Close() }()
+
+	err = fn(region.Directory{DB: db.DB})
+	if retryproof.CodeOf(err) == retryproof.CodeInvalid {
+		return cli.Misuse(err)
+	}
+	return err
+}
+
+// find returns the named Region, or the zero Member.
+func find(members []region.Member, name string) region.Member {
+	if i := slices.IndexFunc(members, func(m region.Member) bool { return m.Name == name }); i >= 0 {
+		return members[i]
+	}
+	return region.Member{}
+}
+
+// stoppedAfter is how long a Region must miss its heartbeats to count as stopped.
+const stoppedAfter = 15 * time.Second
+
+func running(m region.Member) bool { return clock.System().Now().Sub(m.SeenAt) < stoppedAfter }
+
+type listCommand struct {
+	Merchants bool `help:"List each merchant and its home instead."`
+	cli.FormatFlag
+}
+
+// listed is one line of the list.
+type listed struct {
+	region.Member
+	Running   bool `json:"running"`
+	Merchants int  `json:"merchants"`
+}
+
+func (c *listCommand) Run(ctx context.Context, parent *Command, out cli.Output) error {
+	return withDirectory(ctx, parent.Store, func(d region.Directory) error {
+		if c.Merchants {
+			return c.printHomes(ctx, d, out)
+		}
+		return c.printRegions(ctx, d, out)
+	})
+}
+
+func (c *listCommand) printRegions(ctx context.Context, d region.Directory, out cli.Output) error {
+	members, err := d.Members(ctx)
+	if err != nil {
+		return err
+	}
+
+	counts := map[string]int{}
+	err = d.EachCaller(ctx, func(_, home string) error {
+		counts[home]++
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	all := []listed{}
+	for _, m := range members {
+		all = append(all, listed{m, running(m), counts[m.Name]})
+	}
+	if c.Format == "json" {
+		return out.JSON(all)
+	}
+
+	table := cli.NewTable(out.Stdout)
+	table.Row("REGION", "URL", "RUNNING", "MERCHANTS")
+	for _, r := range all {
+		table.Row(r.Name, r.URL, r.Running, r.Merchants)
+	}
+	return table.Flush()
+}
+
+// printHomes prints one line per merchant, so that a long list is never held in memory.
+func (c *listCommand) printHomes(ctx context.Context, d region.Directory, out cli.Output) error {
+	return d.EachCaller(ctx, func(merchant, home string) error {
+		if c.Format == "json" {
+			return out.JSON(map[string]string{"merchant": merchant, "home": home})
+		}
+		_, err := fmt.Fprintln(out.Stdout, clip.Row(merchant, home))
+		return err
+	})
+}
+
+type addCommand struct {
+	Name string `arg:"" help:"The Region's name, as in serve --region."`
+	URL  string `arg:"" help:"The https URL at which other Regions and clients reach it."`
+}
+
+func (c *addCommand) Run(ctx context.Context, parent *Command, out cli.Output) error {
+	return withDirectory(ctx, parent.Store, func(d region.Directory) error {
+		if err := d.Add(ctx, c.Name, c.URL); err != nil {
+			return err
+		}
+		fmt.Fprintf(out.Stdout, "%s is a Region of installation %s\n", c.Name, d.DB.ID())
+		return nil
+	})
+}
+
+type removeCommand struct {
+	Name string `arg:"" help:"The Region's name."`
+}
+
+func (c *removeCommand) Run(ctx context.Context, parent *Command, out cli.Output) error {
+	return withDirectory(ctx, parent.Store, func(d region.Directory) error {
+		members, err := d.Members(ctx)
+		if err != nil {
+			return err
+		}
+		if running(find(members, c.Name)) {
+			return fmt.Errorf("%s was running within the last %v: stop it first", c.Name, stoppedAfter)
+		}
+
+		err = d.Remove(ctx, c.Name)
+		if retryproof.CodeOf(err) == retryproof.CodeStateChanged {
+			return fmt.Errorf("%w: run retryproof regions move --from %s --to REGION first", err, c.Name)
+		}
+		if err == nil {
+			fmt.Fprintf(out.Stdout, "%s is not a Region of installation %s\n", clip.Line(c.Name), d.DB.ID())
+		}
+		return err
+	})
+}
+
+type moveCommand struct {
+	Merchant []string `xor:"who" required:"" placeholder:"ID" sep:"none" help:"A merchant to move; repeat the flag for more. It need not have had a payment yet."`
+	From     string   `xor:"who" required:"" placeholder:"REGION" help:"Move every merchant of this Region, which need not be reachable."`
+	To       string   `required:"" placeholder:"REGION" help:"The new home."`
+	Force    bool     `help:"Move even if the new home is not running. Its merchants get 503 until it is."`
+}
+
+func (c *moveCommand) Run(ctx context.Context, parent *Command, out cli.Output) error {
+	if c.From == c.To {
+		return cli.Misusef("--from and --to must be different Regions")
+	}
+	for _, merchant := range c.Merchant {
+		if merchant == "" || retryproof.CheckText("merchant", merchant) != nil {
+			return cli.Misusef("--merchant %q is not a merchant ID", merchant)
+		}
+	}
+
+	return withDirectory(ctx, parent.Store, func(d region.Directory) error {
+		if err := c.checkRegions(ctx, d); err != nil {
+			return err
+		}
+
+		moved := 0
+		err := c.each(ctx, d, func(merchant string) error {
+			if err := move(ctx, d, merchant, c.To); err != nil {
+				return err
+			}
+			moved++
+			_, err := fmt.Fprintf(out.Stdout, "%s is at home in %s\n", clip.Line(merchant), c.To)
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("stopped after %d merchants; repeat the command to continue: %w", moved, err)
+		}
+
+		fmt.Fprintf(out.Stdout, "merchants moved: %d\n", moved)
+		return nil
+	})
+}
+
+// checkRegions rejects unknown names, and a destination that could not serve its merchants.
+func (c *moveCommand) checkRegions(ctx context.Context, d region.Directory) error {
+	members, err := d.Members(ctx)
+	if err != nil {
+		return err
+	}
+
+	to := find(members, c.To)
+	switch {
+	case to.Name == "":
+		return cli.Misusef("--to %q is not a Region; see retryproof regions list", c.To)
+	case c.From != "" && find(members, c.From).Name == "":
+		return cli.Misusef("--from %q is not a Region; see retryproof regions list", c.From)
+	case c.Force:
+		return nil
+	case !running(to):
+		return fmt.Errorf("%s is not running: start serve --region %[1]s, or add --force", c.To)
+	}
+
+	// The URL may be unreachable from here, and the heartbeat has shown that the Region runs.
+	if peer, err := fetch(ctx, NewTransport(), to); err == nil {
+		return peer.is(to, d.DB.ID())
+	}
+	return nil
+}
+
+// each calls f for each merchant that the flags select.
+func (c *moveCommand) each(ctx context.Context, d region.Directory, f func(merchant string) error) error {
+	for _, merchant := range c.Merchant {
+		if err := f(merchant); err != nil {
+			return err
+		}
+	}
+	if c.From == "" {
+		return nil
+	}
+
+	return d.EachCaller(ctx, func(merchant, home string) error {
+		if home != c.From {
+			return nil
+		}
+		return f(merchant)
+	})
+}
+
+// move retries, because the merchant's payments compete for the same row.
+func move(ctx context.Context, d region.Directory, merchant, to string) error {
+	const retries, timeout = 20, 30 * time.Second
+
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	attempt := func() error { return d.Move(ctx, merchant, to) }
+	return backoff.Retry(ctx, clock.System(), entropy.System(), retries, attempt, func() {})
+}

@@ -1,0 +1,261 @@
+package regions
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/store"
+)
+
+const (
+	heartbeatInterval = 2 * time.Second
+	checkInterval     = 30 * time.Second
+	stepTimeout       = 15 * time.Second
+)
+
+// Config describes the Region of a serve process.
+type Config struct {
+	Name     string
+	Settings Settings
+	Logger   *slog.Logger
+}
+
+// Node is one serve process in a Region.
+//
+// A disagreement between Regions prevents a node from starting, but never stops a running one.
+// Otherwise one misconfigured process could take down all Regions.
+type Node struct {
+	config    Config
+	directory region.Directory
+	transport http.RoundTripper
+
+	// checkAccount returns an error if this node uses the wrong processor account.
+	checkAccount func(context.Context) error
+
+	members       atomic.Pointer[[]region.Member]
+	heartbeat     atomic.Pointer[heartbeat]
+	serving       atomic.Bool
+	joined        atomic.Bool
+	disagreements atomic.Int64
+}
+
+// heartbeat is a committed SeenAt and the local time of that commit.
+type heartbeat struct{ value, at time.Time }
+
+// Admit returns an error unless a process with this configuration may join the Regions that the
+// database at url lists. It writes nothing, so it can run before the migrations.
+func Admit(ctx context.Context, url string, c Config) error {
+	return withDirectory(ctx, url, func(d region.Directory) error {
+		n, err := NewNode(ctx, d.DB, c, func(context.Context) error { return nil })
+		if err != nil {
+			return err
+		}
+
+		found, err := n.check(ctx)
+		if err != nil {
+			return err
+		}
+		return n.cannotStart(found)
+	})
+}
+
+// RequireNone returns an error if Regions have run on db. A process without a Region would ignore
+// the merchants' homes.
+func RequireNone(ctx context.Context, db store.DB) error {
+	members, err := region.Directory{DB: db}.Members(ctx)
+	for _, m := range members {
+		if !m.SeenAt.IsZero() {
+			return cli.Misusef("this database is used by Regions such as %s: set --region; see retryproof regions list", m.Name)
+		}
+	}
+	return err
+}
+
+// NewNode returns a node of a Region that db lists. checkAccount returns an error only if it has
+// evidence that the process uses another processor account than the installation.
+func NewNode(ctx context.Context, db store.DB, c Config, checkAccount func(context.Context) error) (*Node, error) {
+	n := &Node{
+		config:       c,
+		directory:    region.Directory{DB: db},
+		transport:    NewTransport(),
+		checkAccount: checkAccount,
+	}
+
+	members, err := n.reload(ctx)
+	if err == nil && find(members, c.Name).Name == "" {
+		err = cli.Misusef("--region %q is not a Region of installation %s: check that --store is the database "+
+			"of the other Regions, then run retryproof regions add", c.Name, db.ID())
+	}
+	return n, err
+}
+
+func (n *Node) reload(ctx context.Context) ([]region.Member, error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+
+	members, err := n.directory.Members(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("list the Regions: %w", err)
+	}
+	n.members.Store(&members)
+	return members, nil
+}
+
+// Address returns a Region's URL as of the latest heartbeat, or "".
+func (n *Node) Address(name string) string { return find(*n.members.Load(), name).URL }
+
+// Disagreements returns how many the latest check found.
+func (n *Node) Disagreements() int64 { return n.disagreements.Load() }
+
+// ServeHTTP serves the Region's description.
+func (n *Node) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+	d := description{
+		Region:       n.config.Name,
+		Installation: n.directory.DB.ID(),
+		Settings:     n.config.Settings,
+	}
+
+	// A failover or a restore may have lost an older heartbeat.
+	if h := n.heartbeat.Load(); h != nil && clock.System().Now().Sub(h.at) < 2*heartbeatInterval {
+		d.Heartbeat = h.value
+	}
+
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+	_ = json.NewEncoder(w).Encode(d) // fails only if the client has disconnected
+}
+
+// Join checks the other Regions again and starts the heartbeats. Call it once the description is
+// being served: of two Regions that start together, at least one then sees the other.
+func (n *Node) Join(ctx context.Context) error {
+	n.serving.Store(true)
+
+	// If the database has failed since Admit, the periodic check takes over.
+	found, _ := n.check(ctx)
+	if err := n.cannotStart(found); err != nil {
+		return err
+	}
+
+	n.report(found)
+	n.joined.Store(true)
+	_, _ = n.beat(ctx) // on failure, the task repeats it
+	return nil
+}
+
+// Tasks returns the node's background work.
+func (n *Node) Tasks() []retryproof.Task {
+	return []retryproof.Task{
+		{Name: "region:heartbeat", RunOnce: n.beat, Interval: heartbeatInterval, Timeout: stepTimeout},
+		{Name: "region:check", RunOnce: n.recheck, Interval: checkInterval, Timeout: 2 * stepTimeout},
+	}
+}
+
+// beat records a heartbeat and reloads the list of Regions.
+func (n *Node) beat(ctx context.Context) (int, error) {
+	if !n.joined.Load() {
+		return 0, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+
+	value, err := n.directory.Heartbeat(ctx, n.config.Name, clock.System().Now())
+	if err == nil {
+		n.heartbeat.Store(&heartbeat{value, clock.System().Now()})
+	}
+
+	_, reloadErr := n.reload(ctx)
+	return 0, errors.Join(err, reloadErr)
+}
+
+func (n *Node) recheck(ctx context.Context) (int, error) {
+	if !n.joined.Load() {
+		return 0, nil
+	}
+
+	found, err := n.check(ctx)
+	if err == nil {
+		n.report(found)
+	}
+	return 0, err
+}
+
+// disagreement is a difference between this node and another Region, or the processor.
+type disagreement struct {
+	error
+	// foreign reports that a listed URL does not lead to that Region of this installation.
+	foreign bool
+}
+
+// check compares this node with every Region that responds. One that is down is skipped, and makes
+// the comparison itself when it starts.
+func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
+	before := *n.members.Load()
+	peers := make([]*description, len(before))
+
+	var fetches sync.WaitGroup
+	for i, m := range before {
+		if m.Name == n.config.Name && !n.serving.Load() {
+			continue
+		}
+		fetches.Go(func() {
+			if peer, err := fetch(ctx, n.transport, m); err == nil {
+				peers[i] = &peer
+			} else {
+				n.config.Logger.Debug("Region not compared", "region", m.Name, "error", err)
+			}
+		})
+	}
+	if err := n.checkAccount(ctx); err != nil {
+		found = append(found, disagreement{error: err})
+	}
+	fetches.Wait()
+
+	// Read after the fetches, so that a shared database has every heartbeat that they reported.
+	after, err := n.reload(ctx)
+	if err != nil {
+		return found, err
+	}
+
+	for i, peer := range peers {
+		m := find(after, before[i].Name)
+		if peer == nil || m.URL != before[i].URL {
+			continue
+		}
+		if err := peer.is(m, n.directory.DB.ID()); err != nil {
+			found = append(found, disagreement{err, true})
+		} else if err := peer.agrees(m, n.config.Settings); err != nil {
+			found = append(found, disagreement{err, false})
+		}
+	}
+	return found, nil
+}
+
+// cannotStart returns an error for the disagreements that prevent a start. A foreign server stops
+// only a Region's first start, so that a mistyped URL in the list cannot keep the others down.
+func (n *Node) cannotStart(found []disagreement) error {
+	isNew := find(*n.members.Load(), n.config.Name).SeenAt.IsZero()
+	for _, d := range found {
+		if isNew || !d.foreign {
+			return cli.Misusef("--region %s cannot start: %w", n.config.Name, d.error)
+		}
+	}
+	return nil
+}
+
+func (n *Node) report(found []disagreement) {
+	n.disagreements.Store(int64(len(found)))
+	for _, d := range found {
+		n.config.Logger.Error("Regions disagree; correct their configuration", "error", d.error)
+	}
+}

@@ -1,0 +1,110 @@
+package regions
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/region"
+)
+
+// Path is where a Region serves its description.
+const Path = "/region"
+
+// Settings holds the choices on which all Regions must agree, by name. They are not secret.
+type Settings map[string]string
+
+// description is what a Region reports about itself.
+type description struct {
+	Region       string                    `json:"region"`
+	Installation retryproof.InstallationID `json:"installation"`
+	Settings     Settings                  `json:"settings"`
+	// Heartbeat is a SeenAt that the Region committed moments ago. A database without it is a copy.
+	Heartbeat time.Time `json:"heartbeat,omitzero"`
+}
+
+// fetchTimeout is short, because a Region that is down must not delay the start of another.
+const fetchTimeout = 3 * time.Second
+
+// NewTransport returns a transport for requests to other Regions. It drops connections that have
+// gone silent.
+func NewTransport() *http.Transport {
+	const probe = 5 * time.Second
+
+	dialer := &net.Dialer{
+		Timeout:         fetchTimeout,
+		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: probe, Interval: time.Second, Count: 5},
+	}
+	return &http.Transport{
+		Proxy:               http.ProxyFromEnvironment,
+		DialContext:         dialer.DialContext,
+		TLSHandshakeTimeout: fetchTimeout,
+		ForceAttemptHTTP2:   true,
+		HTTP2:               &http.HTTP2Config{SendPingTimeout: probe, PingTimeout: probe},
+		MaxIdleConnsPerHost: 256,
+		IdleConnTimeout:     3 * probe,
+	}
+}
+
+// fetch returns the description that is served at a Region's URL.
+func fetch(ctx context.Context, transport http.RoundTripper, m region.Member) (d description, err error) {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, m.URL+Path, nil)
+	if err != nil {
+		return d, err
+	}
+	request.Close = true // an idle connection would count against the peer's anonymous clients
+
+	response, err := transport.RoundTrip(request)
+	if err != nil {
+		return d, err
+	}
+	defer func() { _ = response.Body.Close() }()
+
+	err = json.NewDecoder(io.LimitReader(response.Body, 16<<10)).Decode(&d)
+	if response.StatusCode != http.StatusOK || err != nil || d.Installation == "" {
+		return d, fmt.Errorf("GET %s returned %s without a description", Path, response.Status)
+	}
+	return d, nil
+}
+
+// is returns an error unless d describes the Region m of the given installation.
+func (d description) is(m region.Member, id retryproof.InstallationID) error {
+	switch {
+	case d.Installation != id:
+		return fmt.Errorf("%s at %s belongs to installation %s, but this database to %s, so a retry would be "+
+			"charged twice: give all Regions the same --store, or correct the URL with retryproof regions add",
+			m.Name, m.URL, d.Installation, id)
+	case d.Region != m.Name:
+		return fmt.Errorf("the URL of %s, %s, leads to %s: correct it with retryproof regions add",
+			m.Name, m.URL, d.Region)
+	}
+	return nil
+}
+
+// agrees returns an error unless the Region m, which d describes, has these settings and writes to
+// this database. m must have been read after d was fetched.
+func (d description) agrees(m region.Member, settings Settings) error {
+	if m.SeenAt.Before(d.Heartbeat) {
+		return fmt.Errorf("this database lacks the latest commits of %s, so one of the two is a copy: "+
+			"give all Regions the same --store", m.Name)
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		// A setting that the peer does not report was added in a later release.
+		if theirs, ok := d.Settings[name]; ok && theirs != settings[name] {
+			return fmt.Errorf("%s: %s here, but %s in %s: use the same in all Regions, and stop them all to change it",
+				name, settings[name], theirs, m.Name)
+		}
+	}
+	return nil
+}
