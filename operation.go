@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 )
 
@@ -24,6 +25,7 @@ type Operation[Tx, In, Reply, Out any] struct {
 	//	*Failure        it failed permanently; the failure is stored and replayed
 	//	Reject(...)     the provider did nothing; on a first attempt the key is freed
 	//	*MismatchError  the provider's record differs from the input; a conflict is recorded
+	//	*WaitError      the provider needs time; recovery checks again without alerting
 	//	anything else   the outcome is unknown; recovery takes over
 	Call func(ctx context.Context, key string, in In) (Reply, error)
 
@@ -168,6 +170,16 @@ type MismatchError struct {
 func (e *MismatchError) Error() string {
 	return cmp.Or(e.Detail, "the provider's record differs from the input")
 }
+
+// WaitError reports that the provider has accepted the call and is waiting for something, such as a
+// cardholder's authentication. Its fields are:
+//
+//	For   string    // what it is waiting for, such as "3-D Secure"
+//	Until time.Time // when the wait should be over
+//
+// The operation is UNKNOWN, and recovery checks it as usual and once more at Until. It raises no
+// alert and is not listed for operators until five minutes after that.
+type WaitError = core.WaitError
 
 // Attempt describes the request for which a function of an [Operation] is running.
 type Attempt struct {

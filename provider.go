@@ -69,6 +69,9 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 		if err == nil {
 			return f, nil
 		}
+		if _, waiting := errors.AsType[*WaitError](err); waiting {
+			return f, err // a lookup would add nothing
+		}
 		callErr = err
 	}
 	if r.op.Lookup == nil {

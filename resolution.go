@@ -25,6 +25,9 @@ type Record[In any] struct {
 
 	// NextAttemptAt is when recovery is next due. It is set only while the state is UNKNOWN.
 	NextAttemptAt time.Time
+
+	// WaitUntil is the Until of the latest [WaitError], if there was one.
+	WaitUntil time.Time
 }
 
 func newRecord[In any](g *engine.Guard) (record Record[In], err error) {
@@ -38,6 +41,7 @@ func newRecord[In any](g *engine.Guard) (record Record[In], err error) {
 		CreatedAt:     g.CreatedAt,
 		UpdatedAt:     g.UpdatedAt,
 		NextAttemptAt: g.NextAt,
+		WaitUntil:     g.WaitUntil,
 	}
 	if g.Input != nil {
 		record.Input, err = decodeInput[In](g.Input)

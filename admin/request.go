@@ -219,7 +219,8 @@ func (a *Admin) Unknown(ctx context.Context, f Filter) (Page[Request], error) {
 }
 
 func (a *Admin) unknown(g *engine.Guard) bool {
-	return g.State == engine.Unknown || g.State == engine.Pending && g.Until.Before(a.now())
+	now := a.now()
+	return g.State == engine.Unknown && !g.Waiting(now) || g.State == engine.Pending && g.Until.Before(now)
 }
 
 // Conflict reports that a provider contradicted an operation: for example, a call succeeded after

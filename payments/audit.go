@@ -25,7 +25,12 @@ type Audit struct {
 	RefundsByState map[retryproof.State]int64
 	RefundedSum    int64
 
-	// WrongRefunded counts payments whose Refunded differs from their refunds or exceeds Amount.
+	// AdjustmentSum is the signed sum of the adjustments, and AdjustedSum that of their postings to
+	// merchants.
+	AdjustmentSum, AdjustedSum int64
+
+	// WrongRefunded counts payments whose Refunded or Disputed differs from their refunds and
+	// adjustments, or whose own refunds exceed Amount.
 	WrongRefunded int64
 	// Unbalanced counts journal entries that do not sum to zero in each currency.
 	Unbalanced int64
@@ -83,11 +88,25 @@ func (r Reader) auditAmounts(ctx context.Context, a *Audit) error {
 		return err
 	}
 
+	external, disputed := map[retryproof.ID]int64{}, map[retryproof.ID]int64{}
+	err = adjustments.Each(ctx, r.db, store.List{}, func(adjustment *Adjustment) bool {
+		a.AdjustmentSum += adjustment.Amount
+		if adjustment.isDispute() {
+			disputed[adjustment.PaymentID] -= adjustment.Amount
+		} else if adjustment.RefundID == "" {
+			external[adjustment.PaymentID] -= adjustment.Amount
+		}
+		return true
+	})
+	if err != nil {
+		return err
+	}
+
 	return PaymentsTable.Each(ctx, r.db, store.List{}, func(p *Payment) bool {
 		if p.State == retryproof.StateSucceeded {
 			a.SucceededSum += p.Amount
 		}
-		if p.Refunded != reserved[p.ID] || p.Refunded > p.Amount {
+		if p.Refunded != reserved[p.ID]+external[p.ID] || p.Disputed != disputed[p.ID] || reserved[p.ID] > p.Amount {
 			a.WrongRefunded++
 		}
 		return true
@@ -121,10 +140,13 @@ func (r Reader) auditJournal(ctx context.Context, a *Audit) error {
 		}
 
 		balances[account{p.Account, p.Currency}] += p.Amount
-		if p.Amount < 0 {
+		switch {
+		case strings.HasPrefix(p.Ref, refAdjustment+"_"):
+			a.AdjustedSum += p.Amount
+		case p.Amount < 0:
 			a.Debits++
 			a.DebitSum -= p.Amount
-		} else if strings.HasPrefix(p.Ref, "pay_") {
+		case strings.HasPrefix(p.Ref, "pay_"):
 			a.Credits++
 			a.CreditSum += p.Amount
 		}

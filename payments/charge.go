@@ -23,7 +23,8 @@ func (s *System) defineCharge() error {
 		from:         accountPSP,
 		to:           accountTransit,
 		eventType:    EventSucceeded,
-		rejectedCode: "invalid_request",
+		failedType:   EventFailed,
+		rejectedCode: failureRejected,
 	}
 	return s.define(operationCharge, &s.charges)
 }
@@ -110,7 +111,10 @@ func (s charging) save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcome
 	row := t.payment(o)
 	row.IdempotencyKey, row.CreatedAt, row.UpdatedAt = a.Scope.Key, a.CreatedAt, s.deps.Clock.Now()
 	if old := currentRow(tx, PaymentsTable, a.ID, o.state); old != nil {
-		row.Refunded = old.Refunded
+		if old.ClientSecret != "" && o.state != retryproof.StateSucceeded {
+			return errChallengeOpen
+		}
+		row.Refunded, row.Disputed = old.Refunded, old.Disputed
 	}
 	PaymentsTable.Put(tx, &row)
 	return nil
@@ -123,7 +127,7 @@ func (s charging) send(ctx context.Context, key string, t transfer) (record, err
 	}
 
 	s.countHop(t.PaymentID, hopPSP, "calls")
-	charge, err := s.deps.PSP.Charge(ctx, psp.ChargeRequest{
+	charge, err := s.chargeUnlessCanceled(ctx, t.PaymentID, psp.ChargeRequest{
 		Key:          key,
 		Reference:    s.reference(t.PaymentID),
 		Amount:       t.Amount,

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -37,7 +38,7 @@ func TestCharge_DeclineIsFinalForItsKey(t *testing.T) {
 	w.resolve(0)
 	w.wantCalls(1)
 	w.wantCharges(0)
-	w.wantOutbox(0)
+	w.wantOutbox(1) // payment.failed
 	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 	w.wantCalls(2)
 	w.wantCharges(1)
@@ -59,8 +60,8 @@ func TestCharge_ClassifiesProcessorResults(t *testing.T) {
 		status int
 		state  retryproof.State
 	}{
-		{"invalid: it cannot ever be charged", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 402, retryproof.StateFailed},
-		{"permanent rejection", responses(psp.Charge{}, retryproof.Reject(retryproof.CodePermanent, "no", nil)), 402, retryproof.StateFailed},
+		{"invalid: it cannot ever be charged", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 424, retryproof.StateFailed},
+		{"permanent rejection", responses(psp.Charge{}, retryproof.Reject(retryproof.CodePermanent, "no", nil)), 424, retryproof.StateFailed},
 		{"invalid but unknown", responses(psp.Charge{}, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "?"}), 202, retryproof.StateUnknown},
 		{"connection refused", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "refused", nil)), 503, ""},
 		{"unauthorized: invalid API key", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, ""},
@@ -88,7 +89,7 @@ func TestCharge_ClassifiesProcessorResults(t *testing.T) {
 				w.wantCharges(1)
 				return
 			}
-			want(t, first, c.status, "")
+			want(t, first, c.status, map[int]retryproof.Code{424: payments.CodeProcessorRejected}[c.status])
 			w.wantState(keyK1, c.state)
 			w.psp.set(nil)
 			w.resolve(map[retryproof.State]int{retryproof.StateUnknown: 1}[c.state])
@@ -101,18 +102,8 @@ func TestCharge_ClassifiesProcessorResults(t *testing.T) {
 			wantSame(t, w.send(request{key: keyK1}), first)
 			w.wantCalls(1)
 			w.wantCharges(0)
-			w.wantOutbox(0)
+			w.wantOutbox(1) // payment.failed
 		})
-	}
-}
-
-func TestCharge_UnknownPaymentMethodFails(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	got := w.send(request{key: keyK1, body: strings.Replace(order(3000), "pm_1", "card of my aunt", 1)})
-	want(t, got, http.StatusPaymentRequired, "")
-	if !strings.Contains(got.body, `"decline_code":"invalid_request"`) {
-		t.Errorf("got %s, want invalid_request", got.body)
 	}
 }
 

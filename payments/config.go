@@ -28,6 +28,9 @@ type Config struct {
 	// BuyerRefunds is how long after a payment its buyer can refund it, fully or in part.
 	// Defaults to 0: only the merchant and operators can.
 	BuyerRefunds time.Duration
+	// ChallengeTimeout is how long after the request a buyer can complete 3-D Secure. The charge is
+	// then canceled and the payment fails. Defaults to 30 minutes.
+	ChallengeTimeout time.Duration
 
 	// MaxBacklog is the number of events in the outbox and the queue at which new payments get 503.
 	// It is checked about once a second. Defaults to 100,000.
@@ -98,6 +101,7 @@ func (c Config) withDefaults() Config {
 	c.ResponseTTL = cmp.Or(c.ResponseTTL, 24*time.Hour)
 	c.MaxBody = cmp.Or(c.MaxBody, 64<<10)
 	c.OrderWindow = cmp.Or(c.OrderWindow, 10*time.Minute)
+	c.ChallengeTimeout = cmp.Or(c.ChallengeTimeout, 30*time.Minute)
 	c.MaxBacklog = cmp.Or(c.MaxBacklog, 100_000)
 	c.MaxLag = cmp.Or(c.MaxLag, 30*time.Second)
 
@@ -141,6 +145,7 @@ func (c Config) Validate() error {
 	}{
 		{"Deadline", c.Deadline < 0},
 		{"Margin", c.Margin < 0},
+		{"ChallengeTimeout", c.ChallengeTimeout < 0},
 		{"MaxBacklog", c.MaxBacklog < 0},
 		{"MaxLag", c.MaxLag < 0},
 		{"MaxBody", c.MaxBody < 0},

@@ -118,7 +118,7 @@ func TestConflict_SecondOneIsRecordedSeparately(t *testing.T) {
 	}
 
 	w.wantState(keyK1, retryproof.StateFailed)
-	w.wantOutbox(0)
+	w.wantOutbox(1) // payment.failed
 }
 
 func TestConflict_UnexpectedSuccess(t *testing.T) {
@@ -290,7 +290,7 @@ func TestRecovery_DeclineIsReplayed(t *testing.T) {
 				}
 				w.clock.Advance(48 * time.Hour)
 			}
-			w.wantOutbox(0)
+			w.wantOutbox(1) // payment.failed
 			want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 			w.wantCharges(1)
 		})

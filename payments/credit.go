@@ -39,6 +39,9 @@ func (s *System) aroundCredit(
 	defer func() { endSpan(err) }()
 	s.lastDelivery.Store(&deliveryTimes{sentAt: m.SentAt, receivedAt: s.deps.Clock.Now()})
 
+	if informational(m.Type) && (m.Source == "" || m.Source == string(s.deps.DB.ID())) {
+		return apply(ctx)
+	}
 	event, err := s.decodeMessage(m)
 	if err != nil {
 		return err
@@ -60,7 +63,10 @@ func (s *System) aroundCredit(
 // eventKey is the context key under which aroundCredit passes the decoded event to handleCredit.
 type eventKey struct{}
 
-func (s *System) handleCredit(ctx context.Context, tx *store.Tx, _ retryproof.Message) error {
+func (s *System) handleCredit(ctx context.Context, tx *store.Tx, m retryproof.Message) error {
+	if informational(m.Type) {
+		return nil
+	}
 	return s.credit(tx, ctx.Value(eventKey{}).(succeededEvent))
 }
 
@@ -174,7 +180,7 @@ func (s *System) outdated(ctx context.Context, n notify.Record) bool {
 	refunds, err := s.reader.Refunds(ctx, id)
 	returned := int64(0)
 	for _, r := range refunds {
-		if r.State == retryproof.StateSucceeded {
+		if r.State == retryproof.StateSucceeded && !r.Reversed() {
 			returned += r.Amount
 		}
 	}

@@ -27,6 +27,9 @@ type PSP interface {
 	Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error)
 	// Retrieve returns the current state of a charge, given the processor's ID.
 	Retrieve(ctx context.Context, id string) (psp.Charge, error)
+	// Cancel ensures that a charge which has not succeeded never will, and returns its current state.
+	// If it is too late, the error is nil. reason may be empty.
+	Cancel(ctx context.Context, id string, reason psp.CancelReason) (psp.Charge, error)
 	// Find returns every charge with the given reference. An empty result does not prove that
 	// there is none, because the search index may lag.
 	Find(ctx context.Context, reference string) ([]psp.Charge, error)
@@ -50,6 +53,13 @@ type Lister interface {
 		after string,
 		limit int,
 	) (page []psp.Refund, next string, err error)
+	// ListDisputes returns a page of disputes.
+	ListDisputes(
+		ctx context.Context,
+		from, to time.Time,
+		after string,
+		limit int,
+	) (page []psp.Dispute, next string, err error)
 }
 
 // Metrics receives the service's counters.

@@ -25,6 +25,7 @@ func escapeCharge(c psp.Charge) psp.Charge {
 	c.ID = retryproof.EscapeID(c.ID)
 	c.Reference = retryproof.EscapeID(c.Reference)
 	c.DeclineCode = retryproof.EscapeID(c.DeclineCode)
+	c.ClientSecret = retryproof.EscapeID(c.ClientSecret)
 	return c
 }
 
@@ -35,6 +36,13 @@ func escapeRefund(r psp.Refund) psp.Refund {
 	r.ChargeID = retryproof.EscapeID(r.ChargeID)
 	r.FailureCode = retryproof.EscapeID(r.FailureCode)
 	return r
+}
+
+func escapeDispute(d psp.Dispute) psp.Dispute {
+	d.ID = retryproof.EscapeID(d.ID)
+	d.ChargeID = retryproof.EscapeID(d.ChargeID)
+	d.Reason = retryproof.EscapeID(d.Reason)
+	return d
 }
 
 // unescapeChargeID restores the processor's own form of a stored charge ID.
@@ -56,6 +64,15 @@ func (h escapingPSP) Retrieve(ctx context.Context, id string) (psp.Charge, error
 		return psp.Charge{}, err
 	}
 	c, err := h.PSP.Retrieve(ctx, id)
+	return escapeCharge(c), err
+}
+
+func (h escapingPSP) Cancel(ctx context.Context, id string, reason psp.CancelReason) (psp.Charge, error) {
+	id, err := unescapeChargeID(id)
+	if err != nil {
+		return psp.Charge{}, err
+	}
+	c, err := h.PSP.Cancel(ctx, id, reason)
 	return escapeCharge(c), err
 }
 
@@ -85,6 +102,7 @@ func (h escapingPSP) FindRefunds(ctx context.Context, reference, chargeID string
 func (h escapingPSP) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	e, err := h.PSP.Webhook(payload, header, now)
 	e.ID, e.Charge, e.Refund = retryproof.EscapeID(e.ID), escapeCharge(e.Charge), escapeRefund(e.Refund)
+	e.Dispute = escapeDispute(e.Dispute)
 	return e, err
 }
 
@@ -109,6 +127,16 @@ func (h escapingLister) ListRefunds(
 ) ([]psp.Refund, string, error) {
 	page, next, err := h.Lister.ListRefunds(ctx, from, to, after, limit)
 	return each(page, escapeRefund), next, err
+}
+
+func (h escapingLister) ListDisputes(
+	ctx context.Context,
+	from, to time.Time,
+	after string,
+	limit int,
+) ([]psp.Dispute, string, error) {
+	page, next, err := h.Lister.ListDisputes(ctx, from, to, after, limit)
+	return each(page, escapeDispute), next, err
 }
 
 func each[T, U any](all []T, change func(T) U) []U {

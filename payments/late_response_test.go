@@ -131,6 +131,7 @@ func TestWebhook_UnknownPaymentRaisesAlert(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	w.clock.Advance(time.Hour)
 	wantWebhook(t, w.post(w.webhooks()[0]), "unknown_payment")
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
 	if w.log.lines(logConflict) != 1 {

@@ -67,7 +67,9 @@ func (s *System) listPayments(r *http.Request) (any, error) {
 		body.NextCursor = base64.RawURLEncoding.EncodeToString(jsonOf(cursor))
 	}
 	for _, p := range rows {
-		body.Payments = append(body.Payments, currentPayment{bodyOf(*p), p.Refunded})
+		current := currentOf(*p)
+		current.ClientSecret = ""
+		body.Payments = append(body.Payments, current)
 	}
 	return body, nil
 }

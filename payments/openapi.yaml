@@ -33,6 +33,7 @@ paths:
         "201": {$ref: "#/components/responses/Payment"}
         "202": {$ref: "#/components/responses/Pending"}
         "402": {$ref: "#/components/responses/Payment"}
+        "424": {$ref: "#/components/responses/Problem"} # processor-rejected: final, and not a decline
         default: {$ref: "#/components/responses/Problem"}
   /payments/resolve:
     post:
@@ -58,6 +59,14 @@ paths:
       summary: Retrieve a payment's identifiers, state and counters at each hop
       responses:
         "200": {description: "Every hop, in order", content: {application/json: {schema: {$ref: "#/components/schemas/Hops"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /payments/{id}/adjustments:
+    parameters: [{$ref: "#/components/parameters/ID"}]
+    get:
+      operationId: listAdjustments
+      summary: List a payment's disputes, external refunds and reversals
+      responses:
+        "200": {description: Oldest first, content: {application/json: {schema: {$ref: "#/components/schemas/Adjustments"}}}}
         default: {$ref: "#/components/responses/Problem"}
   /payments/{id}/refunds:
     parameters: [{$ref: "#/components/parameters/ID"}]
@@ -91,9 +100,10 @@ paths:
     parameters: [{$ref: "#/components/parameters/ID"}]
     post:
       operationId: cancelPayment
-      summary: Refund a payment in full; idempotent without a key
+      summary: Prevent a payment's charge, or refund it in full; idempotent without a key
       parameters: [{$ref: "#/components/parameters/Prefer"}]
       responses:
+        "200": {$ref: "#/components/responses/Refund"} # VOID: nothing was charged
         "201": {$ref: "#/components/responses/Refund"}
         "202": {$ref: "#/components/responses/PendingRefund"}
         "402": {$ref: "#/components/responses/Refund"}
@@ -322,7 +332,7 @@ components:
       headers: {Idempotency-Key-Expires: {$ref: "#/components/headers/Expires"}, Idempotency-Replayed: {$ref: "#/components/headers/Replayed"}, Location: {$ref: "#/components/headers/Location"}}
       content: {application/json: {schema: {$ref: "#/components/schemas/Payment"}}}
     Pending:
-      description: The outcome is not known yet. Retry with the same key, or poll Location
+      description: The outcome is not known yet, or the state is REQUIRES_ACTION and the buyer must complete 3-D Secure with client_secret. Retry with the same key, or poll Location
       headers: {Location: {$ref: "#/components/headers/Location"}, Retry-After: {$ref: "#/components/headers/RetryAfter"}}
       content: {application/json: {schema: {$ref: "#/components/schemas/Payment"}}}
     Refund:
@@ -364,9 +374,10 @@ components:
       type: object
       additionalProperties: false
       required: [id, state]
-      properties: {id: {type: string}, state: {type: string, enum: [PROCESSING, SUCCEEDED, FAILED, VOID]}, amount: {type: integer, format: int64},
+      properties: {id: {type: string}, state: {type: string, enum: [PROCESSING, REQUIRES_ACTION, SUCCEEDED, FAILED, VOID]}, amount: {type: integer, format: int64},
         currency: {type: string, pattern: "^[A-Z]{3}$"}, order_id: {type: string}, merchant_id: {type: string}, payment_method: {type: string},
-        buyer: {type: string}, decline_code: {type: string}, refunded: {type: integer, format: int64}}
+        buyer: {type: string}, decline_code: {type: string}, refunded: {type: integer, format: int64},
+        disputed: {type: integer, format: int64}, failure_code: {type: string}, client_secret: {type: string}}
     Payments:
       type: object
       additionalProperties: false
@@ -378,8 +389,28 @@ components:
       type: object
       additionalProperties: false
       required: [id, state]
-      properties: {id: {type: string}, payment_id: {type: string}, state: {type: string, enum: [PROCESSING, SUCCEEDED, FAILED, VOID]},
-        amount: {type: integer, format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, failure_code: {type: string}}
+      properties: {id: {type: string}, payment_id: {type: string}, state: {type: string, enum: [PROCESSING, SUCCEEDED, FAILED, VOID, REVERSED]},
+        amount: {type: integer, format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, failure_code: {type: string},
+        payment_state: {type: string, description: Set by a cancellation that has no refund}}
+    Adjustments:
+      type: object
+      additionalProperties: false
+      required: [payment_id, adjustments]
+      properties: {payment_id: {type: string}, adjustments: {type: array, items: {$ref: "#/components/schemas/Adjustment"}}}
+    Adjustment:
+      type: object
+      additionalProperties: false
+      required: [id, payment_id, type, processor_id, amount, currency]
+      properties: {id: {type: string}, payment_id: {type: string}, processor_id: {type: string}, refund_id: {type: string},
+        type: {type: string, enum: [payment.disputed, payment.dispute_reversed, refund.external, refund.reversed]},
+        amount: {type: integer, format: int64, description: The signed change of the merchant's balance}, currency: {type: string},
+        reason: {type: string}, source: {type: string}, created_at: {type: string, format: date-time}}
+    AdjustmentReport:
+      type: object
+      additionalProperties: false
+      required: [matched, booked, missing]
+      properties: {matched: {type: integer}, booked: {type: integer}, missing: {type: integer},
+        differences: {type: array, items: {$ref: "#/components/schemas/Adjustment"}}}
     Refunds:
       type: object
       additionalProperties: false
@@ -463,7 +494,7 @@ components:
       properties: {id: {type: string}, state: {type: string, enum: [PENDING, UNKNOWN, SUCCEEDED, FAILED, VOID]}, amount: {type: integer,
         format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, order_id: {type: string}, merchant_id: {type: string},
         payment_method: {type: string}, decline_code: {type: string}, caller: {type: string}, created_at: {type: string, format: date-time},
-        buyer: {type: string}, by: {type: string}}
+        buyer: {type: string}, by: {type: string}, failure_code: {type: string}}
     Evidence:
       type: object
       additionalProperties: false
@@ -478,7 +509,7 @@ components:
         payment_method: {type: string}, decline_code: {type: string}, caller: {type: string}, buyer: {type: string}, charge_id: {type: string}, refunded: {type: integer,
         format: int64}, created_at: {type: string, format: date-time}, updated_at: {type: string, format: date-time}, evidence: {type: array,
         items: {$ref: "#/components/schemas/Evidence"}}, refunds: {type: array, items: {$ref: "#/components/schemas/OperatorRefund"}},
-        hops: {type: array, items: {$ref: "#/components/schemas/Hop"}}}
+        hops: {type: array, items: {$ref: "#/components/schemas/Hop"}}, disputed: {type: integer, format: int64}, failure_code: {type: string}}
     OperatorRefund:
       type: object
       additionalProperties: false
@@ -530,7 +561,8 @@ components:
       type: object
       additionalProperties: false
       required: [payments, refunds, other_installations]
-      properties: {payments: {$ref: "#/components/schemas/Report"}, refunds: {$ref: "#/components/schemas/Report"}, other_installations: {type: integer}}
+      properties: {payments: {$ref: "#/components/schemas/Report"}, refunds: {$ref: "#/components/schemas/Report"}, other_installations: {type: integer},
+        adjustments: {$ref: "#/components/schemas/AdjustmentReport"}}
     Report:
       type: object
       additionalProperties: false

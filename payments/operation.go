@@ -37,6 +37,7 @@ type operation struct {
 	kind         string // "payment" or "refund"
 	from, to     string // the accounts that a success is posted to
 	eventType    string
+	failedType   string // the event type of a failure
 	rejectedCode string // the failure code if the processor rejects the request as invalid
 }
 
@@ -54,6 +55,8 @@ type direction interface {
 	send(ctx context.Context, key string, t transfer) (record, error)
 	// refresh returns the current state of a record that was not final.
 	refresh(ctx context.Context, t transfer, r record) (record, error)
+	// advance does what the record needs before it can count as a failure or be left waiting.
+	advance(ctx context.Context, t transfer, r record) (record, error)
 	// find searches the processor by the transfer's reference.
 	find(ctx context.Context, t transfer) ([]record, error)
 
@@ -112,14 +115,19 @@ func (o *operation) call(ctx context.Context, key string, t transfer) (string, e
 	r, err := o.send(spanCtx, key, t)
 	endSpan(err)
 	o.afterCall(ctx, attempt, r)
-	if err == nil && attempt.Repeat && !r.state.Final() {
+	if err == nil && r.state.Final() {
+		o.s.logProcessorError(ctx, t.id(), r.rejection)
+		return o.verify(t, r)
+	}
+	if err == nil && attempt.Repeat {
 		// The processor replays its first response, "processing", whatever has happened since.
 		r, err = o.refresh(ctx, t, r)
 	}
 
+	o.s.logProcessorError(ctx, t.id(), err)
 	switch {
 	case err == nil:
-		return o.verify(t, r)
+		return o.decide(ctx, t, r)
 	case attempt.Repeat:
 		return "", err // a rejected retry proves nothing about the earlier call
 	}
@@ -133,10 +141,11 @@ func (o *operation) firstCallError(t transfer, err error) error {
 		return err
 	}
 
-	o.s.deps.Logger.Warn("card processor did not accept the request", o.kind, t.id(), "error", err)
 	if code := retryproof.CodeOf(err); code == retryproof.CodeInvalid || code == retryproof.CodePermanent {
 		return &retryproof.Failure{Code: o.rejectedCode}
 	}
+
+	o.s.deps.Logger.Warn("card processor did not accept the request", o.kind, t.id(), "error", err)
 
 	// NotDone frees the key. Otherwise recovery could charge a buyer who has given up.
 	retryAfter := time.Second
@@ -157,6 +166,7 @@ func (o *operation) firstCallError(t transfer, err error) error {
 func (o *operation) lookup(ctx context.Context, _ string, t transfer) (string, error) {
 	found, err := o.find(ctx, t)
 	if err != nil {
+		o.s.logProcessorError(ctx, t.id(), err)
 		return "", err
 	}
 	succeeded := slices.DeleteFunc(slices.Clone(found), func(r record) bool {
@@ -171,9 +181,31 @@ func (o *operation) lookup(ctx context.Context, _ string, t transfer) (string, e
 	case len(succeeded) == 1:
 		return o.verify(t, succeeded[0])
 	case len(found) == 1:
-		return o.verify(t, found[0])
+		return o.decide(ctx, t, found[0])
 	}
 	return "", fmt.Errorf("the processor lists %d records and no success, which is inconclusive", len(found))
+}
+
+// decide is like verify for a record of an unresolved transfer that may need another step first.
+// Its errors never free the key, because the processor has the record.
+func (o *operation) decide(ctx context.Context, t transfer, r record) (string, error) {
+	if _, err := o.verify(t, r); isMismatch(err) {
+		return "", err
+	}
+
+	r, err := o.advance(ctx, t, r)
+	if _, waiting := errors.AsType[*retryproof.WaitError](err); waiting {
+		return "", err
+	}
+	if err != nil {
+		return "", &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the charge could not be updated", Err: err}
+	}
+	return o.verify(t, r)
+}
+
+func isMismatch(err error) bool {
+	_, ok := errors.AsType[*retryproof.MismatchError](err)
+	return ok
 }
 
 // verify converts the processor's record to a reply, provided that it matches the transfer. It
@@ -218,15 +250,7 @@ func (o *operation) commit(ctx context.Context, tx *store.Tx, t transfer, ref st
 
 	event := t.succeededAt(now)
 	event.DuplicateOf = markOrderPaid(tx, t)
-	err := o.s.client.Publish(ctx, tx, retryproof.Event{
-		ID:    event.id(),
-		Type:  o.eventType,
-		Group: t.MerchantID,
-		Body:  jsonOf(event),
-		At:    now,
-		Trace: t.Trace,
-	})
-	return t.responseBody(success), err
+	return t.responseBody(success), o.s.publish(ctx, tx, o.eventType, event)
 }
 
 // abort records a failure or a manual void, or deletes the row if the key is being freed.
@@ -236,11 +260,24 @@ func (o *operation) abort(ctx context.Context, tx *store.Tx, t transfer, failure
 	if failure != nil {
 		result.ref, result.code = failure.Reference, failure.Code
 	}
-	return o.save(tx, attempt, t, result)
+	if err := o.save(tx, attempt, t, result); err != nil || !result.state.Final() {
+		return err
+	}
+
+	event := t.succeededAt(o.s.deps.Clock.Now())
+	event.Reason = result.code
+	return o.s.publish(ctx, tx, o.failedType, event)
 }
 
 // resolve records an outcome that an operator or a reconciliation has determined.
 func (o *operation) resolve(ctx context.Context, id retryproof.ID, result outcome, actor, reason string) error {
+	if result.state != retryproof.StateSucceeded {
+		// save enforces this, but its error would be reported as a failed transaction.
+		if p, _ := PaymentsTable.Find(ctx, o.s.deps.DB, store.S(id)); p != nil && p.ClientSecret != "" {
+			return errChallengeOpen
+		}
+	}
+
 	resolution := retryproof.Resolution[string]{
 		State:  result.state,
 		Actor:  actor,

@@ -24,6 +24,7 @@ type operatorPayment struct {
 	Caller    string           `json:"caller"`
 	ChargeID  string           `json:"charge_id,omitempty"`
 	Refunded  int64            `json:"refunded"`
+	Disputed  int64            `json:"disputed,omitempty"`
 	CreatedAt time.Time        `json:"created_at"`
 	UpdatedAt time.Time        `json:"updated_at"`
 	Evidence  []evidenceBody   `json:"evidence"`
@@ -60,6 +61,7 @@ func (s *System) operatorView(r *http.Request) (operatorPayment, error) {
 		Caller:      p.Caller,
 		ChargeID:    p.ChargeID,
 		Refunded:    p.Refunded,
+		Disputed:    p.Disputed,
 		CreatedAt:   p.CreatedAt,
 		UpdatedAt:   p.UpdatedAt,
 		Refunds:     []operatorRefund{},
@@ -125,6 +127,9 @@ func (s *System) listUnknown(r *http.Request, _ string) (any, error) {
 		}
 
 		for _, u := range unresolved {
+			if u.WaitUntil.After(s.deps.Clock.Now()) {
+				continue // a challenge needs no operator
+			}
 			list = append(list, unknownBody{
 				ID:        u.ID,
 				PaymentID: u.Input.PaymentID,

@@ -164,7 +164,7 @@ func TestCredit_FailedMessageIsNotMarkedApplied(t *testing.T) {
 	for i, m := range []queue.Message{
 		{ID: "x", Group: "g1", Type: "payment.succeeded", Body: []byte("{")},
 		{ID: "y", Group: "g2", Type: "payment.succeeded", Body: []byte(event)},
-		{ID: "pay_1:SUCCEEDED", Group: "g3", Type: "payment.failed", Body: []byte(event)},
+		{ID: "pay_1:SUCCEEDED", Group: "g3", Type: "payment.captured", Body: []byte(event)},
 	} {
 		if err := w.queue.Send(t.Context(), m); err != nil {
 			t.Fatal(err)

@@ -15,16 +15,17 @@ import (
 
 // Reconciliation is the result of [System.Reconcile].
 type Reconciliation struct {
-	Payments reconcile.Report `json:"payments"`
-	Refunds  reconcile.Report `json:"refunds"`
+	Payments    reconcile.Report `json:"payments"`
+	Refunds     reconcile.Report `json:"refunds"`
+	Adjustments AdjustmentReport `json:"adjustments"`
 	// OtherInstallations counts the processor's records that were skipped because they belong to
 	// another installation.
 	OtherInstallations int `json:"other_installations"`
 }
 
-// Reconcile compares the processor's charges and refunds created in [from, to) with the database.
-// With c.Settle, it rebuilds the payments and refunds that the database has lost, and resolves
-// unknown outcomes with actor in their audit trail. It requires Deps.Lister.
+// Reconcile compares the processor's charges, refunds and disputes created in [from, to) with the
+// database. With c.Settle, it rebuilds lost payments and refunds, books missing adjustments, and
+// resolves unknown outcomes with actor in their audit trail. It requires Deps.Lister.
 func (s *System) Reconcile(
 	ctx context.Context,
 	actor string,
@@ -35,8 +36,9 @@ func (s *System) Reconcile(
 		return out, invalid("payments: reconciliation requires Deps.Lister")
 	}
 
+	adjusted := adjustmentRun{s, actor, c.Settle, &out.Adjustments, map[string]bool{}}
 	compare := func(op *operation) (reconcile.Report, error) {
-		remote := remoteBook{op, &out.OtherInstallations, map[string]record{}}
+		remote := remoteBook{op, &out.OtherInstallations, map[string]record{}, adjusted.explained}
 		report, err := reconcile.Run(ctx, localBook{op, actor}, remote, from, to, c)
 		if err == nil && c.Settle {
 			remote.rebuildMissing(ctx, &report)
@@ -44,6 +46,9 @@ func (s *System) Reconcile(
 		return report, err
 	}
 	if out.Payments, err = compare(&s.charges); err != nil {
+		return out, err
+	}
+	if err = adjusted.reconcile(ctx, from, to); err != nil {
 		return out, err
 	}
 	out.Refunds, err = compare(&s.refunds)
@@ -70,6 +75,8 @@ type remoteBook struct {
 	*operation
 	skipped *int
 	ours    map[string]record // this installation's records so far, by the processor's ID
+
+	adjusted map[string]bool // see adjustmentRun.explained
 }
 
 // rebuildMissing books the listed records that have no local one, and adds the results to report.
@@ -105,6 +112,12 @@ func (b remoteBook) List(ctx context.Context, from, to time.Time, after string) 
 		}
 		if ok {
 			b.ours[r.ref] = r
+		}
+		if b.adjusted[r.ref] {
+			if !ok {
+				continue
+			}
+			r.state = retryproof.StateSucceeded // as it is stored; its reversal is booked
 		}
 		r.reference = id // empty for a record created outside the service, such as in the dashboard
 		entries = append(entries, b.entryOf(r))
@@ -156,6 +169,12 @@ func (b localBook) Get(ctx context.Context, reference string) (reconcile.Entry, 
 
 // Settle implements reconcile.Ledger. The processor's entry is the evidence.
 func (b localBook) Settle(ctx context.Context, reference string, remote reconcile.Entry) (bool, error) {
+	if b.operation == &b.s.charges && remote.State == retryproof.StateFailed {
+		if closed, err := b.s.closeCharge(ctx, retryproof.ID(reference), remote.Ref); !closed {
+			return false, err
+		}
+	}
+
 	result := outcome{state: remote.State, ref: remote.Ref, code: "reconciliation"}
 	reason := fmt.Sprintf("the processor lists %s: %s, %s, created %s",
 		remote.Ref, remote.State, remote.Formatted, remote.At.UTC().Format(time.RFC3339))

@@ -31,6 +31,9 @@ const (
 	dailyActor = "daily reconciliation"
 	dayLength  = 24 * time.Hour
 
+	// reversalPeriod is how long after its creation a dispute or refund is checked for a reversal.
+	reversalPeriod = 120 * dayLength
+
 	// dailyDelay lets the requests of a day finish. It equals the default of reconcile.Config.Slack.
 	dailyDelay = time.Hour
 	// dailyLease keeps other processes from repeating the work, and paces retries after an error.
@@ -54,6 +57,12 @@ func (s *System) ReconcileOnce(ctx context.Context) (int, error) {
 	to := from.Add(dayLength)
 	result, err := s.Reconcile(ctx, dailyActor, from, to, reconcile.Config{Settle: true})
 	if err != nil {
+		return 0, err
+	}
+
+	// Older disputes and refunds may have been reversed since their day was reconciled.
+	late := adjustmentRun{s, dailyActor, true, &result.Adjustments, map[string]bool{}}
+	if err := late.reconcile(ctx, from.Add(-reversalPeriod), from); err != nil {
 		return 0, err
 	}
 

@@ -28,6 +28,7 @@ func (s *System) defineRefund() error {
 		from:         accountRefunds,
 		to:           accountPSP,
 		eventType:    EventRefunded,
+		failedType:   EventRefundFailed,
 		rejectedCode: "rejected",
 	}
 	return s.define(operationRefund, &s.refunds)
@@ -81,6 +82,13 @@ func (s *System) decodeRefund(r *http.Request, scope retryproof.Scope, body []by
 		return transfer{}, retryproof.Reject(retryproof.CodeStateChanged, message, nil)
 	}
 
+	refund := p.refundOf(id, amount)
+	refund.Trace = s.deps.Tracer.Parent(r.Context())
+	return refund, nil
+}
+
+// refundOf returns the input of a refund of the payment.
+func (p Payment) refundOf(id retryproof.ID, amount int64) transfer {
 	return transfer{
 		RefundID:   id,
 		PaymentID:  p.ID,
@@ -91,8 +99,7 @@ func (s *System) decodeRefund(r *http.Request, scope retryproof.Scope, body []by
 		Amount:     amount,
 		Currency:   p.Currency,
 		ChargeID:   p.ChargeID,
-		Trace:      s.deps.Tracer.Parent(r.Context()),
-	}, nil
+	}
 }
 
 // parseRefund parses a body such as {"amount": 1000}, in minor units of the payment's currency.
@@ -159,7 +166,7 @@ func reserve(tx *store.Tx, t transfer, delta int64) error {
 
 	p := PaymentsTable.Get(tx, store.S(t.PaymentID))
 	refundable := p != nil && p.State == retryproof.StateSucceeded && p.Currency == t.Currency
-	if delta > 0 && (!refundable || delta > p.Amount-p.Refunded) {
+	if delta > 0 && (!refundable || delta > p.remaining()) {
 		return errExceeds
 	}
 
@@ -203,6 +210,8 @@ func (s refunding) refresh(ctx context.Context, t transfer, r record) (record, e
 	}
 	return r, err
 }
+
+func (refunding) advance(_ context.Context, _ transfer, r record) (record, error) { return r, nil }
 
 func (s refunding) find(ctx context.Context, t transfer) ([]record, error) {
 	found, err := s.deps.PSP.FindRefunds(ctx, s.reference(t.RefundID), t.ChargeID)

@@ -459,9 +459,9 @@ func TestWebhook_ResolvesRefund(t *testing.T) {
 	w.deliver()
 	w.wantBalance(14_000)
 	w.clock.Advance(49 * time.Hour)
-	deliver("conflict")
-	w.wantMetric("retryproof_psp_conflicts_total ", 1)
-	w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
+	deliver("applied")
+	w.wantBalance(15_000)
+	w.wantRefunds(0, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 }
 
 func TestRefund_MismatchedResponseIsAConflict(t *testing.T) {

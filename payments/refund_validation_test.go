@@ -16,7 +16,6 @@ func TestRefund_RequiresSucceededPayment(t *testing.T) {
 	moved := func(w *world) {
 		w.t.Helper()
 		want(w.t, w.refund(keyRa, 1000), http.StatusConflict, retryproof.CodeStateChanged)
-		want(w.t, w.cancel(), http.StatusConflict, retryproof.CodeStateChanged)
 		if a := w.audit(); len(a.RefundsByState) != 0 || w.psp.count("refund") != 0 {
 			w.t.Errorf("got %+v, want no refund", a)
 		}

@@ -56,10 +56,13 @@ func (s *System) resolvePayment(r *http.Request) (any, error) {
 		return bodyOf(Payment{ID: info.ID, State: info.State}), nil
 	case p == nil:
 		return nil, errors.Join(errNotReadable, err)
-	case !p.State.Final():
-		return accepted{"/payments/" + string(p.ID), bodyOf(*p)}, nil
 	}
-	return currentPayment{bodyOf(*p), p.Refunded}, nil
+
+	current := s.checkChallenge(r.Context(), *p)
+	if !current.State.Final() {
+		return accepted{"/payments/" + string(p.ID), currentOf(current)}, nil
+	}
+	return currentOf(current), nil
 }
 
 // resolveRefund serves POST /payments/{id}/refunds/resolve. A cancellation has no such endpoint,

@@ -27,10 +27,11 @@ type paymentBody struct {
 	Buyer         string        `json:"buyer,omitempty"`
 	PaymentMethod string        `json:"payment_method,omitempty"`
 	DeclineCode   string        `json:"decline_code,omitempty"`
+	FailureCode   string        `json:"failure_code,omitempty"` // for a failure that is not a decline
 }
 
 func bodyOf(p Payment) paymentBody {
-	return paymentBody{
+	body := paymentBody{
 		ID:            p.ID,
 		State:         publicState(p.State),
 		Amount:        p.Amount,
@@ -41,12 +42,25 @@ func bodyOf(p Payment) paymentBody {
 		PaymentMethod: p.Method,
 		DeclineCode:   p.DeclineCode,
 	}
+	if p.ClientSecret != "" {
+		body.State = stateRequiresAction
+	}
+	if p.DeclineCode == failureRejected {
+		body.DeclineCode, body.FailureCode = "", failureRejected
+	}
+	return body
 }
 
-// currentPayment adds the refunded amount, which the immutable response of POST /payments omits.
+// currentPayment adds the fields that change, which the stored response of POST /payments omits.
 type currentPayment struct {
 	paymentBody
-	Refunded int64 `json:"refunded,omitempty"`
+	Refunded     int64  `json:"refunded,omitempty"`
+	Disputed     int64  `json:"disputed,omitempty"`
+	ClientSecret string `json:"client_secret,omitempty"`
+}
+
+func currentOf(p Payment) currentPayment {
+	return currentPayment{bodyOf(p), p.Refunded, p.Disputed, p.ClientSecret}
 }
 
 // refundBody is the JSON form of a refund. A voided key without a refund has only ID and State.
@@ -60,10 +74,14 @@ type refundBody struct {
 }
 
 func bodyOfRefund(r Refund) refundBody {
+	state := publicState(r.State)
+	if r.Reversed() {
+		state = "REVERSED"
+	}
 	return refundBody{
 		ID:          r.ID,
 		PaymentID:   r.PaymentID,
-		State:       publicState(r.State),
+		State:       state,
 		Amount:      r.Amount,
 		Currency:    r.Currency,
 		FailureCode: r.FailureCode,
@@ -100,8 +118,12 @@ func jsonOf(v any) []byte {
 
 // showPayment serves GET /payments/{id}.
 func (s *System) showPayment(r *http.Request) (any, error) {
-	p, _, err := s.authorizedPayment(r)
-	return currentPayment{bodyOf(p), p.Refunded}, err
+	p, who, err := s.authorizedPayment(r)
+	body := currentOf(p)
+	if who.String() != p.Caller {
+		body.ClientSecret = "" // only the payer may complete the challenge
+	}
+	return body, err
 }
 
 // showRefunds serves GET /payments/{id}/refunds.

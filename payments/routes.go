@@ -15,6 +15,8 @@ func (s *System) routes() http.Handler {
 	refundScope := idempotency.WithEndpoint(refundEndpoint)
 	cancelKey := idempotency.WithKey(func(*http.Request, []byte) (string, error) { return keyOfCancel, nil })
 
+	fullRefund := s.refunds.serve(s.refunder, s.decodeRefund, refundScope, cancelKey)
+
 	m := http.NewServeMux()
 	for pattern, serve := range map[string]http.Handler{ // order: irrelevant to the mux
 		"POST /payments":                      s.charges.serve(s.payer, s.decodePayment, paymentScope),
@@ -22,10 +24,11 @@ func (s *System) routes() http.Handler {
 		"POST /webhooks/psp":                  endpoint(s.webhook),
 		"POST /payments/resolve":              endpoint(s.resolvePayment),
 		"POST /payments/{id}/refunds":         s.refunds.serve(s.refunder, s.decodeRefund, refundScope),
-		"POST /payments/{id}/cancel":          s.refunds.serve(s.refunder, s.decodeRefund, refundScope, cancelKey),
+		"POST /payments/{id}/cancel":          s.serveCancel(fullRefund),
 		"POST /payments/{id}/refunds/resolve": endpoint(s.resolveRefund),
 		"GET /payments/{id}/refunds":          endpoint(s.showRefunds),
 		"GET /payments/{id}":                  endpoint(s.showPayment),
+		"GET /payments/{id}/adjustments":      endpoint(s.showAdjustments),
 		"GET /payments/{id}/hops":             endpoint(s.showHops),
 		"GET /devices/{device}/last-action":   endpoint(s.lastAction),
 		"PUT /devices/{device}/address":       endpoint(s.registerDevice),

@@ -29,14 +29,8 @@ func (o *operation) serve(
 		Render: func(t transfer, body []byte) idempotency.Response {
 			return t.response(http.StatusCreated, body)
 		},
-		Failed: func(t transfer, failure *retryproof.Failure) idempotency.Response {
-			body := t.responseBody(outcome{state: retryproof.StateFailed, code: failure.Code})
-			return t.response(http.StatusPaymentRequired, body)
-		},
-		Pending: func(t transfer, _ retryproof.ID) idempotency.Response {
-			body := t.responseBody(outcome{state: retryproof.StateUnknown})
-			return t.response(http.StatusAccepted, body)
-		},
+		Failed:   failedResponse,
+		Pending:  o.s.pendingResponse,
 		Describe: o.describeOutcome,
 	}, opts...)
 }
@@ -54,6 +48,9 @@ func (s charging) describeOutcome(ctx context.Context, id retryproof.ID) string 
 	case retryproof.StateSucceeded:
 		return "the first payment succeeded"
 	case retryproof.StateFailed:
+		if p.DeclineCode == failureRejected {
+			return "the card processor rejected the first request, and nothing was charged"
+		}
 		return "the first payment was declined (" + cmp.Or(p.DeclineCode, "no reason given") + "), and nothing was charged"
 	}
 	return ""

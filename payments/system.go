@@ -42,10 +42,11 @@ type System struct {
 	external       externalJob
 	cachedKey      atomic.Pointer[backupKey]
 	lastDelivery   atomic.Pointer[deliveryTimes]
-	recountedAt    time.Time    // when TotalsOnce last checked for days to recount
-	unauthorizedAt atomic.Int64 // when an authentication failure was last logged, in Unix nanoseconds
-	largeWebhooks  atomic.Int32 // large webhook bodies being read
-	replayedUntil  atomic.Int64 // the end of the period that ReplayOnce has checked, in Unix microseconds
+	cancelCursor   atomic.Pointer[retryproof.ID] // where finishCancellations continues
+	recountedAt    time.Time                     // when TotalsOnce last checked for days to recount
+	unauthorizedAt atomic.Int64                  // when an authentication failure was last logged, in Unix nanoseconds
+	largeWebhooks  atomic.Int32                  // large webhook bodies being read
+	replayedUntil  atomic.Int64                  // the end of the period that ReplayOnce has checked, in Unix microseconds
 }
 
 // New returns a System. It performs no I/O. The error lists every missing dependency and invalid
@@ -115,6 +116,7 @@ func (s *System) subscribe() error {
 func (s *System) addTasks() error {
 	tasks := []retryproof.Task{
 		{Name: "notify", RunOnce: s.NotifyOnce, Interval: 2 * time.Second},
+		{Name: "recover:cancellations", RunOnce: s.finishCancellations, Interval: s.config.ResolveEvery},
 		{Name: "backpressure", RunOnce: s.checkPressure, Interval: time.Second},
 		{Name: "totals", RunOnce: s.pacedTotals, Interval: s.config.TotalsEvery},
 		{Name: "hops", RunOnce: s.flushHops, Interval: 500 * time.Millisecond},
@@ -188,8 +190,8 @@ func (s *System) RelayOnce(ctx context.Context, relay int) (int, error) {
 // WorkOnce receives and applies one message.
 func (s *System) WorkOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "consume:") }
 
-// ResolveOnce runs recovery for one batch of payments and one of refunds, and returns how many it
-// resolved.
+// ResolveOnce runs recovery for one batch each of payments, refunds and cancellations, and returns how
+// many it resolved.
 func (s *System) ResolveOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "recover:") }
 
 // PruneOnce deletes one batch of expired rows from each table.

@@ -39,8 +39,13 @@ type Payment struct {
 	ChargeID string
 	// DeclineCode is the reason for a FAILED payment, such as "insufficient_funds".
 	DeclineCode string
-	// Refunded is the sum of the successful and unresolved refunds. It never exceeds Amount.
+	// ClientSecret is set while the buyer can complete a 3-D Secure challenge. Do not log it.
+	ClientSecret string
+	// Refunded is the sum of the successful and unresolved refunds, including those made at the
+	// processor and excluding reversed ones. Only an [Adjustment] can make it exceed Amount.
 	Refunded int64
+	// Disputed is the amount that disputes have withdrawn and not returned.
+	Disputed int64
 	// Trace is the W3C traceparent of the first request, if any.
 	Trace     string
 	CreatedAt time.Time
@@ -51,6 +56,9 @@ type Payment struct {
 // Key returns the payment's identifier in external systems: Key() is its reference at the
 // processor, and Key("charge") is the idempotency key of its charge.
 func (p Payment) Key(parts ...string) string { return p.Installation.Name(p.ID.Sub(parts...)) }
+
+// remaining returns the amount that can still be refunded.
+func (p Payment) remaining() int64 { return p.Amount - p.Refunded - p.Disputed }
 
 // neverBegan reports whether the key was voided before its order arrived.
 func (p Payment) neverBegan() bool { return p.State == retryproof.StateVoid && p.Amount == 0 }
@@ -68,7 +76,7 @@ type Refund struct {
 	State    retryproof.State
 	// RefundID is the processor's ID, once it is known.
 	RefundID string
-	// FailureCode is the reason for a FAILED refund.
+	// FailureCode is the reason for a FAILED or reversed refund.
 	FailureCode string
 	Trace       string
 	CreatedAt   time.Time
@@ -78,9 +86,13 @@ type Refund struct {
 // Key returns the refund's identifier in external systems; see [Payment.Key].
 func (r Refund) Key(parts ...string) string { return r.Installation.Name(r.ID.Sub(parts...)) }
 
+// Reversed reports whether the bank returned the refund after it had succeeded. Its State stays
+// SUCCEEDED, and an [Adjustment] restores the merchant's balance.
+func (r Refund) Reversed() bool { return r.State == retryproof.StateSucceeded && r.FailureCode != "" }
+
 // reserved returns the part of Payment.Refunded that the refund accounts for. r may be nil.
 func (r *Refund) reserved() int64 {
-	if r == nil || r.State == retryproof.StateFailed || r.State == retryproof.StateVoid {
+	if r == nil || r.State == retryproof.StateFailed || r.State == retryproof.StateVoid || r.Reversed() {
 		return 0
 	}
 	return r.Amount
@@ -114,7 +126,9 @@ func paymentColumns(p *Payment, c *store.Columns) {
 	store.Text(c, "state", &p.State)
 	store.Text(c, "psp_charge", &p.ChargeID)
 	store.Text(c, "decline_code", &p.DeclineCode)
+	store.Text(c, "client_secret", &p.ClientSecret)
 	store.Int(c, "refunded", &p.Refunded)
+	store.Int(c, "disputed", &p.Disputed)
 	c.Time("updated_at", &p.UpdatedAt)
 }
 
@@ -150,6 +164,7 @@ func serviceTables() []*store.Schema {
 		[]*store.Schema{PaymentsTable.Schema, RefundsTable.Schema, hopCounts.Schema, recounts.Schema, zones.Schema},
 		[]*store.Schema{paidOrders.Schema, liveOrders.Schema},
 		[]*store.Schema{comparisons.Schema, missingRecords.Schema, dailyRuns.Schema},
+		[]*store.Schema{adjustments.Schema, cancellations.Schema},
 		ledger.Tables(),
 		notify.Tables(),
 		delivery.Tables(),

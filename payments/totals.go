@@ -23,9 +23,9 @@ type Total struct {
 	// Day is a date in the merchant's time zone, such as 2026-12-22.
 	Day      string `json:"day"`
 	Currency string `json:"currency"`
-	// Total is the sum of payments minus refunds, in minor units.
+	// Total is the sum of payments and adjustments minus refunds, in minor units.
 	Total int64 `json:"total"`
-	// Count is the number of payments and refunds.
+	// Count is the number of payments, refunds and adjustments.
 	Count int64 `json:"count"`
 }
 
@@ -67,12 +67,8 @@ func (m Movement) read() (Movement, error) {
 	if m.Message == nil {
 		return m, nil
 	}
-	sign := int64(1)
-	switch m.Message.Type {
-	case EventSucceeded:
-	case EventRefunded:
-		sign = -1
-	default:
+	sign := eventSigns[m.Message.Type]
+	if sign == 0 {
 		return m, stream.ErrIgnored
 	}
 

@@ -98,6 +98,10 @@ type record struct {
 
 	backup   string // the encrypted request; at the processor only
 	replayed bool   // the processor returned the response to an earlier call
+
+	secret      string // the client secret of a charge that requires 3-D Secure
+	confirmable bool   // see psp.Charge.Confirmable
+	rejection   error  // the processor's rejection of the request, if it replayed one
 }
 
 // localID returns the payment or refund ID in a processor's reference.
@@ -107,7 +111,7 @@ func (r record) localID() retryproof.ID {
 }
 
 func chargeRecord(c psp.Charge) record {
-	return record{
+	r := record{
 		outcome:   outcome{state: stateOf(c.State), ref: c.ID, code: c.DeclineCode},
 		reference: c.Reference,
 		amount:    c.Amount,
@@ -115,11 +119,18 @@ func chargeRecord(c psp.Charge) record {
 		createdAt: c.Created,
 		backup:    c.Backup,
 		replayed:  c.Replayed,
+
+		secret:      c.ClientSecret,
+		confirmable: c.Confirmable,
 	}
+	if c.State == psp.Failed {
+		r.code, r.rejection = failureRejected, replayedRejection(c.DeclineCode, c.RequestID)
+	}
+	return r
 }
 
 func refundRecord(r psp.Refund) record {
-	return record{
+	out := record{
 		outcome:   outcome{state: stateOf(r.State), ref: r.ID, code: r.FailureCode},
 		reference: r.Reference,
 		amount:    r.Amount,
@@ -128,6 +139,10 @@ func refundRecord(r psp.Refund) record {
 		backup:    r.Backup,
 		replayed:  r.Replayed,
 	}
+	if r.State == psp.Failed && r.ID == "" {
+		out.rejection = replayedRejection(r.FailureCode, r.RequestID)
+	}
+	return out
 }
 
 func (p Payment) record() record {
@@ -188,7 +203,7 @@ const (
 	EventRefunded  = "refund.succeeded"
 )
 
-// succeededEvent is the body of both event types.
+// succeededEvent is the body of every event type.
 type succeededEvent struct {
 	RefundID   retryproof.ID `json:"refund_id,omitempty"`
 	PaymentID  retryproof.ID `json:"payment_id"`
@@ -202,10 +217,18 @@ type succeededEvent struct {
 	At time.Time `json:"at"`
 	// DuplicateOf is an earlier successful payment for the same order, if any.
 	DuplicateOf retryproof.ID `json:"duplicate_of,omitempty"`
+	// AdjustmentID is set in the event of an adjustment, and Reason in that and in a failure.
+	AdjustmentID retryproof.ID `json:"adjustment_id,omitempty"`
+	Reason       string        `json:"reason,omitempty"`
+
+	trace string
 }
 
-// id returns the event's ID.
-func (e succeededEvent) id() string { return cmp.Or(e.RefundID, e.PaymentID).Sub("SUCCEEDED") }
+// subject returns the ID of the refund, or else of the payment.
+func (e succeededEvent) subject() retryproof.ID { return cmp.Or(e.RefundID, e.PaymentID) }
+
+// id returns the ID of the event for a success.
+func (e succeededEvent) id() string { return e.subject().Sub("SUCCEEDED") }
 
 func (t transfer) succeededAt(at time.Time) succeededEvent {
 	if t.rebuilt() {
@@ -220,5 +243,6 @@ func (t transfer) succeededAt(at time.Time) succeededEvent {
 		Amount:     t.Amount,
 		Currency:   t.Currency,
 		At:         at,
+		trace:      t.Trace,
 	}
 }

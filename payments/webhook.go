@@ -18,6 +18,7 @@ const (
 	webhookPending           = "pending"            // the event has no final outcome
 	webhookLate              = "late"               // the same outcome was already recorded
 	webhookUnknownPayment    = "unknown_payment"    // the database has no such payment or refund
+	webhookEarly             = "early"              // as above, but the event is recent and was rejected
 	webhookOtherAccount      = "other_account"      // another processor account, or test versus live mode
 	webhookOtherInstallation = "other_installation" // its reference does not belong to this database
 )
@@ -69,6 +70,16 @@ func (s *System) routeWebhook(ctx context.Context, event psp.WebhookEvent) (stri
 		return webhookOtherAccount, nil
 	}
 
+	ctx, cancel := s.deps.Clock.WithTimeout(ctx, recoveryTimeout)
+	defer cancel()
+
+	switch {
+	case event.Dispute.ID != "":
+		return s.adjustByWebhook(ctx, event, disputeMovement(event.Dispute))
+	case isExternal(event.Refund):
+		return s.adjustByWebhook(ctx, event, externalMovement(event.Refund))
+	}
+
 	op, reported := &s.charges, chargeRecord(event.Charge)
 	if reported.reference == "" {
 		op, reported = &s.refunds, refundRecord(event.Refund)
@@ -78,29 +89,103 @@ func (s *System) routeWebhook(ctx context.Context, event psp.WebhookEvent) (stri
 		return webhookOtherInstallation, nil
 	}
 
-	result, err := op.applyWebhook(ctx, retryproof.ID(id), event.ID, reported)
+	result, err := op.report(ctx, retryproof.ID(id), retryproof.Report[string]{Source: "webhook", EventID: event.ID}, reported)
 	if isNotFound(err) {
-		// The event ID is not recorded, so a redelivery still applies if the payment appears later.
 		var rebuilt bool
-		result = webhookUnknownPayment
 		if rebuilt, err = op.rebuild(ctx, reported, "webhook"); rebuilt {
 			result = string(retryproof.ReportApplied)
+		} else if err == nil {
+			result, err = s.missingPayment(event, reported)
 		}
 	}
-	if err == nil {
-		s.countHop(retryproof.ID(id), hopWebhook, result)
+	if err != nil {
+		return "", err
 	}
-	return result, err
+	s.countHop(retryproof.ID(id), hopWebhook, result)
+
+	// This follows the report, so that it also sees a success that has raced with the report.
+	payment, reversal, err := s.reversalOf(ctx, event.Refund)
+	if len(reversal) == 0 {
+		return result, err
+	}
+	return bookingResult(s.book(ctx, payment, movement{adjustments: reversal}, "webhook "+event.ID))
 }
 
-// applyWebhook records the event ID and applies the reported outcome in one transaction.
-func (o *operation) applyWebhook(
+// adjustByWebhook books a dispute or an external refund.
+func (s *System) adjustByWebhook(ctx context.Context, event psp.WebhookEvent, m movement) (string, error) {
+	if len(m.adjustments) == 0 {
+		return webhookPending, nil
+	}
+	id, charge, err := s.chargeOf(ctx, m)
+	if id == "" {
+		return webhookOtherInstallation, err
+	}
+
+	booked, err := s.adjustCharge(ctx, id, charge, m, "webhook "+event.ID)
+	if isNotFound(err) {
+		return s.missingPayment(event, charge)
+	}
+	return bookingResult(booked, err)
+}
+
+func bookingResult(booked int, err error) (string, error) {
+	switch {
+	case errors.Is(err, errNotAdjustable):
+		return string(retryproof.ReportConflict), nil
+	case booked == 0:
+		return string(retryproof.ReportDuplicate), err
+	}
+	return string(retryproof.ReportApplied), err
+}
+
+// earlyWebhookAge is the age up to which an event about a missing payment is rejected, so that the
+// processor delivers it again. Older events are acknowledged, or the processor could disable the endpoint.
+const earlyWebhookAge = time.Hour
+
+// missingPayment handles an event about a payment or refund that is not in the database and cannot be
+// rebuilt. The event ID is not recorded, so a redelivery applies if the payment appears later.
+func (s *System) missingPayment(event psp.WebhookEvent, r record) (string, error) {
+	if !r.state.Final() || s.deps.Clock.Now().Sub(event.At) >= earlyWebhookAge {
+		return webhookUnknownPayment, nil
+	}
+
+	s.deps.Metrics.Add("retryproof_webhooks_total", 1, "result", webhookEarly)
+	return "", &retryproof.Error{
+		Code:       retryproof.CodeUnavailable,
+		Message:    "the event's payment or refund is not in the database yet",
+		RetryAfter: time.Minute,
+	}
+}
+
+// report applies a record that the processor has sent or that was looked up. If the report has an
+// event ID, that is recorded in the same transaction.
+func (o *operation) report(
 	ctx context.Context,
 	id retryproof.ID,
-	eventID string,
+	report retryproof.Report[string],
 	reported record,
 ) (string, error) {
-	result, err := o.report(ctx, id, retryproof.Report[string]{Source: "webhook", EventID: eventID}, reported)
+	stored, err := o.runner.Get(ctx, id)
+	if err != nil {
+		return "", err
+	}
+
+	switch {
+	case stored.State == retryproof.StateVoid: // it may have no input, and any success is a conflict
+		report.Reply, report.Err = reported.reply()
+	case !stored.State.Final():
+		report.Reply, report.Err = o.decide(ctx, stored.Input, reported)
+		if retryproof.CodeOf(report.Err) == retryproof.CodeUnavailable {
+			return "", report.Err
+		}
+	default:
+		if expected, err := o.isExpectedChange(ctx, stored, reported); expected || err != nil {
+			return webhookLate, err
+		}
+		report.Reply, report.Err = o.verify(stored.Input, reported)
+	}
+
+	result, err := o.runner.Report(ctx, id, report)
 	switch {
 	case result != retryproof.ReportIgnored:
 		return string(result), err
@@ -110,24 +195,26 @@ func (o *operation) applyWebhook(
 	return webhookPending, nil
 }
 
-// report completes a report with the processor's record and applies it, or returns CodeNotFound.
-func (o *operation) report(
-	ctx context.Context,
-	id retryproof.ID,
-	report retryproof.Report[string],
-	reported record,
-) (retryproof.ReportResult, error) {
-	stored, err := o.runner.Get(ctx, id)
-	if err != nil {
-		return "", err
+// isExpectedChange reports whether a record differs from a final outcome only because the object has
+// changed over time: a refund can succeed and then fail, and a charge can be declined and then
+// succeed with another card.
+func (o *operation) isExpectedChange(ctx context.Context, stored retryproof.Record[transfer], r record) (bool, error) {
+	ref, _ := retryproof.UnescapeID(stored.Reference) // the library escapes it a second time
+	switch {
+	case ref != r.ref || !r.state.Final() || r.state == stored.State:
+		return false, nil
+	case stored.Input.RefundID == "":
+		return r.confirmable, nil
+	case r.state == retryproof.StateFailed:
+		return true, nil
 	}
 
-	if stored.State == retryproof.StateVoid { // it may have no input, and any success is a conflict
-		report.Reply, report.Err = reported.reply()
-	} else {
-		report.Reply, report.Err = o.verify(stored.Input, reported)
+	// Either the event is old, or an operator has wrongly recorded a failure.
+	current, err := o.refresh(ctx, stored.Input, r)
+	if err != nil {
+		return false, processorUnavailable(err)
 	}
-	return o.runner.Report(ctx, id, report)
+	return current.state == retryproof.StateFailed, nil
 }
 
 // HeaderVerifier is implemented by a [PSP] that can reject a webhook from its headers alone, so that

@@ -135,7 +135,7 @@ func TestConflict_PaymentFailsDuringWebhook(t *testing.T) {
 
 	w.wantState(keyK1, retryproof.StateFailed)
 	w.wantAlertedConflict()
-	w.wantOutbox(0)
+	w.wantOutbox(1) // payment.failed
 }
 
 func TestWebhook_UnknownPaymentAlertsOnce(t *testing.T) {
@@ -150,7 +150,7 @@ func TestWebhook_UnknownPaymentAlertsOnce(t *testing.T) {
 
 	payload := w.webhooks()[0]
 	for range 3 {
-		wantWebhook(t, w.post(payload), "unknown_payment")
+		want(t, w.post(payload), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
 		w.wantMetric("retryproof_psp_conflicts_total ", 1)
 	}
 	if got := w.log.lines(logConflict); got != 1 {
@@ -171,7 +171,7 @@ func TestWebhook_EarlyEventAppliesOnRedelivery(t *testing.T) {
 	}
 
 	payload := w.webhooks()[0]
-	wantWebhook(t, w.post(payload), "unknown_payment")
+	want(t, w.post(payload), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	wantWebhook(t, w.post(payload), "applied")

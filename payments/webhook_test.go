@@ -56,7 +56,7 @@ func TestWebhook_DeclineIsFinal(t *testing.T) {
 	}
 
 	want(t, w.send(request{key: keyK1}), http.StatusPaymentRequired, "")
-	w.wantOutbox(0)
+	w.wantOutbox(1) // payment.failed
 }
 
 func TestWebhook_MismatchChangesNothing(t *testing.T) {
@@ -122,6 +122,7 @@ func TestWebhook_AcknowledgesUnrelatedEvents(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	w.clock.Advance(time.Hour)
 	wantWebhook(t, w.post(w.webhooks()[0]), "unknown_payment")
 	if got := w.post(
 		[]byte(`{"id":"evt_x","type":"customer.created","created":1,"data":{"object":{}}}`),

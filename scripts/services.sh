@@ -4,7 +4,7 @@
 #   scripts/services.sh run [--only LIST] -- CMD [ARG]...
 #
 # LIST is comma-separated: postgres, replica, pgbouncer, nats, kafka, rabbitmq, dynamodb, sqs,
-# mysql, valkey, etcd, chromium, interop. The default is all. The script exports the variables below and
+# mysql, valkey, stripe, etcd, chromium, interop. The default is all. The script exports the variables below and
 # exits with CMD's status. If a variable is already set, its service is not started.
 #
 #   RETRYPROOF_TEST_POSTGRES          PostgreSQL with default durability (fsync on)
@@ -20,6 +20,7 @@
 #   RETRYPROOF_TEST_SQS               ElasticMQ, an SQS emulator
 #   RETRYPROOF_TEST_*_CRASH           command that kills and restarts one of the four above
 #   RETRYPROOF_TEST_VALKEY            Valkey, or Redis as a fallback
+#   RETRYPROOF_TEST_STRIPE_MOCK       stripe-mock, which validates requests to Stripe's API
 #   RETRYPROOF_TEST_ETCD              path of the etcd binary (not started)
 #   RETRYPROOF_TEST_PATRONI           PostgreSQL binaries for Patroni (only if LIST has patroni)
 #   RETRYPROOF_TEST_CHROMIUM          path of the Chromium binary (not started)
@@ -32,6 +33,7 @@
 set -euo pipefail
 
 readonly NATS_VERSION=v2.15.2 # standalone server; independent of the embedded version
+readonly STRIPE_MOCK_VERSION=v0.203.0
 readonly ETCD_VERSION=v3.7.4
 readonly MOTO_VERSION=5.2.5
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -385,6 +387,26 @@ EOF
   log "nats-server $NATS_VERSION with JetStream on port $port"
 }
 
+# --- stripe-mock -------------------------------------------------------------
+
+start_stripe_mock() {
+  local bin=$repo/bin/stripe-mock-$STRIPE_MOCK_VERSION
+  if [[ ! -x $bin/stripe-mock ]]; then
+    log "building stripe-mock $STRIPE_MOCK_VERSION"
+    if ! (cd / && GOBIN=$bin go install "github.com/stripe/stripe-mock@$STRIPE_MOCK_VERSION") >"$dir/stripe-build.log" 2>&1; then
+      log_of "$dir/stripe-build.log"
+      missing stripe-mock "it could not be built"
+      return
+    fi
+  fi
+  "$bin/stripe-mock" -http-addr 127.0.0.1:0 >"$dir/stripe.log" 2>&1 </dev/null &
+  pids+=("$!")
+  until_true 120 grep -q 'HTTP at address' "$dir/stripe.log" || { log_of "$dir/stripe.log" && die "stripe-mock did not start"; }
+  RETRYPROOF_TEST_STRIPE_MOCK=http://$(sed -n 's/.*HTTP at address: //p' "$dir/stripe.log")
+  export RETRYPROOF_TEST_STRIPE_MOCK
+  log "stripe-mock $STRIPE_MOCK_VERSION at $RETRYPROOF_TEST_STRIPE_MOCK"
+}
+
 # --- Kafka -------------------------------------------------------------------
 
 # kafka_tools: finds or installs Java and Maven. CI also needs javac for payments/flink.
@@ -653,7 +675,7 @@ run_command() {
 }
 
 main() {
-  local all=postgres,replica,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,etcd,chromium,interop
+  local all=postgres,replica,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd,chromium,interop
   local service
   only=$all
   [[ ${1:-} == run ]] || usage
@@ -689,6 +711,7 @@ main() {
   if wanted kafka RETRYPROOF_TEST_KAFKA; then start_kafka; fi
   if wanted rabbitmq RETRYPROOF_TEST_RABBITMQ; then start_rabbitmq; fi
   if wanted valkey RETRYPROOF_TEST_VALKEY; then start_valkey; fi
+  if wanted stripe RETRYPROOF_TEST_STRIPE_MOCK; then start_stripe_mock; fi
   if wanted etcd RETRYPROOF_TEST_ETCD; then find_or_build_etcd; fi
   if wanted patroni RETRYPROOF_TEST_PATRONI; then find_or_install_patroni; fi
   if wanted chromium RETRYPROOF_TEST_CHROMIUM; then find_or_install_chromium; fi

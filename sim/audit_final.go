@@ -14,7 +14,7 @@ func (w *World) settled() bool {
 	if len(w.backlog.events) > 0 || len(w.backlog.notifications) > 0 || w.QueueStats().Depth > 0 {
 		return false
 	}
-	if slices.ContainsFunc(w.audit.transfers, w.audit.inProgress) {
+	if slices.ContainsFunc(w.audit.transfers, w.audit.inProgress) || w.cardholdersActive() {
 		return false
 	}
 
@@ -35,18 +35,13 @@ func (a *auditor) inProgress(t *transfer) bool {
 	case retryproof.StateUnknown:
 		return a.w.hasOperator || !a.unprovable(t) || !t.has(engine.EvidenceAlert)
 	case retryproof.StateSucceeded:
-		return t.credits == 0 || t.unrecordedReversal()
+		return t.credits == 0 || t.cancelPending && a.owesRefund(t)
 	}
 	return false
 }
 
 // has reports whether evidence of the given kind is recorded.
 func (t *transfer) has(kind string) bool { return slices.Contains(t.evidence, kind) }
-
-// unrecordedReversal reports whether the bank returned a successful refund and no conflict shows it.
-func (t *transfer) unrecordedReversal() bool {
-	return t.reversed && t.settledAs == retryproof.StateSucceeded && !t.has(engine.EvidenceConflict)
-}
 
 // unprovable reports whether t correctly stays UNKNOWN. That is so if the processor has no record
 // of it and either replays an error for its key or may have expired the key.
@@ -66,6 +61,7 @@ func (a *auditor) unprovable(t *transfer) bool {
 func (a *auditor) checkFinal() {
 	for _, t := range a.transfers {
 		a.checkTransfer(t)
+		a.checkCanceled(t)
 	}
 	a.checkLedger()
 
@@ -94,6 +90,8 @@ func (a *auditor) checkLedger() {
 			audit.Unbalanced, audit.WrongBalance, audit.WrongRefunded)
 	case audit.DebitSum != audit.RefundedSum:
 		a.violate(ViolationUnbalanced, "debits sum to %d, but refunds to %d", audit.DebitSum, audit.RefundedSum)
+	case audit.AdjustedSum != audit.AdjustmentSum:
+		a.violate(ViolationUnbalanced, "adjustments sum to %d, but their postings to %d", audit.AdjustmentSum, audit.AdjustedSum)
 	case a.externalOnly:
 	case audit.OutboxWaiting > 0 || audit.NotificationsPending > 0:
 		a.violate(ViolationStuck, "%d events and %d notifications are still pending",
@@ -143,8 +141,6 @@ func (a *auditor) checkTransfer(t *transfer) {
 		a.violate(ViolationStuck, "%s is still %s", t.id, state)
 	case t.needsEvidence && !a.externalOnly && !t.has(engine.EvidenceResolution):
 		a.violate(ViolationNoEvidence, "%s was resolved as %s without recorded evidence", t.id, state)
-	case t.unrecordedReversal():
-		a.violate(ViolationNoEvidence, "%s was returned by the bank, but no conflict is recorded", t.id)
 	case state == retryproof.StateSucceeded:
 		a.checkSucceeded(t, amount)
 	}

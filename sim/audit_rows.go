@@ -46,6 +46,9 @@ func (a *auditor) mirror(key store.Key, row store.Row) {
 		}
 	case refundsTable:
 		a.refund(id, Column(table, row, "payment_id").Text)
+	case cancellationsTable:
+		a.transfer(id).cancelPending = row != nil
+		a.w.wakeRole("resolver")
 	case evidenceTable:
 		if row != nil {
 			t := a.transfer(Column(table, row, "operation_id").Text)
@@ -80,7 +83,8 @@ func (a *auditor) transitioned(by *Process, row *store.Access) {
 	t := a.transfer(row.Key.At[0].Text)
 	if t.state.Final() && t.settledAs == "" && row.Old != nil {
 		byCaller := Column(operationsTable, row.New, "changed_by") == Column(operationsTable, row.Old, "ran_by")
-		t.needsEvidence = !byCaller || roleOf(by.Name) != "api"
+		// Recovery is the caller of the refund that an early cancellation requires.
+		t.needsEvidence = !byCaller || roleOf(by.Name) != "api" && !strings.HasSuffix(t.id, ":cancel")
 	}
 	a.becomes(t, t.state)
 }
@@ -101,7 +105,7 @@ func (a *auditor) becomes(t *transfer, state retryproof.State) {
 func (a *auditor) posted(row store.Row) {
 	ref := Column(postingsTable, row, "ref").Text
 	account := Column(postingsTable, row, "account").Text
-	if strings.HasPrefix(account, "merchant:") && !strings.HasPrefix(ref, "opening:") {
+	if strings.HasPrefix(account, "merchant:") && !strings.HasPrefix(ref, "opening:") && !isAdjustment(ref) {
 		a.credited(a.transfer(ref), Column(postingsTable, row, "amount").Int)
 	}
 }
@@ -121,12 +125,14 @@ func (a *auditor) failover(after time.Duration) {
 		if t.creditedAt > after {
 			t.credits, t.credited = 0, 0
 		}
-		t.state, t.evidence, t.markedSent = "", nil, false
+		t.state, t.evidence, t.markedSent, t.cancelPending = "", nil, false, false
 	}
 
 	clear(a.alreadyNotified)
 	a.unfinished, a.w.backlog = nil, backlog{}
-	for _, table := range []*store.Schema{operationsTable, evidenceTable, outboxTable, slotsTable, notificationsTable} {
+	for _, table := range []*store.Schema{
+		operationsTable, evidenceTable, outboxTable, slotsTable, notificationsTable, cancellationsTable,
+	} {
 		rows, err := a.w.home.List(background, store.List{Table: table, Limit: math.MaxInt})
 		must(err)
 		for _, row := range rows {

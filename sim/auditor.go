@@ -78,7 +78,10 @@ type transfer struct {
 	creditedAt    time.Duration
 	markedSent    bool // the notification is recorded as sent
 
+	cancelPending bool // a cancellation is stored
+
 	// In messages.
+	cancelAccepted    bool
 	published, pushes int
 	reportedVoid      bool
 }
@@ -100,8 +103,8 @@ type auditor struct {
 	byOrder map[string]*Intent
 	orders  map[string][]string // charge IDs by order, across payments
 
-	// seenCharges and seenRefunds are positions in the processor's records.
-	seenCharges, seenRefunds int
+	// seenRefunds is a position in the processor's records.
+	seenRefunds int
 
 	responses map[string]*keyHistory     // by caller and key
 	requests  map[string]*requestHistory // by operation ID
@@ -164,6 +167,7 @@ func localID(name string) string {
 // transfer returns the record for a payment, refund or event ID, creating it if necessary.
 func (a *auditor) transfer(id string) *transfer {
 	id, _, _ = strings.Cut(localID(id), ":SUCCEEDED")
+	id = strings.TrimSuffix(id, ":FAILED")
 	t := a.byID[id]
 	if t == nil {
 		t = &transfer{id: id, isRefund: strings.HasPrefix(id, "ref_") || strings.HasSuffix(id, ":cancel")}
@@ -225,12 +229,16 @@ func (a *auditor) attribute(t *transfer) {
 func (a *auditor) checkRefunds(action emulator.Action) {
 	for _, r := range a.w.core.RefundsAfter(a.seenRefunds) {
 		a.seenRefunds++
+		if r.Reference == "" { // made in the dashboard
+			continue
+		}
 		a.w.counts.Refunds++
 
 		t, payment := a.refund(r.Reference, r.Payment), a.transfer(r.Payment)
 		t.executions = append(t.executions, r.ID)
 		t.amount += r.Amount
 		t.failing, t.reversed = action == emulator.FailPending, action == emulator.FailLater
+		a.w.adjusted = a.w.adjusted || t.reversed
 		if !t.failing && !t.reversed {
 			payment.refunded += r.Amount
 		}
@@ -248,16 +256,20 @@ func (a *auditor) checkRefunds(action emulator.Action) {
 
 // sent checks that an event is published only after its transaction has committed.
 func (a *auditor) sent(m queue.Message) {
-	if a.foreignEvents {
+	if a.foreignEvents || isAdjustment(m.ID) {
 		return
 	}
 
 	t := a.transfer(m.ID)
 	t.published++
-	if t.settledAs != retryproof.StateSucceeded && !t.rolledBack {
+	succeeded := !strings.HasSuffix(m.ID, ":FAILED")
+	if (t.settledAs == "" || succeeded != (t.settledAs == retryproof.StateSucceeded)) && !t.rolledBack {
 		a.violate(ViolationContradictory, "event %s was published while its operation was %q", m.ID, t.state)
 	}
 }
+
+// isAdjustment reports whether an event or a journal entry is that of an adjustment.
+func isAdjustment(id string) bool { return strings.HasPrefix(localID(id), "adj_") }
 
 // credited audits a posting to a merchant's account. The amount is negative for a refund.
 func (a *auditor) credited(t *transfer, amount int64) {

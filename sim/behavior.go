@@ -30,6 +30,11 @@ type Behavior struct {
 	// Refund is the probability that a buyer requests refunds. The pattern defaults to a random one.
 	Refund    float64
 	Refunding Refunding
+	// Challenge is the probability that a payment requires 3-D Secure, and CancelEarly that its buyer
+	// cancels it while it is unresolved.
+	Challenge, CancelEarly float64
+	// Adjust is the probability that a charge is disputed or refunded in the processor's dashboard.
+	Adjust float64
 	// Pause is the longest delay between attempts. Defaults to 2 s.
 	Pause time.Duration
 }

@@ -21,6 +21,11 @@ type Intent struct {
 	Edited     int64
 	EditedFrom int
 
+	// Challenged selects a card that requires 3-D Secure. CancelsEarly makes the buyer cancel the
+	// payment after a 202 response.
+	Challenged, CancelsEarly bool
+	secret                   string // of the latest challenge
+
 	// Key is the current idempotency key.
 	Key string
 
@@ -69,8 +74,12 @@ type Buyer struct {
 
 // body returns the JSON body of the intent's payment request.
 func body(i *Intent, amount int64) []byte {
-	const format = `{"amount":%d,"currency":"USD","merchant_id":%q,"order_id":%q,"payment_method":"pm_1"}`
-	return fmt.Appendf(nil, format, amount, i.Merchant, i.Order)
+	const format = `{"amount":%d,"currency":"USD","merchant_id":%q,"order_id":%q,"payment_method":%q}`
+	method := "pm_1"
+	if i.Challenged {
+		method = challengeCard
+	}
+	return fmt.Appendf(nil, format, amount, i.Merchant, i.Order, method)
 }
 
 // amount returns the amount that the buyer sends in the given attempt.
@@ -166,6 +175,8 @@ func (b *Buyer) try(w *World, p *Process, i *Intent, try int) {
 	case 201:
 		text, _ := r.payment() // the auditor reports malformed bodies
 		i.Done, i.PaymentID = "SUCCEEDED", text.ID
+	case 202:
+		b.whileUnresolved(w, p, i, r)
 	case 402:
 		i.Done = "FAILED"
 	case 409:
@@ -239,6 +250,8 @@ func newBuyer(w *World, name string, n int, h Behavior) *Buyer {
 		if w.rand.Float64() < h.Edit {
 			i.Edited, i.EditedFrom = i.Amount+500, 1+w.rand.IntN(3)
 		}
+		i.Challenged = h.Challenge > 0 && w.rand.Float64() < h.Challenge
+		i.CancelsEarly = h.CancelEarly > 0 && w.rand.Float64() < h.CancelEarly
 		b.Intents = append(b.Intents, i)
 	}
 	return b

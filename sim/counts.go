@@ -38,6 +38,12 @@ type Counts struct {
 	Refunds         int `json:"refunds"`
 	RefundsResolved int `json:"refunds_resolved"`
 	RefundsRejected int `json:"refunds_refused"`
+	// Challenges counts 3-D Secure challenges, and EarlyCancels accepted cancellations of unresolved payments.
+	Challenges   int `json:"challenges"`
+	EarlyCancels int `json:"early_cancels"`
+	// Adjustments counts booked adjustments, and Reconciled those that a reconciliation booked.
+	Adjustments int `json:"adjustments"`
+	Reconciled  int `json:"adjustments_reconciled"`
 	// Resolutions counts an operator's manual resolutions, and LateResolutions those that arrived after
 	// the operation was already final.
 	Resolutions     int `json:"verdicts"`
@@ -85,6 +91,10 @@ func (c Counts) Missing() []string {
 		{"refunds", c.Refunds},
 		{"recovered refunds", c.RefundsResolved},
 		{"rejected refunds", c.RefundsRejected},
+		{"challenges", c.Challenges},
+		{"early cancellations", c.EarlyCancels},
+		{"adjustments", c.Adjustments},
+		{"reconciled adjustments", c.Reconciled},
 		{"manual resolutions", c.Resolutions},
 		{"late manual resolutions", c.LateResolutions},
 		{"late notifications", c.LateNotifications},
@@ -106,6 +116,9 @@ func (m *metrics) Add(name string, _ float64, labels ...string) {
 	c := &m.w.counts
 	if len(labels) < 2 {
 		return
+	}
+	if name == "retryproof_adjustments_total" {
+		c.Adjustments++
 	}
 	switch name + " " + labels[1] {
 	case "retryproof_payments_total takeover":

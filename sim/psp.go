@@ -76,10 +76,7 @@ func (s faultyPSP) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge,
 
 		// The processor can charge the card and still return an error.
 		if err != nil || !c.Replayed {
-			for _, charge := range w.core.ChargesAfter(w.audit.seenCharges) {
-				w.audit.seenCharges++
-				w.audit.charged(charge)
-			}
+			w.auditCharges()
 		}
 		if retryproof.CodeOf(err) == retryproof.CodeUnknown {
 			w.audit.transfer(r.Reference).storedError = true
@@ -94,6 +91,13 @@ func (s faultyPSP) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge,
 
 func (s faultyPSP) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
 	return callPSP(s, ctx, "psp retrieve", id, func() (psp.Charge, error) { return s.in.Retrieve(background, id) })
+}
+
+func (s faultyPSP) Cancel(ctx context.Context, id string, reason psp.CancelReason) (psp.Charge, error) {
+	return callPSP(s, ctx, "psp cancel", id, func() (psp.Charge, error) {
+		defer s.x.w.pumpWebhooks()
+		return s.in.Cancel(background, id, reason)
+	})
 }
 
 func (s faultyPSP) Find(ctx context.Context, reference string) ([]psp.Charge, error) {

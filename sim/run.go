@@ -81,6 +81,7 @@ func PlanOf(seed uint64) Plan {
 	p.drawQueue(r)
 	p.drawRegions(r)
 	p.drawTotals(r)
+	p.drawCardholders(r)
 	return p
 }
 
@@ -113,7 +114,7 @@ func runPayments(p Plan) (Result, error) {
 	}
 	defer w.Close()
 
-	w.faulty = true
+	w.faulty, w.adjust = true, p.Behavior.Adjust
 	if p.GrayFailure {
 		w.losing[OpPSPCharge], w.losing[OpPSPRefund] = 1, 1
 	}
@@ -123,6 +124,9 @@ func runPayments(p Plan) (Result, error) {
 	left := w.sendBuyers(p)
 	if p.Operator {
 		w.startOperator()
+	}
+	if p.Behavior.Adjust > 0 {
+		w.reconcile(w.upTo(30 * time.Second)) // races with the webhooks
 	}
 	if p.Totals.LateOrders {
 		w.restartTotals(left)
@@ -179,6 +183,9 @@ func (w *World) drain(timeout time.Duration, active *int) {
 
 	if w.audit.violation == nil {
 		w.audit.checkFinal()
+	}
+	if w.audit.violation == nil && len(w.audit.intents) > 0 {
+		w.checkBalances()
 	}
 }
 

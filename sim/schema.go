@@ -18,6 +18,7 @@ var (
 	inboxTable         = tableNamed("inbox")
 	paymentsTable      = tableNamed("payments")
 	refundsTable       = tableNamed("refunds")
+	cancellationsTable = tableNamed("cancellations")
 	postingsTable      = tableNamed("postings")
 	changesTable       = tableNamed("ledger_changes")
 	notificationsTable = tableNamed("notifications")

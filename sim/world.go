@@ -109,6 +109,11 @@ type World struct {
 	phones                       *pushemulator.Emulator
 	processor, outside, balancer *Process
 	pumping                      bool // a task is delivering webhooks
+
+	// Cardholders and the dashboard.
+	adjust    float64 // Behavior.Adjust
+	adjusted  bool    // some charge or refund needs an adjustment
+	outsiders int     // tasks that will still change a charge
 }
 
 // Node is an instance of the payment service that performs one role. It persists across restarts.

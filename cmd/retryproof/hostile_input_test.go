@@ -99,6 +99,10 @@ func (p *scriptedProvider) Refund(_ context.Context, r psp.RefundRequest) (psp.R
 	return got, nil
 }
 
+func (p *scriptedProvider) Cancel(context.Context, string, psp.CancelReason) (psp.Charge, error) {
+	return psp.Charge{}, io.EOF
+}
+
 func (p *scriptedProvider) FindRefunds(context.Context, string, string) ([]psp.Refund, error) {
 	return nil, io.EOF
 }

@@ -44,6 +44,24 @@ groups:
           summary: "A provider and the database disagree, or an order was paid twice"
           runbook_url: docs/runbooks/RetryproofConflict.md
 
+      - alert: RetryproofProcessorErrors
+        expr: | # the second clause covers a series that first appears at 1
+          sum by (job, code) (increase(retryproof_psp_errors_total[15m]) > 0
+            or (retryproof_psp_errors_total unless retryproof_psp_errors_total offset 15m))
+        labels: {severity: ticket}
+        annotations:
+          summary: "The card processor returned errors ({{ $labels.code }}) that are not declines"
+          runbook_url: docs/runbooks/RetryproofProcessorErrors.md
+
+      - alert: RetryproofAdjustment
+        expr: |
+          sum by (job, type) (increase(retryproof_adjustments_total{type=~"payment.disputed|refund.reversed"}[1h]) > 0
+            or (retryproof_adjustments_total{type=~"payment.disputed|refund.reversed"} unless retryproof_adjustments_total offset 1h))
+        labels: {severity: ticket}
+        annotations:
+          summary: "A payment was disputed or a refund was returned ({{ $labels.type }})"
+          runbook_url: docs/runbooks/RetryproofAdjustment.md
+
       - alert: RetryproofDeadLetters
         expr: retryproof_outbox_dead_letters > 0 or retryproof_inbox_dead_letters > 0 or retryproof_conflicts > 0
         for: 5m

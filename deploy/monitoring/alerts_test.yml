@@ -141,6 +141,24 @@ tests:
           - {labels: '{alertname="RetryproofReconciliationStalled",job="unreconciled"}', value: 1}
           - {labels: '{alertname="RetryproofTotalsStalled",job="stalled"}', value: 1}
 
+  - name: a first or a further processor error or dispute alerts, and old ones do not
+    interval: 1m
+    input_series:
+      - {series: 'retryproof_status_up{job="retryproof"}', values: '1x90'}
+      - {series: 'retryproof_psp_errors_total{job="retryproof",code="invalid"}', values: '_x85 1x5'}
+      - {series: 'retryproof_psp_errors_total{job="retryproof",code="unknown"}', values: '1x85 2x5'}
+      - {series: 'retryproof_psp_errors_total{job="retryproof",code="forbidden"}', values: '1x90'}
+      - {series: 'retryproof_adjustments_total{job="retryproof",type="payment.disputed"}', values: '_x85 1x5'}
+      - {series: 'retryproof_adjustments_total{job="retryproof",type="refund.reversed"}', values: '1x90'}
+      - {series: 'retryproof_adjustments_total{job="retryproof",type="refund.external"}', values: '0+1x90'}
+    promql_expr_test:
+      - expr: count by (alertname, code, type) (ALERTS{alertstate="firing"})
+        eval_time: 90m
+        exp_samples:
+          - {labels: '{alertname="RetryproofProcessorErrors",code="invalid"}', value: 1}
+          - {labels: '{alertname="RetryproofProcessorErrors",code="unknown"}', value: 1}
+          - {labels: '{alertname="RetryproofAdjustment",type="payment.disputed"}', value: 1}
+
   - name: the job is not scraped
     interval: 1m
     input_series:

@@ -83,6 +83,7 @@ func (g *Guard) move(s TransitionParams) {
 	}
 	if s.Cause != nil {
 		g.LastError = clip.Text(s.Cause.Error(), clip.Reason)
+		g.noteWait(s.Cause)
 	}
 	if s.SavedReply != nil {
 		g.SavedReply = s.SavedReply

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -173,6 +174,11 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause err
 	s := requeue(g.ID, g.Owner, now)
 	s.NextAt = now.Add(r.Backoff.Drawn(g.Tries, e.config.Rand))
 	s.Cause = cause
+	if g.noteWait(cause); g.Waiting(now) {
+		// Backoff has grown during the wait, and must not delay the attempts that end it.
+		latest := now.Add(max(g.WaitUntil.Sub(now), waitGrace/10))
+		s.NextAt = slices.MinFunc([]time.Time{s.NextAt, latest}, time.Time.Compare)
+	}
 	if f.Save != nil {
 		s.SavedReply = f.Save()
 	}
@@ -180,7 +186,7 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause err
 	switch {
 	case f.Mismatch != "":
 		s.Note = f.conflict(g.Owner, now)
-	case g.Tries >= r.AlertAfter:
+	case g.Tries >= r.AlertAfter && !g.Waiting(now):
 		detail := fmt.Sprintf("unresolved after %d recovery attempts; last error: %v", g.Tries, cause)
 		s.Note = func(current *Guard) *Evidence {
 			if current.State.Final() {

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -104,6 +105,8 @@ type Guard struct {
 	Tries  int       // takeovers and recovery attempts
 	NextAt time.Time // when recovery is due
 
+	WaitUntil time.Time // from the latest core.WaitError
+
 	Reference  string // the provider's ID
 	SavedReply []byte // the provider's reply, while the commit step keeps failing
 	Result     []byte // nil until final, and after expiry or erasure
@@ -112,6 +115,19 @@ type Guard struct {
 	// ExpiresAt is when Input, Result and LastError are cleared. It is zero until the state is final,
 	// and if they are kept forever.
 	ExpiresAt time.Time
+}
+
+// waitGrace is how long recovery has to finish an operation after its wait has ended.
+const waitGrace = 5 * time.Minute
+
+// Waiting reports whether the outcome is not expected yet, so that no operator is needed.
+func (g *Guard) Waiting(now time.Time) bool { return now.Before(g.WaitUntil.Add(waitGrace)) }
+
+// noteWait records the wait that cause reports, if any.
+func (g *Guard) noteWait(cause error) {
+	if wait, ok := errors.AsType[*core.WaitError](cause); ok {
+		g.WaitUntil = micro(wait.Until)
+	}
 }
 
 // Key derives the idempotency key that is sent to the provider. It is the same for every attempt.

@@ -99,6 +99,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	store.Text(c, "changed_by", &g.ChangedBy)
 	store.Int(c, "attempts", &g.Tries)
 	c.Time("next_attempt_at", &g.NextAt)
+	c.Time("wait_until", &g.WaitUntil)
 	c.Time("updated_at", &g.UpdatedAt)
 	c.Bytes("recovery_queue", &r.queue)
 	c.Time("due_at", &r.due)

@@ -27,6 +27,7 @@ const (
 	EnvKafka           = "RETRYPROOF_TEST_KAFKA"
 	EnvRabbitMQ        = "RETRYPROOF_TEST_RABBITMQ"
 	EnvValkey          = "RETRYPROOF_TEST_VALKEY"
+	EnvStripeMock      = "RETRYPROOF_TEST_STRIPE_MOCK"
 	EnvEtcd            = "RETRYPROOF_TEST_ETCD"
 	EnvPatroni         = "RETRYPROOF_TEST_PATRONI"
 	EnvChromium        = "RETRYPROOF_TEST_CHROMIUM"
@@ -57,6 +58,12 @@ func PostgresPair(t testing.TB) (primary, standby string) {
 
 	t.Fatalf("%s: %v\n%s", EnvPostgresPair, err, output)
 	return "", ""
+}
+
+// StripeMock returns the http:// URL of stripe-mock.
+func StripeMock(t testing.TB) string {
+	t.Helper()
+	return need(t, EnvStripeMock, "stripe-mock")
 }
 
 // PgBouncer returns the postgres:// URL of a pooler in front of [Postgres]. Each transaction

@@ -15,14 +15,33 @@ type State string
 const (
 	// Succeeded means that the card was charged or the refund was issued.
 	Succeeded State = "SUCCEEDED"
-	// Declined means that the card was not charged. It is final.
+	// Declined means that the card was not charged. It is final unless Charge.Confirmable is set.
 	Declined State = "DECLINED"
 	// Processing means that the PSP has accepted the request but has no outcome yet.
 	Processing State = "PROCESSING"
-	// Failed means that a refund was not issued or was returned by the bank. It is final and
-	// never applies to charges.
+	// RequiresAction means that the charge waits for the cardholder to complete 3-D Secure.
+	RequiresAction State = "REQUIRES_ACTION"
+	// Failed means that a refund was not issued or was returned by the bank, or that the PSP rejected
+	// a charge request as invalid. It is final.
 	Failed State = "FAILED"
 )
+
+// CancelReason is the reason for canceling a charge that has not succeeded. The values are Stripe's.
+type CancelReason string
+
+// The reasons for canceling a charge.
+const (
+	Abandoned CancelReason = "abandoned"
+	Requested CancelReason = "requested_by_customer"
+)
+
+// DeclineCode returns the Charge.DeclineCode of a charge that was canceled for this reason.
+func (r CancelReason) DeclineCode() string {
+	if r == Abandoned {
+		return "expired"
+	}
+	return "canceled"
+}
 
 // ChargeRequest is a request to charge a card. Retries must use identical fields.
 type ChargeRequest struct {
@@ -47,6 +66,10 @@ type ChargeRequest struct {
 	// Backup is opaque ASCII text that the PSP stores with the charge and returns with it, so that
 	// the payment can be rebuilt if the database loses it. Optional; see [AddBackup].
 	Backup string
+	// Unconfirmed creates the charge without attempting it, so that it can be canceled. That uses up
+	// Key: a delayed request with the same key is rejected. If such a request arrived first, the
+	// error is CodeKeyReused.
+	Unconfirmed bool
 }
 
 // Charge is the PSP's record of a charge.
@@ -59,29 +82,40 @@ type Charge struct {
 	Amount    int64
 	Currency  string
 	State     State
-	// DeclineCode is the reason for the decline if State is Declined.
+	// DeclineCode is the reason if State is Declined or Failed.
 	DeclineCode string
+	// Confirmable reports that a Declined charge can still succeed, if its client secret was
+	// disclosed and is used with another card. Canceling the charge rules that out. It is false in a
+	// declined response to a ChargeRequest, which shows that no secret was ever returned.
+	Confirmable bool
+	// ClientSecret lets the cardholder's browser or app complete the charge. It is set if State is
+	// RequiresAction, and must not be logged.
+	ClientSecret string
+	// RequestID is the PSP's ID of the request, for its support. It is set if State is Failed.
+	RequestID string
 	// Created is the creation time by the PSP's clock.
 	Created time.Time
 	// Replayed reports whether the PSP returned a stored response for the idempotency key.
 	Replayed bool
 }
 
-// WebhookEvent is a verified PSP event about a charge or refund. For any other event, Charge and
-// Refund are both empty and the caller should acknowledge and ignore it.
+// WebhookEvent is a verified PSP event about a charge, refund or dispute. For any other event, all
+// three are empty and the caller should acknowledge and ignore it.
 type WebhookEvent struct {
 	// ID is the PSP's event ID, used to deduplicate deliveries.
 	ID   string
 	Type string
 	// Foreign reports that the event belongs to another account or mode (test or live),
-	// regardless of its reference. Charge and Refund are then empty.
+	// regardless of its reference. Charge, Refund and Dispute are then empty.
 	Foreign bool
 	// Charge is set for events about a charge that has a non-empty Reference.
 	Charge Charge
 	// Refund is set, with a non-empty ID, for events about a refund. Its Reference is empty if
 	// the refund was created outside this service, for example in the PSP's dashboard.
 	Refund Refund
-	At     time.Time
+	// Dispute is set, with a non-empty ID, for events about a dispute.
+	Dispute Dispute
+	At      time.Time
 }
 
 // MaxPage is the maximum page size of a list request. It matches Stripe's limit.

@@ -84,6 +84,8 @@ type Refund struct {
 	State State
 	// FailureCode is the reason for the failure if State is Failed.
 	FailureCode string
+	// RequestID is the PSP's ID of the request, for its support. It is set in a [RejectedRefund].
+	RequestID string
 	// Created is the creation time by the PSP's clock.
 	Created time.Time
 	// Replayed reports whether the PSP returned a stored response for the idempotency key.
@@ -94,7 +96,7 @@ type Refund struct {
 // RejectedRefund returns the Failed refund that represents a replayed rejection. A replay is the
 // result of the first request, which proves that the key did not and will not create a refund.
 // A rejection that is not a replay covers only one attempt and must be returned as an error.
-func RejectedRefund(r RefundRequest, reason string) Refund {
+func RejectedRefund(r RefundRequest, reason, requestID string) Refund {
 	return Refund{
 		Reference:   r.Reference,
 		Payment:     r.Payment,
@@ -103,18 +105,20 @@ func RejectedRefund(r RefundRequest, reason string) Refund {
 		Currency:    r.Currency,
 		State:       Failed,
 		FailureCode: reason,
+		RequestID:   requestID,
 		Replayed:    true,
 	}
 }
 
-// RejectedCharge is like [RejectedRefund] but returns a Declined charge.
-func RejectedCharge(r ChargeRequest, reason string) Charge {
+// RejectedCharge is like [RejectedRefund] but returns a Failed charge.
+func RejectedCharge(r ChargeRequest, reason, requestID string) Charge {
 	return Charge{
 		Reference:   r.Reference,
 		Amount:      r.Amount,
 		Currency:    r.Currency,
-		State:       Declined,
+		State:       Failed,
 		DeclineCode: reason,
+		RequestID:   requestID,
 		Replayed:    true,
 	}
 }

@@ -91,13 +91,15 @@ type Core struct {
 	events      map[string]*event
 	methods     map[string]string // method → decline code, "" approves
 	// IDs sorted by sequence number, which defines the order of list results.
-	intentOrder, refundOrder, eventOrder []numbered
+	intentOrder, refundOrder, disputeOrder, eventOrder []numbered
 	// undelivered holds events that may still need delivery. Core.due removes finished ones.
 	undelivered []numbered
 	// byReference indexes PaymentIntents by payment_id metadata, the most common search.
 	byReference map[string][]numbered
 	// refundsOf indexes refunds by PaymentIntent.
 	refundsOf map[string][]numbered
+	// disputed maps the ID of a dispute to that of its PaymentIntent.
+	disputed map[string]string
 
 	executing map[string]fingerprint // keys whose first request has no result yet
 	busy      map[string]bool        // PaymentIntents that a request is changing
@@ -142,6 +144,7 @@ func New(ctx context.Context, cfg Config) (*Core, error) {
 		counts:      map[string]*keyCount{},
 		byReference: map[string][]numbered{},
 		refundsOf:   map[string][]numbered{},
+		disputed:    map[string]string{},
 	}
 	if cfg.Journal == nil {
 		return c, nil

@@ -99,6 +99,7 @@ func (m *mailbox) Deliver(_ context.Context, payload []byte, signature string) e
 func charge(key string, change ...string) emulator.Request {
 	form := url.Values{
 		"amount": {"3000"}, "currency": {"usd"}, "payment_method": {"pm_1"}, "confirm": {"true"}, "metadata[payment_id]": {"pay_7"},
+		"return_url": {"https://shop.example/return"},
 	}
 	for i := 0; i < len(change); i += 2 {
 		form.Set(change[i], change[i+1])
@@ -379,6 +380,8 @@ func TestIntent_CreateThenConfirmChargesOnce(t *testing.T) {
 	w := newWorld(t)
 	form := charge("").Form
 	form.Del("confirm")
+	form.Del("return_url")
+	form.Set("payment_method_types[0]", "card")
 	made := read(t, w.do(emulator.Request{Method: "POST", Path: "/v1/payment_intents", Key: "make", Form: form}))
 	if made.Status != "requires_confirmation" || len(w.core.Charges()) != 0 {
 		t.Fatalf("got %s, want requires_confirmation and no charge", made.Status)

@@ -36,8 +36,6 @@ func (d Direct) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, er
 		"amount":                         {strconv.FormatInt(r.Amount, 10)},
 		"currency":                       {strings.ToLower(r.Currency)},
 		"payment_method":                 {r.Method},
-		"confirm":                        {"true"},
-		"error_on_requires_action":       {"true"},
 		"metadata[" + referenceKey + "]": {r.Reference},
 		"payment_method_types[0]":        {"card"},
 	}
@@ -46,6 +44,10 @@ func (d Direct) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, er
 		if value != "" {
 			form.Set(name, value)
 		}
+	}
+	if !r.Unconfirmed {
+		form.Set("confirm", "true")
+		form.Set("use_stripe_sdk", "true")
 	}
 
 	a, err := d.send(ctx, Request{
@@ -60,9 +62,11 @@ func (d Direct) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, er
 	case a.status == http.StatusOK:
 		return a.charge(a.replayed), nil
 	case a.status == http.StatusPaymentRequired && a.Error.Type == "card_error" && a.Error.PaymentIntent != nil:
-		return a.Error.PaymentIntent.charge(a.replayed), nil
+		declined := a.Error.PaymentIntent.charge(a.replayed)
+		declined.Confirmable = false
+		return declined, nil
 	case a.replayedRejection() != "":
-		return psp.RejectedCharge(r, a.replayedRejection()), nil
+		return psp.RejectedCharge(r, a.replayedRejection(), a.requestID), nil
 	}
 	return psp.Charge{}, a.writeError()
 }
@@ -105,8 +109,28 @@ func (d Direct) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
 	return a.charge(false), nil
 }
 
-// Webhook verifies and parses a webhook, which must be signed within five minutes of now. Charge
-// and Refund are both empty if the event concerns neither a charge with a reference nor a refund.
+// Cancel cancels a PaymentIntent if that is still possible, and returns its current state.
+func (d Direct) Cancel(ctx context.Context, id string, reason psp.CancelReason) (psp.Charge, error) {
+	form := url.Values{}
+	if reason != "" {
+		form.Set("cancellation_reason", string(reason))
+	}
+
+	path := "/v1/payment_intents/" + url.PathEscape(id) + "/cancel"
+	a, err := d.send(ctx, Request{Method: http.MethodPost, Path: path, Form: form})
+	switch {
+	case err != nil:
+		return psp.Charge{}, err
+	case a.status == http.StatusOK:
+		return a.charge(false), nil
+	case a.Error.Code == "payment_intent_unexpected_state":
+		return d.Retrieve(ctx, id)
+	}
+	return psp.Charge{}, a.lookupError()
+}
+
+// Webhook verifies and parses a webhook, which must be signed within five minutes of now. Charge,
+// Refund and Dispute are empty unless the event concerns one; a charge must have a reference.
 // Acknowledge such events with a 2xx status and ignore them.
 func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	if err := verify(d.Core.cfg.WebhookSecret, payload, header.Get(SignatureHeader), now); err != nil {
@@ -130,7 +154,8 @@ func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.
 	}
 
 	ours, refund := slices.Contains(chargeEvents, e.Type), slices.Contains(refundEvents, e.Type)
-	if other := (*json.UnmarshalTypeError)(nil); err != nil && (ours || refund || !errors.As(err, &other)) {
+	disputed := strings.HasPrefix(e.Type, "charge.dispute.")
+	if other := (*json.UnmarshalTypeError)(nil); err != nil && (ours || refund || disputed || !errors.As(err, &other)) {
 		return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeInvalid, "webhook payload is not a valid event", err)
 	}
 
@@ -144,13 +169,21 @@ func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.
 		}
 		out.Refund = object.refund(false)
 	}
+	if disputed {
+		if object.ID == "" {
+			return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeInvalid, "the webhook has no dispute", nil)
+		}
+		out.Dispute = object.dispute(false)
+	}
 	return out, nil
 }
 
 // Event types whose object is a PaymentIntent or a refund. Other events may have any shape.
 // charge.refunded is excluded because its object is the charge and does not identify the refund.
 var (
-	chargeEvents = []string{"payment_intent.succeeded", "payment_intent.payment_failed", "payment_intent.processing"}
+	chargeEvents = []string{
+		"payment_intent.succeeded", "payment_intent.payment_failed", "payment_intent.processing", "payment_intent.canceled",
+	}
 	refundEvents = []string{"refund.created", "refund.updated", "refund.failed", "charge.refund.updated"}
 )
 
@@ -182,7 +215,7 @@ func (d Direct) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, er
 	case a.status == http.StatusOK:
 		return a.refund(a.replayed), nil
 	case a.replayedRejection() != "":
-		return psp.RejectedRefund(r, a.replayedRejection()), nil
+		return psp.RejectedRefund(r, a.replayedRejection(), a.requestID), nil
 	}
 
 	out := a.writeError()
@@ -238,6 +271,11 @@ func (d Direct) List(ctx context.Context, from, to time.Time, after string, limi
 // ListRefunds is like [Direct.List] for refunds, including those created manually.
 func (d Direct) ListRefunds(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Refund, string, error) {
 	return window(ctx, d, "/v1/refunds", from, to, after, limit, apiObject.refund)
+}
+
+// ListDisputes is like [Direct.List] for disputes.
+func (d Direct) ListDisputes(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Dispute, string, error) {
+	return window(ctx, d, "/v1/disputes", from, to, after, limit, apiObject.dispute)
 }
 
 // window returns one page of the objects created in [from, to).

@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// apiObject holds the PaymentIntent and refund fields that Direct uses.
+// apiObject holds the PaymentIntent, refund and dispute fields that Direct uses.
 type apiObject struct {
 	ID               string            `json:"id"`
 	Amount           int64             `json:"amount"`
@@ -25,6 +25,11 @@ type apiObject struct {
 	LastPaymentError *apiError         `json:"last_payment_error"`
 	FailureReason    string            `json:"failure_reason"`
 	PaymentIntent    string            `json:"payment_intent"`
+	ClientSecret     string            `json:"client_secret"`
+	Reason           string            `json:"reason"`
+
+	CancellationReason  psp.CancelReason         `json:"cancellation_reason"`
+	BalanceTransactions []balanceTransactionJSON `json:"balance_transactions"`
 }
 
 type apiError struct {
@@ -42,8 +47,9 @@ type reply struct {
 	NextPage *string     `json:"next_page"`
 	Error    apiError    `json:"error"`
 
-	status   int
-	replayed bool
+	status    int
+	replayed  bool
+	requestID string
 }
 
 // send sends one request. Its errors are Unknown.
@@ -57,7 +63,7 @@ func (d Direct) send(ctx context.Context, r Request) (reply, error) {
 			Err:     err,
 		}
 	}
-	a := reply{status: resp.Status, replayed: resp.Replayed}
+	a := reply{status: resp.Status, replayed: resp.Replayed, requestID: resp.ID}
 	if err := json.Unmarshal(resp.Body, &a); err != nil {
 		return reply{}, &retryproof.Error{
 			Code:    retryproof.CodeUnknown,
@@ -91,7 +97,7 @@ func (a reply) writeError() *retryproof.Error {
 	out := &retryproof.Error{
 		Outcome: retryproof.NotDone,
 		Code:    retryproof.CodeInvalid,
-		Message: "the PSP returned " + strconv.Itoa(a.status) + " " + e.Type + " " + e.Code,
+		Message: "the PSP returned " + strconv.Itoa(a.status) + " " + e.Type + " " + e.Code + " request " + a.requestID,
 	}
 
 	switch {
@@ -115,7 +121,7 @@ func (a reply) writeError() *retryproof.Error {
 // lookupError classifies a failed lookup. The outcome is always Unknown because the failure
 // is not evidence about the charge.
 func (a reply) lookupError() error {
-	out := &retryproof.Error{Code: retryproof.CodeInvalid, Message: "the PSP returned " + strconv.Itoa(a.status) + " to a lookup"}
+	out := &retryproof.Error{Code: retryproof.CodeInvalid, Message: "the PSP returned " + strconv.Itoa(a.status) + " to request " + a.requestID}
 	switch {
 	case a.status == http.StatusNotFound:
 		out.Code = retryproof.CodeNotFound
@@ -142,7 +148,12 @@ func (o apiObject) charge(replayed bool) psp.Charge {
 	case o.Status == statusSucceeded:
 		c.State = psp.Succeeded
 	case o.Status == statusNeedsMethod && o.LastPaymentError != nil:
-		c.State, c.DeclineCode = psp.Declined, o.LastPaymentError.DeclineCode
+		c.State, c.Confirmable = psp.Declined, true
+		c.DeclineCode = cmp.Or(o.LastPaymentError.DeclineCode, o.LastPaymentError.Code)
+	case o.Status == statusCanceled:
+		c.State, c.DeclineCode = psp.Declined, o.CancellationReason.DeclineCode()
+	case o.Status == statusNeedsAction:
+		c.State, c.ClientSecret = psp.RequiresAction, o.ClientSecret
 	}
 	return c
 }
@@ -169,4 +180,19 @@ func (o apiObject) refund(replayed bool) psp.Refund {
 		r.State, r.FailureCode = psp.Failed, o.FailureReason
 	}
 	return r
+}
+
+func (o apiObject) dispute(bool) psp.Dispute {
+	d := psp.Dispute{
+		ID:       o.ID,
+		ChargeID: o.PaymentIntent,
+		Currency: strings.ToUpper(o.Currency),
+		Reason:   o.Reason,
+		Created:  time.Unix(o.Created, 0).UTC(),
+	}
+	for _, t := range o.BalanceTransactions {
+		d.Withdrawn += max(0, -t.Amount)
+		d.Reinstated += max(0, t.Amount)
+	}
+	return d
 }

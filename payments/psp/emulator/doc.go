@@ -1,6 +1,7 @@
 // Package emulator implements a fake card processor for tests and demos. It serves the subset of
 // Stripe's HTTP API that card payments need, and works with an unmodified Stripe client: creating,
-// confirming, retrieving, listing and searching PaymentIntents, refunds, and signed webhooks.
+// confirming, canceling, retrieving, listing and searching PaymentIntents, refunds, listing
+// disputes, and signed webhooks.
 // It follows Stripe's documentation and has not been compared with the live API.
 //
 // # Guarantees
@@ -19,10 +20,10 @@
 // # Limitations
 //
 //   - Other Stripe endpoints and parameters are rejected.
-//   - No card requires customer action. These parameters are fingerprinted but do not affect the
-//     charge: off_session, error_on_requires_action, return_url, receipt_email,
-//     statement_descriptor_suffix, automatic_payment_methods, payment_method_types, and expand on
-//     refunds. As at Stripe, error_on_requires_action requires payment_method_types.
+//   - Only some of Stripe's test cards exist; they behave as named. A challenge has no web page:
+//     end it with [Core.CompleteChallenge].
+//   - A charge has at most one dispute, and there are no fees. Any ID that starts with cus_ is a
+//     customer. No receipts are sent.
 //   - Webhooks may be duplicated or reordered.
 //   - Search results may be stale; see [Config].SearchLag.
 //   - A successful refund can fail later ([FailLater]), as with Stripe's test card

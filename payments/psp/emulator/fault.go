@@ -17,9 +17,10 @@ type Operation string
 // Operations that support fault injection.
 const (
 	OperationCharge   Operation = "charge"   // create or confirm a PaymentIntent
-	OperationRetrieve Operation = "retrieve" // retrieve or list PaymentIntents or refunds
+	OperationRetrieve Operation = "retrieve" // retrieve or list PaymentIntents, refunds or disputes
 	OperationSearch   Operation = "search"   // search PaymentIntents
 	OperationRefund   Operation = "refund"   // create a refund
+	OperationCancel   Operation = "cancel"   // cancel a PaymentIntent
 )
 
 // Action is the failure that a [Fault] injects.
@@ -88,6 +89,7 @@ var actionsOf = map[Operation][]Action{
 		LoseRequest, LoseReply, Delay, RateLimited, Decline, Error500, Processing,
 		FailPending, FailLater, WebhookEarly, WebhookLate, WebhookTwice, WebhookNever,
 	},
+	OperationCancel:   {LoseRequest, LoseReply, Delay, RateLimited, Error500},
 	OperationRetrieve: {LoseRequest, LoseReply, Delay, RateLimited, Error500},
 	OperationSearch:   {LoseRequest, LoseReply, Delay, RateLimited, Error500},
 }
@@ -96,7 +98,7 @@ var actionsOf = map[Operation][]Action{
 func (f Fault) Validate() error {
 	actions, known := actionsOf[f.Operation]
 	if !known {
-		return fmt.Errorf("operation %q must be one of charge, retrieve, search, refund", f.Operation)
+		return fmt.Errorf("operation %q must be one of charge, retrieve, search, refund, cancel", f.Operation)
 	}
 
 	var errs []error

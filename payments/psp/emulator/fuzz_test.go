@@ -146,7 +146,7 @@ func FuzzRefund(f *testing.F) {
 			}
 			return resp
 		}
-		do("/v1/payment_intents", "amount=3000&currency=usd&payment_method=pm_1&confirm=true")
+		do("/v1/payment_intents", "amount=3000&currency=usd&payment_method=pm_1&confirm=true&off_session=true")
 		intent := c.Charges()[0].Intent
 		for _, body := range []string{first, second} {
 			do("/v1/refunds", body+"&payment_intent="+intent)

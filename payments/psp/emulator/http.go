@@ -36,6 +36,11 @@ type HandlerConfig struct {
 //	GET               /_emulator/refunds   list refunds with their request counts
 //	GET               /_emulator/webhooks  list webhooks with their delivery status
 //	POST              /_emulator/methods   {"method": "pm_9", "decline_code": ""}
+//	POST              /_emulator/challenges           {"client_secret": "pi_…", "result": "pass"}, or "fail"
+//	POST              /_emulator/disputes             {"payment": "pay_…", "amount": 1000}
+//	POST              /_emulator/disputes/{id}/close  {"status": "won"}, or "lost"
+//	POST              /_emulator/refunds              {"payment": "pay_…", "amount": 1000}
+//	GET               /_emulator/balance              see Core.Balance
 type Handler struct {
 	core *Core
 	cfg  HandlerConfig
@@ -53,6 +58,7 @@ func NewHandler(core *Core, cfg HandlerConfig) *Handler {
 	h.mux.HandleFunc("GET /_emulator/refunds", listHandler("refunds", core.Refunds))
 	h.mux.HandleFunc("GET /_emulator/webhooks", listHandler("webhooks", core.Webhooks))
 	h.mux.HandleFunc("POST /_emulator/methods", h.setMethod)
+	h.addControls()
 	return h
 }
 

@@ -2,7 +2,9 @@ package emulator
 
 import (
 	"cmp"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -21,7 +23,7 @@ func parseCreate(c *Core, k *call) (*form, *failure) {
 	if fail != nil {
 		return nil, fail
 	}
-	if fail := f.checkErrorOnRequiresAction(f.explicitTypes); fail != nil {
+	if fail := f.checkCreate(confirm); fail != nil {
 		return nil, fail
 	}
 
@@ -42,25 +44,73 @@ func parseConfirm(c *Core, k *call) (*form, *failure) {
 	if i == nil {
 		return nil, missing("payment_intent", k.route.id, "intent")
 	}
-	if fail := f.checkErrorOnRequiresAction(i.ExplicitTypes); fail != nil {
+	if fail := f.checkConfirm(i.ExplicitTypes, i.NeedsReturnURL); fail != nil {
 		return nil, fail
 	}
 	return f, c.checkMethod(f.values["payment_method"])
 }
 
-// checkErrorOnRequiresAction rejects error_on_requires_action for a PaymentIntent that has no
-// explicit payment_method_types, as Stripe has done since API version 2023-08-16.
-func (f *form) checkErrorOnRequiresAction(explicitTypes bool) *failure {
+// checkCreate rejects the combinations of parameters that Stripe rejects
+// (docs.stripe.com/api/payment_intents/create).
+func (f *form) checkCreate(confirm bool) *failure {
+	if f.explicitTypes && f.automatic {
+		return invalid("", "automatic_payment_methods",
+			"Provide only one of automatic_payment_methods and payment_method_types.")
+	}
+	if id := f.values["customer"]; id != "" && !strings.HasPrefix(id, "cus_") {
+		fail := missing("customer", id, "customer")
+		fail.status = 400
+		return fail
+	}
+	if email := f.values["receipt_email"]; email != "" && !strings.Contains(email, "@") {
+		return invalid("email_invalid", "receipt_email", "Invalid email address.")
+	}
+	if confirm {
+		return f.checkConfirm(f.explicitTypes, f.needsReturnURL())
+	}
+
+	for _, name := range []string{"error_on_requires_action", "off_session", "return_url"} {
+		if _, given := f.values[name]; given {
+			return invalid("", name, name+" can only be used with confirm=true.")
+		}
+	}
+	return nil
+}
+
+func (f *form) needsReturnURL() bool { return !f.explicitTypes && !f.noRedirects }
+
+// checkConfirm applies the rules of docs.stripe.com/changelog/2023-08-16/automatic-payment-methods.
+func (f *form) checkConfirm(explicitTypes, needsReturnURL bool) *failure {
 	const name = "error_on_requires_action"
 	enabled, fail := f.flag(name)
-	if enabled && !explicitTypes {
+	switch {
+	case enabled && !explicitTypes:
 		return invalid("", name, "To use "+name+", create the PaymentIntent with payment_method_types.")
+	case needsReturnURL && f.values["return_url"] == "" && f.values["off_session"] != "true":
+		return invalid("", "return_url", "Provide return_url, or create the PaymentIntent with "+
+			"payment_method_types or automatic_payment_methods[allow_redirects]=never.")
 	}
 	return fail
 }
 
+func parseCancel(c *Core, k *call) (*form, *failure) {
+	f, fail := parseForm(k.Form, "cancellation_reason")
+	if fail != nil {
+		return nil, fail
+	}
+
+	reasons := []string{"", "abandoned", "duplicate", "fraudulent", "requested_by_customer"}
+	switch {
+	case !slices.Contains(reasons, f.values["cancellation_reason"]):
+		return nil, invalid("", "cancellation_reason", "Invalid cancellation_reason.")
+	case c.intents[k.route.id] == nil:
+		return nil, missing("payment_intent", k.route.id, "intent")
+	}
+	return f, nil
+}
+
 func (c *Core) checkMethod(method string) *failure {
-	if known, _ := c.lookupMethod(method); !known && method != "" {
+	if _, known := c.lookupMethod(method); !known && method != "" {
 		f := missing("PaymentMethod", method, "payment_method")
 		f.status = 400
 		return f
@@ -87,18 +137,19 @@ func executeCreate(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 	confirm, _ := k.form.flag("confirm")
 	seq := c.nextSeq()
 	i := &intent{
-		ID:            newID("pi", k.Key, k.generation, seq, now),
-		Seq:           seq,
-		Amount:        amount,
-		Currency:      currency,
-		Method:        k.form.values["payment_method"],
-		Customer:      k.form.values["customer"],
-		ReceiptEmail:  k.form.values["receipt_email"],
-		Description:   k.form.values["description"],
-		Metadata:      k.form.metadata,
-		Created:       now,
-		Status:        statusNeedsConfirm,
-		ExplicitTypes: k.form.explicitTypes,
+		ID:             newID("pi", k.Key, k.generation, seq, now),
+		Seq:            seq,
+		Amount:         amount,
+		Currency:       currency,
+		Method:         k.form.values["payment_method"],
+		Description:    k.form.values["description"],
+		Metadata:       k.form.metadata,
+		Created:        now,
+		Status:         statusNeedsConfirm,
+		ExplicitTypes:  k.form.explicitTypes,
+		NeedsReturnURL: k.form.needsReturnURL(),
+		Customer:       k.form.values["customer"],
+		ReceiptEmail:   k.form.values["receipt_email"],
 	}
 	if i.Method == "" {
 		i.Status = statusNeedsMethod
@@ -121,7 +172,7 @@ func executeConfirm(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 	if m := k.form.values["payment_method"]; m != "" {
 		i.Method = m
 	}
-	if i.Status != statusNeedsMethod && i.Status != statusNeedsConfirm {
+	if !i.open() {
 		f := invalid("payment_intent_unexpected_state", "",
 			"A PaymentIntent with the status "+i.status(now)+" cannot be confirmed.")
 		f.PaymentIntent = i.render(now, false)
@@ -141,30 +192,84 @@ func executeConfirm(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 	return nil
 }
 
-// confirm charges or declines the card, updating w.Intent and the response in w.
+// open reports whether the PaymentIntent can still be confirmed or canceled.
+func (i *intent) open() bool { return i.Status != statusSucceeded && i.Status != statusCanceled }
+
+func executeCancel(c *Core, k *call, w *writeRecord, now time.Time) *failure {
+	i, fail := c.lockIntent(k)
+	if fail != nil {
+		return fail
+	}
+	if !i.open() {
+		f := invalid("payment_intent_unexpected_state", "",
+			"A PaymentIntent with the status "+i.status(now)+" cannot be canceled.")
+		f.PaymentIntent = i.render(now, false)
+		w.reject(f)
+		return nil
+	}
+
+	i.Status, i.Declined, i.CancellationReason = statusCanceled, nil, k.form.values["cancellation_reason"]
+	w.Intent, w.Status, w.Body = i, 200, encode(i.render(now, false))
+	c.queueEvent(k, w, "payment_intent.canceled", i.render(now, false), now)
+	return nil
+}
+
+// confirm starts an attempt to charge the card, updating w.Intent and the response in w.
 func (c *Core) confirm(k *call, w *writeRecord, now time.Time) {
 	i := w.Intent
 	i.Attempts++
-	_, reason := c.lookupMethod(i.Method)
-	if fault := c.take(k.route.operation, Decline, ""); fault != nil {
-		reason = cmp.Or(fault.DeclineCode, defaultDecline)
+	i.ChargeKey = k.Key
+
+	unattended := k.form.values["error_on_requires_action"] == "true" || k.form.values["off_session"] == "true"
+	switch card, _ := c.lookupMethod(i.Method); {
+	case !card.challenge:
+		c.authorize(k, w, now)
+	case unattended:
+		c.decline(k, w, declineOf(i.Method, "authentication_required"), now)
+	default:
+		i.Status, i.Declined = statusNeedsAction, nil
+		c.queueEvent(k, w, "payment_intent.requires_action", i.render(now, false), now)
 	}
-	if reason != "" {
-		i.Status, i.Declined = statusNeedsMethod, declineOf(i.Method, reason)
-		f := &failure{402, *i.Declined.render()}
-		f.PaymentIntent = i.render(now, false)
-		w.reject(f)
-		c.queueEvent(k, w, "payment_intent.payment_failed", f.PaymentIntent, now)
+
+	if i.Declined == nil {
+		w.Status, w.Body = 200, encode(i.render(now, k.form.wantsCharge()))
+		return
+	}
+	f := &failure{402, *i.Declined.render()}
+	f.PaymentIntent = i.render(now, false)
+	w.reject(f)
+}
+
+// authorize charges or declines the card of w.Intent.
+func (c *Core) authorize(k *call, w *writeRecord, now time.Time) {
+	i := w.Intent
+	card, _ := c.lookupMethod(i.Method)
+	if fault := c.take(k.route.operation, Decline, ""); fault != nil {
+		card.decline = cmp.Or(fault.DeclineCode, defaultDecline)
+	}
+	if card.decline != "" {
+		c.decline(k, w, declineOf(i.Method, card.decline), now)
 		return
 	}
 
-	i.Status, i.Declined = statusSucceeded, nil
+	i.Status, i.Declined, i.ChargedAt = statusSucceeded, nil, now
 	i.ChargeID = string(retryproof.Derive("ch", i.ID, strconv.Itoa(i.Attempts)))
-	i.ChargeKey, i.ChargedAt = k.Key, now
 	if fault := c.take(k.route.operation, Processing, ""); fault != nil {
 		i.ChargedAt = now.Add(fault.By)
 		c.queueEvent(k, w, "payment_intent.processing", i.render(now, false), now)
 	}
-	w.Status, w.Body = 200, encode(i.render(now, k.form.wantsCharge()))
 	c.queueEvent(k, w, "payment_intent.succeeded", i.render(i.ChargedAt, false), i.ChargedAt)
+
+	if card.dispute != "" {
+		d := dispute{Amount: i.Amount, Reason: card.dispute, Status: disputeOpen, Created: i.ChargedAt}
+		if card.inquiry {
+			d.Status = disputeInquiry
+		}
+		c.openDispute(k, w, d)
+	}
+}
+
+func (c *Core) decline(k *call, w *writeRecord, d *decline, now time.Time) {
+	w.Intent.Status, w.Intent.Declined = statusNeedsMethod, d
+	c.queueEvent(k, w, "payment_intent.payment_failed", w.Intent.render(now, false), now)
 }

@@ -32,6 +32,7 @@ func TestIntent_ErrorOnRequiresActionNeedsPaymentMethodTypes(t *testing.T) {
 
 			create = charge("two-step", tt.params...)
 			create.Form.Del("confirm")
+			create.Form.Del("return_url")
 			var intent struct{ ID string }
 			if err := json.Unmarshal(w.do(create).Body, &intent); err != nil {
 				t.Fatal(err)
@@ -50,5 +51,24 @@ func TestIntent_ErrorOnRequiresActionNeedsPaymentMethodTypes(t *testing.T) {
 				t.Errorf("got %d charges, want %d", n, tt.charges)
 			}
 		})
+	}
+}
+
+func TestIntent_RejectsWhatStripeRejects(t *testing.T) {
+	t.Parallel()
+	for name, params := range map[string][]string{
+		"redirects without return_url": {"return_url", ""},
+		"return_url without confirm":   {"confirm", "false"},
+		"both ways to select methods":  {"payment_method_types[0]", "card", "automatic_payment_methods[enabled]", "true"},
+		"unknown test card":            {"payment_method", "pm_card_nonesuch"},
+		"unknown customer":             {"customer", "ada"},
+		"invalid email":                {"receipt_email", "ada"},
+		"one cent":                     {"amount", "1"},
+		"unknown currency":             {"currency", "zzz"},
+	} {
+		w := newWorld(t)
+		if got := w.do(charge("k", params...)); got.Status != 400 || len(w.core.Charges()) > 0 {
+			t.Errorf("%s: got %d %s, want 400 and no charge", name, got.Status, got.Body)
+		}
 	}
 }

@@ -160,6 +160,12 @@ func (c *Core) applyWrite(w *writeRecord) {
 		c.intents[w.Intent.ID] = w.Intent
 		c.seq = max(c.seq, w.Intent.Seq)
 	}
+	if w.Intent != nil && w.Intent.Dispute != nil {
+		d := w.Intent.Dispute
+		c.disputeOrder = insertOrdered(c.disputeOrder, c.disputed[d.ID] == "", d.Seq, d.ID)
+		c.disputed[d.ID] = w.Intent.ID
+		c.seq = max(c.seq, d.Seq)
+	}
 	if w.Refund != nil {
 		isNew, of := c.refunds[w.Refund.ID] == nil, w.Refund.Intent
 		c.refundOrder = insertOrdered(c.refundOrder, isNew, w.Refund.Seq, w.Refund.ID)

@@ -40,7 +40,7 @@ func TestKey_ExpiredResponsesArePruned(t *testing.T) {
 
 	core := start()
 	pay := func(key string) Response {
-		form := url.Values{"amount": {"3000"}, "currency": {"usd"}, "payment_method": {"pm_1"}, "confirm": {"true"}}
+		form := url.Values{"amount": {"3000"}, "currency": {"usd"}, "payment_method": {"pm_1"}, "confirm": {"true"}, "off_session": {"true"}}
 		resp, err := core.Do(t.Context(), Request{Method: "POST", Path: "/v1/payment_intents", Key: key, Form: form})
 		if err != nil {
 			t.Fatal(err)
@@ -86,7 +86,7 @@ func TestRunOnce_SummarizesFailures(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	form := url.Values{"amount": {"3000"}, "currency": {"usd"}, "payment_method": {"pm_1"}, "confirm": {"true"}}
+	form := url.Values{"amount": {"3000"}, "currency": {"usd"}, "payment_method": {"pm_1"}, "confirm": {"true"}, "off_session": {"true"}}
 	for range 50 {
 		if _, err := core.Do(t.Context(), Request{Method: "POST", Path: "/v1/payment_intents", Form: form}); err != nil {
 			t.Fatal(err)

@@ -4,46 +4,72 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"time"
 )
 
 // defaultDecline is the decline code used when none is specified.
 const defaultDecline = "generic_decline"
 
-// declineSuffixes maps Stripe's test card suffixes to decline codes: pm_card_chargeDeclined,
-// pm_card_visa_chargeDeclinedInsufficientFunds and so on.
-var declineSuffixes = []struct{ suffix, code string }{
-	{"chargeDeclined", defaultDecline},
-	{"chargeDeclinedInsufficientFunds", "insufficient_funds"},
-	{"chargeDeclinedLostCard", "lost_card"},
-	{"chargeDeclinedStolenCard", "stolen_card"},
-	{"chargeDeclinedExpiredCard", "expired_card"},
-	{"chargeDeclinedIncorrectCvc", "incorrect_cvc"},
-	{"chargeDeclinedProcessingError", "processing_error"},
-	{"chargeDeclinedFraudulent", "fraudulent"},
+// card is the behavior of a payment method. The zero value approves every charge.
+type card struct {
+	decline   string // the issuer's reason
+	challenge bool   // 3-D Secure is required, before any decline
+	dispute   string // the reason of a dispute that follows the charge
+	inquiry   bool   // that dispute moves no money
+	refunds   Action // Processing or FailLater
 }
 
-// lookupMethod reports whether the payment method exists and returns its decline code, or "" if
-// charges succeed. [Core.SetMethod] overrides the built-in methods. c.mu must be held.
-func (c *Core) lookupMethod(method string) (known bool, declineCode string) {
+// cardRefundDelay is when the refund of a test card changes its status.
+const cardRefundDelay = 2 * time.Second
+
+// cards lists the supported payment methods. Those that start with pm_card_ are Stripe's
+// (docs.stripe.com/testing). Other test cards are rejected, because approving one would hide the
+// behavior that its name promises.
+var cards = map[string]card{
+	"pm_declined":           {decline: defaultDecline},
+	"pm_insufficient_funds": {decline: "insufficient_funds"},
+
+	"pm_card_visa":          {},
+	"pm_card_visa_debit":    {},
+	"pm_card_mastercard":    {},
+	"pm_card_amex":          {},
+	"pm_card_discover":      {},
+	"pm_card_bypassPending": {},
+
+	"pm_card_chargeDeclined":                       {decline: defaultDecline},
+	"pm_card_visa_chargeDeclined":                  {decline: defaultDecline},
+	"pm_card_chargeDeclinedInsufficientFunds":      {decline: "insufficient_funds"},
+	"pm_card_visa_chargeDeclinedInsufficientFunds": {decline: "insufficient_funds"},
+	"pm_card_visa_chargeDeclinedLostCard":          {decline: "lost_card"},
+	"pm_card_visa_chargeDeclinedStolenCard":        {decline: "stolen_card"},
+	"pm_card_chargeDeclinedExpiredCard":            {decline: "expired_card"},
+	"pm_card_chargeDeclinedIncorrectCvc":           {decline: "incorrect_cvc"},
+	"pm_card_chargeDeclinedProcessingError":        {decline: "processing_error"},
+	"pm_card_chargeDeclinedFraudulent":             {decline: "fraudulent"},
+
+	"pm_card_authenticationRequired":             {challenge: true},
+	"pm_card_threeDSecure2Required":              {challenge: true},
+	"pm_card_threeDSecureRequiredChargeDeclined": {challenge: true, decline: defaultDecline},
+
+	"pm_card_createDispute":                   {dispute: "fraudulent"},
+	"pm_card_createDisputeProductNotReceived": {dispute: "product_not_received"},
+	"pm_card_createDisputeInquiry":            {dispute: "fraudulent", inquiry: true},
+
+	"pm_card_pendingRefund": {refunds: Processing},
+	"pm_card_refundFail":    {refunds: FailLater},
+}
+
+// lookupMethod returns the behavior of a payment method, and whether it exists. pm_1, pm_2 and so on
+// always do. [Core.SetMethod] overrides the built-in methods. c.mu must be held.
+func (c *Core) lookupMethod(method string) (card, bool) {
 	if code, ok := c.methods[method]; ok {
-		return true, code
+		return card{decline: code}, true
 	}
-	switch method {
-	case "pm_declined":
-		return true, defaultDecline
-	case "pm_insufficient_funds":
-		return true, "insufficient_funds"
-	}
-	if card, ok := strings.CutPrefix(method, "pm_card_"); ok && card != "" {
-		for _, d := range declineSuffixes {
-			if strings.HasSuffix(card, d.suffix) {
-				return true, d.code
-			}
-		}
-		return !strings.Contains(card, "Declined"), ""
+	if known, ok := cards[method]; ok {
+		return known, true
 	}
 	number, ok := strings.CutPrefix(method, "pm_")
-	return ok && number != "" && strings.Trim(number, "0123456789") == "", ""
+	return card{}, ok && number != "" && strings.Trim(number, "0123456789") == ""
 }
 
 // SetMethod makes future charges to a payment method fail with declineCode, or succeed if it is
@@ -59,7 +85,7 @@ func (c *Core) SetMethod(ctx context.Context, method, declineCode string) error 
 func declineOf(method, reason string) *decline {
 	code := "card_declined"
 	switch reason {
-	case "expired_card", "incorrect_cvc", "processing_error":
+	case "expired_card", "incorrect_cvc", "processing_error", "authentication_required":
 		code = reason
 	}
 	return &decline{Code: code, DeclineCode: reason, Method: method}

@@ -13,6 +13,8 @@ import (
 const (
 	statusNeedsMethod  = "requires_payment_method"
 	statusNeedsConfirm = "requires_confirmation"
+	statusNeedsAction  = "requires_action"
+	statusCanceled     = "canceled"
 	statusProcessing   = "processing"
 	statusSucceeded    = "succeeded"
 )
@@ -28,11 +30,15 @@ type intent struct {
 	Metadata    map[string]string `json:"metadata,omitempty"`
 	Created     time.Time         `json:"created"`
 	Status      string            `json:"status"`
-	// Customer is not checked, because the emulator has no customers. No receipt is sent.
+	// Only the prefix of Customer is checked, because the emulator has no customers. No receipt is sent.
 	Customer     string `json:"customer,omitempty"`
 	ReceiptEmail string `json:"receipt_email,omitempty"`
 	// ExplicitTypes reports whether the PaymentIntent was created with payment_method_types.
 	ExplicitTypes bool `json:"explicit_types,omitempty"`
+	// NeedsReturnURL reports whether it accepts payment methods that redirect the customer.
+	NeedsReturnURL     bool     `json:"needs_return_url,omitempty"`
+	CancellationReason string   `json:"cancellation_reason,omitempty"`
+	Dispute            *dispute `json:"dispute,omitempty"`
 	// Attempts counts confirmations. Charge and event IDs are derived from it.
 	Attempts int      `json:"attempts,omitempty"`
 	Declined *decline `json:"declined,omitempty"`
@@ -57,6 +63,13 @@ type decline struct {
 	Code        string `json:"code"`
 	DeclineCode string `json:"decline_code"`
 	Method      string `json:"method"`
+}
+
+// codeAuthenticationFailure is the error code of a failed challenge. It has no decline code.
+const codeAuthenticationFailure = "payment_intent_authentication_failure"
+
+func (i *intent) clientSecret() string {
+	return i.ID + "_secret_" + strings.TrimPrefix(string(retryproof.Derive("s", i.ID)), "s_")
 }
 
 // status is the PaymentIntent's status at the given time.
@@ -93,6 +106,7 @@ type intentJSON struct {
 	Amount             int64             `json:"amount"`
 	AmountCapturable   int64             `json:"amount_capturable"`
 	AmountReceived     int64             `json:"amount_received"`
+	CancellationReason string            `json:"cancellation_reason,omitempty"`
 	CaptureMethod      string            `json:"capture_method"`
 	ClientSecret       string            `json:"client_secret"`
 	ConfirmationMethod string            `json:"confirmation_method"`
@@ -105,6 +119,7 @@ type intentJSON struct {
 	LatestCharge       any               `json:"latest_charge"`
 	Livemode           bool              `json:"livemode"`
 	Metadata           map[string]string `json:"metadata"`
+	NextAction         map[string]string `json:"next_action,omitempty"`
 	PaymentMethod      *string           `json:"payment_method"`
 	PaymentMethodTypes []string          `json:"payment_method_types"`
 	Status             string            `json:"status"`
@@ -116,7 +131,8 @@ func (i *intent) render(now time.Time, expandCharge bool) *intentJSON {
 		Object:             "payment_intent",
 		Amount:             i.Amount,
 		CaptureMethod:      "automatic_async",
-		ClientSecret:       i.ID + "_secret_" + strings.TrimPrefix(string(retryproof.Derive("s", i.ID)), "s_"),
+		ClientSecret:       i.clientSecret(),
+		CancellationReason: i.CancellationReason,
 		ConfirmationMethod: "automatic",
 		Created:            i.Created.Unix(),
 		Currency:           i.Currency,
@@ -133,6 +149,9 @@ func (i *intent) render(now time.Time, expandCharge bool) *intentJSON {
 	}
 	if j.Status == statusSucceeded {
 		j.AmountReceived = i.Amount
+	}
+	if j.Status == statusNeedsAction {
+		j.NextAction = map[string]string{"type": "use_stripe_sdk"}
 	}
 	if i.Declined != nil {
 		j.LastPaymentError = i.Declined.render()

@@ -46,6 +46,8 @@ type form struct {
 	created  map[string]string // gt, gte, lt, lte, or "" for equality
 
 	explicitTypes bool // payment_method_types was given
+	automatic     bool // automatic_payment_methods was given
+	noRedirects   bool // with allow_redirects=never
 }
 
 // parseForm parses in, rejecting unknown parameters, duplicates and invalid UTF-8.
@@ -95,6 +97,8 @@ func (f *form) set(name string, p param, v string) *failure {
 		if !slices.Contains([]string{"enabled", "allow_redirects"}, p.key) {
 			return invalid("parameter_unknown", name, "Received unknown parameter: "+name)
 		}
+		f.automatic = true
+		f.noRedirects = f.noRedirects || p.key == "allow_redirects" && v == "never"
 	default:
 		if p.nested {
 			return invalid("parameter_unknown", name, "Received unknown parameter: "+strconv.QuoteToASCII(name))

@@ -12,9 +12,11 @@ type ChargeRecord struct {
 	Key string `json:"key"`
 	// Reference is the value of the payment_id metadata key.
 	Reference string `json:"reference"`
-	// Amount and Refunded are minor units of Currency. Refunds that failed do not count.
+	// Amount, Refunded and Disputed are minor units of Currency. Refunds that failed and disputes that
+	// were won do not count.
 	Amount   int64  `json:"amount"`
 	Refunded int64  `json:"refunded"`
+	Disputed int64  `json:"disputed"`
 	Currency string `json:"currency"`
 	// At is when the card was charged.
 	At time.Time `json:"at"`
@@ -25,10 +27,7 @@ type ChargeRecord struct {
 }
 
 // Charges returns all successful charges, ordered by the creation of their PaymentIntents.
-func (c *Core) Charges() []ChargeRecord { return c.ChargesAfter(0) }
-
-// ChargesAfter is like [Core.Charges] but skips the first n.
-func (c *Core) ChargesAfter(n int) []ChargeRecord {
+func (c *Core) Charges() []ChargeRecord {
 	now := c.clock.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -39,10 +38,6 @@ func (c *Core) ChargesAfter(n int) []ChargeRecord {
 		if i.ChargeID == "" || i.status(now) != statusSucceeded {
 			continue
 		}
-		if n > 0 {
-			n--
-			continue
-		}
 		r := ChargeRecord{
 			ID:        i.ChargeID,
 			Intent:    i.ID,
@@ -50,6 +45,7 @@ func (c *Core) ChargesAfter(n int) []ChargeRecord {
 			Reference: i.Metadata[referenceKey],
 			Amount:    i.Amount,
 			Refunded:  i.refunded(now),
+			Disputed:  i.Dispute.held(),
 			Currency:  i.Currency,
 			At:        i.ChargedAt,
 		}

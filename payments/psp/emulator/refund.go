@@ -145,6 +145,8 @@ func executeRefund(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 	case i.status(now) != statusSucceeded:
 		rejection = invalid("payment_intent_unexpected_state", "payment_intent",
 			"A PaymentIntent with the status "+i.status(now)+" cannot be refunded.")
+	case i.Dispute.held() > 0:
+		rejection = invalid("charge_disputed", "", "The charge is disputed and cannot be refunded.")
 	case left == 0:
 		rejection = invalid("charge_already_refunded", "", "The charge has been refunded already.")
 	case amount > left:
@@ -177,7 +179,7 @@ func executeRefund(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 		Created:  now,
 	}
 
-	c.applyRefundFault(k, r)
+	c.applyRefundFault(k, r, i.Method)
 	if r.Last == statusFailed {
 		i.Returns = append(slices.Clone(i.Returns), returned{r.SettlesAt, amount})
 	}
@@ -188,8 +190,9 @@ func executeRefund(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 	return nil
 }
 
-// applyRefundFault sets the refund's future status from a matching fault. c.mu must be held.
-func (c *Core) applyRefundFault(k *call, r *refund) {
+// applyRefundFault sets the refund's future status from a fault or the card. c.mu must be held.
+func (c *Core) applyRefundFault(k *call, r *refund, method string) {
+	card, _ := c.lookupMethod(method)
 	for _, outcome := range []struct {
 		do          Action
 		first, last string
@@ -199,6 +202,9 @@ func (c *Core) applyRefundFault(k *call, r *refund) {
 		{FailLater, statusSucceeded, statusFailed},
 	} {
 		f := c.take(k.route.operation, outcome.do, "")
+		if f == nil && card.refunds == outcome.do {
+			f = &Fault{By: cardRefundDelay}
+		}
 		if f == nil {
 			continue
 		}

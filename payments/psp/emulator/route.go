@@ -23,12 +23,14 @@ var (
 	createParams = []string{
 		"amount", "currency", "payment_method", "confirm", "metadata", "description", "expand", "payment_method_types",
 		"automatic_payment_methods", "off_session", "error_on_requires_action", "return_url", "receipt_email",
-		"statement_descriptor_suffix", "customer",
+		"statement_descriptor_suffix", "use_stripe_sdk", "customer",
 	}
-	confirmParams = []string{"payment_method", "expand", "off_session", "error_on_requires_action", "return_url", "receipt_email"}
-	refundParams  = []string{"payment_intent", "charge", "amount", "reason", "metadata", "expand"}
-	listParams    = []string{"limit", "starting_after", "ending_before", "created", "expand"}
-	searchParams  = []string{"query", "limit", "page", "expand"}
+	confirmParams = []string{
+		"payment_method", "expand", "off_session", "error_on_requires_action", "return_url", "receipt_email", "use_stripe_sdk",
+	}
+	refundParams = []string{"payment_intent", "charge", "amount", "reason", "metadata", "expand"}
+	listParams   = []string{"limit", "starting_after", "ending_before", "created", "expand"}
+	searchParams = []string{"query", "limit", "page", "expand"}
 
 	refundListParams = append([]string{"payment_intent", "charge"}, listParams...)
 )
@@ -62,6 +64,16 @@ var routes = []struct {
 		operation: OperationCharge,
 		parse:     parseConfirm,
 		execute:   executeConfirm,
+	}},
+	{http.MethodPost, "payment_intents/*/cancel", route{
+		operation: OperationCancel,
+		parse:     parseCancel,
+		execute:   executeCancel,
+	}},
+	{http.MethodGet, "disputes", route{
+		operation: OperationRetrieve,
+		parse:     parseOnly(listParams),
+		read:      listDisputes,
 	}},
 	{http.MethodPost, "refunds", route{
 		operation: OperationRefund,

@@ -205,14 +205,16 @@ func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 		return psp.Charge{}, err
 	}
 	p := &stripesdk.PaymentIntentCreateParams{
-		Amount:                stripesdk.Int64(r.Amount),
-		Currency:              new(strings.ToLower(r.Currency)),
-		PaymentMethod:         new(r.Method),
-		Confirm:               new(true),
-		ErrorOnRequiresAction: new(true),
-		Metadata:              map[string]string{referenceKey: r.Reference},
-		// Since API version 2023-08-16, error_on_requires_action requires explicit types.
+		Amount:        stripesdk.Int64(r.Amount),
+		Currency:      new(strings.ToLower(r.Currency)),
+		PaymentMethod: new(r.Method),
+		Metadata:      map[string]string{referenceKey: r.Reference},
+		// Without explicit types, confirming requires a return_url
+		// (docs.stripe.com/changelog/2023-08-16/automatic-payment-methods).
 		PaymentMethodTypes: []*string{new("card")},
+	}
+	if !r.Unconfirmed {
+		p.Confirm, p.UseStripeSDK = new(true), new(true)
 	}
 
 	p.Customer, p.Description, p.ReceiptEmail = optional(r.Customer), optional(r.Description), optional(r.ReceiptEmail)
@@ -225,8 +227,8 @@ func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 	if declined, ok := declineOf(err, r); ok {
 		return declined, nil
 	}
-	if reason := replayedRejection(err); reason != "" {
-		return psp.RejectedCharge(r, reason), nil
+	if reason, requestID := replayedRejection(err); reason != "" {
+		return psp.RejectedCharge(r, reason, requestID), nil
 	}
 	return psp.Charge{}, classify(ctx, err)
 }
@@ -304,8 +306,8 @@ func (c *Client) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
 	return chargeOf(intent, false), nil
 }
 
-// chargeOf converts a PaymentIntent. One that awaits confirmation or customer action maps to
-// Processing because it may still succeed. A canceled one maps to Declined.
+// chargeOf converts a PaymentIntent. One that awaits confirmation maps to Processing
+// because it may still succeed. A canceled one maps to Declined.
 func chargeOf(i *stripesdk.PaymentIntent, wasReplayed bool) psp.Charge {
 	c := psp.Charge{
 		ID:        i.ID,
@@ -322,10 +324,12 @@ func chargeOf(i *stripesdk.PaymentIntent, wasReplayed bool) psp.Charge {
 	case stripesdk.PaymentIntentStatusSucceeded:
 		c.State = psp.Succeeded
 	case stripesdk.PaymentIntentStatusCanceled:
-		c.State, c.DeclineCode = psp.Declined, "canceled"
+		c.State, c.DeclineCode = psp.Declined, psp.CancelReason(i.CancellationReason).DeclineCode()
+	case stripesdk.PaymentIntentStatusRequiresAction:
+		c.State, c.ClientSecret = psp.RequiresAction, i.ClientSecret
 	case stripesdk.PaymentIntentStatusRequiresPaymentMethod:
 		if i.LastPaymentError != nil {
-			c.State, c.DeclineCode = psp.Declined, declineCode(i.LastPaymentError)
+			c.State, c.DeclineCode, c.Confirmable = psp.Declined, declineCode(i.LastPaymentError), true
 		}
 	}
 	return c

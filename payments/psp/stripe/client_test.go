@@ -442,7 +442,7 @@ func TestClient_OnlyReplayedRejectionIsFinal(t *testing.T) {
 		if !saved {
 			wantError(t, "a fresh rejection", chargeErr, retryproof.NotDone, retryproof.CodeInvalid)
 			wantError(t, "a fresh rejection", refundErr, retryproof.NotDone, retryproof.CodeInvalid)
-		} else if chargeErr != nil || charge.State != psp.Declined || charge.DeclineCode != "payment_method_unactivated" || charge.Reference != "pay_7" ||
+		} else if chargeErr != nil || charge.State != psp.Failed || charge.DeclineCode != "payment_method_unactivated" || charge.Reference != "pay_7" ||
 			refundErr != nil || refund.State != psp.Failed || refund.FailureCode != "payment_method_unactivated" || refund.Payment != "pay_7" {
 			t.Errorf("got %+v, %v and %+v, %v, want final failures", charge, chargeErr, refund, refundErr)
 		}

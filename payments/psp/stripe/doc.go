@@ -1,5 +1,6 @@
 // Package stripe creates charges and refunds through Stripe's API, using the official stripe-go
-// library. It is tested against psp/emulator and has not been run against Stripe itself.
+// library. It is tested against psp/emulator and stripe-mock, and has not been run against Stripe
+// itself. Set STRIPE_TEST_KEY to run its tests against Stripe's test mode.
 //
 // # Guarantees
 //
@@ -7,6 +8,8 @@
 //     key. Automatic retries in stripe-go and net/http are disabled. net/http may still retry a
 //     lookup on a broken connection, which is harmless.
 //   - A decline is returned as a result with a nil error.
+//   - A card that requires 3-D Secure is returned as RequiresAction, with its client secret.
+//   - The message of an error response includes Stripe's request ID.
 //   - Every API error is a *retryproof.Error. The outcome is NotDone only if this request
 //     certainly had no effect, and Unknown otherwise.
 //   - Secrets never appear in errors or in a formatted Config.

@@ -49,6 +49,7 @@ func declineOf(err error, r psp.ChargeRequest) (psp.Charge, bool) {
 		return inside, true
 	}
 	inside.State, inside.DeclineCode = psp.Declined, c.DeclineCode
+	inside.Confirmable, inside.ClientSecret = false, ""
 	return inside, true
 }
 
@@ -115,7 +116,7 @@ func classifyResponse(e *stripesdk.Error) *retryproof.Error {
 		out.RetryAfter = retryAfter(e)
 	case status == http.StatusUnauthorized:
 		notDone(retryproof.CodeUnauthorized)
-		out.Message = "the PSP rejected the API key"
+		out.Hint = "check the API key"
 	case status == http.StatusForbidden:
 		notDone(retryproof.CodeForbidden)
 	case status == http.StatusNotFound:
@@ -128,15 +129,15 @@ func classifyResponse(e *stripesdk.Error) *retryproof.Error {
 	return out
 }
 
-// replayedRejection returns the error code of a replayed 400 response, or "" for any other error.
+// replayedRejection returns the error code and request ID of a replayed 400 response, or "".
 // Stripe stores a response only once execution has begun (docs.stripe.com/api/idempotent_requests).
-func replayedRejection(err error) string {
+func replayedRejection(err error) (code, requestID string) {
 	var e *stripesdk.Error
 	if !errors.As(err, &e) || e.HTTPStatusCode != http.StatusBadRequest ||
 		e.Type != stripesdk.ErrorTypeInvalidRequest || !replayed(e.LastResponse) {
-		return ""
+		return "", ""
 	}
-	return cmp.Or(string(e.Code), "invalid_request")
+	return cmp.Or(string(e.Code), "invalid_request"), e.RequestID
 }
 
 // describe summarizes an error response, omitting fields that may contain secrets.

@@ -9,7 +9,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp/stripe"
 )
 
-// Since API version 2023-08-16, error_on_requires_action requires payment_method_types.
+// Since API version 2023-08-16, confirming without payment_method_types requires a return_url.
 func TestCharge_SendsExplicitPaymentMethodTypes(t *testing.T) {
 	t.Parallel()
 	forms := make(chan url.Values, 1)

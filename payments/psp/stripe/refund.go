@@ -60,8 +60,8 @@ func (c *Client) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, e
 	if err == nil {
 		return refundOf(refund, replayed(refund.LastResponse)), nil
 	}
-	if reason := replayedRejection(err); reason != "" {
-		return psp.RejectedRefund(r, reason), nil
+	if reason, requestID := replayedRejection(err); reason != "" {
+		return psp.RejectedRefund(r, reason, requestID), nil
 	}
 	return psp.Refund{}, classifyRefund(ctx, err)
 }

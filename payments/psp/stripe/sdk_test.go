@@ -15,6 +15,7 @@ func create(key string, change func(*stripesdk.PaymentIntentCreateParams)) *stri
 	p := &stripesdk.PaymentIntentCreateParams{
 		Amount: stripesdk.Int64(3000), Currency: stripesdk.String("usd"), PaymentMethod: stripesdk.String("pm_card_visa"),
 		Confirm: stripesdk.Bool(true), Metadata: map[string]string{"payment_id": "pay_7"},
+		PaymentMethodTypes: []*string{new("card")},
 	}
 	p.SetIdempotencyKey(key)
 	if change != nil {

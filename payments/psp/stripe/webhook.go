@@ -21,10 +21,10 @@ const signatureHeader = "Stripe-Signature"
 //
 // Refund events set Refund, whose Reference is empty if the refund was created manually.
 // Subscribe to refund.created, refund.updated and refund.failed; charge.refunded is ignored
-// because it does not identify the refund.
+// because it does not identify the refund. The charge.dispute.* events set Dispute.
 //
-// Other event types and PaymentIntents without a reference are returned with an empty Charge and
-// Refund; see [Ignored]. Acknowledge them with 2xx, or Stripe retries them for three days.
+// Other event types and PaymentIntents without a reference are returned with all three
+// empty; see [Ignored]. Acknowledge them with 2xx, or Stripe retries them for three days.
 //
 // A signature authenticates the sender but not the account: one secret can cover a platform, its
 // connected accounts, and both test and live mode. Events for another account or mode are marked
@@ -75,6 +75,14 @@ func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp
 			return psp.WebhookEvent{}, invalidEvent("the webhook has no refund")
 		}
 		out.Refund = refundOf(&r, false)
+	case stripesdk.EventTypeChargeDisputeCreated, stripesdk.EventTypeChargeDisputeUpdated,
+		stripesdk.EventTypeChargeDisputeClosed, stripesdk.EventTypeChargeDisputeFundsWithdrawn,
+		stripesdk.EventTypeChargeDisputeFundsReinstated:
+		var d stripesdk.Dispute
+		if err := readObject(e.Data, &d); err != nil || d.ID == "" {
+			return psp.WebhookEvent{}, invalidEvent("the webhook has no dispute")
+		}
+		out.Dispute = disputeOf(&d)
 	}
 	return out, nil
 }
@@ -106,8 +114,10 @@ func createdAt(raw json.RawMessage) time.Time {
 	return time.Time{}
 }
 
-// Ignored reports whether a verified event contains neither a charge nor a refund to process.
-func Ignored(e psp.WebhookEvent) bool { return e.Charge.State == "" && e.Refund.State == "" }
+// Ignored reports whether a verified event contains no charge, refund or dispute to process.
+func Ignored(e psp.WebhookEvent) bool {
+	return e.Charge.State == "" && e.Refund.State == "" && e.Dispute.ID == ""
+}
 
 // VerifyHeader lets a handler reject a webhook before reading its body. It returns the same error
 // as [Client.Webhook] if the signature is missing, malformed or outside the timestamp tolerance.

@@ -38,7 +38,7 @@ func TestWebhook_DeliveredAfterRestart(t *testing.T) {
 
 	for i, want := range []psp.Charge{
 		paid,
-		{Reference: "pay_8", Amount: 3000, Currency: "USD", State: psp.Declined, DeclineCode: "generic_decline", Created: paid.Created},
+		{Reference: "pay_8", Amount: 3000, Currency: "USD", State: psp.Declined, DeclineCode: "generic_decline", Confirmable: true, Created: paid.Created},
 	} {
 		got, err := c.Webhook(w.hooks.payloads[i], w.hooks.headers[i], w.clock.Now())
 		if want.ID == "" {

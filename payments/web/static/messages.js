@@ -53,6 +53,7 @@ export function describe(result) {
     case 'rejected': return `The server rejected the request (${why(result)}). Correct it and pay again.`;
   }
   if (REASONS[result.reason]) return REASONS[result.reason];
+  if (result.body?.state === 'REQUIRES_ACTION') return `Your bank must confirm ${money} with 3-D Secure. Nothing is charged until you approve.`;
   if (result.status === 202 && result.reason === 'status 202') {
     return `The server is still confirming the charge of ${money}. The key is kept, and this page will update.`;
   }

@@ -11,6 +11,7 @@ const FINAL = new Set(['SUCCEEDED', 'FAILED', 'VOID']);
 const BUSY_MS = 1000; // polling interval during activity
 const IDLE_MS = 5000;
 const LINGER_MS = 20_000; // keep polling fast for events that follow the response
+const CHALLENGE_CARD = 'pm_card_authenticationRequired';
 const JOURNAL = 'retryproof-phone';
 
 const field = (id) => document.getElementById(id);
@@ -18,7 +19,7 @@ const bearer = (user) => ({ Authorization: `Bearer demo-${user}` });
 const setStatus = (line) => view.text('status', line);
 
 let entries = [];
-let last; // the displayed payment: {id, caller, payee, state, key}
+let last; // the displayed payment: {id, caller, payee, state, key, secret}
 let notes = []; // the buyer's notifications
 let busyUntil = 0;
 let pollNow = () => {};
@@ -103,7 +104,9 @@ function draw() {
   const paid = of?.state === 'done';
   field('tap').disabled = paid;
   field('next').hidden = !paid;
-  field('check').hidden = of?.state !== 'pending' || busy('tap');
+  const challenged = of?.state === 'pending' && last?.key === of.key && Boolean(last.secret);
+  field('approve').hidden = field('deny').hidden = !challenged;
+  field('check').hidden = of?.state !== 'pending' || busy('tap') || challenged;
   const back = paid ? refundOf(paymentOf(of)) : undefined;
   view.proof(field('order').value, of && last?.key === of.key ? last.proof : undefined);
   reportSettled([of, back]);
@@ -147,8 +150,27 @@ function request() {
     caller: field('buyer').value,
     intent: intent(),
     url: '/payments',
-    body: { order_id: order, amount, currency: 'USD', payment_method: 'pm_1', merchant_id: field('payee').value },
+    body: { order_id: order, amount, currency: 'USD', payment_method: card(), merchant_id: field('payee').value },
   };
+}
+
+// A retry must use the card of the first attempt.
+function card() {
+  const of = currentEntry();
+  if (of?.state === 'pending' || of?.state === 'done') return bodyOf(of).payment_method;
+  return take('challenge') ? CHALLENGE_CARD : 'pm_1';
+}
+
+// Plays the bank's 3-D Secure page. With Stripe, stripe.handleNextAction({ clientSecret }) shows it.
+async function endChallenge(button, result) {
+  const { secret, key } = last ?? {};
+  if (!secret || busy('approve') || busy('deny')) return;
+  await whileBusy(button, async () => {
+    await fetch('/outside/psp/_emulator/challenges', {
+      method: 'POST', body: JSON.stringify({ client_secret: secret, result }), signal: AbortSignal.timeout(5000),
+    });
+    return describeResolved(await client.resolve(key, attempts()));
+  });
 }
 
 // Taps during a request are ignored unless "Double tap" is on.
@@ -263,6 +285,7 @@ async function refreshPayment() {
   const path = `/payments/${encodeURIComponent(watched.id)}`;
   const [payment, hops] = await Promise.all([get(path, watched.caller), get(`${path}/hops`, watched.caller)]);
   watched.state = payment.state;
+  watched.secret = payment.client_secret;
   const back = refundOf(watched.id);
   const { refunds } = payment.refunded || back ? await get(`${path}/refunds`, watched.caller) : { refunds: [] };
   if (watched !== last) return;
@@ -333,6 +356,8 @@ function nextOrder() {
 field('pay').addEventListener('submit', (e) => { e.preventDefault(); tap(); });
 for (const type of ['input', 'change']) field('pay').addEventListener(type, onChange);
 field('check').addEventListener('click', checkStatus);
+field('approve').addEventListener('click', () => endChallenge('approve', 'pass'));
+field('deny').addEventListener('click', () => endChallenge('deny', 'fail'));
 field('refund').addEventListener('click', refund);
 field('next').addEventListener('click', async () => {
   skipPaid();

@@ -72,10 +72,11 @@ func (r *reconcileCommand) Run(ctx context.Context, c *Command, out cli.Output) 
 		err = indented(out, text)
 	} else {
 		err = errors.Join(writeReconciled(out.Stdout, "payments", report.Payments),
-			writeReconciled(out.Stdout, "refunds", report.Refunds))
+			writeReconciled(out.Stdout, "refunds", report.Refunds),
+			writeAdjustments(out.Stdout, report.Adjustments))
 	}
 
-	if err == nil && (report.Payments.Open() || report.Refunds.Open()) {
+	if err == nil && (report.Payments.Open() || report.Refunds.Open() || report.Adjustments.Missing > 0) {
 		err = errors.New("reconcile: some differences require manual resolution")
 	}
 
@@ -111,5 +112,20 @@ func writeReconciled(w io.Writer, what string, r reconcile.Report) error {
 	}
 	counts, table, _ := strings.Cut(text.String(), "\n")
 	_, err := fmt.Fprintf(w, "%s, %s\n%s", what, ones.ReplaceAllString(counts, "${1}1 $2"), table)
+	return err
+}
+
+// writeAdjustments writes a summary line and the missing adjustments, if the period has any.
+func writeAdjustments(w io.Writer, r payments.AdjustmentReport) error {
+	if r.Matched+r.Booked+r.Missing == 0 {
+		return nil
+	}
+
+	var text bytes.Buffer
+	fmt.Fprintf(&text, "adjustments: %d matched, %d booked, %d missing\n", r.Matched, r.Booked, r.Missing)
+	for _, a := range r.Differences {
+		fmt.Fprintf(&text, "  %s  %s  %s  %+d %s (minor units)\n", a.PaymentID, a.Type, a.Ref, a.Amount, a.Currency)
+	}
+	_, err := text.WriteTo(w)
 	return err
 }

@@ -35,6 +35,8 @@ var metricHelp = map[string]string{
 	"retryproof_order_window_total":            "Duplicate-order checks by result. failed_open means the check was unavailable and the payment proceeded.",
 	"retryproof_outbox_events_total":           "Outbox events handled by relays, by result.",
 	"retryproof_psp_conflicts_total":           "Provider charges that do not match their payment. Each needs operator review.",
+	"retryproof_psp_errors_total":              "Error responses of the card processor, other than declines, by code.",
+	"retryproof_adjustments_total":             "Disputes, external refunds and their reversals that were booked, by type.",
 	"retryproof_queue_bytes":                   "Bytes stored in the queue.",
 	"retryproof_queue_messages":                "Messages stored in the queue: unacknowledged, or acknowledged but within the deduplication window.",
 	"retryproof_rebuilt_total":                 "Payments and refunds that the database had lost and that were rebuilt from the provider's records.",

@@ -2,6 +2,6 @@
 headers:
   Authorization: Bearer sk_test_yours
   Content-Type: application/x-www-form-urlencoded
-body: amount=3000&currency=usd&payment_method=pm_card_visa&confirm=true&description={unique}
-other_body: amount=3500&currency=usd&payment_method=pm_card_visa&confirm=true&description={unique}
+body: amount=3000&currency=usd&payment_method=pm_card_visa&confirm=true&payment_method_types[]=card&description={unique}
+other_body: amount=3500&currency=usd&payment_method=pm_card_visa&confirm=true&payment_method_types[]=card&description={unique}
 id: $.id

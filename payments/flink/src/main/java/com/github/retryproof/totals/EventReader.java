@@ -29,8 +29,8 @@ class EventReader implements KafkaRecordDeserializationSchema<Event> {
     /** Returns 1 if the event type adds to the total, -1 if it subtracts, and 0 if it is ignored. */
     int sign(String type) {
         return switch (type) {
-            case "payment.succeeded" -> 1;
-            case "refund.succeeded" -> -1;
+            case "payment.succeeded", "payment.dispute_reversed", "refund.reversed" -> 1;
+            case "refund.succeeded", "payment.disputed", "refund.external" -> -1;
             default -> 0;
         };
     }

@@ -1,0 +1,268 @@
+package payments
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Adjustment is money that moved at the processor without a request from this service: a dispute, a
+// refund made in the dashboard, or the reversal of a dispute or of any refund. It never changes.
+type Adjustment struct {
+	// ID is derived from Ref and Type. It is also the ID of the journal entry and of the event.
+	ID        retryproof.ID `json:"id"`
+	PaymentID retryproof.ID `json:"payment_id"`
+	// Type is EventDisputed, EventDisputeReversed, EventRefundedExternally or EventRefundReversed.
+	Type string `json:"type"`
+	// Ref is the processor's ID of the dispute or refund.
+	Ref string `json:"processor_id"`
+	// RefundID is set if a refund made by this service was reversed.
+	RefundID retryproof.ID `json:"refund_id,omitempty"`
+	// Amount is the change of the merchant's balance, in minor units of Currency.
+	Amount   int64  `json:"amount"`
+	Currency string `json:"currency"`
+	// Reason is the cardholder's reason for a dispute, or the bank's for returning a refund.
+	Reason string `json:"reason,omitempty"`
+	// Source is the webhook, or the operator of the reconciliation, that first reported it.
+	Source string `json:"source,omitempty"`
+	// CreatedAt is when it was booked.
+	CreatedAt time.Time `json:"created_at,omitzero"`
+}
+
+var adjustments = store.NewTable("adjustments", func(a *Adjustment, c *store.Columns) {
+	store.Text(c, "payment_id", &a.PaymentID)
+	store.Text(c, "id", &a.ID)
+	c.Key()
+	store.Text(c, "type", &a.Type)
+	store.Text(c, "psp_ref", &a.Ref)
+	store.Text(c, "refund_id", &a.RefundID)
+	store.Int(c, "amount", &a.Amount)
+	store.Text(c, "currency", &a.Currency)
+	store.Text(c, "reason", &a.Reason)
+	store.Text(c, "source", &a.Source)
+	c.Time("created_at", &a.CreatedAt)
+})
+
+// refAdjustment is the prefix of an adjustment's ID.
+const refAdjustment = "adj"
+
+// Adjustments returns up to 10,000 adjustments of a payment, ordered by CreatedAt and Amount.
+func (r Reader) Adjustments(ctx context.Context, paymentID retryproof.ID) ([]Adjustment, error) {
+	rows, err := adjustments.Rows(ctx, r.db, store.List{Prefix: []store.Value{store.S(paymentID)}, Limit: 10_000})
+	slices.SortStableFunc(rows, func(a, b *Adjustment) int {
+		return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.Amount, b.Amount))
+	})
+	return each(rows, func(a *Adjustment) Adjustment { return *a }), err
+}
+
+// showAdjustments serves GET /payments/{id}/adjustments.
+func (s *System) showAdjustments(r *http.Request) (any, error) {
+	p, who, err := s.authorizedPayment(r)
+	if err != nil {
+		return nil, err
+	}
+
+	list, err := s.reader.Adjustments(r.Context(), p.ID)
+	for i := 0; i < len(list) && who.operator == ""; i++ {
+		list[i].Source = "" // it can name an operator
+	}
+	return map[string]any{"payment_id": p.ID, "adjustments": list}, err
+}
+
+// movement is a snapshot of a dispute or refund, as the adjustments that it proves. A reversal also
+// proves the withdrawal before it, so snapshots can be booked in any order and any number of times.
+type movement struct {
+	chargeID    string
+	adjustments []Adjustment
+}
+
+func (m *movement) add(eventType, ref string, amount int64, currency, reason string) {
+	if amount <= 0 {
+		return
+	}
+	m.adjustments = append(m.adjustments, Adjustment{
+		ID:       retryproof.Derive(refAdjustment, ref, eventType),
+		Type:     eventType,
+		Ref:      ref,
+		Amount:   eventSigns[eventType] * amount,
+		Currency: currency,
+		Reason:   reason,
+	})
+}
+
+func disputeMovement(d psp.Dispute) movement {
+	m := movement{chargeID: d.ChargeID}
+	m.add(EventDisputed, d.ID, d.Withdrawn, d.Currency, d.Reason)
+	m.add(EventDisputeReversed, d.ID, d.Reinstated, d.Currency, d.Reason)
+	return m
+}
+
+// isExternal reports whether a refund was made by something other than an installation of this service.
+func isExternal(r psp.Refund) bool {
+	_, _, ours := retryproof.CutInstallation(r.Reference)
+	return r.ID != "" && !ours
+}
+
+// externalMovement treats a pending refund as made, because its amount can no longer be refunded.
+func externalMovement(r psp.Refund) movement {
+	m := movement{chargeID: r.ChargeID}
+	m.add(EventRefundedExternally, r.ID, r.Amount, r.Currency, "")
+	if r.State == psp.Failed {
+		m.add(EventRefundReversed, r.ID, r.Amount, r.Currency, r.FailureCode)
+	}
+	return m
+}
+
+// reversalOf returns the payment and the adjustment for a refund of this service that the processor
+// reports as failed. There is no adjustment unless the refund had succeeded.
+func (s *System) reversalOf(ctx context.Context, r psp.Refund) (retryproof.ID, []Adjustment, error) {
+	installation, id, _ := retryproof.CutInstallation(r.Reference)
+	if r.State != psp.Failed || installation != s.deps.DB.ID() || id == "" {
+		return "", nil, nil
+	}
+	row, err := RefundsTable.Find(ctx, s.deps.DB, store.S(id))
+	if row == nil || row.State != retryproof.StateSucceeded || row.RefundID != r.ID {
+		return "", nil, err
+	}
+
+	var m movement
+	m.add(EventRefundReversed, r.ID, row.Amount, row.Currency, cmp.Or(r.FailureCode, "unknown"))
+	m.adjustments[0].RefundID = row.ID
+	return row.PaymentID, m.adjustments, nil
+}
+
+// chargeOf looks up the charge of a movement, whose metadata identifies the payment. The ID is empty
+// if the charge does not belong to this installation.
+func (s *System) chargeOf(ctx context.Context, m movement) (retryproof.ID, record, error) {
+	if m.chargeID == "" {
+		return "", record{}, nil
+	}
+	charge, err := s.deps.PSP.Retrieve(ctx, m.chargeID)
+	if err != nil && !isNotFound(err) {
+		s.logProcessorError(ctx, retryproof.ID(m.chargeID), err)
+		return "", record{}, processorUnavailable(err)
+	}
+
+	installation, id, _ := retryproof.CutInstallation(charge.Reference)
+	if installation != s.deps.DB.ID() {
+		id = ""
+	}
+	return retryproof.ID(id), chargeRecord(charge), nil
+}
+
+func processorUnavailable(cause error) error {
+	return &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the card processor is unavailable", Err: cause}
+}
+
+// errNotAdjustable is for an adjustment whose payment is not recorded as that charge.
+var errNotAdjustable = retryproof.Reject(retryproof.CodeStateChanged,
+	"payments: the payment has not succeeded with this charge and currency", nil)
+
+// adjustCharge books a movement on the payment of a charge, and returns how many adjustments were
+// new. It returns CodeNotFound if there is no such payment.
+func (s *System) adjustCharge(ctx context.Context, id retryproof.ID, charge record, m movement, source string) (int, error) {
+	// The charge is evidence if the payment is unresolved or lost.
+	if err := s.charges.apply(ctx, charge, "lookup"); err != nil {
+		return 0, err
+	}
+
+	booked, err := s.book(ctx, id, m, source)
+	if errors.Is(err, errNotAdjustable) {
+		detail := fmt.Sprintf("%s moved money on %s, which is not this payment's successful charge; it is not booked",
+			m.adjustments[0].Ref, m.chargeID)
+		_, conflictErr := s.client.RecordConflict(ctx, id, source, detail)
+		err = cmp.Or(conflictErr, err)
+	}
+	return booked, err
+}
+
+// book records the new adjustments of a movement, with their postings and events, and returns their
+// number. They are facts, so it books them even if they exceed the payment, and records a conflict.
+func (s *System) book(ctx context.Context, id retryproof.ID, m movement, source string) (int, error) {
+	var booked []Adjustment
+	var exceeds bool
+	err := s.client.Transact(ctx, func(ctx context.Context, tx *store.Tx) error {
+		p := PaymentsTable.Get(tx, store.S(id))
+		if p == nil {
+			return errPaymentNotFound
+		}
+		if p.State != retryproof.StateSucceeded || m.chargeID != "" && p.ChargeID != m.chargeID {
+			return errNotAdjustable
+		}
+
+		booked = nil
+		for _, a := range m.adjustments {
+			if adjustments.Get(tx, store.S(id), store.S(a.ID)) != nil {
+				continue
+			}
+			a.PaymentID, a.Source, a.CreatedAt = id, retryproof.EscapeID(source), s.deps.Clock.Now()
+			if err := s.applyAdjustment(ctx, tx, p, a); err != nil {
+				return err
+			}
+			booked = append(booked, a)
+		}
+		exceeds = p.remaining() < 0
+		return nil
+	})
+	if err != nil {
+		return 0, err
+	}
+
+	for _, a := range booked {
+		s.deps.Metrics.Add("retryproof_adjustments_total", 1, "type", a.Type)
+		s.deps.Logger.Warn("adjustment booked", "payment", id, "type", a.Type, "processor_id", a.Ref,
+			"amount", a.Amount, "currency", a.Currency, "reason", a.Reason)
+	}
+	if exceeds {
+		detail := "with " + m.adjustments[0].Ref + ", refunds and disputes exceed the payment's amount"
+		_, err = s.client.RecordConflict(ctx, id, source, detail)
+	}
+	return len(booked), err
+}
+
+// applyAdjustment writes one adjustment. It posts directly to the merchant's account, so that the
+// balance does not depend on the delivery of the event.
+func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, a Adjustment) error {
+	if a.Currency != p.Currency {
+		return errNotAdjustable
+	}
+	if a.isDispute() {
+		p.Disputed -= a.Amount
+	} else {
+		p.Refunded -= a.Amount
+		refundOrder(tx, p.MerchantID, p.OrderID, p.ID, -a.Amount)
+	}
+	PaymentsTable.Put(tx, p)
+	adjustments.Put(tx, &a)
+
+	if a.RefundID != "" {
+		refund := RefundsTable.Get(tx, store.S(a.RefundID))
+		if refund == nil || refund.State != retryproof.StateSucceeded {
+			return errNotReadable // the database has failed over since reversalOf
+		}
+		refund.FailureCode, refund.UpdatedAt = a.Reason, a.CreatedAt
+		RefundsTable.Put(tx, refund)
+	}
+
+	postings := entry(string(a.ID), accountPSP, MerchantAccount(p.MerchantID), a.Amount, a.Currency)
+	if err := ledger.Post(tx, postings, a.CreatedAt); err != nil {
+		return err
+	}
+
+	event := p.refundOf(a.RefundID, max(a.Amount, -a.Amount)).succeededAt(a.CreatedAt)
+	event.AdjustmentID, event.Reason = a.ID, a.Reason
+	return s.publish(ctx, tx, a.Type, event)
+}
+
+func (a Adjustment) isDispute() bool {
+	return a.Type == EventDisputed || a.Type == EventDisputeReversed
+}

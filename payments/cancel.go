@@ -1,0 +1,210 @@
+package payments
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Canceling a SUCCEEDED payment is a full refund. For an unresolved payment, the request is stored.
+// Recovery then prevents the charge if it can, and finishCancellations refunds it otherwise.
+
+// cancellation is a request to cancel a payment that was unresolved at the time.
+type cancellation struct {
+	paymentID retryproof.ID
+	caller    string
+	createdAt time.Time
+}
+
+var cancellations = store.NewTable("cancellations", func(r *cancellation, c *store.Columns) {
+	store.Text(c, "payment_id", &r.paymentID)
+	c.Key()
+	store.Text(c, "caller", &r.caller)
+	c.Time("created_at", &r.createdAt)
+})
+
+func (s *System) cancelRequested(ctx context.Context, id retryproof.ID) (bool, error) {
+	row, err := cancellations.Find(ctx, s.deps.DB, store.S(id))
+	return row != nil, err
+}
+
+func cancelScope(id retryproof.ID, caller string) retryproof.Scope {
+	return retryproof.Scope{Endpoint: "payments/" + string(id) + "/cancel", Caller: caller, Key: keyOfCancel}
+}
+
+// cancelBody is the response to a cancellation that has no refund, or none yet.
+type cancelBody struct {
+	refundBody
+	PaymentState string `json:"payment_state"`
+}
+
+// serveCancel serves POST /payments/{id}/cancel. It leaves a SUCCEEDED payment to refund.
+func (s *System) serveCancel(refund http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		p, who, err := s.authorizedPayment(r)
+		if err == nil && (p.State == retryproof.StateSucceeded || r.URL.RawQuery != "") {
+			refund.ServeHTTP(w, r)
+			return
+		}
+
+		endpoint(func(r *http.Request) (any, error) {
+			if err != nil {
+				return nil, err
+			}
+			return s.cancelUncharged(r.Context(), who, p)
+		}).ServeHTTP(w, r)
+	}
+}
+
+func (s *System) cancelUncharged(ctx context.Context, who principal, p Payment) (any, error) {
+	ctx, cancel := s.deps.Clock.WithTimeout(ctx, s.config.Deadline)
+	defer cancel()
+
+	refund := Refund{
+		ID:        s.refunds.id(cancelScope(p.ID, "")),
+		PaymentID: p.ID,
+		Amount:    p.Amount,
+		Currency:  p.Currency,
+	}
+	if err := s.mayRefund(ctx, who, p, refund.ID); err != nil {
+		return nil, err
+	}
+
+	if !p.State.Final() {
+		if err := s.recordCancellation(ctx, p.ID, who.String()); err != nil {
+			return nil, err
+		}
+		p = s.checkChallenge(ctx, p)
+	}
+
+	if p.State == retryproof.StateFailed || p.State == retryproof.StateVoid {
+		refund.State = retryproof.StateVoid
+		return cancelBody{bodyOfRefund(refund), publicState(p.State)}, nil
+	}
+	return accepted{"/payments/" + string(p.ID), cancelBody{bodyOfRefund(refund), publicState(p.State)}}, nil
+}
+
+func (s *System) recordCancellation(ctx context.Context, id retryproof.ID, caller string) error {
+	now := s.deps.Clock.Now()
+	err := s.deps.DB.Update(ctx, store.Op{
+		Name: "payments.cancel",
+		Now:  now,
+		Decide: func(tx *store.Tx) error {
+			if cancellations.Get(tx, store.S(id)) == nil {
+				cancellations.Put(tx, &cancellation{id, caller, now})
+			}
+			return nil
+		},
+	})
+	if err != nil { // Unknown, because an earlier request may have recorded it
+		return &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the database is unavailable", Err: err}
+	}
+	return nil
+}
+
+// chargeUnlessCanceled sends a charge request. If the payment was canceled after an earlier attempt,
+// it first tries to use up the key without charging the card. Only if the earlier attempt has used
+// the key does it repeat that request, which the processor then merely replays.
+func (s *System) chargeUnlessCanceled(ctx context.Context, id retryproof.ID, r psp.ChargeRequest) (psp.Charge, error) {
+	if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Repeat {
+		var err error
+		if r.Unconfirmed, err = s.cancelRequested(ctx, id); err != nil {
+			return psp.Charge{}, fmt.Errorf("payments: check for a cancellation: %w", err)
+		}
+	}
+
+	charge, err := s.deps.PSP.Charge(ctx, r)
+	if r.Unconfirmed && retryproof.CodeOf(err) == retryproof.CodeKeyReused {
+		r.Unconfirmed = false
+		return s.deps.PSP.Charge(ctx, r)
+	}
+	return charge, err
+}
+
+// cancellationBatch is the number of cancellations that one step examines.
+const cancellationBatch = 20
+
+// finishCancellations finishes a batch of the cancellations whose payments have ended, and returns
+// how many it finished. Successive steps cycle through the table.
+func (s *System) finishCancellations(ctx context.Context) (finished int, err error) {
+	list := store.List{Limit: cancellationBatch}
+	if after := s.cancelCursor.Swap(nil); after != nil {
+		list.After = []store.Value{store.S(*after)}
+	}
+
+	listCtx, cancel := s.deps.Clock.WithTimeout(ctx, s.config.Deadline)
+	defer cancel()
+	rows, err := cancellations.Rows(listCtx, s.deps.DB, list)
+	if len(rows) == cancellationBatch {
+		s.cancelCursor.Store(&rows[len(rows)-1].paymentID)
+	}
+
+	for _, c := range rows {
+		done, rowErr := s.finishCancellation(ctx, c)
+		if err = errors.Join(err, rowErr); done {
+			finished++
+		}
+	}
+	return finished, err
+}
+
+func (s *System) finishCancellation(ctx context.Context, c *cancellation) (done bool, err error) {
+	ctx, cancel := s.deps.Clock.WithTimeout(ctx, recoveryTimeout)
+	defer cancel()
+
+	now := s.deps.Clock.Now()
+	switch p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(c.paymentID)); {
+	case err != nil:
+		return false, err
+	case p == nil: // its key was freed, and a retry may still use it
+		done = now.Sub(c.createdAt) > s.config.ResponseTTL
+	case p.State == retryproof.StateSucceeded:
+		if done, err = s.refundCanceled(ctx, *p, c.caller); err != nil {
+			return false, err
+		}
+	default:
+		done = p.State.Final()
+	}
+	if !done {
+		return false, nil
+	}
+
+	err = s.deps.DB.Update(ctx, store.Op{
+		Name: "payments.canceled",
+		Now:  now,
+		Decide: func(tx *store.Tx) error {
+			cancellations.Drop(tx, store.S(c.paymentID))
+			return nil
+		},
+	})
+	return err == nil, err
+}
+
+// refundCanceled makes the refund that a retry of the cancellation would make, so there is only one.
+// It reports whether nothing is left to do.
+func (s *System) refundCanceled(ctx context.Context, p Payment, caller string) (bool, error) {
+	scope := cancelScope(p.ID, caller)
+	refund := p.refundOf(s.refunds.id(scope), p.Amount)
+	refund.Trace = p.Trace
+
+	var info retryproof.Info
+	_, err := s.refunds.runner.Do(ctx, scope, refund, retryproof.WithInfo(&info))
+	switch code := retryproof.CodeOf(err); {
+	case info.State.Final():
+		return true, nil
+	case code == retryproof.CodeLimitExceeded:
+		const detail = "the payment was canceled before it succeeded, but is already partly refunded or disputed; " +
+			"refund the remainder"
+		_, err = s.client.RecordConflict(ctx, p.ID, "cancellation", detail)
+		return err == nil, err
+	case code == retryproof.CodeUnknown || code == retryproof.CodeInProgress:
+		return false, nil
+	}
+	return false, err
+}

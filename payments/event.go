@@ -1,0 +1,60 @@
+package payments
+
+import (
+	"context"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+)
+
+// The types of the events for a payment or refund that ended without moving money.
+const (
+	EventFailed       = "payment.failed"
+	EventRefundFailed = "refund.failed"
+)
+
+// The types of the events for an [Adjustment].
+const (
+	EventDisputed           = "payment.disputed"
+	EventDisputeReversed    = "payment.dispute_reversed"
+	EventRefundedExternally = "refund.external"
+	EventRefundReversed     = "refund.reversed"
+)
+
+// eventSigns gives the direction in which each type of event changes the merchant's balance.
+var eventSigns = map[string]int64{
+	EventSucceeded:          1,
+	EventRefunded:           -1,
+	EventFailed:             0,
+	EventRefundFailed:       0,
+	EventDisputed:           -1,
+	EventDisputeReversed:    1,
+	EventRefundedExternally: -1,
+	EventRefundReversed:     1,
+}
+
+// informational reports whether an event type is known and leaves no work to the credit consumer.
+func informational(eventType string) bool {
+	_, known := eventSigns[eventType]
+	return known && eventType != EventSucceeded && eventType != EventRefunded
+}
+
+// publish adds an event to the outbox, in the transaction of the change that it reports.
+func (s *System) publish(ctx context.Context, tx *store.Tx, eventType string, e succeededEvent) error {
+	id := e.id()
+	switch {
+	case e.AdjustmentID != "":
+		id = string(e.AdjustmentID)
+	case eventSigns[eventType] == 0:
+		id = e.subject().Sub("FAILED")
+	}
+
+	return s.client.Publish(ctx, tx, retryproof.Event{
+		ID:    id,
+		Type:  eventType,
+		Group: e.MerchantID,
+		Body:  jsonOf(e),
+		At:    e.At,
+		Trace: e.trace,
+	})
+}

@@ -1,0 +1,53 @@
+package payments
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+// failureRejected is the failure code of a payment whose request the processor rejected as invalid.
+// The failure is final, because the processor may have stored the rejection under the key.
+const failureRejected = "processor_rejected"
+
+// CodeProcessorRejected is the problem code of such a payment. It is not a decline: the card was
+// never tried.
+const CodeProcessorRejected retryproof.Code = "processor-rejected"
+
+// failedResponse returns the response for a transfer that has failed.
+func failedResponse(t transfer, failure *retryproof.Failure) idempotency.Response {
+	if failure.Code != failureRejected {
+		body := t.responseBody(outcome{state: retryproof.StateFailed, code: failure.Code})
+		return t.response(http.StatusPaymentRequired, body)
+	}
+
+	response := t.response(http.StatusFailedDependency, jsonOf(idempotency.Problem{
+		Type:   idempotency.ProblemBase + string(CodeProcessorRejected),
+		Title:  "The card processor rejected the request",
+		Status: http.StatusFailedDependency,
+		Detail: "the card was neither charged nor declined " +
+			"(check the payment method and customer IDs, then use a new key; the server's log has the reason)",
+		Code:      CodeProcessorRejected,
+		Operation: t.id(),
+	}))
+	response.Header.Set("Content-Type", idempotency.ProblemType)
+	return response
+}
+
+// logProcessorError logs and counts an error response of the processor. Its text has the processor's
+// request ID. Errors that only show that there is no result yet are left to recovery and its alerts.
+func (s *System) logProcessorError(ctx context.Context, id retryproof.ID, err error) {
+	switch code := retryproof.CodeOf(err); code {
+	case retryproof.CodeInvalid, retryproof.CodePermanent, retryproof.CodeNotFound, retryproof.CodeKeyReused,
+		retryproof.CodeUnauthorized, retryproof.CodeForbidden, retryproof.CodeRateLimited, retryproof.CodeUnknown:
+		s.deps.Metrics.Add("retryproof_psp_errors_total", 1, "code", string(code))
+		s.deps.Logger.ErrorContext(ctx, "card processor returned an error", "id", id, "error", err)
+	}
+}
+
+// replayedRejection describes a rejection that the processor has stored under an idempotency key.
+func replayedRejection(code, requestID string) error {
+	return invalid("the PSP replayed the rejection " + code + " request " + requestID)
+}

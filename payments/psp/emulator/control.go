@@ -1,0 +1,201 @@
+package emulator
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+)
+
+// This file lets a test act as a cardholder, a bank or a user of the dashboard.
+
+// CompleteChallenge ends the 3-D Secure challenge of the PaymentIntent with the given client secret,
+// as the cardholder's browser would. After a failure, the PaymentIntent can be confirmed again.
+func (c *Core) CompleteChallenge(ctx context.Context, clientSecret string, passed bool) error {
+	id, _, _ := strings.Cut(clientSecret, "_secret_")
+	return c.change(ctx, id, func(k *call, w *writeRecord, now time.Time) error {
+		i := w.Intent
+		switch {
+		case clientSecret != i.clientSecret():
+			return errors.New("emulator: the client secret is wrong")
+		case i.Status != statusNeedsAction:
+			return fmt.Errorf("emulator: %s has no open challenge; its status is %s", id, i.status(now))
+		case passed:
+			c.authorize(k, w, now)
+		default:
+			c.decline(k, w, &decline{Code: codeAuthenticationFailure, Method: i.Method}, now)
+		}
+		return nil
+	})
+}
+
+// OpenDispute disputes a charge, withdraws the funds and returns the dispute's ID. payment is the ID
+// of a PaymentIntent, or its payment_id metadata with or without the installation prefix. amount is
+// in minor units and defaults to the part that is not refunded. A charge can be disputed once.
+func (c *Core) OpenDispute(ctx context.Context, payment string, amount int64) (id string, err error) {
+	err = c.change(ctx, c.intentOf(payment), func(k *call, w *writeRecord, now time.Time) error {
+		i := w.Intent
+		amount = cmp.Or(amount, i.Amount-i.refunded(now))
+		switch {
+		case i.status(now) != statusSucceeded || i.Dispute != nil:
+			return fmt.Errorf("emulator: %s is not charged, or is already disputed", payment)
+		case amount < 1 || amount > i.Amount:
+			return fmt.Errorf("emulator: the disputed amount must be from 1 to %d", i.Amount)
+		}
+
+		c.openDispute(k, w, dispute{Amount: amount, Reason: "fraudulent", Status: disputeOpen, Created: now})
+		id = i.Dispute.ID
+		return nil
+	})
+	return id, err
+}
+
+// CloseDispute decides an open dispute. If it is won, the funds are reinstated.
+func (c *Core) CloseDispute(ctx context.Context, id string, won bool) error {
+	c.mu.Lock()
+	intentID := cmp.Or(c.disputed[id], id)
+	c.mu.Unlock()
+
+	return c.change(ctx, intentID, func(k *call, w *writeRecord, now time.Time) error {
+		i := w.Intent
+		if i.Dispute == nil || i.Dispute.Status != disputeOpen {
+			return fmt.Errorf("emulator: %s is not an open dispute", id)
+		}
+
+		closed := *i.Dispute
+		closed.Status, i.Dispute = disputeLost, &closed
+		if won {
+			closed.Status = disputeWon
+			c.queueEvent(k, w, "charge.dispute.funds_reinstated", i.renderDispute(), now)
+		}
+		c.queueEvent(k, w, "charge.dispute.closed", i.renderDispute(), now)
+		return nil
+	})
+}
+
+// DashboardRefund creates a refund without metadata and returns its ID. Its parameters are those of
+// [Core.OpenDispute]. Faults for [OperationRefund] apply to it.
+func (c *Core) DashboardRefund(ctx context.Context, payment string, amount int64) (string, error) {
+	form := url.Values{"payment_intent": {c.intentOf(payment)}}
+	if amount != 0 {
+		form.Set("amount", strconv.FormatInt(amount, 10))
+	}
+
+	got, err := Direct{c}.send(ctx, Request{Method: http.MethodPost, Path: "/v1/refunds", Form: form})
+	if err == nil && got.status != http.StatusOK {
+		err = got.writeError()
+	}
+	return got.ID, err
+}
+
+// Balance returns the charges minus the refunds and the disputed funds, in minor units by upper-case
+// currency. Pending refunds are deducted. There are no fees or payouts.
+func (c *Core) Balance() map[string]int64 {
+	balance := map[string]int64{}
+	for _, charge := range c.Charges() {
+		balance[strings.ToUpper(charge.Currency)] += charge.Amount - charge.Refunded - charge.Disputed
+	}
+	return balance
+}
+
+// intentOf returns the ID of the latest PaymentIntent of a payment, or payment itself if there is none.
+func (c *Core) intentOf(payment string) string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for n := len(c.intentOrder) - 1; n >= 0 && c.intents[payment] == nil; n-- {
+		i := c.intents[c.intentOrder[n].id]
+		if _, id, _ := retryproof.CutInstallation(i.Metadata[referenceKey]); payment != "" &&
+			(payment == id || payment == i.Metadata[referenceKey]) {
+			return i.ID
+		}
+	}
+	return payment
+}
+
+// change lets f modify a copy of a PaymentIntent in w.Intent, with c.mu held, and commits it.
+func (c *Core) change(ctx context.Context, id string, f func(*call, *writeRecord, time.Time) error) error {
+	k := &call{route: route{operation: OperationCharge, id: id}}
+	defer c.release(k)
+
+	w, now := &writeRecord{}, c.clock.Now()
+	plan := func() error {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+
+		if c.intents[id] == nil {
+			return fmt.Errorf("emulator: no such payment or dispute: %q", id)
+		}
+		var fail *failure
+		if w.Intent, fail = c.lockIntent(k); fail != nil {
+			return errors.New("emulator: " + fail.Message)
+		}
+		return f(k, w, now)
+	}
+	if err := plan(); err != nil {
+		return err
+	}
+	return c.commit(ctx, record{At: now, Write: w})
+}
+
+// controlBody holds the parameters of the endpoints below.
+type controlBody struct {
+	ClientSecret string `json:"client_secret"`
+	Result       string `json:"result"`
+	Payment      string `json:"payment"`
+	Amount       int64  `json:"amount"`
+	Status       string `json:"status"`
+}
+
+func (h *Handler) addControls() {
+	h.control("POST /_emulator/challenges", func(r *http.Request, in controlBody) (string, error) {
+		if in.Result != "pass" && in.Result != "fail" {
+			return "", errors.New(`emulator: result must be "pass" or "fail"`)
+		}
+		id, _, _ := strings.Cut(in.ClientSecret, "_secret_")
+		return id, h.core.CompleteChallenge(r.Context(), in.ClientSecret, in.Result == "pass")
+	})
+	h.control("POST /_emulator/disputes", func(r *http.Request, in controlBody) (string, error) {
+		return h.core.OpenDispute(r.Context(), in.Payment, in.Amount)
+	})
+	h.control("POST /_emulator/disputes/{id}/close", func(r *http.Request, in controlBody) (string, error) {
+		if in.Status != disputeWon && in.Status != disputeLost {
+			return "", errors.New(`emulator: status must be "won" or "lost"`)
+		}
+		return r.PathValue("id"), h.core.CloseDispute(r.Context(), r.PathValue("id"), in.Status == disputeWon)
+	})
+	h.control("POST /_emulator/refunds", func(r *http.Request, in controlBody) (string, error) {
+		return h.core.DashboardRefund(r.Context(), in.Payment, in.Amount)
+	})
+	h.mux.HandleFunc("GET /_emulator/balance", func(w http.ResponseWriter, _ *http.Request) {
+		writeJSON(w, http.StatusOK, encode(map[string]any{"balance": h.core.Balance()}))
+	})
+}
+
+// control adds an endpoint that responds with the ID of the object that it created or changed.
+func (h *Handler) control(pattern string, do func(*http.Request, controlBody) (id string, err error)) {
+	h.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+		var in controlBody
+		d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))
+		d.DisallowUnknownFields()
+		if err := d.Decode(&in); err != nil {
+			reject(w, fmt.Errorf("emulator: invalid JSON body: %w", err))
+			return
+		}
+
+		id, err := do(r.WithContext(context.WithoutCancel(r.Context())), in)
+		if err != nil {
+			reject(w, err)
+			return
+		}
+		writeJSON(w, http.StatusOK, encode(map[string]string{"id": id}))
+	})
+}

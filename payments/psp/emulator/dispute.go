@@ -1,0 +1,111 @@
+package emulator
+
+import (
+	"time"
+
+	"github.com/retryproof/retryproof"
+)
+
+// Dispute statuses.
+const (
+	disputeOpen    = "needs_response"
+	disputeInquiry = "warning_needs_response"
+	disputeWon     = "won"
+	disputeLost    = "lost"
+)
+
+// dispute is the dispute of a charge, which has at most one. It is stored in its PaymentIntent.
+type dispute struct {
+	ID      string    `json:"id"`
+	Seq     int64     `json:"seq"`
+	Amount  int64     `json:"amount"`
+	Reason  string    `json:"reason"`
+	Status  string    `json:"status"`
+	Created time.Time `json:"created"`
+}
+
+// held returns the amount that the dispute currently withholds from the account. d may be nil.
+func (d *dispute) held() int64 {
+	if d == nil || d.Status == disputeInquiry || d.Status == disputeWon {
+		return 0
+	}
+	return d.Amount
+}
+
+type balanceTransactionJSON struct {
+	ID       string `json:"id"`
+	Object   string `json:"object"`
+	Amount   int64  `json:"amount"`
+	Currency string `json:"currency"`
+}
+
+type disputeJSON struct {
+	ID                  string                   `json:"id"`
+	Object              string                   `json:"object"`
+	Amount              int64                    `json:"amount"`
+	BalanceTransactions []balanceTransactionJSON `json:"balance_transactions"`
+	Charge              string                   `json:"charge"`
+	Created             int64                    `json:"created"`
+	Currency            string                   `json:"currency"`
+	IsChargeRefundable  bool                     `json:"is_charge_refundable"`
+	PaymentIntent       string                   `json:"payment_intent"`
+	Reason              string                   `json:"reason"`
+	Status              string                   `json:"status"`
+}
+
+func (i *intent) renderDispute() *disputeJSON {
+	d := i.Dispute
+	j := &disputeJSON{
+		ID:                  d.ID,
+		Object:              "dispute",
+		Amount:              d.Amount,
+		BalanceTransactions: []balanceTransactionJSON{},
+		Charge:              i.ChargeID,
+		Created:             d.Created.Unix(),
+		Currency:            i.Currency,
+		IsChargeRefundable:  d.held() == 0,
+		PaymentIntent:       i.ID,
+		Reason:              d.Reason,
+		Status:              d.Status,
+	}
+
+	move := func(name string, amount int64) {
+		j.BalanceTransactions = append(j.BalanceTransactions, balanceTransactionJSON{
+			ID:       string(retryproof.Derive("txn", d.ID, name)),
+			Object:   "balance_transaction",
+			Amount:   amount,
+			Currency: i.Currency,
+		})
+	}
+	if d.Status != disputeInquiry {
+		move("withdrawn", -d.Amount)
+	}
+	if d.Status == disputeWon {
+		move("reinstated", d.Amount)
+	}
+	return j
+}
+
+// openDispute adds d to w.Intent and queues its webhooks. c.mu must be held.
+func (c *Core) openDispute(k *call, w *writeRecord, d dispute) {
+	i := w.Intent
+	d.ID, d.Seq = string(retryproof.Derive("dp", i.ID)), c.nextSeq()
+	i.Dispute = &d
+
+	c.queueEvent(k, w, "charge.dispute.created", i.renderDispute(), d.Created)
+	if d.held() > 0 {
+		c.queueEvent(k, w, "charge.dispute.funds_withdrawn", i.renderDispute(), d.Created)
+	}
+}
+
+func listDisputes(c *Core, k *call, _ time.Time) ([]byte, *failure) {
+	var found []numbered
+	for _, n := range c.disputeOrder {
+		if k.form.matchesCreated(c.intents[c.disputed[n.id]].Dispute.Created) {
+			found = append(found, n)
+		}
+	}
+	return page(k, found, "dispute", c.disputeOrder, func(id string) any {
+		return c.intents[c.disputed[id]].renderDispute()
+	})
+}

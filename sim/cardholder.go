@@ -1,0 +1,244 @@
+package sim
+
+import (
+	"context"
+	"encoding/json"
+	"math/rand/v2"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/patterns/reconcile"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/payments/psp/emulator"
+)
+
+// This file simulates what happens at the processor without a request from the service: 3-D Secure
+// challenges, disputes and refunds made in the dashboard.
+
+const (
+	challengeCard    = "pm_card_authenticationRequired"
+	challengeTimeout = 40 * time.Second
+)
+
+func (p *Plan) drawCardholders(r *rand.Rand) {
+	if r.IntN(4) == 0 {
+		p.Behavior.Challenge, p.Config.ChallengeTimeout = 0.6, challengeTimeout
+	}
+	if r.IntN(4) == 0 {
+		p.Behavior.CancelEarly = 0.6
+	}
+	if r.IntN(4) == 0 {
+		p.Behavior.Adjust = 0.7
+	}
+}
+
+// whileUnresolved reacts to a 202 response, by starting its challenge or canceling the payment.
+func (b *Buyer) whileUnresolved(w *World, p *Process, i *Intent, r Reply) {
+	var body struct {
+		ID     string `json:"id"`
+		Secret string `json:"client_secret"`
+	}
+	if !i.Challenged && !i.CancelsEarly || json.Unmarshal(r.Body, &body) != nil {
+		return
+	}
+
+	if body.Secret != "" && body.Secret != i.secret {
+		i.secret = body.Secret
+		w.outsiders++
+		w.Go(w.processor, 0, func() {
+			w.playChallenge(body.Secret)
+			w.outsiders--
+		})
+	}
+	if i.CancelsEarly {
+		cancel := Message{Label: i.Name + " cancel", Path: "/payments/" + body.ID + "/cancel", Token: b.Name}
+		if r, ok := w.Exchange(p, cancel, b.Timeout); ok && r.Status == http.StatusAccepted {
+			w.counts.EarlyCancels++
+			w.audit.transfer(body.ID).cancelAccepted, i.CancelsEarly = true, false
+		}
+	}
+}
+
+// playChallenge passes or fails a challenge, possibly too late, and may then try another card.
+func (w *World) playChallenge(secret string) {
+	w.counts.Challenges++
+	delay := func() time.Duration {
+		return w.upTo([]time.Duration{time.Second, 10 * time.Second, 2 * challengeTimeout}[w.rand.IntN(3)])
+	}
+
+	w.sleep(delay())
+	w.drawChargeFaults()
+	_ = w.core.CompleteChallenge(background, secret, w.rand.IntN(2) == 0) // fails if it was canceled
+	w.auditCharges()
+	w.pumpWebhooks()
+
+	if w.rand.IntN(2) == 0 {
+		w.sleep(delay())
+		id, _, _ := strings.Cut(secret, "_secret_")
+		_, _ = w.core.Do(background, emulator.Request{
+			Method: http.MethodPost,
+			Path:   "/v1/payment_intents/" + id + "/confirm",
+			Form:   url.Values{"payment_method": {"pm_1"}},
+		})
+		w.auditCharges()
+		w.pumpWebhooks()
+	}
+}
+
+// auditCharges passes the processor's new charges to the auditor, and may start adjusting them.
+func (w *World) auditCharges() {
+	for _, charge := range w.core.Charges() { // a challenge can add one in the middle
+		if slices.Contains(w.audit.transfer(charge.Reference).executions, charge.ID) {
+			continue
+		}
+		w.audit.charged(charge)
+
+		if w.adjust > 0 && w.rand.Float64() < w.adjust {
+			w.adjusted = true
+			w.outsiders++
+			w.Go(w.processor, 0, func() {
+				w.adjustCharge(charge)
+				w.outsiders--
+			})
+		}
+	}
+}
+
+// adjustCharge refunds part of a charge in the dashboard, disputes it, or both. The processor rejects
+// what the charge's state rules out.
+func (w *World) adjustCharge(charge emulator.ChargeRecord) {
+	step := func(do func()) {
+		w.sleep(w.upTo(10 * time.Second))
+		do()
+		w.pumpWebhooks()
+	}
+
+	for range w.rand.IntN(3) {
+		step(func() {
+			w.drawRefundFaults()
+			_, _ = w.core.DashboardRefund(background, charge.Intent, 1+w.rand.Int64N(charge.Amount/2))
+		})
+	}
+	if w.rand.IntN(3) == 0 {
+		return
+	}
+
+	var id string
+	step(func() {
+		w.drawChargeFaults()
+		id, _ = w.core.OpenDispute(background, charge.Intent, 1+w.rand.Int64N(charge.Amount))
+	})
+	step(func() {
+		w.drawChargeFaults()
+		_ = w.core.CloseDispute(background, id, w.rand.IntN(2) == 0)
+	})
+}
+
+// cardholdersActive reports whether a challenge, an adjustment or the webhook of one is outstanding.
+func (w *World) cardholdersActive() bool {
+	if w.outsiders > 0 || !w.adjusted || w.options.NoWebhooks {
+		return w.outsiders > 0
+	}
+	_, pending := w.core.NextWebhook()
+	return pending || w.pumping
+}
+
+// reconcile starts a reconciliation in a new process, and returns whether it has ended.
+func (w *World) reconcile(after time.Duration) (done *bool) {
+	done = new(bool)
+	w.After(after, func() {
+		at := slices.IndexFunc(w.nodes, func(n *Node) bool { return n.Role == "api" && !n.p.dead })
+		if at < 0 {
+			*done = true
+			return
+		}
+
+		p := w.NewProcess("reconciler")
+		p.region = w.nodes[at].region
+		in := w.incarnate(p)
+		in.Lister = faultyLister{faultyPSP{x: in.link}, emulator.Direct{Core: w.core}}
+		system, err := payments.New(*in.Deps, w.options.Config)
+		must(err)
+
+		w.Go(p, 0, func() {
+			from, to := Epoch.Add(-time.Hour), p.clockNow().Add(time.Hour)
+			report, _ := system.Reconcile(background, "reconciler", from, to, reconcile.Config{Settle: true})
+			w.counts.Reconciled += report.Adjustments.Booked
+			*done = true
+		})
+	})
+	return done
+}
+
+// checkBalances checks that each merchant's balance equals the processor's. If a webhook or a commit
+// was lost, that must hold after one reconciliation.
+func (w *World) checkBalances() {
+	undelivered := func(e emulator.WebhookRecord) bool { return e.Delivered == 0 }
+	if w.adjusted && (w.homeFailed || slices.ContainsFunc(w.core.Webhooks(), undelivered)) {
+		done := w.reconcile(0)
+		for limit := w.now + 10*time.Minute; !*done && w.now < limit; {
+			w.Run(w.now + time.Second)
+		}
+	}
+
+	want := map[string]int64{}
+	for _, charge := range w.core.Charges() {
+		if i := w.audit.byOrder[w.audit.transfer(charge.Reference).order]; i != nil {
+			want[i.Merchant] += charge.Amount - charge.Refunded - charge.Disputed
+		}
+	}
+	for _, merchant := range []string{"m1", "m2"} {
+		got, err := payments.NewReader(w.home).Balance(background, payments.MerchantAccount(merchant), "USD")
+		if err != nil || got != want[merchant] {
+			w.audit.violate(ViolationLostEffect, "the balance of %s is %d, but %d at the processor", merchant, got, want[merchant])
+		}
+	}
+}
+
+// owesRefund reports whether t was charged and the refund of its cancellation has not begun.
+func (a *auditor) owesRefund(t *transfer) bool {
+	refund := a.byID[t.id+":cancel"]
+	return t.state == retryproof.StateSucceeded && (refund == nil || !refund.state.Final() && refund.state != retryproof.StateUnknown)
+}
+
+// checkCanceled checks that an accepted cancellation was carried out. A failover can lose it.
+func (a *auditor) checkCanceled(t *transfer) {
+	if t.cancelAccepted && a.owesRefund(t) && !t.has(engine.EvidenceConflict) && !a.w.homeFailed {
+		a.violate(ViolationLostEffect, "%s was canceled, but was charged and not refunded", t.id)
+	}
+}
+
+// faultyLister is the equivalent of faultyPSP for the processor's lists.
+type faultyLister struct {
+	faultyPSP
+	in payments.Lister
+}
+
+type listFunc[T any] = func(context.Context, time.Time, time.Time, string, int) ([]T, string, error)
+
+func callList[T any](s faultyLister, ctx context.Context, list listFunc[T], from, to time.Time, after string) ([]T, string, error) {
+	var next string
+	page, err := callPSP(s.faultyPSP, ctx, "psp list", "", func() (page []T, err error) {
+		page, next, err = list(background, from, to, after, 0)
+		return page, err
+	})
+	return page, next, err
+}
+
+func (s faultyLister) List(ctx context.Context, from, to time.Time, after string, _ int) ([]psp.Charge, string, error) {
+	return callList(s, ctx, s.in.List, from, to, after)
+}
+
+func (s faultyLister) ListRefunds(ctx context.Context, from, to time.Time, after string, _ int) ([]psp.Refund, string, error) {
+	return callList(s, ctx, s.in.ListRefunds, from, to, after)
+}
+
+func (s faultyLister) ListDisputes(ctx context.Context, from, to time.Time, after string, _ int) ([]psp.Dispute, string, error) {
+	return callList(s, ctx, s.in.ListDisputes, from, to, after)
+}
