@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/outbox"
@@ -25,6 +26,8 @@ type Client[Tx any] struct {
 	db     store.Transactor[Tx]
 	config Config
 	tasks  worker.Group
+
+	keyring core.Keyring
 
 	control   *control.Service // carries out operator actions
 	observers atomic.Pointer[[]Observer]
@@ -55,6 +58,7 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 	c := &Client[Tx]{
 		db:         db,
 		config:     config,
+		keyring:    core.NewKeyring(config.FingerprintSecrets),
 		operations: map[string]bool{},
 		consumers:  map[string]*inbox.Consumer{},
 	}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"regexp"
+	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -57,6 +58,16 @@ type Config struct {
 	// operation runs while it is down.
 	StrongClaims bool
 
+	// FingerprintSecrets make stored fingerprints HMACs. Without one they are plain hashes, from which
+	// anyone who can read the database can recover a guessable field, such as a card number. Each
+	// secret is random and has at least 32 bytes. Optional.
+	//
+	// New records use the first secret, and retries are compared under whichever one their record
+	// used. To rotate, add the new secret last on every replica, and then move it to the front. To
+	// introduce the first one in the same way, start with an empty string in front of it. A retry
+	// whose secret has been removed gets [CodeUnavailable] and does not run.
+	FingerprintSecrets []string
+
 	// Outbox tunes how events are sent to Queue.
 	Outbox OutboxConfig
 
@@ -101,9 +112,13 @@ func (c Config) validate() error {
 		require(c.Retention >= c.Timeout+c.ClockSkew, "Config.Retention must be at least Timeout + ClockSkew"),
 		require(c.OperationRetention >= c.Retention, "Config.OperationRetention must be at least Retention"),
 		require(!c.StrongClaims || c.KeyStore != nil, "Config.StrongClaims requires Config.KeyStore"),
+		require(!slices.ContainsFunc(c.FingerprintSecrets, isWeakSecret),
+			"each of Config.FingerprintSecrets must have at least 32 bytes"),
 		c.Outbox.validate(),
 	)
 }
+
+func isWeakSecret(secret string) bool { return secret != "" && len(secret) < 32 }
 
 // Observer receives telemetry. Observe is called concurrently and must not block. To also
 // time and trace the work, implement [SpanObserver]. Package contrib/otel does both.
@@ -122,7 +137,8 @@ type Observation struct {
 
 	// Event is what happened:
 	//
-	//	once       first, replay, in_progress, mismatch, void, pending, lost_commit
+	//	once       first, replay, in_progress, mismatch, secret_missing, void, pending,
+	//	           lost_commit
 	//	operation  the same, and takeover, committed, released, unknown, fenced, abandoned, voided,
 	//	           too_late, conflict; from recovery: recovery_attempt, recovered, still_unknown,
 	//	           superseded, stuck; from an operator: resolved

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/store"
 )
@@ -47,7 +48,7 @@ func Once[Tx, In, Out any](
 	if err = cmp.Or(scope.Valid(), err, checkType[Out]("result"), require(fn != nil, "Once requires a function")); err != nil {
 		return zero, err
 	}
-	call.fingerprint = fingerprint
+	call.fingerprint = c.keyring.Forms(fingerprint)
 
 	row, err := call.runOrWait(ctx, func(ctx context.Context, tx Tx) ([]byte, error) {
 		out, err := fn(ctx, tx)
@@ -285,7 +286,7 @@ func (o *onceCall[Tx]) newRow(state State) *engine.OnceKey {
 		ID:          o.id,
 		Service:     o.client.config.Service,
 		Caller:      o.caller,
-		Fingerprint: o.fingerprint,
+		Fingerprint: core.StoredForm(o.fingerprint),
 		State:       engine.State(state),
 	}
 }
@@ -298,6 +299,8 @@ func (o *onceCall[Tx]) check(row *engine.OnceKey) error {
 	switch {
 	case row.State == engine.Void:
 		action, event = engine.Voided, engine.ObservedVoid
+	case !core.Comparable(row.Fingerprint, o.fingerprint):
+		action, event = engine.Incomparable, engine.ObservedIncomparable
 	case !row.Fingerprint.Same(o.fingerprint):
 		action, event = engine.Mismatch, engine.ObservedMismatch
 	case row.State != engine.Succeeded:

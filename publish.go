@@ -67,7 +67,7 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 
 	c.published.Store(true)
 	if state, ok := ctx.Value(txStateKey{c.db.ID()}).(*txState); ok {
-		state.wake.Store(&c.wakeRelay)
+		state.wake.Add(&c.wakeRelay)
 	} else { // the application commits tx itself, probably soon
 		c.wakeRelay.Expect(2 * time.Millisecond)
 		c.wakeRelay.Notify()

@@ -132,7 +132,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In,
 	ctx, end := r.startSpan(ctx, "request", request.GuardID)
 	defer endSpan(end, &err)
 
-	if request.Fingerprint, err = fingerprintOf(in); err != nil {
+	if request.Fingerprint, err = r.fingerprintOf(in); err != nil {
 		return zero, err
 	}
 	if request.Input, err = encode("input", in); err != nil {
@@ -183,6 +183,11 @@ func (r *Runner[Tx, In, Reply, Out]) ID(scope Scope) ID {
 		return r.op.ID(scope)
 	}
 	return Derive("op", r.client.config.Service, r.name, scope.Endpoint, scope.Caller, string(scope.Key))
+}
+
+func (r *Runner[Tx, In, Reply, Out]) fingerprintOf(in In) (Fingerprint, error) {
+	f, err := fingerprintOf(in)
+	return r.client.keyring.Forms(f), err
 }
 
 func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope Scope) (engine.Request, error) {

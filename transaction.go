@@ -57,15 +57,15 @@ type txState struct {
 	isolation store.Isolation
 	failed    atomic.Pointer[error] // the first error of a joined call
 	ended     atomic.Bool
-	wake      *atomic.Pointer[worker.Signal] // set by Publish
+	wake      *worker.Signals // the relays of the clients that have published
 }
 
 type txStateKey struct{ installation InstallationID }
 
 // transact runs fn in a new transaction that nested calls can join.
 func (c *Client[Tx]) transact(ctx context.Context, opts store.TxOptions, fn func(context.Context, Tx) error) error {
-	var wake atomic.Pointer[worker.Signal]
-	defer func() { wake.Load().Notify() }() // also after an error, which may hide a commit
+	var wake worker.Signals
+	defer wake.Notify() // also after an error, which may hide a commit
 
 	return c.db.Transact(ctx, opts, func(ctx context.Context, tx Tx) error {
 		state := &txState{isolation: opts.Isolation, wake: &wake}

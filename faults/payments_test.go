@@ -39,7 +39,7 @@ func serve(t *testing.T, data string, flags ...string) *process {
 	binary, address := serveBinary(t), freeAddress(t)
 	return launch(t, &process{
 		address: address,
-		args:    append([]string{binary, "serve", "--listen", address, "--data", data}, flags...),
+		args:    append([]string{binary, "serve", "--listen", address, "--data", data, "--max-voids", "0"}, flags...),
 		env:     emulatorCredentials,
 	})
 }

@@ -40,6 +40,24 @@ func (in handlerInput) Fingerprint() retryproof.Fingerprint {
 	return retryproof.Fingerprint(strings.TrimSuffix(string(in), transactionalMark))
 }
 
+// MarshalText implements encoding.TextMarshaler. It omits the forms of a keyed fingerprint that exist
+// only for comparison.
+func (in handlerInput) MarshalText() ([]byte, error) {
+	text := string(core.StoredForm(in.Fingerprint()))
+	if in.transactional() {
+		text += transactionalMark
+	}
+	return []byte(text), nil
+}
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (in *handlerInput) UnmarshalText(text []byte) error {
+	*in = handlerInput(text)
+	return nil
+}
+
+func (in handlerInput) transactional() bool { return strings.HasSuffix(string(in), transactionalMark) }
+
 // read determines the scope and reads the body. It authenticates first, so that an unauthorized
 // caller cannot learn whether a key exists.
 func (x *exchange) read() (err error) {
@@ -126,7 +144,7 @@ func (x *exchange) readForHandler() error {
 		return withCode(err, retryproof.CodeInvalid, "the request could not be parsed")
 	}
 
-	x.input = handlerInput(sum)
+	x.input = handlerInput(core.NewKeyring(x.runtime.FingerprintSecrets).Forms(sum))
 	return nil
 }
 

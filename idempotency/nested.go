@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
@@ -69,7 +68,7 @@ func (o *options) defaultScope() bool {
 
 // mayForward reports whether err is an unknown outcome that the inner route's own key can decide.
 func (x *middlewareRequest) mayForward(err error) bool {
-	if x.rec != nil || !x.pending(err) || !strings.HasSuffix(string(x.input), transactionalMark) {
+	if x.rec != nil || !x.pending(err) || !x.input.transactional() {
 		return false
 	}
 
@@ -80,7 +79,8 @@ func (x *middlewareRequest) mayForward(err error) bool {
 
 	// The inner key must not expire before this request's deadline.
 	limit := x.runtime.Retention - x.runtime.Timeout - x.runtime.ClockSkew
-	return first.Input == x.input && x.runtime.Clock.Now().Sub(first.CreatedAt) < limit
+	same := first.Input.transactional() && first.Input.Fingerprint().Same(x.input.Fingerprint())
+	return same && x.runtime.Clock.Now().Sub(first.CreatedAt) < limit
 }
 
 // forward lets the inner route run or replay the request, and records its outcome if that is final.

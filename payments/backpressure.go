@@ -35,12 +35,15 @@ type pressure struct {
 // latePeriod is a run of deliveries that all exceeded Config.MaxLag.
 type latePeriod struct{ first, last time.Time }
 
-// admit rejects a new payment during overload or to an unknown merchant. It runs when the key is
-// claimed, so it precedes the charge, leaves the key unused and never affects retries of accepted
-// payments.
-func (s *System) admit(merchantID string) error {
-	if !s.deps.IsMerchant(merchantID) {
+// admit rejects a new payment to an unknown merchant, after too many declines or during overload. It
+// runs when the key is claimed, so it precedes the charge, leaves the key unused and never affects
+// retries of accepted payments.
+func (s *System) admit(t transfer) error {
+	if !s.deps.IsMerchant(t.MerchantID) {
 		return errUnknownMerchant
+	}
+	if err := s.checkDeclines(t); err != nil {
+		return err
 	}
 
 	p := &s.pressure
@@ -50,7 +53,7 @@ func (s *System) admit(merchantID string) error {
 	switch {
 	case p.full || p.lagging[allMerchants]:
 		return overloaded(retryproof.CodeUnavailable, "the service is overloaded")
-	case p.lagging[merchantID]:
+	case p.lagging[t.MerchantID]:
 		return overloaded(retryproof.CodeRateLimited, "this merchant has too many payments waiting to be credited")
 	}
 	p.admitted++

@@ -138,6 +138,7 @@ func (s charging) send(ctx context.Context, key string, t transfer) (record, err
 		ReceiptEmail: t.ReceiptEmail,
 		Backup:       backup,
 	})
+	s.countDecline(t, charge)
 	return chargeRecord(charge), err
 }
 

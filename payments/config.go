@@ -39,6 +39,20 @@ type Config struct {
 	// seconds, its new payments get 429; if all messages do, all get 503. Defaults to 30 seconds.
 	MaxLag time.Duration
 
+	// MaxDeclines is the number of declines after which a buyer's new payments get 429. Like the next
+	// two allowances, it applies in each process and is restored gradually over 10 minutes, and a
+	// negative value disables it. Defaults to 10.
+	MaxDeclines int
+	// MaxMerchantDeclines is the same for all the payments that a merchant creates. Each success
+	// offsets one decline. Defaults to 50.
+	MaxMerchantDeclines int
+	// MaxVoids is the number of unused keys that a caller can void, each of which is stored forever.
+	// Defaults to 100.
+	MaxVoids int
+
+	// FingerprintSecrets key the stored fingerprints; see retryproof.Config. Optional.
+	FingerprintSecrets []string
+
 	// PSPWindow is how long the processor retains an idempotency key. Defaults to 24 hours, which
 	// is Stripe's minimum.
 	PSPWindow time.Duration
@@ -104,6 +118,9 @@ func (c Config) withDefaults() Config {
 	c.ChallengeTimeout = cmp.Or(c.ChallengeTimeout, 30*time.Minute)
 	c.MaxBacklog = cmp.Or(c.MaxBacklog, 100_000)
 	c.MaxLag = cmp.Or(c.MaxLag, 30*time.Second)
+	c.MaxDeclines = cmp.Or(c.MaxDeclines, 10)
+	c.MaxMerchantDeclines = cmp.Or(c.MaxMerchantDeclines, 50)
+	c.MaxVoids = cmp.Or(c.MaxVoids, 100)
 
 	c.PSPWindow = cmp.Or(c.PSPWindow, 24*time.Hour)
 	c.PSPWindowMargin = cmp.Or(c.PSPWindowMargin, time.Hour)

@@ -219,7 +219,7 @@ func TestDuplicateOrder_FlaggedOnce(t *testing.T) {
 
 func TestDuplicateOrder_FoundAmongManyAttempts(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newWorld(t, func(w *world) { w.config.MaxDeclines = -1 })
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "") // succeeds last, so it is the duplicate
 	w.clock.Advance(time.Millisecond)

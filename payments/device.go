@@ -91,6 +91,10 @@ func (s *System) recordAction(ctx context.Context, d deviceAction, id retryproof
 		return retryproof.Reject(retryproof.CodeUnavailable, "the payment could not be read", err)
 	}
 
+	if err := s.checkDeclines(transfer{Buyer: caller}); err != nil {
+		return err // before the number, which is stored forever
+	}
+
 	got, err := sequence.In(s.deps.DB).Apply(ctx, sequence.Write{
 		CounterID: sequence.CounterID{Stream: streamPayments, Caller: caller, Device: d.device},
 		Subject:   strconv.FormatInt(d.number, 10),

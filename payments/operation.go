@@ -94,7 +94,7 @@ func (s *System) define(name string, o *operation) (err error) {
 
 func (o *operation) prepare(ctx context.Context, tx *store.Tx, t transfer) error {
 	if t.RefundID == "" && !t.rebuilt() {
-		if err := o.s.admit(t.MerchantID); err != nil {
+		if err := o.s.admit(t); err != nil {
 			return err
 		}
 	}

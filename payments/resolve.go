@@ -19,11 +19,23 @@ func (o *operation) resolveKey(r *http.Request, endpoint, caller string) (retryp
 	}
 
 	scope := retryproof.Scope{Endpoint: endpoint, Caller: caller, Key: key}
-	if err := o.checkBeforeVoid(r.Context(), o.id(scope)); err != nil {
-		return retryproof.Info{}, notChecked(err)
+	voids := &o.s.limits.voids
+	wait := voids.take(caller, o.s.deps.Clock.Now())
+	if wait > 0 { // a key that has a record is not voided, so it can always be checked
+		if _, err := o.s.client.Record(r.Context(), o.id(scope)); isNotFound(err) {
+			return retryproof.Info{}, o.s.limited("voids", "this caller has voided too many keys", wait)
+		} else if err != nil {
+			return retryproof.Info{}, err
+		}
 	}
 
-	_, info, err := o.runner.Void(r.Context(), scope)
+	var info retryproof.Info
+	if err = notChecked(o.checkBeforeVoid(r.Context(), o.id(scope))); err == nil {
+		_, info, err = o.runner.Void(r.Context(), scope)
+	}
+	if wait == 0 && info.State != retryproof.StateVoid {
+		voids.use(caller, o.s.deps.Clock.Now(), -1)
+	}
 	if info.State != "" && retryproof.CodeOf(err) != retryproof.CodeInProgress {
 		err = nil // the error only describes the state, such as a decline
 	}

@@ -115,7 +115,7 @@ func TestResolve_DoesNotVoidCrashedPayment(t *testing.T) {
 // Exactly one of the two wins, and all later responses agree.
 func TestResolve_RacesWithOriginalRequest(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newWorld(t, func(w *world) { w.config.MaxVoids = -1 })
 	const rounds = 200
 	voided := 0
 	for round := range rounds {

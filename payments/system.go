@@ -38,6 +38,7 @@ type System struct {
 
 	readiness      readiness
 	pressure       pressure
+	limits         limits
 	hopBuffer      hopBuffer
 	external       externalJob
 	cachedKey      atomic.Pointer[backupKey]
@@ -58,6 +59,9 @@ func New(deps Deps, config Config) (*System, error) {
 
 	s := &System{deps: deps.withDefaults(), config: config.withDefaults()}
 	s.pressure.late = map[string]latePeriod{}
+	s.limits.declines.size = s.config.MaxDeclines
+	s.limits.merchantDeclines.size = s.config.MaxMerchantDeclines
+	s.limits.voids.size = s.config.MaxVoids
 	if err := s.initClient(); err != nil {
 		return nil, err
 	}
@@ -83,6 +87,8 @@ func (s *System) initClient() (err error) {
 		ClockSkew:      s.config.Margin,
 		KeyStore:       s.deps.KeyStore,
 		StrongClaims:   s.deps.StrongClaims,
+
+		FingerprintSecrets: s.config.FingerprintSecrets,
 		Outbox: retryproof.OutboxConfig{
 			Relays:       s.config.Relays,
 			PollInterval: s.config.RelayEvery,

@@ -377,7 +377,7 @@ func TestServe_AdminListenerSeparatesOperatorRoutes(t *testing.T) {
 		"/operator/status": {404, 200},
 		"/healthz":         {200, 200},
 		"/readyz":          {200, 200},
-		"/payments/pay_x":  {404, 404},
+		"/payments/pay_x":  {401, 404},
 		"/":                {200, 404},
 	} {
 		for i, url := range []string{public, apart} {

@@ -3,8 +3,10 @@ package orders_test
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,9 +17,10 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/examples/orders"
 	"github.com/retryproof/retryproof/examples/orders/internal/testbed"
+	"github.com/retryproof/retryproof/patterns/webhook"
+	"github.com/retryproof/retryproof/store/postgres"
 )
 
 func TestOrders_OneOrderAndShipmentPerKey(t *testing.T) {
@@ -136,27 +139,45 @@ func TestInvoice_RunsOncePerDayAndAgainAfterFailure(t *testing.T) {
 	s.await(t, "SELECT count(*) FROM invoices", 2)
 }
 
-func TestWebhookSender_RetriesWithSameKey(t *testing.T) {
+func TestPartners_WebhooksVerifyWithOfficialLibrary(t *testing.T) {
 	t.Parallel()
-	keys := make(chan string, 10)
+	secrets := []string{"whsec_" + strings.Repeat("bmV3", 8), "whsec_" + strings.Repeat("b2xk", 8)}
+
+	ids := make(chan string, 10)
 	var healthy atomic.Bool
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		for i, key := range append(slices.Clone(secrets), secret) { // the last one is not the endpoint's
+			verifier, _ := standardwebhooks.NewWebhook(key)
+			if err := verifier.Verify(body, r.Header); (err == nil) != (i < len(secrets)) {
+				t.Errorf("secret %d: got %v", i, err)
+			}
+		}
+		if !strings.HasSuffix(string(body), `"data":`+tea+`}`) {
+			t.Errorf("got %s, want the order as data", body)
+		}
+
 		if !healthy.Swap(true) {
 			w.WriteHeader(http.StatusBadGateway)
 		}
-		keys <- r.Header.Get("Idempotency-Key")
+		ids <- r.Header.Get("Webhook-Id")
 	}))
 	t.Cleanup(receiver.Close)
 
-	config := retryproof.Config{Service: "orders", Queue: orders.WebhookSender{URL: receiver.URL}, Logger: quiet}
-	client, err := retryproof.New(newStore(t, newPool(t)), config)
+	db, err := postgres.New(t.Context(), newPool(t), postgres.Config{Migrate: true, Tables: webhook.Tables()})
 	check(t, err)
-	check(t, client.Transact(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
-		return client.Publish(ctx, tx, retryproof.Event{Body: []byte(tea)})
-	}))
+	t.Cleanup(func() { _ = db.Close() })
+	partners, err := orders.NewPartners(db, map[string]webhook.Endpoint{"acme": {URL: receiver.URL, Secrets: secrets}})
+	check(t, err)
 
-	run(t, client)
-	if first, second := <-keys, <-keys; first == "" || first != second {
-		t.Errorf("got keys %q and %q, want the same one twice", first, second)
+	check(t, partners.Transact(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
+		return partners.Shipped(ctx, tx, "acme", []byte(tea))
+	}))
+	var running sync.WaitGroup
+	running.Go(func() { _ = partners.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+
+	if first, second := <-ids, <-ids; first == "" || first != second {
+		t.Errorf("got IDs %q and %q, want the same one twice", first, second)
 	}
 }

@@ -77,6 +77,17 @@ func (f Fingerprint) Same(other Fingerprint) bool {
 	if f == other {
 		return f.Version() > 0
 	}
+	for mine := range strings.SplitSeq(string(f), formSeparator) {
+		for theirs := range strings.SplitSeq(string(other), formSeparator) {
+			if Fingerprint(mine).sameForm(Fingerprint(theirs)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (f Fingerprint) sameForm(other Fingerprint) bool {
 	newest, same := 0, false
 	for _, m := range f.versions() {
 		for _, t := range other.versions() {
@@ -91,6 +102,7 @@ func (f Fingerprint) Same(other Fingerprint) bool {
 // Version is the newest version of the field list that the fingerprint carries,
 // 0 for an empty or broken one.
 func (f Fingerprint) Version() int {
+	f = StoredForm(f)
 	if only, ok := parseVersion(string(f)); ok {
 		return only.version
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // micro rounds a time to the precision of the stores.
@@ -19,7 +20,7 @@ func newClaim(b BeginParams) Claim {
 	if b.Void {
 		return Claim{Scope: b.Scope, GuardID: b.GuardID, State: ClaimVoid, Owner: b.Owner, ExpiresAt: micro(b.Until)}
 	}
-	return Claim{Scope: b.Scope, GuardID: b.GuardID, Fingerprint: b.Fingerprint, State: InProgress, Owner: b.Owner, Until: micro(b.Until)}
+	return Claim{Scope: b.Scope, GuardID: b.GuardID, Fingerprint: core.StoredForm(b.Fingerprint), State: InProgress, Owner: b.Owner, Until: micro(b.Until)}
 }
 
 func newGuard(b BeginParams) Guard {
@@ -29,7 +30,7 @@ func newGuard(b BeginParams) Guard {
 		return g
 	}
 	g.Input = b.Input
-	g.Fingerprint, g.State, g.Owner, g.RanBy, g.Until = b.Fingerprint, Pending, b.Owner, b.Owner, micro(b.Until)
+	g.Fingerprint, g.State, g.Owner, g.RanBy, g.Until = core.StoredForm(b.Fingerprint), Pending, b.Owner, b.Owner, micro(b.Until)
 	return g
 }
 

@@ -282,12 +282,14 @@ var eventOfAction = map[Action]string{
 	Busy:     ObservedBusy,
 	Mismatch: ObservedMismatch,
 	Voided:   ObservedVoid,
+
+	Incomparable: ObservedIncomparable,
 }
 
 // respond ends a request that does not run.
 func (e *Engine) respond(ctx context.Context, a *attempt, d Decision) Decision {
 	// The request may have replaced an expired claim, which must not block later retries.
-	if (d.Action == Mismatch || d.Action == Voided) && heldBy(d.Key, a.owner) {
+	if (d.Action == Mismatch || d.Action == Incomparable || d.Action == Voided) && heldBy(d.Key, a.owner) {
 		e.undo(ctx, a)
 	}
 	e.finishClaim(ctx, a, d)

@@ -19,6 +19,8 @@ const (
 	Mismatch Action = "mismatch"  // the key belongs to a different request
 	Voided   Action = "voided"    // the key was voided
 
+	Incomparable Action = "incomparable" // the secret of the stored fingerprint is missing
+
 	Takeover Action = "takeover" // the lease has expired or the key was released
 	Abandon  Action = "abandon"  // the lease has expired and no rerun is allowed: mark it UNKNOWN
 	Broken   Action = "broken"   // the guard is missing
@@ -68,6 +70,8 @@ func (d Decision) Err() error {
 		return nil
 	case Mismatch:
 		return core.Reject(core.CodeKeyReused, "this key was used for a different request; this one did not run", nil)
+	case Incomparable:
+		return core.ErrSecretMissing
 	case Voided:
 		return core.Reject(core.CodeVoid, "this key was voided; send the request with a new key", nil)
 	case Busy:
@@ -100,8 +104,12 @@ func Next(snapshot Snapshot, owner string, fingerprint core.Fingerprint, now tim
 		d.Action, d.State = Voided, Void
 		return d
 	}
-	if g != nil && !g.Fingerprint.Same(fingerprint) || g == nil && c != nil && !c.Fingerprint.Same(fingerprint) {
-		d.Action = Mismatch
+	if g != nil && !g.Fingerprint.Same(fingerprint) {
+		d.Action = mismatchOf(g.Fingerprint, fingerprint)
+		return d
+	}
+	if g == nil && c != nil && !c.Fingerprint.Same(fingerprint) {
+		d.Action = mismatchOf(c.Fingerprint, fingerprint)
 		return d
 	}
 
@@ -127,6 +135,14 @@ func Next(snapshot Snapshot, owner string, fingerprint core.Fingerprint, now tim
 		return unknownGuard(d, owner, now, p)
 	}
 	return pendingGuard(d, owner, now, p)
+}
+
+// mismatchOf returns the action for a request whose fingerprint differs from the stored one.
+func mismatchOf(stored, request core.Fingerprint) Action {
+	if core.Comparable(stored, request) {
+		return Mismatch
+	}
+	return Incomparable
 }
 
 // withoutGuard decides when the guard is absent. With a separate key store, the claim's owner may

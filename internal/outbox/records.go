@@ -256,14 +256,26 @@ func (f FinishParams) write(tx *store.Tx, mine slotSet) {
 
 	for _, d := range f.DeadLetters {
 		if mine[d.Slot] && events.Get(tx, d.key()...) != nil {
-			letter := &DeadLetter{Row: d.Row, Key: d.ID, Reason: d.Reason, DeadLetteredAt: f.Now}
-			if deadLetters.Get(tx, store.S(d.Owner), store.S(d.ID)) != nil {
-				letter.Key = core.EscapeID(fmt.Sprintf("%s~%d", d.ID, tx.Stamp()))
-			}
+			addDeadLetter(tx, d.Row, d.Reason, f.Now)
 			events.Delete(tx, d.key()...)
-			deadLetters.Insert(tx, letter)
 		}
 	}
+}
+
+// AddDeadLetter returns an event that a sender has accepted but cannot deliver, so that it can be
+// redriven like any other.
+func AddDeadLetter(tx *store.Tx, service string, e core.Event, attempts int, reason string, now time.Time) {
+	row := newRow(tx, service, e)
+	row.Attempts = attempts
+	addDeadLetter(tx, *row, reason, now)
+}
+
+func addDeadLetter(tx *store.Tx, row Row, reason string, now time.Time) {
+	letter := &DeadLetter{Row: row, Key: row.ID, Reason: reason, DeadLetteredAt: now}
+	if deadLetters.Get(tx, store.S(row.Owner), store.S(row.ID)) != nil {
+		letter.Key = core.EscapeID(fmt.Sprintf("%s~%d", row.ID, tx.Stamp()))
+	}
+	deadLetters.Insert(tx, letter)
 }
 
 // Redrive implements Store.

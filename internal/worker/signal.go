@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -72,6 +73,30 @@ func (s *Signal) sleep(ctx context.Context, c clock.Clock, d time.Duration) {
 	_ = c.Sleep(ctx, d)
 	s.mu.Lock()
 	delete(s.sleepers, &wake)
+}
+
+// Signals is a set of signals to notify later. The zero value is empty.
+type Signals struct {
+	mu   sync.Mutex
+	list []*Signal
+}
+
+// Add adds a signal to the set.
+func (s *Signals) Add(signal *Signal) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !slices.Contains(s.list, signal) {
+		s.list = append(s.list, signal)
+	}
+}
+
+// Notify notifies every signal in the set.
+func (s *Signals) Notify() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, signal := range s.list {
+		signal.Notify()
+	}
 }
 
 // minErrorPause keeps notifications from making a failing loop spin.

@@ -50,6 +50,15 @@ func Each[T any](ctx context.Context, items []T, limit int, f func(T)) {
 	calls.Wait()
 }
 
+// Go calls f in the background, with a context that outlives the step. [Run] waits for it as for a step.
+func Go(ctx context.Context, f func(context.Context)) {
+	if c := runnerOf(ctx); c != nil {
+		c.running.Go(func() { f(c.stepCtx) })
+	} else {
+		f(ctx)
+	}
+}
+
 // maxSubstitutes bounds the copies of one loop that [Substitute] starts.
 const maxSubstitutes = 16
 

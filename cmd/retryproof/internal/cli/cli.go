@@ -103,10 +103,20 @@ func WebURL(flag, raw string) (*url.URL, error) {
 	return u, nil
 }
 
-// Redacted removes the user information from a possibly malformed URL.
+// Redacted returns a URL without its credentials and parameters, which may hold a password. It does not
+// parse the URL, because it is used for malformed ones.
 func Redacted(url string) string {
-	if at := strings.LastIndexByte(url, '@'); at >= 0 {
-		return "…" + url[at:]
+	end := strings.IndexAny(url, "?#;= ")
+	at := strings.LastIndexByte(url, '@')
+	if end >= 0 && at > end {
+		return "…" // either character may be part of the password
+	}
+
+	if end >= 0 {
+		url = url[:end+1] + "…"
+	}
+	if at >= 0 {
+		url = "…" + url[at:]
 	}
 	return url
 }

@@ -40,6 +40,7 @@ var metricHelp = map[string]string{
 	"retryproof_queue_bytes":                   "Bytes stored in the queue.",
 	"retryproof_queue_messages":                "Messages stored in the queue: unacknowledged, or acknowledged but within the deduplication window.",
 	"retryproof_rebuilt_total":                 "Payments and refunds that the database had lost and that were rebuilt from the provider's records.",
+	"retryproof_rate_limited_total":            "Requests rejected by a per-caller limit, by limit.",
 	"retryproof_redrives_total":                "Dead letters redriven by operators.",
 	"retryproof_replayed_events_total":         "Events lost by the queue and later applied from the payment records.",
 	"retryproof_refund_recovery_total":         "Recovery steps for refunds with an unknown outcome, by result.",

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -21,6 +22,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/push/gateway"
 	"github.com/retryproof/retryproof/patterns/push/smtp"
 	"github.com/retryproof/retryproof/patterns/push/webpush"
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
@@ -106,6 +108,52 @@ func checkPush(names []string) error {
 	return errors.Join(errs...)
 }
 
+var pushPolicies = map[string]delivery.Policy{
+	"at-least-once": delivery.AtLeastOnce,
+	"at-most-once":  delivery.AtMostOnce,
+	"lookup":        delivery.Lookup,
+}
+
+// checkPolicies validates --push-policy against the providers in --push.
+func checkPolicies(policies map[string]string, providers []string) error {
+	var errs []error
+	for _, target := range slices.Sorted(maps.Keys(policies)) {
+		provider, kind, byType := strings.Cut(target, "/")
+		policy, known := pushPolicies[policies[target]]
+
+		var problem string
+		switch {
+		case pushProviders[provider] == nil || !slices.Contains(providers, provider):
+			problem = "the provider must be in --push, and not an emulator"
+		case byType && kind != payments.EventSucceeded && kind != payments.EventRefunded:
+			problem = "the type must be " + payments.EventSucceeded + " or " + payments.EventRefunded
+		case !known:
+			problem = "the policy must be at-least-once, at-most-once or lookup"
+		case policy == delivery.Lookup && provider != "gateway":
+			problem = "only gateway supports lookup"
+		default:
+			continue
+		}
+		errs = append(errs, fmt.Errorf("--push-policy %s: %s", target, problem))
+	}
+	return errors.Join(errs...)
+}
+
+// withPolicies applies --push-policy to a provider's channel.
+func withPolicies(channel delivery.Channel, name string, policies map[string]string) delivery.Channel {
+	channel.PolicyByType = map[string]delivery.Policy{}
+	for target, policy := range policies {
+		switch provider, kind, byType := strings.Cut(target, "/"); {
+		case provider != name:
+		case byType:
+			channel.PolicyByType[kind] = pushPolicies[policy]
+		default:
+			channel.Policy = pushPolicies[policy]
+		}
+	}
+	return channel
+}
+
 // openPush opens the notification providers. Those that address recipients by user ID are called
 // directly; the others are called for each registered device.
 func (s *service) openPush(ctx context.Context) error {
@@ -128,7 +176,7 @@ func (s *service) openPush(ctx context.Context) error {
 			if err != nil {
 				return cli.Misusef("--push %s: %w", name, err)
 			}
-			channels[name] = channel
+			channels[name] = withPolicies(channel, name, s.flags.PushPolicy)
 			continue
 		}
 

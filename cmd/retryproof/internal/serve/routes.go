@@ -27,7 +27,11 @@ func (s *service) routes() (_ http.Handler, err error) {
 		s.closers = append(s.closers, s.server.ServePrivate(listener, s.guarded(s.admin(api))))
 	}
 
-	return s.shed(s.guarded(s.inRegion(s.public(api))))
+	public := s.guarded(s.inRegion(s.public(api)))
+	if s.flags.AdminListen != "" {
+		public = s.withoutOperators(public)
+	}
+	return s.shed(public)
 }
 
 // guarded adds the request checks that apply to every listener.
@@ -42,6 +46,9 @@ func (s *service) guarded(h http.Handler) http.Handler {
 func (s *service) admin(api http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	for _, pattern := range []string{"/operator/", "/currencies", "/healthz", "/readyz"} {
+		mux.Handle(pattern, api)
+	}
+	for _, pattern := range []string{"/payments/", "/merchants/"} { // operators refund and read balances here
 		mux.Handle(pattern, api)
 	}
 	mux.Handle("/admin/", s.console)

@@ -15,7 +15,6 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
-	"strings"
 	"syscall"
 	"time"
 
@@ -27,22 +26,24 @@ import (
 
 // Command runs the payment service.
 type Command struct {
-	Listen       string        `help:"Address to listen on, host:port." default:"127.0.0.1:8080"`
-	Data         string        `help:"Directory for the embedded database, queue and emulator journals." default:".retryproof" type:"path"`
-	Store        string        `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Default: embedded SQLite." placeholder:"URL"`
-	Queue        string        `type:"address" env:"RETRYPROOF_QUEUE" help:"Queue URL: nats://…, kafka://HOST:PORT/TOPIC, amqp://… (RabbitMQ), sns://REGION/TOPIC, sqs://REGION/QUEUE or memory. Accepts file:PATH. Default: embedded NATS JetStream." placeholder:"URL"`
-	Stream       string        `help:"Name of the JetStream stream, RabbitMQ or SQS queue, or Kafka topic and consumer group. Default: derived from the installation ID." placeholder:"NAME"`
-	Window       string        `type:"address" env:"RETRYPROOF_WINDOW" help:"Valkey or Redis URL (valkey://…, redis://…) used to decline an order that is paid again with a different key within 10 minutes. Accepts file:PATH. Default: disabled." placeholder:"URL"`
-	Keys         string        `type:"address" env:"RETRYPROOF_KEYS" help:"Separate store for idempotency keys and responses. With valkey://… or redis://…, --store stays authoritative; etcd://HOST:PORT,… is authoritative across regions. Accepts file:PATH. Default: --store." placeholder:"URL"`
-	PSP          string        `name:"psp" help:"Payment provider: https://api.stripe.com, a compatible URL, or emulator (charges no cards; the demo default). Credentials are read from STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET." placeholder:"URL"`
-	Push         []string      `help:"Notification providers: apns, fcm, webpush, smtp, gateway, emulator (the demo default), none (the default without --tokens), or another server's /outside/push URL. Credentials are read from the environment." placeholder:"NAME,…"`
-	TLSCert      string        `name:"tls-cert" help:"PEM certificate chain. With it, --listen serves HTTPS, and so does --admin-listen unless it is on loopback. Reloaded on change." placeholder:"FILE"`
-	TLSKey       string        `name:"tls-key" help:"PEM private key for --tls-cert." placeholder:"FILE"`
-	AdminListen  string        `name:"admin-listen" help:"Private address for /metrics, the operator API and console, and health checks. Default: served on --listen." placeholder:"HOST:PORT"`
-	Tokens       string        `help:"JSON file that maps bearer tokens to buyer names; reloaded on change. Only for apps that pay without a shop's backend." placeholder:"FILE"`
-	Merchants    string        `help:"JSON file that maps bearer tokens to merchant IDs; reloaded on change. Without it or --tokens, serve runs the loopback-only demo with the tokens demo-m1, demo-m2, demo-u1 and demo-u2." placeholder:"FILE"`
-	Operators    string        `help:"JSON file that maps bearer tokens to operator names; reloaded on change. Demo token: demo-operator." placeholder:"FILE"`
-	BuyerRefunds time.Duration `name:"buyer-refunds" help:"How long after paying a buyer may refund without the merchant. Default: disabled (24h in the demo)." placeholder:"TIME"`
+	Listen       string            `help:"Address to listen on, host:port." default:"127.0.0.1:8080"`
+	Data         string            `help:"Directory for the embedded database, queue and emulator journals." default:".retryproof" type:"path"`
+	Store        string            `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Default: embedded SQLite." placeholder:"URL"`
+	Queue        string            `type:"address" env:"RETRYPROOF_QUEUE" help:"Queue URL: nats://…, kafka://HOST:PORT/TOPIC, amqp://… (RabbitMQ), sns://REGION/TOPIC, sqs://REGION/QUEUE or memory. Accepts file:PATH. Default: embedded NATS JetStream." placeholder:"URL"`
+	Stream       string            `help:"Name of the JetStream stream, RabbitMQ or SQS queue, or Kafka topic and consumer group. Default: derived from the installation ID." placeholder:"NAME"`
+	Window       string            `type:"address" env:"RETRYPROOF_WINDOW" help:"Valkey or Redis URL (valkey://…, redis://…) used to decline an order that is paid again with a different key within 10 minutes. Accepts file:PATH. Default: disabled." placeholder:"URL"`
+	Keys         string            `type:"address" env:"RETRYPROOF_KEYS" help:"Separate store for idempotency keys and responses. With valkey://… or redis://…, --store stays authoritative; etcd://HOST:PORT,… is authoritative across regions. Accepts file:PATH. Default: --store." placeholder:"URL"`
+	PSP          string            `name:"psp" help:"Payment provider: https://api.stripe.com, a compatible URL, or emulator (charges no cards; the demo default). Credentials are read from STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET." placeholder:"URL"`
+	Push         []string          `help:"Notification providers: apns, fcm, webpush, smtp, gateway, emulator (the demo default), none (the default without --tokens), or another server's /outside/push URL. Credentials are read from the environment." placeholder:"NAME,…"`
+	PushPolicy   map[string]string `name:"push-policy" help:"What to do if a notification may have been sent, by provider and optionally by type: smtp/refund.succeeded=at-most-once. The policies are at-least-once, at-most-once and lookup. Default: lookup for gateway, otherwise at-least-once." mapsep:"," placeholder:"PROVIDER[/TYPE]=POLICY"`
+	TLSCert      string            `name:"tls-cert" help:"PEM certificate chain. With it, --listen serves HTTPS, and so does --admin-listen unless it is on loopback. Reloaded on change." placeholder:"FILE"`
+	TLSKey       string            `name:"tls-key" help:"PEM private key for --tls-cert." placeholder:"FILE"`
+	AdminListen  string            `name:"admin-listen" help:"Private address for /metrics, the operator API and console, and health checks. With it, --listen rejects operators' tokens. Default: served on --listen." placeholder:"HOST:PORT"`
+	Tokens       string            `help:"JSON file that maps bearer tokens to buyer names; reloaded on change. Only for apps that pay without a shop's backend." placeholder:"FILE"`
+	Merchants    string            `help:"JSON file that maps bearer tokens to merchant IDs; reloaded on change. Without it or --tokens, serve runs the loopback-only demo with the tokens demo-m1, demo-m2, demo-u1 and demo-u2." placeholder:"FILE"`
+	Operators    string            `help:"JSON file that maps bearer tokens to operator names; reloaded on change. Demo token: demo-operator." placeholder:"FILE"`
+	BuyerRefunds time.Duration     `name:"buyer-refunds" help:"How long after paying a buyer may refund without the merchant. Default: disabled (24h in the demo)." placeholder:"TIME"`
+	limitFlags
 	totalsFlags
 	arrivalFlags
 	regionFlags
@@ -53,9 +54,23 @@ type Command struct {
 	Relays         int           `help:"Number of concurrent outbox relays." default:"2"`
 	MaxBacklog     int           `name:"max-backlog" help:"Reject new payments with 503 while this many events wait in the outbox and the queue." default:"100000"`
 	MaxLag         time.Duration `name:"max-lag" help:"Reject new payments with 429 or 503 while messages wait longer than this in the queue." default:"30s"`
-	MaxConnections int           `name:"max-connections" help:"Maximum open connections. Unauthenticated clients may use 25% of them." default:"2000"`
+	MaxConnections int           `name:"max-connections" help:"Maximum open connections. Unauthenticated clients may use 25% of them. At the limit, the caller with the most loses one." default:"2000"`
 	AccessLog      bool          `name:"access-log" help:"Log every request on --listen, without its query, headers or body."`
 	LogLevel       string        `name:"log-level" help:"Log level: debug, info, warn or error." enum:"debug,info,warn,error" default:"info"`
+}
+
+// limitFlags are the per-caller limits.
+type limitFlags struct {
+	MaxDeclines         int `name:"max-declines" help:"Declined payments per buyer in 10 minutes, after which new ones get 429. 0 means no limit, here and in the next two flags." default:"10"`
+	MaxMerchantDeclines int `name:"max-merchant-declines" help:"The same for all payments that a merchant creates. Each success offsets one decline." default:"50"`
+	MaxVoids            int `name:"max-voids" help:"Unused idempotency keys that a caller may void in 10 minutes." default:"100"`
+}
+
+func (f limitFlags) apply(config *payments.Config) {
+	const unlimited = -1
+	config.MaxDeclines = cmp.Or(f.MaxDeclines, unlimited)
+	config.MaxMerchantDeclines = cmp.Or(f.MaxMerchantDeclines, unlimited)
+	config.MaxVoids = cmp.Or(f.MaxVoids, unlimited)
 }
 
 // maxLoops limits --workers and --relays. More only add contention, and a typo should not exhaust
@@ -194,6 +209,9 @@ func (c *Command) check() error {
 		errs = append(errs,
 			fmt.Errorf("--max-connections %d must be %d or more", c.MaxConnections, server.MinConnections))
 	}
+	if min(c.MaxDeclines, c.MaxMerchantDeclines, c.MaxVoids) < 0 {
+		errs = append(errs, errors.New("--max-declines, --max-merchant-declines and --max-voids must not be negative"))
+	}
 	if c.Totals == "decoding" && !open.IsPostgres(c.Store) {
 		errs = append(errs, errors.New("--totals decoding requires --store postgres://…"))
 	}
@@ -241,8 +259,8 @@ func (c *Command) checkProviders() error {
 			"set --push fcm, apns or webpush, or --push none or --push emulator if that is intended"))
 	}
 
-	errs = append(errs, checkPush(c.Push))
-	if demo && strings.Contains(os.Getenv("STRIPE_API_KEY"), "_live_") {
+	errs = append(errs, checkPush(c.Push), checkPolicies(c.PushPolicy, c.Push))
+	if demo && hasLiveKey() {
 		errs = append(errs,
 			errors.New("STRIPE_API_KEY is a live key, and any local user can pay with the demo tokens: set --merchants or --tokens FILE, or use a test key"))
 	}

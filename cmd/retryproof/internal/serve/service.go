@@ -75,6 +75,10 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		MaxLag:       c.MaxLag,
 		BuyerRefunds: c.BuyerRefunds,
 	}
+	c.limitFlags.apply(&s.config)
+	if s.config.FingerprintSecrets, err = cli.FingerprintSecrets(); err != nil {
+		return err
+	}
 	if c.Merchants != "" {
 		s.deps.IsMerchant = s.tokens.Knows(server.Merchant)
 	} else if !s.tokens.demo {

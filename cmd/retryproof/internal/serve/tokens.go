@@ -2,6 +2,9 @@ package serve
 
 import (
 	"net"
+	"net/http"
+	"os"
+	"strings"
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
@@ -34,12 +37,28 @@ func openTokens(buyers, merchants, operators string) (*tokens, error) {
 		return demoTokens(), nil
 	}
 
+	live := hasLiveKey()
 	loaded, err := server.LoadTokens(
-		server.TokenFile{Setting: "--tokens", Path: buyers, Role: server.Buyer, Names: "caller"},
-		server.TokenFile{Setting: "--merchants", Path: merchants, Role: server.Merchant, Names: "merchant"},
-		server.TokenFile{Setting: "--operators", Path: operators, Role: server.Operator, Names: "name"},
+		server.TokenFile{Setting: "--tokens", Path: buyers, Role: server.Buyer, Names: "caller", Live: live},
+		server.TokenFile{Setting: "--merchants", Path: merchants, Role: server.Merchant, Names: "merchant", Live: live},
+		server.TokenFile{Setting: "--operators", Path: operators, Role: server.Operator, Names: "name", Live: live},
 	)
 	return &tokens{Tokens: loaded}, err
+}
+
+// hasLiveKey reports whether the processor's API key moves real money.
+func hasLiveKey() bool { return strings.Contains(os.Getenv("STRIPE_API_KEY"), "_live_") }
+
+// withoutOperators rejects operators' tokens on every route, so that a leaked one is useless without
+// access to --admin-listen. The response does not reveal that the token is valid.
+func (s *service) withoutOperators(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if who, known := s.tokens.Bearer(r); known && who.Role == server.Operator {
+			r = r.Clone(r.Context())
+			r.Header.Del("Authorization")
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // checkListen validates a listen address. The demo's tokens are public, so it is limited to

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"net"
@@ -17,9 +18,9 @@ const (
 	anonymousShare = 4
 )
 
-// connLimiter limits open connections. At the limit it closes the oldest unauthenticated connection of
-// the address that has the most, so one address cannot lock out others. Authenticated connections
-// are never evicted.
+// connLimiter limits open connections. At the limit it closes a connection of the caller that has the
+// most, so one caller can use all spare connections but cannot lock out others. Until a connection
+// has presented a token, its caller is its address.
 type connLimiter struct {
 	maxConns, maxAnonymous int
 
@@ -29,13 +30,32 @@ type connLimiter struct {
 	anonymousCount, seen int
 }
 
+// holder is an address, or the identity that last authenticated on a connection.
+type holder struct {
+	host string
+	who  Identity
+}
+
 type connInfo struct {
-	host  string
-	order int
+	holder holder
+	order  int
+	// idle is true between the requests of an authenticated connection.
+	idle bool
 	// anonymous is true while the connection is open and unauthenticated.
 	anonymous bool
 	// held counts the requests that protect the connection from eviction.
 	held int
+}
+
+// evictsBefore returns a positive number if c should be closed rather than other.
+func (c *connInfo) evictsBefore(other *connInfo) int {
+	switch {
+	case c.idle == other.idle:
+		return other.order - c.order
+	case c.idle:
+		return 1
+	}
+	return -1
 }
 
 type connKey struct{}
@@ -51,7 +71,7 @@ func (l *connLimiter) accept(ctx context.Context, c net.Conn) context.Context {
 	defer l.mu.Unlock()
 	l.seen++
 	l.anonymousCount++
-	info := &connInfo{host: host, order: l.seen, anonymous: true}
+	info := &connInfo{holder: holder{host: host}, order: l.seen, anonymous: true}
 	l.open[c] = info
 	if l.anonymousCount > l.maxAnonymous || len(l.open) > l.maxConns {
 		l.evict()
@@ -59,20 +79,22 @@ func (l *connLimiter) accept(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, info)
 }
 
-// evict closes one unauthenticated connection. The one just accepted always qualifies.
+// evict closes one connection of the holder that has the most, preferring an idle one and then the
+// oldest. The one just accepted always qualifies.
 func (l *connLimiter) evict() {
-	from := map[string]int{}
+	onlyAnonymous := l.anonymousCount > l.maxAnonymous
+	counts := map[holder]int{}
 	for _, info := range l.open {
-		if info.anonymous {
-			from[info.host]++
-		}
+		counts[info.holder]++
 	}
 
 	var out net.Conn
 	var worst *connInfo
 	for c, info := range l.open {
-		if info.anonymous && info.held == 0 && (out == nil || from[info.host] > from[worst.host] ||
-			from[info.host] == from[worst.host] && info.order < worst.order) {
+		if info.held > 0 || onlyAnonymous && !info.anonymous {
+			continue
+		}
+		if out == nil || cmp.Or(counts[info.holder]-counts[worst.holder], info.evictsBefore(worst)) > 0 {
 			out, worst = c, info
 		}
 	}
@@ -92,19 +114,22 @@ func (l *connLimiter) remove(c net.Conn) {
 	delete(l.open, c)
 }
 
-// changed stops tracking closed connections. It is an http.Server.ConnState hook.
+// changed tracks the state of a connection. It is an http.Server.ConnState hook.
 func (l *connLimiter) changed(c net.Conn, state http.ConnState) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if state == http.StateClosed || state == http.StateHijacked {
-		l.mu.Lock()
-		defer l.mu.Unlock()
 		l.remove(c)
+	} else if info := l.open[c]; info != nil {
+		info.idle = state == http.StateIdle && !info.anonymous
 	}
 }
 
-// markAuthenticated exempts a connection from eviction.
-func (l *connLimiter) markAuthenticated(info *connInfo) {
+// markAuthenticated assigns a connection to a caller.
+func (l *connLimiter) markAuthenticated(info *connInfo, who Identity) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	info.holder = holder{who: who}
 	if info.anonymous {
 		info.anonymous = false
 		l.anonymousCount--
@@ -129,7 +154,7 @@ func (l *connLimiter) authenticate(tokens *Tokens, buyers, others time.Duration,
 			timeout = buyers
 		}
 		if info, ok := r.Context().Value(connKey{}).(*connInfo); ok && known {
-			l.markAuthenticated(info)
+			l.markAuthenticated(info, who)
 			until, controller := time.Now().Add(timeout), http.NewResponseController(w)
 			_ = controller.SetReadDeadline(until) // fails only on a closed connection
 			_ = controller.SetWriteDeadline(until)

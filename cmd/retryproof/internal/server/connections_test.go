@@ -27,7 +27,7 @@ func TestConnLimiter_EvictsBusiestAddress(t *testing.T) {
 	}
 
 	buyer, known := connect("10.0.0.9")
-	g.markAuthenticated(known)
+	g.markAuthenticated(known, Identity{Name: "ann"})
 	quiet, _ := connect("10.0.0.1")
 	var loud []*fakeConn
 	for range 50 {
@@ -63,9 +63,43 @@ func TestConnLimiter_EvictedConnectionCountedOnce(t *testing.T) {
 	for range 2 {
 		g.accept(t.Context(), &fakeConn{from: "10.0.0.1"})
 	}
-	g.markAuthenticated(first)
+	g.markAuthenticated(first, Identity{Name: "ann"})
 	g.accept(t.Context(), &fakeConn{from: "10.0.0.1"})
 	if got := len(g.open); got != 2 {
 		t.Errorf("open connections: got %d, want 2", got)
+	}
+}
+
+func TestConnLimiter_OneTokenCannotLockOutOthers(t *testing.T) {
+	t.Parallel()
+	for _, state := range []http.ConnState{http.StateIdle, http.StateActive} {
+		g := newConnLimiter(16)
+		connect := func(name string, state http.ConnState) *fakeConn {
+			c := &fakeConn{from: "10.0.0.1"} // all behind one load balancer
+			info, _ := g.accept(t.Context(), c).Value(connKey{}).(*connInfo)
+			if name != "" {
+				g.markAuthenticated(info, Identity{Name: name})
+			}
+			g.changed(c, state)
+			return c
+		}
+
+		spared := []*fakeConn{connect("ann", http.StateIdle)}
+		working := connect("mallory", http.StateActive)
+		for i := range 100 {
+			connect("mallory", state)
+			if i == 50 {
+				spared = append(spared, connect("bob", http.StateActive), connect("", http.StateActive))
+			}
+		}
+
+		for i, c := range spared {
+			if c.closed {
+				t.Errorf("%v: connection %d of the other callers was closed", state, i)
+			}
+		}
+		if len(g.open) != 16 || state == http.StateIdle && working.closed {
+			t.Errorf("%v: got %d open and closed=%v, want 16, and idle ones closed first", state, len(g.open), working.closed)
+		}
 	}
 }

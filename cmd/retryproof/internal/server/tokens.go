@@ -46,7 +46,13 @@ type TokenFile struct {
 	Path    string // empty if the role has no tokens
 	Role    Role
 	Names   string // the noun for the file's values in error messages
+
+	// Live rejects a file that contains a sample token from the deployment files, which are public.
+	Live bool
 }
+
+// sampleSuffix ends every sample token.
+const sampleSuffix = "-has-this-token"
 
 // Tokens holds the currently valid tokens, reloaded when their files change.
 type Tokens struct {
@@ -139,6 +145,10 @@ func (f TokenFile) read() (tokenList, error) {
 	list, err := parseTokens(text, f.Role, f.Names)
 	if err != nil {
 		return nil, cli.Misusef("%s %s: %w", f.Setting, f.Path, err)
+	}
+	if f.Live && bytes.Contains(text, []byte(sampleSuffix+`"`)) {
+		return nil, cli.Misusef("%s %s has a public sample token, and STRIPE_API_KEY is a live key: "+
+			"replace the token with the output of openssl rand -hex 32", f.Setting, f.Path)
 	}
 	return list, nil
 }

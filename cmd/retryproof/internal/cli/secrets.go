@@ -1,0 +1,35 @@
+package cli
+
+import (
+	"os"
+	"strings"
+)
+
+const fingerprintSecrets = "RETRYPROOF_FINGERPRINT_SECRETS" //nolint:gosec // the name of a variable
+
+// FingerprintSecrets returns the value of retryproof.Config.FingerprintSecrets from the environment.
+func FingerprintSecrets() ([]string, error) {
+	text := os.Getenv(fingerprintSecrets)
+	if path := os.Getenv(fingerprintSecrets + "_FILE"); path != "" {
+		data, err := os.ReadFile(path)
+		if err != nil {
+			return nil, Misusef("%s_FILE: %w", fingerprintSecrets, err)
+		}
+		if text = strings.TrimSpace(string(data)); text == "" {
+			return nil, Misusef("%s_FILE: %s is empty", fingerprintSecrets, path)
+		}
+	}
+	if text == "" {
+		return nil, nil
+	}
+
+	secrets := strings.Split(text, ",")
+	for i := range secrets {
+		secrets[i] = strings.TrimSpace(secrets[i])
+		if n := len(secrets[i]); n < 32 && (n > 0 || i > 0) {
+			return nil, Misusef("%s: secret %d is shorter than 32 bytes: create one with openssl rand -hex 32",
+				fingerprintSecrets, i+1)
+		}
+	}
+	return secrets, nil
+}

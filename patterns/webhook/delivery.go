@@ -1,0 +1,160 @@
+package webhook
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/store"
+)
+
+// delivery is an event that its endpoint has not acknowledged yet.
+type delivery struct {
+	id      string // the webhook-id
+	service string
+	event   retryproof.Event // its Group is the endpoint's name
+
+	attempts int       // including the one in progress; also its fencing token
+	nextAt   time.Time // during an attempt, the end of its lease
+	reason   string    // the last error
+}
+
+var deliveries = store.NewTable("webhook_deliveries", func(d *delivery, c *store.Columns) {
+	store.Text(c, "id", &d.id)
+	c.Key()
+	store.Text(c, "service", &d.service)
+	store.Text(c, "endpoint", &d.event.Group)
+	store.Text(c, "event_id", &d.event.ID)
+	store.Text(c, "type", &d.event.Type)
+	c.Bytes("body", &d.event.Body)
+	c.Time("at", &d.event.At)
+	store.Text(c, "trace", &d.event.Trace)
+
+	c.Changes()
+	store.Int(c, "attempts", &d.attempts)
+	c.Time("next_attempt_at", &d.nextAt)
+	store.Text(c, "reason", &d.reason)
+}, store.Index{Name: "due", By: []string{"service", "endpoint", "next_attempt_at"}})
+
+// Tables returns the schemas of the tables that this package needs.
+func Tables() []*store.Schema { return []*store.Schema{deliveries.Schema} }
+
+func newDelivery(m queue.Message, now time.Time) *delivery {
+	event := retryproof.Event{ID: m.ID, Type: m.Type, Group: m.Group, Body: m.Body, Trace: m.Headers["traceparent"]}
+	if installation, id, ok := retryproof.CutInstallation(m.ID); ok {
+		event.ID, event.Group = id, strings.TrimPrefix(m.Group, string(installation)+":")
+	}
+
+	var err error
+	if event.At, err = time.Parse(time.RFC3339Nano, m.Headers["ce-time"]); err != nil {
+		event.At = now
+	}
+
+	return &delivery{
+		// The ID is signed as part of a dot-separated string, so it must not contain a dot.
+		id:      string(retryproof.Derive("msg", m.Source, m.Group, m.Type, m.ID)),
+		service: m.Source,
+		event:   event,
+		nextAt:  now,
+	}
+}
+
+// storeTimeout limits each database call, and is how long a lease outlasts its request.
+const storeTimeout = 5 * time.Second
+
+var retryBackoff = backoff.Doubling{Min: time.Second, Max: time.Hour}
+
+// attempt leases a delivery that the scheduler has started, sends it and records the result.
+func (p *Publisher) attempt(ctx context.Context, found *delivery) {
+	defer p.scheduler.finish(found)
+
+	log := p.config.Logger.With("endpoint", found.event.Group)
+	d, err := p.lease(ctx, found.id)
+	if d != nil {
+		failure := p.post(ctx, d)
+		switch failures, before := p.scheduler.record(d, failure == nil, p.config.Clock.Now()); {
+		case failures == 1:
+			log.Warn("webhook failed; retrying", "id", d.id, "error", failure)
+		case failures == 0 && before > 0:
+			log.Info("webhook endpoint recovered", "after_failures", before)
+		}
+
+		err = p.finish(ctx, d, failure)
+		p.scheduler.finish(found) // before the loop wakes, so that it finds the free place
+		p.wake.Notify()
+	}
+
+	if err != nil {
+		log.Warn("webhook attempt not recorded; the event will be sent again", "id", found.id, "error", err)
+	}
+}
+
+// lease returns nil if the delivery is gone or no longer due, because another process was faster.
+func (p *Publisher) lease(ctx context.Context, id string) (*delivery, error) {
+	ctx, cancel := p.config.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+
+	now := p.config.Clock.Now()
+	return store.UpdateResult(ctx, store.Named(p.db, "webhook.lease"), now, func(tx *store.Tx) (leased *delivery, _ error) {
+		if d := deliveries.Get(tx, store.S(id)); d != nil && !d.nextAt.After(now) {
+			d.attempts, d.nextAt = d.attempts+1, now.Add(p.config.Timeout+storeTimeout)
+			deliveries.Put(tx, d)
+			leased = d
+		}
+		return leased, nil
+	}, deliveries.At(store.S(id)))
+}
+
+// finish records the result of an attempt, even if ctx is canceled.
+func (p *Publisher) finish(ctx context.Context, d *delivery, failure error) error {
+	ctx, cancel := p.config.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
+	defer cancel()
+
+	now, result := p.config.Clock.Now(), ObservedDelivered
+	if failure != nil {
+		delay := retryBackoff.Drawn(d.attempts, p.config.Rand)
+		result = ObservedFailed
+		status, _ := errors.AsType[statusError](failure)
+		if status.gone() || d.attempts >= p.config.MaxAttempts {
+			result = ObservedDeadLettered
+		}
+
+		d.nextAt = now.Add(max(delay, status.retryAfter))
+		d.reason = clip.Text(failure.Error(), clip.Reason)
+	}
+
+	err := p.db.Update(ctx, store.Op{Name: "webhook.finish", Now: now, Decide: func(tx *store.Tx) error {
+		d.write(tx, result, now)
+		return nil
+	}})
+
+	p.config.Observe(result, d.event.Group)
+	if result == ObservedDeadLettered && err == nil {
+		p.config.Logger.Error("webhook dead-lettered; fix the endpoint and redrive it",
+			"endpoint", d.event.Group, "event", d.event.ID, "error", failure)
+	}
+	return err
+}
+
+// write stores a result. A failure is discarded if a later attempt has begun.
+func (d *delivery) write(tx *store.Tx, result string, now time.Time) {
+	if result == ObservedDelivered {
+		deliveries.Drop(tx, store.S(d.id))
+		return
+	}
+
+	switch current := deliveries.Get(tx, store.S(d.id)); {
+	case current == nil || current.attempts != d.attempts:
+	case result == ObservedFailed:
+		deliveries.Put(tx, d)
+	default:
+		deliveries.Delete(tx, store.S(d.id))
+		outbox.AddDeadLetter(tx, d.service, d.event, d.attempts, d.reason, now)
+	}
+}

@@ -1,0 +1,189 @@
+package webhook
+
+import (
+	"bytes"
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// Endpoint is a receiver of webhooks.
+type Endpoint struct {
+	// URL is an http or https URL without credentials. Required.
+	URL string `json:"url"`
+
+	// Secrets sign the requests. Each is "whsec_" followed by 24 to 64 random bytes in base64. To
+	// rotate one, list both until the receiver has switched: requests carry a signature for each.
+	// At least one is required.
+	Secrets []string `json:"secrets"`
+}
+
+// Check returns an error if the URL or a secret is invalid. The error contains neither.
+func (e Endpoint) Check() error {
+	_, err := e.keys()
+	return err
+}
+
+// keys validates the endpoint and decodes its secrets.
+func (e Endpoint) keys() ([][]byte, error) {
+	u, err := url.Parse(e.URL)
+	switch {
+	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil:
+		return nil, errors.New("webhook: the URL must start with https:// or http://, and have a host and no credentials")
+	case len(e.Secrets) == 0:
+		return nil, errors.New("webhook: a secret is required")
+	}
+
+	keys := make([][]byte, len(e.Secrets))
+	for i, secret := range e.Secrets {
+		encoded, ok := strings.CutPrefix(secret, "whsec_")
+		keys[i], err = base64.StdEncoding.DecodeString(encoded)
+		if !ok || err != nil || len(keys[i]) < 24 || len(keys[i]) > 64 {
+			return nil, fmt.Errorf(`webhook: secret %d must be "whsec_" followed by 24 to 64 bytes in base64`, i+1)
+		}
+	}
+	return keys, nil
+}
+
+// sign returns the value of the webhook-signature header.
+func sign(keys [][]byte, id, timestamp string, body []byte) string {
+	signatures := make([]string, len(keys))
+	for i, key := range keys {
+		mac := hmac.New(sha256.New, key)
+		mac.Write([]byte(id + "." + timestamp + "."))
+		mac.Write(body)
+		signatures[i] = "v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))
+	}
+	return strings.Join(signatures, " ")
+}
+
+// payload is the structure that the specification recommends.
+type payload struct {
+	Type      string          `json:"type"`
+	Timestamp time.Time       `json:"timestamp"`
+	Data      json.RawMessage `json:"data"`
+}
+
+// maxDrained is how much of a response is read so that its connection can be reused.
+const maxDrained = 64 << 10
+
+// post makes one request and returns nil if the endpoint acknowledged it.
+func (p *Publisher) post(ctx context.Context, d *delivery) error {
+	ctx, cancel := p.config.Clock.WithTimeout(ctx, p.config.Timeout)
+	defer cancel()
+
+	request, err := p.newRequest(ctx, d)
+	if err != nil {
+		return err
+	}
+
+	// Not through a Client, which would follow redirects: the 200 of a login page is no acknowledgement.
+	response, err := p.config.Transport.RoundTrip(request)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = response.Body.Close() }()
+	_, _ = io.CopyN(io.Discard, response.Body, maxDrained)
+
+	if response.StatusCode/100 == 2 {
+		return nil
+	}
+	seconds, _ := strconv.Atoi(response.Header.Get("Retry-After"))
+	seconds = min(max(seconds, 0), int(retryBackoff.Max/time.Second))
+	return statusError{response.StatusCode, time.Duration(seconds) * time.Second}
+}
+
+func (p *Publisher) newRequest(ctx context.Context, d *delivery) (*http.Request, error) {
+	endpoint, err := p.config.Endpoint(ctx, d.event.Group)
+	if err != nil {
+		return nil, err
+	}
+	keys, err := endpoint.keys()
+	if err != nil {
+		return nil, err
+	}
+
+	body, err := json.Marshal(payload{d.event.Type, d.event.At, d.event.Body})
+	if err != nil {
+		return nil, err
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, endpoint.URL, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+
+	timestamp := strconv.FormatInt(p.config.Clock.Now().Unix(), 10)
+	request.Header.Set("Content-Type", "application/json")
+	request.Header.Set("User-Agent", "retryproof-webhook")
+	request.Header.Set("Webhook-Id", d.id)
+	request.Header.Set("Webhook-Timestamp", timestamp)
+	request.Header.Set("Webhook-Signature", sign(keys, d.id, timestamp, body))
+	if d.event.Trace != "" {
+		request.Header.Set("Traceparent", d.event.Trace)
+	}
+	return request, nil
+}
+
+// statusError is a response other than 2xx.
+type statusError struct {
+	status     int
+	retryAfter time.Duration
+}
+
+func (e statusError) Error() string {
+	return "the endpoint returned status " + strconv.Itoa(e.status)
+}
+
+// gone reports that the endpoint wants no more webhooks.
+func (e statusError) gone() bool { return e.status == http.StatusGone }
+
+// publicTransport checks each address after name resolution, which a check of the URL cannot do.
+func publicTransport(idlePerHost int) *http.Transport {
+	dialer := &net.Dialer{Control: func(_, address string, _ syscall.RawConn) error {
+		if to, err := netip.ParseAddrPort(address); err != nil || !isPublic(to.Addr()) {
+			return errors.New("webhook: the address is not public; set Config.Transport to allow it")
+		}
+		return nil
+	}}
+	return &http.Transport{
+		DialContext:            dialer.DialContext,
+		ForceAttemptHTTP2:      true,
+		MaxIdleConns:           sharedRequests,
+		MaxIdleConnsPerHost:    idlePerHost,
+		IdleConnTimeout:        time.Minute,
+		MaxResponseHeaderBytes: maxDrained,
+	}
+}
+
+// specialRanges are not publicly routable (RFC 6890), or embed an IPv4 address that may not be.
+var specialRanges = []netip.Prefix{
+	netip.MustParsePrefix("0.0.0.0/8"),
+	netip.MustParsePrefix("100.64.0.0/10"),
+	netip.MustParsePrefix("192.0.0.0/24"),
+	netip.MustParsePrefix("198.18.0.0/15"),
+	netip.MustParsePrefix("240.0.0.0/4"),
+	netip.MustParsePrefix("::/96"),
+	netip.MustParsePrefix("64:ff9b::/32"),
+	netip.MustParsePrefix("2001::/32"),
+	netip.MustParsePrefix("2002::/16"),
+}
+
+func isPublic(a netip.Addr) bool {
+	a = a.Unmap().WithZone("")
+	special := slices.ContainsFunc(specialRanges, func(r netip.Prefix) bool { return r.Contains(a) })
+	return a.IsGlobalUnicast() && !a.IsPrivate() && !special
+}

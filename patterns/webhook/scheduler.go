@@ -1,0 +1,151 @@
+package webhook
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/store"
+)
+
+const (
+	// maxRequests limits the requests of a process. Beyond sharedRequests, only an endpoint without
+	// a request may start one, so slow endpoints cannot use up the limit.
+	maxRequests    = 1024
+	sharedRequests = 256
+
+	// After failureThreshold consecutive failures, an endpoint gets one request at a time and a pause
+	// after each. Its backlog then costs one attempt per second, however large it is.
+	failureThreshold = 5
+	failurePause     = time.Second
+
+	// maxFailing bounds the failure counts in memory. One is left behind if another process delivers
+	// the endpoint's last event.
+	maxFailing = 10_000
+
+	// One scan reads at most maxPages pages of pageSize rows.
+	pageSize = 64
+	maxPages = 32
+)
+
+// scheduler decides which deliveries this process may start.
+type scheduler struct {
+	concurrency int // per endpoint
+
+	mu       sync.Mutex
+	running  map[string]*delivery // by ID
+	requests map[string]int       // by endpoint
+	failing  map[string]streak    // by endpoint
+	cursor   string               // the endpoint after which the next scan continues
+}
+
+// streak is a run of consecutive failures.
+type streak struct {
+	failures int
+	lastAt   time.Time
+}
+
+// start reports whether d may be attempted now. If so, the caller must call finish.
+func (s *scheduler) start(d *delivery, now time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.running == nil {
+		s.running, s.requests, s.failing = map[string]*delivery{}, map[string]int{}, map[string]streak{}
+	}
+
+	endpoint, limit := d.event.Group, s.concurrency
+	streak := s.failing[endpoint]
+	switch {
+	case len(s.running) >= maxRequests:
+		limit = 0
+	case streak.failures >= failureThreshold && now.Sub(streak.lastAt) < failurePause:
+		limit = 0
+	case streak.failures >= failureThreshold || len(s.running) >= sharedRequests:
+		limit = 1
+	}
+	if s.running[d.id] != nil || s.requests[endpoint] >= limit {
+		return false
+	}
+
+	s.running[d.id] = d
+	s.requests[endpoint]++
+	return true
+}
+
+// finish frees the place of d. Further calls do nothing.
+func (s *scheduler) finish(d *delivery) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.running[d.id] != d {
+		return
+	}
+
+	delete(s.running, d.id)
+	if s.requests[d.event.Group]--; s.requests[d.event.Group] == 0 {
+		delete(s.requests, d.event.Group)
+	}
+}
+
+// record notes the result of a request. It returns the endpoint's consecutive failures after and
+// before it.
+func (s *scheduler) record(d *delivery, ok bool, now time.Time) (failures, before int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	before = s.failing[d.event.Group].failures
+	if ok {
+		delete(s.failing, d.event.Group)
+		return 0, before
+	}
+
+	if before == 0 && len(s.failing) >= maxFailing {
+		clear(s.failing)
+	}
+	s.failing[d.event.Group] = streak{before + 1, now}
+	return before + 1, before
+}
+
+// swapCursor sets the position of the next scan and returns the previous one.
+func (s *scheduler) swapCursor(next string) (previous string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	previous, s.cursor = s.cursor, next
+	return previous
+}
+
+// findDue returns the deliveries that the scheduler has started. Each page begins with a new
+// endpoint and its earliest deliveries, so a backlog of any size costs one query.
+func (p *Publisher) findDue(ctx context.Context) (due []*delivery, _ error) {
+	ctx, cancel := p.config.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+
+	service, now := store.S(p.config.Service), p.config.Clock.Now()
+	first := p.scheduler.swapCursor("")
+	after := first
+	for range maxPages {
+		list := store.List{Index: "due", Prefix: []store.Value{service}, Limit: pageSize, MaxBlob: 1}
+		if after != "" {
+			list.After = []store.Value{service, store.S(after)}
+		}
+		page, err := deliveries.Rows(ctx, p.db, list)
+		if err != nil {
+			return due, err
+		}
+
+		for _, d := range page {
+			if !d.nextAt.After(now) && p.scheduler.start(d, now) {
+				due = append(due, d)
+			}
+		}
+		if len(page) < pageSize {
+			after = ""
+			break
+		}
+		after = page[len(page)-1].event.Group
+	}
+
+	if p.scheduler.swapCursor(after); after != "" || first != "" { // only some endpoints were seen
+		p.wake.Expect(100 * time.Millisecond)
+	}
+	return due, nil
+}

@@ -1,0 +1,344 @@
+package webhook
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+const secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
+
+// received is a request as an endpoint saw it.
+type received struct {
+	endpoint, id, body string
+	at                 time.Time
+}
+
+// fixture is a database and the endpoints of a test that runs in virtual time.
+type fixture struct {
+	t       *testing.T
+	db      *memory.Store
+	respond func(r *http.Request) (status int, header http.Header)
+
+	mu  sync.Mutex
+	got []received
+}
+
+func (f *fixture) RoundTrip(r *http.Request) (*http.Response, error) {
+	body, _ := io.ReadAll(r.Body)
+	f.mu.Lock()
+	f.got = append(f.got, received{r.URL.Host, r.Header.Get("Webhook-Id"), string(body), time.Now()})
+	f.mu.Unlock()
+
+	status, header := f.respond(r)
+	if err := r.Context().Err(); err != nil {
+		return nil, err
+	}
+	return &http.Response{StatusCode: status, Header: header, Body: http.NoBody}, nil
+}
+
+func (f *fixture) requestsTo(endpoint string) []received {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(f.got), func(r received) bool { return r.endpoint != endpoint })
+}
+
+// process creates a replica on db without starting it.
+func (f *fixture) process(db store.DB) (*retryproof.Client[*store.Tx], *Publisher) {
+	quiet := slog.New(slog.DiscardHandler)
+	publisher, err := New(db, Config{
+		Service:   "shop",
+		Transport: f,
+		Logger:    quiet,
+		Endpoint: func(_ context.Context, name string) (Endpoint, error) {
+			return Endpoint{URL: "https://" + name, Secrets: []string{secret}}, nil
+		},
+	})
+	f.check(err)
+
+	client, err := retryproof.New(store.Portable(db), retryproof.Config{Service: "shop", Queue: publisher, Logger: quiet})
+	f.check(err)
+	return client, publisher
+}
+
+// start runs a replica until the test ends.
+func (f *fixture) start() *retryproof.Client[*store.Tx] {
+	client, publisher := f.process(f.db)
+	var running sync.WaitGroup
+	running.Go(func() { _ = client.Run(f.t.Context()) })
+	running.Go(func() { publisher.Run(f.t.Context()) })
+	f.t.Cleanup(running.Wait)
+	return client
+}
+
+func (f *fixture) publish(client *retryproof.Client[*store.Tx], endpoint string, count int) {
+	for i := range count {
+		f.check(client.Transact(f.t.Context(), func(ctx context.Context, tx *store.Tx) error {
+			event := retryproof.Event{Type: "order.placed", Group: endpoint, Body: fmt.Appendf(nil, `{"n":%d}`, i)}
+			return client.Publish(ctx, tx, event)
+		}))
+	}
+}
+
+func (f *fixture) check(err error) {
+	f.t.Helper()
+	if err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func (f *fixture) wantBacklog(want int64) {
+	f.t.Helper()
+	if got, _, err := Backlog(f.t.Context(), f.db); got != want || err != nil {
+		f.t.Errorf("backlog: got %d, %v, want %d", got, err, want)
+	}
+}
+
+// pass lets virtual time pass, or less if ctx ends.
+func pass(ctx context.Context, d time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	<-ctx.Done()
+}
+
+func inVirtualTime(t *testing.T, test func(t *testing.T, f *fixture)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		ok := func(*http.Request) (int, http.Header) { return http.StatusNoContent, nil }
+		test(t, &fixture{t: t, db: memory.New(), respond: ok})
+	})
+}
+
+// The vector is the one that the official libraries test with.
+func TestSign_MatchesOfficialVector(t *testing.T) {
+	t.Parallel()
+	keys, err := Endpoint{URL: "https://a", Secrets: []string{secret, secret}}.keys()
+	got := sign(keys, "msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330", []byte(`{"test": 2432232314}`))
+
+	const want = "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
+	if got != want+" "+want || err != nil {
+		t.Errorf("got %q, %v, want %q twice", got, err, want)
+	}
+}
+
+func TestPublisher_ReplicasDeliverEachEventOnce(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, f *fixture) {
+		f.start()
+		f.publish(f.start(), "a", 200)
+		pass(t.Context(), 5*time.Second)
+
+		got := f.requestsTo("a")
+		const first = `{"type":"order.placed","timestamp":"2000-01-01T00:00:00Z","data":{"n":0}}`
+		if len(got) != 200 || !slices.ContainsFunc(got, func(r received) bool { return r.body == first }) {
+			t.Errorf("got %d requests, want 200 including %s", len(got), first)
+		}
+		f.wantBacklog(0)
+	})
+}
+
+func TestPublisher_BadEndpointsDelayNoOtherAndLoseNothing(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, f *fixture) {
+		repairedAt := time.Now().Add(2 * time.Minute)
+		var acknowledged sync.Map
+		f.respond = func(r *http.Request) (int, http.Header) {
+			switch kind, _, _ := strings.Cut(r.URL.Host, "-"); {
+			case !time.Now().Before(repairedAt):
+			case kind == "hung":
+				pass(r.Context(), time.Hour)
+				return 0, nil
+			case kind == "slow":
+				pass(r.Context(), 10*time.Second)
+			case kind == "down":
+				return http.StatusBadGateway, nil
+			}
+			acknowledged.Store(r.Header.Get("Webhook-Id"), true)
+			return http.StatusOK, nil
+		}
+
+		client := f.start()
+		f.publish(client, "down-0", 300)
+		for i := range 20 { // together they want more than sharedRequests
+			f.publish(client, fmt.Sprint("hung-", i), 10)
+			f.publish(client, fmt.Sprint("slow-", i), 10)
+		}
+
+		for i := range 10 {
+			pass(t.Context(), 3*time.Second)
+			f.publish(client, "healthy", 1)
+			pass(t.Context(), time.Millisecond)
+			if got := len(f.requestsTo("healthy")); got != i+1 {
+				t.Fatalf("event %d was not delivered within a millisecond", i+1)
+			}
+		}
+		if got := len(f.requestsTo("down-0")); got > 50 {
+			t.Errorf("the failing endpoint got %d requests in 30 s, want about one per second", got)
+		}
+
+		pass(t.Context(), 5*time.Minute)
+		delivered := 0
+		for range acknowledged.Range {
+			delivered++
+		}
+		if delivered != 710 {
+			t.Errorf("got %d events after the repair, want 710", delivered)
+		}
+		f.wantBacklog(0)
+	})
+}
+
+func TestPublisher_RejectedEventDoesNotBlockItsEndpoint(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, f *fixture) {
+		f.respond = func(r *http.Request) (int, http.Header) {
+			if r.Header.Get("Webhook-Id") == f.requestsTo("a")[0].id {
+				return http.StatusFound, http.Header{"Retry-After": {"60"}}
+			}
+			return http.StatusAccepted, nil
+		}
+
+		f.publish(f.start(), "a", 20)
+		pass(t.Context(), 59*time.Second)
+		f.wantBacklog(1)
+		if got := len(f.requestsTo("a")); got != 20 {
+			t.Errorf("got %d requests before Retry-After, want 20", got)
+		}
+	})
+}
+
+// relayAndDeliver runs single steps until nothing is due.
+func (f *fixture) relayAndDeliver(client *retryproof.Client[*store.Tx], publisher *Publisher) {
+	for _, task := range client.Tasks() {
+		if task.Name == "relay" {
+			_, _ = task.RunOnce(f.t.Context())
+		}
+	}
+	_, err := publisher.RunOnce(f.t.Context())
+	f.check(err)
+}
+
+func TestPublisher_DeadLettersAndRedrivesWithSameID(t *testing.T) {
+	t.Parallel()
+	for status, attempts := range map[int]int{http.StatusInternalServerError: 100, http.StatusGone: 1} {
+		inVirtualTime(t, func(t *testing.T, f *fixture) {
+			f.respond = func(*http.Request) (int, http.Header) { return status, nil }
+			client, publisher := f.process(f.db)
+			f.publish(client, "a", 1)
+			for range 110 {
+				f.relayAndDeliver(client, publisher)
+				pass(t.Context(), time.Hour)
+			}
+
+			dead, err := client.DeadLetters(t.Context(), "", nil, 10)
+			if len(dead) != 1 || dead[0].Message.Group != "a" || len(f.got) != attempts {
+				t.Fatalf("got %+v, %v after %d requests, want a dead letter after %d", dead, err, len(f.got), attempts)
+			}
+
+			status = http.StatusOK
+			f.check(client.Redrive(t.Context(), "", dead[0].ID))
+			f.relayAndDeliver(client, publisher)
+			if first, last := f.got[0], f.got[attempts]; first.id != last.id || first.body != last.body {
+				t.Errorf("got %+v after the redrive, want %+v", last, first)
+			}
+			f.wantBacklog(0)
+		})
+	}
+}
+
+// dyingDB fails the update that would record an attempt.
+type dyingDB struct{ store.DB }
+
+func (d dyingDB) Update(ctx context.Context, op store.Op) error {
+	if op.Name == "webhook.finish" {
+		return store.Unavailable(nil)
+	}
+	return d.DB.Update(ctx, op)
+}
+
+func TestPublisher_ResendsAfterCrashOnceLeaseEnds(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, f *fixture) {
+		client, publisher := f.process(dyingDB{f.db})
+		f.publish(client, "a", 1)
+		f.relayAndDeliver(client, publisher)
+
+		f.start()
+		pass(t.Context(), time.Minute)
+		got := f.requestsTo("a")
+		if len(got) != 2 || got[0].id != got[1].id || got[1].at.Sub(got[0].at) < 20*time.Second {
+			t.Errorf("got %+v, want the same ID again after 20 s", got)
+		}
+	})
+}
+
+func TestPublisher_DeadLettersBodyThatIsNotJSON(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, f *fixture) {
+		client := f.start()
+		f.check(client.Transact(t.Context(), func(ctx context.Context, tx *store.Tx) error {
+			return client.Publish(ctx, tx,
+				retryproof.Event{Group: "a", Body: []byte("tea")}, retryproof.Event{Group: "a", Body: []byte("1")})
+		}))
+		pass(t.Context(), 5*time.Second)
+
+		stats, err := client.Stats(t.Context())
+		if stats.OutboxDeadLetters != 1 || len(f.requestsTo("a")) != 1 {
+			t.Errorf("got %+v, %v and %d requests, want one dead letter and one request", stats, err, len(f.got))
+		}
+	})
+}
+
+func TestPublisher_DefaultTransportRejectsInternalAddresses(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		t.Error("a request reached a loopback address")
+	}))
+	defer server.Close()
+
+	publisher, _ := New(memory.New(), Config{Service: "shop", Endpoint: func(context.Context, string) (Endpoint, error) {
+		return Endpoint{URL: strings.Replace(server.URL, "127.0.0.1", "localhost", 1), Secrets: []string{secret}}, nil
+	}})
+	if err := publisher.post(t.Context(), &delivery{}); err == nil || !strings.Contains(err.Error(), "not public") {
+		t.Errorf("got %v, want the address rejected", err)
+	}
+
+	for address, want := range map[string]bool{
+		"93.184.216.34": true, "2606:2800:220:1::1": true,
+		"10.0.0.1": false, "169.254.169.254": false, "100.100.100.200": false, "0.0.0.0": false,
+		"::1": false, "fd00:ec2::254": false, "::ffff:192.168.0.1": false, "64:ff9b::a00:1": false,
+	} {
+		if got := isPublic(netip.MustParseAddr(address)); got != want {
+			t.Errorf("%s: got %v, want %v", address, got, want)
+		}
+	}
+}
+
+func TestEndpoint_CheckRejectsWithoutRevealing(t *testing.T) {
+	t.Parallel()
+	for _, e := range []Endpoint{
+		{URL: "https://a"},
+		{URL: "ftp://hunter2", Secrets: []string{secret}},
+		{URL: "https://ann:hunter2@a", Secrets: []string{secret}},
+		{URL: "https://a", Secrets: []string{secret, "whsec_hunter2A"}},
+		{URL: "https://a", Secrets: []string{strings.TrimPrefix(secret, "whsec_")}},
+	} {
+		if err := e.Check(); err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%+v: got %v", e, err)
+		}
+	}
+}

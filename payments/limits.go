@@ -1,0 +1,136 @@
+package payments
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/psp"
+)
+
+const (
+	// limitWindow is the time in which a used-up allowance is restored.
+	limitWindow = 10 * time.Minute
+
+	// maxLimited bounds the callers that an allowance tracks.
+	maxLimited = 100_000
+)
+
+// limits holds this process's per-caller allowances. They are in memory, so that a flood costs no
+// database writes.
+type limits struct {
+	declines         allowance // by buyer
+	merchantDeclines allowance // by merchant, for the payments that it creates
+	voids            allowance // by caller
+}
+
+// allowance is a token bucket per caller, which holds size tokens and refills in limitWindow. A
+// negative size means no limit.
+type allowance struct {
+	size int
+
+	mu     sync.Mutex
+	fullAt map[string]time.Time // when each bucket will be full again; absent if it is
+}
+
+// wait returns how long the caller must wait for a token, which is 0 if it has one.
+func (a *allowance) wait(caller string, now time.Time) time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.waitLocked(caller, now)
+}
+
+func (a *allowance) waitLocked(caller string, now time.Time) time.Duration {
+	fullAt, used := a.fullAt[caller]
+	if !used {
+		return 0
+	}
+	return max(0, fullAt.Sub(now)+limitWindow/time.Duration(a.size)-limitWindow)
+}
+
+// take uses a token if there is one, and otherwise returns how long to wait.
+func (a *allowance) take(caller string, now time.Time) time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	wait := a.waitLocked(caller, now)
+	if wait == 0 {
+		a.useLocked(caller, now, 1)
+	}
+	return wait
+}
+
+// use takes n tokens, or returns some if n is negative. Concurrent requests can overdraw a bucket,
+// by up to its size.
+func (a *allowance) use(caller string, now time.Time, n int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.useLocked(caller, now, n)
+}
+
+func (a *allowance) useLocked(caller string, now time.Time, n int) {
+	if a.size < 0 {
+		return
+	}
+
+	used := max(0, a.fullAt[caller].Sub(now)) + time.Duration(n)*(limitWindow/time.Duration(a.size))
+	if used <= 0 {
+		delete(a.fullAt, caller)
+		return
+	}
+
+	if len(a.fullAt) >= maxLimited { // keep the callers that are near their limit
+		maps.DeleteFunc(a.fullAt, func(_ string, at time.Time) bool { return at.Sub(now) < limitWindow/2 })
+		if len(a.fullAt) > maxLimited/2 {
+			a.fullAt = nil
+		}
+	}
+	if a.fullAt == nil {
+		a.fullAt = map[string]time.Time{}
+	}
+	a.fullAt[caller] = now.Add(min(used, 2*limitWindow))
+}
+
+// declineKey identifies the buyer of a payment. Names contain no control characters.
+func (t transfer) declineKey() string { return t.caller() + "\n" + t.namedBuyer() }
+
+// checkDeclines rejects a new payment of a buyer or merchant whose cards keep being declined, which
+// is what testing stolen cards looks like.
+func (s *System) checkDeclines(t transfer) error {
+	now := s.deps.Clock.Now()
+	if wait := s.limits.declines.wait(t.declineKey(), now); wait > 0 {
+		return s.limited("declines", "too many payments of this buyer were declined", wait)
+	}
+	if wait := s.limits.merchantDeclines.wait(t.caller(), now); wait > 0 {
+		return s.limited("merchant_declines", "too many payments of this merchant were declined", wait)
+	}
+	return nil
+}
+
+// countDecline records the processor's response to a charge. A success returns a token to its
+// merchant, so that a busy shop's ordinary share of declines never adds up.
+func (s *System) countDecline(t transfer, charge psp.Charge) {
+	now := s.deps.Clock.Now()
+	switch {
+	case charge.Replayed:
+	case charge.State == psp.Declined:
+		s.limits.declines.use(t.declineKey(), now, 1)
+		if t.ByMerchant {
+			s.limits.merchantDeclines.use(t.caller(), now, 1)
+		}
+	case charge.State == psp.Succeeded && t.ByMerchant:
+		s.limits.merchantDeclines.use(t.caller(), now, -1)
+	}
+}
+
+func (s *System) limited(limit, message string, wait time.Duration) error {
+	s.deps.Metrics.Add("retryproof_rate_limited_total", 1, "limit", limit)
+	return &retryproof.Error{
+		Outcome:    retryproof.NotDone,
+		Code:       retryproof.CodeRateLimited,
+		Message:    message,
+		Hint:       "nothing was changed; retry later with the same key",
+		RetryAfter: wait,
+	}
+}
