@@ -647,6 +647,12 @@ install_tools() {
   command -v promtool >/dev/null || install prometheus || true
 }
 
+# The proxy's tests run Django behind nginx.
+allow_interop() {
+  export RETRYPROOF_TEST_INTEROP=1 PATH=$PATH:/usr/sbin
+  [[ -z ${CI:-} ]] || command -v nginx >/dev/null || install nginx-light || true
+}
+
 # --- main --------------------------------------------------------------------
 
 # wanted SERVICE VARIABLE: succeeds if the service was requested and is not already configured.
@@ -715,7 +721,7 @@ main() {
   if wanted etcd RETRYPROOF_TEST_ETCD; then find_or_build_etcd; fi
   if wanted patroni RETRYPROOF_TEST_PATRONI; then find_or_install_patroni; fi
   if wanted chromium RETRYPROOF_TEST_CHROMIUM; then find_or_install_chromium; fi
-  if wanted interop RETRYPROOF_TEST_INTEROP; then export RETRYPROOF_TEST_INTEROP=1; fi
+  if wanted interop RETRYPROOF_TEST_INTEROP; then allow_interop; fi
 
   local rc=0
   run_command "$@" || rc=$?

@@ -7,7 +7,7 @@
 #   go        Go tests of every module, on in-memory and embedded backends
 #   services  Go tests on PostgreSQL, NATS, Kafka, RabbitMQ, Valkey, etcd and AWS emulators
 #   browser   Go tests that drive Chromium
-#   interop   Go tests that download third-party idempotency libraries
+#   interop   Go tests that download third-party libraries and frameworks
 #   mutation  Go tests that recompile the library with planted bugs
 #   race      the race detector for library packages (needs a C compiler)
 #   js        JavaScript tests (need Node.js)

@@ -115,7 +115,7 @@ func TestKill9_CheckURLRestartsServer(t *testing.T) {
 		{"keeps keys", "/payments", []string{"serve"}, []string{"--recipe", "retryproof"}, map[string]string{}},
 		{
 			"loses keys", "/orders",
-			[]string{"proxy", "--upstream", shop, "--route", "POST /orders", "--store", "memory"},
+			[]string{"proxy", "--upstream", shop, "--route", "POST /orders", "--store", "memory", "--anonymous"},
 			[]string{"-d", `{"item":"{unique}"}`, "--count", "/orders", "--select", "$.orders[*]"},
 			map[string]string{"server-killed": "error"},
 		},

@@ -39,7 +39,7 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 	proxy := func(route string) []string {
 		return []string{
 			"proxy", "--upstream", "http://127.0.0.1:1", "--store", "memory", "--listen",
-			"127.0.0.1:0", "--route", route,
+			"127.0.0.1:0", "--anonymous", "--route", route,
 		}
 	}
 
@@ -65,8 +65,10 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 		{proxy("GET /orders"), "safe method"},
 		{proxy("orders"), "a method and a path"},
 		{proxy("POST /{"), `--route "POST /{"`},
-		{proxy("POST /orders => GET /orders"), "a lookup with {key}"},
-		{proxy("POST /orders => GET /orders?key={key} orders["), "--route"},
+		{[]string{"proxy"}, "--config FILE"},
+		{[]string{"proxy", "--upstream", "http://a", "--route", "POST /orders"}, "--caller is required"},
+		{[]string{"proxy", "--config", filepath.Join(dir, "nothing.yaml")}, "--config"},
+		{serve("--tls-cert", "cert.pem"), "both a certificate and a key"},
 		{[]string{"serve", "--log-level", "loud"}, "debug"},
 		{[]string{"audit"}, "--store"},
 		{[]string{"audit", "--store", "memory"}, "nothing to audit"},

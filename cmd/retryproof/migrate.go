@@ -11,12 +11,13 @@ import (
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/proxy"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// migrateCommand manages the payment service's database schema.
+// migrateCommand manages the database schema of the payment service and the proxy.
 type migrateCommand struct {
 	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file." placeholder:"URL"`
 	Action string `arg:"" enum:"up,down,status,sql,generate" help:"up creates missing tables, columns and indexes; sql prints those statements without running them; status lists them; down drops all tables and their data; generate writes a migration for your own tool and needs no database."`
@@ -107,7 +108,7 @@ func (c *migrateCommand) open(ctx context.Context) (migratable, error) {
 		}
 	}
 
-	s, err := open.Store(ctx, c.Store, payments.Tables(), open.SkipSchema)
+	s, err := open.Store(ctx, c.Store, slices.Concat(payments.Tables(), proxy.Tables()), open.SkipSchema)
 	if err != nil {
 		return nil, err
 	}

@@ -41,10 +41,10 @@ func TestKill9_Proxy(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(o)
 	}}
 
-	upstream := shopServer(t, service)
+	config := lookupConfig(t, shopServer(t, service), "2s")
 	start := func() *exec.Cmd {
-		proxy := exec.CommandContext(t.Context(), binary, "proxy", "--upstream", upstream, "--listen", address, "--store", "sqlite:"+filepath.Join(dir, "keys.db"),
-			"--deadline", "2s", "--route", "POST /orders => GET /orders?key={key} $.orders[0]")
+		proxy := exec.CommandContext(t.Context(), binary, "proxy", "--config", config, "--listen", address,
+			"--store", "sqlite:"+filepath.Join(dir, "keys.db"))
 		proxy.Env = append(os.Environ(), asCommand+"=1")
 		if err := proxy.Start(); err != nil {
 			t.Fatal(err)
@@ -96,6 +96,14 @@ func TestKill9_Proxy(t *testing.T) {
 		proxy = start()
 	}
 
+	// An order that never arrived is rerun only once a success has verified the lookup.
+	for n := 0; ; n++ {
+		if status, _, _ := order(t, "http://"+address, fmt.Sprint("last-", n), ""); status == http.StatusCreated {
+			break
+		}
+		_ = clock.System().Sleep(t.Context(), 50*time.Millisecond)
+	}
+
 	leave.Store(true)
 	buyers.Wait()
 	_ = proxy.Process.Kill()
@@ -105,6 +113,7 @@ func TestKill9_Proxy(t *testing.T) {
 		times[o.Item]++
 	}
 
+	delete(times, "")
 	for item, n := range times {
 		if n != 1 {
 			t.Errorf("order %s was made %d times", item, n)

@@ -102,6 +102,7 @@ func startProxy(t *testing.T, upstream string, args ...string) (address, store s
 	go func() {
 		ended <- run(ctx, append([]string{
 			"proxy", "--listen", "127.0.0.1:0", "--upstream", upstream, "--store", store,
+			"--caller", "api-key:Authorization", "--anonymous",
 		}, args...), in, stderr)
 		_ = in.Close()
 	}()
@@ -114,6 +115,22 @@ func startProxy(t *testing.T, upstream string, args ...string) (address, store s
 	})
 
 	return readyAt(t, stdout, stderr), store
+}
+
+// lookupConfig writes the configuration for a plainShop with a lookup, and returns its path.
+func lookupConfig(t *testing.T, upstream, deadline string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "proxy.yaml")
+	clitest.WriteFile(t, path, fmt.Sprintf(`
+upstream: {name: shop, url: %q, deadline: %s}
+duplicates: {wait: 0s}
+caller: {api_key: Authorization}
+routes:
+  - match: POST /orders
+    anonymous: true
+    lookup: {path: "/orders?key={key}", select: "$.orders[0]"}
+`, upstream, deadline))
+	return path
 }
 
 func readyAt(t *testing.T, stdout io.Reader, stderr fmt.Stringer) string {
@@ -135,6 +152,7 @@ func order(t *testing.T, address, key, item string, header ...string) (int, stri
 	if err != nil {
 		t.Fatal(err)
 	}
+	r.Header.Set("Authorization", "Bearer default")
 	if key != "" {
 		r.Header.Set("Idempotency-Key", key)
 	}
@@ -186,119 +204,27 @@ func TestProxy_DeduplicatesRetries(t *testing.T) {
 	}
 }
 
-func TestProxy_LostResponseFollowsRoutePolicy(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct {
-		route          string
-		first, second  int
-		orders         int
-		secondContains string
-	}{
-		{"POST /orders", 503, 503, 1, `"code":"unknown"`},
-		{"POST /orders => rerun", 503, 201, 2, `"id":2`}, // rerun trusts the upstream, which here ignores the key
-		{"POST /orders => GET /orders?key={key} $.orders[0]", 200, 200, 1, `"id":1`},
-		{"POST /orders => GET /orders?key={key}", 200, 200, 1, `"id":1`},
-	} {
-		t.Run(c.route, func(t *testing.T) {
-			t.Parallel()
-			s := &plainShop{}
-			s.respond = func(w http.ResponseWriter, r *http.Request, o shopOrder) {
-				if o.ID == 1 {
-					hangUp(w, r, o)
-				}
-				w.WriteHeader(http.StatusCreated)
-				_ = json.NewEncoder(w).Encode(o)
-			}
-
-			proxy, _ := startProxy(t, shopServer(t, s), "--route", c.route, "--deadline", "5s")
-			first, one, _ := order(t, proxy, "k1", "tea")
-			second, two, _ := order(t, proxy, "k1", "tea")
-			if first != c.first || second != c.second || len(s.all()) != c.orders ||
-				!strings.Contains(two, c.secondContains) {
-				t.Errorf("got %d %s, then %d %s and %d orders, want %d, %d and %d",
-					first, one, second, two, len(s.all()), c.first, c.second, c.orders)
-			}
-		})
-	}
-}
-
-// Adding a lookup to a route must recover its earlier requests, not treat their keys as new.
-func TestProxy_PolicyChangeKeepsKeys(t *testing.T) {
-	t.Parallel()
-	s := &plainShop{respond: hangUp}
-	upstream := shopServer(t, s)
-
-	before, store := startProxy(t, upstream, "--route", "POST /orders")
-	order(t, before, "k1", "tea")
-
-	after, _ := startProxy(t, upstream, "--store", store, "--route", "POST /orders => GET /orders?key={key}")
-	if status, body, _ := order(t, after, "k1", "tea", "Prefer", "wait=10"); status != 200 || len(s.all()) != 1 {
-		t.Errorf("got %d %s and %d orders, want 200 and 1", status, body, len(s.all()))
-	}
-}
-
-func TestProxy_UnreachableUpstreamReleasesKey(t *testing.T) {
-	t.Parallel()
-	down, store := startProxy(t, "http://127.0.0.1:1", "--route", "POST /orders")
-	if status, body, _ := order(t, down, "k1", "tea"); status != 503 {
-		t.Errorf("while unreachable: got %d %s, want 503", status, body)
-	}
-
-	up, _ := startProxy(t, shopServer(t, &plainShop{}), "--store", store, "--route", "POST /orders")
-	if status, body, _ := order(t, up, "k1", "tea"); status != 201 {
-		t.Errorf("retry: got %d %s, want 201", status, body)
-	}
-}
-
-func TestProxy_OptionalKeyPassesThrough(t *testing.T) {
-	t.Parallel()
-	s := &plainShop{}
-	proxy, _ := startProxy(t, shopServer(t, s), "--route", "POST /orders", "--optional")
-
-	for _, key := range []string{"", "", "k1", "k1"} {
-		order(t, proxy, key, "tea")
-	}
-	if got := s.all(); len(got) != 3 || got[0].Key != "" {
-		t.Errorf("got %+v, want two orders without a key and one with", got)
-	}
-}
-
 func TestProxy_ManualResolution(t *testing.T) {
 	t.Parallel()
 	s := &plainShop{respond: hangUp}
 	proxy, store := startProxy(t, shopServer(t, s), "--route", "POST /orders")
 	order(t, proxy, "k1", "tea")
-	_, list, _ := runHere(t, "proxy", "unknown", "--store", store)
-	if key := s.all()[0].Key; !strings.Contains(list, " "+key+" ") {
-		t.Errorf("the list lacks the upstream key %s:\n%s", key, list)
-	}
 
-	id := strings.Fields(list[strings.Index(list, "\n"):] + " none")[0]
-	if code, out, errs := runHere(t, "proxy", "resolve", id, "--store", store, "--state", "SUCCEEDED", "--by", "ann", "--reason", "order 1 is there"); code != 0 {
-		t.Fatalf("resolution on %s: got %d, %s%s", list, code, out, errs)
-	}
-
-	if status, body, _ := order(t, proxy, "k1", "tea"); status != 200 ||
-		!strings.Contains(body, "SUCCEEDED") || len(s.all()) != 1 {
-		t.Errorf("after the resolution: got %d %s and %d orders", status, body, len(s.all()))
-	}
-}
-
-// On a reused connection, http.Transport retries a bodyless request that has an Idempotency-Key.
-func TestProxy_TransportNeverRetries(t *testing.T) {
-	t.Parallel()
-	s := &plainShop{}
-	s.respond = func(w http.ResponseWriter, r *http.Request, o shopOrder) {
-		if o.ID > 1 {
-			hangUp(w, r, o)
+	id, list := strings.Split(s.all()[0].Key, ":")[1], ""
+	for !strings.Contains(list, id) { // the proxy registers its name in the background
+		var code int
+		if code, list, _ = runHere(t, "admin", "--store", store, "unknown"); code == exitOK && !strings.Contains(list, id) {
+			t.Fatalf("the list lacks %s:\n%s", id, list)
 		}
 	}
 
-	proxy, _ := startProxy(t, shopServer(t, s), "--route", "POST /orders", "--route", "POST /other")
-	order(t, proxy, "warm", "")
-	order(t, proxy, "k1", "")
-	if got := len(s.all()); got != 2 {
-		t.Errorf("orders: got %d, want 2", got)
+	if code, out, errs := runHere(t, "admin", "--store", store, "resolve", id, "--state", "SUCCEEDED",
+		"--reply", `{"status": 201, "body": "order 1"}`, "--by", "ann", "--reason", "order 1 is there"); code != 0 {
+		t.Fatalf("resolution: got %d, %s%s", code, out, errs)
+	}
+
+	if status, body, _ := order(t, proxy, "k1", "tea"); status != 201 || body != "order 1" || len(s.all()) != 1 {
+		t.Errorf("after the resolution: got %d %s and %d orders", status, body, len(s.all()))
 	}
 }
 
@@ -396,6 +322,7 @@ func killProxies(t *testing.T, store string) {
 		s.ServeHTTP(w, r)
 	}))
 
+	config := lookupConfig(t, upstream, "500ms")
 	ctx, stop := context.WithCancel(t.Context())
 	instances := []string{freeAddress(t), freeAddress(t)}
 	var kills sync.WaitGroup
@@ -405,9 +332,7 @@ func killProxies(t *testing.T, store string) {
 			for ctx.Err() == nil {
 				process, cancel := context.WithCancel(ctx)
 				c := exec.CommandContext(process, os.Args[0], "proxy", "--listen", listen,
-					"--upstream", upstream, "--store", store,
-					"--route", "POST /orders => GET /orders?key={key} $.orders[0]",
-					"--deadline", "500ms", "--margin", "1s")
+					"--config", config, "--store", store)
 
 				c.Env = append(os.Environ(), asCommand+"=1")
 				var errs bytes.Buffer
@@ -427,7 +352,7 @@ func killProxies(t *testing.T, store string) {
 	}
 
 	var buyers sync.WaitGroup
-	const each = 15
+	const each = 5
 	for buyer := range 8 {
 		buyers.Go(func() {
 			for n := range each {

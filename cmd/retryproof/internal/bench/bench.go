@@ -14,6 +14,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/proxy"
 	"github.com/retryproof/retryproof/payments"
 )
 
@@ -60,7 +61,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	case "e2e":
 		path = c.e2e
 	case "proxy":
-		tables, path = retryproof.Tables(), c.proxy
+		tables, path = append(retryproof.Tables(), proxy.Tables()...), c.proxy
 	}
 
 	dir, err := os.MkdirTemp("", "retryproof-bench-")

@@ -9,6 +9,8 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httputil"
+	"net/url"
 	"strings"
 	"time"
 
@@ -17,16 +19,24 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/proxy"
 )
 
-// proxyResult compares a protected route with a pass-through route (a plain httputil.ReverseProxy)
-// on the same proxy. CPU time covers the client, the proxy and the upstream.
+// proxyResult compares the proxy with httputil.ReverseProxy. The CPU time of each measurement covers
+// the client and the upstream too.
 type proxyResult struct {
 	Store   string `json:"store"`
 	Clients int    `json:"clients"`
-	Keyed   speed  `json:"keyed"`
-	Plain   speed  `json:"plain"`
+
+	Direct    speed `json:"direct"`    // no proxy
+	Reference speed `json:"reference"` // httputil.ReverseProxy
+	Plain     speed `json:"plain"`     // an unprotected route
+	Keyed     speed `json:"keyed"`     // a protected route
+
+	// CPURatio is Plain.CPU / Reference.CPU, after subtracting Direct.CPU from both.
+	CPURatio float64 `json:"cpu_ratio"`
 }
 
-// proxy measures the pass-through route, then the protected one.
+// proxyRounds is how often the measurements alternate, so that other load affects all of them alike.
+const proxyRounds = 10
+
 func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedStore) error {
 	service, stopService, err := serveLocal(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
@@ -38,53 +48,99 @@ func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedSt
 	}
 	defer stopService()
 
-	handler, err := (&proxy.RunCommand{
-		Upstream:    service,
-		Route:       []string{"POST /keyed"},
-		Caller:      []string{"Authorization"},
-		KeyHeader:   "Idempotency-Key",
-		Deadline:    30 * time.Second,
-		Margin:      time.Second,
-		ResponseTTL: time.Hour,
-	}).New(store.DB, slog.Default())
+	target, _ := url.Parse(service) // built by serveLocal
+	standard := httputil.NewSingleHostReverseProxy(target)
+	standard.Transport = &http.Transport{MaxIdleConnsPerHost: c.Clients}
+	reference, stopReference, err := serveLocal(standard)
 	if err != nil {
 		return err
 	}
+	defer stopReference()
 
-	front, stopFront, err := serveLocal(handler)
+	front, stopFront, err := serveProxy(ctx, service, store)
 	if err != nil {
 		return err
 	}
 	defer stopFront()
 
-	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: c.Clients}}
-	run := rand.Text()
-	result := proxyResult{Store: store.Kind, Clients: c.Clients}
-	cpu := openCPUClock(ctx, c.Store)
-	through := func(path string) (speed, error) {
-		return measure(ctx, cpu, c.Clients, c.Duration, one(func(ctx context.Context, worker, n int) error {
-			return postOnce(ctx, client, front+path, fmt.Sprintf("%s-%d-%d", run, worker, n))
-		}))
-	}
-	if result.Plain, err = through("/plain"); err != nil {
+	r := proxyResult{Store: store.Kind, Clients: c.Clients}
+	urls := []string{service, reference, front + "/plain", front + "/keyed"}
+	if err := c.alternate(ctx, urls, []*speed{&r.Direct, &r.Reference, &r.Plain, &r.Keyed}); err != nil {
 		return err
 	}
 
-	if result.Keyed, err = through("/keyed"); err != nil {
-		return err
-	}
+	r.CPURatio = ratio(r.Plain.CPU-r.Direct.CPU, r.Reference.CPU-r.Direct.CPU)
 	if c.Format == "json" {
-		return out.JSON(result)
+		return out.JSON(r)
 	}
 
-	show := func(m speed) string {
-		return fmt.Sprintf("%.0f/s, p50 %.2f ms, p99 %.2f ms, %.0f µs of CPU each",
-			m.PerSecond, m.P50ms, m.P99ms, m.CPU)
+	fmt.Fprintf(out.Stdout, "proxy on %s, %d clients\n", r.Store, r.Clients)
+	show := func(name string, m speed) {
+		fmt.Fprintf(out.Stdout, "%-22s %.0f/s, p50 %.2f ms, p99 %.2f ms, %.0f µs of CPU each\n",
+			name, m.PerSecond, m.P50ms, m.P99ms, m.CPU)
 	}
+	show("no proxy", r.Direct)
+	show("httputil.ReverseProxy", r.Reference)
+	show("pass-through", r.Plain)
+	show("with keys", r.Keyed)
 
-	_, err = fmt.Fprintf(out.Stdout, "proxy on %s, %d clients: with keys %s; without %s\n",
-		result.Store, c.Clients, show(result.Keyed), show(result.Plain))
+	_, err = fmt.Fprintf(out.Stdout, "pass-through adds %.2f times the CPU that httputil.ReverseProxy adds\n", r.CPURatio)
 	return err
+}
+
+// alternate measures the URLs in turn, and stores the mean of all rounds for each.
+func (c *Command) alternate(ctx context.Context, urls []string, results []*speed) error {
+	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: c.Clients}}
+	cpu := openCPUClock(ctx, c.Store)
+
+	for range proxyRounds {
+		for i, url := range urls {
+			run := rand.Text()
+			post := func(ctx context.Context, worker, n int) error {
+				return postOnce(ctx, client, url, fmt.Sprintf("%s-%d-%d", run, worker, n))
+			}
+			m, err := measure(ctx, cpu, c.Clients, c.Duration/proxyRounds, one(post))
+			if err != nil {
+				return err
+			}
+
+			mean := results[i]
+			mean.PerSecond += m.PerSecond / proxyRounds
+			mean.P50ms += m.P50ms / proxyRounds
+			mean.P99ms += m.P99ms / proxyRounds
+			mean.CPU += m.CPU / proxyRounds
+		}
+	}
+	return nil
+}
+
+// serveProxy runs the proxy with the server, limits and metrics that the proxy command uses.
+func serveProxy(ctx context.Context, upstream string, store open.OpenedStore) (address string, stop func(), err error) {
+	const file = "{upstream: {name: bench, url: %q}, routes: [{match: POST /keyed, anonymous: true}]}"
+	config, err := proxy.ParseConfig("bench", fmt.Appendf(nil, file, upstream))
+	if err != nil {
+		return "", nil, err
+	}
+	server, err := config.NewServer(slog.Default())
+	if err != nil {
+		return "", nil, err
+	}
+	p, err := proxy.New(config, store.DB, slog.Default())
+	if err != nil {
+		return "", nil, err
+	}
+
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		p.Close()
+		return "", nil, err
+	}
+	go func() { _ = server.Serve(listener, p.Handler()) }()
+
+	return server.URL(listener), func() {
+		_ = server.Shutdown(ctx)
+		p.Close()
+	}, nil
 }
 
 // serveLocal serves handler on a free loopback port.

@@ -1,184 +1,242 @@
 // Package proxy implements the proxy command, a reverse proxy that adds idempotency keys to an
 // existing HTTP service.
+//
+// A request that matches no route passes through. For the others, an exchange identifies the caller
+// and enters idempotency.Middleware, which replays a stored response or starts an attempt.
 package proxy
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httputil"
-	"net/url"
+	"os"
+	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/store"
 )
 
-// Command groups the proxy and its operator subcommands.
-type Command struct {
-	Run     RunCommand     `cmd:"" default:"withargs" help:"Forward requests to --upstream, deduplicating each --route by Idempotency-Key."`
-	Unknown unknownCommand `cmd:"" help:"List unresolved requests."`
-	Resolve resolveCommand `cmd:"" help:"Record the outcome of an unresolved request."`
-}
-
-type storeFlag struct {
-	Store string `type:"address" env:"RETRYPROOF_STORE" help:"Database for keys and responses, shared by all instances: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file." placeholder:"URL" default:"sqlite:retryproof-proxy.db"`
-}
-
-// RunCommand runs the proxy.
-type RunCommand struct {
-	Upstream string   `help:"Base URL of the service, such as http://127.0.0.1:3000." required:"" placeholder:"URL"`
-	Route    []string `sep:"none" required:"" help:"Method and path to deduplicate, such as 'POST /orders/{id}/pay'. Repeatable. A lost upstream response needs manual resolution unless you append a policy: '=> rerun' if the upstream deduplicates by key, or a lookup with an optional JSONPath, such as '=> GET /orders?key={key} $.orders[0]'." placeholder:"ROUTE"`
-	Listen   string   `help:"Address to listen on, host:port." default:"127.0.0.1:8088"`
-	storeFlag
-	Caller      []string      `sep:"none" help:"Request header, or cookie:NAME, that identifies the caller. Its value must not change between retries." default:"Authorization" placeholder:"HEADER"`
-	KeyHeader   string        `help:"Header that carries the derived key to the upstream." default:"Idempotency-Key" placeholder:"HEADER"`
-	Optional    bool          `help:"Forward requests without a key, with no deduplication."`
-	Deadline    time.Duration `help:"Time within which the upstream finishes any request, even if its response is lost. All durations accept ms, s, m, h or d." default:"30s"`
-	Margin      time.Duration `help:"Maximum clock skew between instances. An expired lease is taken over only after this extra delay." default:"1s"`
-	ResponseTTL time.Duration `name:"response-ttl" help:"How long responses are stored for replay." default:"30d"`
-}
-
-// Run serves until ctx is cancelled, then drains.
-func (c *RunCommand) Run(ctx context.Context, out cli.Output) (err error) {
-	if _, err := cli.WebURL("upstream", c.Upstream); err != nil {
-		return err
-	}
-	log := slog.New(slog.NewTextHandler(out.Stderr, nil))
-
-	db, err := open.Store(ctx, c.Store, retryproof.Tables(), open.MigrateSchema)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = db.Close() }()
-	if db.Kind == "memory" {
-		log.Warn("--store memory loses its keys on exit; later retries are executed again")
-	}
-
-	proxy, err := c.New(db.DB, log)
-	if err != nil {
-		return cli.Misuse(cli.InFlags(err))
-	}
-	listener, err := cli.Listen("listen", c.Listen)
-	if err != nil {
-		return err
-	}
-
-	stop := cli.Background(ctx, proxy.client.Run)
-	defer func() { err = errors.Join(err, stop()) }()
-
-	// There is no read or write timeout, because uploads and streams pass through.
-	server := &http.Server{
-		Handler:           proxy,
-		ReadHeaderTimeout: 10 * time.Second,
-		IdleTimeout:       2 * time.Minute,
-		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelWarn),
-	}
-	drained := make(chan error, 1)
-	context.AfterFunc(ctx, func() {
-		drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.Deadline)
-		defer cancel()
-		drained <- server.Shutdown(drain)
-	})
-
-	fmt.Fprintf(out.Stdout, "retryproof proxy is ready: http://%s → %s\n", listener.Addr(), c.Upstream)
-	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-		return err
-	}
-
-	return <-drained
-}
-
 // Proxy is an http.Handler that forwards every request and deduplicates the configured routes.
 type Proxy struct {
-	*forwarder
-	client *retryproof.Client[*store.Tx]
+	config  *Config
+	log     *slog.Logger
+	metrics *server.Metrics
+	client  *retryproof.Client[*store.Tx]
+	state   state
+
+	transport *http.Transport
+	singleUse *http.Transport // opens a connection for each request
+	plain     *httputil.ReverseProxy
+	protected http.Handler
+	identify  identifier
+	grants    grants
+
+	warnings sync.Map // a *rate.Limiter for each message
+
+	mu         sync.Mutex // orders spawn and Close
+	lifetime   context.Context
+	stop       context.CancelFunc
+	background sync.WaitGroup
 }
 
-// These names are part of every stored key and must not change. All routes share one operation, so
-// that editing a route's pattern or policy does not discard its keys.
+// operationName is part of every stored key and must not change. All routes share one operation, so
+// that editing a route does not discard its keys.
+const operationName = "forward"
+
 const (
-	serviceName   = "proxy"
-	operationName = "forward"
+	metricUnmatchedKeys = "retryproof_proxy_unmatched_keys_total"
+	metricLookupChecks  = "retryproof_proxy_lookup_checks_total"
+	metricRecoveries    = "retryproof_proxy_recoveries_total"
+	metricUnauthorized  = "retryproof_unauthorized_total"
 )
 
-// alwaysRetry passes every retry of an unknown outcome to the forwarder, which applies the policy.
-const alwaysRetry = 100 * 365 * 24 * time.Hour
-
-// New returns a proxy that stores its keys in db.
-func (c *RunCommand) New(db store.DB, log *slog.Logger) (*Proxy, error) {
-	f, err := c.newForwarder(log)
-	if err != nil {
-		return nil, err
-	}
-
-	client, err := retryproof.New(store.Portable(db), retryproof.Config{
-		Service:   serviceName,
-		Retention: c.ResponseTTL,
-		Timeout:   c.Deadline,
-		ClockSkew: c.Margin,
-		Logger:    log,
-	})
-	if err != nil {
-		return nil, err
-	}
-
-	var opts []idempotency.HandlerOption
-	if c.Optional {
-		opts = append(opts, idempotency.OptionalKey())
-	}
-	keys := idempotency.New(client, idempotency.Config{Caller: f.caller})
-	external := idempotency.External{RetryFor: alwaysRetry, TrustRejections: true}
-	middleware, err := keys.Middleware(operationName, external, opts...)
-	if err != nil {
-		return nil, err
-	}
-
-	for _, text := range c.Route {
-		route, err := parseRoute(text)
-		if err != nil {
-			return nil, err
-		}
-		if err := f.protect(route, middleware); err != nil {
-			return nil, err
-		}
-	}
-
-	return &Proxy{forwarder: f, client: client}, nil
+var metricHelp = map[string]string{
+	metricUnmatchedKeys: "Requests with an idempotency key that matched no route and were not deduplicated.",
+	metricLookupChecks:  "Verifications of a route's lookup, by result.",
+	metricRecoveries:    "Attempts with an unknown outcome, by how they ended.",
+	metricUnauthorized:  "Requests rejected because their caller or operator could not be identified.",
 }
 
-func (c *RunCommand) newForwarder(log *slog.Logger) (*forwarder, error) {
-	upstream, err := url.Parse(c.Upstream)
-	if err != nil {
+// New returns a proxy that stores its keys in db. Call [Proxy.Close] when it has served its last
+// request.
+func New(config *Config, db store.DB, log *slog.Logger) (_ *Proxy, err error) {
+	p := &Proxy{
+		config:  config,
+		log:     log,
+		metrics: server.NewMetrics(metricHelp),
+		state:   state{db: db, service: config.service()},
+	}
+
+	if p.transport, err = config.newTransport(); err != nil {
+		return nil, err
+	}
+	p.singleUse = p.transport.Clone()
+	p.singleUse.DisableKeepAlives = true
+	p.singleUse.ResponseHeaderTimeout = 0 // the lease limits it
+
+	p.plain = &httputil.ReverseProxy{
+		Rewrite:        p.rewrite,
+		Transport:      p.transport,
+		BufferPool:     new(bufferPool),
+		ModifyResponse: p.observe,
+		ErrorHandler:   p.handleError,
+		ErrorLog:       slog.NewLogLogger(log.Handler(), slog.LevelWarn),
+	}
+	if err := p.protect(); err != nil {
 		return nil, err
 	}
 
-	transport := http.DefaultTransport.(*http.Transport).Clone()
-	transport.Proxy = nil
-	transport.DisableCompression = true
-	transport.MaxIdleConns = 0
-	transport.MaxIdleConnsPerHost = 256
-
-	f := &forwarder{
-		upstream:  upstream,
-		transport: transport,
-		keyHeader: c.KeyHeader,
-		callers:   c.Caller,
-		log:       log,
-		routes:    map[string]http.Handler{},
-	}
-	f.plain = &httputil.ReverseProxy{
-		Rewrite:        f.rewrite,
-		Transport:      transport,
-		ModifyResponse: classify,
-		ErrorHandler:   f.handleError,
-		ErrorLog:       slog.NewLogLogger(log.Handler(), slog.LevelWarn),
+	p.lifetime, p.stop = context.WithCancel(context.Background())
+	if p.identify, err = p.newIdentifier(p.lifetime); err != nil {
+		p.Close()
+		return nil, err
 	}
 
-	return f, nil
+	// increase() misses a series that first appears at 1.
+	p.metrics.Add(metricUnmatchedKeys, 0)
+	for _, r := range config.routes {
+		if r.lookup != nil {
+			p.metrics.Add(metricLookupChecks, 0, "route", r.text, "result", "failed")
+			p.metrics.Add(metricLookupChecks, 0, "route", r.text, "result", "error")
+		}
+	}
+	return p, nil
+}
+
+// protect builds the idempotency middleware.
+func (p *Proxy) protect() (err error) {
+	c := p.config
+	p.client, err = retryproof.New(store.Portable(p.state.db), retryproof.Config{
+		Service:   c.service(),
+		Retention: c.Retention,
+		Timeout:   c.lease(),
+		ClockSkew: c.ClockSkew,
+		Logger:    p.log,
+	})
+	if err != nil {
+		return err
+	}
+
+	keys := idempotency.New(p.client, idempotency.Config{
+		Caller:      func(r *http.Request) (string, error) { return exchangeOf(r).caller, nil },
+		MaxBody:     int64(c.Limits.RequestBytes),
+		MaxResponse: c.Limits.ResponseBytes,
+		MaxWait:     maxWait,
+	})
+
+	// Every retry of an unknown outcome reaches serveAttempt, which applies the route's policy.
+	external := idempotency.External{
+		RetryFor:        c.Retention,
+		Lookup:          p.recoverInBackground,
+		TrustRejections: true,
+	}
+	endpoint := func(r *http.Request) string { return exchangeOf(r).endpoint() }
+	middleware, err := keys.Middleware(operationName, external, idempotency.WithEndpoint(endpoint))
+	if err != nil {
+		return err
+	}
+
+	p.protected = middleware.Handler(http.HandlerFunc(serveAttempt))
+	return server.Instrument(p.metrics, p.client)
+}
+
+// ServeHTTP implements http.Handler. It sets r.Pattern to the matching route.
+func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header()["Content-Type"] = nil // net/http must not add one that the upstream did not send
+
+	if isSafe(r.Method) {
+		p.serveSafe(w, r)
+		return
+	}
+
+	m, matched := findRoute(p.config.routes, r.Method, rawPath(r))
+	hasKey := r.Header[idempotency.HeaderKey] != nil
+	if matched {
+		r.Pattern = m.text
+	}
+
+	switch {
+	case matched && (hasKey || !m.optionalKey):
+		(&exchange{ResponseWriter: w, match: m, proxy: p, request: r}).serve()
+		return
+	case hasKey:
+		p.count(metricUnmatchedKeys)
+		p.warn("request has an idempotency key but matches no route; it is not deduplicated",
+			"method", r.Method, "path", r.URL.Path[:min(len(r.URL.Path), 256)])
+	}
+	p.plain.ServeHTTP(w, r)
+}
+
+func (p *Proxy) serveSafe(w http.ResponseWriter, r *http.Request) {
+	if r.Method == http.MethodOptions {
+		if m, ok := findRoute(p.config.routes, r.Header.Get(requestMethod), rawPath(r)); ok {
+			p.servePreflight(w, r, m.route)
+			return
+		}
+	}
+	p.plain.ServeHTTP(w, r)
+}
+
+// observe notes the CORS decision in a response that passes through.
+func (p *Proxy) observe(resp *http.Response) error {
+	if resp.Header[allowOrigin] != nil {
+		p.grants.learn(keyOf(resp.Request, nil), resp.Header)
+	}
+	return nil
+}
+
+// handleError responds to a request that passes through, when the upstream did not.
+func (p *Proxy) handleError(w http.ResponseWriter, r *http.Request, err error) {
+	if r.Context().Err() == nil {
+		p.warn("upstream request failed", "method", r.Method, "error", err)
+	}
+	if isCrossOrigin(r) {
+		p.grants.get(keyOf(r, nil)).apply(w.Header())
+	}
+
+	// There is no Retry-After, because the request has no key and may have taken effect.
+	problem := idempotency.ProblemOf(&retryproof.Error{Message: "the upstream did not respond"})
+	problem.Status, problem.RetryAfter = http.StatusBadGateway, 0
+	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) {
+		problem.Status = http.StatusGatewayTimeout
+	}
+	problem.Write(w)
+}
+
+func (p *Proxy) count(metric string, labels ...string) { p.metrics.Add(metric, 1, labels...) }
+
+// warn logs a problem that clients can cause at any rate. After a burst, each message is logged once
+// per second.
+func (p *Proxy) warn(message string, args ...any) {
+	limiter, _ := p.warnings.LoadOrStore(message, rate.NewLimiter(rate.Every(time.Second), 50))
+	if limiter.(*rate.Limiter).Allow() {
+		p.log.Warn(message, args...)
+	}
+}
+
+// spawn runs f in the background until Close.
+func (p *Proxy) spawn(f func(context.Context)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if p.lifetime.Err() == nil {
+		p.background.Go(func() { f(p.lifetime) })
+	}
+}
+
+// Close stops the verification of lookups and the refresh of the key set.
+func (p *Proxy) Close() {
+	p.mu.Lock()
+	p.stop()
+	p.mu.Unlock()
+
+	p.background.Wait()
+	p.transport.CloseIdleConnections()
 }

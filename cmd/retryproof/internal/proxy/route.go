@@ -1,139 +1,202 @@
 package proxy
 
 import (
-	"bytes"
-	"encoding/json"
+	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
+	"path"
+	"regexp"
+	"slices"
 	"strings"
-
-	"github.com/theory/jsonpath"
 )
 
-// route is a parsed --route flag.
+// route is a protected method and path.
 type route struct {
-	pattern string
-	rerun   bool
-	lookup  *lookup
+	pattern
+	anonymous   bool
+	optionalKey bool
+	rerun       bool
+	lookup      *lookup // nil if the route has none
+	rules       []rule
 }
 
-// lookup is the upstream query that finds the outcome of a request whose response was lost.
-type lookup struct {
-	target string // path and query containing {key}
-	find   *jsonpath.Path
+func (c *Config) addRoute(at string, s routeSettings) {
+	require := c.source.require
+
+	p, err := parsePattern(s.Match)
+	if c.source.check(at+".match", err); err != nil {
+		return
+	}
+	for _, earlier := range c.routes {
+		require(!earlier.covers(p), at+".match",
+			"%s is never used, because %s comes first and matches the same requests", p.text, earlier.text)
+	}
+
+	require(s.Anonymous || c.callerMethods() > 0, at,
+		"no caller is configured; set caller, or anonymous: true if the route has no users")
+	require(!s.Rerun || s.Lookup == nil, at+".rerun", "cannot be combined with lookup, which reruns when it is safe")
+
+	r := &route{pattern: p, anonymous: s.Anonymous, optionalKey: s.OptionalKey, rerun: s.Rerun}
+	if s.Lookup != nil {
+		r.lookup = c.newLookup(at+".lookup", p, *s.Lookup)
+	}
+	for i, rule := range s.Outcomes {
+		r.rules = append(r.rules, c.newRule(index(at+".outcomes", i), rule))
+	}
+	c.routes = append(c.routes, r)
 }
 
-// parseRoute parses a value such as "POST /orders => GET /orders?key={key} $.orders[0]".
-func parseRoute(text string) (route, error) {
-	pattern, policy, _ := strings.Cut(text, "=>")
-	r := route{pattern: strings.TrimSpace(pattern)}
-	if method, path, ok := strings.Cut(r.pattern, " "); !ok || method != strings.ToUpper(method) ||
-		!strings.HasPrefix(path, "/") {
-		return r, fmt.Errorf("--route %q: expected a method and a path, such as 'POST /orders'", text)
-	}
-
-	switch method, _, _ := strings.Cut(r.pattern, " "); method {
-	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
-		return r, fmt.Errorf("--route %q: %s is a safe method and is never deduplicated", text, method)
-	}
-
-	switch policy = strings.TrimSpace(policy); {
-	case policy == "":
-		return r, nil
-	case policy == "rerun":
-		r.rerun = true
-		return r, nil
-	}
-
-	target, find, _ := strings.Cut(strings.TrimPrefix(policy, "GET "), " ")
-	r.lookup = &lookup{target: target}
-	if !strings.HasPrefix(policy, "GET /") || !strings.Contains(target, "{key}") {
-		return r, fmt.Errorf("--route %q: after => expected rerun or a lookup with {key}, such as 'GET /orders?key={key}'",
-			text)
-	}
-	if find = strings.TrimSpace(find); find != "" {
-		var err error
-		if r.lookup.find, err = jsonpath.Parse(find); err != nil {
-			return r, fmt.Errorf("--route %q: %w", text, err)
-		}
-	}
-
-	return r, nil
+// pattern is a parsed "POST /orders/{id}/pay".
+//
+// It is more lenient than http.ServeMux, because a spelling that the upstream accepts must not
+// bypass the proxy. Express, for one, ignores case and a trailing slash.
+type pattern struct {
+	text, method string
+	segments     []segment
 }
 
-// maxLookupBody is the number of bytes read from a lookup response.
-const maxLookupBody = 1 << 20
+// segment is a literal, or a wildcard for one segment or for the rest of the path.
+type segment struct {
+	literal, wildcard string
+	rest              bool
+}
 
-// lookUp queries the upstream for the derived key, using the caller's credentials. It returns nil if
-// there is no such record, and an error if the outcome is still unknown.
-func (f *forwarder) lookUp(first *http.Request, q *lookup, key string) ([]byte, error) {
-	address := strings.TrimSuffix(f.upstream.String(), "/") + strings.ReplaceAll(q.target,
-		"{key}", url.QueryEscape(key))
-	r, err := http.NewRequestWithContext(first.Context(), http.MethodGet, address, nil) //nolint:gosec // the configured upstream, with an escaped key
-	if err != nil {
-		return nil, err
+var (
+	patternSyntax  = regexp.MustCompile(`^([A-Z]+) +(/\S*)$`)
+	wildcardSyntax = regexp.MustCompile(`^\{(\w+)(\.\.\.)?\}$`)
+)
+
+func parsePattern(text string) (pattern, error) {
+	m := patternSyntax.FindStringSubmatch(text)
+	if m == nil {
+		return pattern{}, fmt.Errorf("expected a method and a path, such as POST /orders/{id}/pay, got %q", text)
 	}
+	p := pattern{text: m[1] + " " + m[2], method: m[1]}
 
-	for _, name := range append([]string{"Authorization", "Cookie"}, f.callers...) {
-		if values := first.Header.Values(name); len(values) > 0 {
-			r.Header[http.CanonicalHeaderKey(name)] = values
-		}
-	}
-
-	r.Header.Set("Accept", "application/json")
-	resp, err := f.transport.RoundTrip(r)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = resp.Body.Close() }()
-
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxLookupBody))
 	switch {
-	case err != nil:
-		return nil, err
-	case resp.StatusCode == http.StatusNotFound:
-		return nil, nil
-	case resp.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("lookup %s returned %s", q.target, resp.Status)
+	case isSafe(p.method):
+		return p, fmt.Errorf("%s is a safe method and is never deduplicated", p.method)
+	case !slices.Contains([]string{"POST", "PUT", "PATCH", "DELETE"}, p.method):
+		return p, fmt.Errorf("expected POST, PUT, PATCH or DELETE, got %s", p.method)
 	}
 
-	return q.record(body)
+	parts := splitPath(m[2])
+	for i, part := range parts {
+		w := wildcardSyntax.FindStringSubmatch(part)
+		switch {
+		case w == nil && (strings.ContainsAny(part, "{}<>*?#") || part[0] == ':'):
+			return p, fmt.Errorf("%q is not a literal segment or a wildcard such as {id} or {rest...}", part)
+		case w == nil:
+			p.segments = append(p.segments, segment{literal: part})
+		case w[1] == "key" || p.hasWildcard(w[1]):
+			return p, fmt.Errorf("the name {%s} is already in use; rename the wildcard", w[1])
+		case w[2] != "" && i < len(parts)-1:
+			return p, errors.New(part + " must be the last segment")
+		default:
+			p.segments = append(p.segments, segment{wildcard: w[1], rest: w[2] != ""})
+		}
+	}
+	return p, nil
 }
 
-// record extracts the record from a lookup response. It returns nil for an empty result.
-func (q *lookup) record(body []byte) ([]byte, error) {
-	var value any
-	d := json.NewDecoder(bytes.NewReader(body))
-	d.UseNumber()
-	if err := d.Decode(&value); err != nil {
-		return nil, fmt.Errorf("lookup %s returned invalid JSON: %w", q.target, err)
-	}
-	if q.find != nil {
-		nodes := q.find.Select(value)
-		if len(nodes) == 0 || nodes[0] == nil {
-			return nil, nil
-		}
-		return json.Marshal(nodes[0])
-	}
+func isSafe(method string) bool {
+	return method == http.MethodGet || method == http.MethodHead ||
+		method == http.MethodOptions || method == http.MethodTrace
+}
 
-	switch v := value.(type) {
-	case nil:
-		return nil, nil
-	case []any:
-		if len(v) == 0 {
-			return nil, nil
-		}
+func (p pattern) hasWildcard(name string) bool {
+	return slices.ContainsFunc(p.segments, func(s segment) bool { return s.wildcard == name })
+}
 
-	case map[string]any:
-		for _, member := range v { // order: independent
-			if list, ok := member.([]any); ok && len(list) == 0 {
-				return nil, errors.New(q.target + " returned an object containing an empty list: add the record's JSONPath to --route, such as $.orders[0]")
-			}
-		}
+// covers reports whether p matches every request that other matches.
+func (p pattern) covers(other pattern) bool {
+	if p.method != other.method {
+		return false
 	}
 
-	return json.Marshal(value)
+	for i, s := range p.segments {
+		switch {
+		case s.rest:
+			return true
+		case i == len(other.segments) || other.segments[i].rest:
+			return false
+		case s.wildcard == "" && !strings.EqualFold(s.literal, other.segments[i].literal):
+			return false
+		}
+	}
+	return len(p.segments) == len(other.segments)
+}
+
+// rawPath returns the path as the client sent it. URL.EscapedPath alone may decode %2F.
+func rawPath(r *http.Request) string { return cmp.Or(r.URL.RawPath, r.URL.EscapedPath()) }
+
+// splitPath returns the decoded segments of an escaped path, without empty and dot segments.
+func splitPath(escaped string) []string {
+	parts := strings.FieldsFunc(path.Clean("/"+escaped), func(r rune) bool { return r == '/' })
+	for i, part := range parts {
+		if decoded, err := url.PathUnescape(part); err == nil {
+			parts[i] = decoded
+		}
+	}
+	return parts
+}
+
+// match is a route with the values of its wildcards.
+type match struct {
+	*route
+	path   string              // the same for all spellings of the request's path
+	values map[string][]string // decoded segments by wildcard
+}
+
+// findRoute returns the first route that matches. Some upstreams treat "post" as POST.
+func findRoute(routes []*route, method, escapedPath string) (match, bool) {
+	parts := splitPath(escapedPath)
+	for _, r := range routes {
+		if !strings.EqualFold(r.method, method) {
+			continue
+		}
+		if m, ok := r.bind(parts); ok {
+			return m, true
+		}
+	}
+	return match{}, false
+}
+
+func (r *route) bind(parts []string) (match, bool) {
+	var canonical []string
+	values := map[string][]string{}
+
+	for _, s := range r.segments {
+		switch {
+		case s.rest:
+			values[s.wildcard], canonical = parts, append(canonical, parts...)
+			parts = nil
+		case len(parts) == 0:
+			return match{}, false
+		case s.wildcard != "":
+			values[s.wildcard], canonical = parts[:1], append(canonical, parts[0])
+			parts = parts[1:]
+		case strings.EqualFold(s.literal, parts[0]):
+			canonical = append(canonical, strings.ToLower(s.literal))
+			parts = parts[1:]
+		default:
+			return match{}, false
+		}
+	}
+	if len(parts) > 0 {
+		return match{}, false
+	}
+
+	return match{route: r, path: "/" + joinPath(canonical), values: values}, true
+}
+
+// joinPath reverses splitPath.
+func joinPath(parts []string) string {
+	escaped := make([]string, len(parts))
+	for i, part := range parts {
+		escaped[i] = url.PathEscape(part)
+	}
+	return strings.Join(escaped, "/")
 }

@@ -1,0 +1,275 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/MicahParks/keyfunc/v3"
+	"github.com/golang-jwt/jwt/v5"
+	"github.com/theory/jsonpath"
+	"golang.org/x/time/rate"
+
+	"github.com/retryproof/retryproof"
+)
+
+// An identifier returns the caller of a request, or "" if the request has no credentials. Invalid
+// credentials are an error: as an anonymous caller, a retry with an expired token would run again.
+type identifier func(*http.Request) (string, error)
+
+// Callers have a prefix for their kind, so that no user ID can equal another kind of caller.
+const (
+	userPrefix      = "user:"
+	secretPrefix    = "secret:"
+	anonymousCaller = "anonymous"
+)
+
+func unauthorized(message string, cause error) error {
+	return retryproof.Reject(retryproof.CodeUnauthorized, message, cause)
+}
+
+// cannotIdentify reports an outage. A 401 would make clients discard valid credentials.
+func cannotIdentify(cause error) error {
+	return retryproof.Reject(retryproof.CodeUnavailable, "the caller cannot be verified now; the request was not sent", cause)
+}
+
+func (p *Proxy) newIdentifier(ctx context.Context) (identifier, error) {
+	switch s := p.config.Caller; {
+	case s.JWT != nil:
+		return p.byJWT(ctx, *s.JWT)
+	case s.ForwardAuth != nil:
+		return p.byForwardAuth(*s.ForwardAuth), nil
+	case s.Cookie != "":
+		return p.byCookie, nil
+	case s.Header != "":
+		return p.byHeader, nil
+	case s.APIKey != "":
+		return p.byAPIKey, nil
+	}
+	return func(*http.Request) (string, error) { return "", nil }, nil
+}
+
+func (p *Proxy) byHeader(r *http.Request) (string, error) {
+	values := r.Header.Values(p.config.Caller.Header)
+	switch _, trusted := p.peer(r); {
+	case len(values) == 0 || len(values) == 1 && values[0] == "":
+		return "", nil
+	case !trusted:
+		return "", unauthorized("the caller's header did not come from a trusted proxy", nil)
+	case len(values) > 1:
+		return "", unauthorized("the request names more than one caller", nil)
+	}
+	return userPrefix + values[0], nil
+}
+
+func (p *Proxy) byCookie(r *http.Request) (string, error) {
+	return p.digest(cookieValues(r, p.config.Caller.Cookie)), nil
+}
+
+// cookieValues returns every value of a cookie, because frameworks disagree on which one counts.
+// Request.CookiesNamed would skip values that other parsers accept, such as JSON.
+func cookieValues(r *http.Request, name string) (values []string) {
+	for _, line := range r.Header.Values("Cookie") {
+		for pair := range strings.SplitSeq(line, ";") {
+			if n, value, _ := strings.Cut(pair, "="); strings.TrimSpace(n) == name {
+				values = append(values, strings.TrimSpace(value))
+			}
+		}
+	}
+	return values
+}
+
+var looksLikeJWT = regexp.MustCompile(`(^| )eyJ[\w-]+\.eyJ[\w-]+\.`)
+
+func (p *Proxy) byAPIKey(r *http.Request) (string, error) {
+	values := r.Header.Values(p.config.Caller.APIKey)
+	if len(values) > 0 && looksLikeJWT.MatchString(values[0]) {
+		p.warn("rejected a JWT as an API key, because a retry with a refreshed token would run again; use caller.jwt")
+		return "", unauthorized("expected an API key, not a JWT", nil)
+	}
+	return p.digest(values), nil
+}
+
+// digest turns an unverified credential into a caller. The salt keeps the stored value from being
+// looked up in a precomputed table, or matched with that of another installation or upstream.
+func (p *Proxy) digest(values []string) string {
+	if strings.Join(values, "") == "" {
+		return ""
+	}
+
+	mac := hmac.New(sha256.New, fmt.Appendf(nil, "%s %s", p.state.db.ID(), p.config.service()))
+	fmt.Fprintf(mac, "%q", values)
+	return fmt.Sprintf("%s%x", secretPrefix, mac.Sum(nil)[:20])
+}
+
+// byForwardAuth sends the request's headers to an endpoint that returns the user's ID.
+func (p *Proxy) byForwardAuth(s forwardAuthSettings) identifier {
+	find := p.config.source.jsonPath("caller.forward_auth.select", s.Select)
+
+	return func(r *http.Request) (string, error) {
+		check, err := p.newSubrequest(r.Context(), r, s.URL)
+		if err != nil {
+			return "", cannotIdentify(err)
+		}
+		check.Header.Set("X-Forwarded-Method", r.Method)
+		check.Header.Set("X-Forwarded-Uri", r.URL.RequestURI())
+		check.Header.Set("X-Forwarded-Host", cmp.Or(check.Header.Get("X-Forwarded-Host"), r.Host))
+		check.Header.Del(s.Header) // some services echo request headers
+
+		status, header, body, err := p.fetch(check)
+		denied := status == http.StatusUnauthorized || status == http.StatusForbidden ||
+			status == http.StatusFound || status == http.StatusSeeOther || status == http.StatusTemporaryRedirect
+
+		id := header.Get(s.Header)
+		switch {
+		case err != nil:
+			return "", cannotIdentify(err)
+		case denied:
+			id = ""
+		case status/100 != 2:
+			return "", cannotIdentify(fmt.Errorf("caller.forward_auth.url returned %d", status))
+		case find != nil:
+			if id, err = selectID(find, body); err != nil {
+				return "", cannotIdentify(fmt.Errorf("caller.forward_auth.url returned invalid JSON: %w", err))
+			}
+		}
+
+		switch {
+		case id != "":
+			return userPrefix + id, nil
+		case r.Header.Get("Authorization") != "":
+			return "", unauthorized("the credentials were rejected", nil)
+		}
+		return "", nil
+	}
+}
+
+func selectID(find *jsonpath.Path, body []byte) (string, error) {
+	value, err := decodeJSON(body)
+	if nodes := find.Select(value); err == nil && len(nodes) == 1 {
+		return idOf(nodes[0]), nil
+	}
+	return "", err
+}
+
+// idOf returns a JSON string or number as text, and "" for any other value.
+func idOf(value any) string {
+	switch v := value.(type) {
+	case string:
+		return v
+	case json.Number:
+		return v.String()
+	}
+	return ""
+}
+
+// byJWT verifies a token and identifies the caller by its claims, which survive a refresh.
+func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
+	methods := []string{"HS256", "HS384", "HS512"}
+	key := func(*jwt.Token) (any, error) { return []byte(s.Secret), nil }
+
+	if s.JWKSURL != "" {
+		methods = []string{"RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"}
+		var err error
+		if key, err = p.newKeySet(ctx, s.JWKSURL); err != nil {
+			return nil, p.config.source.wrap("caller.jwt.jwks_url", err)
+		}
+	}
+
+	options := []jwt.ParserOption{
+		jwt.WithValidMethods(methods),
+		jwt.WithExpirationRequired(),
+		jwt.WithLeeway(p.config.ClockSkew),
+		jwt.WithIssuer(s.Issuer),
+		jwt.WithJSONNumber(),
+	}
+	if s.Audience != "" && s.Audience != "*" {
+		options = append(options, jwt.WithAudience(s.Audience))
+	}
+	parser := jwt.NewParser(options...)
+
+	return func(r *http.Request) (string, error) {
+		tokens := r.Header.Values("Authorization")
+		if s.Cookie != "" {
+			tokens = cookieValues(r, s.Cookie)
+		}
+		if len(tokens) == 0 {
+			return "", nil
+		}
+		if len(tokens) > 1 {
+			return "", unauthorized("the request has more than one token", nil)
+		}
+
+		claims, token := jwt.MapClaims{}, tokens[0][strings.LastIndexByte(tokens[0], ' ')+1:]
+		switch _, err := parser.ParseWithClaims(token, claims, key); {
+		case errors.Is(err, errNoKeySet):
+			return "", cannotIdentify(err)
+		case errors.Is(err, jwt.ErrTokenExpired):
+			return "", unauthorized("the token has expired", err)
+		case err != nil:
+			return "", unauthorized("the token is not valid", err)
+		}
+		return callerOfClaims(claims, s.Claims)
+	}, nil
+}
+
+func callerOfClaims(claims jwt.MapClaims, names []string) (string, error) {
+	if len(names) == 0 {
+		names = []string{"sub"}
+	}
+
+	values := make([]string, len(names))
+	for i, name := range names {
+		if values[i] = idOf(claims[name]); values[i] == "" {
+			return "", unauthorized("the token has no claim "+name, nil)
+		}
+		if len(names) > 1 {
+			values[i] = url.PathEscape(values[i])
+		}
+	}
+	return userPrefix + strings.Join(values, "/"), nil
+}
+
+var errNoKeySet = errors.New("the key set at caller.jwt.jwks_url has not been loaded")
+
+// newKeySet loads a JWK Set (RFC 7517) and refreshes it until ctx ends. It does not fail if the URL
+// is unreachable, because the upstream may be serving it and start later.
+func (p *Proxy) newKeySet(ctx context.Context, address string) (jwt.Keyfunc, error) {
+	client := &http.Client{Transport: http.DefaultTransport}
+	if parseWebURL(address).Host == p.config.upstream.Host {
+		client.Transport = p.transport
+	}
+	logError := func(_ context.Context, err error) { p.warn("cannot load caller.jwt.jwks_url", "error", err) }
+
+	set, err := keyfunc.NewDefaultOverrideCtx(ctx, []string{address}, keyfunc.Override{
+		Client:                  client,
+		HTTPTimeout:             subrequestTimeout,
+		RefreshInterval:         5 * time.Minute,
+		RefreshUnknownKID:       rate.NewLimiter(rate.Every(time.Second), 1),
+		RateLimitWaitMax:        subrequestTimeout,
+		RefreshErrorHandlerFunc: func(string) func(context.Context, error) { return logError },
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	return func(token *jwt.Token) (any, error) {
+		key, err := set.Keyfunc(token)
+		if _, named := token.Header["kid"]; named && err == nil {
+			return key, nil
+		}
+		if loaded, _ := set.Storage().KeyReadAll(ctx); len(loaded) == 0 {
+			return nil, errNoKeySet
+		}
+		return key, err
+	}, nil
+}

@@ -1,0 +1,177 @@
+package proxy
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"encoding/base64"
+	"fmt"
+	"maps"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+)
+
+// wantCallers checks that ann and annAgain are one caller and bob is another, and that a request
+// without credentials or with invalid ones gets nothing.
+func wantCallers(t *testing.T, s *shop, p *running, header, ann, annAgain, bob string, invalid ...string) {
+	t.Helper()
+	as := func(value string) reply { return p.order("k1", "Authorization", "", header, value) }
+
+	first, again, other := as(ann), as(annAgain), as(bob)
+	if first.status != 201 || !again.replayed() || again.body != first.body || other.status != 201 || other.replayed() {
+		t.Errorf("got %v, then %v, and %v for another caller", first, again, other)
+	}
+	for _, value := range append(invalid, "") {
+		if got := as(value); got.status != 401 {
+			t.Errorf("%s %q: got %v, want 401", header, value, got)
+		}
+	}
+	s.wantOrders(t, 2)
+}
+
+func bearer(t *testing.T, method jwt.SigningMethod, key any, kid string, changes jwt.MapClaims) string {
+	t.Helper()
+	claims := jwt.MapClaims{"sub": "ann", "iss": "idp", "aud": "api", "exp": time.Now().Add(time.Hour).Unix(), "jti": rand.Text()}
+	maps.Copy(claims, changes)
+	maps.DeleteFunc(claims, func(_ string, value any) bool { return value == nil })
+
+	token := jwt.NewWithClaims(method, claims)
+	token.Header["kid"] = kid
+	signed, err := token.SignedString(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return "Bearer " + signed
+}
+
+func TestCaller_JWTWithKeySet(t *testing.T) {
+	t.Parallel()
+	public, private, _ := ed25519.GenerateKey(nil)
+	_, forged, _ := ed25519.GenerateKey(nil)
+	signed := func(changes jwt.MapClaims) string { return bearer(t, jwt.SigningMethodEdDSA, private, "1", changes) }
+
+	s := newShop(t)
+	s.on("GET", crash)
+	p := start(t, s.URL, plainRoute+"caller: {jwt: {jwks_url: '"+s.URL+"/jwks', issuer: idp, audience: api}}")
+	p.want(p.order("k1", "Authorization", signed(nil)), 503)
+
+	var kid atomic.Int64
+	kid.Store(1)
+	s.on("GET", func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "%d", "x": %q}]}`,
+			kid.Load(), base64.RawURLEncoding.EncodeToString(public))
+	})
+	wantCallers(t, s, p, "Authorization", signed(nil), signed(nil), signed(jwt.MapClaims{"sub": 7}),
+		signed(jwt.MapClaims{"exp": 1}),
+		signed(jwt.MapClaims{"exp": nil}),
+		signed(jwt.MapClaims{"sub": nil}),
+		signed(jwt.MapClaims{"iss": "other"}),
+		signed(jwt.MapClaims{"aud": "other"}),
+		bearer(t, jwt.SigningMethodEdDSA, forged, "1", nil),
+		bearer(t, jwt.SigningMethodHS256, []byte(public), "1", nil),
+		bearer(t, jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, "1", nil),
+	)
+
+	kid.Store(2)
+	if got := p.order("k1", "Authorization", bearer(t, jwt.SigningMethodEdDSA, private, "2", nil)); !got.replayed() {
+		t.Errorf("after a key rotation: got %v, want a replay", got)
+	}
+}
+
+func TestCaller_JWTWithSecretInCookie(t *testing.T) {
+	t.Parallel()
+	cookie := func(secret, tenant string) string {
+		token := bearer(t, jwt.SigningMethodHS256, []byte(secret), "", jwt.MapClaims{"tenant": tenant})
+		return "token=" + strings.TrimPrefix(token, "Bearer ")
+	}
+
+	s := newShop(t)
+	p := start(t, s.URL, plainRoute+"caller: {jwt: {secret: right, cookie: token, claims: [tenant, sub]}}")
+	wantCallers(t, s, p, "Cookie", cookie("right", "a"), cookie("right", "a"), cookie("right", "b"), cookie("wrong", "a"))
+}
+
+func TestCaller_ForwardAuth(t *testing.T) {
+	t.Parallel()
+	for _, source := range []string{"header: X-User", "select: $.id"} {
+		s := newShop(t)
+		s.on("GET", func(w http.ResponseWriter, r *http.Request) {
+			switch user, _, valid := strings.Cut(r.Header.Get("Cookie"), "=valid"); {
+			case user == "outage":
+				w.WriteHeader(http.StatusBadGateway)
+			case user == "guest":
+				fmt.Fprint(w, `{"id": null}`)
+			case !valid:
+				http.Redirect(w, r, "/login", http.StatusFound)
+			default:
+				w.Header().Set("X-User", user)
+				fmt.Fprintf(w, `{"id": %q}`, user)
+			}
+		})
+
+		p := start(t, s.URL, plainRoute+"caller: {forward_auth: {url: /me, "+source+"}}")
+		wantCallers(t, s, p, "Cookie", "ann=valid1", "ann=valid2", "bob=valid", "ann=expired", "guest")
+		p.want(p.order("k1", "Cookie", "outage"), 503)
+	}
+}
+
+func TestCaller_Cookie(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	p := start(t, s.URL, plainRoute+"caller: {cookie: sid}")
+	wantCallers(t, s, p, "Cookie", `sid={"u":1}; seen=1`, `seen=2; sid={"u":1}`, `sid={"u":2}`, "sid=", "other=1")
+}
+
+func TestCaller_HeaderRequiresTrustedProxy(t *testing.T) {
+	t.Parallel()
+	const config = plainRoute + "caller: {header: X-User}\ntrusted_proxies: "
+	s := newShop(t)
+	wantCallers(t, s, start(t, s.URL, config+"[127.0.0.1]"), "X-User", "ann", "ann", "bob")
+
+	p := start(t, s.URL, config+"[10.0.0.0/8]")
+	p.want(p.order("k1", "X-User", "ann"), 401)
+}
+
+func TestCaller_APIKeyRejectsJWT(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	token := bearer(t, jwt.SigningMethodHS256, []byte("secret"), "", nil)
+	wantCallers(t, s, start(t, s.URL, byAPIKey+plainRoute), "Authorization", "ann", "ann", "bob", token)
+}
+
+func TestCaller_AnonymousRoute(t *testing.T) {
+	t.Parallel()
+	const key = "0123456789abcdef"
+	s := newShop(t)
+	p := start(t, s.URL, "caller: {jwt: {secret: right}}\nroutes: [{match: POST /orders, anonymous: true}]")
+	as := func(changes jwt.MapClaims) string {
+		return bearer(t, jwt.SigningMethodHS256, []byte("right"), "", changes)
+	}
+
+	p.want(p.order(key, "Authorization", as(jwt.MapClaims{"sub": "anonymous"})), 201)
+	p.want(p.order(key, "Authorization", as(jwt.MapClaims{"exp": 1})), 401)
+	p.want(p.order("short", "Authorization", ""), 400)
+	for range 2 {
+		p.want(p.order(key, "Authorization", ""), 201)
+	}
+	s.wantOrders(t, 2)
+}
+
+func TestKeySpace_FollowsNameAndOptionallyHost(t *testing.T) {
+	t.Parallel()
+	s, moved, config := newShop(t), newShop(t), byAPIKey+plainRoute+sharedStore(t)
+	one := start(t, s.URL+", name: one", config)
+	two := start(t, s.URL+", name: two, keys_per_host: true", config)
+	sameName := start(t, moved.URL+", name: one", config)
+
+	for _, p := range []*running{one, two, sameName} {
+		for _, host := range []string{"a.example", "b.example", "B.example:443"} {
+			p.want(p.retry("k1", "Host", host), 201)
+		}
+	}
+	s.wantOrders(t, 3)
+	moved.wantOrders(t, 0)
+}

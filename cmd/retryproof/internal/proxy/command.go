@@ -1,0 +1,270 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
+)
+
+// Command runs the proxy.
+type Command struct {
+	Config string `help:"YAML configuration file; see docs/reference/proxy.md." placeholder:"FILE"`
+	Check  bool   `help:"Validate the configuration and exit, without opening the store or a port."`
+	Listen string `help:"Address to listen on. Overrides the file. Default: 127.0.0.1:8088." placeholder:"HOST:PORT"`
+	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database for keys and responses, shared by all instances: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Overrides the file. Default without --config: sqlite:retryproof-proxy.db." placeholder:"URL"`
+
+	Upstream  string   `group:"To try it without --config" help:"URL of the service, such as http://127.0.0.1:3000." placeholder:"URL"`
+	Route     []string `group:"To try it without --config" sep:"none" help:"Method and path to deduplicate, such as 'POST /orders/{id}/pay'. Repeatable." placeholder:"ROUTE"`
+	Caller    string   `group:"To try it without --config" help:"What identifies a caller: cookie:NAME, api-key:HEADER, or header:NAME from a gateway on this host." placeholder:"KIND:NAME"`
+	Anonymous bool     `group:"To try it without --config" help:"Accept requests without a caller."`
+}
+
+// Run serves until ctx is cancelled, then drains.
+func (c *Command) Run(ctx context.Context, out cli.Output) error {
+	config, err := c.load()
+	if err != nil {
+		return err
+	}
+
+	log := config.newLogger(out.Stderr)
+	front, err := config.NewServer(log)
+	if err != nil {
+		return err
+	}
+	operators, err := server.LoadTokens(server.TokenFile{
+		Setting: config.source.locate("admin.operators_file"),
+		Path:    config.Admin.OperatorsFile,
+		Role:    server.Operator,
+		Names:   "name",
+	})
+	if err != nil {
+		return err
+	}
+	if _, err := config.newTransport(); err != nil {
+		return err
+	}
+
+	if c.Check {
+		_, err := fmt.Fprintln(out.Stdout, "the configuration is valid")
+		return err
+	}
+
+	s := &service{config: config, log: log, front: front, operators: operators}
+	return server.LimitShutdown(ctx, func() error { return s.run(ctx, out) })
+}
+
+// load returns the configuration from the file or the flags.
+func (c *Command) load() (config *Config, err error) {
+	switch {
+	case c.Config == "":
+		config, err = c.fromFlags()
+	case c.Upstream != "" || len(c.Route) > 0 || c.Caller != "" || c.Anonymous:
+		err = cli.Misusef("--config cannot be combined with --upstream, --route, --caller or --anonymous")
+	default:
+		text, readErr := os.ReadFile(c.Config)
+		if readErr != nil {
+			return nil, cli.Misusef("--config: %w", readErr)
+		}
+		config, err = ParseConfig(c.Config, text)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	s := config.source
+	if c.Listen != "" {
+		config.Listen, s.places["listen"] = c.Listen, "--listen"
+		s.check("listen", server.CheckAddress(c.Listen))
+	}
+	if c.Store != "" {
+		config.Store, s.places["store"] = c.Store, "--store"
+	}
+	s.require(storeSyntax.MatchString(config.Store), "store",
+		"expected postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory")
+	return config, s.err
+}
+
+var (
+	storeSyntax   = regexp.MustCompile(`^((postgres(ql)?|mysql|dynamodb)://|sqlite:.|memory$)`)
+	notInServices = regexp.MustCompile(`[^A-Za-z0-9._-]`)
+)
+
+func (c *Command) fromFlags() (*Config, error) {
+	if c.Upstream == "" || len(c.Route) == 0 {
+		return nil, cli.Misusef("proxy requires --config FILE, or --upstream and --route")
+	}
+	if c.Caller == "" && !c.Anonymous {
+		return nil, cli.Misusef("--caller is required, such as cookie:sessionid; if the routes have no users, set --anonymous")
+	}
+
+	config := &Config{settings: defaultSettings(), source: newSource("proxy")}
+	config.source.places = map[string]string{"upstream": "--upstream", "caller": "--caller", "trusted_proxies": "--caller"}
+	config.Store = "sqlite:retryproof-proxy.db"
+	config.Upstream.URL = c.Upstream
+	if u := parseWebURL(c.Upstream); u != nil {
+		config.Upstream.Name = notInServices.ReplaceAllString(u.Host[max(len(u.Host)-58, 0):], "-")
+	}
+
+	kinds := map[string]*string{
+		"cookie":  &config.Caller.Cookie,
+		"header":  &config.Caller.Header,
+		"api-key": &config.Caller.APIKey,
+	}
+	if kind, name, _ := strings.Cut(c.Caller, ":"); kinds[kind] != nil && name != "" {
+		*kinds[kind] = name
+	} else if c.Caller != "" {
+		return nil, cli.Misusef("--caller %q: expected cookie:NAME, api-key:HEADER or header:NAME; "+
+			"for JWTs and forward auth, use --config", c.Caller)
+	}
+
+	for i, text := range c.Route {
+		config.Routes = append(config.Routes, routeSettings{Match: text, Anonymous: c.Anonymous})
+		config.source.places[index("routes", i)] = fmt.Sprintf("--route %q", text)
+	}
+
+	config.validate()
+	return config, config.source.err
+}
+
+func (c *Config) newLogger(w io.Writer) *slog.Logger {
+	var level slog.Level
+	_ = level.UnmarshalText([]byte(c.Log.Level)) // already validated
+
+	options := &slog.HandlerOptions{Level: level}
+	if c.Log.Format == "json" {
+		return slog.New(slog.NewJSONHandler(w, options))
+	}
+	return slog.New(slog.NewTextHandler(w, options))
+}
+
+// NewServer returns the server for [Proxy.Handler].
+func (c *Config) NewServer(log *slog.Logger) (*server.Server, error) {
+	front, err := server.New(server.Config{
+		CertFile:       c.TLS.CertFile,
+		KeyFile:        c.TLS.KeyFile,
+		MaxConnections: c.Limits.Connections,
+		AccessLog:      c.Log.Access,
+		StallTimeout:   c.Limits.ClientStall,
+		Log:            log,
+	})
+	if err != nil {
+		return nil, c.source.wrap("tls", err)
+	}
+	return front, nil
+}
+
+// Handler returns p with request metrics.
+func (p *Proxy) Handler() http.Handler { return p.metrics.Measure(p) }
+
+// service holds the components of one proxy process.
+type service struct {
+	config    *Config
+	log       *slog.Logger
+	front     *server.Server
+	operators *server.Tokens
+}
+
+func (s *service) run(ctx context.Context, out cli.Output) (err error) {
+	c := s.config
+	db, err := open.Store(ctx, c.Store, slices.Concat(retryproof.Tables(), Tables()), open.MigrateSchema)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = db.Close() }()
+	if db.Kind == "memory" {
+		s.log.Warn("the memory store loses its keys on exit; later retries are executed again")
+	}
+
+	p, err := New(c, db.DB, s.log)
+	if err != nil {
+		return err
+	}
+	defer p.Close()
+
+	listener, err := s.listen("listen", c.Listen)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = listener.Close() }()
+
+	ready := fmt.Sprintf("retryproof proxy is ready: %s → %s", s.front.URL(listener), c.Upstream.URL)
+	if c.Admin.Listen != "" {
+		address, stop, err := s.serveAdmin(p)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = stop() }()
+		ready += "; admin on " + address
+	}
+
+	stopTasks := cli.Background(ctx, p.client.Run)
+	defer func() { err = errors.Join(err, stopTasks()) }()
+
+	failed := make(chan error, 1)
+	go func() { failed <- s.front.Serve(listener, p.Handler()) }()
+	fmt.Fprintln(out.Stdout, ready)
+
+	select {
+	case err := <-failed:
+		return err
+	case <-ctx.Done():
+	}
+
+	s.log.Info("stopping: draining requests and background tasks")
+	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(c.lease(), 20*time.Second))
+	defer cancel()
+	if s.front.Shutdown(drain) != nil {
+		s.log.Warn("some requests did not finish; protected ones are recovered as after a crash")
+	}
+	return nil
+}
+
+func (s *service) listen(setting, address string) (net.Listener, error) {
+	listener, err := net.Listen("tcp", address)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w (if the port is in use, choose another port)", s.config.source.locate(setting), err)
+	}
+	return listener, nil
+}
+
+// serveAdmin starts the private listener. Every path on the public one belongs to the upstream.
+func (s *service) serveAdmin(p *Proxy) (address string, stop func() error, err error) {
+	ops := admin.New(p.client)
+	console, err := server.Console(ops, s.operators, p.metrics)
+	if err = cmp.Or(err, p.client.AddTask(s.operators.ReloadTask(s.log))); err != nil {
+		return "", nil, err
+	}
+
+	mux := http.NewServeMux()
+	mux.Handle("/admin/", console)
+	mux.Handle("GET /metrics", p.metrics.Handler())
+	mux.Handle("GET /readyz", ops.ReadyHandler())
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+
+	listener, err := s.listen("admin.listen", s.config.Admin.Listen)
+	if err != nil {
+		return "", nil, err
+	}
+
+	if host, _, _ := net.SplitHostPort(s.config.Admin.Listen); !cli.Loopback(host) &&
+		s.config.Admin.OperatorsFile != "" && s.config.TLS.CertFile == "" {
+		s.log.Warn("operator tokens cross the network in plain text: set tls, or keep admin.listen on loopback")
+	}
+	return listener.Addr().String(), s.front.ServePrivate(listener, mux), nil
+}

@@ -1,0 +1,307 @@
+package proxy
+
+import (
+	"cmp"
+	"net/netip"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+// Config is a validated configuration. docs/reference/proxy.md describes each setting.
+type Config struct {
+	settings
+
+	source   *source
+	upstream *url.URL
+	trusted  []netip.Prefix
+	routes   []*route
+}
+
+// settings is the structure of the YAML file.
+type settings struct {
+	Listen         string           `yaml:"listen"`
+	Store          string           `yaml:"store"`
+	Upstream       upstreamSettings `yaml:"upstream"`
+	TrustedProxies []string         `yaml:"trusted_proxies"`
+	Caller         callerSettings   `yaml:"caller"`
+	Routes         []routeSettings  `yaml:"routes"`
+	Retention      time.Duration    `yaml:"retention"`
+	ClockSkew      time.Duration    `yaml:"clock_skew"`
+
+	Duplicates struct {
+		Wait   time.Duration `yaml:"wait"`
+		Status int           `yaml:"status"`
+	} `yaml:"duplicates"`
+
+	TLS struct {
+		CertFile string `yaml:"cert_file"`
+		KeyFile  string `yaml:"key_file"`
+	} `yaml:"tls"`
+
+	Admin struct {
+		Listen        string `yaml:"listen"`
+		OperatorsFile string `yaml:"operators_file"`
+	} `yaml:"admin"`
+
+	Log struct {
+		Level  string `yaml:"level"`
+		Format string `yaml:"format"`
+		Access bool   `yaml:"access"`
+	} `yaml:"log"`
+
+	Limits struct {
+		Connections   int           `yaml:"connections"`
+		RequestBytes  int           `yaml:"request_bytes"`
+		ResponseBytes int           `yaml:"response_bytes"`
+		ClientStall   time.Duration `yaml:"client_stall"`
+		PassThrough   time.Duration `yaml:"pass_through"`
+	} `yaml:"limits"`
+}
+
+type upstreamSettings struct {
+	Name        string        `yaml:"name"`
+	URL         string        `yaml:"url"`
+	Deadline    time.Duration `yaml:"deadline"`
+	Host        string        `yaml:"host"`
+	CAFile      string        `yaml:"ca_file"`
+	KeyHeader   string        `yaml:"key_header"`
+	KeysPerHost bool          `yaml:"keys_per_host"`
+}
+
+type callerSettings struct {
+	JWT         *jwtSettings         `yaml:"jwt"`
+	ForwardAuth *forwardAuthSettings `yaml:"forward_auth"`
+	Cookie      string               `yaml:"cookie"`
+	Header      string               `yaml:"header"`
+	APIKey      string               `yaml:"api_key"`
+}
+
+type jwtSettings struct {
+	JWKSURL  string   `yaml:"jwks_url"`
+	Secret   string   `yaml:"secret"`
+	Issuer   string   `yaml:"issuer"`
+	Audience string   `yaml:"audience"`
+	Claims   []string `yaml:"claims"`
+	Cookie   string   `yaml:"cookie"`
+}
+
+type forwardAuthSettings struct {
+	URL    string `yaml:"url"`
+	Header string `yaml:"header"`
+	Select string `yaml:"select"`
+}
+
+type routeSettings struct {
+	Match       string          `yaml:"match"`
+	Anonymous   bool            `yaml:"anonymous"`
+	OptionalKey bool            `yaml:"optional_key"`
+	Lookup      *lookupSettings `yaml:"lookup"`
+	Rerun       bool            `yaml:"rerun"`
+	Outcomes    []ruleSettings  `yaml:"outcomes"`
+}
+
+type lookupSettings struct {
+	Path    string            `yaml:"path"`
+	Select  string            `yaml:"select"`
+	Status  int               `yaml:"status"`
+	Headers map[string]string `yaml:"headers"`
+}
+
+type ruleSettings struct {
+	Status   int    `yaml:"status"`
+	Location string `yaml:"location"`
+	Select   string `yaml:"select"`
+	Outcome  string `yaml:"outcome"`
+}
+
+func defaultSettings() settings {
+	s := settings{
+		Listen:         "127.0.0.1:8088",
+		Upstream:       upstreamSettings{Deadline: 30 * time.Second, KeyHeader: idempotency.HeaderKey},
+		TrustedProxies: []string{"127.0.0.0/8", "::1"},
+		Retention:      30 * 24 * time.Hour,
+		ClockSkew:      time.Second,
+	}
+
+	s.Duplicates.Wait = 5 * time.Second
+	s.Duplicates.Status = 503
+	s.Log.Level = "info"
+	s.Log.Format = "text"
+	s.Limits.Connections = 2000
+	s.Limits.RequestBytes = 1 << 20
+	s.Limits.ResponseBytes = 1 << 20
+	s.Limits.ClientStall = 15 * time.Second
+	s.Limits.PassThrough = 5 * time.Minute
+	return s
+}
+
+// ParseConfig parses and validates a YAML file. The error is the first problem, in the form
+// "NAME:LINE:COLUMN: setting: problem". It reads the environment, but no files.
+func ParseConfig(name string, text []byte) (*Config, error) {
+	c := &Config{settings: defaultSettings(), source: newSource(name)}
+	c.source.decode(text, &c.settings)
+	if c.source.err == nil {
+		c.validate()
+	}
+	return c, c.source.err
+}
+
+var (
+	serviceName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,58}$`)
+	headerName  = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]+$") // also a cookie name
+	secretName  = regexp.MustCompile(`(?i)^authorization$|cookie|token|api-?key|secret|jwt`)
+)
+
+// validate records the first problem in c.source.
+func (c *Config) validate() {
+	c.validateUpstream()
+	c.validateServer()
+	c.validateLimits()
+	c.validateCaller()
+
+	c.source.require(len(c.Routes) > 0, "routes", "at least one is required, such as `- match: POST /orders`")
+	for i, s := range c.Routes {
+		c.addRoute(index("routes", i), s)
+	}
+}
+
+func (c *Config) validateUpstream() {
+	u, require := c.Upstream, c.source.require
+
+	c.upstream = parseWebURL(u.URL)
+	if c.upstream == nil {
+		require(false, "upstream.url", "expected a URL such as http://127.0.0.1:3000, got %q", cli.Redacted(u.URL))
+		return
+	}
+	require(strings.Trim(c.upstream.Path, "/") == "" && c.upstream.RawQuery == "", "upstream.url",
+		"must have no path or query, because those of each request are forwarded unchanged")
+
+	require(serviceName.MatchString(u.Name), "upstream.name",
+		"expected 1 to 58 letters, digits, '.', '_' or '-'; it names the key space, so it must never change")
+	require(u.Deadline >= 100*time.Millisecond && u.Deadline <= time.Hour, "upstream.deadline", "must be 100ms to 1h")
+	require(headerName.MatchString(u.KeyHeader), "upstream.key_header", "%q is not a header name", u.KeyHeader)
+	require(!strings.ContainsAny(u.Host, "/ \t\r\n"), "upstream.host", "expected a host name, got %q", u.Host)
+	require(u.CAFile == "" || c.upstream.Scheme == "https", "upstream.ca_file", "requires an https URL")
+}
+
+// parseWebURL returns nil unless text is an HTTP or HTTPS URL without credentials.
+func parseWebURL(text string) *url.URL {
+	u, err := url.Parse(text)
+	if err != nil || u.Hostname() == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" {
+		return nil
+	}
+	return u
+}
+
+func (c *Config) validateServer() {
+	require := c.source.require
+
+	c.source.check("listen", server.CheckAddress(c.Listen))
+	c.source.check("admin.listen", server.CheckAddress(cmp.Or(c.Admin.Listen, c.Listen)))
+	require(c.Admin.OperatorsFile == "" || c.Admin.Listen != "", "admin.operators_file", "requires admin.listen")
+	require((c.TLS.CertFile == "") == (c.TLS.KeyFile == ""), "tls", "requires both cert_file and key_file")
+
+	require(slices.Contains([]string{"debug", "info", "warn", "error"}, c.Log.Level), "log.level",
+		"expected debug, info, warn or error")
+	require(c.Log.Format == "text" || c.Log.Format == "json", "log.format", "expected text or json")
+
+	for i, text := range c.TrustedProxies {
+		prefix, err := server.ParseNetwork(text)
+		c.source.check(index("trusted_proxies", i), err)
+		c.trusted = append(c.trusted, prefix)
+	}
+}
+
+func (c *Config) validateLimits() {
+	l, require := c.Limits, c.source.require
+
+	require(c.ClockSkew >= 100*time.Millisecond, "clock_skew", "must be at least 100ms")
+	require(c.Retention >= c.lease()+c.ClockSkew, "retention", "must be at least %v", c.lease()+c.ClockSkew)
+
+	wait, status := c.Duplicates.Wait, c.Duplicates.Status
+	require(wait >= 0 && wait <= maxWait && wait%time.Second == 0, "duplicates.wait",
+		"must be whole seconds, from 0s to %v", maxWait)
+	require(status == 409 || status == 503, "duplicates.status", "must be 409 or 503")
+
+	require(l.Connections >= server.MinConnections, "limits.connections", "must be at least %d", server.MinConnections)
+	require(l.RequestBytes > 0 && l.RequestBytes <= 1<<30, "limits.request_bytes", "must be 1 to %d", 1<<30)
+	require(l.ResponseBytes > 0 && l.ResponseBytes <= 8<<20, "limits.response_bytes", "must be 1 to %d", 8<<20)
+	require(l.ClientStall > 0, "limits.client_stall", "must be positive")
+	require(l.PassThrough > 0, "limits.pass_through", "must be positive")
+}
+
+// maxWait limits how long a request waits for another one with its key.
+const maxWait = 30 * time.Second
+
+// sendWindow is the time within which a request is sent after it was recorded, or not at all. It
+// lets any instance compute when the upstream's deadline for that request ends.
+const sendWindow = 2 * time.Second
+
+// lease is the longest time from recording a request to the end of the upstream's work on it.
+func (c *Config) lease() time.Duration { return sendWindow + c.Upstream.Deadline }
+
+// service is the library's name for the key space.
+func (c *Config) service() string { return "proxy." + c.Upstream.Name }
+
+// callerMethods counts the configured ways to identify a caller.
+func (c *Config) callerMethods() int {
+	s, n := c.Caller, 0
+	for _, set := range []bool{s.JWT != nil, s.ForwardAuth != nil, s.Cookie != "", s.Header != "", s.APIKey != ""} {
+		if set {
+			n++
+		}
+	}
+	return n
+}
+
+func (c *Config) validateCaller() {
+	s, require := c.Caller, c.source.require
+	name := func(path, value string) {
+		require(value == "" || headerName.MatchString(value), path, "%q is not a valid name", value)
+	}
+
+	require(c.callerMethods() <= 1, "caller", "set only one of jwt, forward_auth, cookie, header and api_key")
+	name("caller.cookie", s.Cookie)
+	name("caller.api_key", s.APIKey)
+
+	if s.Header != "" {
+		name("caller.header", s.Header)
+		require(!secretName.MatchString(s.Header), "caller.header",
+			"%s holds a credential, not a user ID; use jwt, forward_auth, cookie or api_key", s.Header)
+		require(c.source.has("trusted_proxies") && len(c.TrustedProxies) > 0, "caller.header",
+			"requires trusted_proxies, the addresses of the gateway that sets %s", s.Header)
+	}
+
+	if j := s.JWT; j != nil {
+		name("caller.jwt.cookie", j.Cookie)
+		require((j.JWKSURL == "") != (j.Secret == ""), "caller.jwt", "set either jwks_url or secret")
+		require(!slices.Contains(j.Claims, ""), "caller.jwt.claims", "contains an empty name")
+		if j.JWKSURL != "" {
+			require(parseWebURL(j.JWKSURL) != nil, "caller.jwt.jwks_url", "expected an http or https URL")
+			require(j.Issuer != "" && j.Audience != "", "caller.jwt",
+				`jwks_url requires issuer and audience; audience "*" accepts any`)
+		}
+	}
+
+	if f := s.ForwardAuth; f != nil {
+		name("caller.forward_auth.header", f.Header)
+		require(isTarget(f.URL) || parseWebURL(f.URL) != nil, "caller.forward_auth.url",
+			"expected a path on the upstream, such as /me, or an http or https URL")
+		require((f.Header == "") != (f.Select == ""), "caller.forward_auth",
+			"set either header or select, to locate the user ID in the response")
+		c.source.jsonPath("caller.forward_auth.select", f.Select)
+	}
+}
+
+// isTarget reports whether text is a path with an optional query.
+func isTarget(text string) bool {
+	_, err := url.ParseRequestURI(text)
+	return err == nil && strings.HasPrefix(text, "/") && !strings.ContainsAny(text, " #")
+}

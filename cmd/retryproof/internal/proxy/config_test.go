@@ -1,0 +1,131 @@
+package proxy
+
+import (
+	"errors"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+)
+
+const validConfig = `upstream:
+  name: shop
+  url: http://127.0.0.1:3000
+caller:
+  cookie: sid
+routes:
+  - match: POST /carts/{id}/pay
+    lookup:
+      path: /carts/{id}/orders?key={key}
+      select: $.orders[0]
+`
+
+func TestParseConfig_ReportsOneLineWithItsPosition(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ old, new, want string }{
+		{validConfig, "", "p.yaml: the file is empty"},
+		{"  url:", "\turl:", "invalid YAML"},
+		{"  name: shop\n", "", "p.yaml:1:1: upstream.name: "},
+		{"name:", "nmae:", "p.yaml:2:3: upstream.nmae: unknown setting; expected one of name, url"},
+		{"shop", "shop\n  name: two", "p.yaml:3:3: upstream.name: is set twice"},
+		{"shop", "${NO_SUCH_VARIABLE}", "p.yaml:2:3: upstream.name: the environment variable NO_SUCH_VARIABLE"},
+		{"shop", "shop\n  deadline: 30", `p.yaml:3:3: upstream.deadline: "30" is not a duration`},
+		{"http://", "http://u:hunter2@", "p.yaml:3:3: upstream.url: "},
+		{":3000", ":3000/api", "p.yaml:3:3: upstream.url: must have no path"},
+		{"caller:\n  cookie: sid\n", "", "p.yaml:5:5: routes[0]: no caller is configured"},
+		{"cookie: sid", "cookie:", "p.yaml:5:3: caller.cookie: has no value"},
+		{"sid", "sid\n  api_key: X-Key", "p.yaml:4:1: caller: set only one"},
+		{"cookie: sid", "header: X-User", "p.yaml:5:3: caller.header: requires trusted_proxies"},
+		{"cookie: sid", "header: Authorization", "p.yaml:5:3: caller.header: Authorization holds a credential"},
+		{"cookie: sid", "jwt: {jwks_url: 'https://idp/keys'}", "p.yaml:5:3: caller.jwt: jwks_url requires issuer"},
+		{"cookie: sid", "forward_auth: {url: /me}", "p.yaml:5:3: caller.forward_auth: set either header or select"},
+		{"POST", "GET", "p.yaml:7:5: routes[0].match: GET is a safe method"},
+		{"POST", "PSOT", "p.yaml:7:5: routes[0].match: expected POST"},
+		{"POST ", "", "p.yaml:7:5: routes[0].match: expected a method and a path"},
+		{"{id}/pay", ":id/pay", `p.yaml:7:5: routes[0].match: ":id" is not a literal segment`},
+		{"{id}/pay", "<int:id>/pay", "p.yaml:7:5: routes[0].match: "},
+		{"{id}/pay", "{id...}/pay", "p.yaml:7:5: routes[0].match: {id...} must be the last"},
+		{"{id}/pay", "{cart}/pay", "p.yaml:9:7: routes[0].lookup.path: {id} is neither {key} nor a wildcard"},
+		{"?key={key}", "", "p.yaml:9:7: routes[0].lookup.path: must contain {key}"},
+		{"path: ", "path: GET ", "p.yaml:9:7: routes[0].lookup.path: expected a path"},
+		{"$.orders[0]", "orders[", "p.yaml:10:7: routes[0].lookup.select: "},
+		{"[0]\n", "[0]\n    rerun: true", "p.yaml:11:5: routes[0].rerun: cannot be combined"},
+		{"[0]\n", "[0]\n    outcomes: [{status: 200}]", "p.yaml:11:16: routes[0].outcomes[0].outcome: expected"},
+		{"[0]\n", "[0]\n  - match: POST /Carts/1/pay/", "p.yaml:11:5: routes[1].match: POST /Carts/1/pay/ is never used"},
+		{"[0]\n", "[0]\ntrusted_proxies: [nginx]", "p.yaml:11:19: trusted_proxies[0]: "},
+		{"[0]\n", "[0]\nretention: 5s", "p.yaml:11:1: retention: must be at least"},
+		{"[0]\n", "[0]\ntls: {cert_file: a}", "p.yaml:11:1: tls: requires both"},
+		{"[0]\n", "[0]\n---\nlisten: x", "p.yaml: the file must have one YAML document"},
+	} {
+		_, err := ParseConfig("p.yaml", []byte(strings.Replace(validConfig, c.old, c.new, 1)))
+		if !errors.As(err, new(cli.MisuseError)) || !strings.Contains(err.Error(), c.want) || matches(`\n|hunter2`, err.Error()) {
+			t.Errorf("%q: got %v, want %s", c.new, err, c.want)
+		}
+	}
+}
+
+// Every complete file in the documentation is valid, and the reference names every setting.
+func TestParseConfig_AgreesWithDocumentation(t *testing.T) {
+	t.Parallel()
+	read := func(path string) string {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+
+	reference := read("../../../../docs/reference/proxy.md")
+	examples := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(read("../../../../docs/guides/proxy.md")+reference, -1)
+	if len(examples) == 0 {
+		t.Error("found no examples")
+	}
+	for _, example := range examples {
+		text := variable.ReplaceAllString(example[1], "value")
+		for name, rest := range map[string]string{
+			"upstream:": "upstream: {name: a, url: 'http://a'}\n",
+			"caller:":   byAPIKey,
+			"routes:":   plainRoute,
+		} {
+			if !matches("(?m)^"+name, text) {
+				text += rest
+			}
+		}
+		if _, err := ParseConfig("example", []byte(text)); err != nil {
+			t.Errorf("%v in:\n%s", err, text)
+		}
+	}
+
+	for _, tag := range regexp.MustCompile(`yaml:"(\w+)"`).FindAllStringSubmatch(read("config.go"), -1) {
+		if !matches("[`.]"+tag[1]+"[`.]", reference) {
+			t.Errorf("the reference does not describe %s", tag[1])
+		}
+	}
+	for name := range metricHelp {
+		if !strings.Contains(reference, name) {
+			t.Errorf("the reference does not describe %s", name)
+		}
+	}
+}
+
+func FuzzParseConfig(f *testing.F) {
+	f.Add(validConfig, "/carts/1/pay")
+	f.Add("routes: &a [*a]", "//%zz/..")
+	f.Fuzz(func(t *testing.T, text, path string) {
+		config, err := ParseConfig("p.yaml", []byte(text))
+		if err != nil {
+			if !strings.HasPrefix(err.Error(), "p.yaml") {
+				t.Errorf("the error has no position: %v", err)
+			}
+			return
+		}
+
+		if m, ok := findRoute(config.routes, "POST", path); ok && m.lookup != nil {
+			if target := m.lookup.target("k", m.values); !strings.HasPrefix(target, "/") {
+				t.Errorf("got the lookup %q", target)
+			}
+		}
+	})
+}

@@ -1,0 +1,125 @@
+package proxy
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+// exchange is one request on a protected route. It is also the writer of its response.
+type exchange struct {
+	http.ResponseWriter
+	match
+	proxy   *Proxy
+	request *http.Request // as the client sent it
+	caller  string
+
+	relayedStatus int  // of the upstream's response to this request, if there was one
+	addedWait     bool // the proxy, not the client, set "Prefer: wait"
+	inProgress    bool // the body is the middleware's "in-progress" problem, which is replaced
+}
+
+type exchangeKey struct{}
+
+func exchangeOf(r *http.Request) *exchange { return r.Context().Value(exchangeKey{}).(*exchange) }
+
+// minAnonymousKey is the shortest key of an anonymous caller. All of them share one key space, so
+// only the key protects a response from other clients.
+const minAnonymousKey = 16
+
+func (x *exchange) serve() {
+	if err := x.authenticate(); err != nil {
+		x.reject(err)
+		return
+	}
+
+	r := x.request.WithContext(context.WithValue(x.request.Context(), exchangeKey{}, x))
+	if wait := x.proxy.config.Duplicates.Wait; wait > 0 && !strings.Contains(r.Header.Get("Prefer"), "wait") {
+		r.Header = r.Header.Clone()
+		r.Header.Add("Prefer", fmt.Sprintf("wait=%d", wait/time.Second))
+		x.addedWait = true
+	}
+	x.proxy.protected.ServeHTTP(x, r)
+}
+
+func (x *exchange) authenticate() (err error) {
+	if x.caller, err = x.proxy.identify(x.request); err != nil || x.caller != "" {
+		return err
+	}
+	if !x.anonymous {
+		return unauthorized("the request has no valid credentials", nil)
+	}
+
+	x.caller = anonymousCaller
+	if key := x.request.Header.Get(idempotency.HeaderKey); key != "" && len(key) < minAnonymousKey {
+		message := fmt.Sprintf("an anonymous caller's key must have at least %d characters; send a UUID", minAnonymousKey)
+		return retryproof.Reject(retryproof.CodeKeyMalformed, message, nil)
+	}
+	return nil
+}
+
+func (x *exchange) reject(err error) {
+	p, problem := x.proxy, idempotency.ProblemOf(err)
+
+	switch problem.Code {
+	case retryproof.CodeUnavailable:
+		p.warn("cannot verify callers", "route", x.text, "error", err)
+	case retryproof.CodeUnauthorized:
+		p.count(metricUnauthorized)
+		p.log.Debug("rejected a caller", "route", x.text, "error", err)
+		if p.config.Caller.JWT != nil {
+			x.Header().Set("WWW-Authenticate", "Bearer")
+		}
+	}
+	problem.Write(x)
+}
+
+// endpoint returns the endpoint in the request's scope.
+func (x *exchange) endpoint() string {
+	host := ""
+	if x.proxy.config.Upstream.KeysPerHost {
+		host = strings.ToLower((&url.URL{Host: x.request.Host}).Hostname())
+	}
+	return x.method + " " + host + x.path
+}
+
+// WriteHeader implements http.ResponseWriter.
+func (x *exchange) WriteHeader(status int) {
+	if status < http.StatusOK {
+		x.ResponseWriter.WriteHeader(status)
+		return
+	}
+
+	h := x.Header()
+	replayed := h.Get(idempotency.HeaderReplayed) != ""
+	relayed := status == x.relayedStatus && !replayed
+	x.proxy.addCORS(h, x.request, x.route, relayed)
+	if x.addedWait && strings.HasPrefix(h.Get("Preference-Applied"), "wait=") {
+		h.Del("Preference-Applied")
+	}
+
+	// Stock clients retry 503. They would take 409 for a failure, and start over with a new key.
+	x.inProgress = status == http.StatusConflict && !relayed && !replayed && h.Get("Retry-After") != ""
+	if !x.inProgress {
+		x.ResponseWriter.WriteHeader(status)
+	}
+}
+
+// Write implements http.ResponseWriter. The middleware always calls WriteHeader first, and writes a
+// problem in one piece.
+func (x *exchange) Write(body []byte) (int, error) {
+	if !x.inProgress {
+		return x.ResponseWriter.Write(body)
+	}
+
+	problem, _ := idempotency.ParseProblem(body)
+	problem.Status = x.proxy.config.Duplicates.Status
+	problem.Write(x.ResponseWriter)
+	return len(body), nil
+}

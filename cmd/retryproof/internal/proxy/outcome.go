@@ -1,0 +1,195 @@
+package proxy
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/theory/jsonpath"
+
+	"github.com/retryproof/retryproof"
+)
+
+// outcome is what a response from the upstream means for its key.
+type outcome string
+
+const (
+	byStatus  outcome = ""          // idempotency.Middleware infers it
+	succeeded outcome = "succeeded" // the response is stored
+	failed    outcome = "failed"    // the response is stored as a final failure
+	rejected  outcome = "rejected"  // nothing happened; the key is released
+	unknown   outcome = "unknown"   // it may have taken effect
+)
+
+// reports holds the argument of idempotency.Attempt.Report for each outcome.
+var reports = map[outcome]error{
+	succeeded: nil,
+	failed:    &retryproof.Failure{},
+	rejected:  retryproof.Reject(retryproof.CodeUnavailable, "the upstream did nothing", nil),
+	unknown:   errors.New("the upstream's response is inconclusive"),
+}
+
+// rule assigns an outcome to the responses that meet all of its conditions.
+type rule struct {
+	status   int
+	location string // a prefix of the path in the Location header
+	find     *jsonpath.Path
+	outcome  outcome
+}
+
+func (c *Config) newRule(at string, s ruleSettings) rule {
+	r := rule{status: s.Status, location: s.Location, outcome: outcome(s.Outcome)}
+	r.find = c.source.jsonPath(at+".select", s.Select)
+
+	_, valid := reports[r.outcome]
+	require := c.source.require
+	require(valid, at+".outcome", "expected succeeded, failed, rejected or unknown")
+	require(s.Status >= 200 && s.Status <= 599, at+".status", "expected an HTTP status from 200 to 599")
+	require(s.Location == "" || s.Location[0] == '/', at+".location", "expected the start of a path, such as /login")
+	return r
+}
+
+// upstreamResult is the part of an exchange with the upstream that decides its outcome.
+type upstreamResult struct {
+	path     string // of the request
+	graphQL  bool   // the request was a GraphQL operation
+	status   int
+	location *url.URL // nil if there is none
+	body     []byte
+}
+
+func (r rule) matches(result upstreamResult) bool {
+	switch {
+	case r.status != result.status:
+		return false
+	case r.location != "" && (result.location == nil || !strings.HasPrefix(result.location.Path, r.location)):
+		return false
+	case r.find == nil:
+		return true
+	}
+
+	value, err := decodeJSON(result.body)
+	return err == nil && slices.ContainsFunc(r.find.Select(value), present)
+}
+
+// classify applies the route's rules, and then the defaults for responses whose status misleads.
+func classify(rules []rule, result upstreamResult) outcome {
+	for _, r := range rules {
+		if r.matches(result) {
+			return r.outcome
+		}
+	}
+
+	switch status := result.status; {
+	case status == http.StatusAccepted:
+		return succeeded // the upstream reports further progress on another endpoint
+	case status == http.StatusOK:
+		return classifyErrors(result)
+	case status >= http.StatusMultipleChoices && status <= http.StatusSeeOther:
+		return classifyRedirect(result)
+	case status == http.StatusRequestTimeout || status >= http.StatusInternalServerError:
+		return unknown // a timeout middleware responds while the handler keeps working
+	}
+	return byStatus
+}
+
+// classifyRedirect treats a redirect as the result of a form, unless it leads back to the request.
+func classifyRedirect(result upstreamResult) outcome {
+	if result.location == nil {
+		return unknown
+	}
+	isRequest := func(u *url.URL) bool {
+		return strings.TrimSuffix(u.Path, "/") == strings.TrimSuffix(result.path, "/")
+	}
+
+	// A framework adds a slash, or switches to HTTPS, before the handler runs.
+	if result.status == http.StatusMovedPermanently && isRequest(result.location) {
+		return rejected
+	}
+
+	// A login page receives the original path in a parameter, such as next.
+	if isLoginPage(result.location.Path) {
+		for _, values := range result.location.Query() {
+			if back, err := url.Parse(values[0]); err == nil && back.Path != "" && isRequest(back) {
+				return rejected
+			}
+		}
+	}
+	return succeeded
+}
+
+func isLoginPage(path string) bool {
+	path = strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(path))
+	return strings.Contains(path, "login") || strings.Contains(path, "signin")
+}
+
+// classifyErrors recognizes the error format of GraphQL, which uses the status 200. Its specification
+// omits "data" only if execution never began; a mutation that is null may have failed halfway.
+func classifyErrors(result upstreamResult) outcome {
+	if !bytes.Contains(result.body, []byte(`"errors"`)) {
+		return succeeded
+	}
+
+	value, _ := decodeJSON(result.body)
+	response, _ := value.(map[string]any)
+	errs, _ := response["errors"].([]any)
+	data, executed := response["data"]
+	for name := range response {
+		if name != "errors" && name != "data" && name != "extensions" {
+			return succeeded
+		}
+	}
+
+	fields, _ := data.(map[string]any)
+	for _, field := range fields {
+		if field != nil {
+			return succeeded
+		}
+	}
+
+	switch {
+	case len(errs) == 0 || fields == nil && present(data):
+		return succeeded
+	case !executed && result.graphQL:
+		return rejected
+	}
+	return unknown
+}
+
+// isGraphQL reports whether a request body is a GraphQL operation.
+func isGraphQL(body []byte) bool {
+	var request struct {
+		Query string `json:"query"`
+	}
+	return bytes.Contains(body, []byte(`"query"`)) &&
+		json.Unmarshal(body, &request) == nil && strings.Contains(request.Query, "{")
+}
+
+// decodeJSON decodes one value and keeps its numbers exact.
+func decodeJSON(text []byte) (value any, err error) {
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	if err := decoder.Decode(&value); err != nil {
+		return nil, err
+	}
+	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
+		return nil, errors.New("unexpected text after the JSON value")
+	}
+	return value, nil
+}
+
+// present reports whether a JSON value is anything but null, false or empty.
+func present(value any) bool {
+	switch v := value.(type) {
+	case []any:
+		return len(v) > 0
+	case map[string]any:
+		return len(v) > 0
+	}
+	return value != nil && value != false && value != ""
+}

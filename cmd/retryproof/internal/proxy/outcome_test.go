@@ -1,0 +1,93 @@
+package proxy
+
+import (
+	"fmt"
+	"net/http"
+	"sync/atomic"
+	"testing"
+)
+
+func TestOutcome_DecidesWhatARetryGets(t *testing.T) {
+	t.Parallel()
+	const graphQL = `{"query": "mutation { order }"}`
+	s := newShop(t)
+	p := start(t, s.URL, byAPIKey+noWait+`
+limits: {response_bytes: 100}
+routes:
+  - match: POST /orders
+    outcomes:
+      - {status: 302, location: /welcome, outcome: rejected}
+      - {status: 503, select: $.maintenance, outcome: rejected}
+      - {status: 200, select: "$.errors[?@.code=='SOLD_OUT']", outcome: failed}`)
+
+	for i, c := range []struct {
+		status                  int
+		location, body, request string
+		want                    outcome // succeeded stands for any stored response
+	}{
+		{status: 201, want: succeeded},
+		{status: 202, want: succeeded},
+		{status: 402, want: succeeded},
+		{status: 400, want: rejected},
+		{status: 429, want: rejected},
+		{status: 500, want: unknown},
+		{status: 302, location: "/orders/1", want: succeeded},
+		{status: 302, location: "/orders", want: succeeded},
+		{status: 303, location: "/login", want: succeeded},
+		{status: 302, location: "/thanks?from=/orders", want: succeeded},
+		{status: 302, location: "/accounts/login/?next=/orders", want: rejected},
+		{status: 302, location: "/welcome/back", want: rejected},
+		{status: 301, location: "/orders/", want: rejected},
+		{status: 307, location: "/orders/", want: rejected},
+		{status: 503, body: `{"maintenance": true}`, want: rejected},
+		{status: 503, body: `{"maintenance": false}`, want: unknown},
+		{status: 200, body: `{"errors": [{}]}`, request: graphQL, want: rejected},
+		{status: 200, body: `{"errors": [{}]}`, want: unknown},
+		{status: 200, body: `{"errors": [{}], "data": null}`, request: graphQL, want: unknown},
+		{status: 200, body: `{"errors": [{}], "data": {"order": null}}`, request: graphQL, want: unknown},
+		{status: 200, body: `{"errors": [{}], "data": {"order": 1}}`, request: graphQL, want: succeeded},
+		{status: 200, body: `{"errors": [{"code": "SOLD_OUT"}], "data": null}`, want: succeeded},
+		{status: 200, body: `{"errors": [{}], "imported": 7}`, want: succeeded},
+		{status: 200, body: `{"errors": []}`, want: succeeded},
+		{status: 201, body: fmt.Sprintf("%100000d", 1), want: succeeded},
+	} {
+		var calls atomic.Int64
+		s.on("POST", func(w http.ResponseWriter, _ *http.Request) {
+			calls.Add(1)
+			if c.location != "" {
+				w.Header().Set("Location", c.location)
+			}
+			w.WriteHeader(c.status)
+			fmt.Fprint(w, c.body)
+		})
+
+		headers := []string{"Idempotency-Key", fmt.Sprint("k", i), "Authorization", "ann"}
+		first := p.do("POST", p.url+"/orders", c.request, headers...)
+		second := p.do("POST", p.url+"/orders", c.request, headers...)
+
+		var got outcome
+		switch relayed := first.status == c.status && first.body == c.body; {
+		case relayed && second.replayed() && second.status == c.status && second.header.Get("Location") == c.location:
+			got = succeeded
+		case relayed && calls.Load() == 2:
+			got = rejected
+		case first.status >= 500 && second.status == 503 && calls.Load() == 1:
+			got = unknown
+		}
+		if got != c.want {
+			t.Errorf("%d %s %.80s: got %q (%d, then %v), want %s", c.status, c.location, c.body, got, first.status, second, c.want)
+		}
+	}
+}
+
+func TestOutcome_TruncatedResponseIsUnknown(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.on("POST", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", "100")
+		fmt.Fprint(w, `{"err`)
+	})
+
+	p := start(t, s.URL, byAPIKey+plainRoute)
+	p.want(p.order("k1"), 503)
+}

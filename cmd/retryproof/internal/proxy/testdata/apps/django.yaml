@@ -1,0 +1,15 @@
+listen: ${PROXY}
+store: sqlite:${STATE}/keys.db
+admin:
+  listen: ${ADMIN}
+upstream:
+  name: django
+  url: http://127.0.0.1:${PORT}
+  deadline: 2s
+caller:
+  cookie: sessionid
+routes:
+  - match: POST /orders/
+    lookup:
+      path: /orders/?key={key}
+      select: $.orders[0]

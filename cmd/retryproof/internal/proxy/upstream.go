@@ -1,0 +1,207 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/netip"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+// newTransport returns a transport that changes neither requests nor responses.
+func (c *Config) newTransport() (*http.Transport, error) {
+	secure := &tls.Config{MinVersion: tls.VersionTLS12, ClientSessionCache: tls.NewLRUClientSessionCache(0)}
+	if c.Upstream.CAFile != "" {
+		text, err := os.ReadFile(c.Upstream.CAFile)
+		if err != nil {
+			return nil, c.source.wrap("upstream.ca_file", err)
+		}
+
+		secure.RootCAs = x509.NewCertPool()
+		if !secure.RootCAs.AppendCertsFromPEM(text) {
+			return nil, c.source.wrap("upstream.ca_file", errors.New("the file has no PEM certificate"))
+		}
+	}
+
+	return &http.Transport{
+		DialContext:           (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
+		TLSClientConfig:       secure,
+		TLSHandshakeTimeout:   10 * time.Second,
+		ResponseHeaderTimeout: c.Limits.PassThrough,
+		ExpectContinueTimeout: time.Second,
+		DisableCompression:    true,
+		MaxIdleConnsPerHost:   256,
+
+		// Shorter than the keep-alive of common servers (gunicorn: 2 seconds), so that the upstream
+		// does not close a connection just as it is reused.
+		IdleConnTimeout: 1500 * time.Millisecond,
+	}, nil
+}
+
+// rewrite builds the request for the upstream. It restores what ReverseProxy would normalize.
+func (p *Proxy) rewrite(r *httputil.ProxyRequest) {
+	in, out := r.In, r.Out
+	out.URL.Scheme, out.URL.Host = p.config.upstream.Scheme, p.config.upstream.Host
+	out.Host = cmp.Or(p.config.Upstream.Host, in.Host)
+	out.URL.RawQuery = in.URL.RawQuery
+	if raw := in.URL.RawPath; raw != "" && !strings.HasPrefix(raw, "//") {
+		out.URL.Opaque = raw
+	}
+	p.setForwarded(in, out.Header)
+
+	// http.Transport automatically retries a bodyless request that has one of these headers, but
+	// the upstream does not deduplicate. Lowercase names hide them from the transport.
+	for _, name := range [...]string{"Idempotency-Key", "X-Idempotency-Key"} {
+		if values, ok := out.Header[name]; ok {
+			delete(out.Header, name)
+			out.Header[strings.ToLower(name)] = values
+		}
+	}
+}
+
+// setForwarded sets the headers that describe the client. Those of a trusted proxy are kept without
+// adding a hop, so an application that counts hops sees the same client as before.
+func (p *Proxy) setForwarded(in *http.Request, out http.Header) {
+	peer, trusted := p.peer(in)
+	if trusted {
+		for _, name := range [...]string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
+			if values, ok := in.Header[name]; ok {
+				out[name] = values
+			}
+		}
+	} else {
+		p.dropForwarded(in, out)
+	}
+
+	if out["X-Forwarded-For"] == nil && peer.IsValid() {
+		out["X-Forwarded-For"] = []string{peer.String()}
+	}
+	if out["X-Forwarded-Proto"] == nil && in.TLS != nil {
+		out["X-Forwarded-Proto"] = []string{"https"}
+	}
+	if out["X-Forwarded-Host"] == nil && p.config.Upstream.Host != "" {
+		out["X-Forwarded-Host"] = []string{in.Host}
+	}
+}
+
+// dropForwarded removes the headers that only a trusted proxy may set. The upstream trusts this
+// proxy's address, so it would believe them. CGI and WSGI treat '_' in a name as '-'.
+func (p *Proxy) dropForwarded(in *http.Request, out http.Header) {
+	dropped := ""
+	for name := range in.Header {
+		plain := strings.ToLower(strings.ReplaceAll(name, "_", "-"))
+		if plain == "forwarded" || plain == "x-real-ip" || strings.HasPrefix(plain, "x-forwarded-") ||
+			strings.EqualFold(plain, p.config.Caller.Header) {
+			delete(out, name)
+			dropped = name
+		}
+	}
+
+	if dropped != "" {
+		p.warn("removed a header from an untrusted address; if it is your load balancer, add it to trusted_proxies",
+			"header", dropped, "remote", in.RemoteAddr)
+	}
+}
+
+// peer returns the address that sent r, and whether it is a trusted proxy.
+func (p *Proxy) peer(r *http.Request) (netip.Addr, bool) {
+	addrPort, _ := netip.ParseAddrPort(r.RemoteAddr)
+	addr := addrPort.Addr().Unmap().WithZone("")
+	return addr, slices.ContainsFunc(p.config.trusted, func(n netip.Prefix) bool { return n.Contains(addr) })
+}
+
+// notInherited lists the headers that describe one request rather than its sender.
+var notInherited = []string{
+	"Accept-Encoding", "Connection", "Content-Digest", "Content-Encoding", "Content-Length",
+	"Content-Md5", "Content-Type", "Digest", "Expect", idempotency.HeaderKey, "If-Match",
+	"If-Modified-Since", "If-None-Match", "If-Range", "If-Unmodified-Since", "Keep-Alive", "Prefer",
+	"Proxy-Authorization", "Range", "Te", "Trailer", "Upgrade", "X-Http-Method",
+	"X-Http-Method-Override", "X-Idempotency-Key", "X-Method-Override",
+}
+
+// newSubrequest returns a GET request with the host and credentials of from. target is
+// a path on the upstream or a URL.
+func (p *Proxy) newSubrequest(ctx context.Context, from *http.Request, target string) (*http.Request, error) {
+	onUpstream := strings.HasPrefix(target, "/")
+	if onUpstream {
+		target = p.config.upstream.Scheme + "://" + p.config.upstream.Host + target
+	}
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil) //nolint:gosec // a configured address
+	if err != nil {
+		return nil, err
+	}
+
+	r.Header = from.Header.Clone()
+	p.setForwarded(from, r.Header)
+	if onUpstream {
+		r.Host = cmp.Or(p.config.Upstream.Host, from.Host, r.Host)
+	}
+
+	for _, name := range notInherited {
+		r.Header.Del(name)
+	}
+	r.Header.Set("Accept", "application/json")
+	r.Header.Set("Cache-Control", "no-cache")
+	return r, nil
+}
+
+// subrequestTimeout limits a lookup, a forward-auth request and a request for the key set.
+const subrequestTimeout = 5 * time.Second
+
+// fetch sends a subrequest, without following redirects, and reads its body.
+func (p *Proxy) fetch(r *http.Request) (status int, header http.Header, body []byte, err error) {
+	ctx, cancel := context.WithTimeout(r.Context(), subrequestTimeout)
+	defer cancel()
+
+	resp, err := p.transport.RoundTrip(r.WithContext(ctx))
+	if err != nil {
+		return 0, nil, nil, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+
+	limit := max(p.config.Limits.ResponseBytes, 1<<20)
+	body, err = io.ReadAll(io.LimitReader(resp.Body, int64(limit)+1))
+	if len(body) > limit {
+		err = fmt.Errorf("the response is larger than %d bytes", limit)
+	}
+	return resp.StatusCode, resp.Header, body, err
+}
+
+// locationOf returns nil if resp has no valid Location header.
+func locationOf(resp *http.Response, request *url.URL) *url.URL {
+	text := resp.Header.Get("Location")
+	if location, err := request.Parse(text); text != "" && err == nil {
+		return location
+	}
+	return nil
+}
+
+// bufferPool saves ReverseProxy from allocating a buffer for each response.
+type bufferPool struct{ pool sync.Pool }
+
+type buffer = [32 << 10]byte
+
+// Get implements httputil.BufferPool.
+func (b *bufferPool) Get() []byte {
+	if reused, ok := b.pool.Get().(*buffer); ok {
+		return reused[:]
+	}
+	return new(buffer)[:]
+}
+
+// Put implements httputil.BufferPool.
+func (b *bufferPool) Put(used []byte) { b.pool.Put((*buffer)(used)) }
