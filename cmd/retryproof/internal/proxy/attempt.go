@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -97,21 +98,26 @@ var errSendWindow = errors.New("the database or the connection to the upstream t
 // send forwards the request once, on a new connection. An idle one could be closed by the upstream
 // at that moment, which is indistinguishable from a crash after the request arrived.
 func (a *attempt) send(w http.ResponseWriter, r *http.Request) {
-	remaining := time.Until(a.busyUntil) - a.proxy.config.Upstream.Deadline
+	a.sentAt = time.Now()
+	remaining := a.busyUntil.Sub(a.sentAt) - a.proxy.config.Upstream.Deadline
 	if remaining <= 0 {
 		a.handleError(w, r, errSendWindow)
 		return
 	}
 
-	a.sentAt = time.Now()
 	ctx, cancel := context.WithCancelCause(r.Context())
 	defer cancel(nil)
-	tooLate := time.AfterFunc(remaining, func() { cancel(errSendWindow) })
+
+	// Exactly one of the two happens, so a request that is too late is known to be unsent.
+	var decide sync.Once
+	tooLate := time.AfterFunc(remaining, func() { decide.Do(func() { cancel(errSendWindow) }) })
 	defer tooLate.Stop()
 
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) {
-		tooLate.Stop()
-		a.connected.Store(true)
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
+		decide.Do(func() { a.connected.Store(time.Since(a.sentAt) < remaining) })
+		if !a.connected.Load() {
+			_ = got.Conn.Close()
+		}
 	}})
 
 	body, _ := io.ReadAll(r.Body) // the middleware has buffered it
@@ -266,6 +272,7 @@ func (a *attempt) await(ctx context.Context) *idempotency.Response {
 func (a *attempt) writeFound(w http.ResponseWriter, found *idempotency.Response) {
 	a.proxy.count(metricRecoveries, "route", a.text, "result", "found")
 	a.claim.Report(reports[succeeded])
+	a.search.verifyLater(a.busyUntil)
 
 	maps.Copy(w.Header(), found.Header)
 	w.WriteHeader(found.Status)
@@ -283,7 +290,7 @@ func (a *attempt) writeUnknown(w http.ResponseWriter, reason string, cause error
 		Code:       retryproof.CodeUnknown,
 		Message:    "the request may have taken effect",
 		Hint:       "retry with the same key",
-		RetryAfter: time.Until(a.busyUntil) / 3,
+		RetryAfter: time.Until(a.busyUntil) / 2,
 	})
 	problem.Operation = a.claim.ID
 	problem.Write(w)

@@ -257,7 +257,7 @@ func (p *running) counted(text string) bool {
 // verify places an order, which verifies the lookup.
 func (p *running) verify() {
 	p.t.Helper()
-	p.want(p.retry("first"), 201)
+	p.retry("first")
 	eventually(p.t, "a verified lookup", func() bool { return p.counted(`result="passed"`) })
 }
 

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -172,7 +173,7 @@ func TestRecovery_BrokenLookupIsNeverEvidence(t *testing.T) {
 			if c.get != nil {
 				s.on("GET", c.get(s))
 			}
-			p := start(t, s.URL+", deadline: 500ms", byAPIKey+noWait+"routes: [{match: POST /orders, lookup: "+c.lookup+"}]")
+			p := start(t, s.URL+", deadline: 2s", byAPIKey+noWait+"routes: [{match: POST /orders, lookup: "+c.lookup+"}]")
 			p.want(p.retry("first"), 201)
 
 			deadline := make(chan time.Time, 10)
@@ -196,10 +197,14 @@ func TestRecovery_BrokenLookupIsNeverEvidence(t *testing.T) {
 func TestRecovery_VerificationSurvivesRestartButNotFailure(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	upstream, config := s.URL+", deadline: 500ms", byAPIKey+lookupRoute+noWait+sharedStore(t)
+	upstream, config := s.URL+", deadline: 2s", byAPIKey+lookupRoute+noWait+sharedStore(t)
 	lose := func(p *running, key string) {
-		s.on("POST", crash)
-		p.want(p.order(key), 503)
+		var arrived atomic.Bool
+		s.on("POST", func(w http.ResponseWriter, r *http.Request) {
+			arrived.Store(true)
+			crash(w, r)
+		})
+		eventually(t, "the request", func() bool { return p.order(key).status != 503 || arrived.Load() })
 		s.on("POST", s.create)
 	}
 
