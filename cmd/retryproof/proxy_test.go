@@ -351,6 +351,13 @@ func killProxies(t *testing.T, store string) {
 		})
 	}
 
+	// Reruns need a lookup that some success has verified, even if every buyer's first order is lost.
+	kills.Go(func() {
+		for n := 0; clock.System().Sleep(ctx, 500*time.Millisecond) == nil; n++ {
+			order(t, "http://"+instances[0], fmt.Sprint("other-", n), "")
+		}
+	})
+
 	var buyers sync.WaitGroup
 	const each = 5
 	for buyer := range 8 {
@@ -373,6 +380,7 @@ func killProxies(t *testing.T, store string) {
 		made[o.Item]++
 	}
 
+	delete(made, "")
 	for item, n := range made {
 		if n != 1 {
 			t.Errorf("order %s: made %d times", item, n)

@@ -121,11 +121,13 @@ func serveProxy(ctx context.Context, upstream string, store open.OpenedStore) (a
 	if err != nil {
 		return "", nil, err
 	}
-	server, err := config.NewServer(slog.Default())
+
+	log := slog.New(slog.DiscardHandler) // each key on the unprotected route would be logged
+	server, err := config.NewServer(log)
 	if err != nil {
 		return "", nil, err
 	}
-	p, err := proxy.New(config, store.DB, slog.Default())
+	p, err := proxy.New(config, store.DB, log)
 	if err != nil {
 		return "", nil, err
 	}
