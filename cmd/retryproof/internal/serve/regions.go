@@ -58,11 +58,19 @@ func (c *Command) admitRegion(ctx context.Context, log *slog.Logger) error {
 	return nil
 }
 
+// requireRegion rejects a process without --region on a database that Regions use.
+func (s *service) requireRegion(ctx context.Context) error {
+	if s.flags.Region != "" {
+		return nil
+	}
+	return regions.RequireNone(ctx, s.store.DB)
+}
+
 // openRegion sets up --region. It needs the store and the processor.
 func (s *service) openRegion(ctx context.Context) (err error) {
 	c := s.flags
 	if c.Region == "" {
-		return regions.RequireNone(ctx, s.store.DB)
+		return nil
 	}
 
 	if err := s.checkAccount(ctx); err != nil {
