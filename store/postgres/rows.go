@@ -232,3 +232,23 @@ func (d *database) list(ctx context.Context, q sender, l store.List) ([]store.Ro
 	})
 	return rows, notDone(err)
 }
+
+// preferBitmapScan overrides sessionParams until the end of the batch. An aggregate visits every
+// matching row, and an index scan would fetch a large table's pages once per row, in random order.
+const preferBitmapScan = `SELECT set_config('enable_bitmapscan', 'on', true),
+	set_config('enable_indexscan', 'off', true)`
+
+// summarize fills in l.Summary on a private connection.
+func (d *database) summarize(ctx context.Context, conn sender, l store.List) error {
+	statement, values := d.Dialect.List(l, nil)
+
+	b := &pgx.Batch{}
+	b.Queue(preferBitmapScan)
+	b.Queue(statement, sqltable.Args(values)...).Query(func(got pgx.Rows) error {
+		_, err := sqltable.ListResult(l, func(t *store.Schema) ([]store.Row, error) {
+			return pgx.CollectRows(got, func(row pgx.CollectableRow) (store.Row, error) { return decodeRow(t, row) })
+		})
+		return err
+	})
+	return send(ctx, conn, b)
+}

@@ -87,6 +87,8 @@ func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) 
 			if _, err := conn.Exec(ctx, d.primary.Load().check); err != nil {
 				return nil, notDone(err)
 			}
+		} else if l.Summary != nil {
+			return nil, d.summarize(ctx, conn, l)
 		}
 		return d.list(ctx, conn, l)
 	})
