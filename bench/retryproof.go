@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"runtime"
@@ -154,13 +155,25 @@ func slowReceiver(relays int) workload {
 	}
 }
 
+// copyEvents extends an outbox of $1 events to $2, much faster than Publish could.
+const copyEvents = `INSERT INTO library.outbox_events
+		(service, slot, group_key, event_id, type, body, body_bytes, at, headers, attempts, row_version)
+	SELECT service, slot, group_key, event_id || n, type, body, body_bytes, at, headers, attempts, row_version
+	FROM library.outbox_events, generate_series(1, $2::int / $1::int) n
+	LIMIT $2::int - $1::int`
+
 // largeBacklog verifies and times the gauges, then samples this process's memory while it relays.
 func largeBacklog(t *trial) ([]float64, error) {
-	client, err := t.newClient(retryproof.Config{Queue: &receiver{}})
+	to := &receiver{}
+	client, err := t.newClient(retryproof.Config{Queue: to})
 	if err != nil {
 		return nil, err
 	}
-	if err := publishAll(t.publisher(client), t.backlog, 1000); err != nil {
+	groups := min(t.backlog, 1000)
+	if err := publishAll(t.publisher(client), groups, groups); err != nil {
+		return nil, err
+	}
+	if err := t.exec(copyEvents, groups, t.backlog); err != nil {
 		return nil, err
 	}
 
@@ -180,6 +193,9 @@ func largeBacklog(t *trial) ([]float64, error) {
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
 		peak = max(peak, m.Sys-m.HeapReleased)
+	}
+	if err == nil && to.received.Load() == 0 {
+		err = errors.New("the relay sent nothing")
 	}
 	return []float64{took.Seconds() * 1000, float64(peak) / 1e6}, err
 }
