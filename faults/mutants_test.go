@@ -60,9 +60,9 @@ var mutants = []mutant{
 	},
 	{
 		name:    "trusts-missing-rows",
-		file:    "payments/deps.go",
-		anchor:  "func (d Deps) withDefaults() Deps {",
-		code:    "if MUTANT { d.Lister = nil }",
+		file:    "cmd/retryproof/internal/serve/processor.go",
+		anchor:  "s.deps.PSP, s.deps.Lister = client, client",
+		code:    "if MUTANT { s.deps.Lister = nil }",
 		setup:   "postgres",
 		faults:  "restore",
 		failure: `was charged, but its status check returned .*`,
