@@ -99,13 +99,12 @@ func (c *Core) openDispute(k *call, w *writeRecord, d dispute) {
 }
 
 func listDisputes(c *Core, k *call, _ time.Time) ([]byte, *failure) {
-	var found []numbered
-	for _, n := range c.disputeOrder {
-		if k.form.matchesCreated(c.intents[c.disputed[n.id]].Dispute.Created) {
-			found = append(found, n)
-		}
-	}
-	return page(k, found, "dispute", c.disputeOrder, func(id string) any {
-		return c.intents[c.disputed[id]].renderDispute()
-	})
+	created := k.form.createdFilter()
+	return listing{
+		kind:       "dispute",
+		all:        c.disputeOrder,
+		candidates: c.disputeOrder,
+		matches:    func(id string) bool { return created(c.intents[c.disputed[id]].Dispute.Created) },
+		render:     func(id string) any { return c.intents[c.disputed[id]].renderDispute() },
+	}.page(k)
 }

@@ -252,12 +252,15 @@ func listRefunds(c *Core, k *call, now time.Time) ([]byte, *failure) {
 		return nil, missing("charge", charge, "charge")
 	}
 
-	var found []numbered
-	for _, n := range candidates {
-		r := c.refunds[n.id]
-		if (charge == "" || r.Charge == charge) && k.form.matchesCreated(r.Created) {
-			found = append(found, n)
-		}
-	}
-	return page(k, found, "refund", c.refundOrder, func(id string) any { return c.refunds[id].render(now) })
+	created := k.form.createdFilter()
+	return listing{
+		kind:       "refund",
+		all:        c.refundOrder,
+		candidates: candidates,
+		matches: func(id string) bool {
+			r := c.refunds[id]
+			return (charge == "" || r.Charge == charge) && created(r.Created)
+		},
+		render: func(id string) any { return c.refunds[id].render(now) },
+	}.page(k)
 }

@@ -1,9 +1,11 @@
 package emulator
 
 import (
+	"math"
 	"net/http"
 	"net/url"
 	"slices"
+	"sort"
 	"strconv"
 	"strings"
 	"time"
@@ -139,85 +141,95 @@ func readIntent(c *Core, k *call, now time.Time) ([]byte, *failure) {
 	return encode(i.render(now, k.form.wantsCharge())), nil
 }
 
-// matchesCreated applies the created filter, in whole seconds as Stripe does.
-func (f *form) matchesCreated(at time.Time) bool {
+// createdFilter returns the created filter, which compares whole seconds as Stripe does.
+func (f *form) createdFilter() func(time.Time) bool {
+	first, last := int64(math.MinInt64), int64(math.MaxInt64)
 	for _, op := range []string{"", "gt", "gte", "lt", "lte"} {
-		s, given := f.created[op]
-		if !given {
-			continue
-		}
-		bound, _ := strconv.ParseInt(s, 10, 64) // parseForm has checked it
-		created := at.Unix()
-		ok := map[string]bool{
-			"":    created == bound,
-			"gt":  created > bound,
-			"gte": created >= bound,
-			"lt":  created < bound,
-			"lte": created <= bound,
-		}[op]
-		if !ok {
-			return false
+		bound, err := strconv.ParseInt(f.created[op], 10, 64)
+		switch {
+		case err != nil: // not given; parseForm has checked the others
+		case op == "gt":
+			first = max(first, min(bound, math.MaxInt64-1)+1)
+		case op == "gte":
+			first = max(first, bound)
+		case op == "lt":
+			last = min(last, max(bound, math.MinInt64+1)-1)
+		case op == "lte":
+			last = min(last, bound)
+		default:
+			first, last = max(first, bound), min(last, bound)
 		}
 	}
-	return true
+	return func(at time.Time) bool { return first <= at.Unix() && at.Unix() <= last }
 }
 
 func listIntents(c *Core, k *call, now time.Time) ([]byte, *failure) {
-	var found []numbered
-	for _, n := range c.intentOrder {
-		if k.form.matchesCreated(c.intents[n.id].Created) {
-			found = append(found, n)
-		}
-	}
-	return page(k, found, "payment_intent", c.intentOrder,
-		func(id string) any { return c.intents[id].render(now, k.form.wantsCharge()) })
+	created := k.form.createdFilter()
+	return listing{
+		kind:       "payment_intent",
+		all:        c.intentOrder,
+		candidates: c.intentOrder,
+		matches:    func(id string) bool { return created(c.intents[id].Created) },
+		render:     func(id string) any { return c.intents[id].render(now, k.form.wantsCharge()) },
+	}.page(k)
 }
 
-// page renders one page of found, newest first; found must be sorted oldest first. The cursor
-// may be any object in all, including one that the filters exclude.
-func page(k *call, found []numbered, kind string, all []numbered, render func(id string) any) ([]byte, *failure) {
+// listing is a filtered list of objects. all and candidates are sorted oldest first.
+type listing struct {
+	kind            string
+	all, candidates []numbered
+	matches         func(id string) bool
+	render          func(id string) any
+}
+
+// page renders one page, newest first. The cursor may be any object in all, including one that the
+// filters exclude. It reads only as far as the page needs, because the service lists continuously.
+func (l listing) page(k *call) ([]byte, *failure) {
 	limit, fail := k.form.limit()
 	if fail != nil {
 		return nil, fail
 	}
-
-	slices.Reverse(found)
 	after, before := k.form.values["starting_after"], k.form.values["ending_before"]
 	if after != "" && before != "" {
 		return nil, invalid("", "ending_before", "Provide starting_after or ending_before, not both.")
 	}
 
-	more := false
-	if cursor := after + before; cursor != "" {
-		at := slices.IndexFunc(all, func(n numbered) bool { return n.id == cursor })
-		if at < 0 {
-			param := "starting_after"
-			if before != "" {
-				param = "ending_before"
-			}
-			return nil, missing(kind, cursor, param)
-		}
-		seq := all[at].seq
-		newer := slices.IndexFunc(found, func(n numbered) bool { return n.seq <= seq })
-		if newer < 0 {
-			newer = len(found)
-		}
-		if before != "" {
-			from := max(0, newer-limit)
-			found, more = found[from:newer], from > 0
-		} else {
-			found = slices.DeleteFunc(found[newer:], func(n numbered) bool { return n.seq == seq })
-		}
-	}
-	if len(found) > limit {
-		found, more = found[:limit], true
+	rest := slices.Backward(l.candidates)
+	switch at, found := l.position(after + before); {
+	case after != "" && !found:
+		return nil, missing(l.kind, after, "starting_after")
+	case before != "" && !found:
+		return nil, missing(l.kind, before, "ending_before")
+	case after != "":
+		rest = slices.Backward(l.candidates[:at])
+	case before != "":
+		rest = slices.All(l.candidates[at:])
 	}
 
-	out := listJSON{Object: "list", Data: []any{}, HasMore: more, URL: k.Path}
-	for _, n := range found {
-		out.Data = append(out.Data, render(n.id))
+	out := listJSON{Object: "list", Data: []any{}, URL: k.Path}
+	for _, n := range rest {
+		if n.id == before || !l.matches(n.id) {
+			continue
+		}
+		if out.HasMore = len(out.Data) == limit; out.HasMore {
+			break
+		}
+		out.Data = append(out.Data, l.render(n.id))
+	}
+	if before != "" {
+		slices.Reverse(out.Data)
 	}
 	return encode(out), nil
+}
+
+// position returns the number of candidates that are older than the object with the given ID.
+func (l listing) position(id string) (at int, found bool) {
+	for i := len(l.all) - 1; i >= 0 && id != ""; i-- {
+		if l.all[i].id == id {
+			return sort.Search(len(l.candidates), func(c int) bool { return l.candidates[c].seq >= l.all[i].seq }), true
+		}
+	}
+	return 0, false
 }
 
 func searchIntents(c *Core, k *call, now time.Time) ([]byte, *failure) {
