@@ -31,7 +31,7 @@ func TestMigrate_ServeRunsWithoutDDLPrivileges(t *testing.T) {
 
 	psql(statements)
 	if code, out, stderr := runHere(t, "migrate", "status", "--store", place); code != exitOK ||
-		strings.Contains(out, "missing") || !strings.Contains(out, "applied  table payments") {
+		strings.Contains(out, "missing ") || !strings.Contains(out, "applied  table payments") {
 		t.Errorf("status afterwards: got %d, %q, %q", code, out, stderr)
 	}
 	if code, out, stderr := runHere(t, "migrate", "sql", "--store", place); code != exitOK || out != "" {

@@ -87,6 +87,10 @@ func (c *Command) load() (config *Config, err error) {
 		return nil, err
 	}
 
+	if config.secrets, err = cli.FingerprintSecrets(); err != nil {
+		return nil, err
+	}
+
 	s := config.source
 	if c.Listen != "" {
 		config.Listen, s.places["listen"] = c.Listen, "--listen"

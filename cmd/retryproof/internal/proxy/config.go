@@ -22,6 +22,7 @@ type Config struct {
 	upstream *url.URL
 	trusted  []netip.Prefix
 	routes   []*route
+	secrets  []string // for fingerprints, from the environment
 }
 
 // settings is the structure of the YAML file.

@@ -114,11 +114,12 @@ func New(config *Config, db store.DB, log *slog.Logger) (_ *Proxy, err error) {
 func (p *Proxy) protect() (err error) {
 	c := p.config
 	p.client, err = retryproof.New(store.Portable(p.state.db), retryproof.Config{
-		Service:   c.service(),
-		Retention: c.Retention,
-		Timeout:   c.lease(),
-		ClockSkew: c.ClockSkew,
-		Logger:    p.log,
+		Service:            c.service(),
+		Retention:          c.Retention,
+		Timeout:            c.lease(),
+		ClockSkew:          c.ClockSkew,
+		Logger:             p.log,
+		FingerprintSecrets: c.secrets,
 	})
 	if err != nil {
 		return err
