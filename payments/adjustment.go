@@ -239,6 +239,9 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, 
 		p.Disputed -= a.Amount
 	} else {
 		p.Refunded -= a.Amount
+		if p.Buyer != "" {
+			refundOrder(tx, p.MerchantID, p.OrderID, p.ID, -a.Amount)
+		}
 		refundOrder(tx, p.MerchantID, p.OrderID, p.ID, -a.Amount)
 	}
 	PaymentsTable.Put(tx, p)

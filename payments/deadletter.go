@@ -14,6 +14,7 @@ import (
 // The kinds of entries in GET /operator/dead-letters.
 const (
 	deadOutbox    = "outbox"    // an event that could not be sent
+	deadWebhook   = "webhook"   // a webhook that a merchant did not acknowledge
 	deadInbox     = "inbox"     // a message that could not be applied
 	deadProcessor = "processor" // a charge or refund that only the processor has
 	deadConflict  = "conflict"  // a payment or refund with an open conflict
@@ -44,6 +45,17 @@ func (s *System) listDeadLetters(r *http.Request, _ string) (any, error) {
 			return nil, err
 		}
 		list = append(list, each(page, s.bodyOfDeadLetter)...)
+	}
+
+	if s.shops.client != nil {
+		page, err := s.shops.client.DeadLetters(r.Context(), "", nil, maxDeadLetters)
+		if err != nil {
+			return nil, err
+		}
+		for _, body := range each(page, s.bodyOfDeadLetter) {
+			body.Hop = deadWebhook
+			list = append(list, body)
+		}
 	}
 
 	conflicts, err := s.reader.admin.Conflicts(r.Context(), admin.Filter{Limit: maxDeadLetters})
@@ -90,12 +102,17 @@ func (s *System) redrive(r *http.Request, operator string) (any, error) {
 	switch hop {
 	case deadOutbox:
 		err = s.client.Redrive(ctx, "", id)
+	case deadWebhook:
+		if s.shops.client == nil {
+			return nil, notFound("this server has no webhook endpoints")
+		}
+		err = s.shops.client.Redrive(ctx, "", id)
 	case deadInbox:
 		err = s.redriveMessage(ctx, id)
 	case deadProcessor, deadConflict:
 		err = s.dismiss(ctx, id, operator)
 	default:
-		err = notFound(`hop must be "outbox", "inbox", "processor" or "conflict"`)
+		err = notFound(`hop must be "outbox", "inbox", "webhook", "processor" or "conflict"`)
 	}
 	if err != nil {
 		return nil, err

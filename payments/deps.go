@@ -14,6 +14,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/patterns/stream"
+	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
@@ -89,6 +90,12 @@ type Deps struct {
 	// Push sends notifications to authenticated buyers. If it also implements [Devices], the API
 	// accepts device addresses. Optional.
 	Push notify.Sender
+
+	// Webhook returns the endpoint that receives a merchant's events, or false if it has none. It must
+	// not block. Optional.
+	Webhook func(merchant string) (webhook.Endpoint, bool)
+	// WebhookTransport sends the webhooks. Defaults to one that reaches only public addresses.
+	WebhookTransport http.RoundTripper
 
 	// Authenticate maps a bearer token to a buyer, or returns false. Names that start with
 	// "merchant " or "operator " are reserved and rejected. This or Merchant is required.

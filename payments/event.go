@@ -49,6 +49,9 @@ func (s *System) publish(ctx context.Context, tx *store.Tx, eventType string, e 
 		id = e.subject().Sub("FAILED")
 	}
 
+	if err := s.notifyShop(ctx, tx, id, eventType, e); err != nil {
+		return err
+	}
 	return s.client.Publish(ctx, tx, retryproof.Event{
 		ID:    id,
 		Type:  eventType,

@@ -72,10 +72,14 @@ func otherLivePayment(tx *store.Tx, t transfer) retryproof.ID {
 	return ""
 }
 
-// refundOrder records a successful refund, and releases the order once nothing is left.
+// refundOrder records a successful refund, and releases the order once nothing is left. A negative
+// amount reverses a refund, which takes the order back unless it has been paid again.
 func refundOrder(tx *store.Tx, merchant, order string, payment retryproof.ID, amount int64) {
 	live := liveOrders.Get(tx, store.S(merchant), store.S(order))
-	if live == nil || live.payment != payment {
+	if live == nil {
+		live = &liveOrder{merchant: merchant, order: order, payment: payment}
+	}
+	if live.payment != payment {
 		return
 	}
 

@@ -35,6 +35,22 @@ paths:
         "402": {$ref: "#/components/responses/Payment"}
         "424": {$ref: "#/components/responses/Problem"} # processor-rejected: final, and not a decline
         default: {$ref: "#/components/responses/Problem"}
+      callbacks:
+        event:
+          https://shop.example/webhooks: # the merchant's URL in --webhooks
+            post:
+              summary: Receive an event of a payment, at least once and in any order
+              description: Signed as in the Standard Webhooks specification. docs/guides/shop.md explains the types.
+              security: []
+              parameters:
+                - {name: webhook-id, in: header, required: true, description: The same for every copy of an event, schema: {type: string}}
+                - {name: webhook-timestamp, in: header, required: true, description: Unix time of this attempt, schema: {type: integer}}
+                - {name: webhook-signature, in: header, required: true, schema: {type: string}}
+              requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Event"}}}}
+              responses:
+                2XX: {description: Acknowledged}
+                "410": {description: The event is dead-lettered}
+                default: {description: The event is sent again later}
   /payments/resolve:
     post:
       operationId: resolvePayment
@@ -314,7 +330,7 @@ components:
     ID: {name: id, in: path, required: true, schema: {type: string}}
     RefundID: {name: refund, in: path, required: true, schema: {type: string}}
     Device: {name: device, in: path, required: true, schema: {type: string, maxLength: 64}}
-    Hop: {name: hop, in: path, required: true, schema: {type: string, enum: [outbox, inbox, conflict, processor]}}
+    Hop: {name: hop, in: path, required: true, schema: {type: string, enum: [outbox, inbox, webhook, conflict, processor]}}
     Key: {name: Idempotency-Key, in: header, required: true, description: "Unique per payment or refund, and the same for every retry", schema: {type: string, minLength: 1, maxLength: 257}}
     Prefer: {name: Prefer, in: header, description: "wait=N: wait up to N seconds for a running request with this key", schema: {type: string}}
     DeviceID: {name: Device-Id, in: header, schema: {type: string, maxLength: 64}}
@@ -366,6 +382,27 @@ components:
         customer: {type: string, nullable: true, maxLength: 200, description: "The processor's customer that owns payment_method. Merchants only"}
         description: {type: string, nullable: true, maxLength: 1000, description: Passed on to the processor}
         receipt_email: {type: string, nullable: true, maxLength: 200, description: Where the processor sends a receipt}
+    Event:
+      type: object
+      required: [type, timestamp, data]
+      properties:
+        type:
+          type: string
+          enum: [payment.succeeded, payment.failed, payment.refunded, payment.disputed, payment.dispute_reversed, refund.failed, refund.reversed]
+        timestamp: {type: string, format: date-time}
+        data:
+          type: object
+          required: [payment_id, merchant_id, order_id, amount, currency]
+          properties:
+            payment_id: {type: string}
+            merchant_id: {type: string}
+            order_id: {type: string}
+            buyer: {type: string, description: Only if the merchant created the payment}
+            amount: {type: integer, format: int64, minimum: 1, description: "Of the payment, refund or dispute"}
+            currency: {type: string, pattern: "^[A-Z]{3}$"}
+            refund_id: {type: string, description: For a refund made through this API}
+            adjustment_id: {type: string, description: "For a dispute, a dashboard refund or a reversal"}
+            reason: {type: string, description: "For a failure, a dispute or a reversal"}
     RefundOrder:
       type: object # other members are ignored
       required: [amount]

@@ -31,6 +31,7 @@ type System struct {
 	charges  operation
 	refunds  operation
 	notifier *notify.Notifier
+	shops    shopWebhooks
 	totals   *stream.Job[Total, Movement]
 	router   *region.Router      // nil without Deps.Regions
 	handler  func() http.Handler // built on first use
@@ -62,7 +63,7 @@ func New(deps Deps, config Config) (*System, error) {
 	s.limits.declines.size = s.config.MaxDeclines
 	s.limits.merchantDeclines.size = s.config.MaxMerchantDeclines
 	s.limits.voids.size = s.config.MaxVoids
-	if err := s.initClient(); err != nil {
+	if err := errors.Join(s.initClient(), s.initShopWebhooks()); err != nil {
 		return nil, err
 	}
 	if err := errors.Join(s.defineCharge(), s.defineRefund(), s.subscribe(), s.initTotals(), s.addTasks()); err != nil {
@@ -160,9 +161,10 @@ const flushTimeout = 5 * time.Second
 // writes the buffered hop counters and checkpoints the totals. A failure of those two writes loses
 // no money and is only logged.
 func (s *System) Run(ctx context.Context) error {
-	stopNotifier := s.notifier.Start()
+	stopNotifier, stopWebhooks := s.notifier.Start(), s.shops.start(ctx)
 	err := s.client.Run(ctx)
 	stopNotifier()
+	stopWebhooks()
 	if err != nil {
 		return err
 	}

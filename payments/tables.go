@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/notify/delivery"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/patterns/sequence"
+	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/migration"
@@ -169,6 +170,7 @@ func serviceTables() []*store.Schema {
 		notify.Tables(),
 		delivery.Tables(),
 		sequence.Tables(),
+		webhook.Tables(),
 		region.Tables(),
 		totals.Schemas(),
 		[]*store.Schema{staleDays.Schema, corrections.Schema},

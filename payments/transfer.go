@@ -208,6 +208,7 @@ type succeededEvent struct {
 	RefundID   retryproof.ID `json:"refund_id,omitempty"`
 	PaymentID  retryproof.ID `json:"payment_id"`
 	Caller     string        `json:"caller"`
+	Buyer      string        `json:"buyer,omitempty"` // see Payment.Buyer
 	OrderID    string        `json:"order_id"`
 	MerchantID string        `json:"merchant_id"`
 	Amount     int64         `json:"amount"`
@@ -238,6 +239,7 @@ func (t transfer) succeededAt(at time.Time) succeededEvent {
 		RefundID:   t.RefundID,
 		PaymentID:  t.PaymentID,
 		Caller:     t.caller(),
+		Buyer:      t.namedBuyer(),
 		OrderID:    t.OrderID,
 		MerchantID: t.MerchantID,
 		Amount:     t.Amount,

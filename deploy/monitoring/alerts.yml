@@ -98,6 +98,14 @@ groups:
           summary: "{{ $value | humanize }} notification attempts failed in 15 minutes"
           runbook_url: docs/runbooks/RetryproofNotificationsFailing.md
 
+      - alert: RetryproofWebhooksFailing
+        expr: retryproof_shop_webhook_oldest_age_seconds > 900 or retryproof_shop_webhook_dead_letters > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "A merchant's endpoint is not acknowledging webhooks"
+          runbook_url: docs/runbooks/RetryproofWebhooksFailing.md
+
       - alert: RetryproofConsumerLag
         expr: retryproof_consumer_lag_seconds > 15
         for: 5m

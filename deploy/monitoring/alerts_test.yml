@@ -85,6 +85,7 @@ tests:
       - {series: 'retryproof_inbox_messages_total{job="retryproof",result="applied"}', values: '7x30'}
       - {series: 'retryproof_inbox_messages_total{job="retryproof",result="failed"}', values: '0+5x30'}
       - {series: 'retryproof_notifications_total{job="retryproof",result="rejected"}', values: '0+2x30'}
+      - {series: 'retryproof_shop_webhook_oldest_age_seconds{job="retryproof"}', values: '0+60x30'}
     promql_expr_test: # one alert of each name fires, and nothing else
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
@@ -97,6 +98,7 @@ tests:
           - {labels: '{alertname="RetryproofOutboxBacklog"}', value: 1}
           - {labels: '{alertname="RetryproofConsumerStalled"}', value: 1}
           - {labels: '{alertname="RetryproofNotificationsFailing"}', value: 1}
+          - {labels: '{alertname="RetryproofWebhooksFailing"}', value: 1}
 
   - name: a is healthy after a spike, b is overloaded, c reports NaN and d reports nothing
     interval: 1m

@@ -89,7 +89,7 @@ async function act(path, body, done) {
 }
 
 const RECHECKING = 'Rechecking with the processor. The result will appear in a few seconds.';
-const REDRIVEN = { inbox: 'Message applied.', outbox: 'Event queued for delivery.' };
+const REDRIVEN = { inbox: 'Message applied.', outbox: 'Event queued for delivery.', webhook: 'Webhook queued for delivery.' };
 const DISMISSED = 'Dismissed and recorded under your name.';
 
 const part = encodeURIComponent;

@@ -76,6 +76,7 @@ export function unknown({ unknown: list, limit }) {
 
 const PROBLEMS = {
   outbox: 'Publish failed',
+  webhook: 'Webhook failed',
   inbox: 'Processing failed',
   processor: 'Missing from the ledger',
   conflict: 'Conflicts with the ledger',
@@ -84,7 +85,7 @@ const idIn = (id) => /^pay_[a-z0-9]+/.exec(id)?.[0];
 
 export function deadLetters({ dead_letters: list, limit }) {
   const rows = list.map((m) => {
-    const action = m.hop === 'outbox' || m.hop === 'inbox' ? 'Redrive' : 'Dismiss';
+    const action = ['outbox', 'inbox', 'webhook'].includes(m.hop) ? 'Redrive' : 'Dismiss';
     return [
       idIn(m.id) ? toPayment(idIn(m.id)) : m.id,
       PROBLEMS[m.hop] ?? m.hop,

@@ -60,7 +60,7 @@ func (v *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 
 // redriveCommand retries a dead letter or dismisses a conflict.
 type redriveCommand struct {
-	Hop string `arg:"" name:"HOP" help:"Source of the entry: outbox, inbox, processor or conflict." enum:"outbox,inbox,processor,conflict"`
+	Hop string `arg:"" name:"HOP" help:"Source of the entry: outbox, inbox, webhook, processor or conflict." enum:"outbox,inbox,webhook,processor,conflict"`
 	ID  string `arg:"" name:"ID" help:"ID shown by operator dead-letters."`
 }
 
@@ -72,7 +72,7 @@ func (r *redriveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 	_, err := c.call(ctx, http.MethodPost,
 		"/operator/dead-letters/"+r.Hop+"/"+url.PathEscape(r.ID)+"/redrive", nil)
 	if err == nil {
-		done := map[string]string{"inbox": "applied:", "outbox": "returned to the outbox:"}[r.Hop]
+		done := map[string]string{"inbox": "applied:", "outbox": "returned to the outbox:", "webhook": "queued for delivery:"}[r.Hop]
 		fmt.Fprintln(out.Stdout, cmp.Or(done, "dismissed under your name:"), clip.Line(r.ID))
 	}
 	return err

@@ -41,6 +41,7 @@ type Command struct {
 	AdminListen  string            `name:"admin-listen" help:"Private address for /metrics, the operator API and console, and health checks. With it, --listen rejects operators' tokens. Default: served on --listen." placeholder:"HOST:PORT"`
 	Tokens       string            `help:"JSON file that maps bearer tokens to buyer names; reloaded on change. Only for apps that pay without a shop's backend." placeholder:"FILE"`
 	Merchants    string            `help:"JSON file that maps bearer tokens to merchant IDs; reloaded on change. Without it or --tokens, serve runs the loopback-only demo with the tokens demo-m1, demo-m2, demo-u1 and demo-u2." placeholder:"FILE"`
+	Webhooks     string            `help:"JSON file that maps merchant IDs to webhook endpoints, each with a url and a list of secrets; reloaded on change." placeholder:"FILE"`
 	Operators    string            `help:"JSON file that maps bearer tokens to operator names; reloaded on change. Demo token: demo-operator." placeholder:"FILE"`
 	BuyerRefunds time.Duration     `name:"buyer-refunds" help:"How long after paying a buyer may refund without the merchant. Default: disabled (24h in the demo)." placeholder:"TIME"`
 	limitFlags
@@ -108,7 +109,7 @@ func (c *Command) serve(ctx context.Context, out cli.Output) error {
 		return fmt.Errorf("--data: %w", err)
 	}
 
-	warnReadable(log, c.Data, filepath.Join(c.Data, "ledger.db"), c.Tokens, c.Merchants, c.Operators)
+	warnReadable(log, c.Data, filepath.Join(c.Data, "ledger.db"), c.Tokens, c.Merchants, c.Operators, c.Webhooks)
 	c.warnOpen(log)
 	unlock, err := lockDir(c.Data)
 	if err != nil {

@@ -91,7 +91,7 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 
 	for _, part := range []func(context.Context) error{
 		s.openStore, s.requireRegion, s.openWindow, s.openKeys, s.openQueue, s.openPush, s.openProcessor,
-		s.awaitEmulators, s.openRegion, s.openArrivals, s.openTraces, s.openTotals,
+		s.awaitEmulators, s.openWebhooks, s.openRegion, s.openArrivals, s.openTraces, s.openTotals,
 	} {
 		if err := part(ctx); err != nil {
 			return err

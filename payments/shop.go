@@ -1,0 +1,142 @@
+package payments
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/webhook"
+	"github.com/retryproof/retryproof/store"
+)
+
+// WebhookService is the service name of the outbox that holds the webhooks to merchants. It is
+// separate from the outbox of the ledger's events, so that neither waits for the other's destination.
+const WebhookService = "payments-webhooks"
+
+// webhookRefunded is the webhook type of a refund, whether it was made here or at the processor.
+const webhookRefunded = "payment.refunded"
+
+// webhookData is the "data" member of a webhook. It is a public format, unlike the event's body.
+type webhookData struct {
+	PaymentID    retryproof.ID `json:"payment_id"`
+	MerchantID   string        `json:"merchant_id"`
+	OrderID      string        `json:"order_id"`
+	Buyer        string        `json:"buyer,omitempty"` // only if the merchant created the payment
+	Amount       int64         `json:"amount"`
+	Currency     string        `json:"currency"`
+	RefundID     retryproof.ID `json:"refund_id,omitempty"`
+	AdjustmentID retryproof.ID `json:"adjustment_id,omitempty"`
+	Reason       string        `json:"reason,omitempty"`
+}
+
+// shopWebhooks sends webhooks to merchants. Its fields are nil without Deps.Webhook.
+type shopWebhooks struct {
+	client    *retryproof.Client[*store.Tx]
+	publisher *webhook.Publisher
+}
+
+func (s *System) initShopWebhooks() (err error) {
+	if s.deps.Webhook == nil {
+		return nil
+	}
+
+	s.shops.publisher, err = webhook.New(s.deps.DB, webhook.Config{
+		Service:   WebhookService,
+		Endpoint:  s.shopEndpoint,
+		Transport: s.deps.WebhookTransport,
+		Observe:   func(result, _ string) { s.deps.Metrics.Add("retryproof_shop_webhooks_total", 1, "result", result) },
+		Logger:    s.deps.Logger,
+		Clock:     s.deps.Clock,
+		Rand:      s.deps.Rand,
+	})
+	if err != nil {
+		return err
+	}
+
+	s.shops.client, err = retryproof.New(store.Portable(s.deps.DB), retryproof.Config{
+		Service:        WebhookService,
+		Queue:          s.shops.publisher,
+		InboxRetention: s.config.InboxRetention, // its pruning covers the whole table
+		Outbox:         retryproof.OutboxConfig{PollInterval: s.config.RelayEvery, Lease: s.config.RelayLease},
+		Logger:         s.deps.Logger,
+		Clock:          s.deps.Clock,
+		Rand:           s.deps.Rand,
+	})
+	return err
+}
+
+func (s *System) shopEndpoint(_ context.Context, merchant string) (webhook.Endpoint, error) {
+	endpoint, ok := s.deps.Webhook(merchant)
+	if !ok {
+		return endpoint, fmt.Errorf("payments: merchant %q no longer has a webhook endpoint", merchant)
+	}
+	return endpoint, nil
+}
+
+// notifyShop publishes the webhook for an event in tx, if the merchant has an endpoint.
+func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType string, e succeededEvent) error {
+	if s.deps.Webhook == nil {
+		return nil
+	}
+	if _, ok := s.deps.Webhook(e.MerchantID); !ok {
+		return nil
+	}
+
+	if eventType == EventRefunded || eventType == EventRefundedExternally {
+		eventType = webhookRefunded
+	}
+	data := webhookData{
+		PaymentID:    e.PaymentID,
+		MerchantID:   e.MerchantID,
+		OrderID:      e.OrderID,
+		Buyer:        e.Buyer,
+		Amount:       e.Amount,
+		Currency:     e.Currency,
+		RefundID:     e.RefundID,
+		AdjustmentID: e.AdjustmentID,
+		Reason:       e.Reason,
+	}
+	return s.shops.client.Publish(ctx, tx, retryproof.Event{
+		ID:    id,
+		Type:  eventType,
+		Group: e.MerchantID,
+		Body:  jsonOf(data),
+		At:    e.At,
+		Trace: e.trace,
+	})
+}
+
+// start relays and delivers webhooks until ctx is canceled or stop is called. stop waits for that.
+func (w shopWebhooks) start(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	if w.client != nil {
+		running.Go(func() { _ = w.client.Run(ctx) }) // fails only if System.Run is already running
+		running.Go(func() { w.publisher.Run(ctx) })
+	}
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+// WebhookClient returns the library client of [WebhookService], or nil without Deps.Webhook.
+func (s *System) WebhookClient() *retryproof.Client[*store.Tx] { return s.shops.client }
+
+// WebhooksOnce relays one batch of webhooks to merchants and attempts those that are due. It returns
+// the number of attempts.
+func (s *System) WebhooksOnce(ctx context.Context) (int, error) {
+	if s.shops.client == nil {
+		return 0, nil
+	}
+
+	for _, task := range s.shops.client.Tasks() {
+		if task.Name == "relay" {
+			if _, err := task.RunOnce(ctx); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return s.shops.publisher.RunOnce(ctx)
+}
