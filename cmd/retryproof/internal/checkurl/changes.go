@@ -213,6 +213,42 @@ func reuseKeyConcurrently(ctx context.Context, t *trial, v variant) error {
 	return t.reset(ctx)
 }
 
+// overlap sends a request together with a changed one that must not share its result. It catches a
+// server that merges running requests by less than it stores them by.
+func overlap(ctx context.Context, t *trial, change func(request) request, counted bool, what string) error {
+	when := what + ", sent while the first request was running"
+
+	for range 2 { // a busy server may not overlap them every time
+		if err := t.reset(ctx); err != nil {
+			return err
+		}
+
+		r := t.request()
+		both, err := t.together(ctx, []request{r, change(r)})
+		if err != nil {
+			return err
+		}
+
+		a, b := both[0], both[1]
+		if !a.accepted() || !b.accepted() {
+			continue
+		}
+		if same, _ := t.sameRecord(ctx, a, b); same {
+			return violation("", "%s, returned the same record: %s", when, b)
+		}
+
+		if counted {
+			t.expect(r)
+			t.expect(r)
+			if err := t.verify(ctx, when); err != nil {
+				return err
+			}
+		}
+	}
+
+	return t.reset(ctx)
+}
+
 func newKey(ctx context.Context, t *trial) error {
 	const when = "the same body with a new key"
 
@@ -222,13 +258,22 @@ func newKey(ctx context.Context, t *trial) error {
 		return err
 	}
 
-	got, err := t.attempt(ctx, r.withKey(uuid.NewString()), when)
+	rekey := func(r request) request { return r.withKey(uuid.NewString()) }
+	got, err := t.attempt(ctx, rekey(r), when)
 	if err != nil {
 		return err
 	}
 	if same, _ := t.sameRecord(ctx, first, got); got.accepted() && !same {
 		t.expect(r)
-		return t.verify(ctx, when)
+
+		// A response that is stored under the body would now be the second request's.
+		if err := t.replay(ctx, r, first, "a retry of the original after "+when); err != nil {
+			return err
+		}
+		if err := t.verify(ctx, when); err != nil {
+			return err
+		}
+		return overlap(ctx, t, rekey, true, when)
 	}
 
 	business, err := hasBusinessKey(ctx, t, r)
@@ -267,115 +312,6 @@ func hasBusinessKey(ctx context.Context, t *trial, r request) (bool, error) {
 	}
 
 	return false, t.reset(ctx)
-}
-
-// control sends a changed request with a new key, which must succeed. It reports whether the
-// counter includes such requests, since a list may show only one caller's records.
-func (t *trial) control(ctx context.Context, change func(request) request, flag string) (counted bool, err error) {
-	got, err := t.attempt(ctx, change(t.request()), "a request with "+flag)
-	if err != nil {
-		return false, err
-	}
-	if !got.accepted() {
-		return false, fmt.Errorf("an ordinary request with %s returned %s: correct that flag", flag, got)
-	}
-
-	if _, counted, err = t.excess(ctx); err != nil {
-		return false, err
-	}
-
-	return counted, t.reset(ctx)
-}
-
-// separateScope verifies that a request with a used key from another scope does not receive the
-// first one's result. It may be executed or rejected.
-func separateScope(ctx context.Context, t *trial, change func(request) request, flag, when string) error {
-	counted, err := t.control(ctx, change, flag)
-	if err != nil {
-		return err
-	}
-
-	r := t.request()
-	first, err := t.create(ctx, r)
-	if err != nil {
-		return err
-	}
-
-	got, err := t.attempt(ctx, change(r), when)
-	if err != nil {
-		return err
-	}
-
-	switch same, known := t.sameRecord(ctx, first, got); {
-	case !got.accepted():
-		t.note("%s is rejected with %d", when, got.status)
-	case same:
-		return violation("", "%s returned the first request's record: %s", when, got)
-	case counted:
-		t.expect(r)
-	case !known:
-		return fmt.Errorf("neither the counter nor the response shows whether %s was executed: "+
-			"set --id, or use a counter that includes it", when)
-	}
-
-	// The second scope must not have replaced the first one's stored result.
-	if err := t.replay(ctx, r, first, "a retry of the original after "+when); err != nil {
-		return err
-	}
-	if !counted {
-		return t.reset(ctx)
-	}
-
-	return t.verify(ctx, when)
-}
-
-func otherCaller(ctx context.Context, t *trial) error {
-	return separateScope(ctx, t, func(r request) request { return r.withHeaders(t.OtherCaller) },
-		"--other-caller", "a used key from another caller")
-}
-
-func otherURL(ctx context.Context, t *trial) error {
-	return separateScope(ctx, t, func(r request) request {
-		r.url = t.OtherURL
-		return r
-	}, "--other-url", "a used key on another URL")
-}
-
-// credentials returns the names of the headers that authenticate the request, with empty values.
-func (r *recipe) credentials() map[string]string {
-	found := map[string]string{}
-	for name, value := range r.Headers { // order: independent
-		if isCredential(name, value) {
-			found[name] = ""
-		}
-	}
-	return found
-}
-
-func anonymous(ctx context.Context, t *trial) error {
-	const when = "a retry without credentials"
-
-	got, err := t.attempt(ctx, t.request().withHeaders(t.credentials()), "a request without credentials")
-	if err != nil {
-		return err
-	}
-	if got.accepted() {
-		t.note("the endpoint does not require credentials")
-		return t.reset(ctx)
-	}
-
-	r := t.request()
-	if _, err := t.create(ctx, r); err != nil {
-		return err
-	}
-	if got, err = t.attempt(ctx, r.withHeaders(t.credentials()), when); err != nil {
-		return err
-	}
-	if got.accepted() {
-		return violation("", "%s returned %s", when, got)
-	}
-
-	return t.verify(ctx, when)
 }
 
 // invalidBodies returns one body that a parser rejects, and one that only validation rejects.
@@ -435,6 +371,9 @@ func corrected(ctx context.Context, t *trial) error {
 		}
 
 		t.expect(r)
+		if err := t.replay(ctx, r, got, "the retry of "+when); err != nil {
+			return err
+		}
 		if err := t.verify(ctx, "an invalid request and its correction"); err != nil {
 			return err
 		}

@@ -68,7 +68,8 @@ func (p *prober) sameRecord(ctx context.Context, first, got response) (same, kno
 func (t *trial) compare(ctx context.Context, first, got response, when string) error {
 	same, known := t.sameRecord(ctx, first, got)
 	if known && !same {
-		return violation(wrongResult, "%s returned a different record: %s, after %s", when, got, first)
+		return violation(wrongResult, "%s returned a different record: %s, after %s%s",
+			when, got, first, t.idHint())
 	}
 	if got.status != first.status && !got.duplicate {
 		t.note("a retry returns %d where the first response was %d", got.status, first.status)
@@ -102,6 +103,14 @@ func (t *trial) compare(ctx context.Context, first, got response, when string) e
 	}
 
 	return t.compareFields(first, got, when)
+}
+
+// idHint names the field that was taken for the record's ID, if that was a guess.
+func (p *prober) idHint() string {
+	if p.idField == "" || strings.EqualFold(p.idField, "id") {
+		return ""
+	}
+	return " (if " + p.idField + " identifies the response and not the record, use --ignore-field)"
 }
 
 func (t *trial) compareHeaders(first, got response, when string) error {
@@ -161,7 +170,8 @@ func (t *trial) compareFields(first, got response, when string) error {
 	sent := bodyFields(t.Body, t.Headers["Content-Type"])
 	for _, f := range first.fields {
 		again, present := fieldAt(got.fields, f.path)
-		if present && equalValues(f, again) || t.ignores(f) || f.perAttempt() || f.value == "null" {
+		unset := f.value == "null" || f.value == ""
+		if present && equalValues(f, again) || t.ignores(f) || f.perAttempt() || unset {
 			continue
 		}
 
@@ -169,7 +179,8 @@ func (t *trial) compareFields(first, got response, when string) error {
 		mutable := progressField.MatchString(path) || f.value == "true" || f.value == "false" ||
 			strings.HasSuffix(path, "status_code")
 		echoed := slices.ContainsFunc(sent, func(s field) bool { return s.name == f.name })
-		essential := echoed || !mutable && (f.identifier() || essentialField.MatchString(path))
+		zero := trimZeros(f.value) == "0" // such as an amount that has not been paid yet
+		essential := echoed || !mutable && !zero && (f.identifier() || essentialField.MatchString(path))
 
 		switch {
 		case mutable && !essential && (!unfinished.MatchString(again.value) || unfinished.MatchString(f.value)):

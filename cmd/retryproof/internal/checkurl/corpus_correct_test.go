@@ -43,6 +43,23 @@ var correctServers = []server{
 		}
 		s.replay = func(c *call, e *entry) { c.send(s.render(e.order)) }
 	}},
+	{name: "numbers its responses", args: []string{"--only", "same-key"}, change: func(s *shop) {
+		s.render = func(o order) reply {
+			return reply{status: 200, body: order{"response_id": uuid.NewString(), "order": o}}
+		}
+		s.replay = func(c *call, e *entry) { c.send(s.render(e.order)) }
+	}},
+	{name: "fills in empty fields later", finding: "same-key", args: []string{"--only", "same-key"},
+		change: func(s *shop) {
+			s.render = func(o order) reply {
+				return reply{status: 201, body: o.with(order{"payment_id": "", "paid_amount": 0})}
+			}
+			replayWith(order{"payment_id": "pay_1", "paid_amount": 1250})(s)
+		}},
+	{name: "redirects to a payment's authorization", args: []string{"--only", "same-key"},
+		change: func(s *shop) {
+			s.render = func(o order) reply { return reply{status: 303, location: o.url() + "/authorize"} }
+		}},
 	{name: "returns no content", change: func(s *shop) {
 		s.render = func(order) reply { return reply{status: 204} }
 	}},

@@ -3,6 +3,7 @@ package checkurl
 import (
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 )
 
@@ -138,6 +139,21 @@ var identityBugs = []server{
 		s.render = func(order) reply { return reply{status: 204} }
 	}},
 
+	{name: "merges running requests by body", finding: "new-key", change: mergeRunning(func(c *call) string {
+		return c.user + canonical(c.body)
+	})},
+	{name: "stores responses by body", finding: "new-key", change: func(s *shop) {
+		var latest sync.Map
+		s.execute = func(c *call, e *entry) {
+			latest.Store(e.fingerprint, e)
+			s.transact(c, e)
+		}
+		s.replay = func(c *call, e *entry) {
+			newest, _ := latest.Load(e.fingerprint)
+			c.send(newest.(*entry).reply)
+		}
+	}},
+
 	{name: "includes the User-Agent in the key", finding: "other-headers", change: scopeOf(func(c *call) string {
 		return c.user + c.URL.Path + c.key + c.UserAgent()
 	})},
@@ -164,6 +180,40 @@ var identityBugs = []server{
 			}
 			s.release(c)
 			s.dispatch(c)
+		}
+	}},
+	{name: "merges running requests of two callers", finding: "other-caller",
+		change: mergeRunning(func(c *call) string { return c.key })},
+	{name: "stores a key only for its first caller", finding: "other-caller", change: func(s *shop) {
+		var owners sync.Map
+		s.execute = func(c *call, e *entry) {
+			if owner, _ := owners.LoadOrStore(c.key, c.user); owner != c.user {
+				s.release(c)
+			}
+			s.transact(c, e)
+		}
+	}},
+	{name: "rejects another caller with the record", finding: "other-caller", change: func(s *shop) {
+		shareKeys(s)
+		s.fingerprint = func(c *call) string { return c.user + canonical(c.body) }
+		s.mismatch = func(c *call, e *entry) {
+			if !e.done() {
+				c.fail(409, "in-progress")
+				return
+			}
+			c.send(reply{status: 422, body: order{"error": "key-reused", "existing": e.order}})
+		}
+	}},
+	{name: "stores nothing after a rejection", finding: "corrected", change: func(s *shop) {
+		var rejected sync.Map
+		s.handle = func(c *call) {
+			if !s.admit(c) {
+				rejected.Store(c.key, true)
+			} else if _, found := rejected.Load(c.key); found {
+				s.transact(c, s.newEntry(c))
+			} else {
+				s.dispatch(c)
+			}
 		}
 	}},
 	{name: "scopes keys to the token", finding: "same-caller", change: scopeOf(func(c *call) string {
@@ -196,6 +246,26 @@ var identityBugs = []server{
 }
 
 func shareKeys(s *shop) { s.scope = func(c *call) string { return c.URL.Path + c.key } }
+
+// mergeRunning gives a request the response of a running one in the same group, as singleflight does.
+func mergeRunning(group func(*call) string) func(*shop) {
+	return func(s *shop) {
+		var running sync.Map
+		s.execute = func(c *call, e *entry) {
+			if leader, found := running.LoadOrStore(group(c), e); found {
+				<-leader.(*entry).finished
+				e.finish(leader.(*entry).reply)
+				c.send(e.reply)
+				return
+			}
+
+			c.pause(60)
+			running.Delete(group(c))
+			s.commit(c, e)
+			c.send(e.reply)
+		}
+	}
+}
 
 func deduplicateByBody(s *shop) {
 	s.scope = func(c *call) string { return c.user + c.URL.Path + canonical(c.body) }

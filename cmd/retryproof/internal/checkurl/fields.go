@@ -206,7 +206,7 @@ func snakeCase(name string) string {
 var (
 	// perAttempt matches fields that describe one attempt or one response.
 	perAttempt = regexp.MustCompile(`(^|_)(` +
-		`(request|req|trace|span|correlation|debug|log)_?id|trace(parent)?|` +
+		`(request|req|response|trace|span|correlation|debug|log)_?id|trace(parent)?|` +
 		`(sent|requested|served|generated|responded|replayed|retrieved|updated|modified)_at|` +
 		`(client|server|request|response)_(time|ts|version)|timestamp|ts|now|` +
 		`attempts?|retry|retries|retry_count|nonce|signature|csrf\w*|authenticity_token|user_agent|` +

@@ -65,7 +65,8 @@ func (r response) redirect() bool {
 
 func (r response) html() bool { return strings.HasPrefix(r.header.Get("Content-Type"), "text/html") }
 
-var loginPage = regexp.MustCompile(`(?i)\b(log[-_]?in|sign[-_]?in|sso|oauth2?|authorize)\b`)
+// loginPage matches "authorize" only with OAuth's client_id, because payments are authorized too.
+var loginPage = regexp.MustCompile(`(?i)\b(log[-_]?in|sign[-_]?in|sso|oauth2?|authorize\b.*\bclient_id)\b`)
 
 func (r response) unauthenticated() bool {
 	return r.status == http.StatusUnauthorized || r.redirect() && loginPage.MatchString(r.location())
