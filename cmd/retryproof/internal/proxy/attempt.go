@@ -63,7 +63,8 @@ func (a *attempt) recover(w http.ResponseWriter, r *http.Request) bool {
 	}
 
 	if a.lookup != nil {
-		switch found, err := a.search.run(ctx); {
+		found, none, err := a.search.run(ctx)
+		switch {
 		case found != nil:
 			a.writeFound(w, found)
 			return false
@@ -72,7 +73,7 @@ func (a *attempt) recover(w http.ResponseWriter, r *http.Request) bool {
 			return false
 		}
 
-		if verified, err := a.search.verified(ctx); !verified {
+		if verified, err := a.search.verified(ctx, none); !verified {
 			a.writeUnknown(w, "lookup_unverified", err)
 			return false
 		}
@@ -172,7 +173,7 @@ func (a *attempt) inspect(resp *http.Response) error {
 		graphQL:  a.graphQL,
 		status:   resp.StatusCode,
 		location: locationOf(resp, a.request.URL),
-		body:     body,
+		body:     uncompressed(resp.Header, body, a.proxy.config.Limits.ResponseBytes),
 	})
 
 	// A rerun cannot release its key. Here the lookup has shown that nothing happened before.
@@ -188,6 +189,11 @@ func (a *attempt) inspect(resp *http.Response) error {
 			return errInconclusive
 		}
 		a.proxy.count(metricRecoveries, "route", a.text, "result", "inconclusive")
+
+		// With a new session, the retry would come from another caller and run at once.
+		if a.proxy.config.Caller.Cookie != "" || a.caller == anonymousCaller {
+			resp.Header.Del("Set-Cookie")
+		}
 	case a.lookup != nil && (result == succeeded || result == byStatus && resp.StatusCode/100 == 2):
 		a.search.verifyLater(a.busyUntil)
 	}
@@ -209,7 +215,7 @@ func (a *attempt) relay(resp *http.Response) {
 	name := a.proxy.config.Caller.Cookie
 	old := cookieValues(a.request, name)
 	for _, c := range resp.Cookies() {
-		if c.Name == name && c.Value != "" && len(old) > 0 && strings.Trim(old[0], `"`) != c.Value {
+		if c.Name == name && c.Value != "" && (len(old) == 0 || strings.Trim(old[0], `"`) != c.Value) {
 			a.proxy.warn("the upstream changed the caller's cookie, so a retry with the new value would run again; "+
 				"use caller.forward_auth", "route", a.text)
 		}
@@ -265,7 +271,7 @@ func (a *attempt) await(ctx context.Context) *idempotency.Response {
 
 	// Ending before the lease does leaves time to respond and store the result.
 	wait := min(a.proxy.config.Duplicates.Wait, time.Until(a.busyUntil)-sendWindow/2)
-	found, _ := a.search.poll(ctx, time.Now().Add(wait))
+	found, _, _ := a.search.poll(ctx, time.Now().Add(wait))
 	return found
 }
 

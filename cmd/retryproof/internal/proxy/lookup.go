@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"mime"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -88,13 +89,8 @@ func (l *lookup) target(key string, values map[string][]string) string {
 // container matches the first name of a JSONPath that continues, such as "orders" in $.orders[0].
 var container = regexp.MustCompile(`^\$\.(\w+)[.\[]`)
 
-// record extracts the record from a response body. It returns nil for an empty result.
-func (l *lookup) record(body []byte) ([]byte, error) {
-	value, err := decodeJSON(body)
-	if err != nil {
-		return nil, fmt.Errorf("the lookup returned invalid JSON: %w", err)
-	}
-
+// record extracts the record from a decoded response body. It returns nil for an empty result.
+func (l *lookup) record(value any) ([]byte, error) {
 	// Otherwise a body such as {"error": "timeout"} would pass for an empty list.
 	if m := container.FindStringSubmatch(l.Select); m != nil {
 		object, _ := value.(map[string]any)
@@ -112,13 +108,38 @@ func (l *lookup) record(body []byte) ([]byte, error) {
 	if !present(value) {
 		return nil, nil
 	}
+	if reportsError(value) {
+		return nil, errors.New("the lookup returned an error with the status 200")
+	}
 
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false)
-	err = encoder.Encode(value)
+	err := encoder.Encode(value)
 	return text.Bytes(), err
 }
+
+// reportsError recognizes a body such as {"error": "timeout"}. A record may have such a member too,
+// but it also has an ID.
+func reportsError(value any) bool {
+	object, _ := value.(map[string]any)
+	failed := present(object["error"]) || present(object["errors"]) ||
+		object["ok"] == false || object["success"] == false
+	return failed && !present(object["id"])
+}
+
+// absence is the form in which a lookup reports that it has no record, such as "404 text/html".
+// Each form is verified separately: the 404 of a router without backends, or of an old version
+// without the endpoint, says nothing about a lookup that normally returns an empty list.
+type absence string
+
+func absenceOf(status int, header http.Header) absence {
+	mediaType, _, _ := mime.ParseMediaType(header.Get("Content-Type"))
+	return absence(fmt.Sprintf("%d %.64s", status, mediaType))
+}
+
+// subject returns the subject of the mark that records a passed check.
+func (l *lookup) subject(none absence) string { return l.id + " " + string(none) }
 
 // search is the lookup for one request.
 type search struct {
@@ -128,27 +149,38 @@ type search struct {
 	key  string
 }
 
-// query returns the upstream's record for a key, or nil if it has none.
-func (s search) query(ctx context.Context, key string) ([]byte, error) {
+// query returns the upstream's record for a key, or else how it reported that it has none.
+func (s search) query(ctx context.Context, key string) ([]byte, absence, error) {
 	r, err := s.proxy.newSubrequest(ctx, s.from, s.lookup.target(key, s.values))
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	for name, value := range s.lookup.Headers {
 		r.Header.Set(name, value)
 	}
 	r.Host = cmp.Or(r.Header.Get("Host"), r.Host)
 
-	switch status, _, body, err := s.proxy.fetch(r); {
+	status, header, body, err := s.proxy.fetch(r)
+	none := absenceOf(status, header)
+	switch {
 	case err != nil:
-		return nil, err
+		return nil, "", err
 	case status == http.StatusNotFound || status == http.StatusNoContent:
-		return nil, nil
+		return nil, none, nil
 	case status != http.StatusOK:
-		return nil, fmt.Errorf("the lookup returned %d", status)
-	default:
-		return s.lookup.record(body)
+		return nil, "", fmt.Errorf("the lookup returned %d", status)
 	}
+
+	value, err := decodeJSON(body)
+	if err != nil {
+		return nil, "", fmt.Errorf("the lookup returned invalid JSON: %w", err)
+	}
+	if reportsError(value) {
+		none += " with an error"
+	}
+
+	record, err := s.lookup.record(value)
+	return record, none, err
 }
 
 var (
@@ -158,25 +190,26 @@ var (
 		"check its path and select, and that the upstream stores the key header")
 )
 
-// run returns the response for the request's record, or nil if the upstream has none.
-func (s search) run(ctx context.Context) (*idempotency.Response, error) {
-	record, err := s.query(ctx, s.key)
+// run returns the response for the request's record, or nil if the upstream has none. The absence is
+// that of the request's key, or of the decoy if there is a record.
+func (s search) run(ctx context.Context) (*idempotency.Response, absence, error) {
+	record, none, err := s.query(ctx, s.key)
 	if record == nil {
-		return nil, err
+		return nil, none, err
 	}
 
 	// This comes second, so a filter that is ignored has at least the first record to return.
-	other, err := s.query(ctx, decoy(s.key))
+	other, none, err := s.query(ctx, decoy(s.key))
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	if other != nil {
 		s.distrust(ctx, errIgnoresKey)
-		return nil, errIgnoresKey
+		return nil, "", errIgnoresKey
 	}
 
 	header := http.Header{"Content-Type": {"application/json"}}
-	return &idempotency.Response{Status: s.lookup.Status, Header: header, Body: record}, nil
+	return &idempotency.Response{Status: s.lookup.Status, Header: header, Body: record}, none, nil
 }
 
 // decoy returns a key that was never sent. It differs from key only at the end of the request's ID,
@@ -190,18 +223,18 @@ func decoy(key string) string {
 }
 
 // poll repeats the lookup for as long as it finds nothing, and once more at the given time.
-func (s search) poll(ctx context.Context, until time.Time) (*idempotency.Response, error) {
+func (s search) poll(ctx context.Context, until time.Time) (*idempotency.Response, absence, error) {
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
 		remaining := time.Until(until)
-		found, err := s.run(ctx)
+		found, none, err := s.run(ctx)
 		if found != nil || errors.Is(err, errIgnoresKey) || remaining <= 0 {
-			return found, err
+			return found, none, err
 		}
 
 		select {
 		case <-time.After(min(pause, time.Until(until))):
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return nil, "", ctx.Err()
 		}
 	}
 }
@@ -228,10 +261,10 @@ func (s search) verifyLater(busyUntil time.Time) {
 	p.spawn(func(ctx context.Context) {
 		defer l.verifying.Store(false)
 
-		found, err := s.poll(ctx, busyUntil)
+		found, none, err := s.poll(ctx, busyUntil)
 		switch {
 		case found != nil:
-			err = p.state.advance(ctx, markLookupPassed, l.id, time.Now())
+			err = p.state.advance(ctx, markLookupPassed, l.subject(none), time.Now())
 		case err == nil:
 			s.distrust(ctx, errMissesSuccess)
 		}
@@ -260,8 +293,8 @@ func (s search) distrust(ctx context.Context, cause error) {
 }
 
 // verified reports whether an empty result of the lookup is evidence.
-func (s search) verified(ctx context.Context) (bool, error) {
-	passedAt, err := s.proxy.state.get(ctx, markLookupPassed, s.lookup.id)
+func (s search) verified(ctx context.Context, none absence) (bool, error) {
+	passedAt, err := s.proxy.state.get(ctx, markLookupPassed, s.lookup.subject(none))
 	if err != nil {
 		return false, err
 	}
@@ -285,5 +318,6 @@ func (p *Proxy) recoverInBackground(ctx context.Context, key, endpoint string) (
 	}
 
 	from := &http.Request{Host: target[:slash], Header: http.Header{}}
-	return search{proxy: p, match: m, from: from, key: key}.run(ctx)
+	found, _, err := search{proxy: p, match: m, from: from, key: key}.run(ctx)
+	return found, err
 }

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"compress/gzip"
 	"encoding/json"
 	"errors"
 	"io"
@@ -161,13 +162,32 @@ func classifyErrors(result upstreamResult) outcome {
 	return unknown
 }
 
-// isGraphQL reports whether a request body is a GraphQL operation.
+// isGraphQL reports whether a request body is a GraphQL operation, or the hash of a persisted one.
 func isGraphQL(body []byte) bool {
-	var request struct {
-		Query string `json:"query"`
+	if !bytes.Contains(body, []byte(`"query"`)) && !bytes.Contains(body, []byte(`"persistedQuery"`)) {
+		return false
 	}
-	return bytes.Contains(body, []byte(`"query"`)) &&
-		json.Unmarshal(body, &request) == nil && strings.Contains(request.Query, "{")
+
+	var request struct {
+		Query      string         `json:"query"`
+		Extensions map[string]any `json:"extensions"`
+	}
+	return json.Unmarshal(body, &request) == nil &&
+		(strings.Contains(request.Query, "{") || present(request.Extensions["persistedQuery"]))
+}
+
+// uncompressed returns up to limit bytes of a gzip body, and any other body as it is.
+func uncompressed(header http.Header, body []byte, limit int) []byte {
+	if !strings.EqualFold(header.Get("Content-Encoding"), "gzip") {
+		return body
+	}
+
+	reader, err := gzip.NewReader(bytes.NewReader(body))
+	if err != nil {
+		return body
+	}
+	plain, _ := io.ReadAll(io.LimitReader(reader, int64(limit))) // a part is not valid JSON
+	return plain
 }
 
 // decodeJSON decodes one value and keeps its numbers exact.

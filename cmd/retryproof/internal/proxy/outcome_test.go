@@ -1,6 +1,8 @@
 package proxy
 
 import (
+	"cmp"
+	"compress/gzip"
 	"fmt"
 	"net/http"
 	"sync/atomic"
@@ -10,6 +12,7 @@ import (
 func TestOutcome_DecidesWhatARetryGets(t *testing.T) {
 	t.Parallel()
 	const graphQL = `{"query": "mutation { order }"}`
+	const persisted = `{"extensions": {"persistedQuery": {"sha256Hash": "ab"}}}`
 	s := newShop(t)
 	p := start(t, s.URL, byAPIKey+noWait+`
 limits: {response_bytes: 100}
@@ -42,6 +45,7 @@ routes:
 		{status: 503, body: `{"maintenance": true}`, want: rejected},
 		{status: 503, body: `{"maintenance": false}`, want: unknown},
 		{status: 200, body: `{"errors": [{}]}`, request: graphQL, want: rejected},
+		{status: 200, body: `{"errors": [{}]}`, request: persisted, want: rejected},
 		{status: 200, body: `{"errors": [{}]}`, want: unknown},
 		{status: 200, body: `{"errors": [{}], "data": null}`, request: graphQL, want: unknown},
 		{status: 200, body: `{"errors": [{}], "data": {"order": null}}`, request: graphQL, want: unknown},
@@ -77,6 +81,46 @@ routes:
 		if got != c.want {
 			t.Errorf("%d %s %.80s: got %q (%d, then %v), want %s", c.status, c.location, c.body, got, first.status, second, c.want)
 		}
+	}
+}
+
+func TestOutcome_CompressedErrorIsUnknown(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.on("POST", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Encoding", "gzip")
+		compressed := gzip.NewWriter(w)
+		fmt.Fprint(compressed, `{"errors": [{}], "data": null}`)
+		_ = compressed.Close()
+	})
+
+	p := start(t, s.URL, byAPIKey+plainRoute)
+	eventually(t, "an unknown outcome", func() bool {
+		return p.order("k1", "Accept-Encoding", "gzip").status != 503 || p.counted(`result="no_policy"`)
+	})
+	p.want(p.order("k1", "Accept-Encoding", "gzip"), 503)
+}
+
+func TestOutcome_UnknownDoesNotChangeTheCaller(t *testing.T) {
+	t.Parallel()
+	for name, cookie := range map[string]string{"guest": "", "rotated session": "sid=old"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newShop(t)
+			s.on("POST", func(w http.ResponseWriter, r *http.Request) {
+				s.place(r)
+				w.Header().Set("Set-Cookie", "sid=new")
+				w.WriteHeader(http.StatusGatewayTimeout)
+			})
+			p := start(t, s.URL, "caller: {cookie: sid}\nroutes: [{match: POST /orders, anonymous: true}]")
+
+			const key = "a-key-that-is-long-enough"
+			first := p.retry(key, "Cookie", cookie)
+			p.want(first, 504)
+
+			p.want(p.order(key, "Cookie", cmp.Or(first.header.Get("Set-Cookie"), cookie)), 503)
+			s.wantOrders(t, 1)
+		})
 	}
 }
 

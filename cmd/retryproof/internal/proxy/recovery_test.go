@@ -194,6 +194,56 @@ func TestRecovery_BrokenLookupIsNeverEvidence(t *testing.T) {
 	}
 }
 
+// A router without backends returns 404, where the verified lookup returned an empty list.
+func TestRecovery_UnfamiliarAbsenceIsNotEvidence(t *testing.T) {
+	t.Parallel()
+	for name, get := range map[string]http.HandlerFunc{
+		"404": http.NotFound,
+		"error": func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprint(w, `{"orders": [], "error": "timeout"}`)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newShop(t)
+			p := start(t, s.URL+", deadline: 2s", byAPIKey+lookupRoute+noWait)
+			p.verify()
+
+			s.on("GET", get)
+			s.on("POST", s.createAndCrash)
+			eventually(t, "a retry that is held back", func() bool {
+				p.want(p.order("k1"), 503)
+				return len(s.all()) > 2 || p.counted(`result="lookup_unverified"`)
+			})
+
+			s.on("GET", s.list)
+			p.want(p.retry("k1"), 200)
+			s.wantOrders(t, 2)
+		})
+	}
+}
+
+func TestRecovery_LookupErrorIsNotARecord(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.on("POST", crash)
+
+	var lookups atomic.Int64
+	s.on("GET", func(w http.ResponseWriter, r *http.Request) {
+		if lookups.Add(1) > 1 {
+			http.NotFound(w, r)
+			return
+		}
+		fmt.Fprint(w, `{"error": "timeout"}`)
+	})
+
+	p := start(t, s.URL, byAPIKey+noWait+"routes: [{match: POST /orders, lookup: {path: '/orders/{key}'}}]")
+	eventually(t, "the lookups", func() bool {
+		p.want(p.order("k1"), 503)
+		return lookups.Load() > 1
+	})
+}
+
 func TestRecovery_VerificationSurvivesRestartButNotFailure(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)

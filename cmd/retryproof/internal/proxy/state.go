@@ -16,7 +16,7 @@ type mark struct {
 // The kinds of marks.
 const (
 	markBusyUntil    = "busy_until"    // of a request: until then, the upstream may be working on it
-	markLookupPassed = "lookup_passed" // of a lookup: it last passed verification
+	markLookupPassed = "lookup_passed" // of a lookup and an absence: it last passed verification
 	markLookupFailed = "lookup_failed" // of a lookup: it last failed verification
 )
 
