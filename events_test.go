@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -330,4 +331,23 @@ func TestSubscribe_CrashingMessageIsDeadLettered(t *testing.T) {
 	equal(t, "crashes", crashes, 20)
 	a.wantBalance("ann", 9)
 	equal(t, "stats", a.stats(), retryproof.Stats{InboxDeadLetters: 1})
+}
+
+func TestSubscribe_SerializationFailureIsRetriedWithinTheDelivery(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := newApp(t, func(c *retryproof.Config) { c.Clock = nil })
+		conflict := store.Conflict(nil)
+		a.must(a.Subscribe("billing", func(ctx context.Context, tx store.DB, _ retryproof.Message) error {
+			if err := conflict; err != nil {
+				conflict = nil
+				return err
+			}
+			return credit(ctx, tx, "billing", 1)
+		}))
+		a.must(a.publish(nil, retryproof.Event{}))
+
+		a.drain()
+		a.wantBalance("billing", 1)
+	})
 }

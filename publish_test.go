@@ -105,3 +105,36 @@ func TestRedrive_ResendsEvent(t *testing.T) {
 	equal(t, "body", string(broker.sent[0].Body), "fixed")
 	equal(t, "stats", a.stats(), retryproof.Stats{OutboxDeadLetters: 1})
 }
+
+// fixedTrace is a propagator for which every context has the same trace.
+type fixedTrace struct{}
+
+func (fixedTrace) Inject(_ context.Context, headers map[string]string) {
+	headers["traceparent"], headers["tracestate"] = "from-context", "vendor=1"
+}
+
+func (fixedTrace) Extract(ctx context.Context, _ map[string]string) context.Context { return ctx }
+
+func TestPublish_AddsTraceUnlessEventHasOne(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		event         retryproof.Event
+		parent, state string
+	}{
+		"none":   {retryproof.Event{}, "from-context", "vendor=1"},
+		"field":  {retryproof.Event{Trace: "own"}, "own", ""},
+		"header": {retryproof.Event{Headers: map[string]string{"traceparent": "own"}}, "own", ""},
+	} {
+		a := newApp(t, func(c *retryproof.Config) { c.Propagator = fixedTrace{} })
+		var got retryproof.Message
+		a.must(a.Subscribe("billing", func(_ context.Context, _ store.DB, m retryproof.Message) error {
+			got = m
+			return nil
+		}))
+		a.must(a.publish(nil, c.event))
+		a.drain()
+
+		equal(t, name+": traceparent", got.Headers["traceparent"], c.parent)
+		equal(t, name+": tracestate", got.Headers["tracestate"], c.state)
+	}
+}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store"
 )
 
 // pusher is a writer that supports HTTP/2 push.
@@ -182,6 +183,35 @@ func TestWriter_DetectsBypassedRecorder(t *testing.T) {
 		wantStored(t, resp, 402, true)
 		if got := resp.Header.Get(idempotency.HeaderBody); got != "not-kept" {
 			t.Errorf("%s = %q, want not-kept", idempotency.HeaderBody, got)
+		}
+	})
+}
+
+// Gin's c.Status sets a status without sending it.
+func TestWriter_BypassedErrorStatusRollsBack(t *testing.T) {
+	t.Parallel()
+	outer := frameworkWriter{httptest.NewRecorder()}
+	w := newTx(t, func(http.ResponseWriter, *http.Request, store.DB) error {
+		outer.Code = http.StatusInternalServerError
+		return nil
+	})
+
+	w.next.ServeHTTP(outer, req{key: "K1"}.request())
+	w.wantEvents(0)
+}
+
+func TestWriter_UnusedFrameworkWriterKeepsTheResponse(t *testing.T) {
+	t.Parallel()
+	eachHandlerMode(t, func(t *testing.T, m mode) {
+		w := m.fixture(t, idempotency.Config{}, func(rw http.ResponseWriter, _ *http.Request) {
+			rw.Header().Set("Location", "/orders/1")
+		})
+		w.next.ServeHTTP(frameworkWriter{httptest.NewRecorder()}, req{key: "K1"}.request())
+
+		resp := w.send(req{key: "K1"})
+		wantStored(t, resp, 200, true)
+		if got := resp.Header.Get(idempotency.HeaderBody); got != "" {
+			t.Errorf("%s = %q, want none", idempotency.HeaderBody, got)
 		}
 	})
 }

@@ -1,0 +1,55 @@
+package retryproof_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+)
+
+func (u *topUp) wantRestored(createdAt time.Time, want bool) {
+	u.Helper()
+	restored, err := u.op.Restore(u.Context(), scope, 10, createdAt)
+	u.must(err)
+	equal(u, "restored", restored, want)
+}
+
+func TestRestore_PreparesOnceAndMakesNoCall(t *testing.T) {
+	t.Parallel()
+	eachKeyStore(t, func(a *app) {
+		u := newTopUp(a)
+		u.wantRestored(start, true)
+		u.wantRestored(start, false)
+		u.wantBalance("reserved", 10)
+
+		report := retryproof.Report[string]{Source: "reconciliation", Reply: "ch_1"}
+		u.must(errOf(u.op.Report(u.Context(), u.id, report)))
+		u.wantRestored(start, false)
+		u.wantSucceeded(0)
+	})
+}
+
+func TestRestore_ExpiredProviderKeyIsNeverSent(t *testing.T) {
+	t.Parallel()
+	u := newTopUp(newApp(t))
+	u.wantRestored(start.Add(-2*time.Hour), true)
+
+	u.lookupErr = nil
+	u.recoverAfter(time.Minute, 1)
+	u.wantSucceeded(0)
+}
+
+func TestRestore_ErrorLeavesNoRecord(t *testing.T) {
+	t.Parallel()
+	u := newTopUp(newApp(t), func(op *topUpOperation) {
+		op.Prepare = func(context.Context, store.DB, int) error { return errBoom }
+	})
+
+	err := errOf(u.op.Restore(u.Context(), retryproof.Scope{}, 10, start))
+	u.wantError(err, retryproof.NotDone, retryproof.CodeKeyMissing)
+	u.wantInvalid(errOf(u.op.Restore(u.Context(), scope, 10, time.Time{})))
+	equal(t, "error", errOf(u.op.Restore(u.Context(), scope, 10, start)), errBoom)
+	u.wantError(errOf(u.op.Get(u.Context(), u.id)), retryproof.NotDone, retryproof.CodeNotFound)
+}
