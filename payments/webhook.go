@@ -233,7 +233,7 @@ const (
 	maxLargeWebhooks  = 16
 )
 
-// readWebhook reads an unverified body within those limits.
+// readWebhook reads an unverified body, subject to maxWebhookBytes and maxLargeWebhooks.
 func (s *System) readWebhook(r *http.Request) ([]byte, error) {
 	if v, ok := s.deps.PSP.(HeaderVerifier); ok {
 		if err := v.VerifyHeader(r.Header, s.deps.Clock.Now()); err != nil {
