@@ -126,7 +126,7 @@ func (d *deployment) routePostgres(url string) string {
 	d.faults["standby"] = func() func() {
 		defer links[0].divert(standby)()
 		pause(d.t.Context(), 3*time.Second)
-		return nil
+		return d.awaitNoErrors
 	}
 	return routed
 }

@@ -41,7 +41,8 @@ func (s *sum) add(amount int64) { s.Count, s.Total = s.Count+1, s.Total+amount }
 
 // load records what the clients have seen.
 type load struct {
-	started atomic.Int64
+	started      atomic.Int64
+	serverErrors atomic.Int64 // responses with a 5xx status
 
 	mu        sync.Mutex
 	orders    []order
@@ -65,6 +66,9 @@ func (l *load) count(r response, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
+	if r.status >= http.StatusInternalServerError {
+		l.serverErrors.Add(1)
+	}
 	if l.responses == nil {
 		l.responses = map[string]int{}
 	}
@@ -121,6 +125,21 @@ func (d *deployment) orderAtEveryReplica() {
 		orders.Go(func() { d.place(p) })
 	}
 	orders.Wait()
+}
+
+// awaitNoErrors waits until every replica serves concurrent orders without a server error. Retries
+// alone would hide a pool in which only some connections are broken.
+func (d *deployment) awaitNoErrors() {
+	await(d.t, "concurrent orders", time.Second, func(context.Context) error {
+		before := d.load.serverErrors.Load()
+
+		var orders sync.WaitGroup
+		for range 4 {
+			orders.Go(d.orderAtEveryReplica)
+		}
+		orders.Wait()
+		return equal("server errors", d.load.serverErrors.Load()-before, 0)
+	})
 }
 
 // place places a new order. Some orders get a concurrent duplicate, and some a later one.

@@ -56,7 +56,7 @@ var mutants = []mutant{
 		code:    "if MUTANT { return false }",
 		setup:   "orders",
 		faults:  "standby,standby",
-		failure: notRecovered,
+		failure: notRecovered + `|server errors: got .*`,
 	},
 	{
 		name:    "trusts-missing-rows",
