@@ -245,14 +245,15 @@ func TestInstallations_ShareProviderAndQueue(t *testing.T) {
 }
 
 // A restored database keeps its installation ID, so retries are still deduplicated by the provider,
-// and charges made since the backup are reported to an operator.
+// and charges made since the backup are reported to an operator if they cannot be rebuilt. This
+// backup predates the key that would decrypt them.
 func TestInstallations_RestoreFromBackupIsDetected(t *testing.T) {
 	onEveryStore(t, func(t *testing.T, ledger func(entropy.Source) store.DB) {
 		m := newSharedProviders(t)
 		path := m.shop(ledger(sameID{})).pay()
 		back := m.shop(ledger(sameID{})) // an older backup
-		if got := m.deliverWebhooks(back); len(got) != 1 || got[0] != http.StatusOK {
-			t.Errorf("got %v, want 200: the webhook belongs to this installation", got)
+		if got := m.deliverWebhooks(back); len(got) != 1 || got[0] != http.StatusServiceUnavailable {
+			t.Errorf("got %v, want 503: the webhook is this installation's, and is to be redelivered", got)
 		}
 
 		for range 2 {
