@@ -173,6 +173,24 @@ func TestLiveOrder_IsReleasedOnlyByAFinalOutcome(t *testing.T) {
 			w.fault(pspemulator.Fault{Operation: pspemulator.OperationRefund, Do: pspemulator.LoseReply})
 			want(t, refund(w, "a", 3000), 202, "")
 		}},
+		"refunded in the dashboard": {want: 201, first: func(t *testing.T, w *world) {
+			w.send(sale(keyK1, "42", "pm_1"))
+			if _, err := w.core.DashboardRefund(t.Context(), refOf("merchant m1", keyK1), 3000); err != nil {
+				t.Fatal(err)
+			}
+			for _, payload := range w.webhooks() {
+				w.post(payload)
+			}
+		}},
+		"refund reversed": {want: 409, first: func(t *testing.T, w *world) {
+			w.send(sale(keyK1, "42", "pm_1"))
+			w.failNextRefundLater()
+			want(t, refund(w, "a", 3000), 201, "")
+			w.at(2)
+			for _, payload := range w.webhooks() {
+				w.post(payload)
+			}
+		}},
 		"refunded": {want: 201, first: func(t *testing.T, w *world) {
 			w.send(sale(keyK1, "42", "pm_1"))
 			refund(w, "a", 1000)
