@@ -10,7 +10,7 @@ import (
 
 var skipCall = regexp.MustCompile(`^\w+\.Skip(f|Now)?$`)
 
-var skipReason = regexp.MustCompile(`services\.sh|RETRYPROOF_TEST_|apt-get`)
+var skipReason = regexp.MustCompile(`services\.sh|RETRYPROOF_TEST_|apt-get|set (-\w+|[A-Z]+_[A-Z_]+)`)
 
 // findSilentSkips reports skips whose message does not explain how to enable the test.
 // Conformance suites may skip features that a driver does not support.

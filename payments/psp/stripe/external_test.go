@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/psp/stripe"
@@ -76,7 +77,10 @@ func TestStripe_Behavior(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	behavior{c, time.Now, time.Sleep}.run(t)
+
+	// Stripe's search index and disputes lag in real time, so they can only be polled.
+	wait := func(d time.Duration) { _ = clock.System().Sleep(t.Context(), d) }
+	behavior{c, time.Now, wait}.run(t)
 }
 
 // The same checks keep the emulator in line with what is expected of Stripe.
