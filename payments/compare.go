@@ -82,7 +82,7 @@ func Initialize(ctx context.Context, db store.DB, now time.Time) error {
 
 // backupSecret does not use Deps.Rand, which may be predictable. Its value never affects behavior.
 func backupSecret(ctx context.Context, db store.DB) (string, error) {
-	return store.Identify(ctx, db, "backup key", rand.Text())
+	return store.Identify(ctx, db, "backup key", rand.Text()) //nolint:forbidigo // a secret
 }
 
 func newComparison(kind string, now time.Time) *comparison {

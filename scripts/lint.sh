@@ -8,6 +8,11 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
+# Cached findings keep the paths of the checkout that produced them, so in another checkout they
+# would escape the exclusions in .golangci.yml. Each checkout therefore has its own cache.
+checkout=$(pwd -P | cksum | cut -d ' ' -f 1)
+export GOLANGCI_LINT_CACHE=${XDG_CACHE_HOME:-$HOME/.cache}/retryproof/lint-$checkout
+
 lint=(scripts/tool.sh golangci-lint run)
 if [[ ${1:-} == --fix ]]; then
   lint+=(--fix)

@@ -57,7 +57,7 @@ func collide(
 
 	same, _ := t.sameRecord(ctx, first, got)
 	if !got.accepted() || same || t.checkOwner(b, got, when) != nil {
-		return true, fmt.Sprintf("the second of %s returned %s", when, got), nil
+		return true, fmt.Sprintf("the second of %s returned %s", when, got), nil //nolint:nilerr // a finding
 	}
 
 	t.expect(b)

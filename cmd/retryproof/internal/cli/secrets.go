@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-const fingerprintSecrets = "RETRYPROOF_FINGERPRINT_SECRETS" //nolint:gosec // the name of a variable
+const fingerprintSecrets = "RETRYPROOF_FINGERPRINT_SECRETS"
 
 // FingerprintSecrets returns the value of retryproof.Config.FingerprintSecrets from the environment.
 func FingerprintSecrets() ([]string, error) {

@@ -282,7 +282,7 @@ func (a *attempt) writeFound(w http.ResponseWriter, found *idempotency.Response)
 
 	maps.Copy(w.Header(), found.Header)
 	w.WriteHeader(found.Status)
-	_, _ = w.Write(found.Body) //nolint:gosec // the upstream's JSON, served as JSON
+	_, _ = w.Write(found.Body)
 }
 
 // writeUnknown responds with 503, which stock clients retry and never take for a success.

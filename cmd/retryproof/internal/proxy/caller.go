@@ -175,7 +175,7 @@ func idOf(value any) string {
 // byJWT verifies a token and identifies the caller by its claims, which survive a refresh.
 func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
 	methods := []string{"HS256", "HS384", "HS512"}
-	key := func(*jwt.Token) (any, error) { return []byte(s.Secret), nil }
+	key := jwt.Keyfunc(func(*jwt.Token) (any, error) { return []byte(s.Secret), nil })
 
 	if s.JWKSURL != "" {
 		methods = []string{"RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"}

@@ -140,7 +140,7 @@ func (p *Proxy) newSubrequest(ctx context.Context, from *http.Request, target st
 	if onUpstream {
 		target = p.config.upstream.Scheme + "://" + p.config.upstream.Host + target
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil) //nolint:gosec // a configured address
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {
 		return nil, err
 	}
