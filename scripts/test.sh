@@ -5,7 +5,7 @@
 #
 # Groups (the default is go; --all selects every group):
 #   go        Go tests of every module, on in-memory and embedded backends
-#   services  Go tests on PostgreSQL, NATS, Kafka, RabbitMQ, Valkey, etcd and AWS emulators
+#   services  Go tests on PostgreSQL, NATS, Kafka, RabbitMQ, Valkey, etcd, stripe-mock and AWS emulators
 #   browser   Go tests that drive Chromium
 #   interop   Go tests that download third-party libraries and frameworks
 #   mutation  Go tests that recompile the library with planted bugs
@@ -24,7 +24,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly ALL_GROUPS=go,services,browser,interop,mutation,race,js,flink,lint
-readonly SERVERS=postgres,replica,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,etcd
+readonly SERVERS=postgres,replica,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd
 
 # The race detector recompiles every dependency, so it is limited to concurrent library code
 # with few of them. These packages run once, with the detector, instead of twice.
