@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/store"
@@ -254,6 +255,7 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, 
 		}
 		refund.FailureCode, refund.UpdatedAt = a.Reason, a.CreatedAt
 		RefundsTable.Put(tx, refund)
+		s.notifyReversal(tx, p, a)
 	}
 
 	postings := entry(string(a.ID), accountPSP, MerchantAccount(p.MerchantID), a.Amount, a.Currency)
@@ -264,6 +266,23 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, 
 	event := p.refundOf(a.RefundID, max(a.Amount, -a.Amount)).succeededAt(a.CreatedAt)
 	event.AdjustmentID, event.Reason = a.ID, a.Reason
 	return s.publish(ctx, tx, a.Type, event)
+}
+
+// notifyReversal replaces the buyer's notification of a refund. NotifyOnce sends it.
+func (s *System) notifyReversal(tx *store.Tx, p *Payment, a Adjustment) {
+	n := notify.Record{
+		Key:       notificationKey(string(a.ID)),
+		Type:      a.Type,
+		ReplaceID: string(a.RefundID),
+		To:        p.Caller,
+		Title:     "Refund returned by your bank",
+		Body:      s.deps.Currencies.Format(a.Amount, a.Currency) + " for order " + printable(p.OrderID),
+		State:     notify.Pending,
+		CreatedAt: a.CreatedAt,
+	}
+	if s.notifies(p.Caller) && n.Check() == nil { // an invalid recipient must not block the booking
+		notify.Add(tx, a.CreatedAt, n)
+	}
 }
 
 func (a Adjustment) isDispute() bool {

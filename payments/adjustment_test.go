@@ -175,6 +175,11 @@ func TestAdjustments_ReversedRefundCanBeMadeAgain(t *testing.T) {
 		t.Errorf("got %s, want a reversed refund", got)
 	}
 
+	w.clock.Advance(10 * time.Minute)
+	if n, err := w.system.NotifyOnce(t.Context()); n != 1 || err != nil {
+		t.Errorf("notified the buyer %d times (%v), want once", n, err)
+	}
+
 	want(t, w.send(refundK1("b", "3000")), http.StatusCreated, "")
 	w.wantProcessorBalance(0)
 }

@@ -48,17 +48,15 @@ type cancelBody struct {
 func (s *System) serveCancel(refund http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p, who, err := s.authorizedPayment(r)
-		if err == nil && (p.State == retryproof.StateSucceeded || r.URL.RawQuery != "") {
+		switch {
+		case err != nil:
+			writeError(w, err)
+		case p.State == retryproof.StateSucceeded || r.URL.RawQuery != "": // refund rejects a query
 			refund.ServeHTTP(w, r)
-			return
+		default:
+			cancel := func(r *http.Request) (any, error) { return s.cancelUncharged(r.Context(), who, p) }
+			endpoint(cancel).ServeHTTP(w, r)
 		}
-
-		endpoint(func(r *http.Request) (any, error) {
-			if err != nil {
-				return nil, err
-			}
-			return s.cancelUncharged(r.Context(), who, p)
-		}).ServeHTTP(w, r)
 	}
 }
 

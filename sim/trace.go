@@ -3,6 +3,7 @@ package sim
 import (
 	"encoding/binary"
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -98,6 +99,9 @@ func (t *Trace) mix(s string) {
 // record appends an event to the trace.
 func (w *World) record(process, op, outcome, subject string) {
 	subject = localID(subject)
+	if strings.HasPrefix(subject, "pi_") || isAdjustment(subject) {
+		subject, _, _ = strings.Cut(subject, "_") // the rest is derived from the installation ID
+	}
 
 	t := &w.trace
 	t.n++
