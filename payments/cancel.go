@@ -48,16 +48,34 @@ type cancelBody struct {
 func (s *System) serveCancel(refund http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p, who, err := s.authorizedPayment(r)
+		refundNow := p.State == retryproof.StateSucceeded
+		if err == nil && refundNow {
+			refundNow, err = s.mayRefundNow(r.Context(), p.ID)
+		}
+
 		switch {
 		case err != nil:
 			writeError(w, err)
-		case p.State == retryproof.StateSucceeded || r.URL.RawQuery != "": // refund rejects a query
+		case refundNow || r.URL.RawQuery != "": // refund rejects a query
 			refund.ServeHTTP(w, r)
 		default:
 			cancel := func(r *http.Request) (any, error) { return s.cancelUncharged(r.Context(), who, p) }
 			endpoint(cancel).ServeHTTP(w, r)
 		}
 	}
+}
+
+// mayRefundNow reports false while a stored cancellation has yet to start its refund. A request that
+// failed to start it would report that nothing will happen, although finishCancellations continues.
+func (s *System) mayRefundNow(ctx context.Context, id retryproof.ID) (bool, error) {
+	ctx, cancel := s.deps.Clock.WithTimeout(ctx, s.config.Deadline)
+	defer cancel()
+
+	if requested, err := s.cancelRequested(ctx, id); !requested {
+		return true, err
+	}
+	refund, err := RefundsTable.Find(ctx, s.deps.DB, store.S(s.refunds.id(cancelScope(id, ""))))
+	return refund != nil, err
 }
 
 func (s *System) cancelUncharged(ctx context.Context, who principal, p Payment) (any, error) {
