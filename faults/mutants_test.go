@@ -87,7 +87,7 @@ func TestFaults_CatchMutants(t *testing.T) {
 	t.Parallel()
 	overlay := writeOverlay(t) // always, so that a stale anchor fails early
 	if !*mutantsFlag {
-		t.Skip("takes several minutes; set -mutants")
+		t.Skip("takes several minutes; set -mutants and run it under scripts/services.sh")
 	}
 
 	dir := t.TempDir()
