@@ -240,10 +240,9 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, 
 		p.Disputed -= a.Amount
 	} else {
 		p.Refunded -= a.Amount
-		if p.Buyer != "" {
-			refundOrder(tx, p.MerchantID, p.OrderID, p.ID, -a.Amount)
+		if err := refundOrder(tx, p.refundOf(a.RefundID, -a.Amount)); err != nil {
+			return err
 		}
-		refundOrder(tx, p.MerchantID, p.OrderID, p.ID, -a.Amount)
 	}
 	PaymentsTable.Put(tx, p)
 	adjustments.Put(tx, &a)

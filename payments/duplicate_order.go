@@ -67,9 +67,9 @@ var paidOrders = store.NewTable("paid_orders", func(o *paidOrder, c *store.Colum
 })
 
 // markOrderPaid returns the payment that paid the order before t did, or "" if there is none.
-func markOrderPaid(tx *store.Tx, t transfer) retryproof.ID {
+func markOrderPaid(tx *store.Tx, t transfer) (retryproof.ID, error) {
 	if t.RefundID != "" {
-		return ""
+		return "", nil
 	}
 	if t.ByMerchant {
 		return otherLivePayment(tx, t)
@@ -80,9 +80,9 @@ func markOrderPaid(tx *store.Tx, t transfer) retryproof.ID {
 	case first == nil:
 		paidOrders.Put(tx, &paidOrder{order, t.PaymentID})
 	case first.payment != t.PaymentID:
-		return first.payment
+		return first.payment, nil
 	}
-	return ""
+	return "", nil
 }
 
 // flagDuplicateOrder records a conflict if another payment had already paid the event's order.

@@ -1,21 +1,26 @@
 package payments
 
 import (
+	"encoding/json"
+	"fmt"
+	"slices"
+
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
 )
 
-// liveOrder links a merchant's order to its one live payment: one that may still succeed, or has
-// succeeded and is not fully refunded. The row is written in the same transactions as that payment,
-// so its primary key lets only one of two concurrent payments reach the processor.
+// liveOrder links a merchant's order to its live payments: those that may still succeed, or have
+// succeeded and are not fully refunded. The row is written in the same transactions as they are, so
+// its primary key lets only one of two concurrent payments reach the processor.
 //
-// Only payments that the merchant creates have one. A buyer chooses the order ID and the amount, and
+// There is normally one. A reversed refund or a rebuilt payment cannot be rejected and may add
+// another, and the order stays taken until all have ended.
+//
+// Only payments that the merchant creates have a row. A buyer chooses the order ID and the amount, and
 // could otherwise block the orders of others.
 type liveOrder struct {
 	merchant, order string
-	payment         retryproof.ID
-	// unrefunded counts only successful refunds, unlike Payment.Refunded: a pending one may fail.
-	unrefunded int64
+	holders         []byte // a JSON array of orderHolder
 }
 
 var liveOrders = store.NewTable("live_orders", func(o *liveOrder, c *store.Columns) {
@@ -23,9 +28,46 @@ var liveOrders = store.NewTable("live_orders", func(o *liveOrder, c *store.Colum
 	store.Text(c, "order_id", &o.order)
 	c.Key()
 	c.ChangesRarely()
-	store.Text(c, "payment_id", &o.payment)
-	store.Int(c, "unrefunded", &o.unrefunded)
+	c.Bytes("holders", &o.holders)
 })
+
+// orderHolder is one payment's claim on an order. Successful payments are in the order of their commits.
+type orderHolder struct {
+	Payment retryproof.ID `json:"payment_id"`
+	// Unrefunded counts only successful refunds, unlike Payment.Refunded: a pending one may fail. It
+	// is negative if a refund was booked before the reversal that made it possible.
+	Unrefunded int64 `json:"unrefunded"`
+}
+
+type orderHolders []orderHolder
+
+func (h orderHolders) index(payment retryproof.ID) int {
+	return slices.IndexFunc(h, func(holder orderHolder) bool { return holder.Payment == payment })
+}
+
+func holdersOf(row *liveOrder) (holders orderHolders, _ error) {
+	if row == nil {
+		return nil, nil
+	}
+	if err := json.Unmarshal(row.holders, &holders); err != nil {
+		return nil, fmt.Errorf("payments: decode the live payments of order %q: %w", row.order, err)
+	}
+	return holders, nil
+}
+
+func (t transfer) orderKey() []store.Value {
+	return []store.Value{store.S(t.MerchantID), store.S(t.OrderID)}
+}
+
+// putHolders stores the holders of t's order, except those that have nothing left.
+func putHolders(tx *store.Tx, t transfer, holders orderHolders) {
+	holders = slices.DeleteFunc(holders, func(h orderHolder) bool { return h.Unrefunded == 0 })
+	if len(holders) == 0 {
+		liveOrders.Delete(tx, t.orderKey()...)
+		return
+	}
+	liveOrders.Put(tx, &liveOrder{t.MerchantID, t.OrderID, jsonOf(holders)})
+}
 
 // holdOrder takes or releases the order of a payment that enters the given state. An empty state
 // means that the payment is deleted.
@@ -34,19 +76,30 @@ func holdOrder(tx *store.Tx, t transfer, state retryproof.State) error {
 		return nil
 	}
 
-	key := []store.Value{store.S(t.MerchantID), store.S(t.OrderID)}
-	switch state {
-	case retryproof.StatePending:
-		if live := liveOrders.GetFresh(tx, key...); live == nil || live.payment == t.PaymentID {
-			liveOrders.Put(tx, &liveOrder{t.MerchantID, t.OrderID, t.PaymentID, t.Amount})
-		} else if !t.rebuilt() { // a rebuilt payment has already been charged
-			return orderTaken(live.payment)
-		}
+	get := liveOrders.Get
+	if state == retryproof.StatePending {
+		get = liveOrders.GetFresh
+	}
+	holders, err := holdersOf(get(tx, t.orderKey()...))
+	if err != nil {
+		return err
+	}
 
-	case "", retryproof.StateFailed, retryproof.StateVoid:
-		if live := liveOrders.Get(tx, key...); live != nil && live.payment == t.PaymentID {
-			liveOrders.Delete(tx, key...)
+	others := slices.DeleteFunc(slices.Clone(holders), func(h orderHolder) bool { return h.Payment == t.PaymentID })
+	if state == retryproof.StatePending && !t.rebuilt() { // a rebuilt payment has already been charged
+		for _, other := range others {
+			if other.Unrefunded > 0 {
+				return orderTaken(other.Payment)
+			}
 		}
+	}
+
+	next := others
+	if state == retryproof.StateSucceeded || state != "" && !state.Final() {
+		next = append(next, orderHolder{t.PaymentID, t.Amount})
+	}
+	if !slices.Equal(next, holders) {
+		putHolders(tx, t, next)
 	}
 	return nil
 }
@@ -60,32 +113,35 @@ func orderTaken(by retryproof.ID) error {
 	}
 }
 
-// otherLivePayment returns the payment that holds the order of a successful payment, if that is a
-// different one. Only a payment that was rebuilt from the processor's records can find one.
-func otherLivePayment(tx *store.Tx, t transfer) retryproof.ID {
-	switch live := liveOrders.Get(tx, store.S(t.MerchantID), store.S(t.OrderID)); {
-	case live == nil:
-		liveOrders.Put(tx, &liveOrder{t.MerchantID, t.OrderID, t.PaymentID, t.Amount})
-	case live.payment != t.PaymentID:
-		return live.payment
+// otherLivePayment returns a live payment that paid the order before t did, if t is live too. It
+// writes nothing, because a replay may call it after t has been refunded.
+func otherLivePayment(tx *store.Tx, t transfer) (retryproof.ID, error) {
+	holders, err := holdersOf(liveOrders.Get(tx, t.orderKey()...))
+	for _, earlier := range holders[:max(0, holders.index(t.PaymentID))] {
+		p := PaymentsTable.Get(tx, store.S(earlier.Payment))
+		if earlier.Unrefunded > 0 && p != nil && p.State == retryproof.StateSucceeded {
+			return p.ID, nil
+		}
 	}
-	return ""
+	return "", err
 }
 
 // refundOrder records a successful refund, and releases the order once nothing is left. A negative
-// amount reverses a refund, which takes the order back unless it has been paid again.
-func refundOrder(tx *store.Tx, merchant, order string, payment retryproof.ID, amount int64) {
-	live := liveOrders.Get(tx, store.S(merchant), store.S(order))
-	if live == nil {
-		live = &liveOrder{merchant: merchant, order: order, payment: payment}
+// amount reverses a refund, which takes the order back. The order of the calls does not matter.
+func refundOrder(tx *store.Tx, refund transfer) error {
+	if !refund.ByMerchant {
+		return nil
 	}
-	if live.payment != payment {
-		return
+	holders, err := holdersOf(liveOrders.Get(tx, refund.orderKey()...))
+	if err != nil {
+		return err
 	}
 
-	if live.unrefunded -= amount; live.unrefunded > 0 {
-		liveOrders.Put(tx, live)
+	if i := holders.index(refund.PaymentID); i >= 0 {
+		holders[i].Unrefunded -= refund.Amount
 	} else {
-		liveOrders.Delete(tx, store.S(merchant), store.S(order))
+		holders = append(holders, orderHolder{refund.PaymentID, -refund.Amount})
 	}
+	putHolders(tx, refund, holders)
+	return nil
 }

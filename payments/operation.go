@@ -248,8 +248,13 @@ func (o *operation) commit(ctx context.Context, tx *store.Tx, t transfer, ref st
 		return nil, err
 	}
 
+	first, err := markOrderPaid(tx, t)
+	if err != nil {
+		return nil, err
+	}
+
 	event := t.succeededAt(now)
-	event.DuplicateOf = markOrderPaid(tx, t)
+	event.DuplicateOf = first
 	return t.responseBody(success), o.s.publish(ctx, tx, o.eventType, event)
 }
 

@@ -151,8 +151,10 @@ func (s refunding) save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcom
 	row := t.refund(o)
 	row.Caller, row.CreatedAt, row.UpdatedAt = a.Scope.Caller, a.CreatedAt, s.deps.Clock.Now()
 	RefundsTable.Put(tx, &row)
-	if t.ByMerchant && o.state == retryproof.StateSucceeded {
-		refundOrder(tx, t.MerchantID, t.OrderID, t.PaymentID, t.Amount)
+	if o.state == retryproof.StateSucceeded {
+		if err := refundOrder(tx, t); err != nil {
+			return err
+		}
 	}
 	return reserve(tx, t, row.reserved()-old.reserved())
 }

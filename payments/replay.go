@@ -116,7 +116,7 @@ func (s *System) applyLostEvent(ctx context.Context, op *operation, id retryproo
 
 	event := stored.Input.succeededAt(stored.UpdatedAt)
 	event.DuplicateOf, err = store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"), s.deps.Clock.Now(),
-		func(tx *store.Tx) (retryproof.ID, error) { return markOrderPaid(tx, stored.Input), nil })
+		func(tx *store.Tx) (retryproof.ID, error) { return markOrderPaid(tx, stored.Input) })
 	if err != nil {
 		return err
 	}
