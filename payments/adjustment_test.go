@@ -233,3 +233,15 @@ func TestAdjustments_InquiryMovesNoMoney(t *testing.T) {
 	w.postWebhooks()
 	w.wantProcessorBalance(3000)
 }
+
+func TestAdjustments_PartialRefundKeepsTheOrder(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.send(sale("a", "7", "pm_1"))
+	if _, err := w.core.DashboardRefund(t.Context(), refOf("merchant m1", "a"), 1500); err != nil {
+		t.Fatal(err)
+	}
+
+	w.postWebhooks()
+	want(t, w.send(sale("b", "7", "pm_1")), http.StatusConflict, retryproof.CodeStateChanged)
+}

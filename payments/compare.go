@@ -231,6 +231,7 @@ func (o *operation) runComparison(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	previous, first := c.checkedAt, !o.compare.started.Load()
 	for pass := c.startedAt; !pass.IsZero() && c.startedAt.Equal(pass); {
 		if err := o.comparePage(ctx, c); err != nil {
 			return err
@@ -243,7 +244,19 @@ func (o *operation) runComparison(ctx context.Context) error {
 	if now.Sub(c.checkedAt) < compareBusy { // it was not a pass that came with a restored backup
 		o.compare.started.Store(true)
 	}
-	return o.replayLost(ctx, c)
+	err = o.replayLost(ctx, c)
+	if !c.lostAt.IsZero() || first && o == &o.s.refunds {
+		err = errors.Join(err, o.s.bookLostAdjustments(ctx, previous))
+	}
+	return err
+}
+
+// bookLostAdjustments books the disputes and external refunds created since the given time. The
+// processor does not repeat a webhook that was acknowledged before the loss. The daily reconciliation
+// covers reversals of older ones, and a failure here.
+func (s *System) bookLostAdjustments(ctx context.Context, since time.Time) error {
+	run := adjustmentRun{s, sourceList, true, &AdjustmentReport{}, map[string]bool{}}
+	return run.reconcile(ctx, since.Add(-processorSkew), s.deps.Clock.Now().Add(processorSkew))
 }
 
 // comparePage checks the next page of a pass and stores the progress.

@@ -160,7 +160,8 @@ func (s refunding) save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcom
 }
 
 // reserve adds delta to the refunded amount of the transfer's payment. An increase requires a
-// SUCCEEDED payment in the same currency with enough left.
+// SUCCEEDED payment in the same currency with enough left. A rebuilt refund has already been made, so
+// it may exceed what a later dispute has left.
 func reserve(tx *store.Tx, t transfer, delta int64) error {
 	if delta == 0 {
 		return nil
@@ -168,7 +169,7 @@ func reserve(tx *store.Tx, t transfer, delta int64) error {
 
 	p := PaymentsTable.Get(tx, store.S(t.PaymentID))
 	refundable := p != nil && p.State == retryproof.StateSucceeded && p.Currency == t.Currency
-	if delta > 0 && (!refundable || delta > p.remaining()) {
+	if delta > 0 && (!refundable || delta > p.remaining() && !t.rebuilt()) {
 		return errExceeds
 	}
 
