@@ -27,7 +27,13 @@ func TestQueue_RecoversWhenTopicIsRecreated(t *testing.T) {
 		if _, err := admin.DeleteTopic(t.Context(), cfg.Topic); err != nil {
 			t.Fatal(err)
 		}
-		if err := q.Send(t.Context(), message("nowhere", "g")); retryproof.CodeOf(err) != retryproof.CodeUnavailable {
+
+		// The broker accepts messages until it learns of the deletion from the controller.
+		until(t, "a send to fail", func() bool {
+			err = q.Send(t.Context(), message("nowhere", "g"))
+			return err != nil
+		})
+		if retryproof.CodeOf(err) != retryproof.CodeUnavailable {
 			t.Errorf("Send without a topic: got %v, want %v", err, retryproof.CodeUnavailable)
 		}
 		open(t, url, cfg) // recreates the topic
