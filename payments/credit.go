@@ -67,11 +67,11 @@ func (s *System) handleCredit(ctx context.Context, tx *store.Tx, m retryproof.Me
 	if informational(m.Type) {
 		return nil
 	}
-	return s.credit(tx, ctx.Value(eventKey{}).(succeededEvent))
+	return s.credit(tx, ctx.Value(eventKey{}).(eventBody))
 }
 
-func (s *System) decodeMessage(m retryproof.Message) (succeededEvent, error) {
-	var e succeededEvent
+func (s *System) decodeMessage(m retryproof.Message) (eventBody, error) {
+	var e eventBody
 	switch {
 	case m.Source != "" && m.Source != string(s.deps.DB.ID()):
 		return e, errOtherInstallation
@@ -109,7 +109,7 @@ func readEvent(body []byte, to any, required ...*string) error {
 
 // credit credits the merchant for a payment, or debits it for a refund, and records the buyer's
 // notification. Both writes are keyed by the event ID, so repeating them changes nothing.
-func (s *System) credit(tx *store.Tx, e succeededEvent) error {
+func (s *System) credit(tx *store.Tx, e eventBody) error {
 	transit, amount, title, eventType := accountTransit, e.Amount, "Payment received", EventSucceeded
 	if e.RefundID != "" {
 		transit, amount, title, eventType = accountRefunds, -e.Amount, "Refund sent", EventRefunded

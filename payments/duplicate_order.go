@@ -86,7 +86,7 @@ func markOrderPaid(tx *store.Tx, t transfer) (retryproof.ID, error) {
 }
 
 // flagDuplicateOrder records a conflict if another payment had already paid the event's order.
-func (s *System) flagDuplicateOrder(ctx context.Context, e succeededEvent) error {
+func (s *System) flagDuplicateOrder(ctx context.Context, e eventBody) error {
 	if e.DuplicateOf == "" {
 		return nil
 	}

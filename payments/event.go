@@ -40,7 +40,7 @@ func informational(eventType string) bool {
 }
 
 // publish adds an event to the outbox, in the transaction of the change that it reports.
-func (s *System) publish(ctx context.Context, tx *store.Tx, eventType string, e succeededEvent) error {
+func (s *System) publish(ctx context.Context, tx *store.Tx, eventType string, e eventBody) error {
 	id := e.id()
 	switch {
 	case e.AdjustmentID != "":

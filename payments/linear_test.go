@@ -22,7 +22,7 @@ func hardest() []lineartest.Case {
 			Input: members,
 		},
 		{Name: "resolution", Parse: func(text string) { _, _ = parseResolution([]byte(text)) }, Input: members},
-		{Name: "message", Parse: func(text string) { _ = readEvent([]byte(text), new(succeededEvent)) }, Input: members},
+		{Name: "message", Parse: func(text string) { _ = readEvent([]byte(text), new(eventBody)) }, Input: members},
 		{Name: "cursor", Parse: func(text string) { _, _, _ = fromCursor(text) }, Input: lineartest.Repeat("", "1 ", "")},
 		{Name: "device", Parse: func(text string) {
 			_, _ = readDevice(http.Header{HeaderDevice: {text}, HeaderDeviceAction: {text}})

@@ -75,7 +75,7 @@ func (s *System) shopEndpoint(_ context.Context, merchant string) (webhook.Endpo
 }
 
 // notifyShop publishes the webhook for an event in tx, if the merchant has an endpoint.
-func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType string, e succeededEvent) error {
+func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType string, e eventBody) error {
 	if s.deps.Webhook == nil {
 		return nil
 	}

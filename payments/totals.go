@@ -72,7 +72,7 @@ func (m Movement) read() (Movement, error) {
 		return m, stream.ErrIgnored
 	}
 
-	var e succeededEvent
+	var e eventBody
 	if err := readEvent(m.Message.Body, &e, &e.MerchantID, &e.Currency); err != nil {
 		return m, err
 	}

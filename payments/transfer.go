@@ -203,8 +203,8 @@ const (
 	EventRefunded  = "refund.succeeded"
 )
 
-// succeededEvent is the body of every event type.
-type succeededEvent struct {
+// eventBody is the body of every event type.
+type eventBody struct {
 	RefundID   retryproof.ID `json:"refund_id,omitempty"`
 	PaymentID  retryproof.ID `json:"payment_id"`
 	Caller     string        `json:"caller"`
@@ -226,16 +226,16 @@ type succeededEvent struct {
 }
 
 // subject returns the ID of the refund, or else of the payment.
-func (e succeededEvent) subject() retryproof.ID { return cmp.Or(e.RefundID, e.PaymentID) }
+func (e eventBody) subject() retryproof.ID { return cmp.Or(e.RefundID, e.PaymentID) }
 
 // id returns the ID of the event for a success.
-func (e succeededEvent) id() string { return e.subject().Sub("SUCCEEDED") }
+func (e eventBody) id() string { return e.subject().Sub("SUCCEEDED") }
 
-func (t transfer) succeededAt(at time.Time) succeededEvent {
+func (t transfer) succeededAt(at time.Time) eventBody {
 	if t.rebuilt() {
 		at = t.RebuiltFrom
 	}
-	return succeededEvent{
+	return eventBody{
 		RefundID:   t.RefundID,
 		PaymentID:  t.PaymentID,
 		Caller:     t.caller(),
