@@ -35,7 +35,7 @@ func TestServe_ErrorsAreProblemJSON(t *testing.T) {
 		{own, "POST", "/metrics", "", 405, "method-not-allowed", "GET, HEAD"},
 		{demo, "POST", "/metrics", "", 405, "method-not-allowed", "GET, HEAD"},
 		{demo, "POST", "/", "", 405, "method-not-allowed", "GET, HEAD"},
-		{demo, "DELETE", "/payments", "", 405, "method-not-allowed", "POST"},
+		{demo, "DELETE", "/payments", "", 405, "method-not-allowed", "GET, POST"},
 		{demo, "DELETE", "/story/run", "", 405, "method-not-allowed", "GET, HEAD"},
 		{demo, "DELETE", "/phone/faults", "", 405, "method-not-allowed", "GET, HEAD, POST"},
 		{demo, "POST", "/phone/faults", `{"smoke":true}`, 400, "invalid", ""},
