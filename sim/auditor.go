@@ -167,7 +167,7 @@ func localID(name string) string {
 // transfer returns the record for a payment, refund or event ID, creating it if necessary.
 func (a *auditor) transfer(id string) *transfer {
 	id, _, _ = strings.Cut(localID(id), ":SUCCEEDED")
-	id = strings.TrimSuffix(id, ":FAILED")
+	id, _, _ = strings.Cut(id, ":FAILED")
 	t := a.byID[id]
 	if t == nil {
 		t = &transfer{id: id, isRefund: strings.HasPrefix(id, "ref_") || strings.HasSuffix(id, ":cancel")}
@@ -262,7 +262,7 @@ func (a *auditor) sent(m queue.Message) {
 
 	t := a.transfer(m.ID)
 	t.published++
-	succeeded := !strings.HasSuffix(m.ID, ":FAILED")
+	succeeded := !strings.Contains(m.ID, ":FAILED")
 	if (t.settledAs == "" || succeeded != (t.settledAs == retryproof.StateSucceeded)) && !t.rolledBack {
 		a.violate(ViolationContradictory, "event %s was published while its operation was %q", m.ID, t.state)
 	}

@@ -336,7 +336,7 @@ var mutants = []Mutant{
 	{
 		Name:        "derived-event-id",
 		Description: "event IDs are random instead of derived from the payment",
-		Violations:  []string{ViolationDoubleCredit},
+		Violations:  []string{ViolationDoubleCredit, ViolationSinkWrong}, // the latter if a debit is repeated
 		Deps:        randomEventIDs,
 		Plan:        failingHome,
 	},

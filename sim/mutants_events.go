@@ -112,8 +112,9 @@ func deduplicateBy(in *Incarnation, suffixOf func(*queue.Delivery) string) {
 
 // cutRandomSuffix restores a delivery's event ID and returns the suffix that a mutant had added.
 func cutRandomSuffix(d *queue.Delivery) string {
-	subject, suffix, _ := strings.Cut(d.ID, ":SUCCEEDED")
-	d.ID = subject + ":SUCCEEDED"
+	end := strings.LastIndexByte(d.ID, ':')
+	suffix := d.ID[end:]
+	d.ID = d.ID[:end]
 	return suffix
 }
 
