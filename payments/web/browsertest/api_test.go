@@ -71,6 +71,7 @@ func newAPI(t *testing.T) *fakeAPI {
 		s.CloseClientConnections()
 		s.Close()
 	})
+	clearStorage(t, a.URL)
 	return a
 }
 

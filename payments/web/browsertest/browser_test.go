@@ -15,6 +15,7 @@ import (
 	cdplog "github.com/chromedp/cdproto/log"
 	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/cdproto/runtime"
+	"github.com/chromedp/cdproto/storage"
 	"github.com/chromedp/chromedp"
 
 	"github.com/retryproof/retryproof/internal/testservice"
@@ -74,6 +75,16 @@ func start(t *testing.T) context.Context {
 		t.Fatalf("Chromium did not start: %v", browser.err)
 	}
 	return browser.ctx
+}
+
+// clearStorage empties the storage of a new server's origin. The tests share one browser, so a server
+// that gets the port of an earlier one would otherwise inherit its journal.
+func clearStorage(t *testing.T, origin string) {
+	t.Helper()
+	params := storage.ClearDataForOriginParams{Origin: origin, StorageTypes: "all"}
+	if err := chromedp.Do(start(t), call(storage.ClearDataForOrigin, params)); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // tab is a browser tab. Console errors, warnings and uncaught exceptions fail the test.

@@ -66,6 +66,7 @@ func startServerWith(t *testing.T, env []string, flags ...string) *server {
 	s := &server{t: t, listen: "127.0.0.1:0", data: t.TempDir(), flags: flags, env: append(os.Environ(), env...)}
 	s.start()
 	t.Cleanup(s.kill)
+	clearStorage(t, s.URL)
 	return s
 }
 
