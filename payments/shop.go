@@ -110,7 +110,7 @@ func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType str
 // start relays and delivers webhooks until ctx is canceled or stop is called. stop waits for that.
 func (w shopWebhooks) start(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	var running sync.WaitGroup
+	var running sync.WaitGroup //nolint:forbidigo // the simulator never calls start
 	if w.client != nil {
 		running.Go(func() { _ = w.client.Run(ctx) }) // fails only if System.Run is already running
 		running.Go(func() { w.publisher.Run(ctx) })

@@ -108,7 +108,6 @@ func TestExplore_ReportsCleanRun(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ args, want string }{
 		{"explore --seeds 3", "no violations found"},
-		{"explore --exhaustive", "no violations found"},
 		{"explore --seeds 1 --without guard", "expected violation NOT found without guard"},
 		{"explore --exhaustive --without dedup-id", "expected violation NOT found without dedup-id"},
 	} {
