@@ -5,10 +5,12 @@ package faults
 import (
 	"context"
 	"crypto/rand"
+	"database/sql"
 	"net/url"
 	"strings"
 	"testing"
 
+	_ "github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/retryproof/retryproof/internal/testservice"
@@ -41,6 +43,12 @@ var setups = map[string]setup{
 		d.addFreeze(connect(d.t, store))
 		d.addPostgresRestore(func() string { return store })
 		startReplicated(d, store, d.routePostgres(store))
+	}},
+
+	"mysql": {"", func(d *deployment) {
+		store := newMySQLDatabase(d.t)
+		routed, _ := d.route("db", store)
+		startReplicated(d, store, routed)
 	}},
 
 	"patroni": {"", func(d *deployment) { startOnPatroni(d, true) }},
@@ -128,4 +136,25 @@ func newDatabase(t *testing.T) string {
 	settings.Set("search_path", "public") // The test role has the same name as the library's schema.
 	address.Path, address.RawQuery = "/"+name, settings.Encode()
 	return address.String()
+}
+
+// newMySQLDatabase creates a database that is dropped when the test ends, and returns its URL.
+func newMySQLDatabase(t *testing.T) string {
+	server, err := url.Parse(testservice.MySQL(t))
+	must(t, err)
+	admin, err := sql.Open("mysql", server.User.String()+"@tcp("+server.Host+")/")
+	must(t, err)
+
+	name := uniqueName()
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		defer cancel()
+
+		_, _ = admin.ExecContext(ctx, "DROP DATABASE "+name)
+		_ = admin.Close()
+	})
+
+	_, err = admin.ExecContext(t.Context(), "CREATE DATABASE "+name)
+	must(t, err)
+	return server.JoinPath(name).String()
 }
