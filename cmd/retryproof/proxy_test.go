@@ -61,7 +61,13 @@ func (s *plainShop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	item, _ := io.ReadAll(r.Body)
+	// A proxy that is killed can leave a request with headers and no body.
+	item, err := io.ReadAll(r.Body)
+	if err != nil {
+		w.WriteHeader(http.StatusBadRequest)
+		return
+	}
+
 	s.mu.Lock()
 	o := shopOrder{len(s.orders) + 1, string(item), r.Header.Get("Idempotency-Key")}
 	s.orders = append(s.orders, o)
