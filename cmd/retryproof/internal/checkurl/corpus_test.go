@@ -193,6 +193,24 @@ func TestCorpus_UnreliableEvidenceIsInconclusive(t *testing.T) {
 	})
 }
 
+// A scheduled job can fall in step with the checker, and disturb the same point of every repetition.
+func TestCorpus_PeriodicTrafficNeverFailsCorrectServer(t *testing.T) {
+	t.Parallel()
+	for period := 11 * time.Second; period < 18*time.Second; period += 250 * time.Millisecond {
+		t.Run(period.String(), func(t *testing.T) {
+			t.Parallel()
+			s := server{change: func(s *shop) {
+				began := now()
+				countWith(func(n int) int { return n + int(since(began)/period) })(s)
+			}}
+
+			if r := s.check(t, countURL...); r.Outcome == outcomeFail {
+				t.Errorf("got a failure, want a pass or inconclusive\n%s", text(r))
+			}
+		})
+	}
+}
+
 func text(r *report) string {
 	var b strings.Builder
 	r.printed = 0

@@ -38,7 +38,7 @@ const (
 type counter struct {
 	kind counterKind
 	step float64       // the change that one request causes, such as 2 for double-entry rows
-	idle time.Duration // how long it has been watched for other traffic
+	idle time.Duration // the longest period in which it was watched for other traffic
 	lag  time.Duration // the longest delay seen between a response and its side effect
 }
 

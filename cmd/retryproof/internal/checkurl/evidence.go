@@ -16,6 +16,7 @@ const maxRuns = 4
 // and reproduces the miscount if other traffic or a delay could explain it.
 func (p *prober) try(ctx context.Context, e experiment) (*trial, error) {
 	var suspects []*miscount
+	var suspected time.Time // when the first run with a miscount began
 	for run := 1; ; run++ {
 		t := &trial{prober: p, patient: suspects != nil}
 		began := now()
@@ -27,16 +28,23 @@ func (p *prober) try(ctx context.Context, e experiment) (*trial, error) {
 				return t, t.confirm(ctx, err)
 			}
 		} else {
-			took := since(began)
-			if err := p.checkCounter(ctx, m, took); err != nil {
+			// Random traffic that disturbed a run is likely to recur within a few times its duration.
+			// Periodic traffic that disturbed two runs must recur within the time that they span.
+			recurrence, reproduced := 3*since(began), m.reproduces(suspects)
+			if reproduced {
+				recurrence = max(recurrence, since(suspected))
+			}
+			if err := p.checkCounter(ctx, m, recurrence); err != nil {
 				return t, err
 			}
 
 			attributed := m.excess() && p.counter.kind != byTotal
-			if attributed || m.reproduces(suspects) {
+			if attributed || reproduced {
 				return t, m.finding()
 			}
-			suspects = append(suspects, m)
+			if suspects = append(suspects, m); len(suspects) == 1 {
+				suspected = began
+			}
 		}
 
 		if run == maxRuns || since(began) > 10*time.Minute {
@@ -107,7 +115,8 @@ func (t *trial) confirm(ctx context.Context, err error) error {
 }
 
 // checkCounter verifies that the counter is idle without requests, and counts an ordinary one.
-func (p *prober) checkCounter(ctx context.Context, m *miscount, took time.Duration) error {
+// recurrence is the time within which other traffic would show again, if it caused m.
+func (p *prober) checkCounter(ctx context.Context, m *miscount, recurrence time.Duration) error {
 	unreliable := func(problem string) error {
 		return fatalf("%s, but the counter %s: %s", m.Error(), problem, counterHint)
 	}
@@ -117,13 +126,13 @@ func (p *prober) checkCounter(ctx context.Context, m *miscount, took time.Durati
 		return err
 	}
 	if p.counter.kind == byTotal {
-		// Traffic that disturbed a trial is likely to recur within a few times its duration.
-		watch := time.Second
-		if m.excess() {
-			watch = max(watch, min(max(3*took, 10*time.Second), 2*time.Minute)-p.counter.idle)
+		// Short watches do not add up, because periodic traffic can fall between them.
+		watch := min(max(recurrence, 10*time.Second), 2*time.Minute)
+		if !m.excess() || watch <= p.counter.idle {
+			watch = time.Second
 		}
 
-		p.counter.idle += watch
+		p.counter.idle = max(p.counter.idle, watch)
 		if err := sleep(ctx, watch); err != nil {
 			return err
 		}
