@@ -109,7 +109,7 @@ func (c testCase) finishes(r *run) bool {
 		}
 	}()
 	c.run(r)
-	return true
+	return !r.inconclusive.Load()
 }
 
 var cases = []testCase{

@@ -98,3 +98,27 @@ func (s stalling) Features() queue.Features {
 	f.ExtendsVisibility = true
 	return f
 }
+
+// losing leases messages, but times out instead of returning them.
+type losing struct{ queue.Queue }
+
+func (l losing) Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error) {
+	_, _ = l.Queue.Receive(ctx, subscription, limit, wait)
+	return nil, context.DeadlineExceeded
+}
+
+func TestSuite_RepeatsCaseAfterTimeout(t *testing.T) {
+	t.Parallel()
+	for slowRuns, wantFailure := range map[int]bool{1: false, 100: true} {
+		message, failed := failure(t, caseNamed(t, "Dedup_ConcurrentSends"), Traits{}, func(t testing.TB, w Windows) Driver {
+			d := fault{}.open(t, w)
+			if slowRuns--; slowRuns >= 0 {
+				d.Queue = losing{d.Queue}
+			}
+			return d
+		})
+		if failed != wantFailure {
+			t.Errorf("got failed=%v (%s), want %v", failed, message, wantFailure)
+		}
+	}
+}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,6 +31,9 @@ type run struct {
 	looked time.Duration // when elapsed was last called
 	stall  time.Duration // the longest gap between calls of elapsed
 	last   bool          // no repetitions are left
+
+	timedOut     atomic.Bool // a call exceeded the driver's deadline
+	inconclusive atomic.Bool // the case failed after that
 }
 
 // tooSlow is the panic value that restarts a case.
@@ -51,13 +56,29 @@ func (r *run) Errorf(format string, args ...any) {
 			r.startOver(fmt.Sprintf(format, args...))
 		}
 	}
+
+	// A call that timed out has an unknown outcome. A Receive may have leased messages, for example,
+	// which then stay invisible for longer than the case waits.
+	if !r.last && (r.timedOut.Load() || slices.ContainsFunc(args, isTimeout)) {
+		r.Logf("starting over, since a call timed out: "+format, args...)
+		r.inconclusive.Store(true)
+		return
+	}
 	r.TB.Errorf(format, args...)
+}
+
+func isTimeout(value any) bool {
+	err, _ := value.(error)
+	return errors.Is(err, context.DeadlineExceeded)
 }
 
 // Fatalf calls Errorf and stops the case.
 func (r *run) Fatalf(format string, args ...any) {
 	r.Helper()
 	r.Errorf(format, args...)
+	if r.inconclusive.Load() {
+		panic(tooSlow{})
+	}
 	r.FailNow()
 }
 
@@ -151,7 +172,8 @@ func (r *run) receive(limit int) []queue.Delivery {
 	r.Helper()
 	r.polledAt = r.elapsed()
 	ds, err := r.q.Receive(context.Background(), r.subscription, limit, poll)
-	if errors.Is(err, context.DeadlineExceeded) {
+	if isTimeout(err) {
+		r.timedOut.Store(true)
 		r.Logf("Receive timed out, probably on a busy machine: %v", err)
 	} else if err != nil {
 		r.Fatalf("Receive: got error %v, want nil", err)
