@@ -2,8 +2,6 @@ package postgres
 
 import (
 	"context"
-	"database/sql"
-	"database/sql/driver"
 	"errors"
 	"fmt"
 	"sync"
@@ -12,65 +10,40 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/store/internal/apptx"
+	"github.com/retryproof/retryproof/store/internal/sweep"
 )
 
-const (
-	probeInterval = 5 * time.Second
-	sweepInterval = time.Second
-)
+const probeInterval = 5 * time.Second
 
 // monitor finds unusable connections in the background. Its work is triggered by calls, so an idle
 // store causes no traffic.
 type monitor struct {
 	// probe looks for a promotion. Open connections cannot reveal one: a former primary that is
 	// still running keeps accepting their writes.
-	probe trigger
+	probe sweep.Trigger
 
-	// sweep tests all idle connections concurrently after one has failed. Otherwise each of them
-	// would make another call wait for its deadline.
-	sweep trigger
+	// sweep tests all idle connections after one has failed.
+	sweep sweep.Trigger
 
 	stop func()
-}
-
-// trigger holds at most one pending request.
-type trigger chan struct{}
-
-func (t trigger) request() {
-	select {
-	case t <- struct{}{}:
-	default:
-	}
-}
-
-// serve calls f after each request, with a pause between calls, until ctx is canceled.
-func (t trigger) serve(ctx context.Context, pause time.Duration, f func()) {
-	for clock.System().Sleep(ctx, pause) == nil {
-		select {
-		case <-t:
-			f()
-		case <-ctx.Done():
-		}
-	}
 }
 
 // startMonitor runs the monitor until Close. sweepApp sweeps the application's pool.
 func (d *database) startMonitor(ctx context.Context, sweepApp func(context.Context)) {
 	ctx, d.monitor.stop = context.WithCancel(context.WithoutCancel(ctx))
 
-	go d.monitor.probe.serve(ctx, probeInterval, func() {
+	go d.monitor.probe.Serve(ctx, probeInterval, func() {
 		ctx, cancel := d.bound(ctx, d.config.Timeout)
 		defer cancel()
 
 		config, credentials := d.original.ConnConfig.Copy(), d.original.BeforeConnect
 		if credentials == nil || credentials(ctx, config) == nil {
-			d.probe(ctx, config)
+			d.probe(ctx, config, listHosts(config))
 		}
 	})
 
-	go d.monitor.sweep.serve(ctx, sweepInterval, func() {
+	go d.monitor.sweep.Serve(ctx, sweep.Interval, func() {
 		ctx, cancel := context.WithTimeout(ctx, d.pingTimeout())
 		defer cancel()
 
@@ -94,29 +67,6 @@ func (d *database) sweepPool(ctx context.Context, pool *pgxpool.Pool) {
 				discard(ctx, conn)
 			}
 			conn.Release()
-		})
-	}
-	pings.Wait()
-}
-
-func (d *database) sweepHandle(ctx context.Context, handle *sql.DB) {
-	var acquired, pings sync.WaitGroup
-	idle := handle.Stats().Idle
-	acquired.Add(idle)
-
-	for range idle {
-		pings.Go(func() {
-			conn, err := handle.Conn(ctx)
-			acquired.Done()
-			if err != nil {
-				return
-			}
-
-			if _, err := conn.ExecContext(ctx, d.pingStatement()); err != nil {
-				discardSQL(conn)
-			}
-			acquired.Wait() // Otherwise another goroutine could test this connection again.
-			_ = conn.Close()
 		})
 	}
 	pings.Wait()
@@ -156,9 +106,9 @@ func (d *database) release(ctx context.Context, conn *pgxpool.Conn, err error) {
 
 // observe reports the result of a call to the monitor.
 func (d *database) observe(ctx context.Context, err error) {
-	d.monitor.probe.request()
+	d.monitor.probe.Request()
 	if err != nil && (readOnly(err) || errors.Is(context.Cause(ctx), context.DeadlineExceeded)) {
-		d.monitor.sweep.request()
+		d.monitor.sweep.Request()
 	}
 }
 
@@ -169,5 +119,3 @@ func readOnly(err error) bool {
 // discard closes conn and frees its place in the pool immediately. After Release, the pool would
 // wait 15 seconds for a silent server to acknowledge the close.
 func discard(ctx context.Context, conn *pgxpool.Conn) { _ = conn.Hijack().Close(ctx) }
-
-func discardSQL(conn *sql.Conn) { _ = conn.Raw(func(any) error { return driver.ErrBadConn }) }

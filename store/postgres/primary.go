@@ -1,24 +1,14 @@
 package postgres
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 	"strconv"
-	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/retryproof/retryproof/store/internal/apptx"
 )
-
-// hostTimeout is the default connect_timeout when the URL lists several hosts. It is short, so that
-// a call can skip a host that has lost power and still meet its deadline.
-const hostTimeout = 2 * time.Second
 
 // primary identifies the most recently promoted server that the store has seen.
 type primary struct {
@@ -93,55 +83,11 @@ func (d *database) requirePrimary(ctx context.Context, conn *pgconn.PgConn) erro
 		}
 
 		if d.primary.CompareAndSwap(known, found) {
-			if known != nil && d.pool != nil {
+			if known != nil && d.connected.Load() {
 				d.pool.Reset()
-				d.monitor.sweep.request()
+				d.monitor.sweep.Request()
 			}
 			return nil
 		}
 	}
-}
-
-// pickPrimary makes a pool connect only to the current primary, within a time limit. With several
-// hosts, it probes all of them first, because a former primary may come first in the list.
-func (d *database) pickPrimary(c *pgxpool.Config) {
-	first := c.ConnConfig
-	first.ValidateConnect = d.requirePrimary
-
-	otherHost := func(f *pgconn.FallbackConfig) bool { return f.Host != first.Host || f.Port != first.Port }
-	if !slices.ContainsFunc(first.Fallbacks, otherHost) {
-		first.ConnectTimeout = cmp.Or(first.ConnectTimeout, d.config.Timeout)
-		return
-	}
-	first.ConnectTimeout = cmp.Or(first.ConnectTimeout, hostTimeout)
-
-	previous := c.BeforeConnect
-	c.BeforeConnect = func(ctx context.Context, to *pgx.ConnConfig) error {
-		if previous != nil {
-			if err := previous(ctx, to); err != nil {
-				return err
-			}
-		}
-
-		if d.probing.CompareAndSwap(false, true) { // Only one connection waits for dead hosts.
-			defer d.probing.Store(false)
-			d.probe(ctx, to.Copy())
-		}
-		return nil
-	}
-}
-
-// errNext makes pgx continue with the next host during a probe.
-var errNext = errors.New("postgres: probing next host")
-
-// probe connects to every host to find out whether one has been promoted. It modifies config.
-func (d *database) probe(ctx context.Context, config *pgx.ConnConfig) {
-	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, hostTimeout)
-	config.RuntimeParams["application_name"] = "retryproof probe"
-	config.ValidateConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
-		_ = d.requirePrimary(ctx, conn)
-		_ = conn.Close(ctx)
-		return errNext
-	}
-	_, _ = pgconn.ConnectConfig(ctx, &config.Config)
 }

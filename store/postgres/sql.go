@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
+	"github.com/retryproof/retryproof/store/internal/sweep"
 )
 
 // SQL is a PostgreSQL store for applications that use database/sql, including sqlx and GORM. It
@@ -53,7 +54,7 @@ func NewSQL(ctx context.Context, db *sql.DB, config Config) (*SQL, error) {
 		return nil, err
 	}
 	s.pool = apptx.NewSQLPool(s, &s.db.DB, apptx.From(db))
-	s.db.startMonitor(ctx, func(ctx context.Context) { s.db.sweepHandle(ctx, db) })
+	s.db.startMonitor(ctx, func(ctx context.Context) { sweep.Idle(ctx, db, s.db.pingStatement()) })
 
 	if err := s.inspectHandle(ctx); err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -149,7 +150,7 @@ func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx con
 	}
 	defer func() {
 		if readOnly(err) {
-			discardSQL(raw)
+			sweep.Discard(raw)
 		}
 		_ = raw.Close()
 	}()
@@ -229,7 +230,7 @@ func (c *sqlConn) Rollback(ctx context.Context, keys []store.Key) ([]store.Row, 
 
 	if err := c.Exec(ctx, "ROLLBACK"); err != nil {
 		// The transaction may still be open, so the connection must not be reused.
-		discardSQL(c.conn)
+		sweep.Discard(c.conn)
 		return nil, notDone(err)
 	}
 	return c.Read(ctx, keys)

@@ -15,6 +15,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
+	"github.com/retryproof/retryproof/store/internal/sweep"
 )
 
 // Store is a PostgreSQL store for applications that use pgx. It is safe for concurrent use.
@@ -39,10 +40,11 @@ type database struct {
 	hiddenRoles atomic.Bool  // see apptx.Config
 	unconfirmed atomic.Int64 // Unknown commits that a standby may lack; see awaitReplication
 
-	original *pgxpool.Config // before the store's changes; used for probes
-	primary  atomic.Pointer[primary]
-	probing  atomic.Bool // a new connection is probing all hosts
-	monitor  monitor
+	original  *pgxpool.Config // before the store's changes; used for probes
+	connected atomic.Bool     // pool is set; a probe can outlast the connection that started it
+	primary   atomic.Pointer[primary]
+	hosts     hosts
+	monitor   monitor
 }
 
 // Open connects to config.URL. It is like [New], but creates and owns the application's pool.
@@ -145,7 +147,7 @@ func open(ctx context.Context, parsed *pgxpool.Config, config Config) (*Store, e
 	d := &database{
 		config:   config.withDefaults(),
 		original: parsed.Copy(),
-		monitor:  monitor{probe: make(trigger, 1), sweep: make(trigger, 1)},
+		monitor:  monitor{probe: sweep.NewTrigger(), sweep: sweep.NewTrigger()},
 	}
 	d.Dialect = sqltable.Postgres(d.config.Schema)
 	d.Error = notDone
@@ -203,6 +205,7 @@ func (d *database) connect(ctx context.Context, parsed *pgxpool.Config) (err err
 	parsed.MaxConns, parsed.MinConns, parsed.MinIdleConns = int32(d.config.MaxConns), 0, 0
 
 	d.pool, err = pgxpool.NewWithConfig(ctx, parsed)
+	d.connected.Store(err == nil)
 	return err
 }
 

@@ -1,0 +1,71 @@
+// Package sweep removes silent connections from a pool.
+//
+// Connections usually go silent together, for example when a NAT gateway loses its state. Without a
+// sweep, each of them would make another call wait for its deadline.
+package sweep
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+)
+
+// Interval is the minimum time between two sweeps.
+const Interval = time.Second
+
+// Trigger holds at most one pending request for background work.
+type Trigger chan struct{}
+
+// NewTrigger returns a Trigger without a pending request.
+func NewTrigger() Trigger { return make(Trigger, 1) }
+
+// Request asks for the work to be done. It does not block.
+func (t Trigger) Request() {
+	select {
+	case t <- struct{}{}:
+	default:
+	}
+}
+
+// Serve calls f after each request, with a pause between calls, until ctx is canceled.
+func (t Trigger) Serve(ctx context.Context, pause time.Duration, f func()) {
+	for clock.System().Sleep(ctx, pause) == nil {
+		select {
+		case <-t:
+			f()
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Idle runs ping on all idle connections concurrently, and closes those on which it does not
+// succeed before ctx ends.
+func Idle(ctx context.Context, handle *sql.DB, ping string) {
+	var acquired, pings sync.WaitGroup
+	idle := handle.Stats().Idle
+	acquired.Add(idle)
+
+	for range idle {
+		pings.Go(func() {
+			conn, err := handle.Conn(ctx)
+			acquired.Done()
+			if err != nil {
+				return
+			}
+
+			if _, err := conn.ExecContext(ctx, ping); err != nil {
+				Discard(conn)
+			}
+			acquired.Wait() // Otherwise another goroutine could test this connection again.
+			_ = conn.Close()
+		})
+	}
+	pings.Wait()
+}
+
+// Discard closes conn instead of returning it to its pool.
+func Discard(conn *sql.Conn) { _ = conn.Raw(func(any) error { return driver.ErrBadConn }) }
