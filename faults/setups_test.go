@@ -45,7 +45,7 @@ var setups = map[string]setup{
 		startReplicated(d, store, d.routePostgres(store))
 	}},
 
-	"mysql": {"", func(d *deployment) {
+	"mysql": {"db-partition", func(d *deployment) {
 		store := newMySQLDatabase(d.t)
 		routed, _ := d.route("db", store)
 		startReplicated(d, store, routed)

@@ -48,8 +48,9 @@ type Config struct {
 	// rounded up to whole seconds. Defaults to 10 seconds.
 	LockTimeout time.Duration
 
-	// Timeout limits each Read, List and Update, and the start and the commit of a transaction.
-	// Defaults to 30 seconds.
+	// Timeout limits each Read and List, each Update in addition to LockTimeout, and the start and
+	// the commit of a transaction. With [Open], it also limits each attempt to connect. Defaults to
+	// 10 seconds.
 	Timeout time.Duration
 
 	// Rand generates the installation ID of a new database. Defaults to crypto/rand.
@@ -60,7 +61,7 @@ func (c Config) withDefaults() Config {
 	c.Tables = sqltable.Select(c.Features, c.Tables)
 	c.Prefix = cmp.Or(c.Prefix, "retryproof_")
 	c.LockTimeout = cmp.Or(c.LockTimeout, 10*time.Second)
-	c.Timeout = cmp.Or(c.Timeout, 30*time.Second)
+	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
 	return c
 }
 

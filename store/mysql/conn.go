@@ -14,6 +14,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
+	"github.com/retryproof/retryproof/store/internal/sweep"
 )
 
 // conn is a connection borrowed from the application's pool. It implements apptx.Conn.
@@ -38,9 +39,22 @@ func (d *database) acquire(ctx context.Context) (*conn, error) {
 func (c *conn) release(ctx context.Context) {
 	// Enabling autocommit would commit an open transaction.
 	if c.open || errors.Is(c.failure, errReadOnly) || c.restore(ctx) != nil {
-		_ = c.raw.Raw(func(any) error { return driver.ErrBadConn })
+		sweep.Discard(c.raw)
+	}
+	if c.lost() {
+		c.db.sweep.Request()
 	}
 	_ = c.raw.Close()
+}
+
+// lost reports whether the connection is closed. The driver closes it when a call times out.
+func (c *conn) lost() bool {
+	return c.raw.Raw(func(driverConn any) error {
+		if v, ok := driverConn.(driver.Validator); ok && !v.IsValid() {
+			return driver.ErrBadConn
+		}
+		return nil
+	}) != nil
 }
 
 func (c *conn) restore(ctx context.Context) error {
@@ -113,7 +127,7 @@ func (c *conn) begin(ctx context.Context, isolation store.Isolation) error {
 }
 
 func (c *conn) Commit(ctx context.Context, writes []store.Write) error {
-	ctx, cancel := c.db.bound(ctx)
+	ctx, cancel := c.db.bound(ctx, 0)
 	defer cancel()
 
 	if err := c.Write(ctx, writes); err != nil {

@@ -5,10 +5,12 @@ import (
 	"context"
 	"database/sql"
 	"sync"
+	"time"
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
+	"github.com/retryproof/retryproof/store/internal/sweep"
 )
 
 // database implements store.DB.
@@ -19,18 +21,30 @@ type database struct {
 	dialect  sqltable.MySQL
 	settings settings
 	tables   sync.Map // *store.Schema -> *table
+	sweep    sweep.Trigger
 }
 
-// bound applies Config.Timeout, unless ctx has an earlier deadline.
-func (d *database) bound(ctx context.Context) (context.Context, context.CancelFunc) {
-	if deadline, ok := ctx.Deadline(); ok && deadline.Sub(clock.System().Now()) <= d.config.Timeout {
+// bound limits a call to Config.Timeout plus the time that it may wait for locks.
+func (d *database) bound(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {
+	limit := d.config.Timeout + wait
+	if deadline, ok := ctx.Deadline(); ok && deadline.Sub(clock.System().Now()) <= limit {
 		return ctx, func() {}
 	}
-	return context.WithTimeout(ctx, d.config.Timeout)
+	return context.WithTimeout(ctx, limit)
+}
+
+// sweepOnRequest tests the idle connections after a call has lost its own, until ctx is canceled.
+func (d *database) sweepOnRequest(ctx context.Context) {
+	d.sweep.Serve(ctx, sweep.Interval, func() {
+		// The timeout can be short, because a false alarm only costs a new connection.
+		ctx, cancel := context.WithTimeout(ctx, d.config.Timeout/5)
+		defer cancel()
+		sweep.Idle(ctx, d.handle, "DO 1")
+	})
 }
 
 func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) {
-	ctx, cancel := d.bound(ctx)
+	ctx, cancel := d.bound(ctx, 0)
 	defer cancel()
 
 	c, err := d.acquire(ctx)
@@ -42,7 +56,7 @@ func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) 
 }
 
 func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	ctx, cancel := d.bound(ctx)
+	ctx, cancel := d.bound(ctx, 0)
 	defer cancel()
 
 	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
@@ -64,7 +78,8 @@ func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, er
 }
 
 func (d *database) Update(ctx context.Context, op store.Op) error {
-	ctx, cancel := d.bound(ctx)
+	wait := cmp.Or(op.Wait, d.config.LockTimeout)
+	ctx, cancel := d.bound(ctx, wait)
 	defer cancel()
 
 	return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) {
@@ -73,10 +88,9 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 			return nil, err
 		}
 
-		wait := cmp.Or(op.Wait, d.config.LockTimeout)
 		c.setTimeout("innodb_lock_wait_timeout", wait)
 		c.setTimeout("lock_wait_timeout", wait)
-		c.expireWith(ctx)
+		c.setTimeout("wait_timeout", d.config.Timeout+time.Second) // An update idles only between statements.
 
 		// READ COMMITTED does not lock the gaps around absent rows.
 		if err := c.begin(ctx, store.ReadCommitted); err != nil {

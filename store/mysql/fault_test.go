@@ -19,16 +19,27 @@ import (
 type network struct {
 	countdown atomic.Int64
 	delivered bool        // the server processes that request, and only its response is lost
-	silent    atomic.Bool // all requests are discarded
+
+	// opened numbers the connections, and the requests of those up to silenced are discarded.
+	opened, silenced atomic.Int64
+	closed           chan int64 // if set, receives the number of each closed connection
 }
 
 type faultyConn struct {
 	net.Conn
 	network *network
+	number  int64
+}
+
+func (c faultyConn) Close() error {
+	if c.network.closed != nil {
+		c.network.closed <- c.number
+	}
+	return c.Conn.Close()
 }
 
 func (c faultyConn) Write(request []byte) (int, error) {
-	if c.network.silent.Load() {
+	if c.number <= c.network.silenced.Load() {
 		return len(request), nil
 	}
 	if c.network.countdown.Add(-1) != 0 {
@@ -48,7 +59,7 @@ func (n *network) connect(t *testing.T) *sql.DB {
 	config.Logger = &gomysql.NopLogger{}
 	config.DialFunc = func(ctx context.Context, kind, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, kind, address)
-		return faultyConn{conn, n}, err
+		return faultyConn{conn, n, n.opened.Add(1)}, err
 	}
 
 	connector, err := gomysql.NewConnector(config)
@@ -92,17 +103,38 @@ func TestStore_OutcomeIsTruthfulWhenAnyRoundTripFails(t *testing.T) {
 	}
 }
 
-func TestStore_SilentServerDoesNotHangCalls(t *testing.T) {
+func TestStore_OneTimeoutDropsAllSilentConnections(t *testing.T) {
 	t.Parallel()
-	n := &network{}
-	fx := newFixture(t, n.connect(t))
+	const pooled = 8
+	n := &network{closed: make(chan int64, 100)}
+	handle := n.connect(t)
+	handle.SetMaxIdleConns(pooled)
+	fx := newFixture(t, handle)
 
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
+	var conns []*sql.Conn
+	for range pooled {
+		conn, err := handle.Conn(t.Context())
+		must(t, err)
+		conns = append(conns, conn)
+	}
+	for _, conn := range conns {
+		must(t, conn.Close())
+	}
+	silent := n.opened.Load()
+	n.silenced.Store(silent)
 
-	n.silent.Store(true)
-	wantNotDone(t, fx.Transact(ctx, store.TxOptions{Lock: "a"}, nil), retryproof.CodeUnavailable)
+	for handle.Stats().Idle == pooled { // On a busy machine, the call can expire before it starts.
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		wantNotDone(t, fx.Transact(ctx, store.TxOptions{Lock: "a"}, nil), retryproof.CodeUnavailable)
+		cancel()
+	}
 
-	n.silent.Store(false)
+	for patience := time.After(2 * time.Minute); silent > 0; silent-- {
+		select {
+		case <-n.closed:
+		case <-patience:
+			t.Fatalf("%d silent connections are still open", silent)
+		}
+	}
 	must(t, txtest.Publish(t.Context(), fx.DB, 1))
 }

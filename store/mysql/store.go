@@ -15,6 +15,7 @@ package mysql
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"slices"
 	"time"
@@ -25,6 +26,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
+	"github.com/retryproof/retryproof/store/internal/sweep"
 )
 
 // Store is a MySQL or MariaDB store. It is safe for concurrent use.
@@ -33,6 +35,7 @@ type Store struct {
 	db         *database
 	pool       *apptx.SQLPool
 	ownsHandle bool
+	stopSweeps context.CancelFunc
 }
 
 var _ store.Transactor[*sql.Tx] = (*Store)(nil)
@@ -49,7 +52,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	}
 
 	const maxConns = 16
-	handle := sql.OpenDB(connector)
+	handle := sql.OpenDB(boundedConnector{connector, config.withDefaults().Timeout})
 	handle.SetMaxOpenConns(maxConns)
 	handle.SetMaxIdleConns(maxConns)
 	handle.SetConnMaxLifetime(5 * time.Minute)
@@ -64,8 +67,23 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	return s, nil
 }
 
+// boundedConnector limits the dial and the handshake. When calls are waiting for a full pool,
+// database/sql connects without a deadline and one at a time, so a server that accepted a single
+// connection and went silent would block the pool forever.
+type boundedConnector struct {
+	driver.Connector
+	timeout time.Duration
+}
+
+func (c boundedConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	return c.Connector.Connect(ctx)
+}
+
 // New returns a store in the default database of handle. It opens no connections of its own, so
-// leave room in the pool for background work.
+// leave room in the pool for background work. The store cannot limit how long handle takes to
+// connect, so set the timeout and readTimeout parameters in its DSN.
 //
 // New fails if a server setting is unsafe, or if tables are missing and [Config.Migrate] is not set.
 func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
@@ -76,7 +94,7 @@ func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 		return nil, err
 	}
 
-	d := &database{handle: handle, config: config.withDefaults()}
+	d := &database{handle: handle, config: config.withDefaults(), sweep: sweep.NewTrigger()}
 	d.dialect.Prefix = d.config.Prefix
 	d.Start(clock.System().Now())
 
@@ -87,6 +105,8 @@ func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 	}
 
 	s.pool = apptx.NewSQLPool(s, nil, apptx.From(handle))
+	ctx, s.stopSweeps = context.WithCancel(context.WithoutCancel(ctx))
+	go d.sweepOnRequest(ctx)
 	return s, nil
 }
 
@@ -121,6 +141,7 @@ func (s *Store) Pool() *sql.DB { return s.pool.DB }
 
 // Close closes the store and [Store.Pool], but not a handle passed to [New].
 func (s *Store) Close() error {
+	s.stopSweeps()
 	err := s.pool.DB.Close()
 	if s.ownsHandle {
 		err = errors.Join(err, s.db.handle.Close())

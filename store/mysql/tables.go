@@ -163,7 +163,7 @@ func (d *database) exists(ctx context.Context, t *store.Schema) (bool, error) {
 
 // catalog runs a metadata query of up to three columns. NULL is returned as "".
 func (d *database) catalog(ctx context.Context, query string, args ...any) (out [][3]string, err error) {
-	ctx, cancel := d.bound(ctx)
+	ctx, cancel := d.bound(ctx, 2*d.config.Timeout) // The catalog is slow on a server with many tables.
 	defer cancel()
 
 	rows, err := d.handle.QueryContext(ctx, query, args...)

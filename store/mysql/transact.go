@@ -21,7 +21,7 @@ import (
 // A constraint violation leaves the transaction usable. After a deadlock, later statements and
 // Transact fail with CodeConflict, even if f ignores the error.
 func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx *sql.Tx) error) error {
-	starting, cancel := s.db.bound(ctx)
+	starting, cancel := s.db.bound(ctx, 0)
 	defer cancel()
 
 	c, err := s.db.acquire(starting)
