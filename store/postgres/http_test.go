@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -32,7 +33,12 @@ func newOrderRoute(t *testing.T, schema string, opts ...idempotency.TxOption) or
 	address := testservice.Postgres(t)
 
 	schema = fmt.Sprintf("%s_%x", schema, os.Getpid())
-	db, err := postgres.Open(t.Context(), postgres.Config{URL: address, Schema: schema, Migrate: true, MaxConns: 8})
+	db, err := postgres.Open(t.Context(), postgres.Config{
+		URL:     address,
+		Schema:  schema,
+		Migrate: true,
+		Rand:    rand.NewPCG(1, 2), // The installation ID affects how index pages split.
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +115,9 @@ func TestHTTP_BytesPerKey(t *testing.T) {
 	t.Parallel()
 	const keys = 8000 // enough to amortize the fixed pages of the table and its indexes
 	o := newOrderRoute(t, "http_size")
-	o.postDistinct(t, keys)
+	for i := range keys { // Concurrent inserts would make the server add empty pages in advance.
+		o.post(t, i, i, http.StatusOK)
+	}
 
 	var total int
 	row := o.db.Pool().QueryRow(t.Context(), "SELECT pg_total_relation_size('"+o.schema+".idempotency_keys')")

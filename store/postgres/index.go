@@ -40,7 +40,7 @@ func (d *database) buildIndexes(ctx context.Context) error {
 	// Poll for the lock. A statement that waited for it would deadlock with its holder's build.
 	for {
 		var locked bool
-		if err := conn.QueryRow(ctx, "SELECT pg_try_advisory_lock($1)", migrationLock).Scan(&locked); err != nil {
+		if err := conn.QueryRow(ctx, "SELECT pg_try_advisory_lock($1)", d.migrationLock()).Scan(&locked); err != nil {
 			return err
 		}
 		if locked {

@@ -45,7 +45,7 @@ func (s *Store) Migrate(ctx context.Context) error {
 
 	var indexes []Step
 	err := s.db.inTx(ctx, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", migrationLock); err != nil {
+		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", s.db.migrationLock()); err != nil {
 			return err
 		}
 		if err := s.db.excludeVacuum(ctx, tx); err != nil {
@@ -143,9 +143,9 @@ func (d *database) excludeVacuum(ctx context.Context, tx pgx.Tx) error {
 	return err
 }
 
-// migrationLock is the advisory lock that serializes migrations. It is transaction-scoped, so it
-// works through a pooler.
-const migrationLock int64 = 0x7265747279707266
+// migrationLock returns the advisory lock that serializes migrations. Each schema has its own, so
+// that a long index build does not keep other services in the database from starting.
+func (d *database) migrationLock() int64 { return d.lockID("\x00migration") }
 
 // steps compares the declared tables with the system catalog.
 func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]Step, error) {
