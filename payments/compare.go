@@ -352,6 +352,12 @@ func (o *operation) replayLost(ctx context.Context, loss *comparison) error {
 		return err
 	}
 
+	if o == &o.s.charges {
+		if err := o.s.flagRebuiltDuplicates(ctx, loss.lostFrom.Add(-processorSkew), now.Add(processorSkew)); err != nil {
+			return err
+		}
+	}
+
 	return o.updateComparison(ctx, func(_ *store.Tx, c *comparison) {
 		if c.lostAt.Equal(loss.lostAt) {
 			c.lostFrom, c.lostAt = time.Time{}, time.Time{}

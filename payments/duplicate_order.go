@@ -3,6 +3,7 @@ package payments
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/window"
@@ -56,13 +57,14 @@ func (s *System) orderIsTaken(ctx context.Context, t transfer) bool {
 	return false
 }
 
-// paidOrder links an order to its first successful payment. Inserting it detects a duplicate without
-// a query, which would slow down the ordered consumer.
+// paidOrder links an order to its first successful payment, or to a later one if that was refunded.
+// Inserting it detects a duplicate without a query, which would slow down the ordered consumer.
 type paidOrder struct{ order, payment retryproof.ID }
 
 var paidOrders = store.NewTable("paid_orders", func(o *paidOrder, c *store.Columns) {
 	store.Text(c, "order_key", &o.order)
 	c.Key()
+	c.ChangesRarely()
 	store.Text(c, "payment_id", &o.payment)
 })
 
@@ -78,11 +80,49 @@ func markOrderPaid(tx *store.Tx, t transfer) (retryproof.ID, error) {
 	order := retryproof.Derive("order", t.Buyer, t.MerchantID, t.OrderID)
 	switch first := paidOrders.GetFresh(tx, store.S(order)); {
 	case first == nil:
-		paidOrders.Put(tx, &paidOrder{order, t.PaymentID})
-	case first.payment != t.PaymentID:
+	case first.payment == t.PaymentID || fullyRefunded(tx, t.PaymentID):
+		return "", nil
+	case !fullyRefunded(tx, first.payment):
 		return first.payment, nil
 	}
+
+	paidOrders.Put(tx, &paidOrder{order, t.PaymentID})
 	return "", nil
+}
+
+func fullyRefunded(tx *store.Tx, id retryproof.ID) bool {
+	p := PaymentsTable.Get(tx, store.S(id))
+	return p != nil && p.Refunded >= p.Amount
+}
+
+// duplicateOf is markOrderPaid for the event of a success. A rebuilt payment is left to
+// flagRebuiltDuplicates, because the refund that freed its order may not be rebuilt yet.
+func duplicateOf(tx *store.Tx, t transfer) (retryproof.ID, error) {
+	first, err := markOrderPaid(tx, t)
+	if t.rebuilt() {
+		return "", err
+	}
+	return first, err
+}
+
+// flagRebuiltDuplicates checks the rebuilt payments that were created in [from, to).
+func (s *System) flagRebuiltDuplicates(ctx context.Context, from, to time.Time) error {
+	return s.charges.eachSuccess(ctx, from, to, func(id retryproof.ID) error {
+		stored, err := s.charges.runner.Get(ctx, id)
+		if isNotFound(err) {
+			return nil
+		}
+		if err != nil || !stored.Input.rebuilt() {
+			return err
+		}
+
+		first, err := store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"), s.deps.Clock.Now(),
+			func(tx *store.Tx) (retryproof.ID, error) { return markOrderPaid(tx, stored.Input) })
+		if err != nil {
+			return err
+		}
+		return s.flagDuplicateOrder(ctx, eventBody{PaymentID: id, DuplicateOf: first})
+	})
 }
 
 // flagDuplicateOrder records a conflict if another payment had already paid the event's order.

@@ -56,6 +56,8 @@ func TestDuplicateOrder_AllowedAfterDeclineOrRefund(t *testing.T) {
 			first(w)
 			want(t, w.send(request{key: keyK2}), 201, "")
 			wantDuplicate(t, w.send(request{key: "a-third"}))
+			w.deliver()
+			w.wantMetric("retryproof_duplicate_orders_total ", 0)
 		})
 	}
 }

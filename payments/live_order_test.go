@@ -127,7 +127,7 @@ func TestLiveOrder_PaidAgainAfterARestoreIsOneConflict(t *testing.T) {
 	restore()
 	want(t, w.send(sale("b", "42", "pm_1")), http.StatusCreated, "")
 
-	w.runTask("compare")
+	w.catchUp()
 	w.wantProcessorBalance(6000)
 	w.wantMetric("retryproof_duplicate_orders_total ", 1)
 

@@ -248,7 +248,7 @@ func (o *operation) commit(ctx context.Context, tx *store.Tx, t transfer, ref st
 		return nil, err
 	}
 
-	first, err := markOrderPaid(tx, t)
+	first, err := duplicateOf(tx, t)
 	if err != nil {
 		return nil, err
 	}

@@ -66,21 +66,32 @@ func (s *System) Replay(ctx context.Context, from, to time.Time) (Replayed, erro
 	}
 
 	for _, op := range []*operation{&s.charges, &s.refunds} {
-		for after, more := (record{}), true; more; {
-			page, err := op.listLocal(ctx, from, to, after)
-			for _, r := range page {
-				if err == nil && r.state == retryproof.StateSucceeded {
-					err = s.replayEvent(ctx, op, retryproof.ID(r.reference), &result)
-				}
-				after = r
-			}
-			if err != nil {
-				return result, err
-			}
-			more = len(page) == pageOfRecords
+		err := op.eachSuccess(ctx, from, to, func(id retryproof.ID) error {
+			return s.replayEvent(ctx, op, id, &result)
+		})
+		if err != nil {
+			return result, err
 		}
 	}
 	return result, nil
+}
+
+// eachSuccess calls f for each successful payment or refund created in [from, to), until f fails.
+func (o *operation) eachSuccess(ctx context.Context, from, to time.Time, f func(retryproof.ID) error) error {
+	for after, more := (record{}), true; more; {
+		page, err := o.listLocal(ctx, from, to, after)
+		for _, r := range page {
+			if err == nil && r.state == retryproof.StateSucceeded {
+				err = f(retryproof.ID(r.reference))
+			}
+			after = r
+		}
+		if err != nil {
+			return err
+		}
+		more = len(page) == pageOfRecords
+	}
+	return nil
 }
 
 // replayEvent handles one success. Its journal entry shows whether the event was applied.
@@ -116,7 +127,7 @@ func (s *System) applyLostEvent(ctx context.Context, op *operation, id retryproo
 
 	event := stored.Input.succeededAt(stored.UpdatedAt)
 	event.DuplicateOf, err = store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"), s.deps.Clock.Now(),
-		func(tx *store.Tx) (retryproof.ID, error) { return markOrderPaid(tx, stored.Input) })
+		func(tx *store.Tx) (retryproof.ID, error) { return duplicateOf(tx, stored.Input) })
 	if err != nil {
 		return err
 	}

@@ -99,7 +99,27 @@ func TestRestore_OrderStaysWithItsLatestPayment(t *testing.T) {
 			w.catchUp()
 			want(t, w.send(sale("c", "7", "pm_1")), http.StatusConflict, retryproof.CodeStateChanged)
 			w.wantProcessorBalance(3000)
+			w.wantMetric("retryproof_duplicate_orders_total ", 0)
 		})
+	}
+}
+
+func TestRestore_FlagsOnlyOrdersThatWerePaidTwice(t *testing.T) {
+	t.Parallel()
+	for conflicts, refund := range []bool{true, false} {
+		w := newWorld(t, withLister)
+		restore := w.backUp()
+		want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+		if refund {
+			want(t, w.send(cancelK1), http.StatusCreated, "")
+		}
+		w.clock.Advance(time.Minute)
+		want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
+		restore()
+
+		w.runTask("compare")
+		w.catchUp()
+		w.wantMetric("retryproof_duplicate_orders_total ", float64(conflicts))
 	}
 }
 
