@@ -57,7 +57,8 @@ func freeAddress(t *testing.T) string {
 	return ""
 }
 
-// process is an HTTP server that can be restarted. Its log is printed if the test fails.
+// process is an HTTP server that can be restarted. The end of its log is printed if the test fails,
+// and go test -artifacts keeps all of it.
 type process struct {
 	address   string
 	args, env []string
@@ -71,7 +72,7 @@ type process struct {
 }
 
 func launch(t *testing.T, p *process) *process {
-	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	log, err := os.CreateTemp(t.ArtifactDir(), filepath.Base(p.args[0])+"-*.log")
 	must(t, err)
 	p.t, p.log = t, log
 

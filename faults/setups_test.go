@@ -84,6 +84,8 @@ var setups = map[string]setup{
 		startSingle(d, d.t.TempDir(), newDatabase(d.t), "--queue", testservice.Kafka(d.t))
 	}},
 
+	"flink": {"", startWithFlink},
+
 	"rabbitmq": {"", func(d *deployment) {
 		d.addCrash("queue-crash", testservice.EnvRabbitMQ)
 		queue, _ := d.route("queue", testservice.RabbitMQ(d.t))

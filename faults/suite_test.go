@@ -151,11 +151,20 @@ func (d *deployment) round(names []string) {
 	}
 }
 
-// settle waits until the service's effects match the confirmed orders.
+// settle waits until the service's effects match the confirmed orders. If that is slow, it logs
+// what matched last.
 func (d *deployment) settle(name string) {
+	start := time.Now()
+	var slowest error
 	await(d.t, fmt.Sprintf("%s with -seed %d", name, *seed), time.Second, func(ctx context.Context) error {
-		return d.service.verify(ctx, d.running()[0].url(), d.load.confirmed())
+		err := d.service.verify(ctx, d.running()[0].url(), d.load.confirmed())
+		slowest = cmp.Or(err, slowest)
+		return err
 	})
+
+	if time.Since(start) > 30*time.Second {
+		d.t.Logf("%s: last to settle: %v", name, slowest)
+	}
 }
 
 // running returns the replicas that are not frozen.
