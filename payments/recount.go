@@ -58,11 +58,20 @@ func (s *System) recountKey() string {
 	return TotalsJob
 }
 
+// recountInterval is shorter for external totals, because a correction hides the job's progress
+// until the next recount.
+func (s *System) recountInterval() time.Duration {
+	if s.config.ExternalTotals {
+		return 10 * time.Second
+	}
+	return time.Minute
+}
+
 // recountDue recounts stale days, the next finished day and any days with late postings, at most
-// once a minute.
+// once per recountInterval.
 func (s *System) recountDue(ctx context.Context) error {
 	now := s.deps.Clock.Now()
-	if now.Sub(s.recountedAt) < time.Minute || !s.totals.Running() && !s.config.ExternalTotals {
+	if now.Sub(s.recountedAt) < s.recountInterval() || !s.totals.Running() && !s.config.ExternalTotals {
 		return nil
 	}
 	s.recountedAt = now
