@@ -93,7 +93,7 @@ func notDone(err error) error {
 	}
 	var known *retryproof.Error
 	if errors.As(err, &known) {
-		return known
+		return withOtherHosts(known, err)
 	}
 
 	code, message := retryproof.CodeUnavailable, "database unavailable; nothing was written"
@@ -133,6 +133,16 @@ func notDone(err error) error {
 		message = "canceled before anything was written"
 	}
 	return retryproof.Reject(code, "postgres: "+message, redactError(err))
+}
+
+// withOtherHosts handles a connection attempt at several hosts, of which one was rejected with known.
+// A standby is always rejected, so the operator needs the errors of the others.
+func withOtherHosts(known *retryproof.Error, err error) error {
+	connect, ok := errors.AsType[*pgconn.ConnectError](err)
+	if !ok || known.Err != nil || len(listHosts(&pgx.ConnConfig{Config: *connect.Config})) == 1 {
+		return known
+	}
+	return retryproof.Reject(known.Code, "postgres: no host is a usable primary", connect)
 }
 
 // classifyCommitError classifies the error of a request that includes COMMIT or autocommits. The

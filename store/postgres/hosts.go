@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -21,16 +20,6 @@ const probeWait = 2 * time.Second
 type host struct {
 	name string
 	port uint16
-}
-
-// hosts tracks which of the URL's servers is the primary.
-//
-// Connecting to the likely primary first is what lets every attempt have the full timeout. With a
-// timeout short enough to skip dead hosts, an overloaded primary would accept no connection, and
-// the repeated attempts would keep it overloaded.
-type hosts struct {
-	likely  atomic.Pointer[host] // only a hint, because every connection is validated
-	probing sync.Map             // the hosts with a probe in flight
 }
 
 // attempts returns the connection attempts of config in order. A host can have two, with and
@@ -67,6 +56,10 @@ func listHosts(config *pgx.ConnConfig) (list []host) {
 }
 
 // pickPrimary makes a pool connect only to the current primary, within a time limit.
+//
+// With several hosts, it tries the known primary first, so that every attempt can have the full
+// timeout. With a timeout short enough to skip dead hosts, an overloaded primary would accept no
+// connection, and the repeated attempts would keep it overloaded.
 func (d *database) pickPrimary(c *pgxpool.Config) {
 	c.ConnConfig.ValidateConnect = d.requirePrimary
 	c.ConnConfig.ConnectTimeout = cmp.Or(c.ConnConfig.ConnectTimeout, d.config.Timeout)
@@ -82,10 +75,10 @@ func (d *database) pickPrimary(c *pgxpool.Config) {
 			}
 		}
 
-		// The likely primary may have been replaced, and would still accept the connection.
+		// The known primary may have been replaced, and would still accept the connection.
 		others := listHosts(to)
-		if likely := d.hosts.likely.Load(); likely != nil {
-			others = slices.DeleteFunc(others, func(h host) bool { return h == *likely })
+		if at, ok := d.primary.Load().seenAt(); ok {
+			others = slices.DeleteFunc(others, func(h host) bool { return h == at })
 		}
 		select {
 		case <-d.probe(ctx, to, others):
@@ -93,8 +86,8 @@ func (d *database) pickPrimary(c *pgxpool.Config) {
 		case <-ctx.Done():
 		}
 
-		if likely := d.hosts.likely.Load(); likely != nil {
-			own, rest := likely.split(to)
+		if at, ok := d.primary.Load().seenAt(); ok {
+			own, rest := at.split(to)
 			setAttempts(to, append(own, rest...))
 		}
 		return nil
@@ -105,9 +98,11 @@ func (d *database) pickPrimary(c *pgxpool.Config) {
 // those that are already being probed, so that a dead or slow host has one attempt at a time. The
 // channel is closed when the probes that this call started have ended.
 func (d *database) probe(ctx context.Context, config *pgx.ConnConfig, list []host) <-chan struct{} {
+	several := len(listHosts(config)) > 1
+
 	var probes sync.WaitGroup
 	for _, h := range list {
-		if _, busy := d.hosts.probing.LoadOrStore(h, true); busy {
+		if _, busy := d.probing.LoadOrStore(h, true); busy {
 			continue
 		}
 
@@ -115,8 +110,19 @@ func (d *database) probe(ctx context.Context, config *pgx.ConnConfig, list []hos
 		own, _ := h.split(only)
 		setAttempts(only, own)
 		probes.Go(func() {
-			defer d.hosts.probing.Delete(h)
-			d.probeHost(context.WithoutCancel(ctx), h, only)
+			defer d.probing.Delete(h)
+			found := d.identifyAddresses(context.WithoutCancel(ctx), only)
+
+			// A name that moves between servers, or has several addresses, identifies none of them.
+			fixed := several && len(found) == 1
+			for _, s := range found {
+				if fixed {
+					d.detectRewind(h, s)
+				}
+				if current, err := d.accept(s); err == nil && fixed {
+					current.host.Store(&h)
+				}
+			}
 		})
 	}
 
@@ -131,19 +137,20 @@ func (d *database) probe(ctx context.Context, config *pgx.ConnConfig, list []hos
 // errNext makes pgx continue with the next address of a host name.
 var errNext = errors.New("postgres: probing next address")
 
-// probeHost modifies config, which must list only h.
-func (d *database) probeHost(ctx context.Context, h host, config *pgx.ConnConfig) {
+// identifyAddresses returns the server at each reachable address of config, which it modifies.
+func (d *database) identifyAddresses(ctx context.Context, config *pgx.ConnConfig) (found []server) {
 	ctx, cancel := d.bound(ctx, d.config.Timeout)
 	defer cancel()
 
 	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, d.config.Timeout)
 	config.RuntimeParams["application_name"] = "retryproof probe"
 	config.ValidateConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
-		if d.requirePrimary(ctx, conn) == nil {
-			d.hosts.likely.Store(&h)
+		if s, err := identify(ctx, conn); err == nil && !slices.Contains(found, s) {
+			found = append(found, s)
 		}
 		_ = conn.Close(ctx)
 		return errNext
 	}
 	_, _ = pgconn.ConnectConfig(ctx, &config.Config)
+	return found
 }

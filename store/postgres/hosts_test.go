@@ -2,6 +2,7 @@ package postgres_test
 
 import (
 	"context"
+	"errors"
 	"net"
 	"os"
 	"strings"
@@ -11,7 +12,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/postgres"
 )
 
@@ -48,4 +51,32 @@ func TestStore_ConnectsToSlowPrimaryBehindDeadHost(t *testing.T) {
 	defer func() { _ = s.Close() }()
 
 	mustClaim(t, s, "k", "a")
+}
+
+// The cluster discards a promotion, as Patroni does if a paused leader takes its lock back.
+func TestFailover_FollowsRewindToOlderTimeline(t *testing.T) {
+	t.Parallel()
+	first, second := testservice.PostgresPair(t)
+	standby, p := connectAdmin(t, second), newProxy(t, second)
+	both := strings.Replace(first, hostOf(t, first), hostOf(t, first)+","+p.listener.Addr().String(), 1)
+	s := open(t, postgres.Config{URL: both})
+
+	standby.until("to_regclass('retryproof.test_claims') IS NOT NULL")
+	standby.do("SELECT pg_promote()")
+	mustClaim(t, open(t, postgres.Config{URL: second}), "promoted", "a")
+
+	onNewPrimary := func(want bool) error {
+		row, err := claims.Find(t.Context(), s, store.S("promoted"))
+		if err == nil && (row != nil) != want {
+			return errors.New("connected to the other server")
+		}
+		return err
+	}
+	eventually(t, func() error { return onNewPrimary(true) })
+
+	p.moveTo(t, "postgres://127.0.0.1:1")
+	wantNotDone(t, afterReconnect(t, func() error { return onNewPrimary(false) }), retryproof.CodeReadOnly)
+
+	p.moveTo(t, first)
+	eventually(t, func() error { return onNewPrimary(false) })
 }

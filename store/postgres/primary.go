@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -24,6 +25,9 @@ type primary struct {
 
 	// enter is check followed by the columns of [enterColumns].
 	enter string
+
+	// host is where a probe has seen it, if the URL lists several. It is nil until then.
+	host atomic.Pointer[host]
 }
 
 const (
@@ -43,32 +47,48 @@ func newPrimary(cluster string, timeline int64) *primary {
 	return &primary{cluster: cluster, timeline: timeline, check: check, enter: check + enterColumns}
 }
 
-// identify returns the identity of the server behind conn, or errReplica.
-func identify(ctx context.Context, conn *pgconn.PgConn) (*primary, error) {
-	anonymous := newPrimary("", 0)
-	query := anonymous.check + "; SELECT system_identifier, " + currentTimeline + " FROM pg_control_system()"
-
-	results, err := conn.Exec(ctx, query).ReadAll()
-	switch state := apptx.SQLState(err); {
-	case state == "22P02":
-		return nil, errReplica
-	case hasClass(state, "0A", "42", "55000", "XX"): // Some managed services lack these functions.
-		return anonymous, nil
-	case err != nil:
-		return nil, err
-	}
-
-	row := results[1].Rows[0]
-	timeline, err := strconv.ParseInt(string(row[1]), 16, 64)
-	return newPrimary(string(row[0]), timeline), err
+// server is the identity of a primary or a standby.
+type server struct {
+	standby  bool
+	cluster  string
+	timeline int64
 }
 
-// requirePrimary rejects a connection to a replica or a former primary. If conn reveals a
-// promotion, the connections to the previous primary are dropped.
+// selectServer reads a standby's timeline from its control file, which needs no privileges.
+const selectServer = `SELECT pg_is_in_recovery(), system_identifier, CASE WHEN pg_is_in_recovery()
+	THEN (SELECT to_hex(greatest(timeline_id, min_recovery_end_timeline))
+		FROM pg_control_checkpoint(), pg_control_recovery())
+	ELSE ` + currentTimeline + ` END FROM pg_control_system()`
+
+// identify returns the identity of the server behind conn.
+func identify(ctx context.Context, conn *pgconn.PgConn) (server, error) {
+	results, err := conn.Exec(ctx, selectServer).ReadAll()
+	if hasClass(apptx.SQLState(err), "0A", "42", "55000", "XX") { // Some managed services lack these functions.
+		results, err = conn.Exec(ctx, "SELECT pg_is_in_recovery(), '', '0'").ReadAll()
+	}
+	if err != nil {
+		return server{}, err
+	}
+
+	row := results[0].Rows[0]
+	timeline, err := strconv.ParseInt(string(row[2]), 16, 64)
+	return server{standby: string(row[0]) == "t", cluster: string(row[1]), timeline: timeline}, err
+}
+
+// requirePrimary rejects a connection to a replica or a former primary.
 func (d *database) requirePrimary(ctx context.Context, conn *pgconn.PgConn) error {
 	found, err := identify(ctx, conn)
-	if err != nil {
-		return err
+	if err == nil {
+		_, err = d.accept(found)
+	}
+	return err
+}
+
+// accept returns the current primary if found is that server. If found reveals a promotion, the
+// connections to the previous primary are dropped.
+func (d *database) accept(found server) (*primary, error) {
+	if found.standby {
+		return nil, errReplica
 	}
 
 	for {
@@ -76,18 +96,44 @@ func (d *database) requirePrimary(ctx context.Context, conn *pgconn.PgConn) erro
 		if known != nil && known.cluster == found.cluster {
 			switch {
 			case found.timeline < known.timeline:
-				return errFormerPrimary
+				return nil, errFormerPrimary
 			case found.timeline == known.timeline:
-				return nil
+				return known, nil
 			}
 		}
 
-		if d.primary.CompareAndSwap(known, found) {
-			if known != nil && d.connected.Load() {
-				d.pool.Reset()
-				d.monitor.sweep.Request()
-			}
-			return nil
+		if next := newPrimary(found.cluster, found.timeline); d.replacePrimary(known, next) {
+			return next, nil
 		}
 	}
+}
+
+// replacePrimary reports whether known was still current.
+func (d *database) replacePrimary(known, next *primary) bool {
+	if !d.primary.CompareAndSwap(known, next) {
+		return false
+	}
+	if known != nil && d.connected.Load() {
+		d.pool.Reset()
+		d.monitor.sweep.Request()
+	}
+	return true
+}
+
+// detectRewind accepts an older timeline again once the host that had the newest one has itself gone
+// back. The cluster has then discarded that timeline, after a restore or because the former primary
+// regained the leadership. A host that is merely unreachable is no such evidence.
+func (d *database) detectRewind(h host, found server) {
+	known := d.primary.Load()
+	if at, ok := known.seenAt(); ok && at == h && found.cluster == known.cluster && found.timeline < known.timeline {
+		d.replacePrimary(known, newPrimary(found.cluster, found.timeline))
+	}
+}
+
+// seenAt returns the primary's host, if it is known. p may be nil.
+func (p *primary) seenAt() (host, bool) {
+	if p == nil || p.host.Load() == nil {
+		return host{}, false
+	}
+	return *p.host.Load(), true
 }

@@ -43,7 +43,7 @@ type database struct {
 	original  *pgxpool.Config // before the store's changes; used for probes
 	connected atomic.Bool     // pool is set; a probe can outlast the connection that started it
 	primary   atomic.Pointer[primary]
-	hosts     hosts
+	probing   sync.Map // the hosts with a probe in flight
 	monitor   monitor
 }
 
