@@ -348,7 +348,7 @@ func (o *operation) replayLost(ctx context.Context, loss *comparison) error {
 	if _, err := o.s.Replay(ctx, from, now.Add(processorSkew)); err != nil {
 		return err
 	}
-	if err := o.s.markStaleIfExternal(ctx, from, now); err != nil || now.Sub(loss.lostAt) < replayAfterLoss {
+	if err := o.s.markStale(ctx, from, now); err != nil || now.Sub(loss.lostAt) < replayAfterLoss {
 		return err
 	}
 

@@ -145,7 +145,9 @@ func (s *System) initTotals() (err error) {
 	db := s.deps.DB
 	source := s.deps.Movements
 	if source == nil {
-		source = ledgerSource{ledger.NewFeed(db)}
+		feed := ledger.NewFeed(db)
+		feed.Fence = func(tx *store.Tx) error { return s.totals.Fence(tx) }
+		source = ledgerSource{feed}
 	}
 	s.totals, err = stream.New(db, source, TotalsProgram(s.config.TimeZone), stream.Config{
 		Job:           TotalsJob,

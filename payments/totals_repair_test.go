@@ -168,3 +168,29 @@ func TestExternalTotals_StalledJobShowsAsLag(t *testing.T) {
 	w.countFor(time.Minute, job.checkpoint)
 	wantLag(false)
 }
+
+// The checkpoint reaches only the old primary, and the job's next write reaches the new one.
+func TestTotals_FailoverAfterCheckpointLosesNoPosting(t *testing.T) {
+	t.Parallel()
+	var failover func()
+	w := newWorld(t, func(w *world) {
+		w.deps.DB = faultyDB{DB: w.store, before: func(op string) error {
+			if once := failover; op == "ledger.confirm" && once != nil {
+				failover = nil
+				once()
+			}
+			return nil
+		}}
+	})
+	w.countFor(time.Minute, nil)
+
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+	w.deliver()
+	failover = w.backUp()
+
+	w.countFor(time.Minute, nil)
+	w.wantTotalSum(3000)
+	if failover != nil {
+		t.Error("the job never confirmed the posting")
+	}
+}

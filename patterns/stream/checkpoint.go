@@ -160,18 +160,31 @@ func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
 var errRewound = retryproof.Reject(retryproof.CodeStateChanged,
 	"stream: the database has lost a checkpoint; the job continues from the one it has", nil)
 
-// put writes the header row if this run still owns the job and the database has its previous
-// checkpoint. After a restore or a failover it may not, and the state in memory is then ahead of it.
-func (p checkpoint) put(tx *store.Tx, previous Tag) error {
+// check returns an error unless this run still owns the job and the database has the checkpoint with
+// the given tag. After a restore or a failover it may not, and the state in memory is then ahead of it.
+func (p checkpoint) check(tx *store.Tx, tag Tag) error {
 	switch current := checkpoints.Get(tx, store.S(p.job)); {
 	case current == nil || current.generation != p.generation:
 		return errReplaced
-	case current.tag != previous:
+	case current.tag != tag:
 		return errRewound
+	}
+	return nil
+}
+
+// put writes the header row if the database has this run's previous checkpoint.
+func (p checkpoint) put(tx *store.Tx, previous Tag) error {
+	if err := p.check(tx, previous); err != nil {
+		return err
 	}
 	checkpoints.Put(tx, &p)
 	return nil
 }
+
+// Fence returns an error that satisfies [Replaced] unless the database has this run's last
+// checkpoint. A source that keeps its events in the job's database must call it in the transaction
+// that discards them. Otherwise a failover could lose the checkpoint and keep the deletion.
+func (j *Job[R, E]) Fence(tx *store.Tx) error { return j.last.check(tx, j.last.tag) }
 
 // isHeld reports whether another process holds the lease. A lease that stays unchanged for
 // Config.Lease has expired, even if its holder's clock was far ahead.

@@ -58,6 +58,7 @@ type Results[R comparable] struct {
 	db         store.DB
 	tables     *Tables[R]
 	job        string
+	run        string
 	generation int64
 	tag        Tag
 }
@@ -106,14 +107,15 @@ func (w *Results[R]) Start(ctx context.Context, run string, attempt int, now tim
 		return j.generation, nil
 	}, jobs.At(store.S(w.job)), runs.At(store.S(w.job), store.S(run)))
 	if err == nil {
-		w.generation, w.tag = generation, Tag(generation<<barrierBits)
+		w.run, w.generation, w.tag = run, generation, Tag(generation<<barrierBits)
 	}
 	return err
 }
 
-// checkGeneration returns the job's row, or an error if this writer was replaced.
+// checkGeneration returns the job's row, or an error if this writer was replaced. It also compares
+// the run, because both sides of a split brain can issue the same generation.
 func (w *Results[R]) checkGeneration(tx *store.Tx) (*jobRow, error) {
-	if j := jobs.Get(tx, store.S(w.job)); j != nil && j.generation == w.generation {
+	if j := jobs.Get(tx, store.S(w.job)); j != nil && j.generation == w.generation && j.run == w.run {
 		return j, nil
 	}
 	return nil, errReplaced

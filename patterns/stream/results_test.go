@@ -123,3 +123,23 @@ func TestResults_Conformance(t *testing.T) {
 	t.Parallel()
 	streamtest.Run(t, func(t *testing.T) streamtest.Table { return table{t, memory.New()} })
 }
+
+func TestResults_RejectsWriterWhoseGenerationWasIssuedAgain(t *testing.T) {
+	t.Parallel()
+	ctx, now, db := t.Context(), time.Unix(1, 0), table{t, memory.New()}
+	start := func(run string) *stream.Results[total] {
+		w := stream.NewResults(db.db, totals, "totals")
+		if err := w.Start(ctx, run, 0, now); err != nil {
+			t.Fatal(err)
+		}
+		return w
+	}
+
+	lost := start("on the old primary")
+	db.Empty()
+	start("on the new primary")
+
+	if err := lost.Write(ctx, []total{{Merchant: "m1", Total: 1}}, now); !stream.Replaced(err) {
+		t.Errorf("got %v, want the writer to be replaced", err)
+	}
+}

@@ -12,6 +12,9 @@ import (
 // cursor is delivered after the next Confirm. Use one Feed at a time: a second one receives the
 // same changes. Unconfirmed changes expire after 30 days.
 type Feed struct {
+	// Fence, if set, runs in each transaction of Confirm. Its error prevents the deletion.
+	Fence func(*store.Tx) error
+
 	db    store.DB
 	after []store.Value
 	read  []*Change
@@ -60,6 +63,12 @@ func (f *Feed) Confirm(ctx context.Context) error {
 	}
 	err := store.InParts(f.read, func(part []*Change) error {
 		return f.db.Update(ctx, store.Op{Name: "ledger.confirm", Decide: func(tx *store.Tx) error {
+			if f.Fence != nil {
+				if err := f.Fence(tx); err != nil {
+					return err
+				}
+			}
+
 			for _, c := range part {
 				changes.Drop(tx, c.key()...)
 			}
