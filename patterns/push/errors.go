@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/httppool"
 )
 
 // TransportError classifies the error of a request that got no response. DNS and dial errors are
@@ -86,7 +87,7 @@ func WithoutRedirects(c *http.Client) *http.Client {
 }
 
 // defaultClient keeps enough idle connections for concurrent sends. net/http keeps two per host.
-var defaultClient = &http.Client{Transport: &http.Transport{
+var defaultClient = &http.Client{Transport: httppool.DropIdleOnTimeout(&http.Transport{
 	Proxy:               http.ProxyFromEnvironment,
 	DialContext:         (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
 	ForceAttemptHTTP2:   true,
@@ -94,4 +95,4 @@ var defaultClient = &http.Client{Transport: &http.Transport{
 	MaxIdleConns:        256,
 	MaxIdleConnsPerHost: 256,
 	IdleConnTimeout:     90 * time.Second,
-}}
+})}

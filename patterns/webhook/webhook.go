@@ -31,6 +31,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
@@ -113,7 +114,7 @@ func New(db store.DB, config Config) (*Publisher, error) {
 	config.Clock = cmp.Or(config.Clock, clock.System())
 	config.Rand = cmp.Or[rand.Source](config.Rand, entropy.System())
 	if config.Transport == nil {
-		config.Transport = publicTransport(config.Concurrency)
+		config.Transport = httppool.DropIdleOnTimeout(publicTransport(config.Concurrency))
 	}
 	if config.Observe == nil {
 		config.Observe = func(string, string) {}

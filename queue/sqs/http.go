@@ -1,16 +1,15 @@
 package sqs
 
 import (
-	"context"
 	"errors"
 	"net"
-	"net/http"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
+	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
@@ -26,13 +25,7 @@ func httpClient(base aws.HTTPClient) (client aws.HTTPClient, closeIdle func()) {
 	}
 
 	transport := buildable.GetTransport()
-	return smithyhttp.ClientDoFunc(func(r *http.Request) (*http.Response, error) {
-		response, err := transport.RoundTrip(r)
-		if errors.Is(err, context.DeadlineExceeded) {
-			transport.CloseIdleConnections()
-		}
-		return response, err
-	}), transport.CloseIdleConnections
+	return smithyhttp.ClientDoFunc(httppool.DropIdleOnTimeout(transport).RoundTrip), transport.CloseIdleConnections
 }
 
 // noRetry disables SDK retries, because a retry's rejection would hide that the first attempt may

@@ -26,6 +26,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"reflect"
 	"slices"
 	"time"
@@ -36,6 +37,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
+	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -68,6 +70,14 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	if err != nil {
 		return nil, store.Unavailable(fmt.Errorf("dynamodb: load AWS configuration: %w", err))
 	}
+	if configured, ok := from.HTTPClient.(*awshttp.BuildableClient); ok { // It may have a custom CA by now.
+		from.HTTPClient = &http.Client{
+			Transport:     httppool.DropIdleOnTimeout(configured.GetTransport()),
+			Timeout:       configured.GetTimeout(),
+			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		}
+	}
+
 	return New(ctx, dynamodb.NewFromConfig(from, func(o *dynamodb.Options) {
 		if to.Endpoint != "" {
 			o.BaseEndpoint = &to.Endpoint

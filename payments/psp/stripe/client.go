@@ -195,7 +195,13 @@ func (t noRetryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		sent.URL.Path, sent.URL.RawPath = prefixed.Path, prefixed.RawPath
 	}
-	return t.base.RoundTrip(sent)
+
+	// Connections usually go silent together, so the idle ones would time out too.
+	response, err := t.base.RoundTrip(sent)
+	if pool, ok := t.base.(*http.Transport); ok && err != nil && errors.Is(r.Context().Err(), context.DeadlineExceeded) {
+		pool.CloseIdleConnections()
+	}
+	return response, err
 }
 
 // Charge creates and confirms a PaymentIntent in one request. A decline is a Charge

@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/patterns/webhook"
 )
 
@@ -42,7 +43,7 @@ func (s *service) openWebhooks(context.Context) error {
 	// The operator chose the URLs, so they may be internal.
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.MaxIdleConnsPerHost = 8
-	s.deps.Webhook, s.deps.WebhookTransport = file.endpoint, transport
+	s.deps.Webhook, s.deps.WebhookTransport = file.endpoint, httppool.DropIdleOnTimeout(transport)
 
 	s.tasks = append(s.tasks, retryproof.Task{Name: "webhook endpoints", RunOnce: file.reload, Interval: 2 * time.Second})
 	s.watchWebhooks()
