@@ -60,6 +60,9 @@ type Options struct {
 	Partition Partition
 	// NoWebhooks disables the processor's webhooks.
 	NoWebhooks bool
+	// ListRecords lets the service list the processor's records, as serve does. Each request then
+	// carries a backup, and the processor is checked before a key is voided.
+	ListRecords bool
 
 	// KeepTrace keeps the trace's events in addition to its hash.
 	KeepTrace bool
@@ -209,6 +212,9 @@ func (w *World) incarnate(p *Process) *Incarnation {
 		Currencies:   currencies,
 		Logger:       silent,
 		Metrics:      &metrics{w},
+	}
+	if w.options.ListRecords {
+		deps.Lister = faultyLister{faultyPSP{x: x}, emulator.Direct{Core: w.core}}
 	}
 	for _, filter := range w.filters {
 		deps.DB = filter.Wrap(deps.DB)
