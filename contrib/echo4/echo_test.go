@@ -153,3 +153,19 @@ func TestMiddleware_StoresRenderedError(t *testing.T) {
 	}, retryecho.Middleware(m))
 	f.postTwice(router, 404, 0)
 }
+
+func TestHandler_ProvidesCallerAndRouteParameters(t *testing.T) {
+	t.Parallel()
+	f, router := newFixture(t), echo.New()
+
+	router.POST("/:user", retryecho.Handler(f.keys.Tx(func(w http.ResponseWriter, r *http.Request, _ store.DB) error {
+		if got := r.PathValue("user"); got != "ann" {
+			t.Errorf("got the path value %q, want ann", got)
+		}
+
+		f.write(r.Context())
+		w.WriteHeader(http.StatusCreated)
+		return nil
+	})))
+	f.postTwice(router, http.StatusCreated, 1)
+}

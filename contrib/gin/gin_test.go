@@ -177,3 +177,19 @@ func TestCaller_MayReadAndRestoreBody(t *testing.T) {
 	router.POST("/:user", retrygin.Tx(keys), func(c *gin.Context) { f.write(c) })
 	f.postTwice(router, 200, 1)
 }
+
+func TestHandler_ProvidesCallerAndRouteParameters(t *testing.T) {
+	t.Parallel()
+	f, router := newFixture(t), newRouter()
+
+	router.POST("/:user", retrygin.Handler(f.keys.Tx(func(w http.ResponseWriter, r *http.Request, _ store.DB) error {
+		if got := r.PathValue("user"); got != "ann" {
+			t.Errorf("got the path value %q, want ann", got)
+		}
+
+		f.write(r.Context())
+		w.WriteHeader(http.StatusCreated)
+		return nil
+	})))
+	f.postTwice(router, http.StatusCreated, 1)
+}
