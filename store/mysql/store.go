@@ -83,7 +83,7 @@ func (c boundedConnector) Connect(ctx context.Context) (driver.Conn, error) {
 
 // New returns a store in the default database of handle. It opens no connections of its own, so
 // leave room in the pool for background work. The store cannot limit how long handle takes to
-// connect, so set the timeout and readTimeout parameters in its DSN.
+// connect, so set timeout=5s&readTimeout=15s in its DSN, or a readTimeout above your slowest query.
 //
 // New fails if a server setting is unsafe, or if tables are missing and [Config.Migrate] is not set.
 func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
