@@ -87,12 +87,6 @@ func WithoutRedirects(c *http.Client) *http.Client {
 }
 
 // defaultClient keeps enough idle connections for concurrent sends. net/http keeps two per host.
-var defaultClient = &http.Client{Transport: httppool.DropIdleOnTimeout(&http.Transport{
-	Proxy:               http.ProxyFromEnvironment,
-	DialContext:         (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
-	ForceAttemptHTTP2:   true,
-	TLSHandshakeTimeout: 10 * time.Second,
-	MaxIdleConns:        256,
-	MaxIdleConnsPerHost: 256,
-	IdleConnTimeout:     90 * time.Second,
-})}
+var defaultClient = &http.Client{Transport: httppool.DropIdleOnTimeout(defaultTransport)}
+
+var defaultTransport = httppool.NewTransport(256)

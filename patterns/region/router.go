@@ -21,6 +21,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
 	retryclient "github.com/retryproof/retryproof/idempotency/client"
+	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
@@ -80,7 +81,7 @@ type Config struct {
 	// Timeout limits a forwarded request, measured from its arrival. Defaults to 30 s.
 	Timeout time.Duration
 
-	// Transport sends forwarded requests. Defaults to http.DefaultTransport.
+	// Transport sends forwarded requests. The default closes connections that have gone silent.
 	Transport http.RoundTripper
 
 	// Clock is the time source. Defaults to clock.System().
@@ -104,6 +105,10 @@ func (c Config) withDefaults() Config {
 		c.Caller = func(*http.Request) (string, error) {
 			return "", errors.New("region: Config.Caller is not set")
 		}
+	}
+
+	if c.Transport == nil {
+		c.Transport = httppool.DropIdleOnTimeout(httppool.NewTransport(256))
 	}
 
 	c.Timeout = cmp.Or(c.Timeout, 30*time.Second)

@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -19,6 +18,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/retryproof/retryproof/internal/httppool"
 )
 
 // Endpoint is a receiver of webhooks.
@@ -153,20 +154,21 @@ func (e statusError) gone() bool { return e.status == http.StatusGone }
 
 // publicTransport checks each address after name resolution, which a check of the URL cannot do.
 func publicTransport(idlePerHost int) *http.Transport {
-	dialer := &net.Dialer{Control: func(_, address string, _ syscall.RawConn) error {
+	dialer := httppool.NewDialer()
+	dialer.Control = func(_, address string, _ syscall.RawConn) error {
 		if to, err := netip.ParseAddrPort(address); err != nil || !isPublic(to.Addr()) {
 			return errors.New("webhook: the address is not public; set Config.Transport to allow it")
 		}
 		return nil
-	}}
-	return &http.Transport{
-		DialContext:            dialer.DialContext,
-		ForceAttemptHTTP2:      true,
-		MaxIdleConns:           sharedRequests,
-		MaxIdleConnsPerHost:    idlePerHost,
-		IdleConnTimeout:        time.Minute,
-		MaxResponseHeaderBytes: maxDrained,
 	}
+
+	transport := httppool.NewTransport(idlePerHost)
+	transport.Proxy = nil // The dialer would check the proxy's address instead of the endpoint's.
+	transport.DialContext = dialer.DialContext
+	transport.MaxIdleConns = sharedRequests
+	transport.IdleConnTimeout = time.Minute
+	transport.MaxResponseHeaderBytes = maxDrained
+	return transport
 }
 
 // specialRanges are not publicly routable (RFC 6890), or embed an IPv4 address that may not be.

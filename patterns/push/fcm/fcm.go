@@ -24,6 +24,7 @@ import (
 	"google.golang.org/api/option"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
@@ -63,7 +64,8 @@ func New(c Config) (*Client, error) {
 		return nil, errors.New("fcm: Credentials must be service account JSON with a project_id")
 	}
 
-	c.HTTP = cmp.Or(c.HTTP, &http.Client{Timeout: 5 * time.Second})
+	transport := httppool.DropIdleOnTimeout(httppool.NewTransport(256))
+	c.HTTP = cmp.Or(c.HTTP, &http.Client{Timeout: 5 * time.Second, Transport: transport})
 	out := &Client{project: "projects/" + account.Project}
 	out.connect = func() (*fcmapi.Service, error) {
 		ctx := context.WithValue(context.Background(), oauth2.HTTPClient, c.HTTP)

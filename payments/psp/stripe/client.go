@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -156,17 +157,33 @@ func noRetryClient(c *http.Client, prefix string) *http.Client {
 
 	base := out.Transport
 	if base == nil {
-		base = http.DefaultTransport
-		if t, ok := base.(*http.Transport); ok {
-			t = t.Clone()
-			t.MaxIdleConnsPerHost = idleConnections // the default of 2 causes constant reconnects
-			base = t
-		}
+		base = defaultTransport()
 	}
 
 	out.Transport = noRetryTransport{base, prefix}
 	out.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return out
+}
+
+// defaultTransport returns a transport that closes a connection after 20 seconds of silence. Under
+// HTTP/2 a deadline cancels only the stream, and later requests would use the same connection.
+func defaultTransport() http.RoundTripper {
+	const probe = 10 * time.Second
+
+	t, ok := http.DefaultTransport.(*http.Transport)
+	if !ok {
+		return http.DefaultTransport
+	}
+	dialer := &net.Dialer{
+		Timeout:         probe,
+		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: probe, Interval: probe / 5, Count: 5},
+	}
+
+	t = t.Clone()
+	t.DialContext = dialer.DialContext
+	t.HTTP2 = &http.HTTP2Config{SendPingTimeout: probe, PingTimeout: probe}
+	t.MaxIdleConnsPerHost = idleConnections // the default of 2 causes constant reconnects
+	return t
 }
 
 // noRetryTransport stops net/http from retrying writes. http.Transport silently retries a POST with an

@@ -244,7 +244,11 @@ var errNoKeySet = errors.New("the key set at caller.jwt.jwks_url has not been lo
 // newKeySet loads a JWK Set (RFC 7517) and refreshes it until ctx ends. It does not fail if the URL
 // is unreachable, because the upstream may be serving it and start later.
 func (p *Proxy) newKeySet(ctx context.Context, address string) (jwt.Keyfunc, error) {
-	client := &http.Client{Transport: http.DefaultTransport}
+	// Loads are rare, and a pooled connection that has gone silent would fail each of them.
+	transport := http.DefaultTransport.(*http.Transport).Clone()
+	transport.DisableKeepAlives = true
+
+	client := &http.Client{Transport: transport}
 	if parseWebURL(address).Host == p.config.upstream.Host {
 		client.Transport = p.transport
 	}

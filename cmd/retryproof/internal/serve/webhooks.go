@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/http"
 	"os"
 	"sync/atomic"
 	"time"
@@ -41,8 +40,7 @@ func (s *service) openWebhooks(context.Context) error {
 	}
 
 	// The operator chose the URLs, so they may be internal.
-	transport := http.DefaultTransport.(*http.Transport).Clone()
-	transport.MaxIdleConnsPerHost = 8
+	transport := httppool.NewTransport(8)
 	s.deps.Webhook, s.deps.WebhookTransport = file.endpoint, httppool.DropIdleOnTimeout(transport)
 
 	s.tasks = append(s.tasks, retryproof.Task{Name: "webhook endpoints", RunOnce: file.reload, Interval: 2 * time.Second})

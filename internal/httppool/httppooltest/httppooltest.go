@@ -1,0 +1,122 @@
+// Package httppooltest verifies that an HTTP transport recovers from a silent connection.
+package httppooltest
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// Run silences an open HTTP/2 connection of a copy of transport, and fails the test unless a request
+// succeeds within 30 seconds. It uses a fake clock and an in-memory network.
+func Run(t *testing.T, transport *http.Transport) {
+	t.Helper()
+	if transport.TLSHandshakeTimeout == 0 {
+		t.Error("the TLS handshake has no timeout")
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		network := &network{accepted: make(chan net.Conn), closed: make(chan struct{})}
+		protocols := &http.Protocols{}
+		protocols.SetUnencryptedHTTP2(true)
+
+		server := &httptest.Server{
+			Listener: network,
+			Config:   &http.Server{Handler: http.NotFoundHandler(), Protocols: protocols, ReadHeaderTimeout: time.Minute},
+		}
+		server.Start()
+		defer server.Close()
+		defer network.disconnect()
+
+		client := transport.Clone()
+		client.Proxy, client.DialContext, client.Protocols = nil, network.dial, protocols
+		client.TLSNextProto = nil // It refers to the connection pool of the original.
+		if err := get(t.Context(), client); err != nil {
+			t.Fatal(err)
+		}
+
+		synctest.Wait()
+		network.conns[0].silent.Store(true)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		for get(ctx, client) != nil {
+			if ctx.Err() != nil {
+				t.Fatal("requests still use the silent connection after 30 seconds")
+			}
+		}
+	})
+}
+
+func get(ctx context.Context, transport http.RoundTripper) error {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://example.com", nil)
+	if err != nil {
+		return err
+	}
+	response, err := transport.RoundTrip(request)
+	if err != nil {
+		return err
+	}
+	return response.Body.Close()
+}
+
+// network is an in-memory listener for one sequential client.
+type network struct {
+	accepted  chan net.Conn
+	closed    chan struct{}
+	closeOnce sync.Once
+	conns     []*conn
+}
+
+func (n *network) dial(context.Context, string, string) (net.Conn, error) {
+	client, server := net.Pipe()
+	c := &conn{Conn: client}
+	n.conns = append(n.conns, c)
+	n.accepted <- server
+	return c, nil
+}
+
+func (n *network) disconnect() {
+	for _, c := range n.conns {
+		_ = c.Close()
+	}
+	synctest.Wait()
+}
+
+func (n *network) Accept() (net.Conn, error) {
+	select {
+	case c := <-n.accepted:
+		return c, nil
+	case <-n.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (n *network) Close() error {
+	n.closeOnce.Do(func() { close(n.closed) })
+	return nil
+}
+
+func (*network) Addr() net.Addr { return &net.TCPAddr{} }
+
+// conn discards writes while it is silent.
+type conn struct {
+	net.Conn
+	silent atomic.Bool
+}
+
+func (c *conn) Write(p []byte) (int, error) {
+	if c.silent.Load() {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
+}

@@ -1,0 +1,12 @@
+package push
+
+import (
+	"testing"
+
+	"github.com/retryproof/retryproof/internal/httppool/httppooltest"
+)
+
+func TestDefaultTransport_DropsSilentConnection(t *testing.T) {
+	t.Parallel()
+	httppooltest.Run(t, defaultTransport)
+}

@@ -1,0 +1,14 @@
+package stripe
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/retryproof/retryproof/internal/httppool/httppooltest"
+)
+
+func TestDefaultTransport_DropsSilentConnection(t *testing.T) {
+	t.Parallel()
+	transport := noRetryClient(nil, "").Transport.(noRetryTransport)
+	httppooltest.Run(t, transport.base.(*http.Transport))
+}
