@@ -1,6 +1,7 @@
 package payments
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -57,8 +58,9 @@ func (s *System) orderIsTaken(ctx context.Context, t transfer) bool {
 	return false
 }
 
-// paidOrder links an order to its first successful payment, or to a later one if that was refunded.
-// Inserting it detects a duplicate without a query, which would slow down the ordered consumer.
+// paidOrder is a slot that links an order to a successful payment. An order has several slots only
+// if it was paid twice. Inserting the first detects a duplicate without a query, which would slow
+// down the ordered consumer.
 type paidOrder struct{ order, payment retryproof.ID }
 
 var paidOrders = store.NewTable("paid_orders", func(o *paidOrder, c *store.Columns) {
@@ -67,6 +69,9 @@ var paidOrders = store.NewTable("paid_orders", func(o *paidOrder, c *store.Colum
 	c.ChangesRarely()
 	store.Text(c, "payment_id", &o.payment)
 })
+
+// maxOrderSlots limits the reads for one order. Further duplicates are flagged, but not recorded.
+const maxOrderSlots = 4
 
 // markOrderPaid returns the payment that paid the order before t did, or "" if there is none.
 func markOrderPaid(tx *store.Tx, t transfer) (retryproof.ID, error) {
@@ -77,17 +82,33 @@ func markOrderPaid(tx *store.Tx, t transfer) (retryproof.ID, error) {
 		return otherLivePayment(tx, t)
 	}
 
-	order := retryproof.Derive("order", t.Buyer, t.MerchantID, t.OrderID)
-	switch first := paidOrders.GetFresh(tx, store.S(order)); {
-	case first == nil:
-	case first.payment == t.PaymentID || fullyRefunded(tx, t.PaymentID):
-		return "", nil
-	case !fullyRefunded(tx, first.payment):
-		return first.payment, nil
+	var earlier, free retryproof.ID // free is the first unused slot after all live payments
+	key := retryproof.Derive("order", t.Buyer, t.MerchantID, t.OrderID)
+
+	for range maxOrderSlots {
+		slot := paidOrders.GetFresh(tx, store.S(key))
+		if slot == nil {
+			free = cmp.Or(free, key)
+			break
+		}
+
+		switch {
+		case fullyRefunded(tx, t.PaymentID):
+			return "", nil
+		case slot.payment == t.PaymentID:
+			return earlier, nil
+		case fullyRefunded(tx, slot.payment):
+			free = cmp.Or(free, key)
+		default:
+			earlier, free = cmp.Or(earlier, slot.payment), ""
+		}
+		key = retryproof.Derive("order", string(key))
 	}
 
-	paidOrders.Put(tx, &paidOrder{order, t.PaymentID})
-	return "", nil
+	if free != "" {
+		paidOrders.Put(tx, &paidOrder{free, t.PaymentID})
+	}
+	return earlier, nil
 }
 
 func fullyRefunded(tx *store.Tx, id retryproof.ID) bool {

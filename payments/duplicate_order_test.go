@@ -99,3 +99,20 @@ func TestDuplicateOrder_TakeoverIsNeverDeclined(t *testing.T) {
 	w.wantState(keyK1, retryproof.StateSucceeded)
 	w.wantCharges(2)
 }
+
+func TestDuplicateOrder_FlaggedWhileAnyPaymentIsLive(t *testing.T) {
+	t.Parallel()
+	for _, refunded := range []string{keyK1, keyK2} {
+		w := newWorld(t)
+		want(t, w.send(request{key: keyK1}), 201, "")
+		w.deliver()
+		want(t, w.send(request{key: keyK2}), 201, "")
+		w.deliver()
+
+		cancel := "/payments/" + string(idOf("u1", refunded)) + "/cancel"
+		want(t, w.send(request{path: cancel, body: " "}), 201, "")
+		want(t, w.send(request{key: "a-third"}), 201, "")
+		w.deliver()
+		w.wantMetric("retryproof_duplicate_orders_total ", 2)
+	}
+}
