@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -20,12 +21,9 @@ const integrityTimeout = 3 * time.Second
 // directory has been used. A new database would get a new installation ID, and with it new provider
 // keys, so every retry would be charged again. The check does not write to the database.
 func checkDatabaseFile(ctx context.Context, data, store string) error {
-	path := filepath.Join(data, "ledger.db")
-	if store != "" {
-		other, ok := strings.CutPrefix(store, "sqlite:")
-		if path = strings.TrimPrefix(other, "//"); !ok || !exists(path) {
-			return nil
-		}
+	path, ok := databasePath(data, store)
+	if !ok || store != "" && !exists(path) && lastDatabase(data) != path {
+		return nil
 	}
 
 	// These are created only after the database has been initialized.
@@ -36,14 +34,40 @@ func checkDatabaseFile(ctx context.Context, data, store string) error {
 
 	if err := inspectDatabaseFile(ctx, path); err != nil {
 		return fmt.Errorf("cannot use %s beside the existing data in %s: %w; "+
-			"restore it from a backup, or start a new installation with an empty --data directory", path, data, err)
+			"restore it from a backup without the old -wal and -shm files, "+
+			"or start a new installation with an empty --data directory", path, data, err)
 	}
 	return nil
 }
 
-// startedMarker is a file in the data directory that records that an SQLite database was opened.
-// With an external queue and real providers, nothing else there would show it.
+// databasePath returns the absolute path of the SQLite database, or false for another kind of store.
+func databasePath(data, store string) (string, bool) {
+	path, ok := strings.CutPrefix(cmp.Or(store, "sqlite:"+filepath.Join(data, "ledger.db")), "sqlite:")
+	if !ok || path == ":memory:" {
+		return "", false
+	}
+
+	path, err := filepath.Abs(strings.TrimPrefix(path, "//"))
+	return path, err == nil
+}
+
+// startedMarker is a file in the data directory with the path of the SQLite database that was last
+// opened. With an external queue and real providers, nothing else there would show that one was.
 const startedMarker = "initialized"
+
+func lastDatabase(data string) string {
+	path, _ := os.ReadFile(filepath.Join(data, startedMarker))
+	return string(path)
+}
+
+// markStarted records that the database has been initialized, if it is an SQLite file.
+func markStarted(data, store string) error {
+	path, ok := databasePath(data, store)
+	if !ok || lastDatabase(data) == path {
+		return nil
+	}
+	return os.WriteFile(filepath.Join(data, startedMarker), []byte(path), 0o600)
+}
 
 func exists(path string) bool {
 	_, err := os.Stat(path)

@@ -51,3 +51,24 @@ func TestOpenStore_RejectsDamagedDatabase(t *testing.T) {
 		t.Error("a missing database was recreated")
 	}
 }
+
+func TestOpenStore_RejectsMissingDatabaseAtExplicitPath(t *testing.T) {
+	t.Parallel()
+	data, elsewhere := t.TempDir(), t.TempDir()
+	start := func(path string) error {
+		s := &service{flags: &Command{Data: data, Store: "sqlite:" + path}}
+		defer s.close()
+		return s.openStore(t.Context())
+	}
+
+	path := filepath.Join(elsewhere, "payments.db")
+	if err := start(path); err != nil {
+		t.Fatal(err)
+	}
+	if os.Remove(path) != nil || start(path) == nil || exists(path) {
+		t.Error("a missing database was recreated")
+	}
+	if err := start(filepath.Join(elsewhere, "new.db")); err != nil {
+		t.Errorf("a path that was never used: %v", err)
+	}
+}

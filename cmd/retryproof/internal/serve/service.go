@@ -9,7 +9,6 @@ import (
 	"maps"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -143,10 +142,7 @@ func (s *service) openStore(ctx context.Context) (err error) {
 	if err := payments.Initialize(ctx, s.store.DB, time.Now()); err != nil {
 		return fmt.Errorf("--store: %w", err)
 	}
-	if s.store.Kind == "sqlite" {
-		return os.WriteFile(filepath.Join(s.flags.Data, startedMarker), nil, 0o600)
-	}
-	return nil
+	return markStarted(s.flags.Data, s.flags.Store)
 }
 
 // openQueue opens --queue. The default stream name separates installations on a shared broker.
