@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -13,16 +14,18 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
+	"github.com/retryproof/retryproof/store/mysql"
 )
 
 // network counts down requests, and breaks the connection of the one that reaches zero.
 type network struct {
 	countdown atomic.Int64
-	delivered bool        // the server processes that request, and only its response is lost
+	delivered bool // the server processes that request, and only its response is lost
 
 	// opened numbers the connections, and the requests of those up to silenced are discarded.
 	opened, silenced atomic.Int64
-	closed           chan int64 // if set, receives the number of each closed connection
+	silenceAt        atomic.Pointer[string] // if set, requests that contain it are discarded
+	closed           chan int64             // if set, receives the number of each closed connection
 }
 
 type faultyConn struct {
@@ -40,6 +43,9 @@ func (c faultyConn) Close() error {
 
 func (c faultyConn) Write(request []byte) (int, error) {
 	if c.number <= c.network.silenced.Load() {
+		return len(request), nil
+	}
+	if text := c.network.silenceAt.Load(); text != nil && strings.Contains(string(request), *text) {
 		return len(request), nil
 	}
 	if c.network.countdown.Add(-1) != 0 {
@@ -137,4 +143,17 @@ func TestStore_OneTimeoutDropsAllSilentConnections(t *testing.T) {
 		}
 	}
 	must(t, txtest.Publish(t.Context(), fx.DB, 1))
+}
+
+func TestMigrate_EndsOnSilentConnection(t *testing.T) {
+	t.Parallel()
+	n := &network{}
+	s, err := mysql.New(t.Context(), n.connect(t), mysql.Config{Features: keysOnly, SkipSchemaCheck: true})
+	must(t, err)
+	defer func() { must(t, s.Close()) }()
+
+	n.silenceAt.Store(new("lock_wait_timeout = 1,"))
+	if err := s.Migrate(t.Context()); err == nil {
+		t.Error("Migrate succeeded without a response from the server")
+	}
 }

@@ -100,7 +100,7 @@ func (s *Store) checkTables(ctx context.Context) error {
 // failure, call it again. Several processes may call it concurrently.
 //
 // A step that waits for a table blocks the queries behind it, so it gives up after one second and
-// tries again later, 20 times at most.
+// tries again later, 20 times at most. If ctx has no deadline, each attempt may take 15 minutes.
 func (s *Store) Migrate(ctx context.Context) error {
 	const maxAttempts = 20
 
@@ -127,22 +127,32 @@ func (s *Store) Drop(ctx context.Context) error {
 	return s.db.apply(ctx, steps)
 }
 
+// migrationTimeout is long, because a step may build an index of a large table.
+const migrationTimeout = 15 * time.Minute
+
 func (d *database) apply(ctx context.Context, steps []Step) error {
 	// These errors mean that another process has just applied the step.
 	const duplicateColumn, duplicateIndex = 1060, 1061
 
-	c, err := d.acquire(ctx)
+	setup, cancel := d.bound(ctx, 0)
+	defer cancel()
+
+	c, err := d.acquire(setup)
 	if err != nil {
 		return err
 	}
 	defer c.release(ctx)
 
 	c.setTimeout("lock_wait_timeout", time.Second)
-	if err := c.begin(ctx, d.settings.isolation); err != nil {
+	if err := c.begin(setup, d.settings.isolation); err != nil {
 		return err
 	}
 	c.open = false // Schema statements commit implicitly.
 
+	if _, ok := ctx.Deadline(); !ok {
+		ctx, cancel = context.WithTimeout(ctx, migrationTimeout)
+		defer cancel()
+	}
 	for _, step := range steps {
 		if step.Applied {
 			continue
