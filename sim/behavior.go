@@ -82,7 +82,7 @@ func (p *Plan) drawConditions(r *rand.Rand) {
 		p.trustDeadline()
 	}
 	p.Behavior.TrustNotDone = 0.3
-	p.ListRecords = p.Seed%2 == 1
+	p.ListRecords = p.Seed%2 == 0
 	if p.Config.ResolveUnknownOnly {
 		// Recovery skips PENDING operations in this mode, so buyers have to retry them.
 		p.Behavior.Late, p.Behavior.Refund, p.Behavior.TrustNotDone = 1, 0, 0

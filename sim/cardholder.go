@@ -181,7 +181,8 @@ func (w *World) reconcile(after time.Duration) (done *bool) {
 func (w *World) checkBalances() {
 	undelivered := func(e emulator.WebhookRecord) bool { return e.Delivered == 0 }
 	if w.adjusted && (w.homeFailed || slices.ContainsFunc(w.core.Webhooks(), undelivered)) {
-		done := w.reconcile(0)
+		partition := w.options.Partition // It can outlast the fault phase.
+		done := w.reconcile(max(0, partition.From+partition.For-w.now))
 		for limit := w.now + 10*time.Minute; !*done && w.now < limit; {
 			w.Run(w.now + time.Second)
 		}

@@ -171,6 +171,13 @@ func NewWorld(o Options) (*World, error) {
 		return nil, err
 	}
 
+	// A database keeps its backup key between runs, so creating it must not be part of the trace.
+	if o.ListRecords && o.Regions == nil {
+		if err := payments.Initialize(background, w.home, Epoch); err != nil {
+			return nil, err
+		}
+	}
+
 	w.core, err = emulator.New(background, emulator.Config{
 		Clock:        w.processor.Clock(),
 		KeyRetention: o.KeyRetention,
