@@ -134,9 +134,7 @@ func newDatabase(t *testing.T) string {
 		_, _ = admin.Exec(ctx, "DROP DATABASE "+name+" WITH (FORCE)")
 	})
 
-	settings := address.Query()
-	settings.Set("search_path", "public") // The test role has the same name as the library's schema.
-	address.Path, address.RawQuery = "/"+name, settings.Encode()
+	address.Path = "/" + name
 	return address.String()
 }
 

@@ -190,6 +190,8 @@ listen_addresses = '127.0.0.1'
 unix_socket_directories = '$dir/sockets'
 max_connections = 600
 wal_level = logical
+# The role has the name of the library's schema, which would become the default once a test creates it.
+search_path = public
 EOF
   for try in 1 2 3; do # another process may take the port first
     free_port

@@ -36,7 +36,7 @@ func TestHandler_BrokenTransactionIsNeverSuccess(t *testing.T) {
 func TestStore_RejectsSchemaNamedAfterRole(t *testing.T) {
 	t.Parallel()
 	config := newPool(t).Config()
-	delete(config.ConnConfig.RuntimeParams, "search_path") // the default starts with "$user"
+	config.ConnConfig.RuntimeParams["search_path"] = `"$user", public` // PostgreSQL's default
 	pool, err := pgxpool.NewWithConfig(t.Context(), config)
 	check(t, err)
 	t.Cleanup(pool.Close)
