@@ -145,10 +145,14 @@ func (s *System) initTotals() (err error) {
 	db := s.deps.DB
 	source := s.deps.Movements
 	if source == nil {
-		feed := ledger.NewFeed(db)
-		feed.Fence = func(tx *store.Tx) error { return s.totals.Fence(tx) }
-		source = ledgerSource{feed}
+		source = ledgerSource{ledger.NewFeed(db)}
 	}
+
+	// A source that deletes from the journal's feed may do so only where the checkpoint exists.
+	if feed, ok := source.(interface{ SetFence(func(*store.Tx) error) }); ok {
+		feed.SetFence(func(tx *store.Tx) error { return s.totals.Fence(tx) })
+	}
+
 	s.totals, err = stream.New(db, source, TotalsProgram(s.config.TimeZone), stream.Config{
 		Job:           TotalsJob,
 		SingleProcess: s.config.Alone,

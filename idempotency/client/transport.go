@@ -15,11 +15,13 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/idempotency/internal/httpx"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/httppool"
 )
 
 // Config configures a [Transport]. The zero value is valid.
 type Config struct {
-	// Base sends the requests. Defaults to http.DefaultTransport.
+	// Base sends the requests. The default is a shared pool that closes silent connections, so that
+	// a retry does not use the connection on which the previous attempt timed out.
 	Base http.RoundTripper
 
 	// Journal stores the keys. Defaults to [NewMemoryJournal]. Use [OpenFileJournal] if keys must
@@ -77,6 +79,8 @@ type Config struct {
 	Rand rand.Source
 }
 
+var defaultBase = httppool.DropIdleOnTimeout(httppool.NewTransport(16))
+
 func (c Config) withDefaults() Config {
 	c.AttemptTimeout = cmp.Or(c.AttemptTimeout, 30*time.Second)
 	c.Backoff = cmp.Or(c.Backoff, 200*time.Millisecond)
@@ -84,7 +88,7 @@ func (c Config) withDefaults() Config {
 	c.MaxRetryAfter = cmp.Or(c.MaxRetryAfter, time.Minute)
 	c.MaxAttempts = cmp.Or(c.MaxAttempts, 8)
 	c.MaxBody = cmp.Or(c.MaxBody, 1<<20)
-	c.Base = cmp.Or(c.Base, http.DefaultTransport)
+	c.Base = cmp.Or(c.Base, defaultBase)
 	c.Clock = cmp.Or(c.Clock, clock.System())
 
 	if c.Journal == nil {

@@ -12,16 +12,17 @@ import (
 // cursor is delivered after the next Confirm. Use one Feed at a time: a second one receives the
 // same changes. Unconfirmed changes expire after 30 days.
 type Feed struct {
-	// Fence, if set, runs in each transaction of Confirm. Its error prevents the deletion.
-	Fence func(*store.Tx) error
-
 	db    store.DB
 	after []store.Value
 	read  []*Change
+	fence func(*store.Tx) error
 }
 
 // NewFeed returns a Feed that starts at the oldest unconfirmed change.
 func NewFeed(db store.DB) *Feed { return &Feed{db: db} }
+
+// SetFence makes each transaction of Confirm call fence, whose error prevents the deletion.
+func (f *Feed) SetFence(fence func(*store.Tx) error) { f.fence = fence }
 
 // Read returns up to limit changes, or none when the feed has caught up.
 func (f *Feed) Read(ctx context.Context, limit int) ([]*Change, error) {
@@ -63,8 +64,8 @@ func (f *Feed) Confirm(ctx context.Context) error {
 	}
 	err := store.InParts(f.read, func(part []*Change) error {
 		return f.db.Update(ctx, store.Op{Name: "ledger.confirm", Decide: func(tx *store.Tx) error {
-			if f.Fence != nil {
-				if err := f.Fence(tx); err != nil {
+			if f.fence != nil {
+				if err := f.fence(tx); err != nil {
 					return err
 				}
 			}

@@ -32,8 +32,8 @@ type run struct {
 	stall  time.Duration // the longest gap between calls of elapsed
 	last   bool          // no repetitions are left
 
-	timedOut     atomic.Bool // a call exceeded the driver's deadline
-	inconclusive atomic.Bool // the case failed after that
+	receiveTimeout error       // of the last Receive that exceeded the driver's deadline
+	inconclusive   atomic.Bool // the case failed because a call timed out
 }
 
 // tooSlow is the panic value that restarts a case.
@@ -57,9 +57,8 @@ func (r *run) Errorf(format string, args ...any) {
 		}
 	}
 
-	// A call that timed out has an unknown outcome. A Receive may have leased messages, for example,
-	// which then stay invisible for longer than the case waits.
-	if !r.last && (r.timedOut.Load() || slices.ContainsFunc(args, isTimeout)) {
+	// A call that timed out has an unknown outcome, so the rest of the case proves nothing.
+	if !r.last && slices.ContainsFunc(args, isTimeout) {
 		r.Logf("starting over, since a call timed out: "+format, args...)
 		r.inconclusive.Store(true)
 		return
@@ -80,6 +79,16 @@ func (r *run) Fatalf(format string, args ...any) {
 		panic(tooSlow{})
 	}
 	r.FailNow()
+}
+
+// missing fails the case because a delivery did not arrive. A Receive that timed out may have leased
+// it, and explains this failure but no other.
+func (r *run) missing(format string, args ...any) {
+	r.Helper()
+	if r.receiveTimeout != nil {
+		format, args = format+", after: %v", append(args, r.receiveTimeout)
+	}
+	r.Fatalf(format, args...)
 }
 
 // long holds timeouts that do not expire during a case.
@@ -173,7 +182,7 @@ func (r *run) receive(limit int) []queue.Delivery {
 	r.polledAt = r.elapsed()
 	ds, err := r.q.Receive(context.Background(), r.subscription, limit, poll)
 	if isTimeout(err) {
-		r.timedOut.Store(true)
+		r.receiveTimeout = err
 		r.Logf("Receive timed out, probably on a busy machine: %v", err)
 	} else if err != nil {
 		r.Fatalf("Receive: got error %v, want nil", err)
@@ -225,7 +234,7 @@ func (r *run) nextAt(due time.Duration, id string) queue.Delivery {
 		}
 		now := r.elapsed()
 		if now > until || (r.d.Advance != nil && now >= due) {
-			r.Fatalf("not delivered: got nothing up to %v, want %q at %v", now, id, due)
+			r.missing("not delivered: got nothing up to %v, want %q at %v", now, id, due)
 		}
 		r.pass(r.step(due))
 	}
@@ -274,7 +283,10 @@ func (r *run) drain(want int) (out []queue.Delivery) {
 			r.ack(d)
 		}
 		out = append(out, ds...)
-		if len(out) > want || len(ds) == 0 && len(out) < want {
+		if len(ds) == 0 && len(out) < want {
+			r.missing("got %d deliveries %q, want %d", len(out), ids(out), want)
+		}
+		if len(out) > want {
 			r.Fatalf("got %d deliveries %q, want %d", len(out), ids(out), want)
 		}
 		if len(ds) == 0 {

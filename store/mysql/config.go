@@ -48,9 +48,9 @@ type Config struct {
 	// rounded up to whole seconds. Defaults to 10 seconds.
 	LockTimeout time.Duration
 
-	// Timeout limits each Read and List, each Update in addition to LockTimeout, and the start and
-	// the commit of a transaction. With [Open], it also limits each attempt to connect. Defaults to
-	// 10 seconds.
+	// Timeout limits each Read and List and the start of a transaction, and each Update and commit in
+	// addition to LockTimeout. With [Open], it also limits each attempt to connect. Defaults to 10
+	// seconds.
 	Timeout time.Duration
 
 	// Rand generates the installation ID of a new database. Defaults to crypto/rand.

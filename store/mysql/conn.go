@@ -127,7 +127,7 @@ func (c *conn) begin(ctx context.Context, isolation store.Isolation) error {
 }
 
 func (c *conn) Commit(ctx context.Context, writes []store.Write) error {
-	ctx, cancel := c.db.bound(ctx, 0)
+	ctx, cancel := c.db.bound(ctx, c.db.config.LockTimeout) // The writes may wait for locks.
 	defer cancel()
 
 	if err := c.Write(ctx, writes); err != nil {

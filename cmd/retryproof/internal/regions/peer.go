@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/patterns/region"
 )
 
@@ -35,14 +36,14 @@ const fetchTimeout = 3 * time.Second
 
 // NewTransport returns a transport for requests to other Regions. It drops connections that have
 // gone silent.
-func NewTransport() *http.Transport {
+func NewTransport() http.RoundTripper {
 	const probe = 5 * time.Second
 
 	dialer := &net.Dialer{
 		Timeout:         fetchTimeout,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: probe, Interval: time.Second, Count: 5},
 	}
-	return &http.Transport{
+	return httppool.DropIdleOnTimeout(&http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
 		DialContext:         dialer.DialContext,
 		TLSHandshakeTimeout: fetchTimeout,
@@ -50,7 +51,7 @@ func NewTransport() *http.Transport {
 		HTTP2:               &http.HTTP2Config{SendPingTimeout: probe, PingTimeout: probe},
 		MaxIdleConnsPerHost: 256,
 		IdleConnTimeout:     3 * probe,
-	}
+	})
 }
 
 // fetch returns the description that is served at a Region's URL.

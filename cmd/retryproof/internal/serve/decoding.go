@@ -13,6 +13,7 @@ import (
 	pglog "github.com/retryproof/retryproof/patterns/stream/postgres"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/store"
 )
 
 // slot returns the replication slot's configuration. The name includes the installation ID because
@@ -167,3 +168,7 @@ func (d *walSource) Confirm(ctx context.Context, at stream.Position) error {
 	}
 	return d.source.Confirm(ctx, at)
 }
+
+// SetFence is called by the payment service. After a failover the slot is gone, and the feed is the
+// only record of the postings that the lost checkpoint had counted.
+func (d *walSource) SetFence(fence func(*store.Tx) error) { d.list.SetFence(fence) }
