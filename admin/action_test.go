@@ -45,6 +45,16 @@ func TestResolve_BadTargetDoesNotStopOthers(t *testing.T) {
 	equal(t, "retry", codeOf(s.do("ann", "b")), retryproof.CodeFailed)
 }
 
+func TestResolve_SuccessNeedsTheProvidersReference(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	id := s.unknown("ann", "k")
+
+	s.submit(s.Admin, resolution("SUCCEEDED", "{}", id), admin.Failed)
+	equal(t, "commits", s.commits, 0)
+	s.submit(s.Admin, resolution("SUCCEEDED", reply, id), admin.Done)
+}
+
 func TestRetry_SkipsBackoff(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, repeatable)

@@ -229,3 +229,18 @@ func TestProblemOf_StatusAndRetryAfter(t *testing.T) {
 		}
 	}
 }
+
+func TestParseProblem_NeedsTypeTitleOrCode(t *testing.T) {
+	t.Parallel()
+	for body, want := range map[string]bool{
+		`{"type":"about:blank"}`: true,
+		`{"title":"Conflict"}`:   true,
+		`{"code":"in-progress"}`: true,
+		`{"status":409}`:         false,
+		`[]`:                     false,
+	} {
+		if _, got := idempotency.ParseProblem([]byte(body)); got != want {
+			t.Errorf("%s: got %t, want %t", body, got, want)
+		}
+	}
+}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store"
 )
 
 func TestRecorder_StreamsWhileRecording(t *testing.T) {
@@ -298,5 +299,19 @@ func TestRecorder_EarlyHintsDoNotLeakIntoError(t *testing.T) {
 	defer func() { _ = resp.Body.Close() }()
 	if got := resp.Header.Get("Link"); got != "" || resp.StatusCode != http.StatusServiceUnavailable {
 		t.Errorf("got %d with Link %q, want 503 without", resp.StatusCode, got)
+	}
+}
+
+func TestWriteHeader_InvalidStatusStoresNothing(t *testing.T) {
+	t.Parallel()
+	for _, status := range []int{99, 1000} {
+		w := newTx(t, func(w http.ResponseWriter, _ *http.Request, _ store.DB) error {
+			w.WriteHeader(status)
+			return nil
+		})
+		if w.sendAndRecover(req{key: "K1"}) == nil {
+			t.Errorf("status %d: got no panic, want one as from net/http", status)
+		}
+		w.wantNothingStored()
 	}
 }
