@@ -168,13 +168,19 @@ func (a *attempt) inspect(resp *http.Response) error {
 		io.Closer
 	}{io.MultiReader(bytes.NewReader(body), resp.Body), resp.Body}
 
-	result := classify(a.rules, upstreamResult{
+	received := upstreamResult{
 		path:     a.request.URL.Path,
 		graphQL:  a.graphQL,
 		status:   resp.StatusCode,
 		location: locationOf(resp, a.request.URL),
 		body:     uncompressed(resp.Header, body, a.proxy.config.Limits.ResponseBytes),
-	})
+	}
+	result := classify(a.rules, received)
+
+	if result == succeeded && isAmbiguousLogin(a.rules, received) {
+		a.proxy.warn("a redirect to a login page was stored as a success; add an outcomes rule for it, "+
+			"with rejected if it means that the session has expired", "route", a.text, "location", received.location.Path)
+	}
 
 	// A rerun cannot release its key. Here the lookup has shown that nothing happened before.
 	if result == byStatus && a.claim.Rerun && a.lookup != nil && resp.StatusCode == http.StatusBadRequest {

@@ -124,6 +124,14 @@ func classifyRedirect(result upstreamResult) outcome {
 	return succeeded
 }
 
+// isAmbiguousLogin reports whether a response redirects to a login page and matches no rule. A sign-up
+// form does that after it has succeeded, and Rails' Devise does it instead of running the handler.
+func isAmbiguousLogin(rules []rule, result upstreamResult) bool {
+	redirect := result.status >= http.StatusMultipleChoices && result.location != nil
+	return redirect && isLoginPage(result.location.Path) &&
+		!slices.ContainsFunc(rules, func(r rule) bool { return r.matches(result) })
+}
+
 func isLoginPage(path string) bool {
 	path = strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(path))
 	return strings.Contains(path, "login") || strings.Contains(path, "signin")

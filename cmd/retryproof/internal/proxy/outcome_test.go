@@ -135,3 +135,25 @@ func TestOutcome_TruncatedResponseIsUnknown(t *testing.T) {
 	p := start(t, s.URL, byAPIKey+plainRoute)
 	p.want(p.order("k1"), 503)
 }
+
+func TestOutcome_WarnsAboutAmbiguousLoginRedirect(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.on("POST", func(w http.ResponseWriter, r *http.Request) {
+		http.Redirect(w, r, "/users/sign_in", http.StatusFound)
+	})
+
+	const withRule = `
+routes:
+  - match: POST /orders
+    outcomes:
+      - {status: 302, location: /users/sign_in, outcome: succeeded}`
+
+	for routes, want := range map[string]bool{plainRoute: true, withRule: false} {
+		p := start(t, s.URL, byAPIKey+routes)
+		p.want(p.order("k1"), http.StatusFound)
+		if got := matches(`login page.*location=/users/sign_in`, p.log.String()); got != want {
+			t.Errorf("%s: got a warning: %t, want %t", routes, got, want)
+		}
+	}
+}
