@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -84,6 +86,10 @@ func inspectDatabaseFile(ctx context.Context, path string) error {
 		return errors.New("the file is empty")
 	}
 
+	if err := inspectLog(path + "-wal"); err != nil {
+		return err
+	}
+
 	dsn := "file:" + (&url.URL{Path: path}).EscapedPath() + "?mode=ro&_pragma=busy_timeout(5000)"
 	db, err := sql.Open("sqlite", dsn)
 	if err != nil {
@@ -105,6 +111,42 @@ func inspectDatabaseFile(ctx context.Context, path string) error {
 		return errors.New("the file is damaged: " + result)
 	case err != nil && ctx.Err() == nil:
 		return fmt.Errorf("the file is damaged: %w", err)
+	}
+	return nil
+}
+
+// inspectLog rejects a write-ahead log whose header is damaged. SQLite would ignore the whole log, and
+// with it every commit since the last checkpoint. See https://www.sqlite.org/fileformat.html#walformat.
+func inspectLog(path string) error {
+	file, err := os.Open(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer func() { _ = file.Close() }()
+
+	// The header is synced before the first frame, so only a log without frames may have a partial one.
+	const headerBytes = 32
+	head, err := io.ReadAll(io.LimitReader(file, headerBytes+1))
+	if err != nil || len(head) <= headerBytes {
+		return err
+	}
+
+	// The magic number's last bit selects the byte order of the checksum.
+	var order binary.ByteOrder = binary.LittleEndian
+	if head[3]&1 == 1 {
+		order = binary.BigEndian
+	}
+	var s0, s1 uint32
+	for i := 0; i < 24; i += 8 {
+		s0 += order.Uint32(head[i:]) + s1
+		s1 += order.Uint32(head[i+4:]) + s0
+	}
+
+	stored := binary.BigEndian.Uint32
+	if stored(head)&^1 != 0x377f0682 || stored(head[24:]) != s0 || stored(head[28:]) != s1 {
+		return errors.New("its -wal file is damaged")
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -49,6 +50,53 @@ func TestOpenStore_RejectsDamagedDatabase(t *testing.T) {
 
 	if os.Remove(path) != nil || start() == nil || exists(path) {
 		t.Error("a missing database was recreated")
+	}
+}
+
+func TestOpenStore_RejectsDamagedLog(t *testing.T) {
+	t.Parallel()
+	start := func(data string) (*service, error) {
+		s := &service{flags: &Command{Data: data}}
+		t.Cleanup(func() { s.close() })
+		return s, s.openStore(t.Context())
+	}
+
+	running, err := start(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for name, damage := range map[string]func(log []byte){
+		"intact":       func([]byte) {},
+		"zeros":        func(log []byte) { clear(log) },
+		"changed salt": func(log []byte) { log[17]++ },
+	} {
+		// A copy of a running service's files is what a crash leaves.
+		data := t.TempDir()
+		if err := os.CopyFS(data, os.DirFS(running.flags.Data)); err != nil {
+			t.Fatal(err)
+		}
+
+		path := filepath.Join(data, "ledger.db-wal")
+		log, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		damage(log)
+		if err := os.WriteFile(path, log, 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		_, err = start(data)
+		after, _ := os.ReadFile(path)
+		switch {
+		case name == "intact":
+			if err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+		case err == nil || !strings.Contains(err.Error(), "-wal file is damaged") || !bytes.Equal(after, log):
+			t.Errorf("%s: got %v, want an error about the log and an unchanged file", name, err)
+		}
 	}
 }
 
