@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -26,9 +27,11 @@ type Cluster struct {
 type Member struct {
 	// Address is HOST:PORT for clients.
 	Address string
-	args    []string
-	process *exec.Cmd
-	log     io.Writer
+	// TLSAddress is HOST:PORT for clients with a certificate, if Config.CertFile is set.
+	TLSAddress string
+	args       []string
+	process    *exec.Cmd
+	log        io.Writer
 }
 
 // Config configures a cluster.
@@ -43,6 +46,9 @@ type Config struct {
 	// Heartbeat is the leader's heartbeat interval; the election timeout is ten times as long.
 	// It should be at least the round-trip time between members. Defaults to 100 ms.
 	Heartbeat time.Duration
+	// CertFile and KeyFile hold a self-signed certificate. The members present it at their TLSAddress,
+	// and require it from clients.
+	CertFile, KeyFile string
 }
 
 // Run starts a cluster for one test and waits until it has a leader.
@@ -61,7 +67,7 @@ func Run(t testing.TB, c Config) *Cluster {
 	cluster := &Cluster{}
 	t.Cleanup(cluster.Stop)
 	count := max(c.Members, 1)
-	addresses := freeAddresses(t, 2*count)
+	addresses := freeAddresses(t, 3*count)
 	var peers []string
 	for i := range count {
 		peers = append(peers, fmt.Sprintf("m%d=http://%s", i, c.PeerAddress(addresses[count+i])))
@@ -75,6 +81,9 @@ func Run(t testing.TB, c Config) *Cluster {
 			"--listen-peer-urls", "http://" + addresses[count+i], "--initial-advertise-peer-urls", reached,
 			"--initial-cluster", strings.Join(peers, ","), "--initial-cluster-token", dir,
 			"--heartbeat-interval", fmt.Sprint(beat), "--election-timeout", fmt.Sprint(10 * beat)}})
+		if c.CertFile != "" {
+			cluster.Members[i].listenTLS(addresses[2*count+i], c)
+		}
 	}
 	for _, m := range cluster.Members {
 		if err := m.Start(); err != nil {
@@ -88,6 +97,13 @@ func Run(t testing.TB, c Config) *Cluster {
 		t.Fatalf("etcd did not start: %v: %s", err, output)
 	}
 	return cluster
+}
+
+func (m *Member) listenTLS(address string, c Config) {
+	m.TLSAddress = address
+	m.args[slices.Index(m.args, "--listen-client-urls")+1] += ",https://" + address
+	m.args = append(m.args, "--cert-file", c.CertFile, "--key-file", c.KeyFile,
+		"--client-cert-auth", "--trusted-ca-file", c.CertFile)
 }
 
 // URL returns a URL that lists all members, starting at index first.

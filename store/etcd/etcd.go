@@ -34,6 +34,9 @@ import (
 type Config struct {
 	// URL is etcd://USER:PASSWORD@HOST:PORT,HOST:PORT, or etcds:// for TLS. The first healthy member
 	// is used, so list the nearest first. Defaults to etcd://127.0.0.1:2379.
+	//
+	// As in etcdctl, the parameters cacert, cert and key name PEM files: the certificate authority, and
+	// the client's certificate and key. The last two are read again for each connection.
 	URL string
 
 	// Prefix is prepended to every key. Services that share a cluster need different prefixes.
@@ -43,7 +46,8 @@ type Config struct {
 	// Timeout limits each call. A leader election takes 1 to 2 seconds. Defaults to 1 second.
 	Timeout time.Duration
 
-	// TLS configures etcds:// connections. Defaults to the system's root certificates.
+	// TLS configures etcds:// connections, instead of the URL's parameters. Defaults to the system's
+	// root certificates.
 	TLS *tls.Config
 }
 
@@ -89,11 +93,16 @@ func Open(c Config) (*DB, error) {
 		return nil, fmt.Errorf("etcd: Timeout %v must not be negative", c.Timeout)
 	}
 	db := &cluster{prefix: cmp.Or(c.Prefix, "retryproof:"), timeout: cmp.Or(c.Timeout, time.Second)}
-	scheme := "http://"
-	var secure *tls.Config
-	if u.Scheme == "etcds" {
-		scheme, secure = "https://", cmp.Or(c.TLS, &tls.Config{MinVersion: tls.VersionTLS12})
+
+	secure, err := tlsConfig(u, c.TLS)
+	if err != nil {
+		return nil, err
 	}
+	scheme := "http://"
+	if secure != nil {
+		scheme = "https://"
+	}
+
 	password, _ := u.User.Password()
 	for host := range strings.SplitSeq(u.Host, ",") {
 		db.members = append(db.members, &member{config: clientv3.Config{

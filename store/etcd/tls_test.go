@@ -1,0 +1,62 @@
+package etcd_test
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"net/url"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"go.uber.org/zap"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/etcdtest"
+	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/store/etcd"
+)
+
+func TestOpen_PresentsClientCertificate(t *testing.T) {
+	t.Parallel()
+	program := testservice.Etcd(t)
+	files, err := transport.SelfCert(zap.NewNop(), filepath.Join(t.TempDir(), "tls"), []string{"127.0.0.1:0"}, 1,
+		x509.ExtKeyUsageClientAuth)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cluster := etcdtest.Run(t, etcdtest.Config{Program: program, CertFile: files.CertFile, KeyFile: files.KeyFile})
+
+	claim := func(query url.Values, timeout time.Duration) error {
+		address := "etcds://" + cluster.Members[0].TLSAddress + "?" + query.Encode()
+		keys := engine.Records{DB: open(t, etcd.Config{URL: address, Timeout: timeout})}
+		_, err := keys.ClaimKey(t.Context(), claimParams(retryproof.Scope{Endpoint: "e", Caller: "c", Key: "k"}, "o"))
+		return err
+	}
+
+	query := url.Values{"cacert": {files.CertFile}, "cert": {files.CertFile}, "key": {files.KeyFile}}
+	if err := claim(query, 10*time.Second); err != nil {
+		t.Errorf("with a certificate: %v", err)
+	}
+	if claim(url.Values{"cacert": {files.CertFile}}, time.Second) == nil {
+		t.Error("without a certificate: got a claim, want an error")
+	}
+}
+
+func TestOpen_RejectsUnusableTLSSettings(t *testing.T) {
+	t.Parallel()
+	for _, c := range []etcd.Config{
+		{URL: "etcd://h?cacert=ca.pem"},
+		{URL: "etcd://h", TLS: &tls.Config{}},
+		{URL: "etcds://h?cacert=ca.pem", TLS: &tls.Config{}},
+		{URL: "etcds://h?cacert=missing.pem"},
+		{URL: "etcds://h?cert=client.pem"},
+		{URL: "etcds://h?ca=ca.pem"},
+		{URL: "etcds://h?cacert=%"},
+	} {
+		if _, err := etcd.Open(c); err == nil {
+			t.Errorf("%s with Config.TLS set: %t: got no error", c.URL, c.TLS != nil)
+		}
+	}
+}
