@@ -546,7 +546,8 @@ components:
         payment_method: {type: string}, decline_code: {type: string}, caller: {type: string}, buyer: {type: string}, charge_id: {type: string}, refunded: {type: integer,
         format: int64}, created_at: {type: string, format: date-time}, updated_at: {type: string, format: date-time}, evidence: {type: array,
         items: {$ref: "#/components/schemas/Evidence"}}, refunds: {type: array, items: {$ref: "#/components/schemas/OperatorRefund"}},
-        hops: {type: array, items: {$ref: "#/components/schemas/Hop"}}, disputed: {type: integer, format: int64}, failure_code: {type: string}}
+        hops: {type: array, items: {$ref: "#/components/schemas/Hop"}}, disputed: {type: integer, format: int64}, failure_code: {type: string},
+        adjustments: {type: array, items: {$ref: "#/components/schemas/Adjustment"}}}
     OperatorRefund:
       type: object
       additionalProperties: false

@@ -29,7 +29,10 @@ type operatorPayment struct {
 	UpdatedAt time.Time        `json:"updated_at"`
 	Evidence  []evidenceBody   `json:"evidence"`
 	Refunds   []operatorRefund `json:"refunds"`
-	Hops      []Hop            `json:"hops,omitempty"` // only in GET /operator/payments/{id}
+
+	// These are only in GET /operator/payments/{id}.
+	Hops        []Hop        `json:"hops,omitempty"`
+	Adjustments []Adjustment `json:"adjustments,omitempty"`
 
 	row Payment
 }
@@ -98,6 +101,9 @@ func (s *System) showToOperator(r *http.Request, _ string) (any, error) {
 	view, err := s.operatorView(r)
 	if err == nil {
 		view.Hops, err = s.hops(r.Context(), view.row)
+	}
+	if err == nil {
+		view.Adjustments, err = s.reader.Adjustments(r.Context(), view.row.ID)
 	}
 	return view, err
 }

@@ -163,6 +163,22 @@ func TestConsole_FitsNarrowDarkScreen(t *testing.T) {
 	p.screenshot("console-phone-payment")
 }
 
+func TestConsole_ShowsDispute(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	s.post("/payments", "demo-u1", "tap-1", orderOf("42"))
+	p := s.signIn()
+
+	type found struct{ Payments []struct{ ID string } }
+	id := get[found](t.Context(), t, s, "/payments?order_id=42").Payments[0].ID
+	s.post("/outside/psp/_emulator/disputes", "", "", fmt.Sprintf(`{"payment":%q,"amount":1000}`, id))
+
+	p.await(fmt.Sprintf(`(location.hash = %q) !== ''`, id))
+	p.await(`/debit of \$10\.00\s*payment\.disputed/.test(document.getElementById('evidence').textContent)`)
+	p.await(`/Disputed\s*\$10\.00/.test(document.getElementById('facts').textContent)`)
+	p.screenshot("console-dispute")
+}
+
 func TestConsole_RejectsInvalidToken(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)

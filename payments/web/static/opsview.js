@@ -127,6 +127,7 @@ export function payment(p) {
     ['Charge', p.charge_id ?? '–'],
     p.decline_code && ['Declined', p.decline_code],
     p.refunded > 0 && ['Refunded', dollars(p.refunded, p.currency)],
+    p.disputed > 0 && ['Disputed', dollars(p.disputed, p.currency)],
     ['Created', when(p.created_at)],
     ['Updated', when(p.updated_at)],
   ]);
@@ -150,6 +151,13 @@ export function payment(p) {
   const history = [
     ...[p, ...p.refunds].flatMap((e) => e.evidence.map((n) => [n.at, label(e), n.kind, n.by, n.detail])),
     ...p.refunds.map((r) => [r.created_at, label(r), r.state, r.caller, r.refund_id ?? r.id]),
+    ...(p.adjustments ?? []).map((a) => [
+      a.created_at,
+      `${a.amount < 0 ? 'debit' : 'credit'} of ${dollars(Math.abs(a.amount), a.currency)}`,
+      a.type,
+      a.source ?? '',
+      a.reason ? `${a.processor_id}: ${a.reason}` : a.processor_id,
+    ]),
   ].sort(([a], [b]) => a.localeCompare(b));
   table('evidence', ['Time', 'Operation', 'Event', 'Source', 'Detail'],
     history.map(([time, ...cells]) => [when(time), ...cells]));

@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
@@ -49,6 +50,7 @@ type paymentView struct {
 	UpdatedAt                   time.Time `json:"updated_at"`
 	Evidence                    []evidenceView
 	Refunds                     []refundView
+	Adjustments                 []payments.Adjustment
 }
 
 type refundView struct {
@@ -64,7 +66,7 @@ type evidenceView struct {
 	Kind, By, Detail string
 }
 
-// print writes the payment and its refunds, each with its evidence.
+// print writes the payment and its refunds, each with its evidence, and then its adjustments.
 func (p paymentView) print(w io.Writer, currencies psp.Currencies) error {
 	t := cli.NewTable(w)
 	for _, row := range [][2]string{
@@ -106,7 +108,21 @@ func (p paymentView) print(w io.Writer, currencies psp.Currencies) error {
 		}
 	}
 
-	return nil
+	return printAdjustments(w, currencies, p.Adjustments)
+}
+
+func printAdjustments(w io.Writer, currencies psp.Currencies, list []payments.Adjustment) error {
+	if len(list) == 0 {
+		return nil
+	}
+
+	fmt.Fprintln(w)
+	t := cli.NewTable(w)
+	t.Row("adjustments", "type", "balance change", "provider ID", "reason")
+	for _, a := range list {
+		t.Row(a.CreatedAt.Format(time.RFC3339), a.Type, currencies.Format(a.Amount, a.Currency), a.Ref, a.Reason)
+	}
+	return t.Flush()
 }
 
 func printEvidence(w io.Writer, title string, list []evidenceView) error {
