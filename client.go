@@ -159,12 +159,7 @@ func (c *Client[Tx]) prune(ctx context.Context) (int, error) {
 	ctx, cancel := c.config.Clock.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
-	pruner := store.Pruner{
-		DB:     c.db,
-		Tables: Tables(),
-		Keep:   map[string]time.Duration{"inbox": c.config.InboxRetention},
-		Clock:  c.config.Clock,
-	}
+	pruner := store.Pruner{DB: c.db, Tables: Tables(), Clock: c.config.Clock}
 	n, err := pruner.RunOnce(ctx)
 	if n < minPruned && err == nil {
 		err = c.warnIfUnsent(ctx)

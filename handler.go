@@ -98,9 +98,15 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 	c := b.client
 	opts := store.TxOptions{Name: "inbox.apply", Now: c.config.Clock.Now()}
 
-	keys := make([]core.InboxKey, len(b.messages))
+	keys := make([]core.InboxEntry, len(b.messages))
 	for i, m := range b.messages {
-		keys[i] = core.InboxKey{Consumer: b.consumer, Source: m.Source, Type: m.Type, EventID: m.ID}
+		keys[i] = core.InboxEntry{
+			Consumer:  b.consumer,
+			Source:    m.Source,
+			Type:      m.Type,
+			EventID:   m.ID,
+			ExpiresAt: opts.Now.Add(c.config.InboxRetention),
+		}
 		if m.Service != "" {
 			keys[i].Source = EscapeID(m.Source + "/" + m.Service)
 		}

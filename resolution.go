@@ -114,9 +114,15 @@ func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id ID, report R
 	}
 
 	actor := report.Source
-	var message *core.InboxKey
+	var message *core.InboxEntry
 	if report.EventID != "" {
-		message = &core.InboxKey{Consumer: string(id), Source: report.Source, EventID: EscapeID(report.EventID)}
+		config := &r.client.config
+		message = &core.InboxEntry{
+			Consumer:  string(id),
+			Source:    report.Source,
+			EventID:   EscapeID(report.EventID),
+			ExpiresAt: config.Clock.Now().Add(config.InboxRetention),
+		}
 		actor += "-" + message.EventID
 	}
 

@@ -55,13 +55,12 @@ func (s *System) initShopWebhooks() (err error) {
 	}
 
 	s.shops.client, err = retryproof.New(store.Portable(s.deps.DB), retryproof.Config{
-		Service:        WebhookService,
-		Queue:          s.shops.publisher,
-		InboxRetention: s.config.InboxRetention, // its pruning covers the whole table
-		Outbox:         retryproof.OutboxConfig{PollInterval: s.config.RelayEvery, Lease: s.config.RelayLease},
-		Logger:         s.deps.Logger,
-		Clock:          s.deps.Clock,
-		Rand:           s.deps.Rand,
+		Service: WebhookService,
+		Queue:   s.shops.publisher,
+		Outbox:  retryproof.OutboxConfig{PollInterval: s.config.RelayEvery, Lease: s.config.RelayLease},
+		Logger:  s.deps.Logger,
+		Clock:   s.deps.Clock,
+		Rand:    s.deps.Rand,
 	})
 	return err
 }

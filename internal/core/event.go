@@ -20,13 +20,16 @@ type Event struct {
 	Trace string
 }
 
-// InboxKey identifies a message for one consumer. Consumer lets consumers share a database, and
+// InboxEntry identifies a message for one consumer. Consumer lets consumers share a database, and
 // Source and Type keep the IDs of different publishers and kinds of event apart.
-type InboxKey struct {
+type InboxEntry struct {
 	Consumer string
 	Source   string
 	Type     string
 	EventID  string
+
+	// ExpiresAt is stored, because any service on the database may prune the entry.
+	ExpiresAt time.Time
 }
 
 // Check returns [CodeInvalid] for an event that could never be sent, so that its publisher gets the
@@ -40,14 +43,14 @@ func (e Event) Check() error {
 
 // Check returns [CodeInvalid] for an incomplete key, which would match unrelated messages, or a
 // zero time, which would be pruned immediately.
-func (k InboxKey) Check(notedAt time.Time) error {
+func (k InboxEntry) Check() error {
 	switch {
 	case k.EventID == "":
 		return Reject(CodeInvalid, "the inbox key has no event id", nil)
 	case k.Consumer == "":
 		return Reject(CodeInvalid, "the inbox key has no consumer", nil)
-	case notedAt.IsZero():
-		return Reject(CodeInvalid, "inbox: the delivery time is required", nil)
+	case k.ExpiresAt.IsZero():
+		return Reject(CodeInvalid, "inbox: the expiry time is required", nil)
 	}
 	return CheckIDs("a part of the inbox key", k.EventID, k.Source, k.Type, k.Consumer)
 }

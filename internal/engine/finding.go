@@ -70,7 +70,7 @@ func (f Finding) contradiction(g *Guard) (name, detail string) {
 
 // Report applies a finding that the provider sent on its own initiative. If message is not nil, it
 // is recorded in the inbox in the same transaction, and a redelivery changes nothing.
-func (e *Engine) Report(ctx context.Context, id core.ID, f Finding, by string, message *core.InboxKey) (TransitionResult, error) {
+func (e *Engine) Report(ctx context.Context, id core.ID, f Finding, by string, message *core.InboxEntry) (TransitionResult, error) {
 	s := f.transition(id, by, e.config.Clock.Now())
 	s.Inbox = message
 

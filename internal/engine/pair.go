@@ -168,7 +168,7 @@ func (p *pair) transition(s TransitionParams) (out TransitionResult) {
 		return out
 	}
 
-	out.Repeat = s.Inbox != nil && !inbox.Once(p.tx, *s.Inbox, s.Now)
+	out.Repeat = s.Inbox != nil && !inbox.Once(p.tx, *s.Inbox)
 	out.Moved = !out.Repeat && s.Moves(&row.guard)
 	if s.Note != nil {
 		out.Note = s.Note(&row.guard)

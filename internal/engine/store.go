@@ -128,7 +128,7 @@ type TransitionParams struct {
 	Evidence *Evidence
 
 	// Inbox, if set, is recorded whether or not the guard moves. A duplicate prevents the move.
-	Inbox *core.InboxKey
+	Inbox *core.InboxEntry
 
 	// Note, if set, receives the current guard and may return evidence, which is stored whether or
 	// not the guard moves.

@@ -9,21 +9,15 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// message records an applied message and the time of its latest delivery.
-type message struct {
-	core.InboxKey
-	at time.Time
-}
-
-var messages = store.NewTable("inbox", func(m *message, c *store.Columns) {
+var messages = store.NewTable("inbox", func(m *core.InboxEntry, c *store.Columns) {
 	store.Text(c, "consumer", &m.Consumer)
 	store.Text(c, "source", &m.Source)
 	store.Text(c, "event_id", &m.EventID)
 	store.Text(c, "type", &m.Type)
 	c.Key()
 	c.Changes()
-	c.Time("seen_at", &m.at)
-}, store.Index{Name: "seen", By: []string{"seen_at"}}).Expires(store.Expiry{Index: "seen", After: 30 * 24 * time.Hour})
+	c.Time("expires_at", &m.ExpiresAt)
+}, store.Index{Name: "expiry", By: []string{"expires_at"}}).Expires(store.Expiry{Index: "expiry"})
 
 // DeadLetter is a message that could not be handled. It is the only copy, so it is never pruned.
 type DeadLetter struct {
@@ -89,16 +83,16 @@ func Tables() []*store.Schema {
 }
 
 // RowKey returns the key of a message's row.
-func RowKey(k core.InboxKey) store.Key {
+func RowKey(k core.InboxEntry) store.Key {
 	return messages.At(store.S(k.Consumer), store.S(k.Source), store.S(k.EventID), store.S(k.Type))
 }
 
 // Once records a message and reports whether it is new. A duplicate restarts the retention, so a
 // message that keeps arriving is never pruned. k must be valid.
-func Once(tx *store.Tx, k core.InboxKey, now time.Time) bool {
+func Once(tx *store.Tx, k core.InboxEntry) bool {
 	m := messages.GetFresh(tx, RowKey(k).Values()...)
-	if first := m == nil; first || m.at.Before(now) {
-		messages.Put(tx, &message{k, now})
+	if first := m == nil; first || m.ExpiresAt.Before(k.ExpiresAt) {
+		messages.Put(tx, &k)
 		return first
 	}
 	return false
@@ -106,9 +100,9 @@ func Once(tx *store.Tx, k core.InboxKey, now time.Time) bool {
 
 // Record calls [Once] for every key in a transaction that listed their rows in TxOptions.Reads.
 // New rows are then sent with COMMIT, which fails if a concurrent duplicate has committed first.
-func Record(ctx context.Context, db store.DB, keys []core.InboxKey, now time.Time) ([]bool, error) {
+func Record(ctx context.Context, db store.DB, keys []core.InboxEntry, now time.Time) ([]bool, error) {
 	for _, k := range keys {
-		if err := k.Check(now); err != nil {
+		if err := k.Check(); err != nil {
 			return nil, err
 		}
 	}
@@ -116,7 +110,7 @@ func Record(ctx context.Context, db store.DB, keys []core.InboxKey, now time.Tim
 	first := make([]bool, len(keys))
 	return first, db.Update(ctx, store.Op{Name: "inbox.apply", Deferred: true, Now: now, Decide: func(tx *store.Tx) error {
 		for i, k := range keys {
-			first[i] = Once(tx, k, now)
+			first[i] = Once(tx, k)
 		}
 		return nil
 	}})
