@@ -1,10 +1,12 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -29,7 +31,7 @@ type lane struct {
 
 	outcome FinishParams
 	err     error
-	elapsed time.Duration
+	elapsed time.Duration // without the separate retry, whose duration no batch size would change
 }
 
 // lanesOf puts new events in the first lane, and each group that has failed in a separate one.
@@ -56,7 +58,8 @@ func (r *Relay) sendBatch(ctx context.Context, f *FinishParams, until time.Time)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.size = min(worker.NextBatch(r.size, len(f.Batch), lanes[0].elapsed, r.config.SendTimeout/3), r.config.Batch)
+	slowest := slices.MaxFunc(lanes, func(a, b *lane) int { return cmp.Compare(a.elapsed, b.elapsed) })
+	r.size = min(worker.NextBatch(r.size, len(f.Batch), slowest.elapsed, r.config.SendTimeout/3), r.config.Batch)
 
 	cutShort := len(lanes[len(lanes)-1].rows) > 0
 	for _, l := range lanes {
@@ -74,19 +77,20 @@ func (r *Relay) sendBatch(ctx context.Context, f *FinishParams, until time.Time)
 }
 
 func (r *Relay) sendLane(ctx context.Context, l *lane, until time.Time) {
-	began := r.config.Clock.Now()
 	for len(l.rows) > 0 && ctx.Err() == nil {
-		if clock.Stale(until, r.config.Clock.Now().Add(r.config.SendTimeout), 0) {
+		began := r.config.Clock.Now()
+		if clock.Stale(until, began.Add(r.config.SendTimeout), 0) {
 			break // the lease could end during the send
 		}
 
-		n := len(l.rows)
 		if l.retry { // alone, so that an error is certain to be about this event
-			n, l.retry = 1, false
+			l.retry = false
+			r.record(ctx, l, 1, r.send(ctx, l.rows[:1]))
+			continue
 		}
-		r.record(ctx, l, n, r.send(ctx, l.rows[:n]))
+		r.record(ctx, l, len(l.rows), r.send(ctx, l.rows))
+		l.elapsed += r.config.Clock.Now().Sub(began)
 	}
-	l.elapsed = r.config.Clock.Now().Sub(began)
 }
 
 // send converts a panic to an error. The events are stored, so it would recur on every restart.
