@@ -4,6 +4,7 @@ package retryproof_test
 
 import (
 	"context"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -12,6 +13,8 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/queue"
+	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/store"
 )
 
 func TestPrune_KeepsInboxOfOtherService(t *testing.T) {
@@ -57,5 +60,62 @@ func TestRun_SlowSenderRecoversFromOutage(t *testing.T) {
 		a.pass(10 * time.Minute) // 40 seconds are enough without the outage
 		equal(t, "waiting", a.stats().OutboxEvents, 0)
 		a.atMost("sends", sends.Load(), 3000)
+	})
+}
+
+var idFromHeader = retryproof.WithMessageID(func(m retryproof.Message) (string, error) {
+	return m.Headers["event-id"], nil
+})
+
+func TestSubscribe_DeadLettersThatDifferInHeadersAreAllKept(t *testing.T) {
+	t.Parallel()
+	s := newSubscriber(t, errPermanent, idFromHeader)
+	for _, id := range []string{"e1", "e2"} {
+		s.clock.Advance(time.Second)
+		headers := map[string]string{"event-id": id}
+		s.must(s.queue.Send(t.Context(), queue.Message{ID: "1", Group: "g", Headers: headers, Body: []byte("bad")}))
+	}
+	s.consume(1)
+	equal(t, "stats", s.stats(), retryproof.Stats{InboxDeadLetters: 2})
+}
+
+// foreignQueue delivers messages without a standard ID or a group, as RabbitMQ and Kafka do for
+// other producers.
+type foreignQueue struct{ *queuememory.Queue }
+
+func (q foreignQueue) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
+	deliveries, err := q.Queue.Receive(ctx, name, limit, wait)
+	for i := range deliveries {
+		deliveries[i].ID, deliveries[i].Group = "", ""
+	}
+	return deliveries, err
+}
+
+func newMemoryQueue(t *testing.T) *queuememory.Queue {
+	t.Helper()
+	q, err := queuememory.New(clock.System(), queuememory.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return q
+}
+
+func TestRun_EqualBodiesInOutageAreNotCrashes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q := foreignQueue{newMemoryQueue(t)}
+		a := newApp(t, systemClock, func(c *retryproof.Config) { c.Queue = q })
+		a.must(a.Subscribe("billing", func(ctx context.Context, _ store.DB, _ retryproof.Message) error {
+			_ = clock.System().Sleep(ctx, 3*time.Second)
+			return errDown
+		}, idFromHeader))
+		a.background()
+
+		for i := range 20 {
+			id := strconv.Itoa(i)
+			a.must(q.Send(t.Context(), queue.Message{ID: id, Group: id, Headers: map[string]string{"event-id": id}}))
+		}
+		a.pass(time.Hour)
+		equal(t, "dead letters", a.stats().InboxDeadLetters, 0)
 	})
 }

@@ -128,9 +128,11 @@ func (r Records) Name() string { return r.Service + "/" + r.Subscription }
 
 func (r Records) digest(id string) string { return string(core.Derive("msg", r.Name(), id)) }
 
-// contentDigest distinguishes different messages even if they have the same ID.
+// contentDigest distinguishes different messages even if they have the same ID, or have it only in
+// a header.
 func (r Records) contentDigest(m queue.Message) string {
-	return string(core.Derive("msg", r.Name(), m.Source, m.Type, m.ID, m.Group, string(m.Body)))
+	headers := string(core.EncodeHeaders(m.Headers))
+	return string(core.Derive("msg", r.Name(), m.Source, m.Type, m.ID, m.Group, headers, string(m.Body)))
 }
 
 func (r Records) deadLetterKey(id string) []store.Value {
