@@ -119,3 +119,19 @@ func TestRun_EqualBodiesInOutageAreNotCrashes(t *testing.T) {
 		equal(t, "dead letters", a.stats().InboxDeadLetters, 0)
 	})
 }
+
+func TestRun_OutageThatHangsHandlersDeadLettersNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := newApp(t, systemClock)
+		a.must(a.Subscribe("billing", func(context.Context, store.DB, retryproof.Message) error {
+			<-t.Context().Done() // like a statement without ctx behind a migration's lock
+			return nil
+		}))
+		a.background()
+
+		a.must(a.publish(nil, numbered(3, "")...))
+		a.pass(30 * time.Minute)
+		equal(t, "dead letters", a.stats().InboxDeadLetters, 0)
+	})
+}

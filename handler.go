@@ -131,11 +131,14 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 	switch {
 	case err == nil:
 		b.batch.First = first
-	case CodeOf(err) == CodeUnknown && b.batch.Current.Load() == nil && !errors.Is(err, store.ErrEnded):
+		return nil
+	case b.batch.Current.Load() != nil:
+		return err
+	case CodeOf(err) == CodeUnknown && !errors.Is(err, store.ErrEnded):
 		// No handler failed, so this is an outage and must not dead-letter the message.
 		return &Error{Code: CodeUnavailable, Message: "the database did not confirm the transaction", Err: err}
 	}
-	return err
+	return &inbox.TransactionError{Err: err}
 }
 
 func (b *batchCall[Tx]) handleNew(ctx context.Context, tx Tx, first []bool) error {

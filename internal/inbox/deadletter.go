@@ -28,7 +28,7 @@ func (c *Consumer) shouldDeadLetter(d queue.Delivery, cause error) bool {
 		return true
 	case d.Attempt < c.config.MaxAttempts:
 		return false
-	case unknownType || errors.Is(cause, errStillHung) || c.backoff().AtLeast(d.Attempt, maxBackoff) >= maxOutage:
+	case unknownType || c.backoff().AtLeast(d.Attempt, maxBackoff) >= maxOutage:
 		return true
 	}
 
@@ -45,7 +45,17 @@ func (c *Consumer) retryDelay(d queue.Delivery, cause error) time.Duration {
 	return c.backoff().After(d.Attempt)
 }
 
+// TransactionError marks an error of the transaction rather than of a message's handler. It is never
+// permanent for the message: a broken trigger or a missing column fails every message alike.
+type TransactionError struct{ Err error }
+
+func (e *TransactionError) Error() string { return e.Err.Error() }
+func (e *TransactionError) Unwrap() error { return e.Err }
+
 func isPermanent(err error) bool {
+	if _, ok := errors.AsType[*TransactionError](err); ok {
+		return false
+	}
 	code := core.CodeOf(err)
 	return core.OutcomeOf(err) == core.NotDone && (code == core.CodePermanent || code == core.CodeInvalid)
 }

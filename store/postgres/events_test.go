@@ -199,3 +199,26 @@ func TestSubscribe_ReplicasShareDatabaseQueueInOrder(t *testing.T) {
 		t.Errorf("handled %d messages, %d out of order; want %d in order", total, misplaced, 2*events)
 	}
 }
+
+func TestSubscribe_BrokenDeferredTriggerDeadLettersNothing(t *testing.T) {
+	t.Parallel()
+	address := application(t)
+	runStatement(t, address, `
+		CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql
+			AS $$ BEGIN INSERT INTO renamed VALUES (1); RETURN NULL; END $$;
+		CREATE TABLE shipments (id text);
+		CREATE CONSTRAINT TRIGGER audit AFTER INSERT ON shipments
+			INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION audit()`)
+
+	client := eventClient(t, newStore(t, address, testConfig(t)), retryproof.Config{})
+	must(t, client.Subscribe("shipping", func(ctx context.Context, tx pgx.Tx, m retryproof.Message) error {
+		_, err := tx.Exec(ctx, "INSERT INTO shipments VALUES ($1)", m.ID)
+		return err
+	}))
+	publishEvents(t, client, make([]retryproof.Event, 20)...)
+	drainTasks(t, client)
+
+	if stats, err := client.Stats(t.Context()); err != nil || stats.InboxDeadLetters != 0 {
+		t.Errorf("got %+v, %v; want no dead letter while every message fails", stats, err)
+	}
+}
