@@ -5,6 +5,7 @@ package retryproof_test
 import (
 	"context"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -134,4 +135,52 @@ func TestRun_OutageThatHangsHandlersDeadLettersNothing(t *testing.T) {
 		a.pass(30 * time.Minute)
 		equal(t, "dead letters", a.stats().InboxDeadLetters, 0)
 	})
+}
+
+func TestSubscribe_LargeDeadLetterFitsInSmallRows(t *testing.T) {
+	t.Parallel()
+	s := newQueueApp(t, func(f *queue.Features) { f.MaxMessageBytes = 2 << 20 })
+	var handled []byte
+	result := errPermanent
+	s.must(s.Subscribe("billing", func(_ context.Context, _ store.DB, m retryproof.Message) error {
+		handled = m.Body
+		return result
+	}))
+
+	// The second is a resend, and the third differs only in its last part.
+	body := strings.Repeat("0123456", 150_000)
+	for _, text := range []string{body, body, body + "!"} {
+		s.send("a", text)
+		s.consume(1)
+	}
+	letters := s.want(0, 0, 2)
+	equal(t, "whole body listed", string(letters[0].Message.Body) == body, true)
+
+	result = nil
+	s.must(s.Redrive(t.Context(), "billing", letters[0].ID))
+	equal(t, "whole body redriven", string(handled) == body, true)
+	equal(t, "rows fit in DynamoDB", s.largestRow("inbox_dead_letter") < 400<<10, true)
+
+	s.must(s.Discard(t.Context(), "billing", letters[1].ID))
+	equal(t, "bytes left", s.largestRow("inbox_dead_letter"), 0)
+}
+
+// largestRow returns the size in bytes of the largest row in the tables with the given prefix.
+func (a *app) largestRow(prefix string) (largest int) {
+	for _, table := range retryproof.Tables() {
+		if !strings.HasPrefix(table.Name, prefix) {
+			continue
+		}
+		rows, err := a.db.List(a.Context(), store.List{Table: table, Limit: 100})
+		a.must(err)
+
+		for _, row := range rows {
+			size := 0
+			for _, value := range row {
+				size += len(value.Text)
+			}
+			largest = max(largest, size)
+		}
+	}
+	return largest
 }

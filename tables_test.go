@@ -13,15 +13,16 @@ import (
 func TestTables_MessageKeysHoldTheWholeIdentity(t *testing.T) {
 	t.Parallel()
 	want := map[string]string{
-		"outbox_events":       "service slot group_key seq event_id",
-		"outbox_slots":        "service slot",
-		"outbox_dead_letters": "service id",
-		"queue_messages":      "subscription slot group_key seq event_id",
-		"queue_subscriptions": "service",
-		"inbox":               "consumer source event_id type",
-		"inbox_attempts":      "digest",
-		"inbox_dead_letters":  "service subscription digest",
-		"notifications":       "event_id channel source consumer",
+		"outbox_events":           "service slot group_key seq event_id",
+		"outbox_slots":            "service slot",
+		"outbox_dead_letters":     "service id",
+		"queue_messages":          "subscription slot group_key seq event_id",
+		"queue_subscriptions":     "service",
+		"inbox":                   "consumer source event_id type",
+		"inbox_attempts":          "digest",
+		"inbox_dead_letters":      "service subscription digest",
+		"inbox_dead_letter_parts": "digest n",
+		"notifications":           "event_id channel source consumer",
 	}
 
 	for _, table := range slices.Concat(retryproof.Tables(), notify.Tables()) {

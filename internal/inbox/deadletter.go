@@ -137,7 +137,7 @@ func (c *Consumer) alreadyDeadLettered(ctx context.Context, d queue.Delivery) bo
 	defer cancel()
 
 	letter, _ := c.records.findDeadLetter(ctx, c.deadLetterID(d)) // on error, it is handled again
-	return letter != nil && c.records.contentDigest(letter.Message) == c.records.contentDigest(d.Message)
+	return c.records.hasContent(letter, c.records.contentDigest(d.Message))
 }
 
 // deadLetterID never derives an ID from the content, because two events may have equal bodies.

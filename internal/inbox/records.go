@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -37,6 +38,8 @@ type DeadLetter struct {
 type deadLetterRow struct {
 	service, subscription, digest string
 	DeadLetter
+
+	parts int // rows in bodyParts that continue Body
 }
 
 var deadLetters = store.NewTable("inbox_dead_letters", func(p *deadLetterRow, c *store.Columns) {
@@ -50,6 +53,7 @@ var deadLetters = store.NewTable("inbox_dead_letters", func(p *deadLetterRow, c 
 	store.Raw(c, "group_key", &p.Group)
 	store.Raw(c, "type", &p.Type)
 	c.Bytes("body", &p.Body)
+	store.Int(c, "parts", &p.parts)
 
 	headers := core.EncodeHeaders(p.Headers)
 	if c.Bytes("headers", &headers); p.Headers == nil {
@@ -79,7 +83,7 @@ var attempts = store.NewTable("inbox_attempts", func(a *attemptRow, c *store.Col
 
 // Tables returns the tables of the inbox.
 func Tables() []*store.Schema {
-	return []*store.Schema{messages.Schema, deadLetters.Schema, attempts.Schema}
+	return []*store.Schema{messages.Schema, deadLetters.Schema, bodyParts.Schema, attempts.Schema}
 }
 
 // RowKey returns the key of a message's row.
@@ -135,6 +139,10 @@ func (r Records) contentDigest(m queue.Message) string {
 	return string(core.Derive("msg", r.Name(), m.Source, m.Type, m.ID, m.Group, headers, string(m.Body)))
 }
 
+func (r Records) hasContent(letter *DeadLetter, digest string) bool {
+	return letter != nil && r.contentDigest(letter.Message) == digest
+}
+
 func (r Records) deadLetterKey(id string) []store.Value {
 	return []store.Value{store.S(r.Service), store.S(r.Subscription), store.S(r.digest(id))}
 }
@@ -145,13 +153,14 @@ func (r Records) addDeadLetter(ctx context.Context, p DeadLetter) error {
 	return r.DB.Update(ctx, store.Op{Name: "inbox.dead_letter", Now: p.DeadLetteredAt, Decide: func(tx *store.Tx) error {
 		letter := p
 		stored := deadLetters.GetFresh(tx, r.deadLetterKey(letter.Key)...)
-		if stored != nil && r.contentDigest(stored.Message) != content {
+		if stored != nil && !r.hasContent(stored.get(tx), content) {
 			letter.Key += "~" + content
 			stored = deadLetters.GetFresh(tx, r.deadLetterKey(letter.Key)...)
 		}
 
 		if stored == nil {
-			deadLetters.Put(tx, &deadLetterRow{r.Service, r.Subscription, r.digest(letter.Key), letter})
+			row := deadLetterRow{r.Service, r.Subscription, r.digest(letter.Key), letter, 0}
+			row.put(tx)
 		}
 		return nil
 	}})
@@ -162,7 +171,7 @@ func (r Records) findDeadLetter(ctx context.Context, id string) (*DeadLetter, er
 	if err != nil || row == nil {
 		return nil, err
 	}
-	return &row.DeadLetter, nil
+	return row.read(ctx, r.DB)
 }
 
 // DeadLetters returns a page of dead letters, oldest first. after is zero for the first page.
@@ -173,12 +182,19 @@ func (r Records) DeadLetters(ctx context.Context, after DeadLetter, limit int) (
 		q.After = []store.Value{service, subscription, store.N(after.DeadLetteredAt.UnixMicro()), store.S(r.digest(after.Key))}
 	}
 	rows, err := deadLetters.Rows(ctx, r.DB, q)
-
-	page := make([]DeadLetter, len(rows))
-	for i, row := range rows {
-		page[i] = row.DeadLetter
+	if err != nil {
+		return nil, err
 	}
-	return page, err
+
+	page := make([]DeadLetter, 0, len(rows))
+	for _, row := range rows {
+		letter, err := row.read(ctx, r.DB)
+		if err != nil {
+			return nil, err
+		}
+		page = append(page, *cmp.Or(letter, &row.DeadLetter)) // a short page would end the listing
+	}
+	return page, nil
 }
 
 // CountDeadLetters counts the dead letters of all subscriptions of a service.
@@ -202,9 +218,11 @@ func NextWithDeadLetters(ctx context.Context, db store.DB, service, after string
 func (r Records) Discard(ctx context.Context, id string) (bool, error) {
 	key := r.deadLetterKey(id)
 	return store.UpdateResult(ctx, store.Named(r.DB, "inbox.discard"), time.Time{}, func(tx *store.Tx) (bool, error) {
-		found := deadLetters.Get(tx, key...) != nil
-		deadLetters.Delete(tx, key...)
-		return found, nil
+		row := deadLetters.Get(tx, key...)
+		if row != nil {
+			row.delete(tx)
+		}
+		return row != nil, nil
 	}, deadLetters.At(key...))
 }
 
