@@ -184,3 +184,54 @@ func (a *app) largestRow(prefix string) (largest int) {
 	}
 	return largest
 }
+
+// worstDelay publishes n messages that time out, and after a warm-up one healthy message per
+// second for five minutes. It returns the longest wait of a healthy one.
+func worstDelay(a *app, n int, warmUp time.Duration) (seconds int64) {
+	var worst, handled atomic.Int64
+	a.must(a.Subscribe("billing", func(ctx context.Context, _ store.DB, m retryproof.Message) error {
+		if m.Type == "" {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		handled.Add(1)
+		worst.Store(max(worst.Load(), int64(clock.System().Now().Sub(m.SentAt)/time.Second)))
+		return nil
+	}))
+	a.background()
+
+	a.must(a.publish(nil, numbered(n, "")...))
+	a.pass(warmUp)
+	for range 300 {
+		a.must(a.publish(nil, retryproof.Event{Type: "healthy"}))
+		a.pass(time.Second)
+	}
+	equal(a, "handled", handled.Load(), 300)
+
+	a.must(a.AddTask(retryproof.Task{Name: "traffic", Interval: time.Minute, RunOnce: func(context.Context) (int, error) {
+		return 0, a.publish(nil, retryproof.Event{Type: "healthy"})
+	}}))
+	a.pass(30 * time.Minute)
+	equal(a, "dead letters", a.stats().InboxDeadLetters, int64(n))
+	return worst.Load()
+}
+
+func eachRunningQueue(t *testing.T, test func(*app)) {
+	t.Parallel()
+	t.Run("broker", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			test(newApp(t, systemClock, func(c *retryproof.Config) { c.Queue = newMemoryQueue(t) }))
+		})
+	})
+	t.Run("database", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) { test(newApp(t, systemClock)) })
+	})
+}
+
+func TestRun_ManyTimeoutsDoNotStarveOtherGroups(t *testing.T) {
+	eachRunningQueue(t, func(a *app) { a.atMost("seconds of delay", worstDelay(a, 40, 15*time.Minute), 5) })
+}
+
+func TestRun_RedeliveryThatTimesOutDoesNotHoldOtherGroups(t *testing.T) {
+	eachRunningQueue(t, func(a *app) { a.atMost("seconds of delay", worstDelay(a, 1, time.Minute), 5) })
+}

@@ -143,6 +143,7 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	consumer, err := inbox.New(c.source(), c.inbox(name), apply, inbox.Config{
 		MaxAttempts: s.maxAttempts,
 		MaxBatch:    s.batchSize,
+		Concurrency: s.concurrency,
 		Timeout:     s.timeout,
 		Clock:       c.config.Clock,
 		Logger:      c.config.Logger.With("subscription", name),

@@ -7,6 +7,7 @@
 //   - Messages share a transaction, but only a failure in a separate one counts against a message.
 //   - A timeout, hang, panic or runtime.Goexit in the handler counts as an ordinary failure, and a
 //     message that keeps terminating the process is dead-lettered.
+//   - Retries of messages that timed out use at most half of the workers.
 //   - A slow handler keeps its delivery if the queue can extend it and ExtendOnce runs.
 //
 // Order depends on the queue. A failing message blocks its group until it is applied or
@@ -81,6 +82,9 @@ type Config struct {
 	// MaxBatch is the maximum number of messages in a transaction.
 	MaxBatch int
 
+	// Concurrency is the maximum number of concurrent calls of RunOnce.
+	Concurrency int
+
 	Clock   clock.Clock
 	Logger  *slog.Logger
 	Observe func(event string, d queue.Delivery)
@@ -128,6 +132,7 @@ type Consumer struct {
 
 	poison  poison.Detector // by content digest
 	streaks streaks
+	slow    slowMessages
 
 	// hung holds the content digests of the messages whose abandoned handlers are still running.
 	hung sync.Map //nolint:forbidigo // empty in the simulator, which abandons no handler
@@ -251,6 +256,9 @@ func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 		context.AfterFunc(running, func() { c.hung.Delete(digest) }) //nolint:forbidigo // only under worker.Run
 	}
 	if err != nil && context.Cause(timed) != nil && context.Cause(ctx) == nil {
+		if d := b.Current.Load(); d != nil {
+			c.slow.add(c.records.contentDigest(d.Message))
+		}
 		message := fmt.Sprintf("the handler exceeded its timeout of %v", c.config.Timeout)
 		return &core.Error{Code: core.CodeUnknown, Message: message, Err: err}
 	}

@@ -98,7 +98,17 @@ func (r *round) deliver(ctx context.Context, d queue.Delivery) {
 		return
 	}
 
-	cause := r.guard(ctx, d, func() error {
+	end, ok := r.slow.admit(r.records.contentDigest(d.Message), max(1, r.config.Concurrency/2))
+	if !ok {
+		r.noteFailure(d) // its first failure must not expire from the detector while it waits
+		r.nack(ctx, d, r.backoff().After(d.Attempt))
+		return
+	}
+
+	cause := worker.ErrGoexit
+	defer func() { end(cause == nil) }()
+
+	cause = r.guard(ctx, d, func() error {
 		returned := false
 		defer func() {
 			if !returned { // apply recovers panics, so this is a Goexit

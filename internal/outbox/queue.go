@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -171,6 +172,11 @@ func (q *Queue) Receive(ctx context.Context, name string, limit int, _ time.Dura
 		return nil, err
 	}
 
+	if n := leading(rows); n < len(rows) {
+		rows = rows[:n]
+		r.move(Cursor{Slot: rows[n-1].Slot, Group: rows[n-1].Group, More: true})
+	}
+
 	for {
 		deliveries, err := q.lease(ctx, rows, s.now)
 		if len(rows) == 1 || core.CodeOf(err) != core.CodeTooLarge {
@@ -178,6 +184,18 @@ func (q *Queue) Receive(ctx context.Context, name string, limit int, _ time.Dura
 		}
 		rows = rows[:len(rows)/2]
 	}
+}
+
+// leading returns how many rows may be delivered together. As on the brokers, a group that is
+// redelivered comes alone, so that a message that times out or crashes again affects no other group.
+func leading(rows []Row) (n int) {
+	for _, group := range byGroup(rows) {
+		if group[0].Attempts > 0 {
+			return cmp.Or(n, len(group))
+		}
+		n += len(group)
+	}
+	return n
 }
 
 // lease delivers the rows of each group up to the first that another receiver has taken.
