@@ -67,7 +67,7 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 	c.tasks.Add(worker.Loop{Name: "prune", Idle: time.Minute, MinBatch: minPruned, Step: c.prune})
 
 	if config.Queue == nil {
-		c.local = &outbox.Queue{DB: db, Service: config.Service, Clock: config.Clock, Rand: config.Rand}
+		c.local = c.databaseQueue()
 	} else if err := c.addRelays(config.Queue); err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func (c *Client[Tx]) Run(ctx context.Context) error {
 // Task is background work that [Client.Run] repeats.
 type Task struct {
 	// Name identifies the task in logs. The client's own tasks are "admin", "prune", "relay",
-	// "recover:<operation>" and "consume:<subscription>".
+	// "recover:<operation>", "consume:<subscription>" and, with a Config.Queue, "drain:<subscription>".
 	Name string
 
 	// RunOnce does a bounded amount of work and returns the number of items processed. If that is

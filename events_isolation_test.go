@@ -235,3 +235,24 @@ func TestRun_ManyTimeoutsDoNotStarveOtherGroups(t *testing.T) {
 func TestRun_RedeliveryThatTimesOutDoesNotHoldOtherGroups(t *testing.T) {
 	eachRunningQueue(t, func(a *app) { a.atMost("seconds of delay", worstDelay(a, 1, time.Minute), 5) })
 }
+
+func TestRun_AddingBrokerStrandsNoMessage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		before := newApp(t, systemClock)
+		before.must(before.Subscribe("billing", counting("ann")))
+		before.must(before.publish(nil, numbered(5, "")...))
+		before.wantStep("relay", 5)
+
+		after := before.replica(systemClock, func(c *retryproof.Config) { c.Queue = newMemoryQueue(t) })
+		after.must(after.Subscribe("billing", counting("ann")))
+		after.background()
+		after.wantBalance("ann", 5)
+
+		// The old replica is still running.
+		before.must(before.publish(nil, retryproof.Event{}))
+		before.wantStep("relay", 1)
+		after.pass(2 * time.Minute)
+		after.wantBalance("ann", 6)
+	})
+}

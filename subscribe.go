@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 )
@@ -140,7 +141,7 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 		call := &batchCall[Tx]{subscription: s, client: c, handle: handle, batch: batch}
 		return call.run(ctx)
 	}
-	consumer, err := inbox.New(c.source(), c.inbox(name), apply, inbox.Config{
+	config := inbox.Config{
 		MaxAttempts: s.maxAttempts,
 		MaxBatch:    s.batchSize,
 		Concurrency: s.concurrency,
@@ -150,14 +151,33 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 		Observe: func(event string, d queue.Delivery) {
 			c.observe("inbox", name, event, EscapeID(newMessage(d.Message, d.Attempt).ID))
 		},
-	})
-	if err == nil && c.local != nil && len(c.consumers) == 0 {
+	}
+	consumer, err := inbox.New(c.source(), c.inbox(name), apply, config)
+	switch {
+	case err != nil:
+	case c.local == nil:
+		err = c.addDrain(name, apply, config)
+	case len(c.consumers) == 0:
 		err = c.addRelays(c.local)
 	}
 	if err == nil {
 		c.addConsumer(name, s, consumer)
 	}
 	return err
+}
+
+// addDrain handles the messages that were queued in the database before Config.Queue was set. It keeps
+// polling, because replicas without a broker may add more during a deployment.
+func (c *Client[Tx]) addDrain(name string, apply inbox.Handler, config inbox.Config) error {
+	consumer, err := inbox.New(c.databaseQueue(), c.inbox(name), apply, config)
+	if err == nil {
+		c.tasks.Add(worker.Loop{Name: "drain:" + name, Idle: time.Minute, MaxBackoff: time.Minute, Step: consumer.RunOnce})
+	}
+	return err
+}
+
+func (c *Client[Tx]) databaseQueue() *outbox.Queue {
+	return &outbox.Queue{DB: c.db, Service: c.config.Service, Clock: c.config.Clock, Rand: c.config.Rand}
 }
 
 func newSubscription(consumer string, opts []SubscribeOption) *subscription {
