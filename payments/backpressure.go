@@ -26,7 +26,8 @@ type pressure struct {
 	late     map[string]latePeriod // by merchant
 	lagging  map[string]bool       // merchants whose new payments are rejected
 	full     bool
-	admitted int // payments since the backlog was last counted
+	admitted int   // payments since the backlog was last counted
+	queued   int64 // messages in the queue when the broker last responded
 
 	worstLag   time.Duration
 	worstLagAt time.Time
@@ -146,10 +147,12 @@ func (s *System) checkPressure(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	backlog := stats.OutboxEvents + max(0, stats.ConsumerLag) // the lag is -1 while the broker is down
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.full, p.admitted = backlog >= int64(s.config.MaxBacklog), 0
+	if stats.ConsumerLag >= 0 {
+		p.queued = stats.ConsumerLag
+	}
+	p.full, p.admitted = stats.OutboxEvents+p.queued >= int64(s.config.MaxBacklog), 0
 	return 0, nil
 }

@@ -2,6 +2,7 @@ package payments_test
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/patterns/push"
+	queuememory "github.com/retryproof/retryproof/queue/memory"
 )
 
 func (w *world) checkPressure() {
@@ -149,4 +151,35 @@ func TestRun_IdleDatabaseCalls(t *testing.T) {
 			t.Errorf("got %.1f calls per second, want at most 5", rate)
 		}
 	})
+}
+
+// flakyLag is a broker that accepts messages but may fail to report its lag.
+type flakyLag struct {
+	*queuememory.Queue
+	broken *bool
+}
+
+func (q flakyLag) Lag(ctx context.Context, name string) (int64, error) {
+	if *q.broken {
+		return 0, errors.New("timeout")
+	}
+	return q.Queue.Lag(ctx, name)
+}
+
+func TestBackpressure_UnknownLagDoesNotReopen(t *testing.T) {
+	t.Parallel()
+	broken := false
+	w := newWorld(t, func(w *world) {
+		w.config.MaxBacklog, w.deps.Queue = 1, flakyLag{w.queue, &broken}
+	})
+	want(t, w.payMerchant("m1", "a"), http.StatusCreated, "")
+	if _, err := w.system.RelayOnce(t.Context(), 0); err != nil {
+		t.Fatal(err)
+	}
+	w.checkPressure()
+	want(t, w.payMerchant("m1", "b"), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+
+	broken = true
+	w.checkPressure()
+	want(t, w.payMerchant("m1", "b"), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
 }
