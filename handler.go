@@ -28,7 +28,7 @@ var (
 		Outcome: NotDone,
 		Code:    CodePermanent,
 		Message: "the message has no ID, so its duplicates cannot be detected",
-		Hint:    "set the CloudEvents id in the producer, or subscribe with WithMessageID",
+		Hint:    "send the CloudEvents id as a header, or subscribe with WithMessageID",
 	}
 	errSkipped = errors.New("middleware skipped another message of the batch")
 )

@@ -39,7 +39,8 @@ type Config struct {
 	Partitions int
 
 	// Prefetch is the number of unacknowledged messages that a process holds in memory per
-	// partition, at most 2000. Defaults to 500.
+	// partition, at most 2000. Defaults to 500. RabbitMQ has no limit in bytes, so a subscription can
+	// hold Prefetch × Partitions messages of any size: lower it if they are large.
 	Prefetch int
 
 	// Visibility is the time after which an unacknowledged message is redelivered. Defaults to 30 seconds.
