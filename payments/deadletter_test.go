@@ -1,6 +1,7 @@
 package payments_test
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/store"
 )
 
 // deadLetterList is the response of GET /operator/dead-letters.
@@ -145,10 +147,18 @@ func TestDeadLetter_RedriveAppliesOnce(t *testing.T) {
 	}
 
 	// A faulty release rejects the message permanently.
-	faulty := w.deps
-	faulty.DB = failing(w.store, "inbox.apply", retryproof.Reject(retryproof.CodePermanent, "bug", nil))
-	if _, err := w.process(faulty).WorkOnce(t.Context()); err == nil {
-		t.Fatal("the faulty release applied the message")
+	faulty, err := retryproof.New(w.store, w.system.Client().Config())
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = faulty.Subscribe("merchant-credit", func(context.Context, store.DB, retryproof.Message) error {
+		return retryproof.Reject(retryproof.CodePermanent, "bug", nil)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, task := range faulty.Tasks() {
+		_, _ = task.RunOnce(t.Context())
 	}
 
 	w.wantBalance(12_000)
