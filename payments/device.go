@@ -105,7 +105,7 @@ func (s *System) recordAction(ctx context.Context, d deviceAction, id retryproof
 	})
 	switch {
 	case err != nil:
-		return retryproof.Reject(retryproof.CodeUnavailable, "the device's action could not be recorded", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "the Device-Action sequence number could not be stored", err)
 	case got.Status == sequence.Mismatch:
 		return invalid(HeaderDeviceAction + " was already used for another payment; " +
 			"continue from the counter in GET /devices/{device}/last-action")

@@ -24,8 +24,8 @@ type Chaos struct {
 	Pause float64
 	// Conflict fails a store call with a lock conflict.
 	Conflict float64
-	// Outage makes a database reject all calls from the calling process for up to MaxOutage. It is
-	// drawn after each unacknowledged commit, when the process most needs to read the outcome back.
+	// Outage is the probability that, after an unacknowledged commit, the database rejects all calls
+	// from that process for up to MaxOutage, so that the process cannot look up the outcome.
 	Outage float64
 
 	// Decline makes the processor decline the card, and replay that decline for the key.

@@ -133,7 +133,7 @@ func New(c Config) (*Router, error) {
 
 	known := func(what, name string) {
 		if r.config.Address(name) == "" {
-			errs = append(errs, fmt.Errorf("region: %s names %q, which has no address in Regions",
+			errs = append(errs, fmt.Errorf("region: Config.%s refers to %q, which has no address in Config.Regions",
 				what, name))
 		}
 	}

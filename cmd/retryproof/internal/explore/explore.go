@@ -23,7 +23,7 @@ import (
 
 // Command holds the flags of the explore command.
 type Command struct {
-	Workload   string   `help:"Service to simulate: payments, or orders, which uses every job of the library." enum:"payments,orders" default:"payments"`
+	Workload   string   `help:"Service to simulate: payments, or orders, which uses every feature of the library." enum:"payments,orders" default:"payments"`
 	Seeds      *int     `help:"Number of simulations to run (default 1000)." placeholder:"1000"`
 	From       uint64   `help:"First seed." default:"1"`
 	KeepGoing  bool     `name:"keep-going" help:"Continue after a violation."`
@@ -83,7 +83,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 
 // Help returns the long description for --help.
 func (c *Command) Help() string {
-	return "Exits with 1 if a violation is found and 0 otherwise, with or without --without. " +
+	return "Exits with 1 if a violation is found, even if --without has disabled a safeguard. " +
 		"Also exits with 1 if 1000 or more payment seeds with all safeguards enabled never exercise some kind of fault."
 }
 

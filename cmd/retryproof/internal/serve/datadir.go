@@ -35,7 +35,7 @@ func checkDatabaseFile(ctx context.Context, data, store string) error {
 	}
 
 	if err := inspectDatabaseFile(ctx, path); err != nil {
-		return fmt.Errorf("cannot use %s beside the existing data in %s: %w; "+
+		return fmt.Errorf("cannot use database %s with the existing data directory %s: %w; "+
 			"restore it from a backup without the old -wal and -shm files, "+
 			"or start a new installation with an empty --data directory", path, data, err)
 	}
