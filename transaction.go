@@ -16,10 +16,22 @@ import (
 //
 // If ctx already carries a transaction of this client, fn joins it. An error from fn then makes
 // the whole transaction roll back, even if the caller ignores the error.
+//
+// Inside Operation.Call, a database failure has the outcome Unknown, so that returning it does not
+// claim that the provider did nothing.
 func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, tx Tx) error) error {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
-	return c.transactWithRetry(ctx, store.TxOptions{Name: "transact"}, fn)
+	err := c.transactWithRetry(ctx, store.TxOptions{Name: "transact"}, fn)
+
+	_, inCall := AttemptFromContext(ctx)
+	if _, joined := c.Tx(ctx); !inCall || joined || OutcomeOf(err) != NotDone {
+		return err
+	}
+	if code := CodeOf(err); code == CodeUnavailable || code == CodeConflict || code == CodeReadOnly {
+		return &Error{Code: code, Message: "a transaction failed during an external call", Err: err}
+	}
+	return err
 }
 
 // Tx returns the transaction that ctx carries, for handlers that do not receive it as an argument.
