@@ -3,6 +3,7 @@ package retryproof_test
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
@@ -22,4 +23,65 @@ func TestOperation_StoreErrorFromCallDoesNotFreeKey(t *testing.T) {
 	equal(t, "outcome", retryproof.OutcomeOf(u.do()), retryproof.Unknown)
 	_ = u.do()
 	equal(t, "calls", len(u.keys), 1)
+}
+
+func TestOperation_KeepsReplyWhenCommitFailsAfterLeaseExpired(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	u := newTopUp(a, neverRepeat, func(op *topUpOperation) { op.Lookup = nil })
+	u.commitErr = errBoom
+	u.call = func() error { // the call and a blocked Commit together outlast the lease
+		a.clock.Advance(12 * time.Second)
+		a.wantStep("recover:top-up", 0)
+		return nil
+	}
+	u.wantUnknown(u.do())
+
+	u.commitErr = nil
+	a.clock.Advance(time.Hour)
+	a.wantStep("recover:top-up", 1)
+	a.wantBalance("ann", 10)
+}
+
+func (u *topUp) resolveAs(state retryproof.State) error {
+	return u.op.Resolve(u.Context(), u.id, retryproof.Resolution[string]{State: state, Actor: "olga", Reason: "checked"})
+}
+
+func TestOperation_SavedSuccessOutweighsVoidAndReportedFailure(t *testing.T) {
+	t.Parallel()
+	u := newTopUp(newApp(t))
+	u.commitErr = errBoom
+	u.wantUnknown(u.do())
+
+	u.wantError(u.resolveAs(retryproof.StateVoid), retryproof.NotDone, retryproof.CodeStateChanged)
+	result, err := u.op.Report(t.Context(), u.id, retryproof.Report[string]{Source: "webhook", Err: &retryproof.Failure{}})
+	u.must(err)
+	equal(t, "result of the report", result, retryproof.ReportConflict)
+
+	u.commitErr = nil
+	u.clock.Advance(time.Hour)
+	u.wantStep("recover:top-up", 1)
+	u.wantBalance("ann", 10)
+}
+
+func TestResolve_FailingSavedSuccessOpensConflict(t *testing.T) {
+	t.Parallel()
+	u := newTopUp(newApp(t))
+	u.commitErr = errBoom
+	u.wantUnknown(u.do())
+
+	u.must(u.resolveAs(retryproof.StateFailed))
+	equal(t, "conflicts", u.stats().Conflicts, 1)
+}
+
+func TestResolve_AcceptsPendingOperationAfterCrash(t *testing.T) {
+	t.Parallel()
+	for _, state := range []retryproof.State{retryproof.StateSucceeded, retryproof.StateVoid} {
+		u := newTopUp(newApp(t), func(op *topUpOperation) { op.Recovery.SkipPending = true })
+		u.must(errOf(u.op.Restore(t.Context(), scope, 10, start)))
+		u.wantError(u.resolveAs(state), retryproof.NotDone, retryproof.CodeStateChanged)
+
+		u.clock.Advance(time.Hour)
+		u.must(u.resolveAs(state))
+	}
 }

@@ -154,6 +154,8 @@ type Resolution[Reply any] struct {
 
 // Resolve records a manual resolution of an UNKNOWN operation, running Commit or Abort as usual.
 // If the provider contradicts it later, a conflict is recorded. Repeating a resolution is harmless.
+// If the provider has reported a success and only Commit is failing, VOID is rejected, and FAILED
+// records a conflict.
 //
 // It returns [CodeNotFound], [CodeStateChanged] if the operation is not UNKNOWN, or [CodeInProgress]
 // if it would fail or void an operation while recovery is calling the provider.

@@ -108,7 +108,7 @@ func (e *Engine) finish(ctx context.Context, a *attempt, f Finding) (Decision, e
 		// Keep the reply, so that recovery can repeat the commit step without the provider.
 		e.config.Logger.Error("operation's commit step failed; recovery will retry it", "id", s.ID, "error", err)
 		cause := err
-		unknown.SavedReply, unknown.Cause = f.Save(), cause
+		unknown.SavedState, unknown.SavedReply, unknown.Cause = f.State, f.Save(), cause
 		d, err = e.end(ctx, a, unknown)
 		d.Cause = cause
 		return d, err

@@ -86,10 +86,23 @@ func (g *Guard) move(s TransitionParams) {
 		g.LastError = clip.Text(s.Cause.Error(), clip.Reason)
 		g.noteWait(s.Cause)
 	}
-	if s.SavedReply != nil {
-		g.SavedReply = s.SavedReply
-	}
 	if s.To.Final() {
-		g.Reference, g.Result, g.SavedReply = s.Reference, s.Result, nil
+		g.Reference, g.Result = s.Reference, s.Result
+		g.SavedState, g.SavedReply = "", nil
 	}
+}
+
+// saveReply stores the transition's reply and reports whether it did. Only another success replaces
+// a success.
+func (g *Guard) saveReply(s TransitionParams) bool {
+	if s.SavedState == "" || g.State.Final() || g.savedSuccessRefutes(s.SavedState) {
+		return false
+	}
+	g.SavedState, g.SavedReply = s.SavedState, s.SavedReply
+	return true
+}
+
+// savedSuccessRefutes reports whether state contradicts a success that has yet to be committed.
+func (g *Guard) savedSuccessRefutes(state State) bool {
+	return g.SavedState == Succeeded && state.Final() && state != Succeeded
 }

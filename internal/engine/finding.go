@@ -60,6 +60,8 @@ func (f Finding) contradiction(g *Guard) (name, detail string) {
 	switch {
 	case g.State.Final() && f.State.Final() && ours != theirs:
 		return f.Reference + " " + string(f.State), fmt.Sprintf("%s, but the operation is %s", f, g.State)
+	case g.savedSuccessRefutes(f.State):
+		return f.Reference + " " + string(f.State), fmt.Sprintf("%s, but the provider has reported a success", f)
 	case f.Mismatch != "":
 		return f.Reference, fmt.Sprintf("%s reported %s: %s", f.Source, cmp.Or(f.Reference, "a mismatch"), f.Mismatch)
 	case ours && theirs && g.Reference != "" && f.Reference != "" && f.Reference != g.Reference:

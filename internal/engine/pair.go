@@ -189,7 +189,7 @@ func (p *pair) transition(s TransitionParams) (out TransitionResult) {
 			p.complete(s.Complete.from(&row.guard))
 		}
 	}
-	if out.Moved || out.Noted {
+	if saved := row.guard.saveReply(s); saved || out.Moved || out.Noted {
 		p.putGuard(row)
 	}
 

@@ -138,6 +138,9 @@ func (r *Resolver) resolve(ctx context.Context, listed Guard) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+	if !out.Moved && out.Guard != nil && out.Guard.savedSuccessRefutes(f.State) {
+		return false, r.reschedule(ctx, *g, Finding{}, errors.New("the provider has contradicted its earlier success"))
+	}
 	if !out.Moved {
 		e.observe(ObservedSuperseded, g.ID)
 		return false, nil
@@ -180,7 +183,7 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause err
 		s.NextAt = slices.MinFunc([]time.Time{s.NextAt, latest}, time.Time.Compare)
 	}
 	if f.Save != nil {
-		s.SavedReply = f.Save()
+		s.SavedState, s.SavedReply = f.State, f.Save()
 	}
 
 	switch {
@@ -209,20 +212,28 @@ func requeue(id core.ID, owner string, now time.Time) TransitionParams {
 // FAILED and VOID first take the lease, because a query in flight may be repeating the call.
 func (r *Resolver) Resolve(ctx context.Context, id core.ID, f Finding, by, reason string) error {
 	e := r.Engine
-	if f.State != Succeeded {
-		if err := r.leaseFor(ctx, id, by); err != nil {
-			return err
-		}
+	if err := r.leaseFor(ctx, id, by, f.State != Succeeded); err != nil {
+		return err
 	}
 
 	s := f.transition(id, by, e.config.Clock.Now())
-	s.From, s.Fenced, s.Note = []State{Unknown}, f.State != Succeeded, nil
+	s.From, s.Fenced, s.Manual = []State{Unknown}, f.State != Succeeded, true
 	s.Evidence = NewEvidence(EvidenceResolution, "", by, reason, s.Now)
-	out, err := e.Transition(ctx, s)
-	if err != nil {
-		return err
+	s.Note = func(g *Guard) *Evidence {
+		if !s.Moves(g) || !g.savedSuccessRefutes(f.State) {
+			return nil
+		}
+		return f.conflict(by, s.Now)(g)
 	}
-	if !s.landed(out.Guard) {
+
+	out, err := e.Transition(ctx, s)
+	switch {
+	case err != nil:
+		return err
+	case s.landed(out.Guard):
+	case out.Guard != nil && f.State == Void && out.Guard.savedSuccessRefutes(Void):
+		return errVoidAfterSuccess
+	default:
 		return notUnknown(out.Guard)
 	}
 	if g := out.Guard; f.Reference != "" && f.Reference != g.Reference {
@@ -237,9 +248,16 @@ func (r *Resolver) Resolve(ctx context.Context, id core.ID, f Finding, by, reaso
 	return nil
 }
 
+var errVoidAfterSuccess = &core.Error{
+	Outcome: core.NotDone,
+	Code:    core.CodeStateChanged,
+	Message: "the provider has reported a success, and only the commit step is failing",
+	Hint:    "fix that step, or undo the call at the provider and resolve the operation as FAILED",
+}
+
 // RetryNow makes an UNKNOWN operation due immediately.
 func (r *Resolver) RetryNow(ctx context.Context, id core.ID, by string) error {
-	if err := r.leaseFor(ctx, id, by); err != nil {
+	if err := r.leaseFor(ctx, id, by, true); err != nil {
 		return err
 	}
 
@@ -252,18 +270,18 @@ func (r *Resolver) RetryNow(ctx context.Context, id core.ID, by string) error {
 	return err
 }
 
-// leaseFor leases an UNKNOWN operation to an operator. Other states are left for the following
-// transition to reject.
-func (r *Resolver) leaseFor(ctx context.Context, id core.ID, by string) error {
+// leaseFor leases an operation to an operator: a PENDING one whose owner has crashed, which makes it
+// UNKNOWN, and an UNKNOWN one if exclusive is set. The following transition rejects other states.
+func (r *Resolver) leaseFor(ctx context.Context, id core.ID, by string, exclusive bool) error {
 	e := r.Engine
 	ctx, cancel := e.writeContext(ctx)
 	defer cancel()
 
 	g, err := r.Records.Find(ctx, id)
-	if err == nil && g != nil && g.State == Unknown {
+	if err == nil && g != nil && (g.State == Pending || g.State == Unknown && exclusive) {
 		g, err = e.lease(ctx, *g, by, r.Lease)
 	}
-	if err != nil || g == nil || g.State != Unknown || g.Owner == by {
+	if err != nil || !exclusive || g == nil || g.State != Unknown || g.Owner == by {
 		return err
 	}
 	return &core.Error{

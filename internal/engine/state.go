@@ -109,6 +109,7 @@ type Guard struct {
 
 	Reference  string // the provider's ID
 	SavedReply []byte // the provider's reply, while the commit step keeps failing
+	SavedState State  // the outcome that the provider reported, even if SavedReply could not be encoded
 	Result     []byte // nil until final, and after expiry or erasure
 	LastError  string // why the latest attempt left the outcome unknown
 

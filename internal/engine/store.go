@@ -112,10 +112,17 @@ type TransitionParams struct {
 	Fenced bool   // By must also own the guard; see Moves
 	Now    time.Time
 
-	// NextAt, SavedReply and Cause are stored with the state Unknown.
-	NextAt     time.Time
+	// Manual marks an operator's decision.
+	Manual bool
+
+	// NextAt and Cause are stored with the state Unknown.
+	NextAt time.Time
+	Cause  error
+
+	// SavedState and SavedReply describe a reply whose commit step has failed. They are evidence, so
+	// they are stored despite fencing, unless the guard is final.
+	SavedState State
 	SavedReply []byte
-	Cause      error
 
 	// Reference and Result are stored with a final state. A large result expires after Keep.
 	Reference string
@@ -141,6 +148,9 @@ func (s *TransitionParams) Moves(g *Guard) bool {
 	if !slices.Contains(s.From, g.State) || !CanMove(g.State, s.To) {
 		return false
 	}
+	if g.savedSuccessRefutes(s.To) && (!s.Manual || s.To == Void) {
+		return false
+	}
 	return !s.Fenced || g.Owner == s.By || g.RanBy == s.By && g.State == Unknown && s.To.Final()
 }
 
@@ -149,9 +159,9 @@ func (s *TransitionParams) landed(g *Guard) bool {
 	return g != nil && g.ChangedBy == s.By && g.State == s.To
 }
 
-// withoutMove returns a transition that records only the inbox entry and the note.
+// withoutMove returns a transition that records only the inbox entry, the note and the reply.
 func (s *TransitionParams) withoutMove() TransitionParams {
-	return TransitionParams{ID: s.ID, Now: s.Now, Inbox: s.Inbox, Note: s.Note}
+	return TransitionParams{ID: s.ID, Now: s.Now, Inbox: s.Inbox, Note: s.Note, SavedState: s.SavedState, SavedReply: s.SavedReply}
 }
 
 // TransitionResult is the result of Store.Transition.

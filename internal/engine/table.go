@@ -106,6 +106,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	c.Bool("has_evidence", &r.noted)
 	store.Text(c, "reference", &g.Reference)
 	c.Bytes("saved_reply", &g.SavedReply)
+	store.Text(c, "saved_state", &g.SavedState)
 	c.Bytes("result", &g.Result)
 	store.Text(c, "last_error", &g.LastError)
 	c.Time("expires_at", &g.ExpiresAt)
