@@ -2,6 +2,7 @@ package retryproof_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -84,4 +85,32 @@ func TestResolve_AcceptsPendingOperationAfterCrash(t *testing.T) {
 		u.clock.Advance(time.Hour)
 		u.must(u.resolveAs(state))
 	}
+}
+
+func TestOperation_CommitThatEndsTransactionIsRepeatedOnlyByOperator(t *testing.T) {
+	t.Parallel()
+	u := newTopUp(newApp(t))
+	runs := 0
+	u.db.intercept = func(name string, call func() error) error {
+		err := call()
+		if errors.Is(err, errBoom) { // as a driver reports a stored procedure that commits
+			runs++
+			return store.Ended(nil)
+		}
+		return err
+	}
+	u.commitErr = errBoom
+	u.wantUnknown(u.do())
+
+	u.clock.Advance(time.Hour)
+	_, _ = u.step("recover:top-up")
+	_, _ = u.op.Report(t.Context(), u.id, retryproof.Report[string]{Source: "webhook"})
+	equal(t, "runs of Commit", runs, 1)
+	equal(t, "conflicts", u.stats().Conflicts, 1)
+
+	u.commitErr = nil
+	u.must(u.op.RetryNow(t.Context(), u.id, "olga"))
+	u.clock.Advance(time.Minute)
+	u.wantStep("recover:top-up", 1)
+	u.wantBalance("ann", 10)
 }

@@ -125,7 +125,7 @@ func Unconfirmed(cause error) error {
 var ErrAborted = errors.New("transaction aborted")
 
 // ErrEnded is wrapped by the errors that [Ended] returns.
-var ErrEnded = errors.New("the function ended its own transaction")
+var ErrEnded = core.ErrEnded
 
 // Ended reports that the function passed to [Transactor.Transact] ended the transaction in a way
 // that the driver could not intercept, such as a COMMIT on the underlying connection. The outcome

@@ -2,6 +2,7 @@ package backoff
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -26,7 +27,8 @@ func Retry(ctx context.Context, c clock.Clock, r entropy.Source, retries int, at
 
 		retryable := core.CodeOf(err) == core.CodeConflict
 		if core.OutcomeOf(err) == core.Unknown {
-			unknown, retryable = err, true
+			// A function that ended its transaction would repeat the part that has committed.
+			unknown, retryable = err, !errors.Is(err, core.ErrEnded)
 			onUnknown()
 		} else if unknown != nil {
 			err = &core.Error{

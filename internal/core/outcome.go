@@ -139,3 +139,6 @@ func CodeOf(err error) Code {
 func Reject(code Code, message string, cause error) error {
 	return &Error{Outcome: NotDone, Code: code, Message: message, Err: cause}
 }
+
+// ErrEnded is documented in package store.
+var ErrEnded = errors.New("the function ended its own transaction")

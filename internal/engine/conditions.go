@@ -79,6 +79,7 @@ func takeOverGuard(g Guard, a TakeOverParams) (next *Guard, allowed bool) {
 func (g *Guard) move(s TransitionParams) {
 	g.State, g.Owner, g.Until, g.ChangedBy = s.To, "", time.Time{}, s.By
 	g.UpdatedAt, g.NextAt = micro(s.Now), time.Time{}
+	g.Halted = g.Halted && !s.Manual
 	if s.To == Unknown {
 		g.NextAt = micro(s.NextAt)
 	}

@@ -189,7 +189,8 @@ func (p *pair) transition(s TransitionParams) (out TransitionResult) {
 			p.complete(s.Complete.from(&row.guard))
 		}
 	}
-	if saved := row.guard.saveReply(s); saved || out.Moved || out.Noted {
+	row.guard.Halted = row.guard.Halted || s.Halt
+	if saved := row.guard.saveReply(s); saved || s.Halt || out.Moved || out.Noted {
 		p.putGuard(row)
 	}
 

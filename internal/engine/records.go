@@ -198,6 +198,8 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 	switch {
 	case errors.Is(err, errNotMoved):
 		return r.transition(ctx, t, s.withoutMove())
+	case errors.Is(err, store.ErrEnded):
+		return TransitionResult{}, r.halt(ctx, t, s, err)
 	case core.CodeOf(err) == core.CodeInProgress:
 		return TransitionResult{}, store.Conflict(err)
 	case ran.Load() && core.OutcomeOf(err) == core.NotDone:
@@ -206,6 +208,17 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 		return TransitionResult{}, err
 	}
 	return result, nil
+}
+
+var errHalted = errors.New("the commit step ended its own transaction, so part of it may have committed; " +
+	"check its writes and fix it, then retry or resolve the operation")
+
+// halt keeps recovery and reports from repeating a commit step that has ended its transaction.
+func (r Records) halt(ctx context.Context, t target, s TransitionParams, cause error) error {
+	note := NewEvidence(EvidenceConflict, "halted", s.By, errHalted.Error(), s.Now)
+	halt := TransitionParams{ID: s.ID, Now: s.Now, Halt: true, Note: func(*Guard) *Evidence { return note }}
+	_, err := r.transition(ctx, t, halt)
+	return &HookError{errors.Join(cause, err)}
 }
 
 // commitFailed handles the rollback of a commit step. Even if the step returned nil, it may be the
@@ -228,6 +241,9 @@ func (r Records) commit(ctx context.Context, t target, s TransitionParams) (Tran
 		return r.transition(ctx, t, s.withoutMove())
 	}
 
+	if guard.Halted && !s.Manual {
+		return TransitionResult{}, hookFailed(errHalted)
+	}
 	if s.Result, err = s.Commit(ctx, *guard); err != nil {
 		return TransitionResult{}, hookFailed(err)
 	}

@@ -262,6 +262,7 @@ func (r *Resolver) RetryNow(ctx context.Context, id core.ID, by string) error {
 	}
 
 	s := requeue(id, by, r.Engine.config.Clock.Now())
+	s.Manual = true
 	s.Evidence = NewAction(by, "requested a recovery attempt", s.Now)
 	out, err := r.Engine.Transition(ctx, s)
 	if err == nil && !out.Moved {

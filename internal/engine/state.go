@@ -105,6 +105,10 @@ type Guard struct {
 	Tries  int       // takeovers and recovery attempts
 	NextAt time.Time // when recovery is due
 
+	// Halted is set when the commit step has ended its own transaction. Its writes may have committed,
+	// so only an operator may run it again.
+	Halted bool
+
 	WaitUntil time.Time // from the latest core.WaitError
 
 	Reference  string // the provider's ID

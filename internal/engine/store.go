@@ -112,8 +112,8 @@ type TransitionParams struct {
 	Fenced bool   // By must also own the guard; see Moves
 	Now    time.Time
 
-	// Manual marks an operator's decision.
-	Manual bool
+	// Manual marks an operator's decision, which clears Guard.Halted. Halt sets it despite fencing.
+	Manual, Halt bool
 
 	// NextAt and Cause are stored with the state Unknown.
 	NextAt time.Time

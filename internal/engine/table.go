@@ -103,6 +103,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	c.Time("updated_at", &g.UpdatedAt)
 	c.Bytes("recovery_queue", &r.queue)
 	c.Time("due_at", &r.due)
+	c.Bool("halted", &g.Halted)
 	c.Bool("has_evidence", &r.noted)
 	store.Text(c, "reference", &g.Reference)
 	c.Bytes("saved_reply", &g.SavedReply)
