@@ -98,7 +98,8 @@ type RecoveryConfig struct {
 	RetryInline bool
 
 	// SkipPending leaves operations that a crash interrupted to their clients' retries. Such an
-	// operation stays PENDING if its client never returns.
+	// operation stays PENDING until its client returns or an operator resolves it, and every check for
+	// due operations passes over it.
 	SkipPending bool
 }
 

@@ -3,6 +3,8 @@ package retryproof_test
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -113,4 +115,35 @@ func TestOperation_CommitThatEndsTransactionIsRepeatedOnlyByOperator(t *testing.
 	u.clock.Advance(time.Minute)
 	u.wantStep("recover:top-up", 1)
 	u.wantBalance("ann", 10)
+}
+
+// blobMeter counts the bytes that lists return.
+type blobMeter struct {
+	*faultyDB
+	bytes int
+}
+
+func (m *blobMeter) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	rows, err := m.Store.List(ctx, l)
+	for _, value := range slices.Concat(rows...) {
+		m.bytes += len(value.Text)
+	}
+	return rows, err
+}
+
+func TestRecovery_IdlePollDoesNotReadInputs(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	db := &blobMeter{faultyDB: a.db}
+	var err error
+	a.Client, err = retryproof.New(db, a.Config())
+	a.must(err)
+	op, err := retryproof.Define(a.Client, "pay", retryproof.Operation[store.DB, string, string, string]{
+		Call: func(context.Context, string, string) (string, error) { return "", errBoom },
+	})
+	a.must(err)
+
+	a.must(errOf(op.Restore(t.Context(), scope, strings.Repeat("x", 200_000), start)))
+	a.wantStep("recover:pay", 0)
+	a.atMost("bytes read", int64(db.bytes), 1000)
 }

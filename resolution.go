@@ -70,7 +70,7 @@ func (r *Runner[Tx, In, Reply, Out]) Unresolved(ctx context.Context, limit int) 
 
 	var records []Record[In]
 	var decodeErr error
-	err := r.records.Unresolved(ctx, func(g engine.Guard, _ time.Time) bool {
+	err := r.records.Unresolved(ctx, 0, func(g engine.Guard, _ time.Time) bool {
 		record, err := newRecord[In](&g)
 		records, decodeErr = append(records, record), cmp.Or(decodeErr, err)
 		return len(records) < limit

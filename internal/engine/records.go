@@ -305,12 +305,13 @@ func (r Records) owns(row *guardRow) bool {
 func (r Records) queue() string { return r.Service + "/" + r.Name }
 
 // Unresolved calls f for each guard that is not final, with the time at which recovery is due,
-// earliest first, until f returns false.
-func (r Records) Unresolved(ctx context.Context, f func(g Guard, due time.Time) bool) error {
+// earliest first, until f returns false. maxBlob is passed on as store.List.MaxBlob.
+func (r Records) Unresolved(ctx context.Context, maxBlob int, f func(g Guard, due time.Time) bool) error {
 	list := store.List{
-		Index:  "due",
-		Prefix: []store.Value{{Kind: store.Blob, Text: r.queue()}},
-		Limit:  100,
+		Index:   "due",
+		Prefix:  []store.Value{{Kind: store.Blob, Text: r.queue()}},
+		Limit:   100,
+		MaxBlob: maxBlob,
 	}
 	return guards.Each(ctx, r.DB, list, func(row *guardRow) bool { return f(row.guard, row.due) })
 }

@@ -98,7 +98,8 @@ func (r *Resolver) due(ctx context.Context) (due []Guard, err error) {
 	defer cancel()
 
 	now := r.Engine.config.Clock.Now()
-	err = r.Records.Unresolved(ctx, func(g Guard, at time.Time) bool {
+	// Inputs are read with the lease. Of the binary columns, only the index key is needed here.
+	err = r.Records.Unresolved(ctx, len(r.Records.queue()), func(g Guard, at time.Time) bool {
 		if at.After(now) {
 			return false
 		}
@@ -186,10 +187,13 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause err
 		s.SavedState, s.SavedReply = f.State, f.Save()
 	}
 
+	// Tries includes the retries of clients, which do not back off.
+	overdue := now.Sub(g.CreatedAt) >= r.Backoff.AtLeast(r.AlertAfter, r.Backoff.Max)
+
 	switch {
 	case f.Mismatch != "":
 		s.Note = f.conflict(g.Owner, now)
-	case g.Tries >= r.AlertAfter && !g.Waiting(now):
+	case g.Tries >= r.AlertAfter && overdue && !g.Waiting(now):
 		detail := fmt.Sprintf("unresolved after %d recovery attempts; last error: %v", g.Tries, cause)
 		s.Note = func(current *Guard) *Evidence {
 			if current.State.Final() {
