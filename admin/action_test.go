@@ -215,3 +215,44 @@ func TestSubmit_RejectsInvalidCommands(t *testing.T) {
 	}
 	equal(t, "stored actions", len(all(s, s.Actions, admin.Filter{})), 0)
 }
+
+func TestResolve_RejectsVoidQueuedDuringRepeatedCall(t *testing.T) {
+	t.Parallel()
+	during := func() {}
+	s := newShop(t, func(_ *retryproof.Config, op *operation) {
+		op.RetryFor = day
+		op.Call = func(context.Context, string, string) (charge, error) {
+			during() // the provider receives the call after this
+			return charge{}, errTimeout
+		}
+	})
+	id := s.unknown("ann", "k")
+
+	var void admin.Action
+	during = func() { void = s.submit(s.tool(), resolution(retryproof.StateVoid, "", id), admin.Queued) }
+	s.clock.Advance(5 * time.Second)
+	s.step("recover:pay")
+	s.step("admin")
+	s.wantStatus(void, admin.Failed)
+}
+
+func TestDismiss_RerunKeepsNewerConflict(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	id := s.unknown("ann", "k")
+	must(s.client.RecordConflict(t.Context(), retryproof.ID(id), "audit", "charged twice: ch_2"))
+
+	s.db.update = func(name string, call func() error) error {
+		if err := call(); err != nil || name != "conflict.dismiss" {
+			return err
+		}
+		s.db.update = nil
+		return store.Unconfirmed(errTimeout)
+	}
+	s.submit(s.Admin, command(admin.Dismiss, id), admin.Queued)
+	must(s.client.RecordConflict(t.Context(), retryproof.ID(id), "audit", "charged again: ch_3"))
+
+	s.clock.Advance(5 * time.Second)
+	s.step("admin")
+	equal(t, "open conflicts", len(all(s, s.Conflicts, admin.Filter{})), 1)
+}

@@ -17,6 +17,7 @@ import (
 // the server side of Transport.Resolve in package client.
 //
 // void must belong to the original route: [Keys.Void], [Middleware.Void] or [retryproof.Runner.Void].
+// If a [Middleware] wraps an idempotent route, use that of the inner route.
 // Mount the handler one path segment below that route, with the same method. If the route uses
 // [WithEndpoint], pass one that returns the same endpoint.
 //
@@ -72,6 +73,9 @@ func (k *Keys[Tx]) Void(ctx context.Context, scope retryproof.Scope) (Response, 
 
 // Void is [retryproof.Runner.Void] for the middleware's routes. It returns the stored response of a
 // success or failure, or voids an unused key and returns retryproof.CodeVoid.
+//
+// Do not use it for a route that is itself idempotent, such as one from [Serve] or [Keys.Tx]. The
+// middleware releases its key while that route's outcome is unknown, so the key would look unused.
 func (m *Middleware) Void(ctx context.Context, scope retryproof.Scope) (Response, retryproof.Info, error) {
 	stored, info, err := m.runner.Void(ctx, scope)
 	stored, err = finalResponse(stored, err)

@@ -47,6 +47,9 @@ func (s *Service) Submit(ctx context.Context, a *Action) error {
 			a.end(Failed, "operation not found")
 		default:
 			a.Name, a.seenTries = g.Name, g.Tries
+			if inFlight(g, a, now) {
+				a.seenTries-- // its call may reach the provider after the decision
+			}
 		}
 	}
 
@@ -206,6 +209,7 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 		return s.resolve(ctx, a)
 	case Dismiss:
 		note := engine.NewAction(a.Actor, "dismissed the conflict: "+a.Reason, s.Clock.Now())
+		note.Name = a.ID // the same in every run
 		return engine.DismissConflict(ctx, s.DB, s.Name, id, note)
 	case Erase:
 		return s.erase(ctx, a)
@@ -232,12 +236,16 @@ func (s *Service) resolve(ctx context.Context, a *Action) error {
 
 	if g != nil && !g.State.Final() && a.Outcome != engine.Succeeded {
 		repeatable := op.RetryFor > 0 && a.CreatedAt.Before(g.CreatedAt.Add(op.RetryFor+lease))
-		inFlight := g.Owner != a.Actor && g.Until.After(s.Clock.Now())
-		if repeatable && (g.Tries != a.seenTries || inFlight) {
+		if repeatable && (g.Tries != a.seenTries || inFlight(g, a, s.Clock.Now())) {
 			return errors.New("the provider may have been called again since this decision; check again and resubmit")
 		}
 	}
 	return op.Resolve(ctx, a)
+}
+
+// inFlight reports whether an attempt other than the action's own holds the operation's lease.
+func inFlight(g *engine.Guard, a *Action, now time.Time) bool {
+	return g.Owner != a.Actor && g.Until.After(now)
 }
 
 // erase continues an erasure for a bounded number of pages. It is complete when the cursor is empty.

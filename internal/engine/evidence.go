@@ -96,17 +96,20 @@ func ListConflicts(ctx context.Context, db store.DB, service string, after core.
 	return conflicts.Rows(ctx, db, list)
 }
 
-// DismissConflict closes a conflict and adds action to the audit trail.
+// DismissConflict closes a conflict and adds action to the audit trail. If the action is already there,
+// it does nothing, because a conflict would then be a newer one.
 func DismissConflict(ctx context.Context, db store.DB, service string, id core.ID, action *Evidence) error {
 	return db.Update(ctx, store.Op{
 		Name: "conflict.dismiss",
 		Now:  action.At,
 		Decide: func(tx *store.Tx) error {
+			if !addEvidence(tx, id, action) {
+				return nil
+			}
 			if conflicts.Get(tx, store.S(service), store.S(id)) == nil {
 				return core.Reject(core.CodeNotFound, "the operation has no open conflict", nil)
 			}
 			conflicts.Delete(tx, store.S(service), store.S(id))
-			addEvidence(tx, id, action)
 			return nil
 		},
 	})
