@@ -28,6 +28,7 @@ const (
 type lane struct {
 	rows  []Row // not yet attempted
 	retry bool  // the first row has failed before
+	joint bool  // its groups have failed before, but only with CodeUnavailable
 
 	outcome FinishParams
 	err     error
@@ -36,44 +37,62 @@ type lane struct {
 
 // lanesOf puts new events in the first lane, and each group that has failed in a separate one.
 // An event whose sends time out then cannot use up the deadline of other events again.
+//
+// An outage fails every waiting group. Those share a lane, so that the backlog is sent in batches.
 func lanesOf(batch []Row) []*lane {
-	lanes := []*lane{{}}
+	fresh, joint := &lane{}, &lane{joint: true}
+	lanes := []*lane{fresh, joint}
+
 	for _, group := range byGroup(batch) {
-		if group[0].nextAt.IsZero() {
-			lanes[0].rows = append(lanes[0].rows, group...)
-		} else {
+		switch {
+		case group[0].nextAt.IsZero():
+			fresh.rows = append(fresh.rows, group...)
+		case group[0].Attempts <= 1:
+			joint.rows = append(joint.rows, group...)
+		default:
 			lanes = append(lanes, &lane{rows: group, retry: true})
 		}
 	}
-	return lanes
+	return slices.DeleteFunc(lanes, func(l *lane) bool { return len(l.rows) == 0 })
+}
+
+// merge adds the results of other lanes to l.
+func (l *lane) merge(others []*lane) {
+	for _, other := range others {
+		l.rows = append(l.rows, other.rows...)
+		l.outcome.Sent = append(l.outcome.Sent, other.outcome.Sent...)
+		l.outcome.Failed = append(l.outcome.Failed, other.outcome.Failed...)
+		l.outcome.DeadLetters = append(l.outcome.DeadLetters, other.outcome.DeadLetters...)
+		l.err, l.elapsed = cmp.Or(l.err, other.err), max(l.elapsed, other.elapsed)
+	}
 }
 
 // sendBatch sends f.Batch, whose lease ends at until, and records the outcomes in f.
-func (r *Relay) sendBatch(ctx context.Context, f *FinishParams, until time.Time) (err error) {
+func (r *Relay) sendBatch(ctx context.Context, f *FinishParams, until time.Time) error {
 	lanes := lanesOf(f.Batch)
-	if len(lanes) > 1 {
+	if last := lanes[len(lanes)-1]; last.retry || last.joint {
 		defer worker.Substitute(ctx, slowRetry)()
 	}
-	worker.Each(ctx, lanes, maxConcurrentSends, func(l *lane) { r.sendLane(ctx, l, until) })
+
+	var all lane
+	r.sendLanes(ctx, &all, lanes, until)
+	f.Sent, f.Failed, f.DeadLetters = all.outcome.Sent, all.outcome.Failed, all.outcome.DeadLetters
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	slowest := slices.MaxFunc(lanes, func(a, b *lane) int { return cmp.Compare(a.elapsed, b.elapsed) })
-	r.size = min(worker.NextBatch(r.size, len(f.Batch), slowest.elapsed, r.config.SendTimeout/3), r.config.Batch)
+	r.size = min(worker.NextBatch(r.size, len(f.Batch), all.elapsed, r.config.SendTimeout/3), r.config.Batch)
 
 	cutShort := len(lanes[len(lanes)-1].rows) > 0
-	for _, l := range lanes {
-		f.Sent = append(f.Sent, l.outcome.Sent...)
-		f.Failed = append(f.Failed, l.outcome.Failed...)
-		f.DeadLetters = append(f.DeadLetters, l.outcome.DeadLetters...)
-		if err == nil {
-			err = l.err
-		}
-	}
 	if n := len(f.Failed); cutShort && n > 0 { // the next batch starts with the lanes that had no turn
 		r.cursor = Cursor{Slot: f.Failed[n-1].Slot, Group: f.Failed[n-1].Group}
 	}
-	return err
+	return all.err
+}
+
+// sendLanes sends lanes concurrently and merges their results into total.
+func (r *Relay) sendLanes(ctx context.Context, total *lane, lanes []*lane, until time.Time) {
+	worker.Each(ctx, lanes, maxConcurrentSends, func(l *lane) { r.sendLane(ctx, l, until) })
+	total.merge(lanes)
 }
 
 func (r *Relay) sendLane(ctx context.Context, l *lane, until time.Time) {
@@ -88,9 +107,25 @@ func (r *Relay) sendLane(ctx context.Context, l *lane, until time.Time) {
 			r.record(ctx, l, 1, r.send(ctx, l.rows[:1]))
 			continue
 		}
-		r.record(ctx, l, len(l.rows), r.send(ctx, l.rows))
+
+		err := r.send(ctx, l.rows)
 		l.elapsed += r.config.Clock.Now().Sub(began)
+		if _, itemized := errors.AsType[queue.SendErrors](err); l.joint && err != nil && !itemized && len(l.rows) > 1 {
+			r.sendApart(ctx, l, until)
+			return
+		}
+		r.record(ctx, l, len(l.rows), err)
 	}
+}
+
+// sendApart sends each group of a lane separately, because one of them may be failing the others.
+func (r *Relay) sendApart(ctx context.Context, l *lane, until time.Time) {
+	var lanes []*lane
+	for _, group := range byGroup(l.rows) {
+		lanes = append(lanes, &lane{rows: group, retry: true})
+	}
+	l.rows = nil
+	r.sendLanes(ctx, l, lanes, until)
 }
 
 // send converts a panic to an error. The events are stored, so it would recur on every restart.

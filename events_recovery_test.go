@@ -1,0 +1,54 @@
+package retryproof_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+)
+
+// These tests check how fast events flow again after a fault, in virtual time.
+
+// secondsUntil returns how long done takes to become true, at most an hour.
+func (a *app) secondsUntil(done func() bool) (seconds int64) {
+	for ; !done() && seconds < 3600; seconds++ {
+		a.pass(time.Second)
+	}
+	return seconds
+}
+
+func TestRun_RelayBatchesAgainAfterOutage(t *testing.T) {
+	t.Parallel()
+	for _, outage := range []time.Duration{0, 2 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			var down atomic.Bool
+			var calls, sent atomic.Int64
+			disk := make(chan struct{}, 1)
+			oneSyncPerCall := sendFunc(func(ctx context.Context, messages ...queue.Message) error {
+				if down.Load() {
+					return retryproof.Reject(retryproof.CodeUnavailable, "down", nil)
+				}
+				disk <- struct{}{}
+				defer func() { <-disk }()
+				_ = clock.System().Sleep(ctx, 20*time.Millisecond)
+				calls.Add(1)
+				sent.Add(int64(len(messages)))
+				return nil
+			})
+			a := newApp(t, systemClock, oneSyncPerCall.use)
+			down.Store(outage > 0)
+			a.must(a.publish(nil, numbered(5000, "")...))
+			a.background()
+			a.pass(outage)
+
+			down.Store(false)
+			seconds := a.secondsUntil(func() bool { return sent.Load() >= 5000 })
+			t.Logf("outage %v: %d s, %d calls", outage, seconds, calls.Load())
+			a.atMost("seconds to catch up", seconds, 10)
+		})
+	}
+}
