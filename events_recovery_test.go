@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/store"
 )
 
 // These tests check how fast events flow again after a fault, in virtual time.
@@ -49,6 +50,37 @@ func TestRun_RelayBatchesAgainAfterOutage(t *testing.T) {
 			seconds := a.secondsUntil(func() bool { return sent.Load() >= 5000 })
 			t.Logf("outage %v: %d s, %d calls", outage, seconds, calls.Load())
 			a.atMost("seconds to catch up", seconds, 10)
+		})
+	}
+}
+
+// slowCommits gives each inbox transaction a cost that does not depend on its size.
+func slowCommits(a *app, cost time.Duration) {
+	a.db.intercept = func(name string, call func() error) error {
+		if name == "inbox.apply" {
+			_ = clock.System().Sleep(a.Context(), cost)
+		}
+		return call()
+	}
+}
+
+func TestRun_SlowCommitsDoNotDisableBatches(t *testing.T) {
+	t.Parallel()
+	for _, cost := range []time.Duration{130 * time.Millisecond, 500 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			a := newApp(t, systemClock, func(c *retryproof.Config) { c.Queue = newMemoryQueue(t) })
+			slowCommits(a, cost)
+			var handled atomic.Int64
+			a.must(a.Subscribe("billing", func(context.Context, store.DB, retryproof.Message) error {
+				handled.Add(1)
+				return nil
+			}))
+			a.must(a.publish(nil, numbered(1500, "g")...))
+			a.background()
+
+			seconds := a.secondsUntil(func() bool { return handled.Load() >= 1500 })
+			t.Logf("commit %v: %d s", cost, seconds)
+			a.atMost("seconds to catch up", seconds, 30)
 		})
 	}
 }

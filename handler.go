@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
@@ -120,17 +121,21 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 	}
 
 	var first []bool
+	var handling time.Duration
 	b.batch.Current.Store(nil)
 	err := transact(ctx, opts, func(ctx context.Context, tx Tx) (err error) {
 		if first, err = inbox.Record(ctx, c.db.Within(tx), keys, opts.Now); err != nil {
 			return err
 		}
+
+		began := c.config.Clock.Now()
+		defer func() { handling = c.config.Clock.Now().Sub(began) }()
 		return b.handleNew(ctx, tx, first)
 	})
 
 	switch {
 	case err == nil:
-		b.batch.First = first
+		b.batch.First, b.batch.Overhead = first, c.config.Clock.Now().Sub(opts.Now)-handling
 		return nil
 	case b.batch.Current.Load() != nil:
 		return err

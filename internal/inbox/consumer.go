@@ -53,6 +53,10 @@ type Batch struct {
 
 	// Current is the message whose code the handler is running, or was running when it failed.
 	Current atomic.Pointer[queue.Delivery]
+
+	// Overhead is set by a successful handler to the time that it took to begin and commit. A smaller
+	// batch would not shorten that.
+	Overhead time.Duration
 }
 
 // Handler applies a batch atomically.

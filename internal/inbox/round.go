@@ -85,7 +85,9 @@ func (r *round) attempt(ctx context.Context, b *Batch) error {
 	if err == nil && slices.Contains(b.First, true) {
 		r.noteSuccess(began)
 	}
-	if err == nil || r.config.Clock.Now().Sub(now) > batchTarget {
+	if err == nil {
+		r.resize(len(b.Deliveries), now.Add(b.Overhead))
+	} else if r.config.Clock.Now().Sub(now) > batchTarget {
 		r.resize(len(b.Deliveries), now)
 	}
 	return err
