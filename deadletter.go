@@ -172,7 +172,17 @@ func (c *Client[Tx]) Lag(ctx context.Context, subscription string) (int64, error
 
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
-	return c.source().Lag(ctx, c.inbox(subscription).Name())
+	return c.lag(ctx, c.inbox(subscription).Name())
+}
+
+// lag includes the messages that were queued in the database before Config.Queue was set.
+func (c *Client[Tx]) lag(ctx context.Context, name string) (int64, error) {
+	n, err := c.source().Lag(ctx, name)
+	if err != nil || c.local != nil {
+		return n, err
+	}
+	left, err := c.databaseQueue().Lag(ctx, name)
+	return n + left, err
 }
 
 // lagTimeout is short because the other statistics matter most while the broker is down.
@@ -196,7 +206,7 @@ func (c *Client[Tx]) maxLag(ctx context.Context) (largest int64) {
 	}
 
 	for _, name := range names {
-		lag, err := c.source().Lag(ctx, name)
+		lag, err := c.lag(ctx, name)
 		if err != nil {
 			return -1
 		}

@@ -2,6 +2,7 @@ package retryproof_test
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -83,4 +85,41 @@ func TestRun_SlowCommitsDoNotDisableBatches(t *testing.T) {
 			a.atMost("seconds to catch up", seconds, 30)
 		})
 	}
+}
+
+func TestRun_DrainDeadLettersPoisonAndReportsLag(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		handle := func(_ context.Context, _ store.DB, m retryproof.Message) error {
+			if m.Type == "bad" {
+				return errBoom
+			}
+			return nil
+		}
+		before := newApp(t, systemClock)
+		before.must(before.Subscribe("billing", handle))
+		before.must(before.publish(nil, retryproof.Event{Type: "bad"}))
+		before.wantStep("relay", 1)
+
+		a := before.replica(systemClock, func(c *retryproof.Config) { c.Queue = newMemoryQueue(t) })
+		a.must(a.Subscribe("billing", handle))
+		a.must(a.AddTask(retryproof.Task{Name: "traffic", Interval: time.Minute, RunOnce: func(context.Context) (int, error) {
+			return 0, a.publish(nil, retryproof.Event{})
+		}}))
+		equal(t, "lag", a.stats().ConsumerLag, 1)
+		a.background()
+		a.pass(time.Hour)
+		equal(t, "dead letters", a.stats().InboxDeadLetters, 1)
+	})
+}
+
+func TestSubscribe_DeadLetterWithLargeHeadersFitsInSmallRows(t *testing.T) {
+	t.Parallel()
+	s := newQueueApp(t, func(f *queue.Features) { f.MaxMessageBytes = 2 << 20 })
+	s.must(s.Subscribe("billing", func(context.Context, store.DB, retryproof.Message) error { return errPermanent }))
+	headers := map[string]string{"stacktrace": strings.Repeat("x", 150<<10)}
+	s.must(s.queue.Send(t.Context(), queue.Message{ID: "1", Group: "g", Headers: headers, Body: make([]byte, 300<<10)}))
+	s.consume(1)
+	s.want(0, 0, 1)
+	s.atMost("bytes in a row", int64(s.largestRow("inbox_dead_letter")), 400<<10)
 }

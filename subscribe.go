@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 )
@@ -145,6 +146,7 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 		MaxAttempts: s.maxAttempts,
 		MaxBatch:    s.batchSize,
 		Concurrency: s.concurrency,
+		Poison:      new(poison.Detector),
 		Timeout:     s.timeout,
 		Clock:       c.config.Clock,
 		Logger:      c.config.Logger.With("subscription", name),

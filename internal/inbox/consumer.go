@@ -89,6 +89,9 @@ type Config struct {
 	// Concurrency is the maximum number of concurrent calls of RunOnce.
 	Concurrency int
 
+	// Poison is shared by the consumers of one subscription.
+	Poison *poison.Detector
+
 	Clock   clock.Clock
 	Logger  *slog.Logger
 	Observe func(event string, d queue.Delivery)
@@ -134,7 +137,6 @@ type Consumer struct {
 	subscribed atomic.Bool
 	stalled    atomic.Bool // a message is running out of attempts, and none has succeeded since
 
-	poison  poison.Detector // by content digest
 	streaks streaks
 	slow    slowMessages
 

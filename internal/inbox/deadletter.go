@@ -33,7 +33,7 @@ func (c *Consumer) shouldDeadLetter(d queue.Delivery, cause error) bool {
 	}
 
 	recently := c.config.Clock.Now().Add(-2 * maxBackoff)
-	return !isOutage(cause) && c.poison.IsPoison(c.records.contentDigest(d.Message), recently)
+	return !isOutage(cause) && c.config.Poison.IsPoison(c.records.contentDigest(d.Message), recently)
 }
 
 // retryDelay returns the delay after a failed delivery.
@@ -71,12 +71,12 @@ func isOutage(err error) bool {
 
 // noteSuccess records that the handler has worked for a message. A duplicate does not run it.
 func (c *Consumer) noteSuccess(began poison.Tick) {
-	c.poison.Succeeded(began, c.config.Clock.Now())
+	c.config.Poison.Succeeded(began, c.config.Clock.Now())
 	c.stalled.Store(false)
 }
 
 func (c *Consumer) noteFailure(d queue.Delivery) {
-	c.poison.Failed(c.records.contentDigest(d.Message), c.config.Clock.Now())
+	c.config.Poison.Failed(c.records.contentDigest(d.Message), c.config.Clock.Now())
 }
 
 // maxCrashes is the number of consecutive unfinished attempts that make a dead letter. A single one
@@ -165,7 +165,7 @@ func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, cause error
 		return err
 	}
 
-	c.poison.Remove(c.records.contentDigest(d.Message))
+	c.config.Poison.Remove(c.records.contentDigest(d.Message))
 	c.config.Logger.Error("message dead-lettered; fix the cause and redrive it",
 		"id", core.EscapeID(letter.Key), "type", core.EscapeID(d.Type), "position", d.Position, "reason", letter.Reason)
 	c.config.Observe(ObservedDeadLettered, d)

@@ -5,10 +5,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 )
 
-// partBytes is how much of a dead letter's body one row holds. Brokers accept larger messages than
+// partBytes is how much of a dead letter's headers and body one row holds. Brokers accept larger messages than
 // DynamoDB does items, and a message that cannot be stored would block its group forever.
 const partBytes = 256 << 10
 
@@ -32,12 +33,12 @@ func (p *deadLetterRow) partKey(n int) []store.Value {
 
 // put writes the row, and moves the end of a large body to other rows.
 func (p *deadLetterRow) put(tx *store.Tx) {
-	if len(p.Body) > partBytes {
-		for data := range slices.Chunk(p.Body[partBytes:], partBytes) {
+	if room := max(0, partBytes-len(core.EncodeHeaders(p.Headers))); len(p.Body) > room {
+		for data := range slices.Chunk(p.Body[room:], partBytes) {
 			p.parts++
 			bodyParts.Insert(tx, &bodyPart{p.digest, p.parts, data})
 		}
-		p.Body = p.Body[:partBytes]
+		p.Body = p.Body[:room]
 	}
 	deadLetters.Put(tx, p)
 }

@@ -80,7 +80,7 @@ func (r *round) attempt(ctx context.Context, b *Batch) error {
 	now := r.config.Clock.Now()
 	defer r.held.add(b.Deliveries, r.began, now.Add(r.config.Timeout))()
 
-	began := r.poison.Begin()
+	began := r.config.Poison.Begin()
 	err := r.applyWithTimeout(ctx, b)
 	if err == nil && slices.Contains(b.First, true) {
 		r.noteSuccess(began)
@@ -133,7 +133,7 @@ func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
 	if late := r.ack(ctx, deliveries...); !late {
 		for _, d := range deliveries {
 			if r.streaks.end(d.Group); d.Attempt > 1 {
-				r.poison.Remove(r.records.contentDigest(d.Message))
+				r.config.Poison.Remove(r.records.contentDigest(d.Message))
 			}
 		}
 		return
@@ -184,7 +184,7 @@ func (r *round) probe(ctx context.Context, d queue.Delivery) {
 
 	// Start at the far end, because bad messages often arrive together.
 	other := behind[len(behind)-1-excess%len(behind)]
-	began, dryRun := r.poison.Begin(), &Batch{Deliveries: []queue.Delivery{other}, DryRun: true}
+	began, dryRun := r.config.Poison.Begin(), &Batch{Deliveries: []queue.Delivery{other}, DryRun: true}
 	if !r.isHung(other) && errors.Is(r.applyWithTimeout(ctx, dryRun), ErrDryRun) {
 		r.noteSuccess(began)
 	}
