@@ -200,3 +200,18 @@ func TestPartition_BoundsBufferWithoutStarvingOthers(t *testing.T) {
 		log.Wait(t.Context()) // synctest reports a deadlock unless reading resumes
 	})
 }
+
+func TestPartition_TruncationKeepsEarlierUnacknowledgedMessages(t *testing.T) {
+	t.Parallel()
+	log := &memoryLog{limit: 4096}
+	rs := log.start(t)
+	for i := range 100 {
+		log.Add(entry(i, "g"))
+	}
+
+	log.Add(entry(99, "g")) // the broker lost only its last record, and reused the offset
+	batch := receive(t, rs, 1000)
+	if floor := log.Checkpoint().Floor(); len(batch) != 100 || floor != 0 {
+		t.Errorf("got %d messages and floor %d, want 100 and 0", len(batch), floor)
+	}
+}

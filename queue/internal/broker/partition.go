@@ -45,22 +45,13 @@ func (p *Partition) Add(entries ...*Entry) (full bool) {
 
 	for _, e := range entries {
 		if e.Offset < p.read {
-			// The log was truncated or recreated, so recorded offsets refer to other messages.
-			p.clear()
-			p.restored, p.next = Checkpoint{}, e.Offset
+			p.truncate(e.Offset)
 		}
 		p.read = e.Offset + 1
-		if p.restored.acked(e.Offset) {
-			continue
+		if !p.restored.acked(e.Offset) {
+			e.Attempt = max(e.Attempt, p.restored.Attempts[e.Offset])
+			p.buffer(e)
 		}
-
-		e.Subscription, e.partition, e.index = r.name, p, p.added
-		e.Attempt = max(e.Attempt, p.restored.Attempts[e.Offset])
-		p.entries = append(p.entries, e)
-		p.added++
-		p.unacked++
-		p.grow(e.size())
-		r.scheduler.Add(e, e.Group)
 	}
 	r.wakeIfReady()
 
@@ -69,6 +60,36 @@ func (p *Partition) Add(entries ...*Entry) (full bool) {
 		r.paused = append(r.paused, p)
 	}
 	return p.room != nil
+}
+
+func (p *Partition) buffer(e *Entry) {
+	e.Subscription, e.partition, e.index = p.r.name, p, p.added
+	p.entries = append(p.entries, e)
+	p.added++
+	p.unacked++
+	p.grow(e.size())
+	p.r.scheduler.Add(e, e.Group)
+}
+
+// truncate handles a log that has lost its messages from the given offset on, and reuses their
+// offsets. Earlier messages are not read again, so they stay in the buffer.
+func (p *Partition) truncate(offset int64) {
+	intact := slices.DeleteFunc(slices.Clone(p.entries), func(e *Entry) bool { return e.acked || e.Offset >= offset })
+	p.clear()
+	p.restored, p.next, p.read = Checkpoint{}, min(p.next, offset), offset
+
+	for _, e := range intact {
+		p.buffer(e)
+	}
+}
+
+// Reset discards all progress. The caller must then read the log from its start.
+func (p *Partition) Reset() {
+	p.r.mu.Lock()
+	defer p.r.mu.Unlock()
+	if !p.released {
+		p.truncate(0)
+	}
 }
 
 // Wait blocks until the buffer has room, the partition is released or ctx ends.
