@@ -172,10 +172,11 @@ func (m *member) reload(ctx context.Context) error {
 func (m *member) update(ctx context.Context, gone []string) error {
 	next := m.state.rebalance(m.id, gone)
 	for i, r := range m.readers {
-		if next.Partitions[i].Owner != m.id {
+		p := &next.Partitions[i]
+		if p.Owner != m.id {
 			r.stop()
 		}
-		next.Partitions[i].Checkpoint = r.partition.Checkpoint().Encode(maxStateBytes / len(next.Partitions))
+		p.Checkpoint, p.LastRead = r.checkpoint(maxStateBytes / len(next.Partitions))
 	}
 
 	if next.reset || !slices.Equal(next.Members, m.state.Members) || !slices.Equal(next.Partitions, m.state.Partitions) {
@@ -198,7 +199,7 @@ func (m *member) update(ctx context.Context, gone []string) error {
 		if r := m.readers[i]; p.Owner != m.id {
 			delete(m.readers, i)
 		} else if r == nil || r.stopped {
-			m.readers[i] = m.startReader(i, broker.ParseCheckpoint(p.Checkpoint))
+			m.readers[i] = m.startReader(i, p)
 		}
 	}
 	return nil

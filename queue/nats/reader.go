@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	natsgo "github.com/nats-io/nats.go"
@@ -40,12 +41,16 @@ type reader struct {
 	interrupted chan struct{}
 	stopped     bool // guarded by member.mu
 
+	progress sync.Mutex // keeps lastRead consistent with the partition's checkpoint
+	lastRead landmark
+
 	next      uint64 // the stream sequence to resume from
 	delivered uint64 // the consumer sequence of the last message
 	inherited int64  // unread messages that predate this reader; -1 until known
 }
 
-func (m *member) startReader(index int, from broker.Checkpoint) *reader {
+func (m *member) startReader(index int, saved partitionState) *reader {
+	from := broker.ParseCheckpoint(saved.Checkpoint)
 	ctx, cancel := context.WithCancel(m.q.life)
 	r := &reader{
 		member:      m,
@@ -56,6 +61,7 @@ func (m *member) startReader(index int, from broker.Checkpoint) *reader {
 		interrupted: make(chan struct{}, 1),
 		next:        uint64(max(from.Floor(), 1)),
 		inherited:   -1,
+		lastRead:    saved.LastRead,
 	}
 
 	go func() {
@@ -104,9 +110,8 @@ func (r *reader) consume(ctx context.Context) error {
 		return fmt.Errorf("create consumer for partition %d: %w", r.index, err)
 	}
 
-	// In a recreated stream, r.next would skip messages. The member will replace this reader.
-	if stream, err := r.q.stream(create); err != nil || !stream.CachedInfo().Created.Equal(r.created) {
-		return cmp.Or(err, errOutOfSync)
+	if err := r.checkStream(create); err != nil {
+		return err
 	}
 	if r.delivered = 0; r.inherited < 0 {
 		r.inherited = int64(consumer.CachedInfo().NumPending)
@@ -129,6 +134,33 @@ func (r *reader) consume(ctx context.Context) error {
 		}
 	}
 	return err
+}
+
+// checkStream returns errOutOfSync if reading from r.next would skip messages.
+func (r *reader) checkStream(ctx context.Context) error {
+	stream, err := r.q.stream(ctx)
+	if err != nil || !stream.CachedInfo().Created.Equal(r.created) {
+		return cmp.Or(err, errOutOfSync) // the member replaces the readers of a recreated stream
+	}
+	if lost, err := r.lastRead.lostFrom(ctx, stream); !lost {
+		return err
+	}
+
+	r.q.cfg.Logger.Error("stream was truncated, so messages may be lost; reading it from the start",
+		"stream", r.q.cfg.Stream, "subscription", r.key, "partition", r.index)
+
+	r.progress.Lock()
+	defer r.progress.Unlock()
+	r.partition.Reset()
+	r.next, r.lastRead = 1, landmark{}
+	return errOutOfSync
+}
+
+// checkpoint returns the reader's progress, with the checkpoint encoded in up to limit bytes.
+func (r *reader) checkpoint(limit int) (string, landmark) {
+	r.progress.Lock()
+	defer r.progress.Unlock()
+	return r.partition.Checkpoint().Encode(limit), r.lastRead
 }
 
 // drain receives the responses to one pull request.
@@ -189,6 +221,10 @@ func (r *reader) entry(msg *natsgo.Msg) (*broker.Entry, error) {
 	e.Message = decode(msg)
 	e.SentAt = meta.Timestamp.UTC().Truncate(clock.Precision)
 	e.Position = meta.Stream + "/" + strconv.FormatInt(e.Offset, 10)
+
+	r.progress.Lock()
+	r.lastRead = landmark{meta.Sequence.Stream, meta.Timestamp.UnixNano()}
+	r.progress.Unlock()
 
 	r.delivered++
 	r.next, r.inherited = meta.Sequence.Stream+1, max(r.inherited-1, 0)

@@ -26,8 +26,29 @@ type state struct {
 }
 
 type partitionState struct {
-	Owner      string `json:"owner,omitempty"`
-	Checkpoint string `json:"checkpoint,omitempty"`
+	Owner      string   `json:"owner,omitempty"`
+	Checkpoint string   `json:"checkpoint,omitempty"`
+	LastRead   landmark `json:"last_read,omitzero"`
+}
+
+// landmark identifies a message. A stream that has lost its tail reuses sequence numbers, so only the
+// time shows whether a checkpoint still refers to the same messages.
+type landmark struct {
+	Sequence uint64 `json:"sequence"`
+	UnixNano int64  `json:"time"`
+}
+
+// lostFrom reports whether the stream was truncated at or before the message.
+func (l landmark) lostFrom(ctx context.Context, stream jetstream.Stream) (bool, error) {
+	if last := stream.CachedInfo().State.LastSeq; l.Sequence == 0 || l.Sequence > last {
+		return l.Sequence > last, nil
+	}
+
+	msg, err := stream.GetMsg(ctx, l.Sequence)
+	if errors.Is(err, jetstream.ErrMsgNotFound) {
+		return false, nil // it was trimmed
+	}
+	return err == nil && msg.Time.UnixNano() != l.UnixNano, err
 }
 
 func stateKey(subscription string) string { return broker.SafeName(subscription, 100) }
