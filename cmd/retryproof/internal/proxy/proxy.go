@@ -78,7 +78,9 @@ func New(config *Config, db store.DB, log *slog.Logger) (_ *Proxy, err error) {
 		return nil, err
 	}
 	p.singleUse = p.transport.Clone()
-	p.singleUse.DisableKeepAlives = true
+	// DisableKeepAlives would send "Connection: close". A server may then end the body by closing the
+	// connection, and a crash would look like a complete response.
+	p.singleUse.MaxIdleConnsPerHost = -1
 	p.singleUse.ResponseHeaderTimeout = 0 // the lease limits it
 
 	p.plain = &httputil.ReverseProxy{
@@ -172,7 +174,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		p.warn("request has an idempotency key but matches no route; it is not deduplicated",
 			"method", r.Method, "path", r.URL.Path[:min(len(r.URL.Path), 256)])
 	}
-	p.plain.ServeHTTP(w, r)
+	p.passThrough(w, r)
 }
 
 func (p *Proxy) serveSafe(w http.ResponseWriter, r *http.Request) {
@@ -181,6 +183,14 @@ func (p *Proxy) serveSafe(w http.ResponseWriter, r *http.Request) {
 			p.servePreflight(w, r, m.route)
 			return
 		}
+	}
+	p.passThrough(w, r)
+}
+
+func (p *Proxy) passThrough(w http.ResponseWriter, r *http.Request) {
+	// Otherwise net/http discards a part of the upload when the upstream begins to respond.
+	if r.ContentLength != 0 {
+		_ = http.NewResponseController(w).EnableFullDuplex()
 	}
 	p.plain.ServeHTTP(w, r)
 }
@@ -200,6 +210,10 @@ func (p *Proxy) handleError(w http.ResponseWriter, r *http.Request, err error) {
 	}
 	if isCrossOrigin(r) {
 		p.grants.get(keyOf(r, nil)).apply(w.Header())
+	}
+
+	if r.ContentLength != 0 && r.ProtoMajor == 1 {
+		w.Header().Set("Connection", "close") // in full duplex, net/http would wait for the unread body
 	}
 
 	// There is no Retry-After, because the request has no key and may have taken effect.

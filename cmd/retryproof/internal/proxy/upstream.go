@@ -63,6 +63,13 @@ func (p *Proxy) rewrite(r *httputil.ProxyRequest) {
 	}
 	p.setForwarded(in, out.Header)
 
+	// After an upgrade to HTTP, as with h2c, requests would bypass the routes and the header filter.
+	if !strings.EqualFold(out.Header.Get("Upgrade"), "websocket") {
+		for _, name := range [...]string{"Connection", "Upgrade", "Http2-Settings"} {
+			out.Header.Del(name)
+		}
+	}
+
 	// http.Transport automatically retries a bodyless request that has one of these headers, but
 	// the upstream does not deduplicate. Lowercase names hide them from the transport.
 	for _, name := range [...]string{"Idempotency-Key", "X-Idempotency-Key"} {
@@ -105,7 +112,7 @@ func (p *Proxy) dropForwarded(in *http.Request, out http.Header) {
 	for name := range in.Header {
 		plain := strings.ToLower(strings.ReplaceAll(name, "_", "-"))
 		if plain == "forwarded" || plain == "x-real-ip" || strings.HasPrefix(plain, "x-forwarded-") ||
-			strings.EqualFold(plain, p.config.Caller.Header) {
+			strings.EqualFold(plain, strings.ReplaceAll(p.config.Caller.Header, "_", "-")) {
 			delete(out, name)
 			dropped = name
 		}

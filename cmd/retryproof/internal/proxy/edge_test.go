@@ -1,0 +1,69 @@
+package proxy
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+)
+
+func TestProxy_UploadContinuesAfterTheResponseBegins(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.on("POST", func(w http.ResponseWriter, r *http.Request) {
+		c := http.NewResponseController(w)
+		_ = c.EnableFullDuplex()
+		_ = c.Flush()
+		n, err := io.Copy(io.Discard, r.Body)
+		fmt.Fprint(w, n, err)
+	})
+	p := start(t, s.URL, byAPIKey+plainRoute)
+
+	const size = 4 << 20
+	for _, url := range []string{s.URL, p.url} {
+		body := io.MultiReader(strings.NewReader(strings.Repeat("x", size))) // chunked
+		resp, err := p.client.Post(url+"/import", "text/plain", body)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := io.ReadAll(resp.Body)
+		_ = resp.Body.Close()
+		if string(got) != fmt.Sprint(size, nil) {
+			t.Errorf("proxied=%v: got %d %q, %v", url == p.url, resp.StatusCode, got, err)
+		}
+	}
+}
+
+// After "101 h2c", requests on the connection would bypass the routes and the header filter.
+func TestProxy_DoesNotTunnelHTTP2(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.on("GET", func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Upgrade") == "h2c" {
+			conn, _, _ := http.NewResponseController(w).Hijack()
+			fmt.Fprint(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n")
+			_ = conn.Close()
+		}
+	})
+	p := start(t, s.URL, byAPIKey+plainRoute)
+	p.want(p.do("GET", p.url+"/", "", "Connection", "Upgrade, HTTP2-Settings", "Upgrade", "h2c", "HTTP2-Settings", "AAMAAABk"), 200)
+}
+
+// Asked to close the connection, a server may end the body by closing it instead of using chunks.
+func TestOutcome_TruncationIsVisibleWithoutContentLength(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.on("POST", func(w http.ResponseWriter, r *http.Request) {
+		if r.Close {
+			w.Header().Set("Transfer-Encoding", "identity")
+		}
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprint(w, `{"errors":[{"mess`)
+		_ = http.NewResponseController(w).Flush()
+		crash(w, r)
+	})
+	p := start(t, s.URL, byAPIKey+noWait+plainRoute)
+	p.want(p.order("k"), 503)
+	p.want(p.order("k"), 503)
+}
