@@ -168,12 +168,14 @@ func (a *attempt) inspect(resp *http.Response) error {
 		io.Closer
 	}{io.MultiReader(bytes.NewReader(body), resp.Body), resp.Body}
 
+	content, readable := uncompressed(resp.Header, body, a.proxy.config.Limits.ResponseBytes)
 	received := upstreamResult{
 		path:     a.request.URL.Path,
 		graphQL:  a.graphQL,
 		status:   resp.StatusCode,
 		location: locationOf(resp, a.request.URL),
-		body:     uncompressed(resp.Header, body, a.proxy.config.Limits.ResponseBytes),
+		body:     content,
+		opaque:   !readable,
 	}
 	result := classify(a.rules, received)
 

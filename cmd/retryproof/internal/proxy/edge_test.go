@@ -67,3 +67,32 @@ func TestOutcome_TruncationIsVisibleWithoutContentLength(t *testing.T) {
 	p.want(p.order("k"), 503)
 	p.want(p.order("k"), 503)
 }
+
+func TestOutcome_OversizedBodyDoesNotSkipARule(t *testing.T) {
+	t.Parallel()
+	const limit = "limits: {response_bytes: 1000}\n"
+	padding := strings.Repeat("x", 1000)
+
+	t.Run("success", func(t *testing.T) {
+		t.Parallel()
+		s := newShop(t)
+		s.on("POST", func(w http.ResponseWriter, r *http.Request) {
+			fmt.Fprintf(w, `{"id":%d,"label":%q}`, s.place(r).ID, padding)
+		})
+		p := start(t, s.URL, byAPIKey+noWait+limit+"routes: [{match: POST /orders, outcomes: ["+
+			"{status: 200, select: $.id, outcome: succeeded}, {status: 200, outcome: rejected}]}]")
+		p.order("k")
+		p.order("k")
+		s.wantOrders(t, 1)
+	})
+
+	t.Run("error", func(t *testing.T) {
+		t.Parallel()
+		s := newShop(t)
+		s.on("POST", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, `{"error":%q}`, padding) })
+		p := start(t, s.URL, byAPIKey+noWait+limit+
+			"routes: [{match: POST /orders, outcomes: [{status: 200, select: $.error, outcome: unknown}]}]")
+		p.order("k")
+		p.want(p.order("k"), 503)
+	})
+}

@@ -62,6 +62,7 @@ type upstreamResult struct {
 	status   int
 	location *url.URL // nil if there is none
 	body     []byte
+	opaque   bool // the body is cut off, or in an encoding that the proxy cannot read
 }
 
 func (r rule) matches(result upstreamResult) bool {
@@ -70,7 +71,7 @@ func (r rule) matches(result upstreamResult) bool {
 		return false
 	case r.location != "" && (result.location == nil || !strings.HasPrefix(result.location.Path, r.location)):
 		return false
-	case r.find == nil:
+	case r.find == nil || result.opaque:
 		return true
 	}
 
@@ -81,7 +82,11 @@ func (r rule) matches(result upstreamResult) bool {
 // classify applies the route's rules, and then the defaults for responses whose status misleads.
 func classify(rules []rule, result upstreamResult) outcome {
 	for _, r := range rules {
-		if r.matches(result) {
+		switch {
+		case !r.matches(result):
+		case r.find != nil && result.opaque:
+			return unknown
+		default:
 			return r.outcome
 		}
 	}
@@ -89,6 +94,8 @@ func classify(rules []rule, result upstreamResult) outcome {
 	switch status := result.status; {
 	case status == http.StatusAccepted:
 		return succeeded // the upstream reports further progress on another endpoint
+	case status == http.StatusOK && result.graphQL && result.opaque:
+		return unknown
 	case status == http.StatusOK:
 		return classifyErrors(result)
 	case status >= http.StatusMultipleChoices && status <= http.StatusSeeOther:
@@ -184,18 +191,21 @@ func isGraphQL(body []byte) bool {
 		(strings.Contains(request.Query, "{") || present(request.Extensions["persistedQuery"]))
 }
 
-// uncompressed returns up to limit bytes of a gzip body, and any other body as it is.
-func uncompressed(header http.Header, body []byte, limit int) []byte {
-	if !strings.EqualFold(header.Get("Content-Encoding"), "gzip") {
-		return body
+// uncompressed returns the content of a body. It reports false unless that is complete and has at most
+// limit bytes.
+func uncompressed(header http.Header, body []byte, limit int) ([]byte, bool) {
+	switch strings.ToLower(header.Get("Content-Encoding")) {
+	case "", "identity":
+		return body, len(body) <= limit
+	case "gzip":
+		reader, err := gzip.NewReader(bytes.NewReader(body))
+		if err != nil {
+			return nil, false
+		}
+		plain, err := io.ReadAll(io.LimitReader(reader, int64(limit)+1))
+		return plain, err == nil && len(plain) <= limit
 	}
-
-	reader, err := gzip.NewReader(bytes.NewReader(body))
-	if err != nil {
-		return body
-	}
-	plain, _ := io.ReadAll(io.LimitReader(reader, int64(limit))) // a part is not valid JSON
-	return plain
+	return nil, false
 }
 
 // decodeJSON decodes one value and keeps its numbers exact.
