@@ -96,3 +96,16 @@ func TestOutcome_OversizedBodyDoesNotSkipARule(t *testing.T) {
 		p.want(p.order("k"), 503)
 	})
 }
+
+func TestKeySpace_FollowsTheTrustedForwardedHost(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.on("POST", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("X-Forwarded-Host")) })
+	p := start(t, s.URL+", keys_per_host: true", "caller: {header: X-User}\ntrusted_proxies: [127.0.0.1]\n"+plainRoute)
+
+	for _, tenant := range []string{"a.example", "b.example"} {
+		if got := p.order("k", "X-User", "1", "X-Forwarded-Host", tenant); got.body != tenant {
+			t.Errorf("%s got %v", tenant, got)
+		}
+	}
+}

@@ -82,11 +82,26 @@ func (x *exchange) reject(err error) {
 
 // endpoint returns the endpoint in the request's scope.
 func (x *exchange) endpoint() string {
-	host := ""
-	if x.proxy.config.Upstream.KeysPerHost {
-		host = strings.ToLower((&url.URL{Host: x.request.Host}).Hostname())
+	if !x.proxy.config.Upstream.KeysPerHost {
+		return x.method + " " + x.path
+	}
+
+	// The upstream may select the tenant by either name.
+	host := hostName(x.request.Host)
+	if _, trusted := x.proxy.peer(x.request); trusted {
+		forwarded := hostName(strings.Join(x.request.Header["X-Forwarded-Host"], ","))
+		if forwarded != "" && forwarded != host {
+			host += forwardedMark + forwarded
+		}
 	}
 	return x.method + " " + host + x.path
+}
+
+// forwardedMark precedes the forwarded host in an endpoint. hostName escapes it.
+const forwardedMark = "|"
+
+func hostName(host string) string {
+	return url.PathEscape(strings.ToLower((&url.URL{Host: host}).Hostname()))
 }
 
 // WriteHeader implements http.ResponseWriter.

@@ -317,7 +317,12 @@ func (p *Proxy) recoverInBackground(ctx context.Context, key, endpoint string) (
 		return nil, errNeedsCaller
 	}
 
-	from := &http.Request{Host: target[:slash], Header: http.Header{}}
+	host, forwarded, _ := strings.Cut(target[:slash], forwardedMark)
+	from := &http.Request{Host: host, Header: http.Header{}}
+	if forwarded, _ = url.PathUnescape(forwarded); forwarded != "" {
+		from.Header.Set("X-Forwarded-Host", forwarded)
+	}
+
 	found, _, err := search{proxy: p, match: m, from: from, key: key}.run(ctx)
 	return found, err
 }

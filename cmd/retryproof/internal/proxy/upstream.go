@@ -84,7 +84,7 @@ func (p *Proxy) rewrite(r *httputil.ProxyRequest) {
 // adding a hop, so an application that counts hops sees the same client as before.
 func (p *Proxy) setForwarded(in *http.Request, out http.Header) {
 	peer, trusted := p.peer(in)
-	if trusted {
+	if own := in.RemoteAddr == ""; trusted || own {
 		for _, name := range [...]string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
 			if values, ok := in.Header[name]; ok {
 				out[name] = values
