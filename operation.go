@@ -188,6 +188,10 @@ type Attempt struct {
 	Scope     Scope
 	CreatedAt time.Time // when the input was stored
 
+	// FirstTimeout is the Operation.Timeout of the first attempt, whose process may be configured
+	// differently.
+	FirstTimeout time.Duration
+
 	// Repeat reports, in Call and Lookup, that an earlier attempt may have reached the provider.
 	Repeat bool
 
@@ -206,10 +210,11 @@ func AttemptFromContext(ctx context.Context) (Attempt, bool) {
 
 func withAttempt(ctx context.Context, g engine.Guard, state engine.State, repeat bool) context.Context {
 	return context.WithValue(ctx, attemptKey{}, Attempt{
-		ID:        g.ID,
-		Scope:     g.Scope,
-		CreatedAt: g.CreatedAt,
-		Repeat:    repeat,
-		State:     State(state),
+		ID:           g.ID,
+		Scope:        g.Scope,
+		CreatedAt:    g.CreatedAt,
+		FirstTimeout: g.Timeout,
+		Repeat:       repeat,
+		State:        State(state),
 	})
 }

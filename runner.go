@@ -40,6 +40,7 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 	c.operations[name] = true
 
 	r := &Runner[Tx, In, Reply, Out]{client: c, name: name, op: op, records: c.records(name)}
+	r.records.Timeout = op.Timeout
 	if !op.KeepForever {
 		r.records.Retention = c.config.OperationRetention
 	}

@@ -17,6 +17,9 @@ type Records struct {
 	Service string
 	Name    string
 
+	// Timeout is stored with each new guard.
+	Timeout time.Duration
+
 	// Retention is how long a final guard keeps its input and result. Zero means forever.
 	Retention time.Duration
 

@@ -94,6 +94,7 @@ type Guard struct {
 	Fingerprint  core.Fingerprint // empty if the key was voided before any request arrived
 	Input        []byte
 	CreatedAt    time.Time
+	Timeout      time.Duration // of the first attempt
 
 	State     State
 	UpdatedAt time.Time

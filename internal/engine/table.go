@@ -89,6 +89,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	store.Text(c, "idempotency_key", &g.Scope.Key)
 	store.Text(c, "fingerprint", &g.Fingerprint)
 	c.Time("created_at", &g.CreatedAt)
+	store.Int(c, "timeout_ns", &g.Timeout)
 
 	c.Changes()
 	c.Bytes("input", &g.Input)

@@ -44,7 +44,7 @@ func serveAttempt(w http.ResponseWriter, r *http.Request) {
 
 	a := &attempt{exchange: x, claim: idempotency.AttemptFrom(r.Context())}
 	a.search = search{proxy: x.proxy, match: x.match, from: x.request, key: a.claim.DerivedKey()}
-	a.busyUntil = current.CreatedAt.Add(x.proxy.config.lease())
+	a.busyUntil = current.CreatedAt.Add(max(current.FirstTimeout, x.proxy.config.lease()))
 
 	if !a.claim.Rerun || a.recover(w, r) {
 		a.send(w, r)

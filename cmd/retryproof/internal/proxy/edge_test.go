@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 )
 
 func TestProxy_UploadContinuesAfterTheResponseBegins(t *testing.T) {
@@ -108,4 +111,28 @@ func TestKeySpace_FollowsTheTrustedForwardedHost(t *testing.T) {
 			t.Errorf("%s got %v", tenant, got)
 		}
 	}
+}
+
+func TestRecovery_RerunWaitsForTheDeadlineThatWasSent(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	rest := byAPIKey + noWait + sharedStore(t) + lookupRoute
+	long, short := start(t, s.URL+", deadline: 2s", rest), start(t, s.URL+", deadline: 100ms", rest)
+	long.verify()
+
+	var promised atomic.Int64
+	s.on("POST", func(w http.ResponseWriter, r *http.Request) {
+		deadline, _ := strconv.ParseInt(r.Header.Get(headerDeadline), 10, 64)
+		if promised.CompareAndSwap(0, deadline) {
+			w.WriteHeader(http.StatusServiceUnavailable) // a timeout middleware; the handler may still commit
+			return
+		}
+		if early := time.Until(time.UnixMilli(promised.Load())); early > 0 {
+			t.Errorf("rerun %v before the first attempt's Idempotency-Deadline", early)
+		}
+		s.create(w, r)
+	})
+
+	long.want(long.order("k"), 503)
+	short.want(short.retry("k"), 201)
 }
