@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"compress/gzip"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -133,8 +134,23 @@ func readResponse(from *bufio.Reader, r *http.Request) (response, error) {
 		}
 
 		body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
-		return response{status: resp.StatusCode, header: resp.Header, body: body}, err
+		return response{status: resp.StatusCode, header: resp.Header, body: uncompressed(resp.Header, body)}, err
 	}
+}
+
+// uncompressed decodes a gzip body, which some servers send without Accept-Encoding. It returns any
+// other body unchanged.
+func uncompressed(header http.Header, body []byte) []byte {
+	reader, err := gzip.NewReader(bytes.NewReader(body))
+	if err != nil || !strings.EqualFold(header.Get("Content-Encoding"), "gzip") {
+		return body
+	}
+
+	plain, err := io.ReadAll(io.LimitReader(reader, maxResponse))
+	if err != nil {
+		return body
+	}
+	return plain
 }
 
 // shellTimeout bounds a user's command.
