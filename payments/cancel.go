@@ -112,15 +112,31 @@ func (s *System) recordCancellation(ctx context.Context, id retryproof.ID, calle
 		Name: "payments.cancel",
 		Now:  now,
 		Decide: func(tx *store.Tx) error {
+			p := PaymentsTable.Get(tx, store.S(id))
+			if p == nil {
+				return errPaymentNotFound
+			}
 			if cancellations.Get(tx, store.S(id)) == nil {
 				cancellations.Put(tx, &cancellation{id, caller, now})
+				p.UpdatedAt = now
+				PaymentsTable.Put(tx, p) // conflicts with a concurrent freeKey
 			}
 			return nil
 		},
 	})
-	if err != nil { // Unknown, because an earlier request may have recorded it
+	if err != nil && !isNotFound(err) { // Unknown, because an earlier request may have recorded it
 		return &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the database is unavailable", Err: err}
 	}
+	return err
+}
+
+// freeKey deletes a payment that the processor did not accept. A canceled one keeps its key, because
+// a retry would be charged as new. Recovery then ends it as canceled.
+func freeKey(tx *store.Tx, id retryproof.ID) error {
+	if PaymentsTable.Get(tx, store.S(id)) != nil && cancellations.Get(tx, store.S(id)) != nil {
+		return errors.New("payments: the payment was canceled, so it keeps its key")
+	}
+	PaymentsTable.Delete(tx, store.S(id))
 	return nil
 }
 
@@ -178,7 +194,7 @@ func (s *System) finishCancellation(ctx context.Context, c *cancellation) (done 
 	switch p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(c.paymentID)); {
 	case err != nil:
 		return false, err
-	case p == nil: // its key was freed, and a retry may still use it
+	case p == nil: // a restore has lost it, and it may still be rebuilt
 		done = now.Sub(c.createdAt) > s.config.ResponseTTL
 	case p.State == retryproof.StateSucceeded:
 		if done, err = s.refundCanceled(ctx, *p, c.caller); err != nil {
@@ -212,10 +228,10 @@ func (s *System) refundCanceled(ctx context.Context, p Payment, caller string) (
 	var info retryproof.Info
 	_, err := s.refunds.runner.Do(ctx, scope, refund, retryproof.WithInfo(&info))
 	switch code := retryproof.CodeOf(err); {
-	case info.State.Final():
+	case info.State == retryproof.StateSucceeded:
 		return true, nil
-	case code == retryproof.CodeLimitExceeded:
-		const detail = "the payment was canceled before it succeeded, but is already partly refunded or disputed; " +
+	case info.State.Final() || code == retryproof.CodeLimitExceeded:
+		const detail = "the payment was canceled before it succeeded, but its full refund failed or was not possible; " +
 			"refund the remainder"
 		_, err = s.client.RecordConflict(ctx, p.ID, "cancellation", detail)
 		return err == nil, err

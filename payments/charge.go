@@ -104,8 +104,7 @@ func (s charging) save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcome
 		return err
 	}
 	if o.state == "" {
-		PaymentsTable.Delete(tx, store.S(a.ID))
-		return nil
+		return freeKey(tx, a.ID)
 	}
 
 	row := t.payment(o)

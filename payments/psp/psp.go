@@ -68,7 +68,8 @@ type ChargeRequest struct {
 	Backup string
 	// Unconfirmed creates the charge without attempting it, so that it can be canceled. That uses up
 	// Key: a delayed request with the same key is rejected. If such a request arrived first, the
-	// error is CodeKeyReused.
+	// error is CodeKeyReused. Method, Customer and ReceiptEmail are not sent, because an invalid one
+	// would get this request rejected too.
 	Unconfirmed bool
 }
 

@@ -35,19 +35,20 @@ func (d Direct) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, er
 	form := url.Values{
 		"amount":                         {strconv.FormatInt(r.Amount, 10)},
 		"currency":                       {strings.ToLower(r.Currency)},
-		"payment_method":                 {r.Method},
 		"metadata[" + referenceKey + "]": {r.Reference},
 		"payment_method_types[0]":        {"card"},
 	}
-	details := map[string]string{"customer": r.Customer, "description": r.Description, "receipt_email": r.ReceiptEmail}
+	details := map[string]string{"description": r.Description}
+	if !r.Unconfirmed {
+		form.Set("confirm", "true")
+		form.Set("use_stripe_sdk", "true")
+		form.Set("payment_method", r.Method)
+		details["customer"], details["receipt_email"] = r.Customer, r.ReceiptEmail
+	}
 	for name, value := range details { // order: the form is sorted when it is encoded
 		if value != "" {
 			form.Set(name, value)
 		}
-	}
-	if !r.Unconfirmed {
-		form.Set("confirm", "true")
-		form.Set("use_stripe_sdk", "true")
 	}
 
 	a, err := d.send(ctx, Request{

@@ -228,19 +228,19 @@ func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 		return psp.Charge{}, err
 	}
 	p := &stripesdk.PaymentIntentCreateParams{
-		Amount:        stripesdk.Int64(r.Amount),
-		Currency:      new(strings.ToLower(r.Currency)),
-		PaymentMethod: new(r.Method),
-		Metadata:      map[string]string{referenceKey: r.Reference},
+		Amount:   stripesdk.Int64(r.Amount),
+		Currency: new(strings.ToLower(r.Currency)),
+		Metadata: map[string]string{referenceKey: r.Reference},
 		// Without explicit types, confirming requires a return_url
 		// (docs.stripe.com/changelog/2023-08-16/automatic-payment-methods).
 		PaymentMethodTypes: []*string{new("card")},
 	}
 	if !r.Unconfirmed {
 		p.Confirm, p.UseStripeSDK = new(true), new(true)
+		p.PaymentMethod, p.Customer, p.ReceiptEmail = new(r.Method), optional(r.Customer), optional(r.ReceiptEmail)
 	}
 
-	p.Customer, p.Description, p.ReceiptEmail = optional(r.Customer), optional(r.Description), optional(r.ReceiptEmail)
+	p.Description = optional(r.Description)
 	psp.AddBackup(p.Metadata, r.Backup)
 	p.SetIdempotencyKey(r.Key)
 	intent, err := c.api.V1PaymentIntents.Create(ctx, p)

@@ -1,0 +1,63 @@
+package payments_test
+
+import (
+	"context"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/payments/psp"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+)
+
+// These tests cover rare orders of events, and records that were edited at the processor.
+
+func TestCancel_FreesTheOrderOfALostInvalidRequest(t *testing.T) {
+	t.Parallel()
+	for name, bad := range map[string]request{
+		"method":   sale("a", "42", "pm_card_nonesuch"),
+		"customer": sale("a", "42", "pm_1", `"customer":"nonesuch"`),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t)
+			w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
+			want(t, w.send(bad), http.StatusAccepted, "")
+			want(t, w.send(cancelSale("a")), http.StatusAccepted, "")
+
+			w.recoverFor(26 * time.Hour)
+			w.wantOrderFree()
+		})
+	}
+}
+
+func TestCancel_DuringARejectedCallKeepsTheKey(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.fault(pspemulator.Fault{Do: pspemulator.RateLimited})
+	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
+		want(t, w.send(cancelSale("a")), http.StatusAccepted, "")
+		return next(ctx, r)
+	})
+	want(t, w.send(sale("a", "42", "pm_1")), http.StatusAccepted, "")
+	w.psp.set(nil)
+
+	w.recoverFor(time.Minute)
+	wantFields(t, w.send(sale("a", "42", "pm_1")), http.StatusPaymentRequired, map[string]any{"decline_code": "canceled"})
+	w.wantCharges(0)
+}
+
+func TestCancel_WhoseRefundFailsOpensAConflict(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
+	want(t, w.send(sale("a", "42", "pm_1")), http.StatusAccepted, "")
+	want(t, w.send(cancelSale("a")), http.StatusAccepted, "")
+	w.refundSaleInDashboard("a", 500)
+
+	w.recoverFor(time.Minute) // before the dashboard refund's webhook
+	w.postWebhooks()
+	w.recoverFor(time.Minute)
+	w.wantProcessorBalance(2500)
+	w.wantConflicts(1)
+}
