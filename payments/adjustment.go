@@ -123,6 +123,27 @@ func externalMovement(r psp.Refund) movement {
 	return m
 }
 
+// withoutOwnRefund corrects a movement whose refund belongs to this service after all. Metadata can be
+// edited in the dashboard, and the refund would then be booked twice.
+func (s *System) withoutOwnRefund(ctx context.Context, id retryproof.ID, m movement) (movement, error) {
+	if m.adjustments[0].Type != EventRefundedExternally {
+		return m, nil
+	}
+	refunds, err := s.reader.Refunds(ctx, id)
+	own := slices.IndexFunc(refunds, func(r Refund) bool { return r.RefundID == m.adjustments[0].Ref })
+
+	switch {
+	case own < 0:
+	case len(m.adjustments) > 1 && refunds[own].State == retryproof.StateSucceeded:
+		reversal := m.adjustments[1]
+		reversal.RefundID, reversal.Reason = refunds[own].ID, cmp.Or(reversal.Reason, "unknown")
+		m.adjustments = []Adjustment{reversal}
+	default:
+		m.adjustments = nil
+	}
+	return m, err
+}
+
 // reversalOf returns the payment and the adjustment for a refund of this service that the processor
 // reports as failed. There is no adjustment unless the refund had succeeded.
 func (s *System) reversalOf(ctx context.Context, r psp.Refund) (retryproof.ID, []Adjustment, error) {

@@ -67,6 +67,9 @@ func (r adjustmentRun) compareOnCharge(ctx context.Context, m movement) error {
 		_, _, r.explained[m.adjustments[0].Ref] = retryproof.CutInstallation(charge.reference)
 		return err
 	}
+	if m, err = r.withoutOwnRefund(ctx, id, m); err != nil || len(m.adjustments) == 0 {
+		return err
+	}
 	return r.compare(ctx, id, m, func() (int, error) { return r.adjustCharge(ctx, id, charge, m, r.actor) })
 }
 

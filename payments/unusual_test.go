@@ -2,6 +2,7 @@ package payments_test
 
 import (
 	"context"
+	"encoding/json"
 	"net/http"
 	"testing"
 	"time"
@@ -60,4 +61,36 @@ func TestCancel_WhoseRefundFailsOpensAConflict(t *testing.T) {
 	w.recoverFor(time.Minute)
 	w.wantProcessorBalance(2500)
 	w.wantConflicts(1)
+}
+
+// editedEvent returns a new event made from the pending one of the given type.
+func (w *world) editedEvent(from, to string, edit func(object map[string]any)) []byte {
+	w.t.Helper()
+	for _, payload := range w.webhooks() {
+		var event map[string]any
+		if err := json.Unmarshal(payload, &event); err != nil {
+			w.t.Fatal(err)
+		}
+		if event["type"] == from {
+			event["id"], event["type"] = "evt_edited", to
+			edit(event["data"].(map[string]any)["object"].(map[string]any))
+			edited, _ := json.Marshal(event)
+			return edited
+		}
+	}
+	w.t.Fatalf("no %s event", from)
+	return nil
+}
+
+func TestAdjustments_OwnRefundWithoutMetadataIsNotBookedAgain(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.send(sale("a", "42", "pm_1"))
+	want(t, w.send(request{path: salePath("a") + "/refunds", token: "t-m1", key: "r", body: `{"amount":1500}`}), 201, "")
+
+	w.post(w.editedEvent("refund.created", "refund.updated", func(refund map[string]any) {
+		refund["metadata"].(map[string]any)["refund_id"] = "RMA-1001"
+	}))
+	w.wantProcessorBalance(1500)
+	w.wantOrderTaken()
 }

@@ -120,6 +120,9 @@ func (s *System) adjustByWebhook(ctx context.Context, event psp.WebhookEvent, m 
 	if id == "" {
 		return webhookOtherInstallation, err
 	}
+	if m, err = s.withoutOwnRefund(ctx, id, m); err != nil || len(m.adjustments) == 0 {
+		return webhookLate, err
+	}
 
 	booked, err := s.adjustCharge(ctx, id, charge, m, "webhook "+event.ID)
 	if isNotFound(err) {
