@@ -37,6 +37,9 @@ func (s charging) advance(ctx context.Context, t transfer, r record) (record, er
 		return r, nil
 	}
 
+	s.logProcessorError(ctx, t.PaymentID, r.rejection)
+	declined := r.confirmable && r.rejection == nil
+
 	var reason psp.CancelReason
 	if !r.state.Final() {
 		var err error
@@ -63,7 +66,12 @@ func (s charging) advance(ctx context.Context, t transfer, r record) (record, er
 		}
 		r = after
 	}
-	return r, s.setChallenge(ctx, t.PaymentID, r.ref, "")
+
+	closed, err := s.setChallenge(ctx, t.PaymentID, r.ref, "")
+	if closed != nil && declined { // countDecline saw only the start of the challenge
+		s.limits.declines.use(closed.refundOf("", 0).declineKey(), s.deps.Clock.Now(), 1)
+	}
+	return r, err
 }
 
 // reasonToCancel returns why an unfinished charge must be canceled, or "" if it must not. In that
@@ -86,7 +94,7 @@ func (s charging) reasonToCancel(ctx context.Context, t transfer, r record) (psp
 	}
 
 	if p.ChargeID == "" {
-		if err := s.setChallenge(ctx, p.ID, r.ref, r.secret); err != nil {
+		if _, err := s.setChallenge(ctx, p.ID, r.ref, r.secret); err != nil {
 			return "", err
 		}
 	}
@@ -104,22 +112,21 @@ func (s *System) closeCharge(ctx context.Context, id retryproof.ID, chargeID str
 }
 
 // setChallenge opens the challenge of an unresolved payment, or closes it permanently if secret is
-// empty.
-func (s *System) setChallenge(ctx context.Context, id retryproof.ID, chargeID, secret string) error {
-	return s.deps.DB.Update(ctx, store.Op{
-		Name: "payments.challenge",
-		Now:  s.deps.Clock.Now(),
-		Decide: func(tx *store.Tx) error {
-			p := PaymentsTable.Get(tx, store.S(id))
-			if p == nil || p.State.Final() {
-				return nil
-			}
-			if p.ChargeID == "" || p.ChargeID == chargeID && secret == "" {
-				p.ChargeID, p.ClientSecret = chargeID, secret
-				PaymentsTable.Put(tx, p)
-			}
-			return nil
-		},
+// empty. It returns the payment if its challenge was open until now.
+func (s *System) setChallenge(ctx context.Context, id retryproof.ID, chargeID, secret string) (*Payment, error) {
+	db := store.Named(s.deps.DB, "payments.challenge")
+	return store.UpdateResult(ctx, db, s.deps.Clock.Now(), func(tx *store.Tx) (closed *Payment, _ error) {
+		p := PaymentsTable.Get(tx, store.S(id))
+		if p == nil || p.State.Final() || p.ChargeID != "" && (p.ChargeID != chargeID || secret != "") {
+			return nil, nil
+		}
+
+		if p.ClientSecret != "" {
+			closed = p
+		}
+		p.ChargeID, p.ClientSecret = chargeID, secret
+		PaymentsTable.Put(tx, p)
+		return closed, nil
 	})
 }
 

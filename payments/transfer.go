@@ -101,7 +101,7 @@ type record struct {
 
 	secret      string // the client secret of a charge that requires 3-D Secure
 	confirmable bool   // see psp.Charge.Confirmable
-	rejection   error  // the processor's rejection of the request, if it replayed one
+	rejection   error  // the processor's rejection of the request, if that is why it failed
 }
 
 // localID returns the payment or refund ID in a processor's reference.
@@ -123,7 +123,11 @@ func chargeRecord(c psp.Charge) record {
 		secret:      c.ClientSecret,
 		confirmable: c.Confirmable,
 	}
-	if c.State == psp.Failed {
+	switch {
+	case c.State != psp.Failed:
+	case c.Confirmable:
+		r.code, r.rejection = failureRejected, invalid("the PSP failed the charge "+c.ID+" with "+c.DeclineCode)
+	default:
 		r.code, r.rejection = failureRejected, replayedRejection(c.DeclineCode, c.RequestID)
 	}
 	return r

@@ -3,6 +3,7 @@ package payments_test
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"testing"
 	"time"
@@ -93,4 +94,40 @@ func TestAdjustments_OwnRefundWithoutMetadataIsNotBookedAgain(t *testing.T) {
 	}))
 	w.wantProcessorBalance(1500)
 	w.wantOrderTaken()
+}
+
+func TestProcessorError_InAWebhookIsNotADecline(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
+	want(t, w.send(sale("a", "42", "pm_declined")), http.StatusAccepted, "")
+
+	const failed = "payment_intent.payment_failed"
+	w.post(w.editedEvent(failed, failed, func(intent map[string]any) {
+		intent["last_payment_error"] = map[string]any{"type": "api_error", "message": "An unknown error occurred"}
+	}))
+	if got := w.send(sale("a", "42", "pm_declined")); got.status != http.StatusFailedDependency ||
+		w.log.lines("level=ERROR") == 0 {
+		t.Errorf("got %d %s and %d logged errors", got.status, got.body, w.log.lines("level=ERROR"))
+	}
+}
+
+func TestLimits_CountDeclinesAfterAChallenge(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	for i := range 60 {
+		key := fmt.Sprint("k", i)
+		got := w.send(sale(key, "42", "pm_card_threeDSecureRequiredChargeDeclined"))
+		if got.status == http.StatusTooManyRequests {
+			return
+		}
+		var body struct {
+			Secret string `json:"client_secret"`
+		}
+		_ = json.Unmarshal([]byte(got.body), &body)
+		w.endChallenge(body.Secret, true)
+		wantFields(t, w.send(request{path: "/payments/resolve", token: "t-m1", key: key}), http.StatusOK,
+			map[string]any{"decline_code": "generic_decline"})
+	}
+	t.Error("60 declines of one buyer got no 429")
 }

@@ -4,6 +4,7 @@
 package psp
 
 import (
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -22,9 +23,21 @@ const (
 	// RequiresAction means that the charge waits for the cardholder to complete 3-D Secure.
 	RequiresAction State = "REQUIRES_ACTION"
 	// Failed means that a refund was not issued or was returned by the bank, or that the PSP rejected
-	// a charge request as invalid. It is final.
+	// a charge for a reason other than the card. It is final unless Charge.Confirmable is set.
 	Failed State = "FAILED"
 )
+
+// StateAfterError returns the state of a charge whose last attempt ended with an error of Stripe's
+// type and code (docs.stripe.com/error-codes). It is Declined for a card error or an attempt that the
+// cardholder did not complete, and otherwise Failed.
+func StateAfterError(errorType, code string) State {
+	incomplete := code == "payment_intent_authentication_failure" ||
+		strings.HasPrefix(code, "payment_intent_payment_attempt_")
+	if errorType == "card_error" || incomplete {
+		return Declined
+	}
+	return Failed
+}
 
 // CancelReason is the reason for canceling a charge that has not succeeded. The values are Stripe's.
 type CancelReason string
@@ -85,14 +98,14 @@ type Charge struct {
 	State     State
 	// DeclineCode is the reason if State is Declined or Failed.
 	DeclineCode string
-	// Confirmable reports that a Declined charge can still succeed, if its client secret was
+	// Confirmable reports that a Declined or Failed charge can still succeed, if its client secret was
 	// disclosed and is used with another card. Canceling the charge rules that out. It is false in a
 	// declined response to a ChargeRequest, which shows that no secret was ever returned.
 	Confirmable bool
 	// ClientSecret lets the cardholder's browser or app complete the charge. It is set if State is
 	// RequiresAction, and must not be logged.
 	ClientSecret string
-	// RequestID is the PSP's ID of the request, for its support. It is set if State is Failed.
+	// RequestID is the PSP's ID of the request, for its support. It is set for a [RejectedCharge].
 	RequestID string
 	// Created is the creation time by the PSP's clock.
 	Created time.Time

@@ -148,8 +148,9 @@ func (o apiObject) charge(replayed bool) psp.Charge {
 	case o.Status == statusSucceeded:
 		c.State = psp.Succeeded
 	case o.Status == statusNeedsMethod && o.LastPaymentError != nil:
-		c.State, c.Confirmable = psp.Declined, true
-		c.DeclineCode = cmp.Or(o.LastPaymentError.DeclineCode, o.LastPaymentError.Code)
+		e := o.LastPaymentError
+		c.State, c.Confirmable = psp.StateAfterError(e.Type, e.Code), true
+		c.DeclineCode = cmp.Or(e.DeclineCode, e.Code, e.Type)
 	case o.Status == statusCanceled:
 		c.State, c.DeclineCode = psp.Declined, o.CancellationReason.DeclineCode()
 	case o.Status == statusNeedsAction:

@@ -351,8 +351,9 @@ func chargeOf(i *stripesdk.PaymentIntent, wasReplayed bool) psp.Charge {
 	case stripesdk.PaymentIntentStatusRequiresAction:
 		c.State, c.ClientSecret = psp.RequiresAction, i.ClientSecret
 	case stripesdk.PaymentIntentStatusRequiresPaymentMethod:
-		if i.LastPaymentError != nil {
-			c.State, c.DeclineCode, c.Confirmable = psp.Declined, declineCode(i.LastPaymentError), true
+		if e := i.LastPaymentError; e != nil {
+			c.State, c.Confirmable = psp.StateAfterError(string(e.Type), string(e.Code)), true
+			c.DeclineCode = cmp.Or(declineCode(e), string(e.Type))
 		}
 	}
 	return c
