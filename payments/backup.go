@@ -91,16 +91,24 @@ func (k *backupKey) seal(text []byte, reference string) string {
 	return base64.RawURLEncoding.EncodeToString(k.aead.Seal(nonce, nonce, text, []byte(reference)))
 }
 
-// open decodes the backup of a processor's record.
-func (k *backupKey) open(r record) (b backup, err error) {
-	sealed, err := base64.RawURLEncoding.DecodeString(r.backup)
+// unseal reverses seal. It returns nil if sealed is damaged, or is for another key or reference.
+func (k *backupKey) unseal(sealed, reference string) []byte {
+	data, err := base64.RawURLEncoding.DecodeString(sealed)
 	n := k.aead.NonceSize()
-	if err != nil || len(sealed) < n {
-		return b, errors.New("it has no backup")
+	if err != nil || len(data) < n {
+		return nil
 	}
 
-	text, err := k.aead.Open(nil, sealed[:n], sealed[n:], []byte(r.reference))
-	if err != nil || json.Unmarshal(text, &b) != nil {
+	text, _ := k.aead.Open(nil, data[:n], data[n:], []byte(reference)) // nil on error
+	return text
+}
+
+// open decodes the backup of a processor's record.
+func (k *backupKey) open(r record) (b backup, err error) {
+	if r.backup == "" {
+		return b, errors.New("it has no backup")
+	}
+	if json.Unmarshal(k.unseal(r.backup, r.reference), &b) != nil {
 		return b, errors.New("its backup is damaged or was encrypted with another key")
 	}
 	return b, nil

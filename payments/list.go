@@ -1,7 +1,6 @@
 package payments
 
 import (
-	"encoding/base64"
 	"encoding/json"
 	"maps"
 	"net/http"
@@ -23,12 +22,15 @@ type paymentList struct {
 }
 
 // listCursor is the position of the last payment of a page. Its ID alone would not do, because a
-// payment that never reached the processor is deleted.
+// payment that never reached the processor is deleted. It is encrypted, because it names the buyer.
 type listCursor struct {
 	Caller    string        `json:"c"`
 	CreatedAt int64         `json:"t"` // Unix microseconds
 	ID        retryproof.ID `json:"i"`
 }
+
+// cursorReference separates encrypted cursors from backups.
+const cursorReference = "cursor"
 
 type listQuery struct {
 	order string
@@ -46,7 +48,11 @@ func (s *System) listPayments(r *http.Request) (any, error) {
 		return nil, retryproof.Reject(retryproof.CodeForbidden, "operators search with GET /operator/payments", nil)
 	}
 
-	query, err := parseListQuery(r.URL.RawQuery)
+	key, err := s.backupKey(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	query, err := parseListQuery(r.URL.RawQuery, key)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +70,7 @@ func (s *System) listPayments(r *http.Request) (any, error) {
 		rows = rows[:query.limit]
 		last := rows[len(rows)-1]
 		cursor := listCursor{last.Caller, last.CreatedAt.UnixMicro(), last.ID}
-		body.NextCursor = base64.RawURLEncoding.EncodeToString(jsonOf(cursor))
+		body.NextCursor = key.seal(jsonOf(cursor), cursorReference)
 	}
 	for _, p := range rows {
 		current := currentOf(*p)
@@ -97,7 +103,7 @@ func (q listQuery) list(who principal) store.List {
 
 // parseListQuery rejects unknown parameters, because a misspelled filter would return the payments
 // of other orders.
-func parseListQuery(raw string) (listQuery, error) {
+func parseListQuery(raw string, key *backupKey) (listQuery, error) {
 	query := listQuery{limit: maxListed}
 	values, err := url.ParseQuery(raw)
 	if err != nil {
@@ -116,7 +122,9 @@ func parseListQuery(raw string) (listQuery, error) {
 				err = invalid("limit must be from 1 to " + strconv.Itoa(maxListed))
 			}
 		case name == "cursor":
-			query.after, err = parseCursor(value)
+			if json.Unmarshal(key.unseal(value, cursorReference), &query.after) != nil {
+				err = invalid("cursor must be the next_cursor of an earlier page")
+			}
 		default:
 			err = invalid("GET /payments accepts only order_id, limit and cursor")
 		}
@@ -125,13 +133,4 @@ func parseListQuery(raw string) (listQuery, error) {
 		}
 	}
 	return query, retryproof.CheckText("order_id", query.order)
-}
-
-func parseCursor(text string) (cursor listCursor, _ error) {
-	data, err := base64.RawURLEncoding.DecodeString(text)
-	if err != nil || json.Unmarshal(data, &cursor) != nil || cursor.ID == "" ||
-		retryproof.CheckIDs("cursor", cursor.Caller, string(cursor.ID)) != nil {
-		return cursor, invalid("cursor must be the next_cursor of an earlier page")
-	}
-	return cursor, nil
 }

@@ -2,9 +2,11 @@ package payments_test
 
 import (
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -130,4 +132,22 @@ func TestLimits_CountDeclinesAfterAChallenge(t *testing.T) {
 			map[string]any{"decline_code": "generic_decline"})
 	}
 	t.Error("60 declines of one buyer got no 429")
+}
+
+func TestList_CursorDoesNotNameTheBuyer(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.tokens.set("t-ann", "ann@example.com")
+	w.send(request{token: "t-ann", key: keyK1})
+	w.at(1)
+	w.send(request{token: "t-u2", key: keyK2})
+
+	var page struct {
+		Cursor string `json:"next_cursor"`
+	}
+	got := w.send(request{method: http.MethodGet, path: "/payments?limit=1", token: "t-m1"})
+	_ = json.Unmarshal([]byte(got.body), &page)
+	if text, _ := base64.RawURLEncoding.DecodeString(page.Cursor); len(text) == 0 || strings.Contains(string(text), "ann@") {
+		t.Errorf("the cursor is %s", text)
+	}
 }
