@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -150,4 +151,33 @@ func TestList_CursorDoesNotNameTheBuyer(t *testing.T) {
 	if text, _ := base64.RawURLEncoding.DecodeString(page.Cursor); len(text) == 0 || strings.Contains(string(text), "ann@") {
 		t.Errorf("the cursor is %s", text)
 	}
+}
+
+func TestShopWebhooks_AreNotThrottledByAnotherShopsBacklog(t *testing.T) {
+	t.Parallel()
+	for _, backlog := range []int{0, 63} {
+		w := newWorld(t, (&shopEndpoint{}).install, func(w *world) {
+			endpoint, _ := w.deps.Webhook("m1")
+			w.deps.Webhook = func(string) (webhook.Endpoint, bool) { return endpoint, true }
+			w.deps.WebhookTransport = failingShop{}
+		})
+		for i := range backlog {
+			w.send(sale(fmt.Sprint("a", i), fmt.Sprint(i), "pm_1"))
+			w.sendShopWebhooks()
+		}
+		for i := range 8 {
+			r := sale(fmt.Sprint("b", i), fmt.Sprint(i), "pm_1")
+			r.token = "t-m2"
+			want(t, w.send(r), http.StatusCreated, "")
+		}
+		if n, err := w.system.WebhooksOnce(t.Context()); n != 8 || err != nil {
+			t.Errorf("with %d webhooks waiting for m1, one scan started %d of m2's 8 (%v)", backlog, n, err)
+		}
+	}
+}
+
+type failingShop struct{}
+
+func (failingShop) RoundTrip(*http.Request) (*http.Response, error) {
+	return &http.Response{StatusCode: http.StatusServiceUnavailable, Body: http.NoBody}, nil
 }

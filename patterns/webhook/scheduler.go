@@ -2,6 +2,7 @@ package webhook
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -114,7 +115,7 @@ func (s *scheduler) swapCursor(next string) (previous string) {
 }
 
 // findDue returns the deliveries that the scheduler has started. Each page begins with a new
-// endpoint and its earliest deliveries, so a backlog of any size costs one query.
+// endpoint and its earliest deliveries, so a backlog of any size costs at most two queries.
 func (p *Publisher) findDue(ctx context.Context) (due []*delivery, _ error) {
 	ctx, cancel := p.config.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -141,11 +142,23 @@ func (p *Publisher) findDue(ctx context.Context) (due []*delivery, _ error) {
 			after = ""
 			break
 		}
-		after = page[len(page)-1].event.Group
+		after = lastSeenEndpoint(page)
 	}
 
 	if p.scheduler.swapCursor(after); after != "" || first != "" { // only some endpoints were seen
 		p.wake.Expect(100 * time.Millisecond)
 	}
 	return due, nil
+}
+
+// lastSeenEndpoint returns the endpoint after which the next page begins. The last one of a page may
+// have had room for only a few deliveries, so it is read again, unless it filled the page.
+func lastSeenEndpoint(page []*delivery) string {
+	last := page[len(page)-1].event.Group
+	for _, d := range slices.Backward(page) {
+		if d.event.Group != last {
+			return d.event.Group
+		}
+	}
+	return last
 }
