@@ -14,6 +14,7 @@ import (
 	"net/netip"
 	"net/url"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -52,6 +53,10 @@ func (c *Config) newTransport() (*http.Transport, error) {
 	}, nil
 }
 
+// httpUpgrade matches the upgrades after which a connection still carries HTTP requests. Those would
+// bypass the routes and the header filter.
+var httpUpgrade = regexp.MustCompile(`(?i)\b(h2|http|tls|spdy)`)
+
 // rewrite builds the request for the upstream. It restores what ReverseProxy would normalize.
 func (p *Proxy) rewrite(r *httputil.ProxyRequest) {
 	in, out := r.In, r.Out
@@ -63,8 +68,7 @@ func (p *Proxy) rewrite(r *httputil.ProxyRequest) {
 	}
 	p.setForwarded(in, out.Header)
 
-	// After an upgrade to HTTP, as with h2c, requests would bypass the routes and the header filter.
-	if !strings.EqualFold(out.Header.Get("Upgrade"), "websocket") {
+	if httpUpgrade.MatchString(out.Header.Get("Upgrade")) {
 		for _, name := range [...]string{"Connection", "Upgrade", "Http2-Settings"} {
 			out.Header.Del(name)
 		}
