@@ -17,15 +17,18 @@ import (
 func TestOperation_StoreErrorFromCallDoesNotFreeKey(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
-	u := newTopUp(a, neverRepeat)
+	calls := 0
+	u := newTopUp(a, neverRepeat, func(op *topUpOperation) {
+		op.Call = func(ctx context.Context, _ string, _ int) (string, error) {
+			calls++ // the card is charged, and then the application logs that
+			return "ch_1", a.Transact(ctx, func(context.Context, store.DB) error { return nil })
+		}
+	})
 	a.db.on("transact", func(func() error) error { return store.Unavailable(errBoom) })
-	u.call = func() error { // the card has been charged; now log it
-		return a.Transact(a.Context(), func(context.Context, store.DB) error { return nil })
-	}
 
-	equal(t, "outcome", retryproof.OutcomeOf(u.do()), retryproof.Unknown)
-	_ = u.do()
-	equal(t, "calls", len(u.keys), 1)
+	u.wantUnknown(u.do())
+	u.wantUnknown(u.do())
+	equal(t, "calls", calls, 1)
 }
 
 func TestOperation_KeepsReplyWhenCommitFailsAfterLeaseExpired(t *testing.T) {
@@ -117,7 +120,7 @@ func TestOperation_CommitThatEndsTransactionIsRepeatedOnlyByOperator(t *testing.
 	u.wantBalance("ann", 10)
 }
 
-// blobMeter counts the bytes that lists return.
+// blobMeter counts the bytes that lists would return from a driver that applies List.MaxBlob.
 type blobMeter struct {
 	*faultyDB
 	bytes int
@@ -126,7 +129,9 @@ type blobMeter struct {
 func (m *blobMeter) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	rows, err := m.Store.List(ctx, l)
 	for _, value := range slices.Concat(rows...) {
-		m.bytes += len(value.Text)
+		if value.Kind != store.Blob || l.MaxBlob == 0 || len(value.Text) <= l.MaxBlob {
+			m.bytes += len(value.Text)
+		}
 	}
 	return rows, err
 }

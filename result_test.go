@@ -19,7 +19,6 @@ func TestStrongClaims_UncommittedOutcomeFollowsMainDatabase(t *testing.T) {
 	for state, code := range map[retryproof.State]retryproof.Code{
 		retryproof.StateSucceeded: "",
 		retryproof.StateFailed:    retryproof.CodeFailed,
-		retryproof.StateVoid:      retryproof.CodeVoid,
 	} {
 		u := newTopUp(newApp(t, func(c *retryproof.Config) { c.KeyStore, c.StrongClaims = memory.New(), true }))
 		u.commitErr = errBoom

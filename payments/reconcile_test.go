@@ -124,7 +124,6 @@ func withDifferences(t *testing.T) (*world, []string) {
 	})
 	dies(w, func() { sendTo(t, process, request{key: "pending"}) })
 	w.psp.set(nil)
-	pending := idOf("u1", "pending")
 	w.clock.Advance(2 * time.Minute)
 	w.chargeDirectly(late, 3000)
 
@@ -135,7 +134,6 @@ func withDifferences(t *testing.T) (*world, []string) {
 		"missing-remote " + string(missing),
 		"missing-local pay_elsewhere",
 		"outcome-mismatch " + string(void),
-		"resolvable " + string(pending),
 		"settled-late " + string(late),
 	}
 }
@@ -143,7 +141,11 @@ func withDifferences(t *testing.T) (*world, []string) {
 func TestReconcile_FindsEveryDifference(t *testing.T) {
 	t.Parallel()
 	w, open := withDifferences(t)
-	resolvable, late, declined := idOf("u1", "resolvable"), idOf("u1", "late"), idOf("u1", "declined")
+	var resolvable, closed []string
+	for _, key := range []string{"resolvable", "late", "declined", "pending"} {
+		difference := "resolvable " + string(idOf("u1", key))
+		resolvable, closed = append(resolvable, difference), append(closed, difference+" closed")
+	}
 
 	// One refund reaches the processor and one does not.
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseReply})
@@ -161,27 +163,14 @@ func TestReconcile_FindsEveryDifference(t *testing.T) {
 
 	before := w.audit()
 	charges, refunds := w.reconcile(false)
-	wantList(
-		t,
-		"charges",
-		charges,
-		append(open, "resolvable "+string(resolvable), "resolvable "+string(late), "resolvable "+string(declined))...)
+	wantList(t, "charges", charges, append(resolvable, open...)...)
 	wantList(t, "refunds", refunds, "resolvable "+ra, "unresolved "+rb)
 	if after := w.audit(); fmt.Sprint(after) != fmt.Sprint(before) {
 		t.Errorf("comparing changed %+v to %+v", before, after)
 	}
 
 	charges, refunds = w.reconcile(true)
-	wantList(
-		t,
-		"charges",
-		charges,
-		append(
-			open,
-			"resolvable "+string(resolvable)+" closed",
-			"resolvable "+string(late)+" closed",
-			"resolvable "+string(declined)+" closed",
-		)...)
+	wantList(t, "charges", charges, append(closed, open...)...)
 	wantList(t, "refunds", refunds, "resolvable "+ra+" closed", "unresolved "+rb)
 	want(t, w.send(request{key: "resolvable", body: strings.Replace(order(3000), `"42"`, `"resolvable"`, 1)}),
 		http.StatusCreated, "")
@@ -191,8 +180,8 @@ func TestReconcile_FindsEveryDifference(t *testing.T) {
 	wantList(t, "charges", charges, open...)
 	wantList(t, "refunds", refunds, "unresolved "+rb)
 	w.deliver()
-	w.wantBalance(12_000 + 3000 + 3*3000 - 1000) // K1, resolvable, late, missing; the refund
-	kept := w.evidence(resolvable)
+	w.wantBalance(12_000 + 3000 + 4*3000 - 1000) // K1, resolvable, late, pending, missing; the refund
+	kept := w.evidence(idOf("u1", "resolvable"))
 	if len(kept) != 1 || kept[0].Actor != "reconciliation" ||
 		!strings.Contains(kept[0].Detail, "SUCCEEDED, USD 30.00, created 2026-03-04T05:06:07Z") {
 		t.Errorf("got %+v, want the listed entry as evidence", kept)
@@ -202,7 +191,7 @@ func TestReconcile_FindsEveryDifference(t *testing.T) {
 	}
 
 	w.clock.Advance(10 * time.Second)
-	w.resolve(2) // the pending payment and the unresolved refund, whose retry now succeeds
+	w.resolve(1) // the unresolved refund, whose retry now succeeds
 	w.wantState(keyK1, retryproof.StateSucceeded)
 }
 

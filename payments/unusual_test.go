@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
@@ -44,7 +45,7 @@ func TestCancel_DuringARejectedCallKeepsTheKey(t *testing.T) {
 		want(t, w.send(cancelSale("a")), http.StatusAccepted, "")
 		return next(ctx, r)
 	})
-	want(t, w.send(sale("a", "42", "pm_1")), http.StatusAccepted, "")
+	want(t, w.send(sale("a", "42", "pm_1")), http.StatusServiceUnavailable, retryproof.CodeUnknown)
 	w.psp.set(nil)
 
 	w.recoverFor(time.Minute)
@@ -64,7 +65,9 @@ func TestCancel_WhoseRefundFailsOpensAConflict(t *testing.T) {
 	w.postWebhooks()
 	w.recoverFor(time.Minute)
 	w.wantProcessorBalance(2500)
-	w.wantConflicts(1)
+	if stats, err := w.system.Client().Stats(t.Context()); stats.Conflicts != 1 {
+		t.Errorf("got %+v, %v; want one conflict", stats, err)
+	}
 }
 
 // editedEvent returns a new event made from the pending one of the given type.

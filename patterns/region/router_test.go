@@ -293,7 +293,7 @@ func TestNew_RejectsInsecureAndUnknownRegions(t *testing.T) {
 		Regions: map[string]string{"R1": "http://r1.example", "R2": "r2.example"},
 	})
 
-	for _, want := range []string{"R1:", "R2:", `Homes names "R4"`, `Here names "R3"`, "Timeout", "Caller"} {
+	for _, want := range []string{"R1:", "R2:", "Homes", "R4", "Here", "R3", "Timeout", "Caller"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}

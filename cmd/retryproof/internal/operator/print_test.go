@@ -2,11 +2,13 @@ package operator
 
 import (
 	"bytes"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof/patterns/reconcile"
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
@@ -72,5 +74,16 @@ func TestReconcile_SingularCounts(t *testing.T) {
 
 	if want := "payments, 2026-01-01T00:00:00Z to 2026-01-02T00:00:00Z: 1 local record, 21 remote, 0 differences, 1 resolved\n"; got.String() != want {
 		t.Errorf("got %q, want %q", got.String(), want)
+	}
+}
+
+func TestShow_ListsAdjustments(t *testing.T) {
+	t.Parallel()
+	dispute := payments.Adjustment{Type: payments.EventDisputed, Ref: "dp_1", Amount: -1000, Currency: "USD"}
+
+	var out bytes.Buffer
+	err := paymentView{Adjustments: []payments.Adjustment{dispute}}.print(&out, psp.StripeCurrencies())
+	if err != nil || !regexp.MustCompile(`payment.disputed +USD -10.00 +dp_1`).Match(out.Bytes()) {
+		t.Errorf("got %s, %v; want a line for the dispute", &out, err)
 	}
 }
