@@ -123,3 +123,36 @@ func TestSubscribe_DeadLetterWithLargeHeadersFitsInSmallRows(t *testing.T) {
 	s.want(0, 0, 1)
 	s.atMost("bytes in a row", int64(s.largestRow("inbox_dead_letter")), 400<<10)
 }
+
+func TestRun_SlowRejectionsDoNotHoldUpTheBacklog(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var down atomic.Bool
+		var sent atomic.Int64
+		broker := sendFunc(func(ctx context.Context, messages ...queue.Message) error {
+			return queue.SendEach(messages, func(m queue.Message) error {
+				if !down.Load() && m.Type == "unreachable" {
+					<-ctx.Done()
+				}
+				if down.Load() || ctx.Err() != nil {
+					return errDown
+				}
+				sent.Add(1)
+				return nil
+			})
+		})
+
+		a := newApp(t, systemClock, broker.use)
+		events := numbered(1000, "")
+		for i := range 100 {
+			events[i].Type = "unreachable"
+		}
+		down.Store(true)
+		a.must(a.publish(nil, events...))
+		a.background()
+		a.pass(2 * time.Second)
+
+		down.Store(false)
+		a.atMost("seconds to catch up", a.secondsUntil(func() bool { return sent.Load() >= 900 }), 60)
+	})
+}

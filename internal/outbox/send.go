@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// maxConcurrentSends bounds the calls of Send for one batch.
+	// maxConcurrentSends bounds the lanes that one call of sendLanes runs at a time.
 	maxConcurrentSends = 32
 
 	// slowRetry is how long retries may occupy a relay before a substitute sends the other events.
@@ -32,7 +32,7 @@ type lane struct {
 
 	outcome FinishParams
 	err     error
-	elapsed time.Duration // without the separate retry, whose duration no batch size would change
+	elapsed time.Duration // without retries that no batch size would speed up
 }
 
 // lanesOf puts new events in the first lane, and each group that has failed in a separate one.
@@ -52,6 +52,9 @@ func lanesOf(batch []Row) []*lane {
 		default:
 			lanes = append(lanes, &lane{rows: group, retry: true})
 		}
+	}
+	if len(byGroup(joint.rows)) == 1 {
+		joint.joint, joint.retry = false, true
 	}
 	return slices.DeleteFunc(lanes, func(l *lane) bool { return len(l.rows) == 0 })
 }
@@ -109,21 +112,32 @@ func (r *Relay) sendLane(ctx context.Context, l *lane, until time.Time) {
 		}
 
 		err := r.send(ctx, l.rows)
-		l.elapsed += r.config.Clock.Now().Sub(began)
-		if _, itemized := errors.AsType[queue.SendErrors](err); l.joint && err != nil && !itemized && len(l.rows) > 1 {
-			r.sendApart(ctx, l, until)
+		if l.joint && err != nil {
+			r.sendApart(ctx, l, err, until)
 			return
 		}
+		l.elapsed += r.config.Clock.Now().Sub(began)
 		r.record(ctx, l, len(l.rows), err)
 	}
 }
 
-// sendApart sends each group of a lane separately, because one of them may be failing the others.
-func (r *Relay) sendApart(ctx context.Context, l *lane, until time.Time) {
+// sendApart handles a joint lane whose send returned result. One group may have failed or delayed the
+// others, so it sends the rest of each group separately.
+func (r *Relay) sendApart(ctx context.Context, l *lane, result error, until time.Time) {
 	var lanes []*lane
+	i := 0
 	for _, group := range byGroup(l.rows) {
-		lanes = append(lanes, &lane{rows: group, retry: true})
+		sent := 0
+		for sent < len(group) && queue.ErrorAt(result, i+sent) == nil {
+			r.noteSent(group[sent])
+			sent++
+		}
+		i += len(group)
+
+		l.outcome.Sent = append(l.outcome.Sent, group[:sent]...)
+		lanes = append(lanes, &lane{rows: group[sent:], retry: true})
 	}
+
 	l.rows = nil
 	r.sendLanes(ctx, l, lanes, until)
 }
