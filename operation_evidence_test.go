@@ -112,6 +112,7 @@ func TestOperation_CommitThatEndsTransactionIsRepeatedOnlyByOperator(t *testing.
 	_, _ = u.op.Report(t.Context(), u.id, retryproof.Report[string]{Source: "webhook"})
 	equal(t, "runs of Commit", runs, 1)
 	equal(t, "conflicts", u.stats().Conflicts, 1)
+	u.wantEvent("operation conflict")
 
 	u.commitErr = nil
 	u.must(u.op.RetryNow(t.Context(), u.id, "olga"))

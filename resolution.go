@@ -157,8 +157,9 @@ type Resolution[Reply any] struct {
 // If the provider has reported a success and only Commit is failing, VOID is rejected, and FAILED
 // records a conflict.
 //
-// It returns [CodeNotFound], [CodeStateChanged] if the operation is not UNKNOWN, or [CodeInProgress]
-// if it would fail or void an operation while recovery is calling the provider.
+// It returns [CodeNotFound], [CodeStateChanged] if the operation is final or its request is still
+// running, or [CodeInProgress] if it would fail or void an operation while recovery is calling
+// the provider. A PENDING operation whose process has crashed counts as UNKNOWN.
 func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id ID, resolution Resolution[Reply]) error {
 	err := errors.Join(
 		CheckExternalCall(ctx),

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
@@ -45,7 +44,7 @@ func TestCancel_DuringARejectedCallKeepsTheKey(t *testing.T) {
 		want(t, w.send(cancelSale("a")), http.StatusAccepted, "")
 		return next(ctx, r)
 	})
-	want(t, w.send(sale("a", "42", "pm_1")), http.StatusServiceUnavailable, retryproof.CodeUnknown)
+	want(t, w.send(sale("a", "42", "pm_1")), http.StatusAccepted, "")
 	w.psp.set(nil)
 
 	w.recoverFor(time.Minute)

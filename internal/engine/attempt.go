@@ -75,14 +75,14 @@ var errLeaseExpired = errors.New("the lease expired before the call could start"
 func (e *Engine) fail(ctx context.Context, a *attempt, cause error) (Decision, error) {
 	if core.OutcomeOf(cause) == core.NotDone && !a.inherited {
 		gone, err := e.release(ctx, a)
-		if err != nil || gone && a.unconfirmed {
+		if _, kept := errors.AsType[*HookError](err); err != nil && !kept || gone && a.unconfirmed {
 			return Decision{}, perhapsRecorded(err)
 		}
 		if gone {
 			e.observe(ObservedReleased, a.request.GuardID)
 			return Decision{}, cause
 		}
-		// Another owner took over, or there is evidence that something did happen.
+		// Abort failed, another owner took over, or there is evidence that something did happen.
 	}
 
 	unknown := e.unknown(a)
@@ -106,8 +106,10 @@ func (e *Engine) finish(ctx context.Context, a *attempt, f Finding) (Decision, e
 
 	if _, failed := errors.AsType[*HookError](err); failed {
 		// Keep the reply, so that recovery can repeat the commit step without the provider.
-		e.config.Logger.Error("operation's commit step failed; recovery will retry it", "id", s.ID, "error", err)
 		cause := err
+		if unknown.Halt = errors.Is(cause, core.ErrEnded); !unknown.Halt {
+			e.config.Logger.Error("operation's commit step failed; recovery will retry it", "id", s.ID, "error", err)
+		}
 		unknown.SavedState, unknown.SavedReply, unknown.Cause = f.State, f.Save(), cause
 		d, err = e.end(ctx, a, unknown)
 		d.Cause = cause
@@ -194,6 +196,10 @@ func (e *Engine) Transition(ctx context.Context, s TransitionParams) (Transition
 		unconfirmed = unconfirmed || core.OutcomeOf(err) == core.Unknown
 		return err
 	})
+	if errors.Is(err, core.ErrEnded) {
+		e.observe(ObservedConflict, s.ID)
+		e.config.Logger.Error(errHalted.Error(), "id", s.ID)
+	}
 	if err != nil {
 		return TransitionResult{}, notRecorded(err)
 	}

@@ -216,9 +216,10 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 var errHalted = errors.New("the commit step ended its own transaction, so part of it may have committed; " +
 	"check its writes and fix it, then retry or resolve the operation")
 
-// halt keeps recovery and reports from repeating a commit step that has ended its transaction.
+// halt keeps recovery and reports from repeating a commit step that has ended its transaction. If
+// this write fails, the transition that saves the reply sets Halt again.
 func (r Records) halt(ctx context.Context, t target, s TransitionParams, cause error) error {
-	note := NewEvidence(EvidenceConflict, "halted", s.By, errHalted.Error(), s.Now)
+	note := NewEvidence(EvidenceConflict, "halted "+s.By, s.By, errHalted.Error(), s.Now)
 	halt := TransitionParams{ID: s.ID, Now: s.Now, Halt: true, Note: func(*Guard) *Evidence { return note }}
 	_, err := r.transition(ctx, t, halt)
 	return &HookError{errors.Join(cause, err)}

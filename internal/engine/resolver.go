@@ -177,7 +177,7 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause err
 	now := e.config.Clock.Now()
 	s := requeue(g.ID, g.Owner, now)
 	s.NextAt = now.Add(r.Backoff.Drawn(g.Tries, e.config.Rand))
-	s.Cause = cause
+	s.Cause, s.Halt = cause, errors.Is(cause, core.ErrEnded)
 	if g.noteWait(cause); g.Waiting(now) {
 		// Backoff has grown during the wait, and must not delay the attempts that end it.
 		latest := now.Add(max(g.WaitUntil.Sub(now), waitGrace/10))

@@ -159,9 +159,17 @@ func (s *TransitionParams) landed(g *Guard) bool {
 	return g != nil && g.ChangedBy == s.By && g.State == s.To
 }
 
-// withoutMove returns a transition that records only the inbox entry, the note and the reply.
+// withoutMove returns a transition with only the parts that apply whether or not the guard moves.
 func (s *TransitionParams) withoutMove() TransitionParams {
-	return TransitionParams{ID: s.ID, Now: s.Now, Inbox: s.Inbox, Note: s.Note, SavedState: s.SavedState, SavedReply: s.SavedReply}
+	return TransitionParams{
+		ID:         s.ID,
+		Now:        s.Now,
+		Inbox:      s.Inbox,
+		Note:       s.Note,
+		SavedState: s.SavedState,
+		SavedReply: s.SavedReply,
+		Halt:       s.Halt,
+	}
 }
 
 // TransitionResult is the result of Store.Transition.
