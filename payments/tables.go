@@ -50,7 +50,7 @@ type Payment struct {
 	// Trace is the W3C traceparent of the first request, if any.
 	Trace     string
 	CreatedAt time.Time
-	// UpdatedAt is the time of the last state change.
+	// UpdatedAt is the time of the last state change or cancellation request.
 	UpdatedAt time.Time
 }
 
