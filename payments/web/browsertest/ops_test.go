@@ -170,7 +170,7 @@ func TestConsole_ShowsDispute(t *testing.T) {
 	p := s.signIn()
 
 	type found struct{ Payments []struct{ ID string } }
-	id := get[found](t.Context(), t, s, "/payments?order_id=42").Payments[0].ID
+	id := get[found](t.Context(), t, s, "/payments").Payments[0].ID
 	s.post("/outside/psp/_emulator/disputes", "", "", fmt.Sprintf(`{"payment":%q,"amount":1000}`, id))
 
 	p.await(fmt.Sprintf(`(location.hash = %q) !== ''`, id))
