@@ -8,6 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/worker"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -16,7 +17,8 @@ import (
 // is called over HTTP, so its state survives a crash of this process as a real provider's would.
 type emulators struct {
 	// webhooks is the URL that receives the payment emulator's webhooks.
-	webhooks string
+	webhooks     string
+	wakeWebhooks worker.Signal
 	// core, pspControl and pspAPI are nil with a real provider. pspControl allows fault injection
 	// without an API key; pspAPI always requires one. sharedKey is true if the key came from the
 	// environment, so other processes can use it.

@@ -79,7 +79,11 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 
 	s.closers = append(s.closers, journal.Close, o.core.stop)
 	serving := func(config pspemulator.HandlerConfig) http.Handler {
-		return o.core.handler(func(c *pspemulator.Core) http.Handler { return pspemulator.NewHandler(c, config) }, stillLoadingStripe)
+		next := o.core.handler(func(c *pspemulator.Core) http.Handler { return pspemulator.NewHandler(c, config) }, stillLoadingStripe)
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			next.ServeHTTP(w, r)
+			time.AfterFunc(webhookDelay, o.wakeWebhooks.Notify)
+		})
 	}
 
 	o.pspAPI = serving(pspemulator.HandlerConfig{APIKey: client.APIKey})
@@ -90,6 +94,10 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 	return nil
 }
 
+// webhookDelay is the time from a request to the delivery of its webhooks, so that the response usually
+// arrives first. It is also the interval of checks while a webhook is waiting.
+const webhookDelay = 50 * time.Millisecond
+
 // deliverWebhooks sends the payment emulator's webhooks until ctx is cancelled. It is not a task
 // of the client, because it must stop before the listener that receives them closes.
 func (s *service) deliverWebhooks(ctx context.Context) error {
@@ -98,12 +106,17 @@ func (s *service) deliverWebhooks(ctx context.Context) error {
 		return nil
 	}
 
+	wake := &s.emulators.wakeWebhooks
 	worker.Run(ctx, worker.Config{Logger: s.log, Grace: time.Second}, worker.Loop{
 		Name: "emulator webhooks",
-		Idle: 50 * time.Millisecond,
+		Idle: time.Second,
+		Wake: wake,
 		Step: func(ctx context.Context) (int, error) {
 			if !core.loaded() {
 				return 0, nil
+			}
+			if _, waiting := core.value.NextWebhook(); waiting {
+				wake.Expect(webhookDelay)
 			}
 			return core.value.RunOnce(ctx)
 		},
