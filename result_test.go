@@ -40,6 +40,21 @@ func TestStrongClaims_UncommittedOutcomeFollowsMainDatabase(t *testing.T) {
 	}
 }
 
+func TestStrongClaims_VoidOverridesUncommittedSuccess(t *testing.T) {
+	t.Parallel()
+	u := newTopUp(newApp(t, func(c *retryproof.Config) { c.KeyStore, c.StrongClaims = memory.New(), true }))
+	u.call = func() error { // only the key store learns of the success
+		u.db.fail()
+		return nil
+	}
+	u.wantUnknown(u.do())
+
+	u.db.intercept = nil
+	u.clock.Advance(time.Minute)
+	u.must(u.resolveAs(retryproof.StateVoid))
+	equal(t, "code", retryproof.CodeOf(u.do()), retryproof.CodeVoid)
+}
+
 func TestRecovery_SlowClockDoesNotRepeatCallWithoutRetryFor(t *testing.T) {
 	t.Parallel()
 	fast := newTopUp(newApp(t), neverRepeat)
