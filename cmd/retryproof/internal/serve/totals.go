@@ -16,7 +16,7 @@ import (
 // totalsFlags configure merchants' daily totals.
 type totalsFlags struct {
 	Totals      string            `help:"How daily totals are computed: serve (poll the database), decoding (PostgreSQL logical decoding; requires wal_level = logical and a REPLICATION role) or external (a separate job, such as Apache Flink)." enum:"serve,decoding,external" default:"serve"`
-	DecodingURL string            `name:"decoding-url" type:"address" env:"RETRYPROOF_DECODING_URL" help:"PostgreSQL URL for --totals decoding, to use a different role or bypass a pooler. Must be the same database as --store. Accepts file:PATH. Default: --store." placeholder:"URL"`
+	DecodingURL string            `name:"decoding-url" type:"address" env:"RETRYPROOF_DECODING_URL" help:"PostgreSQL URL for logical decoding when --totals=decoding. Set it to use another role or bypass a connection pooler. Must be the same database as --store. Accepts file:PATH. Default: --store." placeholder:"URL"`
 	TimeZones   map[string]string `name:"time-zones" help:"Time zone of each merchant's daily totals; * matches all others. Default: UTC." placeholder:"m1=Europe/Berlin;*=UTC"`
 }
 
