@@ -185,9 +185,9 @@ func (t *trial) significant(v variant, first, got response) bool {
 		t.note("%s is not fingerprinted; its name suggests that it describes the attempt", v.name)
 	case t.Method == http.MethodPut && !slices.Equal(first.body, got.body):
 		t.note("a PUT with a used key updates the record")
-	case v.query && !echoed && t.Body != "":
-		t.warn(notExecuted, "a used key with a changed query parameter %s returned the first request's success "+
-			"(if it has no effect, use --ignore-field)", v.name)
+	case v.query && !echoed && presentationParameter.MatchString(snakeCase(v.field.name)):
+		t.note("the query parameter %s is not fingerprinted; its name suggests that it does not change the order",
+			v.name)
 	default:
 		return true
 	}

@@ -131,6 +131,7 @@ func origin(u *url.URL) string { return u.Scheme + "://" + u.Host }
 // run measures the baseline and runs the experiments.
 func (p *prober) run(ctx context.Context) *report {
 	r := &report{URL: p.displayURL(), CountedBy: p.countedBy(), NotTested: []gap{}}
+	p.reportedParts = map[string]bool{}
 
 	stopped := p.baseline(ctx)
 	var collapsed *finding
@@ -154,6 +155,9 @@ func (p *prober) run(ctx context.Context) *report {
 			}
 			if errors.As(err, new(fatalError)) {
 				stopped = err
+			}
+			for _, w := range t.warnings {
+				p.reportedParts[w.altered] = true
 			}
 			r.add(newResult(e, t, err))
 		}

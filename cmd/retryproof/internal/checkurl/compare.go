@@ -3,12 +3,15 @@ package checkurl
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"mime"
 	"net/http"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/retryproof/retryproof/patterns/check"
 )
 
 var word = regexp.MustCompile(`[\w-]+`)
@@ -79,17 +82,17 @@ func (t *trial) compare(ctx context.Context, first, got response, when string) e
 	case (first.status == http.StatusAccepted) != (got.status == http.StatusAccepted):
 		return nil
 	case got.redirect() && first.id != "" && !known:
-		t.warn(wrongResult, "%s returned %s, which does not identify record %s", when, got, first.id)
+		t.warnAltered("Location", "%s returned %s, which does not identify record %s", when, got, first.id)
 		return nil
 	case got.status >= 300 || first.status >= 300 || got.duplicate:
 		return nil
 
 	case first.id != "" && !known:
 		if slices.ContainsFunc(got.fields, func(f field) bool { return f.identifier() && f.value == first.id }) {
-			t.warn(wrongResult, "%s returned the record in another format: %s, after %s", when, got, first)
+			t.warnAltered("body", "%s returned the record in another format: %s, after %s", when, got, first)
 			return nil
 		}
-		return violation(wrongResult, "%s returned a success without the record's ID: %s, after %s "+
+		return alteredReplay("body", "%s returned a success without the record's ID: %s, after %s "+
 			"(if it means something else, describe it with --in-progress or --rejected)", when, got, first)
 	case same && got.id == "" && len(got.body) == 0: // only a Location
 		return nil
@@ -103,6 +106,31 @@ func (t *trial) compare(ctx context.Context, first, got response, when string) e
 	}
 
 	return t.compareFields(first, got, when)
+}
+
+// replayUnchanged is the fix for a replay that has the right record but other content.
+const replayUnchanged = "store the status, body and Location of the first response, and replay them unchanged"
+
+// alteredReplay returns the error for a replay in which part differs from the first response.
+func alteredReplay(part, format string, args ...any) *finding {
+	return &finding{
+		severity: check.Error,
+		observed: fmt.Sprintf(format, args...),
+		impact:   wrongResult,
+		altered:  part,
+	}
+}
+
+// warnAltered is [alteredReplay] for a difference that a careful client can work around. Most
+// experiments replay a request, so only the first one that sees a difference reports it.
+func (t *trial) warnAltered(part, format string, args ...any) {
+	if t.reportedParts[part] {
+		return
+	}
+
+	f := alteredReplay(part, format, args...)
+	f.severity = check.Warn
+	t.warnings = append(t.warnings, f)
 }
 
 // idHint names the field that was taken for the record's ID, if that was a guess.
@@ -119,15 +147,15 @@ func (t *trial) compareHeaders(first, got response, when string) error {
 	switch {
 	case before == "" || before == after:
 	case after == "":
-		t.warn(wrongResult, "%s returned no Location header, after %s", when, before)
+		t.warnAltered("Location", "%s returned no Location header, after %s", when, before)
 	case !locates(got, first):
-		return violation(wrongResult, "%s returned Location %s, after %s", when, after, before)
+		return alteredReplay("Location", "%s returned Location %s, after %s", when, after, before)
 	}
 
 	before, _, _ = mime.ParseMediaType(first.header.Get("Content-Type"))
 	after, _, _ = mime.ParseMediaType(got.header.Get("Content-Type"))
 	if before != after && len(got.body) > 0 && len(first.body) > 0 {
-		t.warn(wrongResult, "%s returned Content-Type %q, after %q", when, after, before)
+		t.warnAltered("Content-Type", "%s returned Content-Type %q, after %q", when, after, before)
 	}
 
 	return nil
@@ -151,7 +179,7 @@ func (t *trial) compareText(first, got response, when string) error {
 	case first.fields != nil && len(got.body) > 0, len(numbers) > 0 && !kept && got.id == "":
 		return violation(wrongResult, "%s returned %s, after %s", when, got, first)
 	case len(numbers) > 0:
-		t.warn(wrongResult, "%s returned a different body: %s, after %s", when, got, first)
+		t.warnAltered("body", "%s returned a different body: %s, after %s", when, got, first)
 	}
 
 	return nil
@@ -164,6 +192,8 @@ var (
 	unfinished = regexp.MustCompile(`(?i)^(pending|processing|in.progress|started|failed|error)$`)
 	// essentialField matches fields that a client stores or shows to the customer.
 	essentialField = regexp.MustCompile(`(^|_)(amount|total|price|cents|currency|fee|tax|code|token|secret)$`)
+	// secretField matches fields that an API usually returns only when it creates the record.
+	secretField = regexp.MustCompile(`(^|_)(token|secret|password)$`)
 )
 
 func (t *trial) compareFields(first, got response, when string) error {
@@ -185,16 +215,17 @@ func (t *trial) compareFields(first, got response, when string) error {
 		switch {
 		case mutable && !essential && (!unfinished.MatchString(again.value) || unfinished.MatchString(f.value)):
 			t.note("%s differs in a retry", f.path)
-		case !present && first.id == "" && essential:
-			return violation(wrongResult, "%s returned %s, after %s", when, got, first)
+		case !present && (first.id == "" && essential || secretField.MatchString(path)):
+			return alteredReplay(f.path, "%s returned no %s: %s, after %s (if clients can fetch it later, "+
+				"use --ignore-field)", when, f.path, got, first)
 		case !present:
-			t.warn(wrongResult, "%s returned no %s: %s, after %s", when, f.path, got, first)
+			t.warnAltered(f.path, "%s returned no %s: %s, after %s", when, f.path, got, first)
 
 		case essential && !mutable:
-			return violation(wrongResult, "%s returned %s %.100q, after %.100q (if it may change, use --ignore-field)",
+			return alteredReplay(f.path, "%s returned %s %.100q, after %.100q (if it may change, use --ignore-field)",
 				when, f.path, again.value, f.value)
 		default:
-			t.warn(wrongResult, "%s returned %s %.100q, after %.100q (if it may change, use --ignore-field)",
+			t.warnAltered(f.path, "%s returned %s %.100q, after %.100q (if it may change, use --ignore-field)",
 				when, f.path, again.value, f.value)
 		}
 	}

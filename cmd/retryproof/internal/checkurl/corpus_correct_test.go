@@ -195,6 +195,12 @@ var correctServers = []server{
 		}),
 	},
 
+	{
+		name:   "leaves presentation and tracking parameters out of the fingerprint",
+		path:   "/orders?expand=customer&locale=en&utm_source=mail&apiVersion=2",
+		change: ignoreQuery,
+	},
+
 	{name: "reports errors with 200", change: func(s *shop) {
 		s.render = func(o order) reply { return reply{status: 200, body: order{"data": o}} }
 		s.running = s.waitAndRetry

@@ -57,6 +57,12 @@ var replayBugs = []server{
 		}
 		s.replay = func(c *call, e *entry) { c.send(s.render(e.order)) }
 	}},
+	{name: "leaves the secret out of a replay", finding: "same-key", change: func(s *shop) {
+		s.render = func(o order) reply {
+			return reply{status: 201, body: o.with(order{"client_secret": fmt.Sprint("cs_", o["id"])})}
+		}
+		replayWith(nil)(s)
+	}},
 	{name: "replays plain text without the number", finding: "same-key", change: func(s *shop) {
 		s.render = func(o order) reply { return reply{status: 201, body: fmt.Sprint("order ", o["id"])} }
 		s.replay = func(c *call, _ *entry) { c.send(reply{status: 200, body: "OK"}) }
@@ -108,6 +114,8 @@ var identityBugs = []server{
 		change:  fingerprintOf(func(c *call) string { return fmt.Sprint(c.body["item"]) }),
 		args:    []string{"-F", "item={unique}", "-F", "quantity=2"},
 	},
+	{name: "leaves the query out of the fingerprint", finding: "other-body", path: "/orders?account=1",
+		change: ignoreQuery},
 	{name: "executes a changed request", finding: "other-body", change: scopeOf(func(c *call) string {
 		return c.user + c.URL.Path + c.key + canonical(c.body)
 	})},
@@ -244,6 +252,8 @@ var identityBugs = []server{
 		return fmt.Sprintf("%s%s%.16s", c.user, c.URL.Path, c.key)
 	})},
 }
+
+func ignoreQuery(s *shop) { s.fingerprint = func(c *call) string { return canonical(c.body) } }
 
 func shareKeys(s *shop) { s.scope = func(c *call) string { return c.URL.Path + c.key } }
 

@@ -211,6 +211,28 @@ func TestCorpus_PeriodicTrafficNeverFailsCorrectServer(t *testing.T) {
 	}
 }
 
+// Most experiments replay a request, so each of them sees the same difference.
+func TestReport_AlteredReplayWarnsOnceWithItsOwnFix(t *testing.T) {
+	t.Parallel()
+	s := server{change: func(s *shop) {
+		replayWith(order{"total": nil})(s)
+		s.mismatch = func(c *call, _ *entry) { c.fail(500, "mismatch") }
+	}}
+
+	r := s.check(t, counters[0]...)
+	fixes := map[string]string{}
+	for _, res := range r.Results {
+		if res.Outcome == outcomeWarn {
+			fixes[res.Code] = res.Fix
+		}
+	}
+
+	if len(fixes) != 2 || fixes["same-key"] != replayUnchanged ||
+		!strings.Contains(fixes["other-body"], "422") {
+		t.Errorf("got the fixes %q, want one for the replay and one for the 500\n%s", fixes, text(r))
+	}
+}
+
 func text(r *report) string {
 	var b strings.Builder
 	r.printed = 0

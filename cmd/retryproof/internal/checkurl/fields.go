@@ -213,6 +213,12 @@ var (
 		`took|elapsed|latency|duration_ms|served_by|replay\w*|cached` +
 		`)(_ms)?$`)
 
+	// presentationParameter matches query parameters that shape the response or track its origin.
+	presentationParameter = regexp.MustCompile(`^(` +
+		`(expand|include|embed|fields|select)(\W.*)?|format|alt|pretty\w*|verbose|debug|callback|` +
+		`locale|lang(uage)?|hl|tz|time_?zone|v|(api.)?version|utm_\w+|gclid|fbclid|_?` +
+		`)$`)
+
 	// identifier matches fields that can identify a record.
 	identifier = regexp.MustCompile(`(^|_)(id|uuid|guid|pk|number|no|ref|reference)$`)
 )

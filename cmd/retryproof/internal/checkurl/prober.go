@@ -38,6 +38,10 @@ type prober struct {
 	sent atomic.Int64
 	conventions
 	counter counter
+
+	// reportedParts holds the parts of a replay that an earlier experiment found to differ from the
+	// first response.
+	reportedParts map[string]bool
 }
 
 // fatalError ends the run, because no further experiment could be conclusive.

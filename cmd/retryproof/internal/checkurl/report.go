@@ -78,6 +78,9 @@ func newResult(e experiment, t *trial, err error) result {
 
 	if f != nil {
 		r.Severity, r.Observed, r.Impact = f.severity, f.observed, cmp.Or(f.impact, e.Impact)
+		if f.altered != "" && f.impact == wrongResult { // unless it was executed twice as well
+			r.Fix = replayUnchanged
+		}
 	}
 
 	return r

@@ -24,6 +24,10 @@ type finding struct {
 	severity check.Severity
 	observed string
 	impact   string // empty for the experiment's own
+
+	// altered is the part of a replay that differs from the first response, such as a field's path.
+	// It is empty for other findings.
+	altered string
 }
 
 func (f *finding) Error() string { return f.observed }
