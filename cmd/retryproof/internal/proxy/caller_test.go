@@ -175,3 +175,16 @@ func TestKeySpace_FollowsNameAndOptionallyHost(t *testing.T) {
 	s.wantOrders(t, 3)
 	moved.wantOrders(t, 0)
 }
+
+// WSGI and CGI servers merge X_User into X-User, so a client could add a name to the trusted one.
+func TestCaller_HeaderFromUntrustedClientIsRemovedInEverySpelling(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.on("GET", echo)
+	p := start(t, s.URL, plainRoute+"caller: {header: X-User}\ntrusted_proxies: [10.0.0.0/8]")
+
+	got := p.do("GET", p.url+"/", "", "X-User", "forged", "X_User", "forged", "X-Other", "kept")
+	if strings.Contains(got.body, "forged") || !strings.Contains(got.body, "kept") {
+		t.Errorf("got %v, want only X-Other to reach the upstream", got)
+	}
+}
