@@ -27,6 +27,10 @@ type Operation[Tx, In, Reply, Out any] struct {
 	//	*MismatchError  the provider's record differs from the input; a conflict is recorded
 	//	*WaitError      the provider needs time; recovery checks again without alerting
 	//	anything else   the outcome is unknown; recovery takes over
+	//
+	// Every NotDone error counts as Reject, including one from a store or another Operation. Once
+	// the provider has been called, return such an error without its chain: fmt.Errorf("%v", err).
+	// Errors of [Client.Transact] need no such care if they come from the database.
 	Call func(ctx context.Context, key string, in In) (Reply, error)
 
 	// RetryFor is how long after the first attempt Call may be repeated. Set it somewhat below the
