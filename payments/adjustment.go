@@ -298,6 +298,7 @@ func (s *System) notifyReversal(tx *store.Tx, p *Payment, a Adjustment) {
 		Title:     "Refund returned by your bank",
 		Body:      s.deps.Currencies.Format(a.Amount, a.Currency) + " for order " + printable(p.OrderID),
 		State:     notify.Pending,
+		Retention: s.config.HistoryRetention,
 		CreatedAt: a.CreatedAt,
 	}
 	if s.notifies(p.Caller) && n.Check() == nil { // an invalid recipient must not block the booking

@@ -176,7 +176,7 @@ func (r Reader) auditBacklog(ctx context.Context, a *Audit) error {
 		return err
 	}
 
-	counts, err := notify.In(r.db).Count(ctx)
+	counts, err := notify.In(r.db).Count(ctx, channelPush)
 	a.NotificationsPending = counts[notify.Pending]
 	a.NotificationsSent = counts[notify.Sent]
 	a.NotificationsRejected = counts[notify.Rejected]

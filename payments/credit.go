@@ -125,6 +125,7 @@ func (s *System) credit(tx *store.Tx, e eventBody) error {
 		Body:      s.deps.Currencies.Format(e.Amount, e.Currency) + " for order " + printable(e.OrderID),
 		State:     notify.Pending,
 		CreatedAt: now,
+		Retention: s.config.HistoryRetention,
 	}
 	if s.notifies(e.Caller) {
 		if err := notification.Check(); err != nil {

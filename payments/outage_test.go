@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
@@ -305,6 +306,37 @@ func TestPrune_DeletesOnlyExpiredRows(t *testing.T) {
 	prune(4) // the new claim, the inbox row and two unread feed entries
 	wantSame(t, w.send(request{key: keyK1}), first)
 	w.wantCharges(1)
+}
+
+func TestPrune_KeepsNotificationsOfOtherServices(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, storyConfig, func(w *world) { w.config.HistoryRetention = 40 * 24 * time.Hour })
+	w.send(request{key: keyK1})
+	w.deliver()
+
+	ctx, records := t.Context(), notify.In(w.deps.DB)
+	other := notify.Key{EventID: "e1", Channel: "orders.email"}
+	if err := records.Add(ctx, w.clock.Now(), notify.Record{Key: other}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := records.MarkSent(ctx, other, w.clock.Now()); err != nil {
+		t.Fatal(err)
+	}
+
+	wantSent := func(channel string, want int64) {
+		t.Helper()
+		if counts, err := records.Count(ctx, channel); counts[notify.Sent] != want || err != nil {
+			t.Errorf("%s: got %v, %v, want %d SENT", channel, counts, err, want)
+		}
+	}
+	wantSent("push", 1)
+
+	w.at(41 * 24 * 3600)
+	if _, err := w.system.PruneOnce(ctx); err != nil {
+		t.Fatal(err)
+	}
+	wantSent("push", 0)
+	wantSent(other.Channel, 1)
 }
 
 // The key store is down for the first request and back for its duplicate, and the processor is

@@ -230,11 +230,8 @@ func (s *System) prune(ctx context.Context) (int, error) {
 	pruner := store.Pruner{
 		DB:     s.deps.DB,
 		Tables: serviceTables(),
-		Keep: map[string]time.Duration{
-			notify.Tables()[0].Name: s.config.HistoryRetention,
-			hopCounts.Name:          s.config.HistoryRetention,
-		},
-		Clock: s.deps.Clock,
+		Keep:   map[string]time.Duration{hopCounts.Name: s.config.HistoryRetention},
+		Clock:  s.deps.Clock,
 	}
 	return pruner.RunOnce(ctx)
 }

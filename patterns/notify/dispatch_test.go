@@ -74,7 +74,7 @@ func (b *background) wantSentAfter(d time.Duration, want int64) {
 	b.Helper()
 	_ = clock.System().Sleep(b.Context(), d)
 	synctest.Wait()
-	if counts, err := b.records.Count(b.Context()); counts[notify.Sent] != want {
+	if counts, err := b.records.Count(b.Context(), "push"); counts[notify.Sent] != want {
 		b.Errorf("got %v, %v, want %d SENT", counts, err, want)
 	}
 }

@@ -122,7 +122,9 @@ type breaker struct {
 // maxBreakers limits memory during an outage in which every recipient fails.
 const maxBreakers = 10_000
 
-// New returns a notifier for a channel, for example "push".
+// New returns a notifier for a channel, for example "orders.email". It sends every notification of
+// that channel in the database, so services that share a database need different channel names.
+// The payment service uses "push".
 func New(store Store, channel string, sender Sender, config Config) *Notifier {
 	if config.Overdue <= 0 {
 		config.Overdue = 5 * time.Minute

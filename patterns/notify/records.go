@@ -1,6 +1,7 @@
 package notify
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -12,9 +13,13 @@ import (
 type row struct {
 	Record
 	due time.Time
-	// ended starts the retention period of a final notification.
-	ended time.Time
+	// expires is when a SENT or REJECTED notification may be deleted. Each row has its own, so that
+	// services with different retentions can share the table.
+	expires time.Time
 }
+
+// defaultRetention applies if Record.Retention is zero.
+const defaultRetention = 90 * 24 * time.Hour
 
 var notifications = store.NewTable("notifications", func(r *row, c *store.Columns) {
 	store.Text(c, "event_id", &r.EventID)
@@ -29,6 +34,7 @@ var notifications = store.NewTable("notifications", func(r *row, c *store.Column
 	store.Text(c, "title", &r.Title)
 	store.Text(c, "body", &r.Body)
 	c.Time("created_at", &r.CreatedAt)
+	store.Int(c, "retention_ns", &r.Retention)
 	c.Changes()
 	store.Text(c, "state", &r.State)
 	store.Int(c, "attempts", &r.Attempts)
@@ -36,11 +42,11 @@ var notifications = store.NewTable("notifications", func(r *row, c *store.Column
 	c.Time("next_attempt_at", &r.NextAt)
 	store.Text(c, "reason", &r.Reason)
 	c.Time("due_at", &r.due)
-	c.Time("ended_at", &r.ended)
+	c.Time("expires_at", &r.expires)
 },
 	store.Index{Name: "due", By: []string{"due_at"}},
-	store.Index{Name: "ended", By: []string{"ended_at"}},
-).Expires(store.Expiry{Index: "ended", After: 90 * 24 * time.Hour})
+	store.Index{Name: "expiry", By: []string{"expires_at"}},
+).Expires(store.Expiry{Index: "expiry"})
 
 // Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{notifications.Schema} }
@@ -52,10 +58,11 @@ func (k Key) at() []store.Value {
 func (r *row) put(tx *store.Tx) {
 	switch {
 	case r.State != Pending:
-		r.due = time.Time{}
-		if r.ended = r.SentAt; r.State == Rejected {
-			r.ended = r.CreatedAt
+		from := r.SentAt
+		if r.State == Rejected {
+			from = r.CreatedAt
 		}
+		r.due, r.expires = time.Time{}, from.Add(cmp.Or(r.Retention, defaultRetention))
 	case r.NextAt.IsZero():
 		r.due = r.CreatedAt
 	default:
@@ -204,11 +211,13 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Record, error) {
 	return out, err
 }
 
-// Count counts notifications by state.
-func (r Records) Count(ctx context.Context) (map[State]int64, error) {
+// Count counts the notifications of a channel by state.
+func (r Records) Count(ctx context.Context, channel string) (map[State]int64, error) {
 	out := map[State]int64{}
 	return out, notifications.Each(ctx, r.db, store.List{}, func(rec *row) bool {
-		out[rec.State]++
+		if rec.Channel == channel {
+			out[rec.State]++
+		}
 		return true
 	})
 }

@@ -156,8 +156,10 @@ func TestFail_RecordsEachAttemptOnce(t *testing.T) {
 	r.is(r.stored("e2"), "REJECTED 2 created 5 cut")
 	r.is(fmt.Sprint(r.sent("e2", 62), r.fails("e2", 2, 99, false)), "false false")
 	r.is(r.claims("push", 999, 999, 9999, 9), "")
-	count, err := r.Count(t.Context())
+	count, err := r.Count(t.Context(), "push")
 	r.is(fmt.Sprint(count, err), "map[REJECTED:1 SENT:1] <nil>")
+	count, err = r.Count(t.Context(), "mail")
+	r.is(fmt.Sprint(count, err), "map[] <nil>")
 }
 
 func TestClaim_ReturnsOldestDueFirst(t *testing.T) {

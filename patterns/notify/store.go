@@ -62,6 +62,10 @@ type Record struct {
 	Body  string
 	State State
 
+	// Retention is how long the notification is stored after it was sent, or after it was created
+	// if it was rejected. A later duplicate of its event is sent again. Defaults to 90 days.
+	Retention time.Duration
+
 	// Attempts counts recorded attempts. It excludes attempts interrupted by a crash.
 	Attempts  int
 	CreatedAt time.Time
@@ -80,6 +84,9 @@ func (rec Record) Check() error {
 	if rec.EventID == "" || rec.Channel == "" {
 		return retryproof.Reject(retryproof.CodeInvalid,
 			"notify: Record.EventID and Record.Channel are required", nil)
+	}
+	if rec.Retention < 0 {
+		return retryproof.Reject(retryproof.CodeInvalid, "notify: Record.Retention must not be negative", nil)
 	}
 	if err := retryproof.CheckIDs("notify: a field of Key", rec.EventID, rec.Channel, rec.Source, rec.Consumer); err != nil {
 		return err
