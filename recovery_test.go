@@ -112,6 +112,20 @@ func TestRecovery_BacksOffAndAlertsOnce(t *testing.T) {
 	equal(t, "calls", len(u.keys), 1)
 }
 
+// Clients do not back off, so their retries alone must not make a short outage page an operator.
+func TestRecovery_FastRetriesDoNotAlertEarly(t *testing.T) {
+	t.Parallel()
+	u := newUnknown(t, func(op *topUpOperation) { op.Recovery.RetryInline = true })
+	for range 12 {
+		u.wantUnknown(u.doWith(errBoom))
+	}
+
+	u.recoverAfter(time.Minute, 0)
+	u.wantEvidence("")
+	u.recoverAfter(time.Hour, 0)
+	u.wantEvidence("alert")
+}
+
 func TestRecovery_AlertsImmediatelyIfItCannotQuery(t *testing.T) {
 	t.Parallel()
 	for retryFor, want := range map[time.Duration]string{0: "alert", time.Hour: ""} {
