@@ -76,7 +76,7 @@ const grace = time.Minute
 // TTL returns how long after now the written row must be kept, or 0 if it never expires.
 func TTL(w store.Write, now time.Time) time.Duration {
 	e := w.Key.Table.Expiry
-	if e == nil || w.Row == nil {
+	if e == nil || e.OptIn || w.Row == nil {
 		return 0
 	}
 	at := w.Row[w.Key.Table.Order(e.Index)[0]]
