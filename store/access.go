@@ -10,8 +10,8 @@ type Access struct {
 	Key Key
 	// Old is the row as it was read. It is nil if the row was absent or was not read.
 	Old Row
-	// New is the row after the transaction, or nil if it is absent. For an addition to a table of
-	// sums, it holds the increments.
+	// New is the row after the transaction, or nil if it is absent. For a counter row changed with
+	// [Table.Add], it holds the increments instead.
 	New Row
 	// Read reports whether the transaction depends on Old, and Written whether it changes the row.
 	Read, Written bool
@@ -36,11 +36,12 @@ func (tx *Tx) AppendAccesses(accesses []Access) []Access {
 	return accesses
 }
 
-// Row is the untyped form of [Table.Get]. The caller must not modify the result.
+// Row returns the row with the given key, or nil if it does not exist. It is the untyped form of
+// [Table.Get]. The caller must not modify the result.
 func (tx *Tx) Row(key Key) Row { return tx.get(key) }
 
-// SetRow is the untyped form of [Table.Put], or of [Table.Add] for a table of sums. A nil row
-// deletes.
+// SetRow inserts or replaces the row with the given key, or deletes it if row is nil. In a table of
+// counters it adds row's values instead. It is the untyped form of [Table.Put] and [Table.Add].
 func (tx *Tx) SetRow(key Key, row Row) {
 	if key.Table.Sums && row != nil {
 		tx.add(key, row)

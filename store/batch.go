@@ -14,7 +14,7 @@ type batch struct {
 
 func newBatch(ops []Op) *batch { return &batch{ops: ops, errs: make([]error, len(ops))} }
 
-// Op returns the batch as a single update.
+// Op combines the updates of the batch into one Op that runs them in order.
 func (b *batch) Op() Op {
 	all := Op{Wait: ShortWait, Decide: b.decide}
 	for _, op := range b.ops {
@@ -45,7 +45,8 @@ type panicError struct{ value any }
 
 func (panicError) Error() string { return "store: Decide panicked" }
 
-// tryRecover is like try, but converts a panic to an error so that the rest of the batch proceeds.
+// tryRecover calls op.Decide once through [Tx.try], but converts a panic to an error so that the
+// other updates of a group commit proceed.
 func (tx *Tx) tryRecover(op Op) (misses readMiss, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -55,8 +56,9 @@ func (tx *Tx) tryRecover(op Op) (misses readMiss, err error) {
 	return tx.try(op)
 }
 
-// Speculate runs the batch against cached rows without reading the database. It includes an update
-// only if it succeeds and writes every row it read, so that the writes verify all assumptions.
+// Speculate runs the batch against cached rows without reading the database, and returns the writes
+// to commit. included[i] reports whether update i is among them. That requires it to succeed and to
+// write every row it read, so that the conditional writes detect stale cached rows.
 func (b *batch) Speculate(instance *Instance, recent *rowCache) (writes []Write, included []bool) {
 	tx := &Tx{instance: instance, assumeAbsent: true, cached: recent.row}
 	included = make([]bool, len(b.ops))
@@ -80,13 +82,14 @@ func (b *batch) Speculate(instance *Instance, recent *rowCache) (writes []Write,
 	return tx.writes(), included
 }
 
-var errUnverified = errors.New("store: speculative read is not verified by a write")
+var errUnverified = errors.New("store: update read a cached row without writing it, so the row may be stale")
 
-// Committed adds the batch's rows to the cache.
+// Committed adds the rows that the batch wrote to the cache recent. Call it after the commit.
 func (b *batch) Committed(recent *rowCache) { recent.keep(b.tx) }
 
-// rowCache holds the versioned rows that this process wrote most recently, in two generations, and
-// tracks failed speculation. The zero value is ready for concurrent use.
+// rowCache holds the mutable rows that this process wrote most recently, so that later updates can
+// skip reading them. It keeps two generations and drops the older when the newer is full. It also
+// counts failed writes that were based on cached rows. The zero value is ready for concurrent use.
 type rowCache struct {
 	mu              sync.Mutex
 	fresh, older    map[Key]Row
@@ -118,8 +121,9 @@ func (r *rowCache) keep(tx *Tx) {
 	}
 }
 
-// Trusted reports whether the next batch should speculate. It backs off exponentially after
-// failures, because during a retry storm most keys already exist.
+// Trusted reports whether the next batch should use the cache instead of reading the database.
+// After failed speculative writes it returns false for an exponentially growing number of batches,
+// because during a retry storm most rows that are assumed to be absent already exist.
 func (r *rowCache) Trusted() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -127,7 +131,8 @@ func (r *rowCache) Trusted() bool {
 	return r.pause < 0
 }
 
-// Learn records whether a speculative write succeeded.
+// Learn records whether a write that was based on cached rows succeeded. A failure makes
+// [rowCache.Trusted] bypass the cache for the next batches.
 func (r *rowCache) Learn(succeeded bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -2,20 +2,21 @@ package store
 
 import "sync"
 
-// maxLinearCells is the size up to which scanning a transaction's rows is faster than hashing keys.
+// maxLinearCells is the number of rows in a transaction up to which a linear search finds a row
+// faster than a map does.
 const maxLinearCells = 24
 
 // buffers is the working memory of a transaction. [Run] reuses it between updates.
 type buffers struct {
-	cells   []*cell       // the spare capacity holds reusable cells
-	byKey   map[Key]*cell // nil until there are more than maxLinearCells
+	cells   []*cell       // one per row; the spare capacity holds cells for reuse
+	byKey   map[Key]*cell // index of cells; nil until there are more than maxLinearCells
 	changed []*cell
 	undo    []undoEntry
 }
 
 var bufferPool = sync.Pool{New: func() any { return new(buffers) }}
 
-// lookup returns the cell for k, or nil.
+// lookup returns the transaction's cache entry (cell) for the row k, or nil if it has none.
 func (b *buffers) lookup(k *Key) *cell {
 	if b.byKey != nil {
 		return b.byKey[*k]
@@ -28,7 +29,7 @@ func (b *buffers) lookup(k *Key) *cell {
 	return nil
 }
 
-// newCell adds a cell for k, which must not have one.
+// newCell adds a cache entry (cell) with the state s for the row k, which must not have one yet.
 func (b *buffers) newCell(k *Key, s state) *cell {
 	var c *cell
 	if n := len(b.cells); n < cap(b.cells) {
@@ -51,8 +52,8 @@ func (b *buffers) newCell(k *Key, s state) *cell {
 	return c
 }
 
-// recycle moves the transaction's buffers into spare and returns that to the pool. A Tx that is
-// wrongly used afterwards is empty, so it cannot affect another transaction.
+// recycle moves the transaction's buffers into spare and puts spare in bufferPool for reuse. It
+// empties tx, so code that wrongly keeps using tx cannot affect another transaction.
 func (tx *Tx) recycle(spare *buffers) {
 	if tx.retained || tx.byKey != nil {
 		return

@@ -49,7 +49,7 @@
 //   - Conflicts: a lock or write conflict is retried, or reported as NotDone with CodeConflict.
 //   - Order: [DB.List] sorts strings bytewise and integers numerically. A list in primary key order
 //     includes everything committed before the call.
-//   - Limits: integers have 64 bits, and a sum that overflows is rejected. Strings with invalid UTF-8
-//     or a NUL byte are rejected by this package and match no row.
+//   - Limits: integers have 64 bits, and a counter that overflows is rejected. Strings with invalid
+//     UTF-8 or a NUL byte are rejected by this package and match no row.
 //   - Outcomes: an error is NotDone only if nothing was written and nothing can be written later.
 package store

@@ -4,10 +4,17 @@ package store
 // list of features, so that a database needs only the tables that the application uses.
 type Feature string
 
-// The features. A subscription without a broker needs both FeatureOutbox and FeatureInbox.
+// The features that can be selected. A subscription without a broker needs both FeatureOutbox and
+// FeatureInbox.
 const (
-	FeatureKeys       Feature = "keys"       // retryproof.Once and transactional HTTP handlers
-	FeatureOperations Feature = "operations" // retryproof.Define and handlers that call a provider
-	FeatureOutbox     Feature = "outbox"     // Client.Publish
-	FeatureInbox      Feature = "inbox"      // Client.Subscribe
+	// FeatureKeys selects the idempotency key tables, which retryproof.Once and transactional HTTP
+	// handlers need.
+	FeatureKeys Feature = "keys"
+	// FeatureOperations selects the tables that record external calls, which retryproof.Define and
+	// handlers that call a provider need.
+	FeatureOperations Feature = "operations"
+	// FeatureOutbox selects the tables for outgoing events, which Client.Publish needs.
+	FeatureOutbox Feature = "outbox"
+	// FeatureInbox selects the tables that deduplicate received events, which Client.Subscribe needs.
+	FeatureInbox Feature = "inbox"
 )

@@ -19,12 +19,14 @@ type GroupConfig struct {
 	// Max is the maximum number of updates per transaction. Defaults to 64.
 	Max int
 
-	// WriteSpeculative enables speculation on cached rows. It must commit the writes atomically,
-	// provided that every inserted row is absent and every updated row still has
-	// [Write.OldVersion]. Otherwise it writes nothing and returns [ErrRaced]. Optional.
+	// WriteSpeculative, if set, lets updates skip the database read by using cached rows that this
+	// process wrote recently. It must commit the writes atomically, provided that every inserted row
+	// is absent and every updated row still has [Write.OldVersion]. Otherwise it must write nothing
+	// and return [ErrRaced].
 	WriteSpeculative func(ctx context.Context, writes []Write) error
 
-	// Instance is the driver's instance. Required with WriteSpeculative.
+	// Instance is the [Instance] that the driver passes to [Run]. It supplies the installation ID and
+	// row versions. Required with WriteSpeculative.
 	Instance *Instance
 }
 
@@ -56,8 +58,9 @@ type waiter struct {
 	done chan error
 }
 
-// errGroupFailed makes a waiter retry in a separate transaction.
-var errGroupFailed = errors.New("store: group commit rolled back")
+// errGroupFailed tells a caller of Update that the shared transaction wrote nothing, so it must
+// retry its update in a separate transaction.
+var errGroupFailed = errors.New("store: transaction shared by several updates was rolled back")
 
 func (g *group) Update(ctx context.Context, op Op) error {
 	if ctx.Err() != nil {
@@ -85,7 +88,8 @@ func (g *group) Update(ctx context.Context, op Op) error {
 	}
 }
 
-// leave handles a canceled caller. Once its update has been sent, the outcome is Unknown.
+// leave returns the error for a caller whose context was canceled. An update that is still queued
+// is removed and writes nothing. One that has already been dispatched has an unknown outcome.
 func (g *group) leave(w *waiter) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -96,8 +100,9 @@ func (g *group) leave(w *waiter) error {
 	return Unconfirmed(context.Cause(w.ctx))
 }
 
-// start dispatches waiting updates to free lanes. An additional lane is used only for a full batch,
-// because a commit costs the database more than its rows do. The caller must hold g.mu.
+// start runs the waiting updates in batches, with at most GroupConfig.Lanes transactions in flight.
+// While one is in flight, another starts only for a full batch, because a commit costs the database
+// more than its rows do. The caller must hold g.mu.
 func (g *group) start() {
 	for g.busy < g.config.Lanes && len(g.waiting) > 0 && (g.busy == 0 || len(g.waiting) >= g.config.Max) {
 		n := min(len(g.waiting), g.config.Max)
@@ -135,7 +140,8 @@ func (g *group) run(ws []*waiter) {
 	}
 }
 
-// speculate commits the updates that need no database read and returns the remaining waiters.
+// speculate commits the updates in ws that can run on cached rows without a database read. It
+// returns the others, or all of ws if that commit was rejected.
 func (g *group) speculate(ctx context.Context, ws []*waiter) []*waiter {
 	if g.config.WriteSpeculative == nil || !g.recent.Trusted() {
 		return ws
@@ -178,7 +184,8 @@ func opsOf(ws []*waiter) []Op {
 	return ops
 }
 
-// groupContext returns a context with the latest deadline of any waiter.
+// groupContext returns the context for a transaction that the updates ws share. It has the latest
+// of their deadlines, and is not canceled when one of their contexts is.
 func groupContext(ws []*waiter) (context.Context, context.CancelFunc) {
 	ctx := context.WithoutCancel(ws[0].ctx)
 	var last time.Time

@@ -24,7 +24,8 @@ func (i *identity) text() string {
 	return i.value
 }
 
-// Identities is the table behind [Identify] and [LoadID]. Every driver must create it.
+// Identities is the table of permanent name-value pairs, such as the installation ID, that
+// [Identify] and [LoadID] use. Every driver must create it.
 var Identities = identities.Schema
 
 // LoadID reads the installation ID from db into instance, generating it on first use. Replicas and

@@ -17,7 +17,7 @@ type Expiry struct {
 	// Index names an index whose first column is a time. Rows in which it is NULL never expire.
 	Index string
 
-	// After is how long a row is kept after that time.
+	// After is how long a row is kept after the time in the first column of Index.
 	After time.Duration
 
 	// OptIn keeps rows forever unless [Pruner.Keep] lists the table. Use it for rows that prevent
@@ -33,9 +33,9 @@ func (t *Table[T]) Expires(e Expiry) *Table[T] {
 	return t
 }
 
-// EndedBy makes the [Pruner] call end for each expired row instead of deleting it. end deletes or
-// updates the row and reports whether it did. A row that it leaves unchanged occupies a slot in
-// every later batch. Call [Table.Expires] first.
+// EndedBy makes the [Pruner] call end for each expired row instead of deleting it. end must delete
+// or update the row and return true, or return false to leave it unchanged. An unchanged row is
+// listed again and counts toward [Pruner.Batch] in every later call. Call [Table.Expires] first.
 func (t *Table[T]) EndedBy(end func(tx *Tx, t *Table[T], v *T, now time.Time) bool) *Table[T] {
 	t.Expiry.end = func(tx *Tx, k Key, now time.Time) bool {
 		v := t.Get(tx, k.Values()...)
@@ -53,7 +53,8 @@ type Pruner struct {
 	// Tables lists the tables to prune. Those without an [Expiry] are ignored.
 	Tables []*Schema
 
-	// Keep overrides [Expiry.After] by table name. Durations must be positive.
+	// Keep overrides how long rows are retained ([Expiry.After]), by table name. Durations must be
+	// positive.
 	Keep map[string]time.Duration
 
 	// Batch is the maximum number of rows deleted per table and call. Defaults to 1,000.
@@ -76,13 +77,14 @@ func (p Pruner) validate() error {
 	return errors.Join(errs...)
 }
 
-// RunOnce calls Prune with the current time.
+// RunOnce deletes one batch of expired rows from each table by calling [Pruner.Prune] with the
+// current time.
 func (p Pruner) RunOnce(ctx context.Context) (int, error) {
 	p.Clock = cmp.Or(p.Clock, clock.System())
 	return p.Prune(ctx, p.Clock.Now())
 }
 
-// Prune deletes one batch from each table and returns the number of rows deleted.
+// Prune deletes one batch of expired rows from each table and returns the number of rows deleted.
 func (p Pruner) Prune(ctx context.Context, now time.Time) (n int, err error) {
 	if err := p.validate(); err != nil {
 		return 0, err

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	maxAttempts = 4   // sessions per update
-	maxReruns   = 100 // calls of Decide per session
+	maxAttempts = 4   // how often Run tries an update that keeps losing races
+	maxReruns   = 100 // how often one attempt calls Op.Decide while fetching the rows it reads
 )
 
 // Session is one attempt at an update: a database transaction, or a savepoint in the application's
@@ -28,17 +28,20 @@ type Session interface {
 	Abort(ctx context.Context)
 }
 
-// ErrRaced is returned by a [Session] that lost a race and wrote nothing. [Run] retries the update.
+// ErrRaced is returned by a [Session] that wrote nothing because a concurrent transaction changed a
+// row that it read or inserted the same key. [Run] retries the update.
 var ErrRaced = errors.New("store: row was changed concurrently")
 
-// raced reports whether err is a lost race that is safe to retry. An unconfirmed commit may wrap
-// ErrRaced, because a resent request can lose against its own first attempt; it must stay Unknown.
+// raced reports whether err is an [ErrRaced] that is safe to retry. An error with CodeUnknown is
+// not, even if it wraps ErrRaced: a resent request can conflict with its own first attempt, which
+// then has committed.
 func raced(err error) bool {
 	return errors.Is(err, ErrRaced) && core.CodeOf(err) != core.CodeUnknown
 }
 
-// Run implements [DB.Update] for a driver, calling begin once per attempt. See the package
-// documentation for the algorithm.
+// Run implements [DB.Update] for a driver: it opens a [Session] with begin, fetches the rows that
+// op.Decide reads, and commits its writes. After [ErrRaced] it starts over with a new session, for
+// at most four attempts. See the package documentation for details.
 func Run(ctx context.Context, instance *Instance, op Op, begin func(context.Context) (Session, error)) error {
 	for attempt := range maxAttempts {
 		s, err := begin(ctx)
@@ -90,7 +93,7 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 		open = false
 		return s.Write(ctx, writes)
 	}
-	return Invalid("store: too many read misses in one update; list the rows in Op.Reads")
+	return Invalid("store: too many read misses: the update fetches its rows one at a time; list them in Op.Reads")
 }
 
 func (tx *Tx) read(ctx context.Context, s Session, keys []Key) error {

@@ -8,7 +8,8 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// DB is a database, or an open transaction in one. Its own errors have type *retryproof.Error.
+// DB is a database, or an open transaction in one. Its errors, except those passed through from
+// [Op.Decide], have type *retryproof.Error.
 type DB interface {
 	// Update runs op.Decide and applies its writes atomically.
 	Update(ctx context.Context, op Op) error
@@ -16,8 +17,8 @@ type DB interface {
 	// Read returns one row per key from a consistent snapshot, without locking. Absent rows are nil.
 	Read(ctx context.Context, keys ...Key) ([]Row, error)
 
-	// List returns rows in index order. The primary key is strongly consistent. A secondary index
-	// may lag, so a row missing from it may still exist.
+	// List returns rows in index order. A list by primary key includes every committed row. A
+	// secondary index may lag, so a row missing from it may still exist.
 	List(ctx context.Context, l List) ([]Row, error)
 
 	// ID returns the installation ID, a random value stored when the tables were created. IDs sent
@@ -30,12 +31,14 @@ type Op struct {
 	// Name identifies the kind of update in traces and logs, such as "outbox.finish". Optional.
 	Name string
 
-	// Deferred allows a driver, inside [Transactor.Transact], to send the writes together with
-	// COMMIT. If one of them then fails its condition, Transact rolls back with CodeConflict.
-	// Deferred writes are visible to later calls on the same DB and respect savepoints.
+	// Deferred allows a driver, inside [Transactor.Transact], to hold the writes back and send them
+	// together with COMMIT. If one then fails, for example on a duplicate key, Transact rolls back
+	// with CodeConflict. Deferred writes are visible to later calls on the same DB and respect
+	// savepoints.
 	Deferred bool
 
-	// Reads lists rows to fetch before Decide runs. Each other row it reads costs a round trip.
+	// Reads lists rows to fetch before Decide runs. Every other row that Decide reads costs an extra
+	// round trip.
 	Reads []Key
 
 	// Decide reads and writes rows through the Tx. It may run several times and must have no side
@@ -43,10 +46,11 @@ type Op struct {
 	// error, nothing is written and Update returns that error.
 	Decide func(*Tx) error
 
-	// Now is the lower bound for [Tx.Stamp]. Defaults to the latest time seen by an earlier update.
+	// Now is the caller's current time. Timestamps from [Tx.Stamp] and new row versions exceed it.
+	// Defaults to the latest time seen by an earlier update.
 	Now time.Time
 
-	// Wait is the lock timeout. Defaults to the driver's.
+	// Wait limits how long the update waits for a lock. Defaults to the driver's lock timeout.
 	Wait time.Duration
 }
 
@@ -68,24 +72,25 @@ type List struct {
 	// Limit is the maximum number of rows. Drivers can assume that it is positive.
 	Limit int
 
-	// MaxBlob, if positive, allows the driver to return NULL for binary values of more bytes.
-	// A driver may ignore it.
+	// MaxBlob, if positive, allows the driver to return NULL in place of binary values longer than
+	// MaxBlob bytes, for callers that do not need them. A driver may ignore it.
 	MaxBlob int
 
-	// Summary, if set, allows the driver to fill it in for all matching rows, regardless of Limit,
-	// and to return no rows. A driver may ignore it. [Table.Count] sets it.
+	// Summary, if set, asks only for the count and minimum of all matching rows, regardless of Limit.
+	// A driver either fills it in and returns no rows, or ignores it. [Table.Count] sets it.
 	Summary *Summary
 }
 
 // Summary is an aggregate over the rows of a [List].
 type Summary struct {
-	Column string // the integer column for Min; set by the caller
+	Column string // the integer column whose minimum is wanted; set by the caller
 	Rows   int64
-	Min    Value // NULL if the column has no values
+	Min    Value // the smallest value in Column, or NULL if it has no values
 }
 
-// UpdateResult is [DB.Update] for a function that returns a value. It is free of data races even
-// if ctx is canceled while decide is running on another goroutine.
+// UpdateResult runs decide as one atomic update, like [DB.Update], and returns the value that it
+// produced. It is free of data races even if ctx is canceled while decide is running on another
+// goroutine.
 func UpdateResult[T any](ctx context.Context, db DB, now time.Time, decide func(*Tx) (T, error), reads ...Key) (T, error) {
 	result := new(T)
 	err := db.Update(ctx, Op{Now: now, Reads: reads, Decide: func(tx *Tx) (err error) {
@@ -99,17 +104,19 @@ func UpdateResult[T any](ctx context.Context, db DB, now time.Time, decide func(
 	return *result, nil
 }
 
-// Conflict reports a lock or write conflict. Nothing was written, and a retry may succeed.
+// Conflict returns the error for a lock or write conflict. Nothing was written, and a retry may
+// succeed.
 func Conflict(cause error) error {
 	return core.Reject(core.CodeConflict, "store: conflict with a concurrent transaction", cause)
 }
 
-// Unavailable reports a database failure after which nothing was written.
+// Unavailable returns the error for a database failure after which nothing was written.
 func Unavailable(cause error) error {
 	return core.Reject(core.CodeUnavailable, "store: database unavailable; nothing was written", cause)
 }
 
-// Unconfirmed reports a commit that was not acknowledged. Its outcome is Unknown.
+// Unconfirmed returns the error for a commit that was not acknowledged. Its outcome is Unknown: the
+// writes may or may not have been applied.
 func Unconfirmed(cause error) error {
 	return &core.Error{
 		Outcome: core.Unknown,
@@ -124,7 +131,8 @@ func Unconfirmed(cause error) error {
 // ignored a failed statement or rolled back. Nothing was written.
 var ErrAborted = errors.New("transaction aborted")
 
-// ErrEnded is wrapped by the errors that [Ended] returns.
+// ErrEnded is wrapped by the errors that [Ended] returns. It means that application code ended a
+// transaction itself, so part of the transaction may have been committed.
 var ErrEnded = core.ErrEnded
 
 // Ended reports that the function passed to [Transactor.Transact] ended the transaction in a way
@@ -140,9 +148,9 @@ func Ended(cause error) error {
 	}
 }
 
-// Invalid reports a request that can never succeed. Nothing was written.
+// Invalid returns the error for a request that can never succeed. Nothing was written.
 func Invalid(message string) error { return core.Reject(core.CodeInvalid, message, nil) }
 
-// TooLarge reports an update that exceeds the database's transaction limits. Nothing was written.
-// Smaller updates may succeed; see [InParts].
+// TooLarge returns the error for an update that exceeds the database's transaction limits. Nothing
+// was written. Smaller updates may succeed; see [InParts].
 func TooLarge(message string) error { return core.Reject(core.CodeTooLarge, message, nil) }

@@ -8,7 +8,8 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// ShortWait is the lock timeout for updates that would block others or can be postponed.
+// ShortWait is the lock timeout for updates that should give up quickly: group commits, which would
+// delay other callers, and background work, which can run later.
 const ShortWait = 100 * time.Millisecond
 
 // InParts calls do with the whole list and, if that fails with CodeTooLarge, recursively with each
@@ -25,9 +26,9 @@ func InParts[T any](list []T, do func(part []T) error) error {
 	return InParts(list[half:], do)
 }
 
-// Sweep applies change to each key as background work and returns the keys for which change
-// returned true. It tries one transaction first. After a conflict it uses one transaction per row
-// and skips the rows that are locked.
+// Sweep calls change for each key, commits the writes, and returns the keys for which change
+// returned true. It is meant for background work and waits only briefly for locks: it tries one
+// transaction first, and after a conflict it uses one per row and skips the rows that are locked.
 func Sweep(ctx context.Context, db DB, now time.Time, keys []Key, change func(*Tx, Key) bool) (changed []Key, err error) {
 	err = InParts(keys, func(part []Key) error {
 		done, err := sweep(ctx, db, now, part, change)

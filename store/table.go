@@ -23,13 +23,15 @@ type Schema struct {
 	// Fixed is the number of leading columns that are immutable; see also [Schema.Versioned].
 	Fixed int
 
-	// RarelyChanges reports that few rows are ever updated, so a driver should reserve no space for it.
+	// RarelyChanges reports that few rows are ever updated, so a driver should not reserve free space
+	// for updates, as it does with PostgreSQL's fillfactor.
 	RarelyChanges bool
 
 	// Sums reports whether the non-key columns are counters, updated with [Table.Add].
 	Sums bool
 
-	// Sequence is the name of the column declared with [Columns.Sequence], if any.
+	// Sequence is the name of the key column that records the order of inserts, if the table declares
+	// one with [Columns.Sequence].
 	Sequence string
 
 	// Expiry is the retention policy, or nil if rows are kept forever.
@@ -79,7 +81,7 @@ func (s *Schema) Of(r Row) Key { return s.At(r[:s.Key]...) }
 // At returns the key with the given values. It panics unless there is one per primary key column.
 func (s *Schema) At(values ...Value) Key {
 	if len(values) != s.Key {
-		panic(fmt.Sprintf("store: the key of %s has %d columns, got %d", s.Name, s.Key, len(values)))
+		panic(fmt.Sprintf("store: the primary key of table %s has %d columns, got %d values", s.Name, s.Key, len(values)))
 	}
 	k := Key{Table: s}
 	copy(k.At[:], values)
@@ -120,7 +122,8 @@ func NewTable[T any](name string, columns func(*T, *Columns), indexes ...Index) 
 	return &Table[T]{s, columns}
 }
 
-// Decode converts a row read from the installation id to a value. It returns nil if r is nil.
+// Decode converts the row r to a T, or returns nil if r is nil. id is the installation ID of the
+// database that r came from, for a field bound with [Columns.Installation].
 func (t *Table[T]) Decode(id core.InstallationID, r Row) *T {
 	if r == nil {
 		return nil
@@ -148,10 +151,12 @@ func (t *Table[T]) Encode(v *T) Row {
 	return row
 }
 
-// columnsPool saves an allocation per row: a Columns escapes through the table's function.
+// columnsPool reuses Columns values. Each is passed to a table's columns function and so escapes to
+// the heap, which would otherwise cost an allocation per row.
 var columnsPool = sync.Pool{New: func() any { return new(Columns) }}
 
-// mapRow runs the table's column function and returns the values that it encoded, if any.
+// mapRow runs the table's columns function on v, to decode a row into v or to encode v, depending
+// on start. When encoding, it returns the row.
 func (t *Table[T]) mapRow(v *T, start Columns) Row {
 	c := columnsPool.Get().(*Columns)
 	defer columnsPool.Put(c)
@@ -162,13 +167,14 @@ func (t *Table[T]) mapRow(v *T, start Columns) Row {
 }
 
 // Get returns a copy of the row, or nil if it does not exist. If the row has not been fetched yet,
-// Get does not return: the transaction fetches it and runs its function again.
+// Get does not return: it unwinds [Op.Decide], which runs again once the row has been fetched.
 func (t *Table[T]) Get(tx *Tx, key ...Value) *T {
 	return t.Decode(tx.instance.id, tx.get(t.At(key...)))
 }
 
-// GetFresh is Get for a row that is probably absent and about to be inserted. It saves a round trip
-// by letting the insert verify the absence. If the row is not inserted, it is read after all.
+// GetFresh is like [Table.Get] for a row that is probably absent and about to be inserted. It saves
+// a round trip by assuming that the row is absent and letting the insert verify that. If the update
+// does not insert the row, the row is fetched and [Op.Decide] runs again.
 func (t *Table[T]) GetFresh(tx *Tx, key ...Value) *T {
 	return t.Decode(tx.instance.id, tx.fresh(t.At(key...)))
 }
@@ -179,7 +185,8 @@ func (t *Table[T]) Put(tx *Tx, v *T) {
 	tx.put(t.Of(r), r)
 }
 
-// Insert is Put for a newly generated key. It does not read the row first.
+// Insert inserts v, whose key must be newly generated. Unlike [Table.Put], it does not read the row
+// first.
 func (t *Table[T]) Insert(tx *Tx, v *T) {
 	r := t.Encode(v)
 	tx.insert(t.Of(r), r)
@@ -221,14 +228,16 @@ func (c *Columns) Key() {
 	}
 }
 
-// Changes makes the following columns mutable. By default, all columns are immutable.
+// Changes makes the columns declared after this call mutable. By default, all columns are
+// immutable.
 func (c *Columns) Changes() {
 	if c.declare != nil {
 		c.declare.Fixed = len(c.declare.Columns)
 	}
 }
 
-// ChangesRarely is [Columns.Changes] for a table in which few rows are ever updated.
+// ChangesRarely makes the columns declared after this call mutable, like [Columns.Changes], and
+// tells the driver that few rows are ever updated.
 func (c *Columns) ChangesRarely() {
 	if c.declare != nil {
 		c.Changes()
@@ -236,7 +245,8 @@ func (c *Columns) ChangesRarely() {
 	}
 }
 
-// Sums makes the following integer columns counters; see [Table.Add].
+// Sums makes the integer columns declared after this call counters, which [Table.Add] increments
+// without reading the row.
 func (c *Columns) Sums() {
 	if c.declare != nil {
 		c.Changes()
@@ -244,7 +254,8 @@ func (c *Columns) Sums() {
 	}
 }
 
-// column declares a column or encodes v. When decoding, it returns the stored value and true.
+// column processes one column in c's current mode. When declaring a table it adds the column, and
+// when encoding it appends v to the row. When decoding it returns the stored value and true.
 func (c *Columns) column(name string, kind Kind, v Value) (Value, bool) {
 	switch {
 	case c.declare != nil:
@@ -279,11 +290,13 @@ func Int[T ~int | ~int64](c *Columns, name string, p *T) {
 	}
 }
 
-// Sequence binds a key column that records the order of inserts. Insert it as [Tx.Stamp].
+// Sequence binds a key column that records the order of inserts. Set the field to [Tx.Stamp] before
+// inserting a row.
 //
-// A driver for SQL transactions on several hosts replaces a positive value with the next one of a
-// database sequence, because stamps do not see the application's row locks. Use [DB.List] to find
-// the stored key. Other values are stored unchanged.
+// The PostgreSQL and MySQL drivers replace a positive value with the next number of a database
+// sequence, because timestamps from several hosts do not reflect the order in which the
+// application's row locks serialize transactions. Use [DB.List] to find the stored key. Zero and
+// negative values are stored unchanged.
 func (c *Columns) Sequence(name string, p *int64) {
 	if c.declare != nil {
 		c.declare.Sequence = name

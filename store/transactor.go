@@ -30,8 +30,9 @@ type TxOptions struct {
 	Name string
 
 	// Lock names an advisory lock. While one transaction holds it, another fails immediately with
-	// CodeInProgress. It only avoids wasted work, so a driver without locks may ignore it.
-	// It is also ignored if all rows in Reads exist, so that replays do not reject each other.
+	// CodeInProgress. It only avoids wasted work, so a driver without locks may ignore it. It is also
+	// ignored if all rows in Reads exist, so that duplicates of a completed request can read its
+	// stored result concurrently.
 	Lock string
 
 	// Isolation is the minimum isolation level.
@@ -41,7 +42,8 @@ type TxOptions struct {
 	// or just before it, and serve later reads from that result.
 	Reads []Key
 
-	// Now is the time of the transaction; see [Op].
+	// Now is the caller's current time. Updates in the transaction use it as the default for [Op.Now],
+	// the lower bound of their timestamps and row versions.
 	Now time.Time
 }
 
@@ -55,7 +57,8 @@ const (
 	Serializable
 )
 
-// txKey includes the installation so that a context can carry transactions of several databases.
+// txKey is the context key for a transaction. It includes the database's installation ID, so that
+// one context can carry transactions of several databases.
 type txKey struct{ installation core.InstallationID }
 
 // ContextWithTx returns a context that carries tx, a transaction of db. Drivers call it in Transact.
@@ -70,8 +73,9 @@ func TxFromContext[T any](ctx context.Context, db DB) (T, bool) {
 	return tx, ok
 }
 
-// Portable returns a Transactor whose transaction is a row transaction, [Tx]. It works on every
-// driver and takes part in group commit, but can only access tables declared with [NewTable].
+// Portable returns a Transactor whose transaction type is this package's [Tx] instead of a driver's
+// own. It works on every driver and takes part in group commit, but can only access tables declared
+// with [NewTable].
 //
 // Each transaction is one call of db.Update, so its function follows the rules of [Op.Decide]: it
 // may run several times, on another goroutine, and must not perform I/O or recover panics.
@@ -92,7 +96,7 @@ func (p portable) Transact(ctx context.Context, opts TxOptions, f func(context.C
 
 func (portable) Within(tx *Tx) DB { return rowTx{tx} }
 
-// rowTx presents a running row transaction as a DB.
+// rowTx adapts a running [Tx] to the [DB] interface, for the Within method of [Portable].
 type rowTx struct{ tx *Tx }
 
 func (r rowTx) ID() core.InstallationID { return r.tx.instance.id }
@@ -119,5 +123,5 @@ func (r rowTx) Read(_ context.Context, keys ...Key) ([]Row, error) {
 }
 
 func (rowTx) List(context.Context, List) ([]Row, error) {
-	return nil, Invalid("store: a row transaction cannot list rows; list them before it begins")
+	return nil, Invalid("store: a store.Portable transaction cannot list rows; list them before it begins")
 }

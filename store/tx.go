@@ -14,20 +14,20 @@ import (
 type Tx struct {
 	buffers
 	instance *Instance
-	retained bool  // group commit reads the buffers after the update
-	invalid  error // first invalid write of the current function
-	newest   int64 // highest version, stamp or time seen
+	retained bool  // a group commit reads the buffers after the update, so do not recycle them
+	invalid  error // first invalid write in the current call of Op.Decide
+	newest   int64 // highest row version or timestamp seen; Stamp returns a higher one
 
-	// Speculation on absence.
-	assumeAbsent bool    // GetFresh may skip the read
-	assumed      []*cell // rows that the current function assumed to be absent
+	// State for assuming that a row is absent without reading it; see Table.GetFresh.
+	assumeAbsent bool    // GetFresh may report a row as absent without reading it
+	assumed      []*cell // rows that the current call of Op.Decide assumed to be absent
 
-	// Speculation on cached rows.
-	cached      func(Key) Row // if set, replaces database reads
-	cachedReads []*cell       // rows that the current function read while speculating
+	// State for using rows that this process wrote recently instead of reading them.
+	cached      func(Key) Row // if set, supplies rows from memory in place of database reads
+	cachedReads []*cell       // rows that the current call of Op.Decide read while cached was set
 }
 
-// cell tracks one row in a transaction.
+// cell is a transaction's cache entry for one row: its stored value and its buffered changes.
 type cell struct {
 	key Key
 	state
@@ -35,17 +35,18 @@ type cell struct {
 
 func compareCells(a, b *cell) int { return CompareKeys(a.key, b.key) }
 
-// state is the part of a cell that a rollback restores.
+// state is a row's stored value and buffered changes in a transaction. A rollback restores it from
+// the undo log.
 type state struct {
-	known   bool // stored is valid; false for a counter that was only added to
-	assumed bool // assumed to be absent, not yet verified
+	known   bool // the field stored is valid; false for a counter row added to without a read
+	assumed bool // the row is assumed to be absent, which has not been verified yet
 	dirty   bool
 	stored  Row // row in the database; nil if absent, empty if dropped without reading
 	current Row // row after the buffered writes
 	add     Row // pending counter increments
 }
 
-// undoEntry is an entry in the undo log.
+// undoEntry records a row's state before a buffered write, so that the write can be rolled back.
 type undoEntry struct {
 	c      *cell
 	before state
@@ -55,21 +56,21 @@ type undoEntry struct {
 type readMiss []Key
 
 // Instance is the state that [Run] keeps for an open database: the installation ID and the last
-// stamp issued. Drivers usually embed it.
+// timestamp that [Tx.Stamp] issued. Drivers usually embed it.
 type Instance struct {
 	id   core.InstallationID
 	last atomic.Int64
 }
 
-// ID implements [DB].
+// ID implements [DB]: it returns the installation ID that was set with [Instance.SetID].
 func (i *Instance) ID() core.InstallationID { return i.id }
 
 // SetID sets the installation ID. Call it once, before the database is used; see [LoadID].
 func (i *Instance) SetID(id core.InstallationID) { i.id = id }
 
-// Start advances row versions to at least now. Drivers for databases shared between processes call
-// it when opening. Otherwise a deleted and reinserted row could reuse an old version, and a stale
-// conditional write could succeed.
+// Start makes all future row versions exceed now, in Unix microseconds. Drivers for databases
+// shared between processes call it when opening. Otherwise a deleted and reinserted row could reuse
+// an old version, and a stale conditional write could succeed.
 func (i *Instance) Start(now time.Time) { i.after(now.UnixMicro()) }
 
 func (i *Instance) after(newest int64) int64 {
@@ -100,7 +101,8 @@ func (tx *Tx) fresh(k Key) Row {
 	return tx.get(k)
 }
 
-// cell returns the cached row for k, or panics with a read miss.
+// cell returns the cache entry for the row k. If the row has not been fetched, it panics with a
+// [readMiss], so that [Run] fetches the row and calls Op.Decide again.
 func (tx *Tx) cell(k Key) *cell {
 	c := tx.lookup(&k)
 	if c == nil || !c.known {
@@ -124,7 +126,8 @@ func (tx *Tx) cell(k Key) *cell {
 	return c
 }
 
-// at returns the cell for k without requiring that its row was fetched.
+// at returns the cache entry for the row k, creating an empty one if needed. It does not require
+// that the row was fetched.
 func (tx *Tx) at(k Key) *cell {
 	c := tx.lookup(&k)
 	if c == nil {
@@ -165,7 +168,8 @@ func (tx *Tx) put(k Key, row Row) {
 	tx.change(c).current = row
 }
 
-// insert buffers a new row. Decide never observed its absence, so a failure needs no read.
+// insert buffers a new row without reading it first. Op.Decide has not looked at the row, so unlike
+// after [Table.GetFresh], an error from Decide does not require a read to confirm its absence.
 func (tx *Tx) insert(k Key, row Row) {
 	if tx.lookup(&k) != nil {
 		tx.put(k, row)
@@ -217,7 +221,7 @@ func addCounters(t *Schema, a, b Row) (Row, error) {
 		x, y := a[i].Int, b[i].Int
 		sum[i].Int = x + y
 		if (sum[i].Int > x) != (y > 0) && y != 0 {
-			return nil, Invalid("store: sum in table " + t.Name + " overflows 64 bits")
+			return nil, Invalid("store: a counter in table " + t.Name + " overflows 64 bits")
 		}
 	}
 	return sum, nil
@@ -234,8 +238,9 @@ func (tx *Tx) change(c *cell) *cell {
 	return c
 }
 
-// try calls op.Decide once. After an error, a panic or a read miss it undoes that call's writes and
-// keeps those of earlier updates in the same batch.
+// try calls op.Decide once and returns the keys of any rows that must be fetched before calling it
+// again. In that case, or after an error or panic, it undoes the writes of this call and keeps
+// those of earlier updates in the same batch.
 func (tx *Tx) try(op Op) (misses readMiss, err error) {
 	mark := len(tx.undo)
 	tx.assumed, tx.cachedReads, tx.invalid = tx.assumed[:0], tx.cachedReads[:0], nil
@@ -293,7 +298,7 @@ type Write struct {
 }
 
 // Apply returns the result of applying w to the existing row, which is nil if absent. It fails with
-// [ErrRaced] for a duplicate insert and with CodeInvalid if a sum overflows.
+// [ErrRaced] for a duplicate insert and with CodeInvalid if a counter overflows.
 func (w Write) Apply(existing Row) (Row, error) {
 	if w.Insert && existing != nil {
 		return nil, ErrRaced
@@ -312,7 +317,8 @@ func (w Write) OldVersion() int64 {
 	return w.Key.Table.version(w.Old)
 }
 
-// writes returns the buffered changes in lock order and assigns their version.
+// writes returns the buffered changes in key order, which is the order for locking rows, and gives
+// the mutable rows a new version.
 func (tx *Tx) writes() []Write {
 	slices.SortFunc(tx.changed, compareCells)
 

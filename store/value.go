@@ -49,7 +49,8 @@ func Compare(a, b Value) int {
 // Row holds one value per column. A row passed to or returned by a driver must not be modified.
 type Row []Value
 
-// Pick returns the values at the given positions. With [Schema.Order] it yields a cursor.
+// Pick returns the values at the given column positions. With the positions from [Schema.Order],
+// the result is a cursor for [List.After].
 func (r Row) Pick(columns []int) []Value {
 	out := make([]Value, len(columns))
 	for i, c := range columns {

@@ -27,10 +27,11 @@ import (
 // docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_TransactWriteItems.html.
 const tokenLifetime = 10 * time.Minute
 
-// Errors after which nothing was written and the driver retries.
+// errBusy and errFull report a request that wrote nothing and that the driver retries: errBusy
+// after a conflict or throttling, and errFull when one shard of a counter would exceed its limit.
 var (
 	errBusy = errors.New("dynamodb: transaction conflict or throttling")
-	errFull = errors.New("dynamodb: counter shard is at its limit")
+	errFull = errors.New("dynamodb: a counter shard would overflow, so the counter's shards must be rebalanced")
 )
 
 // newRetryer configures fast SDK retries. They are safe because they reuse the request token.
@@ -41,8 +42,9 @@ func newRetryer() aws.Retryer {
 	})
 }
 
-// attemptTracker records whether any attempt may have been applied without a response. After that only
-// success is conclusive: a rejected retry proves nothing about an attempt that is still in flight.
+// attemptTracker wraps the SDK's retryer to record whether any attempt of a request may have been
+// applied without a response. From then on only success is conclusive: a rejected retry proves
+// nothing about an attempt that is still in flight.
 type attemptTracker struct {
 	aws.Retryer
 	maybeApplied bool
@@ -53,8 +55,9 @@ func (w *attemptTracker) IsErrorRetryable(err error) bool {
 	return w.Retryer.IsErrorRetryable(err)
 }
 
-// unknown reports whether the outcome is unknown, given the latest error. The SDK does not always
-// pass the error of its last attempt to the retryer.
+// unknown reports whether the request may have been applied, by an earlier attempt or by the one
+// that failed with err. The caller passes err because the SDK does not always show the error of its
+// last attempt to the retryer.
 func (w *attemptTracker) unknown(err error) bool { return w.maybeApplied || !rejected(err) }
 
 // rejected reports whether err proves that nothing was applied: the request was never sent or got a
@@ -75,7 +78,8 @@ func rejected(err error) bool {
 	return errors.As(err, &dial) && dial.Op == "dial"
 }
 
-// commit sends a transaction. sums lists the actions for which a failed condition means errFull.
+// commit sends actions as one TransactWriteItems call. sums holds the positions of the actions that
+// increment a counter shard; if only their conditions fail, commit returns errFull.
 func (d *database) commit(ctx context.Context, actions []types.TransactWriteItem, sums []int) error {
 	if d.singleItem {
 		return d.commitOne(ctx, actions)
@@ -103,7 +107,7 @@ func (d *database) commit(ctx context.Context, actions []types.TransactWriteItem
 		case code == "ConditionalCheckFailed":
 			return fmt.Errorf("%w: %w", store.ErrRaced, err)
 		case code == "ValidationError" || code == "ItemCollectionSizeLimitExceeded":
-			return retryproof.Reject(retryproof.CodeInvalid, "dynamodb: item rejected: "+aws.ToString(reason.Message), err)
+			return retryproof.Reject(retryproof.CodeInvalid, "dynamodb: an item in the transaction is invalid: "+aws.ToString(reason.Message), err)
 		}
 	}
 	if full {
@@ -112,7 +116,8 @@ func (d *database) commit(ctx context.Context, actions []types.TransactWriteItem
 	return fmt.Errorf("%w: %w", errBusy, err)
 }
 
-// notDone classifies the error of a read or of a rejected write.
+// notDone converts the error of a read or a rejected write, after which nothing was written, to a
+// store error. For conflicts and throttling it returns errBusy, so that the caller retries.
 func notDone(err error) error {
 	var known *retryproof.Error
 	var canceled *types.TransactionCanceledException

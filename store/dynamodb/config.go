@@ -19,9 +19,9 @@ import (
 
 // Config configures a store. The zero value is valid.
 type Config struct {
-	// URL is dynamodb://REGION/TABLE and is used by [Open]. The query parameter endpoint overrides
-	// the AWS endpoint, and partitions sets Partitions. Credentials come from the SDK's default
-	// chain. Defaults to the SDK's Region and Table.
+	// URL is dynamodb://REGION/TABLE and is used by [Open]. The query parameter "endpoint" overrides
+	// the AWS endpoint, and "partitions" sets Partitions. Credentials come from the SDK's default
+	// chain. If URL is empty, Open uses the SDK's default Region and Config.Table.
 	URL string
 
 	// Table is the DynamoDB table that holds all data. Defaults to "retryproof".
@@ -39,16 +39,18 @@ type Config struct {
 	// used for [Store.Tables], [Store.Migrate] and [Store.Drop].
 	SkipSchemaCheck bool
 
-	// Partitions is the number of partition keys per table, index and sum, from 1 to 32. Each
-	// supports about 500 transactional writes per second, and List queries all of them. The value
-	// is fixed when the table is created. Defaults to 4.
+	// Partitions is the number of DynamoDB partition keys over which each store table, index and
+	// counter is spread, from 1 to 32. Each supports about 500 transactional writes per second, and
+	// List queries all of them. The value is fixed when the table is created. Defaults to 4.
 	Partitions int
 
-	// MaxGroup is the maximum number of updates per group commit. Grouping avoids conflicts on hot
-	// rows. A group that exceeds the transaction limits is retried individually. Defaults to 8.
+	// MaxGroup is the maximum number of concurrent updates that share one transaction (a group
+	// commit). Grouping avoids conflicts on hot rows. If a group exceeds the transaction limits, its
+	// updates are retried individually. Defaults to 8.
 	MaxGroup int
 
-	// Lanes is the maximum number of group commits in flight. Defaults to 16.
+	// Lanes is the maximum number of group commits (transactions shared by concurrent updates) in
+	// flight. Defaults to 16.
 	Lanes int
 
 	// ConflictTimeout limits retries after conflicts and throttling. The call then fails with
@@ -59,7 +61,8 @@ type Config struct {
 	// lifetime of a ClientRequestToken. Defaults to 20 seconds.
 	Timeout time.Duration
 
-	// Clock is used for backoff and the initial row version. Defaults to the system clock.
+	// Clock times the backoff between retries and seeds the row versions, which are timestamps.
+	// Defaults to the system clock.
 	Clock clock.Clock
 
 	// Rand generates request tokens, jitter and the installation ID. It must be safe for concurrent
@@ -94,7 +97,7 @@ func (c Config) validate() error {
 		errs = append(errs, fmt.Errorf("dynamodb: Config.Partitions must be from 1 to %d, got %d", maxPartitions, d.Partitions))
 	}
 	if d.MaxGroup < 1 || d.Lanes < 1 {
-		errs = append(errs, fmt.Errorf("dynamodb: MaxGroup %d and Lanes %d must be positive", d.MaxGroup, d.Lanes))
+		errs = append(errs, fmt.Errorf("dynamodb: Config.MaxGroup (%d) and Config.Lanes (%d) must be positive", d.MaxGroup, d.Lanes))
 	}
 	if d.ConflictTimeout < 0 || d.Timeout <= d.ConflictTimeout || d.Timeout > tokenLifetime/2 {
 		errs = append(errs, fmt.Errorf("dynamodb: need 0 <= ConflictTimeout (%v) < Timeout (%v) <= %v",
@@ -103,14 +106,15 @@ func (c Config) validate() error {
 	for _, t := range d.Tables {
 		for _, column := range t.Columns {
 			if slices.Contains([]string{partitionKey, sortKey, rowKey}, column.Name) {
-				errs = append(errs, fmt.Errorf("dynamodb: column name %s.%s is reserved", t.Name, column.Name))
+				errs = append(errs, fmt.Errorf("dynamodb: column name %s.%s is reserved for the driver's key attributes; rename the column", t.Name, column.Name))
 			}
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// parseURL applies the settings in c.URL and returns the address.
+// parseURL returns c with the table and partition count from c.URL applied, and the URL's Region
+// and endpoint.
 func (c Config) parseURL() (Config, awsurl.Address, error) {
 	if c.URL == "" {
 		return c, awsurl.Address{}, nil

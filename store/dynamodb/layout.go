@@ -21,9 +21,9 @@ import (
 // Each index entry is a separate item, written in the same transaction as the row. Unlike a global
 // secondary index, this is strongly consistent.
 const (
-	partitionKey = "pk" // "payments#3", or "payments/due#3" for an index
+	partitionKey = "pk" // attribute with values like "payments#3", or "payments/due#3" for an index
 	sortKey      = "sk"
-	rowKey       = "row_at" // in an index entry, the sort key of its row
+	rowKey       = "row_at" // attribute of an index entry that holds the sort key of its row
 )
 
 type item = map[string]types.AttributeValue
@@ -68,7 +68,8 @@ func (d *database) partitionFor(at string) int {
 	return int(h.Sum32() % uint32(d.partitions))
 }
 
-// itemKeys returns the item key of a row, or one key per shard for a sum.
+// itemKeys returns the DynamoDB key of the row k. A counter row is split into one item (shard) per
+// partition, so it has one key per shard.
 func (d *database) itemKeys(k store.Key) []itemKey {
 	at := encode(k.Values())
 	if !k.Table.Sums {
@@ -105,12 +106,13 @@ func indexed(t *store.Schema, index string, row store.Row) (string, bool) {
 // is therefore replaced by a prefix and its digest. Distinct strings stay distinct, but those that
 // share the prefix sort by digest.
 const (
-	maxSort    = 1023 // one more byte ends a range; see List
+	maxSort    = 1023 // longest sort key in bytes; List appends one more to end a range
 	maxString  = 240
 	keptPrefix = maxString - sha256.Size
 )
 
-// Zero bytes are escaped so that the terminator sorts before any content.
+// In an encoded key, each zero byte of a string is replaced by escaped, and the string is
+// terminated by end. The terminator therefore sorts before any content.
 var zero, escaped, end = []byte{0}, []byte{0, 0xff}, []byte{0, 1}
 
 // encode serializes values so that bytewise order matches store.Compare.
@@ -161,7 +163,7 @@ func checkIntegers(items []item) error {
 				continue
 			}
 			if _, err := strconv.ParseInt(n.Value, 10, 64); err != nil {
-				message := "dynamodb: attribute " + name + " is not a 64-bit integer"
+				message := "dynamodb: stored attribute " + name + " is not a 64-bit integer"
 				return retryproof.Reject(retryproof.CodePermanent, message, nil)
 			}
 		}
@@ -169,7 +171,8 @@ func checkIntegers(items []item) error {
 	return nil
 }
 
-// rowOf decodes an item, or adds up the shards of a sum. It returns nil if all are absent.
+// rowOf decodes a row from its item, or a counter row by adding up its shards. It returns nil if
+// all parts are absent.
 func rowOf(t *store.Schema, parts ...item) (sum store.Row) {
 	for _, part := range parts {
 		if len(part) == 0 {
@@ -197,8 +200,9 @@ func rowOf(t *store.Schema, parts ...item) (sum store.Row) {
 	return sum
 }
 
-// share returns shard i's portion when total is split n ways. Each shard is limited to its shares
-// of MinInt64 and MaxInt64, so the sum of all shards cannot overflow.
+// share returns the portion of total that shard i of a counter gets when total is split n ways.
+// Each shard is limited to its share of MinInt64 and MaxInt64, so adding up the shards cannot
+// overflow.
 func share(total int64, i, n int) int64 {
 	each, rest := total/int64(n), total%int64(n)
 	if rest < 0 {

@@ -43,7 +43,8 @@ func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) 
 	return rows, nil
 }
 
-// rows decodes a page. For an index it fetches the rows and omits those that have since moved.
+// rows decodes a page of query results into rows. If the page holds index entries, it fetches their
+// rows and omits those that have since been deleted or have moved within the index.
 func (d *database) rows(ctx context.Context, l store.List, page [][]item) (out []store.Row, _ error) {
 	if l.Index == "" {
 		for _, parts := range page {
@@ -72,7 +73,8 @@ func (d *database) rows(ctx context.Context, l store.List, page [][]item) (out [
 	return out, nil
 }
 
-// cursor merges the partitions of a table or an index.
+// cursor iterates over a table or an index in key order by merging the query results of its
+// partitions.
 type cursor struct {
 	d        *database
 	from, to string
@@ -102,7 +104,8 @@ func (d *database) cursor(l store.List) *cursor {
 	return c
 }
 
-// next returns the next item, or all shards of the next sum. It returns nil at the end.
+// next returns the next item in key order, or all shards of the next counter row. It returns nil at
+// the end.
 func (c *cursor) next(ctx context.Context) (out []item, _ error) {
 	if err := c.fill(ctx); err != nil {
 		return nil, err

@@ -5,8 +5,8 @@
 //
 // The store implements [store.Transactor], and all indexes are strongly consistent. An update is one
 // TransactWriteItems call, conditional on every row it read. If the response is lost, the call is
-// retried with the same ClientRequestToken, so it is applied once. Sums such as a merchant's balance
-// are sharded to allow concurrent additions; overflow is still detected. After a crash, a
+// retried with the same ClientRequestToken, so it is applied once. Counters such as a merchant's
+// balance are sharded to allow concurrent additions; overflow is still detected. After a crash, a
 // transaction is either complete or absent.
 //
 // # Limits
@@ -53,7 +53,8 @@ type database struct {
 	retryer    aws.Retryer
 	config     Config
 	partitions int
-	// singleItem is set if the table does not support transactions; see Strong.
+	// singleItem limits each call to one item. It is set for a [Strong] store, whose table does not
+	// support transactions.
 	singleItem bool
 }
 
@@ -112,7 +113,8 @@ func New(ctx context.Context, client *dynamodb.Client, config Config) (*Store, e
 // Close does nothing, because the SDK client manages its own connections.
 func (s *Store) Close() error { return nil }
 
-// Update implements [store.DB].
+// Update implements [store.DB]: it commits op's writes atomically, on the condition that the rows
+// it read are unchanged.
 func (d *database) Update(ctx context.Context, op store.Op) error {
 	return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) {
 		if ctx.Err() != nil {
@@ -122,14 +124,15 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 	})
 }
 
-// Read implements [store.DB].
+// Read implements [store.DB]: it reads the rows from one strongly consistent snapshot.
 func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
 		return d.session(0).Read(ctx, keys)
 	})
 }
 
-// writeSpeculative commits writes without reading first; see [store.GroupConfig].
+// writeSpeculative commits writes without reading first, on the condition that the cached rows they
+// are based on are current. It implements [store.GroupConfig.WriteSpeculative].
 func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) error {
 	return d.session(store.ShortWait).Write(ctx, writes)
 }
@@ -151,7 +154,8 @@ type session struct {
 	tables map[itemKey]*store.Schema
 }
 
-// Read also rereads earlier items, so that even a read-only update sees one snapshot.
+// Read returns the rows for keys. It also rereads the items that the session read earlier and fails
+// with store.ErrRaced if one has changed, so that even a read-only update sees one snapshot.
 func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	all := slices.Collect(maps.Keys(s.seen))
 	for _, k := range keys {
@@ -183,12 +187,14 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 	return rows, nil
 }
 
-// Write ignores cancellation once it has started, because an abandoned request may still commit.
+// Write commits writes in one transaction. It ignores cancellation once it has started, because an
+// abandoned request may still commit.
 func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	return s.write(ctx, writes, nil)
 }
 
-// write commits writes together with the application's actions.
+// write commits writes in one transaction together with appActions, the DynamoDB actions that the
+// application added with [Tx.Add].
 func (s *session) write(ctx context.Context, writes []store.Write, appActions []types.TransactWriteItem) error {
 	if ctx.Err() != nil {
 		return store.Unavailable(context.Cause(ctx))
@@ -219,7 +225,8 @@ func (s *session) write(ctx context.Context, writes []store.Write, appActions []
 	})
 }
 
-// readDropped reads the rows that were dropped without reading, so that their index entries are deleted.
+// readDropped returns writes with Write.Old filled in for indexed rows that store.Table.Drop
+// deletes without a read. The old values are needed to find and delete their index entries.
 func (s *session) readDropped(ctx context.Context, writes []store.Write) ([]store.Write, error) {
 	var unread []store.Key
 	for _, w := range writes {
@@ -257,5 +264,5 @@ func (s *session) commit(ctx context.Context, writes []store.Write, appActions [
 	return s.d.commit(ctx, tx.actions, tx.sums)
 }
 
-// Abort implements store.Session.
+// Abort implements store.Session. It does nothing, because a session holds no locks.
 func (*session) Abort(context.Context) {}

@@ -11,12 +11,13 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Strong is a key store on a global table with multi-Region strong consistency. Use it as
-// retryproof.Config.KeyStore with StrongClaims, so that a claim has one owner across Regions.
+// Strong stores idempotency key claims in a global table with multi-Region strong consistency. Use
+// it as retryproof.Config.KeyStore with StrongClaims, so that each key has one owner across
+// Regions.
 //
-// Such tables do not support transactions, so an update may access only one row. Lists and sums are
-// not supported, and rows do not expire automatically. A write that conflicts with another Region
-// (ReplicatedWriteConflictException) is retried for [Config.ConflictTimeout].
+// Such tables do not support transactions, so an update may access only one row. Range queries and
+// counters are not supported, and rows do not expire automatically. A write that conflicts with
+// another Region (ReplicatedWriteConflictException) is retried for [Config.ConflictTimeout].
 type Strong struct{ *database }
 
 // NewStrong opens the existing table config.Table, which must have the string partition key pk and
@@ -36,20 +37,21 @@ func NewStrong(ctx context.Context, client *dynamodb.Client, config Config) (Str
 	d.Start(d.config.Clock.Now())
 	present, err := d.exists(ctx)
 	if err == nil && !present {
-		err = store.Invalid("dynamodb: table " + d.config.Table + " does not exist")
+		err = store.Invalid("dynamodb: table " + d.config.Table + " does not exist; create it before calling NewStrong")
 	}
 	return Strong{d}, err
 }
 
-// List always fails with CodeInvalid.
+// List always fails with CodeInvalid, because Strong supports only access by key.
 func (Strong) List(context.Context, store.List) ([]store.Row, error) {
-	return nil, store.Invalid("dynamodb: Strong does not support List; use it only as a key store")
+	return nil, store.Invalid("dynamodb: Strong does not support List; use it only as retryproof.Config.KeyStore")
 }
 
-var errOneRow = store.Invalid("dynamodb: Strong supports one row per call; use it only as a key store")
+var errOneRow = store.Invalid("dynamodb: Strong supports one row per call; use it only as retryproof.Config.KeyStore")
 
-// commitOne sends a single action as a conditional write. These calls have no request token, so
-// after a lost response the caller must read the row to learn the outcome.
+// commitOne sends a single action as a conditional PutItem, UpdateItem or DeleteItem call. Those
+// have no request token, so after a lost response the caller must read the row to learn the
+// outcome.
 func (d *database) commitOne(ctx context.Context, actions []types.TransactWriteItem) error {
 	if len(actions) != 1 {
 		return errOneRow

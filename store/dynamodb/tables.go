@@ -25,7 +25,8 @@ var keySchema = []types.KeySchemaElement{
 // Step is a migration step. Its fields are Object (such as "index payments.due") and Applied.
 type Step = sqltable.Step
 
-// layoutKey is the metadata item that records the partition count and the completed indexes.
+// layoutKey is the key of the metadata item, which records the partition count and the indexes that
+// have been fully built.
 var layoutKey = itemKey{"retryproof", "layout"}
 
 func indexName(t *store.Schema, ix store.Index) string { return t.Name + "." + ix.Name }
@@ -147,8 +148,9 @@ func (d *database) create(ctx context.Context) error {
 		Wait(ctx, &dynamodb.DescribeTableInput{TableName: &d.config.Table}, time.Minute)
 }
 
-// layout loads the metadata item, creating it on first use. The stored partition count overrides
-// the configuration, because it determines where existing rows are.
+// layout returns the names of the fully built indexes from the table's metadata item, which it
+// creates on first use. It also loads the stored partition count, which overrides the configuration
+// because it determines where existing rows are.
 func (d *database) layout(ctx context.Context) (indexes []string, err error) {
 	metadata, err := d.get(ctx, 0, []itemKey{layoutKey})
 	if err == nil && len(metadata[0]) == 0 {
@@ -166,12 +168,13 @@ func (d *database) layout(ctx context.Context) (indexes []string, err error) {
 		indexes = set.Value
 	}
 	if d.partitions < 1 {
-		return nil, store.Invalid("dynamodb: table " + d.config.Table + " has no partition count in its layout item")
+		return nil, store.Invalid("dynamodb: table " + d.config.Table + " has no partition count in its metadata item (retryproof/layout)")
 	}
 	return indexes, nil
 }
 
-// initLayout writes the metadata of an empty table, whose indexes need no backfill.
+// initLayout creates the metadata item of an empty table. It records the partition count and marks
+// all indexes as built, because there are no rows to backfill.
 func (d *database) initLayout(ctx context.Context) error {
 	first := layoutKey.key()
 	first["partitions"] = number(int64(d.config.Partitions))

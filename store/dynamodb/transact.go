@@ -29,11 +29,13 @@ func (tx *Tx) Add(actions ...types.TransactWriteItem) {
 	tx.appActions = append(tx.appActions, actions...)
 }
 
-// Within implements [store.Transactor]. Reads see earlier writes made through the returned DB.
+// Within implements [store.Transactor]: it returns a DB whose writes are buffered in tx until
+// commit. Reads through that DB see its earlier writes.
 func (s *Store) Within(tx *Tx) store.DB { return tx.rows }
 
-// Transact implements [store.Transactor]. It fails with CodeConflict if a row that f read has
-// changed or one of your conditions fails. In the latter case the error wraps DynamoDB's
+// Transact implements [store.Transactor]: it runs f and then commits the buffered writes in one
+// TransactWriteItems call. It fails with CodeConflict if a row that f read has changed or a
+// condition added with [Tx.Add] fails. In the latter case the error wraps DynamoDB's
 // TransactionCanceledException. TxOptions.Lock is ignored: concurrent duplicates both run, and only
 // one commits.
 func (s *Store) Transact(ctx context.Context, _ store.TxOptions, f func(ctx context.Context, tx *Tx) error) error {

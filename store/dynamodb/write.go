@@ -20,12 +20,13 @@ const (
 	maxActions = 100
 	maxItem    = 400 << 10
 	maxBytes   = 4 << 20
-	// maxPartitions leaves room for other rows in a transaction that writes every shard of a sum.
+	// maxPartitions is the upper limit of Config.Partitions. A counter has one item per partition, and
+	// a transaction that writes all of them must have room left for other rows.
 	maxPartitions = 32
 )
 
-// expression collects placeholders for attribute names and values. Names need them because many
-// column names are reserved words.
+// expression collects the placeholders for attribute names and values in a DynamoDB expression.
+// Names need placeholders because many column names are reserved words.
 type expression struct {
 	names  map[string]string
 	values item
@@ -71,12 +72,13 @@ func (e *expression) unchanged(t *store.Schema, old item) string {
 // transaction collects the actions of one TransactWriteItems.
 type transaction struct {
 	d *database
-	// seen holds the items that were read and do not have a condition yet.
+	// seen holds the items that were read and that no action checks for changes yet.
 	seen map[itemKey]item
 	// tables holds the schema of each item in seen.
 	tables  map[itemKey]*store.Schema
 	actions []types.TransactWriteItem
-	// sums lists the actions that are conditional on a shard's limit.
+	// sums holds the positions of the actions that increment a counter shard. Their conditions fail if
+	// the shard would exceed its limit.
 	sums  []int
 	bytes int
 	err   error
@@ -89,15 +91,15 @@ func (tx *transaction) addSize(p itemKey, columns item) {
 		size += len(name) + sizeOf(v)
 	}
 	if len(p.sort) > maxSort {
-		tx.reject(store.Invalid("dynamodb: key in " + p.partition + " is too long"))
+		tx.reject(store.Invalid("dynamodb: key in partition " + p.partition + " is too long; the encoded limit is 1,023 bytes"))
 	}
 	if size > maxItem {
-		tx.reject(store.TooLarge(fmt.Sprintf("dynamodb: item in %s has %d bytes; the limit is %d", p.partition, size, maxItem)))
+		tx.reject(store.TooLarge(fmt.Sprintf("dynamodb: item in partition %s has %d bytes; the limit is %d", p.partition, size, maxItem)))
 	}
 	tx.bytes += size
 }
 
-// put writes a whole item.
+// put adds a Put action, which creates or replaces the whole item p.
 func (tx *transaction) put(p itemKey, columns item, condition *string, e expression) {
 	tx.addSize(p, columns)
 	maps.Copy(columns, p.key())
@@ -121,7 +123,8 @@ func (tx *transaction) update(p itemKey, update string, condition *string, e exp
 	}})
 }
 
-// change updates the mutable columns. It preserves columns added by a newer application version.
+// change adds an Update action for the mutable columns of row. Unlike a Put, it preserves columns
+// added by a newer application version.
 func (tx *transaction) change(p itemKey, t *store.Schema, row store.Row, condition *string, e expression) {
 	now := columns(t, row)
 	tx.addSize(p, now)
@@ -166,7 +169,7 @@ func (tx *transaction) reject(err error) { tx.err = cmp.Or(tx.err, err) }
 // write adds the actions for a row and its index entries.
 func (tx *transaction) write(w store.Write) {
 	t, at := w.Key.Table, tx.d.itemKeys(w.Key)
-	if t.Sums { // Sums are deleted unconditionally.
+	if t.Sums { // Counter rows are deleted unconditionally.
 		for _, p := range at {
 			tx.remove(p, nil, expression{})
 			delete(tx.seen, p)
@@ -208,8 +211,9 @@ func (tx *transaction) write(w store.Write) {
 	}
 }
 
-// add increments one shard of a sum: its default shard, or a random one under contention. If that
-// shard would exceed its limit, the transaction fails with errFull.
+// add adds an action that increments one shard of a counter row: its default shard, or a random one
+// if busy reports contention. If that shard would exceed its limit, the transaction fails with
+// errFull.
 func (tx *transaction) add(w store.Write, busy bool) {
 	t, all := w.Key.Table, tx.d.itemKeys(w.Key)
 	n := tx.d.partitionFor(all[0].sort)
@@ -250,7 +254,8 @@ func (tx *transaction) add(w store.Write, busy bool) {
 	tx.update(all[n], expression, aws.String(strings.Join(conditions, " AND ")), e)
 }
 
-// rebalance adds to a sum whose shards have all been read, and splits the new total evenly.
+// rebalance applies the increment w to a counter row and splits the new total evenly over its
+// shards, all of which must have been read.
 func (tx *transaction) rebalance(w store.Write) {
 	t, all := w.Key.Table, tx.d.itemKeys(w.Key)
 	parts := make([]item, len(all))
@@ -274,7 +279,8 @@ func (tx *transaction) rebalance(w store.Write) {
 	}
 }
 
-// check adds a condition for each item that was read but is not written.
+// check adds a ConditionCheck for each item that was read but is not written, so that the
+// transaction fails if that item has changed.
 func (tx *transaction) check() {
 	itemKeys := slices.SortedFunc(maps.Keys(tx.seen), func(a, b itemKey) int {
 		return strings.Compare(a.partition+a.sort, b.partition+b.sort)

@@ -1,13 +1,13 @@
-// Package etcd is a key store for claims that must be exclusive across Regions. Use it as
-// retryproof.Config.KeyStore together with StrongClaims.
+// Package etcd stores idempotency key claims in etcd, so that each key has only one owner across
+// regions. Use it as retryproof.Config.KeyStore together with StrongClaims.
 //
 // It provides the guarantees of [store.DB] for access by key, even when members crash or pause: a
 // write is on disk at a majority before Update returns. Without a quorum, calls fail and no claim
 // is granted.
 //
-// Lists and sums are not supported, so it cannot be the main database. Rows expire through leases
-// according to their table's [store.Expiry]. Because etcd limits a request to 1.5 MiB, a stored
-// response above about 800 kB is rejected as NotDone.
+// Range queries and counters are not supported, so it cannot be the main database. Rows expire
+// through leases according to their table's [store.Expiry]. Because etcd limits a request to
+// 1.5 MiB, a stored response above about 800 kB is rejected as NotDone.
 package etcd
 
 import (
@@ -64,17 +64,18 @@ type cluster struct {
 	timeout time.Duration
 
 	mu            sync.Mutex
-	lease         clientv3.LeaseID // shared by new rows
+	lease         clientv3.LeaseID // the latest etcd lease, shared by rows that expire with it
 	leaseExpiry   time.Time
 	grantFailedAt time.Time
 }
 
-// member is a server and its connection.
+// member is one server of the etcd cluster and the connection to it.
 type member struct {
 	config clientv3.Config
 	mu     sync.Mutex
 	client *clientv3.Client
-	// cooldownUntil is the end of the member's cooldown, in Unix microseconds.
+	// cooldownUntil is the time until which other members are preferred because this one failed, in
+	// Unix microseconds.
 	cooldownUntil atomic.Int64
 }
 
@@ -173,8 +174,8 @@ func (m *member) startCooldown() {
 	m.cooldownUntil.Store(clock.System().Now().Add(cooldown).UnixMicro())
 }
 
-// call makes one attempt. After an Unknown error the request may still be applied, and the next
-// call goes to a different member.
+// call sends request once, to the nearest healthy member. If the error's outcome is Unknown, the
+// request may still be applied. After a member fails, later calls prefer a different one.
 func (c *cluster) call(ctx context.Context, request func(context.Context, *clientv3.Client) error) error {
 	if ctx.Err() != nil {
 		return store.Unavailable(context.Cause(ctx))
@@ -210,7 +211,7 @@ func (c *cluster) call(ctx context.Context, request func(context.Context, *clien
 	return store.Unconfirmed(err)
 }
 
-// read tries each member in turn. The request must be safe to repeat.
+// read sends request to each member in turn until one succeeds. The request must be safe to repeat.
 func (c *cluster) read(ctx context.Context, request func(context.Context, *clientv3.Client) error) (err error) {
 	for range len(c.members) + 1 {
 		if err = c.call(ctx, request); err == nil || ctx.Err() != nil {
@@ -233,7 +234,7 @@ func (c *cluster) leaseFor(ctx context.Context, ttl time.Duration) (clientv3.Lea
 	defer c.mu.Unlock()
 	now := clock.System().Now()
 	if now.Sub(c.grantFailedAt) < time.Second { // Callers queued behind a failed grant fail immediately.
-		return 0, store.Unavailable(errors.New("etcd: a lease grant failed less than a second ago"))
+		return 0, store.Unavailable(errors.New("etcd: not writing the row: requesting a lease for its expiry failed less than a second ago"))
 	}
 	end := now.Add(ttl)
 	if !c.leaseExpiry.IsZero() && !end.After(c.leaseExpiry) && c.leaseExpiry.Sub(end) <= ttl/5 {

@@ -10,14 +10,15 @@ import (
 	"github.com/retryproof/retryproof/store/internal/kv"
 )
 
-// Update implements [store.DB].
+// Update implements [store.DB]: it commits op's writes in one etcd transaction, on the condition
+// that the rows it read are unchanged.
 func (c *cluster) Update(ctx context.Context, op store.Op) error {
 	return store.Run(ctx, &c.Instance, op, func(context.Context) (store.Session, error) {
 		return c.session(), nil
 	})
 }
 
-// Read implements [store.DB].
+// Read implements [store.DB]: it reads all keys in one etcd transaction.
 func (c *cluster) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) { return c.session().Read(ctx, keys) })
 }
@@ -27,7 +28,8 @@ func (c *cluster) List(context.Context, store.List) ([]store.Row, error) {
 	return nil, store.Invalid("etcd: List is not supported; keep this table in the main database")
 }
 
-// writeSpeculative skips the read, which halves the round trips for a claim.
+// writeSpeculative commits writes without reading first, on the condition that each row still
+// equals its Write.Old. This halves the round trips needed to claim an idempotency key.
 func (c *cluster) writeSpeculative(ctx context.Context, writes []store.Write) error {
 	s := c.session()
 	for _, w := range writes {
@@ -36,7 +38,8 @@ func (c *cluster) writeSpeculative(ctx context.Context, writes []store.Write) er
 	return s.Write(ctx, writes)
 }
 
-// session records the values it read and makes its write conditional on them.
+// session is one attempt at an update. It records the values that it reads and makes its write
+// conditional on them being unchanged.
 type session struct {
 	*cluster
 	found map[store.Key]string
@@ -80,7 +83,7 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	var puts []clientv3.Op
 	for _, w := range writes {
 		if w.Add {
-			return store.Invalid("etcd: sums are not supported; keep this table in the main database")
+			return store.Invalid("etcd: counter columns (Columns.Sums) are not supported; keep this table in the main database")
 		}
 		name := s.prefix + kv.Key(w.Key)
 		if _, read := s.found[w.Key]; !read {

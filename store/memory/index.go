@@ -6,7 +6,8 @@ import (
 	"sort"
 )
 
-// blockSize bounds the items that one insertion or removal moves.
+// blockSize is the maximum number of items in one block of an index. It bounds how many items an
+// insertion or removal has to move.
 const blockSize = 512
 
 // index is a sorted set. To change an item's sort key, remove the item and add it again.

@@ -35,7 +35,7 @@ func NewFrom(r rand.Source) *Store {
 	return d
 }
 
-// Update implements [store.DB].
+// Update implements [store.DB]: it runs op while holding the store's mutex.
 func (d *Store) Update(ctx context.Context, op store.Op) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -45,7 +45,7 @@ func (d *Store) Update(ctx context.Context, op store.Op) error {
 	})
 }
 
-// Read implements [store.DB].
+// Read implements [store.DB]: it looks up all keys while holding the store's mutex.
 func (d *Store) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	if err := contextError(ctx); err != nil {
 		return nil, err
@@ -55,7 +55,7 @@ func (d *Store) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error
 	return session{d}.Read(ctx, keys)
 }
 
-// List implements [store.DB].
+// List implements [store.DB]: it scans the requested index, which is built on first use.
 func (d *Store) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	if err := contextError(ctx); err != nil {
 		return nil, err
@@ -99,7 +99,7 @@ func (d *Store) row(key *store.Key) store.Row { return d.table(key.Table).get(ke
 // lock, so only one goroutine at a time may use the store.
 func (d *Store) Session() store.Session { return session{d} }
 
-// session implements store.Session. The caller must hold the lock.
+// session implements store.Session directly on the in-memory tables. The caller must hold Store.mu.
 type session struct{ d *Store }
 
 func (s session) Read(_ context.Context, keys []store.Key) ([]store.Row, error) {
@@ -132,7 +132,7 @@ func contextError(ctx context.Context) error {
 	return nil
 }
 
-// Within implements [store.Transactor].
+// Within implements [store.Transactor]: it returns tx, which is already a store.DB.
 func (d *Store) Within(tx store.DB) store.DB { return tx }
 
 // Transact implements [store.Transactor]. Writes are buffered and applied atomically if fn returns

@@ -8,7 +8,7 @@ import (
 // table holds the rows of one table. A secondary index is built when it is first queried.
 type table struct {
 	schema  *store.Schema
-	indexes []*rowIndex // the primary key comes first
+	indexes []*rowIndex // the primary key index first, then the secondary indexes built so far
 }
 
 // rowIndex holds a table's rows in the order of one index.

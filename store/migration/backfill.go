@@ -25,23 +25,24 @@ type Backfill struct {
 }
 
 // Backfills applies backfills in the background while the service runs, and resumes them after a
-// restart. Each makes two passes, because the previous release may write unmigrated rows until it has
-// been replaced. A release ignores the versions that it does not know, so it can be rolled back.
+// restart. Each backfill makes two passes over the data, because the previous release may write
+// unmigrated rows until it has been replaced. A release ignores backfill versions that it does not
+// know, so it can be rolled back.
 type Backfills struct {
-	// DB stores the progress, and must have [Tables]. Required.
+	// DB stores the progress of each backfill. It must have the table from [Tables]. Required.
 	DB store.DB
 
-	// Service separates the versions of services that share DB.
+	// Service names the service, so that services that share DB number their backfills independently.
 	Service string
 
 	// List holds the backfills in increasing order of version.
 	List []Backfill
 
-	// Rollout is the pause between the two passes. It must exceed the time for which two releases
-	// run side by side. Defaults to 1 hour.
+	// Rollout is the pause between a backfill's first and second pass over the data. It must exceed
+	// the time for which two releases run side by side. Defaults to 1 hour.
 	Rollout time.Duration
 
-	// Clock defaults to clock.System().
+	// Clock times the Rollout pause. Defaults to the system clock.
 	Clock clock.Clock
 }
 
@@ -50,8 +51,9 @@ type Progress struct {
 	Version int
 	Name    string
 
-	// Passes counts the completed passes, and PassedAt is when the last one ended. After 1, all
-	// earlier data is migrated. After 2, the backfill is finished.
+	// Passes counts the completed passes over the data, and PassedAt is when the last one ended. After
+	// the first, all data that existed earlier is migrated. After the second, the backfill is
+	// finished.
 	Passes   int
 	PassedAt time.Time
 

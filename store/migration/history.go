@@ -10,12 +10,13 @@ import (
 
 // history summarizes a migration directory.
 type history struct {
-	version uint64 // highest number
-	digits  int    // its width, including leading zeros
+	version uint64 // highest migration number in the directory
+	digits  int    // digits in that migration number, including leading zeros
 	found   sqltable.Found
 }
 
-// marker returns the start of the comment that records a table or an index.
+// marker returns the prefix of the SQL comment with which a generated migration records a table or
+// an index that it creates. kind is "table" or "index".
 func marker(target, kind string) string { return "-- retryproof:" + kind + " " + target + " " }
 
 func readHistory(dir fs.FS, target string) (history, error) {

@@ -27,14 +27,14 @@ type Config struct {
 	// Format is "goose" or "golang-migrate". Defaults to "goose".
 	Format string
 
-	// Features selects the library's tables. If nil, all are selected.
+	// Features limits the library's tables to those of the listed features. If nil, all are included.
 	Features []store.Feature
 
 	// Tables lists additional tables, such as saga.Tables().
 	Tables []*store.Schema
 
-	// Namespace is the driver's Config.Schema for PostgreSQL, or otherwise its Config.Prefix, and has
-	// the same default.
+	// Namespace is the PostgreSQL schema, or the table name prefix for MySQL and SQLite. It must match
+	// the driver's Config.Schema or Config.Prefix, and has the same default.
 	Namespace string
 
 	// Existing is the application's migration directory. The new migration is numbered after the
@@ -44,7 +44,7 @@ type Config struct {
 
 // File is a migration file.
 type File struct {
-	Name string // such as "00007_retryproof.sql"
+	Name string // file name, such as "00007_retryproof.sql"
 	SQL  string
 }
 
@@ -53,7 +53,8 @@ var validNamespace = regexp.MustCompile(`^([a-z_][a-z0-9_]{0,40})?$`)
 // Generate returns the next migration: one file for goose, or an up and a down file for
 // golang-migrate. It returns no files if the existing migrations are complete.
 //
-// Migrating down deletes the data, after which a retried request runs again.
+// Migrating down drops the stored idempotency keys with their tables, so a retried request then
+// runs again.
 func Generate(config Config) ([]File, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
@@ -91,8 +92,8 @@ func (c Config) validate() error {
 
 // schema generates the statements for one dialect and namespace.
 type schema struct {
-	target    string // identifies both in comments
-	preamble  string // starts the first migration
+	target    string // "dialect/namespace", as recorded in migration comments
+	preamble  string // SQL that precedes the statements of the first migration
 	steps     func([]*store.Schema, sqltable.Found) []sqltable.Step
 	indexName func(*store.Schema, string) string
 }
@@ -118,7 +119,8 @@ func (c Config) schema() schema {
 	}
 }
 
-// script returns the statements that the history lacks, and those that undo them.
+// script returns the SQL for the parts of tables that the past migrations do not create (up), and
+// the SQL that reverts it (down).
 func (s schema) script(tables []*store.Schema, past history) (up, down string) {
 	for _, t := range tables {
 		steps := s.steps([]*store.Schema{t}, past.found)

@@ -23,7 +23,8 @@ type Config struct {
 	// of go-sql-driver/mysql, plus allowUnsafe=NAME,NAME. [Open] requires it, and [New] rejects it.
 	URL string
 
-	// Features selects the library's tables to require and create. If nil, all are selected.
+	// Features limits the library's tables that are required and created to those of the listed
+	// features. If nil, all are included.
 	Features []store.Feature
 
 	// Tables lists additional tables, such as saga.Tables().
@@ -40,16 +41,16 @@ type Config struct {
 	// used for [Store.Tables], [Store.Migrate] and [Store.Drop].
 	SkipSchemaCheck bool
 
-	// AllowUnsafe names the durability settings, such as "sync_binlog", and the application's
-	// non-transactional tables whose risk you accept. By default, each makes opening fail.
+	// AllowUnsafe lists the unsafe durability settings, such as "sync_binlog", and the non-InnoDB
+	// application tables whose risk you accept. Opening the store fails for any that is not listed.
 	AllowUnsafe []string
 
 	// LockTimeout limits how long Update waits for a lock before failing with CodeConflict. It is
 	// rounded up to whole seconds. Defaults to 10 seconds.
 	LockTimeout time.Duration
 
-	// Timeout limits each Read and List and the start of a transaction, and each Update and commit in
-	// addition to LockTimeout. With [Open], it also limits each attempt to connect. Defaults to 10
+	// Timeout limits each Read and List and the start of a transaction. An Update or commit may take
+	// Timeout plus LockTimeout. With [Open], it also limits each attempt to connect. Defaults to 10
 	// seconds.
 	Timeout time.Duration
 
@@ -78,7 +79,8 @@ func (c Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// errURL omits the parser's error, which can contain the password.
+// errURL reports an invalid Config.URL. It omits the parser's error, which can contain the
+// password.
 var errURL = store.Invalid("mysql: invalid URL; want mysql://user:password@host:port/database")
 
 func parseURL(address string) (config *gomysql.Config, allowUnsafe []string, err error) {

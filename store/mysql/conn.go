@@ -22,9 +22,9 @@ type conn struct {
 	executor
 	raw *sql.Conn
 
-	pending []string // assignments that begin sends
-	undo    []string // assignments that restore the session
-	open    bool     // a transaction may be open
+	pending []string // session variable assignments that begin sends in one SET statement
+	undo    []string // assignments that restore the session variables on release
+	open    bool     // a transaction may be open, so release must discard the connection
 }
 
 func (d *database) acquire(ctx context.Context) (*conn, error) {
@@ -72,7 +72,8 @@ func (c *conn) restore(ctx context.Context) error {
 	return err
 }
 
-// setTimeout overrides a session variable from begin until release. It rounds up to whole seconds.
+// setTimeout overrides the session variable name with d, rounded up to whole seconds. The value
+// takes effect in [conn.begin] and is restored in [conn.release].
 func (c *conn) setTimeout(name string, d time.Duration) {
 	seconds := max(1, int64((d-1)/time.Second)+1)
 	c.pending = append(c.pending, name+" = "+strconv.FormatInt(seconds, 10))
@@ -92,7 +93,8 @@ func (c *conn) expireWith(ctx context.Context) {
 	}
 }
 
-// userLock returns the quoted server-wide name for a lock, and schedules its release.
+// userLock returns the quoted, server-wide GET_LOCK name for a lock, and arranges for the lock to
+// be released before the connection returns to the pool.
 func (c *conn) userLock(name string) string {
 	sum := sha256.Sum256([]byte(c.db.settings.schema + "\x00" + c.db.config.Prefix + "\x00" + name))
 	quoted := "'retryproof:" + hex.EncodeToString(sum[:12]) + "'"
@@ -110,7 +112,8 @@ func (c *conn) begin(ctx context.Context, isolation store.Isolation) error {
 		c.undo = append(c.undo, assign+isolationNames[s.isolation]+"'")
 	}
 
-	// The value is invalid on a replica. read_only alone does not stop administrators from writing.
+	// On a replica this sets autocommit to 2, which fails. The check is needed because read_only
+	// alone does not stop administrators from writing.
 	c.pending = append(c.pending, "autocommit = 2 * "+readOnly)
 	c.undo = append(c.undo, "autocommit = 1")
 	c.open = true

@@ -13,14 +13,14 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sweep"
 )
 
-// database implements store.DB.
+// database implements store.DB on connections borrowed from the application's pool.
 type database struct {
 	store.Instance
 	handle   *sql.DB
 	config   Config
 	dialect  sqltable.MySQL
 	settings settings
-	tables   sync.Map // *store.Schema -> *table
+	tables   sync.Map // maps each *store.Schema to its *table of cached SQL fragments
 	sweep    sweep.Trigger
 }
 
@@ -33,7 +33,8 @@ func (d *database) bound(ctx context.Context, wait time.Duration) (context.Conte
 	return context.WithTimeout(ctx, limit)
 }
 
-// sweepOnRequest tests the idle connections after a call has lost its own, until ctx is canceled.
+// sweepOnRequest pings the pool's idle connections whenever a call has lost its connection, and
+// closes those that do not respond. It runs until ctx is canceled.
 func (d *database) sweepOnRequest(ctx context.Context) {
 	d.sweep.Serve(ctx, sweep.Interval, func() {
 		// The timeout can be short, because a false alarm only costs a new connection.
@@ -101,7 +102,7 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 	})
 }
 
-// session is an update in a separate transaction.
+// session is a store.Session that runs one update in its own transaction.
 type session struct{ conn *conn }
 
 func (s session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
@@ -121,7 +122,8 @@ func (s session) Abort(ctx context.Context) {
 	s.conn.release(ctx)
 }
 
-// retryDeadlock makes store.Run retry. In InnoDB, even concurrent inserts of one key can deadlock.
+// retryDeadlock converts a deadlock error to store.ErrRaced, which makes store.Run retry. In
+// InnoDB, even concurrent inserts of one key can deadlock.
 func retryDeadlock(err error) error {
 	if number(err) == erDeadlock {
 		return store.ErrRaced

@@ -13,9 +13,9 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Server error numbers.
+// Error numbers that MySQL and MariaDB servers return.
 const (
-	erRecordChanged   = 1020 // MariaDB with innodb_snapshot_isolation
+	erRecordChanged   = 1020 // write conflict on MariaDB with innodb_snapshot_isolation
 	erDuplicateKey    = 1062
 	erTableDenied     = 1142
 	erNoSuchTable     = 1146
@@ -48,7 +48,8 @@ func number(err error) uint16 {
 	return 0
 }
 
-// redactedError omits the server's message, which can contain row values.
+// redactedError wraps a MySQL error and prints only its number, because the server's message can
+// contain row values.
 type redactedError struct{ cause error }
 
 func (r redactedError) Error() string { return fmt.Sprintf("MySQL error %d", number(r.cause)) }
@@ -61,7 +62,8 @@ func redact(err error) error {
 	return redactedError{err}
 }
 
-// setupError keeps the server's message, for connection and schema errors.
+// setupError wraps a connection or schema error as CodeUnavailable. It keeps the server's message,
+// because such errors contain no row values.
 func setupError(err error) error {
 	if err == nil {
 		return nil
@@ -69,7 +71,8 @@ func setupError(err error) error {
 	return retryproof.Reject(retryproof.CodeUnavailable, "mysql: cannot use the database", err)
 }
 
-// notDone classifies an error that occurred before COMMIT, so nothing was written.
+// notDone converts an error that occurred before COMMIT, so that nothing was written, to a store
+// error.
 func notDone(err error) error {
 	if err == nil || retryproof.CodeOf(err) != "" {
 		return err
@@ -83,7 +86,7 @@ func notDone(err error) error {
 	case erOptionPrevents, erReadOnlyTx, erReadOnlyMode:
 		return errReadOnly
 	case erOutOfRange:
-		return store.Invalid("mysql: a sum overflows 64 bits")
+		return store.Invalid("mysql: adding to a counter column overflows 64 bits")
 	case erNoSuchTable, erTableDenied:
 		return &retryproof.Error{
 			Outcome: retryproof.NotDone,
@@ -96,8 +99,8 @@ func notDone(err error) error {
 	return store.Unavailable(redact(err))
 }
 
-// commitError classifies an error of COMMIT. The outcome is Unknown unless the statement was never
-// sent or the server reported a rollback.
+// commitError converts an error of COMMIT to a store error. The outcome is Unknown unless the
+// statement was never sent or the server reported a rollback.
 func commitError(err error) error {
 	unsent := errors.Is(err, driver.ErrBadConn) || errors.Is(err, sql.ErrConnDone)
 	if n := number(err); err == nil || unsent || n == erDeadlock || n == erOptionPrevents {

@@ -13,11 +13,11 @@ import (
 // maxBatch is the maximum number of rows per statement.
 const maxBatch = 100
 
-// readOnly is 1 on a replica or a demoted primary, and otherwise 0.
+// readOnly is an SQL expression that is 1 on a replica or a demoted primary, and otherwise 0.
 const readOnly = "(@@read_only NOT IN ('0', 'OFF') OR @@innodb_read_only)"
 
-// onPrimary is true on a primary and overflows elsewhere, which fails a query without an extra
-// round trip.
+// onPrimary is an SQL condition that is true on a primary and raises an integer overflow on a
+// read-only server. Adding it to a query detects a replica without an extra round trip.
 const onPrimary = "~0 + " + readOnly + " > 0"
 
 // query builds a statement. Values are written as numbers and hex literals, which need no escaping
@@ -59,7 +59,8 @@ func (q *query) value(v store.Value) {
 	}
 }
 
-// match adds a condition that selects the keys, which belong to one table.
+// match adds an SQL condition that selects the rows with the given keys, which must all belong to
+// one table.
 func (q *query) match(keys ...store.Key) *query {
 	q.add("(")
 	for i, key := range keys {
@@ -77,7 +78,8 @@ type table struct {
 	name, columns string
 	widths        []int
 
-	// byKey forces the primary key, because a scan of a small table would lock unrelated rows.
+	// byKey is the table name with FORCE INDEX (PRIMARY). Without the hint, MySQL may scan a small
+	// table and lock unrelated rows.
 	byKey string
 }
 
@@ -153,7 +155,7 @@ func (d *database) writeStatements(writes []store.Write) (statements []string, e
 
 		statement := t.write(batch)
 		if len(statement)+1 >= d.settings.maxPacket {
-			return nil, store.TooLarge("mysql: a row of " + t.Name + " exceeds half of max_allowed_packet")
+			return nil, store.TooLarge("mysql: a row of table " + t.Name + " exceeds half of max_allowed_packet; raise that setting")
 		}
 		if statement != "" {
 			statements = append(statements, statement)
@@ -179,11 +181,12 @@ func batchLength(writes []store.Write) int {
 	return len(writes)
 }
 
-// check rejects the values that a non-strict sql_mode would truncate.
+// check rejects a row with a value that is too long for its column, which a non-strict sql_mode
+// would silently truncate.
 func (t *table) check(row store.Row) error {
 	for i, v := range row {
 		if width := t.widths[i]; width > 0 && len(v.Text) > width {
-			return store.Invalid(fmt.Sprintf("mysql: %s.%s is limited to %d bytes", t.Name, t.Columns[i].Name, width))
+			return store.Invalid(fmt.Sprintf("mysql: value is too long: %s.%s is limited to %d bytes", t.Name, t.Columns[i].Name, width))
 		}
 	}
 	return nil

@@ -15,15 +15,18 @@ type executor struct {
 	db     *database
 	target sqltable.Query
 
-	// failure is set once the transaction must not commit.
+	// failure is the error that prevents the transaction from committing, or nil.
 	failure error
 
-	// avoidGaps is set under REPEATABLE READ until the snapshot proves stale; see nestedSession.Read.
+	// avoidGaps makes updates lock only the rows that exist in the transaction's snapshot, which
+	// avoids InnoDB gap locks. It is set under REPEATABLE READ until the snapshot proves stale; see
+	// nestedSession.Read.
 	avoidGaps bool
 }
 
-// observe records whether err ended the transaction, and returns it. After a deadlock, MySQL rolls
-// back but accepts further statements, so ignoring the error would commit half of the work.
+// observe sets e.failure if err may have rolled back the transaction, and returns err. After a
+// deadlock, MySQL rolls back but accepts further statements, so ignoring the error would commit
+// half of the work.
 func (e *executor) observe(err error) error {
 	if err != nil && e.failure == nil && e.db.settings.mayHaveRolledBack(err) {
 		e.failure = notDone(err)
@@ -126,7 +129,8 @@ func (e *executor) scan(ctx context.Context, t *store.Schema, statement string) 
 	return rows, result.Err()
 }
 
-// cell is an sql.Scanner for a value whose Kind is preset. Column types are verified at start-up.
+// cell is an sql.Scanner for one column value. The caller sets its Kind before scanning; the column
+// types were verified when the store was opened.
 type cell store.Value
 
 func (c *cell) Scan(src any) error {
@@ -140,7 +144,7 @@ func (c *cell) Scan(src any) error {
 			c.Kind = store.Null
 		}
 	default:
-		return unsafeSetup("a column has an unexpected type", "restore the type it was created with")
+		return unsafeSetup("a column of a store table has an unexpected type", "restore the column's original type")
 	}
 	return nil
 }
@@ -149,12 +153,13 @@ func (e *executor) Session(context.Context) (store.Session, error) {
 	return nestedSession{e}, e.failure
 }
 
-// nestedSession is an update inside the application's transaction.
+// nestedSession is a store.Session that runs one update inside the application's transaction.
 type nestedSession struct{ *executor }
 
-// Read locks the rows. Under REPEATABLE READ, locking an absent row locks the whole gap around it,
-// and two transactions that then insert different keys deadlock. So only the rows in the snapshot
-// are locked. If one has changed, the snapshot may also lack rows, and all keys are locked after all.
+// Read returns the rows for keys and locks them. Under REPEATABLE READ, locking an absent row locks
+// the whole gap around it, and two transactions that then insert different keys deadlock. Read
+// therefore locks only the rows that exist in the snapshot. If one of those has changed, the
+// snapshot is stale and may also lack rows, so Read then locks all keys.
 func (s nestedSession) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	if !s.avoidGaps {
 		return s.lock(ctx, keys)
@@ -200,7 +205,7 @@ func (s nestedSession) Write(ctx context.Context, writes []store.Write) error {
 	ctx, cancel := sqltable.CleanupContext(ctx)
 	defer cancel()
 	if s.Exec(ctx, "ROLLBACK TO SAVEPOINT retryproof") != nil && s.failure == nil {
-		s.failure = apptx.Aborted("a failed update could not be undone")
+		s.failure = apptx.Aborted("a failed update could not be rolled back to its savepoint")
 	}
 	return err
 }

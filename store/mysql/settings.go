@@ -11,13 +11,14 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// settings holds the handle's session defaults, read when the store is opened.
+// settings holds the default session variables of the application's connections, read when the
+// store is opened.
 type settings struct {
 	variables         map[string]string
 	isolation         store.Isolation
 	isolationVariable string
 	maxPacket         int
-	schema            string // the default database
+	schema            string // name of the connections' default database
 }
 
 var isolationNames = []string{
@@ -31,8 +32,8 @@ type requirement struct {
 	name     string
 	safe     []string
 	risk     string
-	binlog   bool // applies only if the binary log is enabled
-	waivable bool // may be listed in Config.AllowUnsafe
+	binlog   bool // the requirement applies only if the binary log is enabled
+	waivable bool // an unsafe value is accepted if Config.AllowUnsafe names the variable
 }
 
 var requirements = []requirement{
@@ -55,13 +56,13 @@ var requirements = []requirement{
 		risk:   "READ COMMITTED transactions cannot write",
 		binlog: true,
 	},
-	{name: "autocommit", safe: []string{"ON"}, risk: "pooled connections keep stale snapshots"},
-	{name: "unique_checks", safe: []string{"ON"}, risk: "duplicates may go undetected"},
-	{name: "wsrep_on", safe: []string{"OFF"}, risk: "row locks do not cover other Galera nodes"},
+	{name: "autocommit", safe: []string{"ON"}, risk: "pooled connections stay in a transaction and read stale data"},
+	{name: "unique_checks", safe: []string{"ON"}, risk: "duplicate keys may go undetected"},
+	{name: "wsrep_on", safe: []string{"OFF"}, risk: "row locks do not cover other Galera nodes and cannot exclude duplicates there"},
 	{
 		name: "group_replication_single_primary_mode",
 		safe: []string{"ON"},
-		risk: "row locks do not cover other primaries",
+		risk: "row locks do not cover other primaries and cannot exclude duplicates there",
 	},
 }
 
@@ -74,7 +75,7 @@ func (d *database) loadSettings(ctx context.Context) error {
 		return err
 	}
 	if limit := schema[0][1]; limit != noSelectLimit {
-		return unsafeSetup("sql_select_limit is "+limit+", so queries can miss rows", "set it to DEFAULT")
+		return unsafeSetup("sql_select_limit is "+limit+", so queries can miss rows", "set sql_select_limit to DEFAULT")
 	}
 	if schema[0][0] == "" {
 		return store.Invalid("mysql: no database is selected; add its name to the URL or DSN")
@@ -95,14 +96,15 @@ func (d *database) loadSettings(ctx context.Context) error {
 	}
 	s.isolation = store.Isolation(slices.Index(isolationNames, s.variables[s.isolationVariable]))
 	if s.maxPacket, err = strconv.Atoi(s.variables["max_allowed_packet"]); err != nil {
-		return unsafeSetup("the server did not report max_allowed_packet", "check that it is MySQL or MariaDB")
+		return unsafeSetup("the server did not report max_allowed_packet", "check that the server is MySQL or MariaDB")
 	}
 
 	d.settings = s
 	return s.check(d.config.AllowUnsafe)
 }
 
-// check reports every unsafe setting.
+// check returns an error for every server setting that is unsafe, except those that may be waived
+// and are named in allowed.
 func (s settings) check(allowed []string) error {
 	if s.variables["read_only"] != "OFF" || s.variables["innodb_read_only"] == "ON" {
 		return errReadOnly
@@ -111,7 +113,7 @@ func (s settings) check(allowed []string) error {
 	isolation := requirement{
 		name: s.isolationVariable,
 		safe: isolationNames[store.ReadCommitted:],
-		risk: "uncommitted responses and events are visible",
+		risk: "other transactions can read responses and events before they are committed",
 	}
 
 	var errs []error
@@ -131,7 +133,7 @@ func (s settings) check(allowed []string) error {
 	return errors.Join(errs...)
 }
 
-const waiverHint = "name it in Config.AllowUnsafe or the URL's allowUnsafe parameter"
+const waiverHint = "accept the risk by naming it in Config.AllowUnsafe or the URL's allowUnsafe parameter"
 
 func unsafeSetup(problem, hint string) error {
 	return &retryproof.Error{

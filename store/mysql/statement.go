@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// effect is what a statement does to the surrounding transaction, mildest first.
+// effect describes whether a statement ends the surrounding transaction: it does not, it may, or it
+// does. The values increase in that order.
 type effect int
 
 const (
@@ -14,8 +15,8 @@ const (
 	endsTransaction
 )
 
-// classify returns the strongest effect of the statements in text. It guards against mistakes and
-// is not a security boundary.
+// classify reports whether any statement in text ends the transaction or may end it. It looks only
+// at leading keywords, so it guards against mistakes and is not a security boundary.
 func classify(text, sqlMode string) (strongest effect) {
 	escapes := !strings.Contains(sqlMode, "NO_BACKSLASH_ESCAPES")
 	for text != "" {

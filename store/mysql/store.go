@@ -67,9 +67,9 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	return s, nil
 }
 
-// boundedConnector limits the dial and the handshake. When calls are waiting for a full pool,
-// database/sql connects without a deadline and one at a time, so a server that accepted a single
-// connection and went silent would block the pool forever.
+// boundedConnector puts a timeout on the dial and the handshake. When calls are waiting for a full
+// pool, database/sql connects without a deadline and one at a time, so a server that accepted a
+// single connection and stopped responding would block the pool forever.
 type boundedConnector struct {
 	driver.Connector
 	timeout time.Duration

@@ -57,7 +57,8 @@ func (d *database) declared(name string) *store.Schema {
 	return nil
 }
 
-// checkType rejects a column that could merge or truncate values.
+// checkType returns an error unless actual, the type of an existing column, is the type that the
+// store would create. Another type could truncate values or treat distinct keys as equal.
 func (d *database) checkType(t *store.Schema, column, actual string) error {
 	i := slices.Index(sqltable.Names(t.Columns), column)
 	if i < 0 { // added by a newer version
@@ -68,7 +69,7 @@ func (d *database) checkType(t *store.Schema, column, actual string) error {
 	if strings.Replace(actual, "bigint(20)", "bigint", 1) == want {
 		return nil
 	}
-	problem := fmt.Sprintf("column %s%s.%s has type %s", d.config.Prefix, t.Name, column, actual)
+	problem := fmt.Sprintf("column %s%s.%s has type %s, which the store does not support", d.config.Prefix, t.Name, column, actual)
 	return unsafeSetup(problem, "change it to "+want)
 }
 
@@ -127,7 +128,8 @@ func (s *Store) Drop(ctx context.Context) error {
 	return s.db.apply(ctx, steps)
 }
 
-// migrationTimeout is long, because a step may build an index of a large table.
+// migrationTimeout limits one migration attempt if the context has no deadline. It is long because
+// a step may build an index on a large table.
 const migrationTimeout = 15 * time.Minute
 
 func (d *database) apply(ctx context.Context, steps []Step) error {

@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Transact implements [store.Transactor].
+// Transact implements [store.Transactor]: it runs f in a transaction and commits if f returns nil.
 //
 // If f calls tx.Commit, the commit takes effect when f returns nil. Statements that would end the
 // transaction are rejected, including those that commit implicitly, such as TRUNCATE, ALTER and
@@ -50,7 +50,8 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	c.expireWith(ctx)
 	missing := len(config.Rows) == 0 || slices.ContainsFunc(config.Rows, func(r store.Row) bool { return r == nil })
 	if opts.Lock != "" && missing {
-		// The sum overflows if the lock is taken, which saves a round trip for reading the result.
+		// The addition overflows if another connection holds the lock. Failing the SET statement that
+		// way saves a round trip for reading the result.
 		c.pending = append(c.pending, "@retryproof = ~0 + (GET_LOCK("+c.userLock(opts.Lock)+", 0) = 0)")
 	}
 	if err := c.begin(starting, config.Isolation); err != nil {
@@ -67,8 +68,9 @@ var errInProgress = &retryproof.Error{
 	RetryAfter: time.Second,
 }
 
-// Within implements [store.Transactor]. tx may also be a transaction that you began yourself on the
-// same database. Roll it back after CodeConflict, because the server may already have undone it.
+// Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx
+// may also be a transaction that you began yourself on the same database. Roll that back after
+// CodeConflict, because the server may already have undone it.
 func (s *Store) Within(tx *sql.Tx) store.DB {
 	if tx == nil {
 		return apptx.Unmanaged(&s.db.Instance, nil)
@@ -79,7 +81,8 @@ func (s *Store) Within(tx *sql.Tx) store.DB {
 	return apptx.Unmanaged(&s.db.Instance, &executor{db: s.db, target: tx, avoidGaps: true})
 }
 
-// intercept runs an application statement; see apptx.Config.
+// intercept implements apptx.Config.Intercept. It rejects an application statement that would end
+// the transaction, and otherwise sends it by calling run.
 func (c *conn) intercept(ctx context.Context, statement string, run func() error) error {
 	switch classify(statement, c.db.settings.variables["sql_mode"]) {
 	case endsTransaction:
@@ -93,7 +96,8 @@ func (c *conn) intercept(ctx context.Context, statement string, run func() error
 	}
 }
 
-// runWatched detects a statement that ends the transaction by the loss of a savepoint.
+// runWatched calls run for a statement that may end the transaction, such as CALL. It sets a
+// savepoint first. If that is gone afterwards, the transaction has ended, and c.failure records it.
 func (c *conn) runWatched(ctx context.Context, run func() error) error {
 	if err := c.Exec(ctx, "SAVEPOINT retryproof_watch"); err != nil {
 		return err

@@ -11,8 +11,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// defaultTxTimeout limits a transaction whose context has no deadline. Those of retryproof.Client
-// always have one.
+// defaultTxTimeout limits a transaction whose context has no deadline. Transactions that
+// retryproof.Client starts always have a deadline.
 const defaultTxTimeout = time.Minute
 
 // defaultTimeout applies timeout to a context that has no deadline.
@@ -23,9 +23,10 @@ func defaultTimeout(ctx context.Context, timeout time.Duration) (context.Context
 	return context.WithTimeout(ctx, timeout)
 }
 
-// idleMargin makes the idle timeout longer than any wait for a lock. When a frozen process has
-// several transactions queued on one row, the waiters then fail before the holder does. Otherwise
-// each would inherit the lock and hold it for another full timeout.
+// idleMargin is added to idle_in_transaction_session_timeout to make it longer than any wait for a
+// lock. When a frozen process has several transactions queued on one row, the waiters then fail
+// before the holder does. Otherwise each would inherit the lock and hold it for another full
+// timeout.
 const idleMargin = time.Second
 
 // serverTimeouts returns the statement_timeout and idle_in_transaction_session_timeout with which
@@ -44,14 +45,16 @@ func (d *database) serverTimeouts(ctx context.Context) (statement, idle string) 
 	return stricter(remaining, d.settings.statementTimeout), stricter(remaining+idleMargin, d.settings.idleTimeout)
 }
 
-// enterColumns set the timeouts and try the advisory lock, if there is one. All three are scoped to
-// the transaction, so they work through a pooler and leave the application's connection unchanged.
+// enterColumns is the part of a SELECT list that sets the statement and idle timeouts and tries the
+// advisory lock, if there is one. All three are scoped to the transaction, so they work through a
+// pooler and leave the application's connection unchanged.
 const enterColumns = `,
 	set_config('statement_timeout', $1, true),
 	set_config('idle_in_transaction_session_timeout', $2, true),
 	coalesce(pg_try_advisory_xact_lock($3::bigint), true)`
 
-// enterArgs returns the arguments of primary.enter.
+// enterArgs returns the arguments for primary.enter, the query that sets up a transaction: the
+// statement timeout, the idle timeout, and the ID of the advisory lock or nil.
 func (d *database) enterArgs(ctx context.Context, lock string) []any {
 	statement, idle := d.serverTimeouts(ctx)
 	if lock == "" {
@@ -60,14 +63,16 @@ func (d *database) enterArgs(ctx context.Context, lock string) []any {
 	return []any{statement, idle, d.lockID(lock)}
 }
 
-// lockID hashes a lock name. A collision only causes a spurious CodeInProgress.
+// lockID hashes a lock name to a PostgreSQL advisory lock ID. A collision only makes an unrelated
+// transaction fail with CodeInProgress.
 func (d *database) lockID(name string) int64 {
 	sum := sha256.Sum256([]byte(d.config.Schema + ":" + name))
 	return int64(binary.BigEndian.Uint64(sum[:]))
 }
 
-// beginScript begins a transaction without an advisory lock in one round trip. Unlike
-// primary.enter, it takes no snapshot, so the application may still use SET TRANSACTION.
+// beginScript returns SQL that verifies the primary, begins a transaction without an advisory lock
+// and sets its timeouts, all in one round trip. Unlike the query primary.enter, it takes no
+// snapshot in that transaction, so the application may still use SET TRANSACTION.
 func (d *database) beginScript(ctx context.Context, isolation store.Isolation) string {
 	statement, idle := d.serverTimeouts(ctx)
 	return "BEGIN; " + d.primary.Load().check + "; COMMIT; " +

@@ -15,8 +15,8 @@ import (
 // bufferedRows implements pgx.Rows over a result that has been read completely. Code written for a
 // pool may run a statement while it iterates over rows, but a transaction has only one connection.
 type bufferedRows struct {
-	tx        *managedTx      // nil if the query was never routed
-	ctx       context.Context // of the query
+	tx        *managedTx      // nil if the query failed before it reached a transaction
+	ctx       context.Context // the query's context
 	fields    []pgconn.FieldDescription
 	tag       pgconn.CommandTag
 	current   [][]byte
@@ -100,7 +100,8 @@ func (r *bufferedRows) Values() ([]any, error) {
 	return values, err
 }
 
-// decode runs f under the transaction's lock, because the type map is not safe for concurrent use.
+// decode calls f with the connection's type map to decode the current row. It holds the
+// transaction's lock, because the map is not safe for concurrent use.
 func (r *bufferedRows) decode(f func(*pgtype.Map) error) error {
 	if r.err != nil {
 		return r.err
@@ -113,7 +114,7 @@ func (r *bufferedRows) decode(f func(*pgtype.Map) error) error {
 	return r.err
 }
 
-// firstRow implements pgx.Row.
+// firstRow implements pgx.Row by scanning the first row of a result and closing it.
 type firstRow struct{ rows pgx.Rows }
 
 func (f firstRow) Scan(dest ...any) error {

@@ -16,11 +16,12 @@ import (
 
 // Config configures a store. The zero value is valid for a database that has been migrated.
 type Config struct {
-	// URL is a postgres:// URL or libpq keyword string. For [Open] it defaults to the PG*
-	// environment variables. [NewSQL] may need it, and [New] rejects it.
+	// URL is a postgres:// URL or libpq keyword string. For [Open] it defaults to the PG* environment
+	// variables. [NewSQL] needs it unless its handle uses the pgx driver. [New] rejects it.
 	URL string
 
-	// Features selects the library's tables to require and create. If nil, all are selected.
+	// Features limits the library's tables that are required and created to those of the listed
+	// features. If nil, all are included.
 	Features []store.Feature
 
 	// Tables lists additional tables, such as saga.Tables().
@@ -42,27 +43,30 @@ type Config struct {
 	// application's pool. It must exceed Lanes. Defaults to 8.
 	MaxConns int
 
-	// Lanes is the maximum number of group commits in flight. Defaults to 2.
+	// Lanes is the maximum number of group commits (transactions shared by concurrent updates) in
+	// flight. Defaults to 2.
 	Lanes int
 
-	// MaxGroup is the maximum number of updates per group commit. Defaults to 64.
+	// MaxGroup is the maximum number of concurrent updates that share one transaction (a group
+	// commit). Defaults to 64.
 	MaxGroup int
 
-	// Pooled forces the mode for transaction poolers such as PgBouncer, which is normally detected.
-	// In it, the private connections use no session state or named prepared statements, and every
-	// call verifies that it reached the primary.
+	// Pooled declares that the store connects through a transaction pooler such as PgBouncer, which is
+	// normally detected automatically. The store's own connections then use no session state or named
+	// prepared statements, and every call verifies that it reached the primary.
 	Pooled bool
 
 	// LockTimeout limits how long Update waits for a row lock before failing with CodeConflict.
 	// Defaults to 10 seconds.
 	LockTimeout time.Duration
 
-	// Timeout limits each call on the private connections, in addition to LockTimeout, and each
-	// attempt to connect. The server releases the locks of a process that is silent for a second
-	// longer. Transact uses the deadline of its context instead. Defaults to 10 seconds.
+	// Timeout limits each attempt to connect and each call on the store's private connections; an
+	// update gets LockTimeout on top. If the process stalls in such a transaction for Timeout plus one
+	// second, the server releases its locks. Transact uses the deadline of its context instead.
+	// Defaults to 10 seconds.
 	Timeout time.Duration
 
-	// Clock provides the initial row version. Defaults to the system clock.
+	// Clock seeds the row versions, which are timestamps. Defaults to the system clock.
 	Clock clock.Clock
 
 	// Rand generates the installation ID of a new database. Defaults to crypto/rand.
@@ -81,7 +85,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// boundSetup limits one step of opening a store, which may have to try several hosts.
+// boundSetup returns a context with the timeout for one step of opening a store. The timeout is
+// generous, because the step may have to try several hosts.
 func (c Config) boundSetup(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, max(3*c.Timeout, 30*time.Second))
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// decodeRow decodes a result row. Statements that were not prepared return text format.
+// decodeRow converts a query result row to a row of t. It accepts both the binary format and the
+// text format, which statements that were not prepared return.
 func decodeRow(t *store.Schema, result pgx.CollectableRow) (store.Row, error) {
 	row := make(store.Row, len(t.Columns))
 	fields := result.FieldDescriptions()

@@ -27,14 +27,14 @@ var (
 		Outcome: retryproof.NotDone,
 		Code:    retryproof.CodeReadOnly,
 		Message: "postgres: the server is a former primary; another host has been promoted",
-		Hint:    "rejoin it as a standby of the new primary; if it was restored on purpose, restart this process",
+		Hint:    "rejoin this server as a standby of the new primary; if it was restored on purpose, restart this process",
 	}
 
 	errAborted = apptx.Aborted("an earlier statement failed; return its error or use a savepoint")
 )
 
-// redactedError omits the server's message, which can contain row values. The driver's error remains
-// available through errors.As.
+// redactedError wraps a PostgreSQL error and prints its SQLSTATE. By default it omits the server's
+// message, which can contain row values. The driver's error remains available through errors.As.
 type redactedError struct {
 	state, message string
 	cause          error
@@ -50,8 +50,8 @@ func redactError(err error) error {
 	return err
 }
 
-// withServerMessage restores the server's message. Use it for connection and migration errors,
-// which contain no row values.
+// withServerMessage returns err with the PostgreSQL server's message, which is normally redacted,
+// included again. Use it for connection and migration errors, which contain no row values.
 func withServerMessage(err error) error {
 	var known *retryproof.Error
 	var server *pgconn.PgError
@@ -76,7 +76,8 @@ var setupHints = map[string]string{
 	"42501": "GRANT the role USAGE on the schema, and SELECT, INSERT, UPDATE and DELETE on its tables",
 }
 
-// withNames keeps the server's message, for errors that mention only object names.
+// withNames wraps err without redacting the server's message. Use it for errors that mention only
+// the names of tables or schemas, not row values.
 func withNames(err error) error {
 	var server *pgconn.PgError
 	if errors.As(err, &server) {
@@ -85,8 +86,8 @@ func withNames(err error) error {
 	return redactError(err)
 }
 
-// notDone classifies an error of one of the store's statements. COMMIT was not executed, so nothing
-// was written.
+// notDone converts the error of one of the store's statements to a store error. COMMIT was not
+// executed, so nothing was written.
 func notDone(err error) error {
 	if err == nil {
 		return nil
@@ -130,13 +131,14 @@ func notDone(err error) error {
 	case errors.Is(err, pgx.ErrTxClosed), errors.Is(err, sql.ErrTxDone):
 		code, message = retryproof.CodeInvalid, "transaction has already ended"
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
-		message = "canceled before anything was written"
+		message = "the call was canceled before anything was written"
 	}
 	return retryproof.Reject(code, "postgres: "+message, redactError(err))
 }
 
-// withOtherHosts handles a connection attempt at several hosts, of which one was rejected with known.
-// A standby is always rejected, so the operator needs the errors of the others.
+// withOtherHosts returns known, the store's reason for rejecting a host, unless err is a failure to
+// connect to several hosts. It then returns an error that covers all of them: a standby is always
+// rejected, so the operator needs to see why the other hosts failed.
 func withOtherHosts(known *retryproof.Error, err error) error {
 	connect, ok := errors.AsType[*pgconn.ConnectError](err)
 	if !ok || known.Err != nil || len(listHosts(&pgx.ConnConfig{Config: *connect.Config})) == 1 {
@@ -154,8 +156,9 @@ func classifyCommitError(err error) error {
 	return store.Unconfirmed(redactError(err))
 }
 
-// classifyAppCommitError classifies an error of the application's COMMIT, which also runs its
-// deferred constraints and triggers. Their violations are not conflicts: a retry would fail again.
+// classifyAppCommitError converts an error of the application's COMMIT to a store error. COMMIT
+// also runs the application's deferred constraints and triggers. Their violations are reported as
+// permanent errors, not conflicts, because a retry would fail again.
 func classifyAppCommitError(err error) error {
 	if rolledBack(err) && !hasClass(apptx.SQLState(err), "25", "40", "53", "55", "57", "58") {
 		const message = "postgres: a deferred constraint or trigger rejected the commit"

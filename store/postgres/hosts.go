@@ -13,10 +13,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// probeWait is how long a new connection waits for the other hosts to reveal a promotion.
+// probeWait is how long a new connection waits for the checks of the URL's other hosts, which
+// reveal whether one of them has been promoted to primary.
 const probeWait = 2 * time.Second
 
-// host is one server of the URL.
+// host is the address of one of the servers listed in the connection URL.
 type host struct {
 	name string
 	port uint16
@@ -34,7 +35,8 @@ func setAttempts(config *pgx.ConnConfig, list []*pgconn.FallbackConfig) {
 	config.Fallbacks = list[1:]
 }
 
-// split separates the attempts at h from the others.
+// split divides the connection attempts of config into those that go to h and those that go to
+// other hosts.
 func (h host) split(config *pgx.ConnConfig) (own, others []*pgconn.FallbackConfig) {
 	for _, a := range attempts(config) {
 		if h == (host{a.Host, a.Port}) {
@@ -55,7 +57,7 @@ func listHosts(config *pgx.ConnConfig) (list []host) {
 	return list
 }
 
-// pickPrimary makes a pool connect only to the current primary, within a time limit.
+// pickPrimary configures a pool to connect only to the current primary, within a time limit.
 //
 // With several hosts, it tries the known primary first, so that every attempt can have the full
 // timeout. With a timeout short enough to skip dead hosts, an overloaded primary would accept no
@@ -134,10 +136,12 @@ func (d *database) probe(ctx context.Context, config *pgx.ConnConfig, list []hos
 	return done
 }
 
-// errNext makes pgx continue with the next address of a host name.
-var errNext = errors.New("postgres: probing next address")
+// errNext is returned from ValidateConnect to make pgx continue with the next address of a host
+// name, so that every address is checked.
+var errNext = errors.New("postgres: server check finished; trying the host's next address")
 
-// identifyAddresses returns the server at each reachable address of config, which it modifies.
+// identifyAddresses connects to each address of config and returns the identities of the servers
+// that respond. It modifies config.
 func (d *database) identifyAddresses(ctx context.Context, config *pgx.ConnConfig) (found []server) {
 	ctx, cancel := d.bound(ctx, d.config.Timeout)
 	defer cancel()

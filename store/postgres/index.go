@@ -9,9 +9,10 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// splitIndexes separates the missing indexes of existing tables from the other steps. Building one
-// in a transaction would block writes to its table until it is complete. A pooler cannot hold the
-// session that a concurrent build needs.
+// splitIndexes separates the missing indexes of existing tables from the other migration steps, so
+// that they can be built with CREATE INDEX CONCURRENTLY. Building one in a transaction would block
+// writes to its table. Behind a pooler nothing is separated, because a concurrent build needs a
+// dedicated session.
 func (d *database) splitIndexes(steps []Step) (quick, indexes []Step) {
 	tableExists := false
 	for _, step := range steps {

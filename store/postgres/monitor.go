@@ -19,17 +19,18 @@ const probeInterval = 5 * time.Second
 // monitor finds unusable connections in the background. Its work is triggered by calls, so an idle
 // store causes no traffic.
 type monitor struct {
-	// probe looks for a promotion. Open connections cannot reveal one: a former primary that is
-	// still running keeps accepting their writes.
+	// probe triggers a check of all hosts for a newly promoted primary. Open connections cannot reveal
+	// one: a former primary that is still running keeps accepting their writes.
 	probe sweep.Trigger
 
-	// sweep tests all idle connections after one has failed.
+	// sweep triggers a ping of all idle connections after one connection has failed.
 	sweep sweep.Trigger
 
 	stop func()
 }
 
-// startMonitor runs the monitor until Close. sweepApp sweeps the application's pool.
+// startMonitor starts the background checks for a promoted primary and for dead connections, which
+// run until Close. sweepApp must remove dead connections from the application's pool.
 func (d *database) startMonitor(ctx context.Context, sweepApp func(context.Context)) {
 	ctx, d.monitor.stop = context.WithCancel(context.WithoutCancel(ctx))
 
@@ -54,7 +55,8 @@ func (d *database) startMonitor(ctx context.Context, sweepApp func(context.Conte
 	})
 }
 
-// pingTimeout can be short, because a false alarm only costs a new connection.
+// pingTimeout returns how long a connection has to respond to a ping. It can be short, because
+// dropping a healthy connection by mistake only costs a new one.
 func (d *database) pingTimeout() time.Duration { return d.config.Timeout / 5 }
 
 func (d *database) pingStatement() string { return d.primary.Load().check + " -- ping" }
@@ -81,7 +83,8 @@ func (d *database) bound(ctx context.Context, wait time.Duration) (context.Conte
 	return context.WithTimeout(ctx, limit)
 }
 
-// acquire returns a connection from pool. Its errors are NotDone.
+// acquire returns a connection from pool. If an earlier commit had an unknown outcome, it first
+// waits for replication. Its errors have the outcome NotDone.
 func (d *database) acquire(ctx context.Context, pool *pgxpool.Pool) (*pgxpool.Conn, error) {
 	conn, err := pool.Acquire(ctx)
 	if err != nil {
@@ -104,7 +107,8 @@ func (d *database) release(ctx context.Context, conn *pgxpool.Conn, err error) {
 	conn.Release()
 }
 
-// observe reports the result of a call to the monitor.
+// observe triggers the background checks after a call: one for a promoted primary, and a ping of
+// the idle connections if the call timed out or reached a read-only server.
 func (d *database) observe(ctx context.Context, err error) {
 	d.monitor.probe.Request()
 	if err != nil && (readOnly(err) || errors.Is(context.Cause(ctx), context.DeadlineExceeded)) {
@@ -116,6 +120,6 @@ func readOnly(err error) bool {
 	return err != nil && (retryproof.CodeOf(err) == retryproof.CodeReadOnly || apptx.SQLState(err) == "25006")
 }
 
-// discard closes conn and frees its place in the pool immediately. After Release, the pool would
-// wait 15 seconds for a silent server to acknowledge the close.
+// discard closes conn and frees its place in the pool immediately. With Release, the pool would
+// wait 15 seconds for an unresponsive server to acknowledge the close.
 func discard(ctx context.Context, conn *pgxpool.Conn) { _ = conn.Hijack().Close(ctx) }

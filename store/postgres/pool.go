@@ -23,7 +23,7 @@ type querier interface {
 	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
 }
 
-// target is the application's pool or a managedTx.
+// target is where a call on [Pool] runs: the application's pool, or the transaction in the context.
 type target interface {
 	querier
 	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
@@ -42,7 +42,7 @@ func (p *Pool) route(ctx context.Context) (target, error) {
 	return nil, apptx.ErrForeign
 }
 
-// Exec executes a statement.
+// Exec executes a statement in the transaction that ctx carries, or else on the application's pool.
 func (p *Pool) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
 	to, err := p.route(ctx)
 	if err != nil {
@@ -91,7 +91,8 @@ func (p *Pool) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 // Begin starts a transaction, or sets a savepoint if ctx already carries one.
 func (p *Pool) Begin(ctx context.Context) (pgx.Tx, error) { return p.BeginTx(ctx, pgx.TxOptions{}) }
 
-// BeginTx is Begin with options. Inside a transaction, it fails if opts requires stronger isolation.
+// BeginTx is like [Pool.Begin], but takes options. Inside a transaction, it fails if opts requires
+// a stronger isolation level than that transaction has.
 func (p *Pool) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
 	to, err := p.route(ctx)
 	if err != nil {

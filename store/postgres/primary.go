@@ -13,25 +13,30 @@ import (
 
 // primary identifies the most recently promoted server that the store has seen.
 type primary struct {
-	// cluster is the system identifier. Timelines of different clusters are not comparable.
+	// cluster is PostgreSQL's system identifier, which a primary shares with its standbys. Timelines
+	// are comparable only within one cluster.
 	cluster string
 
-	// timeline is incremented by every promotion. It is 0 if the server does not expose it.
+	// timeline is PostgreSQL's WAL timeline ID, which every promotion increments. It is 0 if the
+	// server does not expose it.
 	timeline int64
 
-	// check is a SELECT that fails with SQLSTATE 22P02 on a replica or on an older timeline. The
-	// failure also stops the statements pipelined after it.
+	// check is a SELECT that fails with SQLSTATE 22P02 on a replica or on a former primary, which has
+	// an older timeline. The failure also stops the statements pipelined after it.
 	check string
 
-	// enter is check followed by the columns of [enterColumns].
+	// enter is the first query of an application transaction. It verifies the primary as check does,
+	// sets the timeouts and tries the advisory lock; see [enterColumns].
 	enter string
 
-	// host is where a probe has seen it, if the URL lists several. It is nil until then.
+	// host is the address at which this primary was found, if the URL lists several hosts. It is nil
+	// until a background check has found it.
 	host atomic.Pointer[host]
 }
 
 const (
-	currentTimeline = "left(pg_walfile_name(pg_current_wal_lsn()), 8)" // in hexadecimal
+	// currentTimeline is an SQL expression for a primary's WAL timeline ID, in hexadecimal.
+	currentTimeline = "left(pg_walfile_name(pg_current_wal_lsn()), 8)"
 
 	// formerPrimary appears in the server's error when primary.check finds an older timeline.
 	formerPrimary = "a former primary"
@@ -54,7 +59,8 @@ type server struct {
 	timeline int64
 }
 
-// selectServer reads a standby's timeline from its control file, which needs no privileges.
+// selectServer is the query for a server's identity: whether it is a standby, its system identifier
+// and its timeline. It reads a standby's timeline from the control file, which needs no privileges.
 const selectServer = `SELECT pg_is_in_recovery(), system_identifier, CASE WHEN pg_is_in_recovery()
 	THEN (SELECT to_hex(greatest(timeline_id, min_recovery_end_timeline))
 		FROM pg_control_checkpoint(), pg_control_recovery())
@@ -84,8 +90,9 @@ func (d *database) requirePrimary(ctx context.Context, conn *pgconn.PgConn) erro
 	return err
 }
 
-// accept returns the current primary if found is that server. If found reveals a promotion, the
-// connections to the previous primary are dropped.
+// accept returns the current primary if found is that server, and an error if found is a standby or
+// a former primary. If found has been newly promoted, it becomes the current primary, and the
+// connections to the previous one are dropped.
 func (d *database) accept(found server) (*primary, error) {
 	if found.standby {
 		return nil, errReplica
@@ -108,7 +115,8 @@ func (d *database) accept(found server) (*primary, error) {
 	}
 }
 
-// replacePrimary reports whether known was still current.
+// replacePrimary makes next the current primary and drops the connections to the previous one. It
+// does nothing and returns false if known is no longer the current primary.
 func (d *database) replacePrimary(known, next *primary) bool {
 	if !d.primary.CompareAndSwap(known, next) {
 		return false
@@ -120,9 +128,9 @@ func (d *database) replacePrimary(known, next *primary) bool {
 	return true
 }
 
-// detectRewind accepts an older timeline again once the host that had the newest one has itself gone
-// back. The cluster has then discarded that timeline, after a restore or because the former primary
-// regained the leadership. A host that is merely unreachable is no such evidence.
+// detectRewind accepts an older WAL timeline again if h, the host of the current primary, now
+// reports one. The cluster has then discarded the newer timeline, after a restore or because the
+// former primary became the leader again. A host that is merely unreachable does not prove that.
 func (d *database) detectRewind(h host, found server) {
 	known := d.primary.Load()
 	if at, ok := known.seenAt(); ok && at == h && found.cluster == known.cluster && found.timeline < known.timeline {

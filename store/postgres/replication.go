@@ -12,7 +12,8 @@ import (
 	"github.com/retryproof/retryproof/store/internal/apptx"
 )
 
-// notReplicated marks a connection whose COMMIT returned before the standby confirmed it.
+// notReplicated is the CustomData key that marks a connection whose COMMIT returned before the
+// synchronous standby confirmed it.
 const notReplicated = "retryproof: not replicated"
 
 // OnNotice detects commits that were not replicated. If the wait for a synchronous standby is
@@ -36,8 +37,9 @@ func chainOnNotice(previous pgconn.NoticeHandler) pgconn.NoticeHandler {
 	}
 }
 
-// checkReplicated takes the classified result of a COMMIT and downgrades success to Unknown if the commit
-// was not replicated. conn is nil for drivers other than pgx.
+// checkReplicated returns err, the store error or nil that a COMMIT produced. It replaces nil with
+// an Unknown outcome if the synchronous standby did not confirm the commit. conn is nil for drivers
+// other than pgx.
 func (d *database) checkReplicated(conn *pgx.Conn, err error) error {
 	var marks map[string]any
 	if conn != nil {
@@ -59,9 +61,9 @@ func (d *database) checkReplicated(conn *pgx.Conn, err error) error {
 	return err
 }
 
-// awaitReplication must precede any read that follows an Unknown commit. That commit may be visible but not
-// replicated, so finding its rows proves nothing until a later commit has reached the standby. The
-// later commit used here only writes an empty WAL message.
+// awaitReplication waits until earlier commits with an unknown outcome have reached the synchronous
+// standby, by committing an empty WAL message after them. It must precede any read that follows
+// such a commit, whose rows may be visible on the primary and still be lost in a failover.
 func (d *database) awaitReplication(ctx context.Context, conn *pgxpool.Conn) error {
 	seen := d.unconfirmed.Load()
 	if seen == 0 {

@@ -16,17 +16,18 @@ var types = map[store.Kind]string{store.Integer: "bigint", store.String: "text",
 
 // statements holds the SQL for one table.
 type statements struct {
-	// many takes one array per column. one takes scalars, which is cheaper for a single row.
+	// many and one are two variants of the same statements. Those in many take one array per column.
+	// Those in one take scalars, which is cheaper for a single row.
 	many, one forms
 }
 
 type forms struct {
 	read, lock, insert, update, remove, add string
 
-	// number is an insert that leaves the sequence column to the database.
+	// number is an INSERT that omits the sequence column, so that the database assigns its value.
 	number string
 
-	// check is an update that also takes the expected versions and the row count. It fails with a
+	// check is an UPDATE that also takes the expected row versions and the row count. It fails with a
 	// division by zero unless every row matches, which stops the COMMIT pipelined after it.
 	check string
 }
@@ -59,7 +60,8 @@ func updateColumns(t *store.Schema) []store.Column {
 	return slices.Concat(t.Columns[:t.Key], t.Columns[t.Fixed:])
 }
 
-// newForms builds the statements for a table. source returns the FROM item for the arguments.
+// newForms builds the SQL statements that read and write the table t. source returns the FROM item
+// that turns a statement's arguments into rows with the given columns.
 func newForms(name string, t *store.Schema, source func([]store.Column) string) (f forms) {
 	var same, set, sum []string
 	for _, c := range sqltable.Names(t.Columns[:t.Key]) {
@@ -177,7 +179,7 @@ func arrays(columns []store.Column, list []store.Row) []any {
 	return out
 }
 
-// sender is a connection or a transaction.
+// sender sends queries and batches. It is a pgx connection or transaction.
 type sender interface {
 	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
 	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
@@ -233,12 +235,14 @@ func (d *database) list(ctx context.Context, q sender, l store.List) ([]store.Ro
 	return rows, notDone(err)
 }
 
-// preferBitmapScan overrides sessionParams until the end of the batch. An aggregate visits every
-// matching row, and an index scan would fetch a large table's pages once per row, in random order.
+// preferBitmapScan is a query that enables bitmap scans and disables index scans until the end of
+// the batch, overriding [sessionParams]. An aggregate visits every matching row, and an index scan
+// would fetch a large table's pages once per row, in random order.
 const preferBitmapScan = `SELECT set_config('enable_bitmapscan', 'on', true),
 	set_config('enable_indexscan', 'off', true)`
 
-// summarize fills in l.Summary on a private connection.
+// summarize fills in l.Summary with the count and minimum of the matching rows. conn must be one of
+// the store's private connections.
 func (d *database) summarize(ctx context.Context, conn sender, l store.List) error {
 	statement, values := d.Dialect.List(l, nil)
 

@@ -13,8 +13,8 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// durableCommit overrides synchronous_commit=off. A commit that precedes an external call or a
-// response must survive a server crash.
+// durableCommit is the statement that overrides synchronous_commit=off for one transaction. A
+// commit that precedes an external call or a response must survive a server crash.
 const durableCommit = "SET LOCAL synchronous_commit = on"
 
 func (d *database) Update(ctx context.Context, op store.Op) error {
@@ -27,7 +27,8 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 	})
 }
 
-// writeSpeculative commits writes in one round trip; see [store.GroupConfig].
+// writeSpeculative commits writes in one round trip, on the condition that the cached rows they are
+// based on are current. It implements [store.GroupConfig.WriteSpeculative].
 func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) error {
 	ctx, cancel := d.bound(ctx, store.ShortWait)
 	defer cancel()
@@ -40,8 +41,8 @@ func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) e
 	return s.Write(ctx, writes)
 }
 
-// query runs a read on a private connection. The lock timeout there is short, so it retries while
-// a migration locks a table.
+// query calls read with one of the store's private connections. Those have a short lock timeout, so
+// query retries while a migration locks a table.
 func (d *database) query(ctx context.Context, read func(context.Context, *pgxpool.Conn) ([]store.Row, error)) (rows []store.Row, err error) {
 	ctx, cancel := d.bound(ctx, 0)
 	defer cancel()
@@ -94,13 +95,14 @@ func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) 
 	})
 }
 
-// session is a transaction on a private connection.
+// session is a store.Session that runs one update in a transaction on one of the store's private
+// connections.
 type session struct {
 	db          *database
 	conn        *pgxpool.Conn
 	next        *pgx.Batch // statements for the next round trip
-	speculative bool       // rows were not read, so updates must check their versions
-	err         error      // of the last round trip
+	speculative bool       // the writes are based on cached rows, so they check row versions
+	err         error      // error of the last round trip
 }
 
 func (d *database) begin(ctx context.Context, wait time.Duration) (*session, error) {
@@ -166,7 +168,7 @@ func rollback(ctx context.Context, conn *pgx.Conn) {
 	_, _ = conn.Exec(ctx, "ROLLBACK")
 }
 
-// txRows implements apptx.Rows for a pgx transaction.
+// txRows implements apptx.Rows: it accesses the store's tables inside a pgx transaction.
 type txRows struct {
 	db *database
 	tx querier
@@ -186,8 +188,8 @@ func (r txRows) Session(context.Context) (store.Session, error) {
 	return &savepointSession{txRows: r}, nil
 }
 
-// savepointSession is an update in the application's transaction. Its first round trip sets a
-// savepoint and its last one releases it.
+// savepointSession is a store.Session that runs one update inside the application's transaction.
+// Its first round trip sets a savepoint and its last one releases it.
 type savepointSession struct {
 	txRows
 	open bool

@@ -23,7 +23,8 @@ type SQL struct {
 	pool   *apptx.SQLPool
 }
 
-// base lets SQL embed a Store without exposing the pgx methods that it overrides.
+// base is an unexported alias of Store. Embedding it gives [SQL] the methods of Store without an
+// exported field through which the pgx versions of overridden methods could be called.
 type base = Store
 
 var _ store.Transactor[*sql.Tx] = (*SQL)(nil)
@@ -62,7 +63,8 @@ func NewSQL(ctx context.Context, db *sql.DB, config Config) (*SQL, error) {
 	return s, nil
 }
 
-// poolConfig returns the configuration for the private connections.
+// poolConfig returns the configuration for the store's private connections. It is parsed from url,
+// or copied from a pgx connection of db if url is empty.
 func poolConfig(ctx context.Context, db *sql.DB, url string) (*pgxpool.Config, error) {
 	parsed, err := parseURL(url)
 	if err != nil || url != "" {
@@ -95,8 +97,9 @@ func nativeConn(conn *sql.Conn) (native *pgx.Conn) {
 	return native
 }
 
-// inspectHandle loads the handle's settings and verifies that it reaches the store's database.
-// Otherwise the relay would never see the events that transactions publish.
+// inspectHandle loads the session settings of the application's *sql.DB and verifies that it
+// reaches the same database as the store. Otherwise the outbox relay would never see the events
+// that transactions publish.
 func (s *SQL) inspectHandle(ctx context.Context) error {
 	ctx, cancel := s.db.config.boundSetup(ctx)
 	defer cancel()
@@ -127,10 +130,12 @@ func (s *SQL) Pool() *sql.DB { return s.pool.DB }
 // Close closes the store's private connections and [SQL.Pool], but not the original handle.
 func (s *SQL) Close() error { return errors.Join(s.pool.DB.Close(), s.base.Close()) }
 
-// Within is [Store.Within] for database/sql.
+// Within returns a DB whose reads and updates are part of tx. It is the database/sql counterpart of
+// [Store.Within].
 func (s *SQL) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
 
-// Transact is [Store.Transact] for database/sql, which needs one round trip per statement.
+// Transact runs f in a transaction and commits if f returns nil, like [Store.Transact].
+// database/sql cannot pipeline, so each of the store's statements takes its own round trip.
 func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx *sql.Tx) error) (err error) {
 	ctx, cancel := defaultTimeout(ctx, defaultTxTimeout)
 	defer cancel()
@@ -164,15 +169,16 @@ func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx con
 	return s.pool.Run(ctx, config, raw, f)
 }
 
-// sqlConn implements apptx.Conn. It sends BEGIN and COMMIT as statements, because sql.Tx cannot put
-// a deadline on a rollback.
+// sqlConn implements apptx.Conn on a database/sql connection. It sends BEGIN and COMMIT as
+// statements, because sql.Tx cannot put a deadline on a rollback.
 type sqlConn struct {
 	sqltable.Tx
 	db   *database
 	conn *sql.Conn
 }
 
-// begin runs the same statements as pgxConn.begin.
+// begin starts the transaction, tries the advisory lock, if there is one, and returns the rows for
+// config.Keys. It is the database/sql counterpart of pgxConn.begin.
 func (c *sqlConn) begin(ctx context.Context, config apptx.Config, lock string) (rows []store.Row, err error) {
 	if config.Stale {
 		if rows, err = c.Read(ctx, config.Keys); err != nil {
@@ -236,8 +242,8 @@ func (c *sqlConn) Rollback(ctx context.Context, keys []store.Key) ([]store.Row, 
 	return c.Read(ctx, keys)
 }
 
-// Check has nothing to detect: PostgreSQL never leaves a transaction by itself, and the application
-// found no access to the connection.
+// Check implements apptx.Conn and always returns nil. PostgreSQL never ends a transaction by
+// itself, and with database/sql the application cannot reach the connection to end it.
 func (*sqlConn) Check(context.Context, bool) error { return nil }
 
 func (c *sqlConn) AsStoreRole(ctx context.Context, f func() error) error {

@@ -22,7 +22,7 @@ import (
 type Store struct {
 	store.DB
 	db      *database
-	app     *pgxpool.Pool // runs application transactions; nil in an SQL store
+	app     *pgxpool.Pool // pool for application transactions; nil if created by NewSQL
 	ownsApp bool
 }
 
@@ -35,15 +35,15 @@ type database struct {
 	pool     *pgxpool.Pool
 	config   Config
 	settings settings
-	tables   sync.Map // *store.Schema -> *statements
+	tables   sync.Map // maps each *store.Schema to its generated *statements
 
-	hiddenRoles atomic.Bool  // see apptx.Config
-	unconfirmed atomic.Int64 // Unknown commits that a standby may lack; see awaitReplication
+	hiddenRoles atomic.Bool  // the application switches roles unnoticed; see apptx.Config
+	unconfirmed atomic.Int64 // counts unknown commits that a standby may lack; see awaitReplication
 
-	original  *pgxpool.Config // before the store's changes; used for probes
-	connected atomic.Bool     // pool is set; a probe can outlast the connection that started it
+	original  *pgxpool.Config // unmodified pool configuration, for checking hosts
+	connected atomic.Bool     // pool has been assigned, so background host checks may use it
 	primary   atomic.Pointer[primary]
-	probing   sync.Map // the hosts with a probe in flight
+	probing   sync.Map // hosts that are being checked for a promotion
 	monitor   monitor
 }
 
@@ -94,8 +94,8 @@ func New(ctx context.Context, pool *pgxpool.Pool, config Config) (*Store, error)
 	return s.start(ctx)
 }
 
-// start loads the settings of the application's pool, which differ from those of the private
-// connections, and starts the monitor. It closes the store on failure.
+// start starts the background connection checks and loads the session settings of the application's
+// pool, which differ from those of the store's private connections. It closes the store on failure.
 func (s *Store) start(ctx context.Context) (*Store, error) {
 	s.db.startMonitor(ctx, func(ctx context.Context) { s.db.sweepPool(ctx, s.app) })
 
@@ -121,8 +121,8 @@ func parseURL(url string) (*pgxpool.Config, error) {
 	return parsed, nil
 }
 
-// isDefaultSchema reports whether unqualified names resolve to schema $1, now or once it exists.
-// The default search_path starts with the schema that has the role's name.
+// isDefaultSchema is a query for whether unqualified names resolve to schema $1, now or once it
+// exists. The latter happens if $1 is the role's name, with which the default search_path starts.
 const isDefaultSchema = `SELECT coalesce(current_schema() = $1, false)
 	OR $1 = current_user AND current_setting('search_path') ~ '^ *"?[$]user'`
 
@@ -185,7 +185,7 @@ func (s *Store) initialize(ctx context.Context) error {
 	return store.LoadID(ctx, d, &d.Instance, d.config.Rand)
 }
 
-// connect creates the private pool.
+// connect creates the store's private connection pool, which is separate from the application's.
 func (d *database) connect(ctx context.Context, parsed *pgxpool.Config) (err error) {
 	setup, cancel := d.config.boundSetup(ctx)
 	defer cancel()
@@ -209,12 +209,14 @@ func (d *database) connect(ctx context.Context, parsed *pgxpool.Config) (err err
 	return err
 }
 
-// idleTimeout is the idle_in_transaction_session_timeout of the private connections.
+// idleTimeout returns the idle_in_transaction_session_timeout for the store's private connections,
+// in milliseconds.
 func (d *database) idleTimeout() string {
 	return fmt.Sprint((d.config.Timeout + idleMargin).Milliseconds())
 }
 
-// configure prepares a pool that the store owns.
+// configure sets up a pool that the store owns: its ping timeout, prompt closing of dead
+// connections, the [OnNotice] handler and, behind a pooler, unprepared statements.
 func (d *database) configure(pool *pgxpool.Config) {
 	pool.PingTimeout = cmp.Or(pool.PingTimeout, d.pingTimeout())
 
@@ -235,8 +237,9 @@ func (d *database) configure(pool *pgxpool.Config) {
 	}
 }
 
-// sessionParams are set on private connections. They force index lookups, so that a plan cached
-// for an empty table stays good as the table grows. The lock timeout is that of a group commit.
+// sessionParams are set on the store's private connections. They force index lookups, so that a
+// plan cached for an empty table stays good as the table grows. The lock timeout is the short one
+// that group commits use.
 var sessionParams = map[string]string{
 	"plan_cache_mode":   "force_generic_plan",
 	"enable_seqscan":    "off",
@@ -260,7 +263,8 @@ type settings struct {
 	isolation   store.Isolation
 	asyncCommit bool
 
-	// In milliseconds; 0 if disabled.
+	// The configured statement_timeout and idle_in_transaction_session_timeout, in milliseconds, or 0
+	// if disabled.
 	statementTimeout, idleTimeout int64
 }
 
@@ -282,7 +286,8 @@ func (s *settings) scan(row pgx.Row) error {
 	return withServerMessage(notDone(err))
 }
 
-// behindPooler detects a pooler by the fake backend process ID that it reports on connect.
+// behindPooler reports whether connections go through a pooler such as PgBouncer. A pooler
+// announces a process ID on connect that differs from pg_backend_pid().
 func behindPooler(ctx context.Context, pool *pgxpool.Config) (bool, error) {
 	config := pool.ConnConfig.Copy()
 	config.DefaultQueryExecMode = pgx.QueryExecModeExec

@@ -96,11 +96,13 @@ const (
 	migrationTimeout = 15 * time.Minute
 	migrationPause   = time.Second
 
-	// shortLockWait is short because every statement on a table queues behind a waiting ALTER TABLE.
+	// shortLockWait is the statement that sets the lock timeout for migrations. The timeout is short
+	// because every statement on a table queues behind a waiting ALTER TABLE.
 	shortLockWait = "SET LOCAL lock_timeout = '200ms'"
 )
 
-// inTx runs schema statements, and retries them until they get their locks without a long wait.
+// inTx runs f, which changes or inspects the schema, in a transaction with a short lock timeout. It
+// retries until f gets its locks or ctx is done.
 func (d *database) inTx(ctx context.Context, f func(tx pgx.Tx) error) error {
 	err := retryLocked(ctx, migrationPause, func() error {
 		return pgx.BeginTxFunc(ctx, d.pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
@@ -123,8 +125,9 @@ func retryLocked(ctx context.Context, pause time.Duration, f func() error) error
 	}
 }
 
-// excludeVacuum takes a lock that stops autovacuum, but not reads or writes. Autovacuum only yields
-// to a transaction that has waited for deadlock_timeout, which shortLockWait does not allow.
+// excludeVacuum locks the store's tables in a mode that stops autovacuum, but not reads or writes.
+// It waits up to 10 seconds, because autovacuum only yields to a transaction that has waited for
+// deadlock_timeout, which is longer than a migration's usual lock timeout.
 func (d *database) excludeVacuum(ctx context.Context, tx pgx.Tx) error {
 	var names []string
 	for _, table := range d.config.Tables {
@@ -147,7 +150,8 @@ func (d *database) excludeVacuum(ctx context.Context, tx pgx.Tx) error {
 // that a long index build does not keep other services in the database from starting.
 func (d *database) migrationLock() int64 { return d.lockID("\x00migration") }
 
-// steps compares the declared tables with the system catalog.
+// steps returns the migration steps for the declared tables, and marks as applied those that the
+// system catalog already has.
 func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]Step, error) {
 	found := sqltable.Found{Columns: map[string][]string{}}
 	rows, err := tx.Query(ctx, `

@@ -15,7 +15,8 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Transact implements [store.Transactor]. The package documentation describes what f may do.
+// Transact implements [store.Transactor]: it runs f in a transaction on the application's pool and
+// commits if f returns nil. The package documentation describes what f may do.
 func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx pgx.Tx) error) (err error) {
 	ctx, cancel := defaultTimeout(ctx, defaultTxTimeout)
 	defer cancel()
@@ -41,9 +42,10 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	})
 }
 
-// Within implements [store.Transactor]. tx may also be a transaction that you began yourself on the
-// same database; its current role must then have access to the store's tables. Updates that are not
-// deferred run under a savepoint, so a duplicate key does not abort tx.
+// Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx
+// may also be a transaction that you began yourself on the same database; its current role must
+// then have access to the store's tables. Updates that are not held back until COMMIT run under a
+// savepoint, so a duplicate key does not abort tx.
 func (s *Store) Within(tx pgx.Tx) store.DB {
 	switch tx := tx.(type) {
 	case nil:
@@ -85,7 +87,8 @@ func isolationOf(level pgx.TxIsoLevel) store.Isolation {
 	}
 }
 
-// checkLock implements TxOptions.Lock, given the rows of TxOptions.Reads.
+// checkLock returns a CodeInProgress error if the advisory lock of TxOptions.Lock was not acquired.
+// The lock is not needed if rows, the rows of TxOptions.Reads, all exist.
 func checkLock(acquired bool, rows []store.Row) error {
 	absent := func(row store.Row) bool { return row == nil }
 	if acquired || len(rows) > 0 && !slices.ContainsFunc(rows, absent) {
@@ -100,11 +103,13 @@ func checkLock(acquired bool, rows []store.Row) error {
 	}
 }
 
-// swapRole sets the role for the rest of the transaction and selects the previous and new roles.
+// swapRole is a query that sets the database role to $1 for the rest of the transaction and returns
+// the previous and new roles.
 const swapRole = `SELECT previous, set_config('role', $1, true)
 	FROM (SELECT current_setting('role') AS previous OFFSET 0) s`
 
-// asStoreRole runs f under the store's role and then restores the application's. swap runs swapRole.
+// asStoreRole runs f under the store's database role and then restores the application's role. swap
+// must run the query [swapRole] in the transaction with the given role.
 func (d *database) asStoreRole(ctx context.Context, swap func(context.Context, string) pgx.Row, f func() error) (err error) {
 	var previous, current string
 	if err := swap(ctx, d.settings.role).Scan(&previous, &current); err != nil {
@@ -121,14 +126,15 @@ func (d *database) asStoreRole(ctx context.Context, swap func(context.Context, s
 	return f()
 }
 
-// pgxConn implements apptx.Conn.
+// pgxConn implements apptx.Conn for a transaction on a pgx connection.
 type pgxConn struct {
 	txRows
 	conn         *pgx.Conn
-	largeObjects pgx.Tx // see managedTx.LargeObjects
+	largeObjects pgx.Tx // dummy transaction for large objects; see managedTx.LargeObjects
 }
 
-// begin starts the transaction, takes the lock and reads config.Keys in one round trip.
+// begin starts the transaction, tries the advisory lock, if there is one, and returns the rows for
+// config.Keys, all in one round trip.
 func (c *pgxConn) begin(ctx context.Context, config apptx.Config, lock string) (rows []store.Row, err error) {
 	if lock == "" && len(config.Keys) == 0 {
 		return nil, notDone(c.Exec(ctx, c.db.beginScript(ctx, config.Isolation)))

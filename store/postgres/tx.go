@@ -34,7 +34,8 @@ var errTxClosed = &retryproof.Error{
 	Err:     pgx.ErrTxClosed,
 }
 
-// endError returns pgx.ErrTxClosed unwrapped, because deferred rollbacks often compare it with ==.
+// endError converts apptx.ErrClosed from Commit or Rollback to a bare pgx.ErrTxClosed, because
+// callers of a deferred Rollback often compare the error with ==. Other errors are unchanged.
 func endError(err error) error {
 	if errors.Is(err, apptx.ErrClosed) {
 		return pgx.ErrTxClosed
@@ -126,7 +127,8 @@ func (t *managedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 
 var errBatchBegin = store.Invalid("postgres: Batch.BeginTx cannot be used inside a transaction; call Begin")
 
-// observedBatch records a batch's error, so that a conflict is detected even if it is discarded.
+// observedBatch reports a batch's error to the transaction on Close, so that a conflict is detected
+// even if the application discards the error.
 type observedBatch struct {
 	pgx.BatchResults
 	scope *apptx.Scope
@@ -142,8 +144,9 @@ func (t *managedTx) Conn() *pgx.Conn {
 	return t.conn.conn
 }
 
-// LargeObjects can only be obtained from a transaction that pgx created, so this begins one whose
-// BEGIN and COMMIT are empty statements.
+// LargeObjects returns the large object API for the transaction. pgx provides it only for a
+// transaction that pgx began, so this begins a dummy one whose BEGIN and COMMIT are empty
+// statements.
 func (t *managedTx) LargeObjects() (objects pgx.LargeObjects) {
 	ctx, cancel := sqltable.CleanupContext(context.Background())
 	defer cancel()

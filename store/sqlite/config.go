@@ -20,7 +20,8 @@ type Config struct {
 	// [New] rejects it.
 	Path string
 
-	// Features selects the library's tables to require and create. If nil, all are selected.
+	// Features limits the library's tables that are required and created to those of the listed
+	// features. If nil, all are included.
 	Features []store.Feature
 
 	// Tables lists additional tables, such as saga.Tables().
@@ -37,8 +38,9 @@ type Config struct {
 	// used for [Store.Tables], [Store.Migrate] and [Store.Drop].
 	SkipSchemaCheck bool
 
-	// BusyTimeout limits the wait for the write lock, after which a call fails with CodeConflict.
-	// A negative value does not wait for other processes. Defaults to 5 seconds.
+	// BusyTimeout limits the wait for the write lock, after which a call fails with CodeConflict. With
+	// a negative value, a call fails immediately if another process holds the lock. Defaults to 5
+	// seconds.
 	BusyTimeout time.Duration
 
 	// Readers is the number of read-only connections that [Open] uses. Defaults to 4.

@@ -14,8 +14,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// redactedError omits SQLite's message, which can contain row values. The driver's error remains
-// available through errors.As.
+// redactedError wraps an SQLite error and prints only its result code, because the message can
+// contain row values. The driver's error remains available through errors.As.
 type redactedError struct{ cause error }
 
 func (r redactedError) Error() string {
@@ -30,8 +30,8 @@ func redact(err error) error {
 	return redactedError{err}
 }
 
-// messages identifies the errors of other drivers, which have no common way to expose result codes.
-// SQLite does not localize its messages.
+// messages maps error text to SQLite result codes, for drivers other than modernc.org/sqlite, which
+// have no common way to expose the code. SQLite does not localize its messages.
 var messages = []struct {
 	text string
 	code int
@@ -59,7 +59,8 @@ func resultCode(err error) int {
 
 func primaryCode(err error) int { return resultCode(err) & 0xff }
 
-// notDone classifies an error that occurred before COMMIT, so nothing was written.
+// notDone converts an error that occurred before COMMIT, so that nothing was written, to a store
+// error.
 func notDone(err error) error {
 	if err == nil || retryproof.CodeOf(err) != "" || errors.Is(err, store.ErrRaced) {
 		return err
@@ -92,7 +93,7 @@ func classify(err error) (retryproof.Code, string) {
 	case errors.Is(err, sql.ErrTxDone):
 		return retryproof.CodeInvalid, "transaction has already ended"
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
-		return retryproof.CodeUnavailable, "canceled before anything was written"
+		return retryproof.CodeUnavailable, "the call was canceled before anything was written"
 	}
 	return retryproof.CodeUnavailable, "database unavailable; nothing was written"
 }

@@ -39,12 +39,12 @@ func (t *reentryGuard) check() error {
 		Outcome: retryproof.NotDone,
 		Code:    retryproof.CodeInvalid,
 		Message: "sqlite: calling the store inside its own transaction would deadlock",
-		Hint:    "use the transaction or its context, or make the call before or after it",
+		Hint:    "use the transaction or its context, or call the store before or after the transaction",
 	}
 }
 
-// goroutineID returns the current goroutine's ID, parsed from its stack trace. A context value would
-// miss the usual mistake, which is to pass the wrong context.
+// goroutineID returns the current goroutine's ID, parsed from its stack trace. [reentryGuard] uses
+// it instead of a context value, which would miss the usual mistake: passing the wrong context.
 func goroutineID() string {
 	var text [32]byte // "goroutine 18 [running]:"
 	id, _, _ := strings.Cut(strings.TrimPrefix(string(text[:runtime.Stack(text[:], false)]), "goroutine "), " ")

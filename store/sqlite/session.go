@@ -14,18 +14,18 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// busySlice is the writer's busy_timeout. That wait cannot be canceled, so it is kept short and
-// begin repeats it.
+// busySlice is the busy_timeout of the write connection. SQLite's wait for a lock cannot be
+// canceled, so it is kept short, and [database.begin] repeats it for up to Config.BusyTimeout.
 const busySlice = 50 * time.Millisecond
 
-// database implements store.DB.
+// database implements store.DB on SQLite, with one writer at a time.
 type database struct {
 	sqltable.DB
 	config    Config
 	writeLock chan struct{} // a mutex that queues this process's writers
 	reentry   reentryGuard
 
-	// The dedicated write connection and its statement cache. Nil for New.
+	// The dedicated write connection and its statement cache. Both are nil in a store created by New.
 	writer   *sql.Conn
 	prepared *sqltable.Prepared
 
@@ -44,8 +44,9 @@ var errWriteLock = &retryproof.Error{
 	Hint:    "keep transactions short, and do not wait for other store calls inside one",
 }
 
-// acquireWriter returns exclusive use of a write connection. The wait is limited because the holder
-// may be an application transaction that is itself waiting for the caller.
+// acquireWriter returns exclusive use of a write connection, and a function that releases it. The
+// wait is limited because the holder may be an application transaction that is itself waiting for
+// the caller.
 func (d *database) acquireWriter(ctx context.Context) (*sql.Conn, func(), error) {
 	if err := d.reentry.check(); err != nil {
 		return nil, nil, err
@@ -135,7 +136,8 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 	})
 }
 
-// writeSpeculative commits writes without reading first; see [store.GroupConfig].
+// writeSpeculative commits writes without reading first, on the condition that the cached rows they
+// are based on are current. It implements [store.GroupConfig.WriteSpeculative].
 func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) error {
 	return d.withWriter(ctx, func(_ *sql.Conn, tx sqltable.Tx) error {
 		tx.Speculative = true
@@ -155,7 +157,7 @@ func (d *database) read(ctx context.Context, f func(q sqltable.Query) error) err
 	return d.withWriter(ctx, func(_ *sql.Conn, tx sqltable.Tx) error { return notDone(f(tx.Query)) })
 }
 
-// snapshot is like read, but all statements of f see the same commit.
+// snapshot calls f inside a read transaction, so that all statements of f see the same commit.
 func (d *database) snapshot(ctx context.Context, f func(q sqltable.Query) error) error {
 	acquire := d.acquireWriter
 	if d.readerDB != nil {

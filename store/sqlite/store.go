@@ -32,7 +32,7 @@ type Store struct {
 	pool *apptx.SQLPool
 
 	closeOnce sync.Once
-	closers   []func() error // run in reverse order
+	closers   []func() error // cleanup functions that Close runs in reverse order
 }
 
 var _ store.Transactor[*sql.Tx] = (*Store)(nil)
@@ -123,7 +123,8 @@ func (s *Store) initialize(ctx context.Context) (*Store, error) {
 	return s, nil
 }
 
-// connect opens the connections for Open.
+// connect opens the write connection and, for a database file, the pools for reads and for the
+// application. Only [Open] calls it.
 func (s *Store) connect(ctx context.Context) error {
 	d := s.db
 	writerDB, err := s.openHandle("_txlock=immediate")
@@ -176,7 +177,8 @@ func (s *Store) Close() (err error) {
 	return nil
 }
 
-// Update implements [store.DB].
+// Update implements [store.DB]: it runs op in a transaction that concurrent updates may share. It
+// fails if it is called from inside [Store.Transact], where it would deadlock.
 func (s *Store) Update(ctx context.Context, op store.Op) error {
 	// Check here, because group commit runs the update on another goroutine.
 	if err := s.db.reentry.check(); err != nil {

@@ -59,7 +59,8 @@ func (s *Store) checkTables(ctx context.Context) error {
 	return cmp.Or(err, sqltable.Missing(steps, hint))
 }
 
-// steps compares the declared tables with sqlite_schema.
+// steps returns the migration steps for the declared tables, and marks as applied those that
+// sqlite_schema already has.
 func (d *database) steps(ctx context.Context, q sqltable.Query) ([]Step, error) {
 	has := sqltable.Found{Columns: map[string][]string{}}
 	rows, err := q.QueryContext(ctx, `

@@ -9,8 +9,9 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Transact implements [store.Transactor]. Transactions run one at a time, so they are always
-// serializable, and a duplicate waits for its turn regardless of TxOptions.Lock.
+// Transact implements [store.Transactor]: it runs f in a transaction and commits if f returns nil.
+// Transactions run one at a time, so they are always serializable. TxOptions.Lock is ignored: a
+// duplicate request waits for the running transaction instead of failing.
 //
 // If f calls tx.Commit, the commit takes effect when f returns nil. tx.Rollback makes Transact fail,
 // and COMMIT and ROLLBACK statements are rejected. Calling Update or Transact on the store from f
@@ -39,8 +40,9 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	})
 }
 
-// Within implements [store.Transactor]. tx may also be a transaction that you began yourself on the
-// same file. Updates that are not deferred run under a savepoint, so a failure leaves tx usable.
+// Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx
+// may also be a transaction that you began yourself on the same file. Updates that are not held
+// back until COMMIT run under a savepoint, so a failure leaves tx usable.
 func (s *Store) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
 
 // Pool returns a handle for the application's tables that joins the transaction in the context, if
@@ -54,13 +56,14 @@ func (s *Store) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
 // and only those prepared on this handle can be passed to Tx.StmtContext.
 func (s *Store) Pool() *sql.DB { return s.pool.DB }
 
-// txConn implements apptx.Conn.
+// txConn implements apptx.Conn for a transaction on the SQLite write connection.
 type txConn struct {
 	sqltable.Tx
 	conn *sql.Conn
 }
 
-// Exec bypasses the statement cache, which savepoint names would grow without bound.
+// Exec runs statement without the prepared statement cache. Savepoint statements have unique names
+// and would grow that cache without bound.
 func (c txConn) Exec(ctx context.Context, statement string) error {
 	_, err := c.conn.ExecContext(context.WithoutCancel(ctx), statement)
 	return err
@@ -77,11 +80,12 @@ func (c txConn) Rollback(ctx context.Context, _ []store.Key) ([]store.Row, error
 	return nil, c.Exec(ctx, "ROLLBACK")
 }
 
-// Check detects an automatic rollback. SQLite returns to autocommit mode after some errors, such as
-// an interrupted write or ON CONFLICT ROLLBACK, and only then does BEGIN succeed.
+// Check returns an error if SQLite has rolled back the transaction by itself, as it does after an
+// interrupted write or ON CONFLICT ROLLBACK. After a failed statement, it tests for this by sending
+// BEGIN, which succeeds only outside a transaction.
 func (c txConn) Check(ctx context.Context, afterError bool) error {
 	if afterError && c.Exec(ctx, "BEGIN") == nil {
-		return apptx.Aborted("SQLite rolled back after a failed statement")
+		return apptx.Aborted("SQLite rolled back the transaction after a failed statement")
 	}
 	return nil
 }

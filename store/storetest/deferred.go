@@ -11,7 +11,8 @@ import (
 
 var errDuplicate = errors.New("row already exists")
 
-// deferredInsert inserts t the way an idempotency key is recorded.
+// deferredInsert returns an update that inserts t, or fails with errDuplicate if it exists. Like
+// the update that records an idempotency key, it may be held back until COMMIT.
 func deferredInsert(t *thing) store.Op {
 	return store.Op{Now: at(1), Deferred: true, Decide: func(tx *store.Tx) error {
 		if things.GetFresh(tx, store.S(t.kind), store.N(t.number)) != nil {
@@ -48,7 +49,7 @@ func deferredVisible(fx *fixture) {
 			check(fx, "update c", tx.Update(ctx, op(func(tx *store.Tx) { grow(tx, "c") })), nil)
 
 			check(fx, "insert d", insert("d"), nil)
-			check(fx, "insert d again", insert("d"), errDuplicate)
+			check(fx, "second insert of row d", insert("d"), errDuplicate)
 
 			check(fx, "insert e", insert("e"), nil)
 			return result
@@ -60,7 +61,8 @@ func deferredVisible(fx *fixture) {
 	}
 }
 
-// A driver may report the duplicate immediately or as a conflict at commit. If the row is listed in
+// deferredDuplicate tests that a deferred insert of an existing key never commits. A driver may
+// report the duplicate immediately or as a conflict at commit. If the row is listed in
 // TxOptions.Reads it must do so immediately, or retries would never end.
 func deferredDuplicate(fx *fixture) {
 	ctx := fx.Context()
@@ -74,14 +76,15 @@ func deferredDuplicate(fx *fixture) {
 
 		conflict := reads == nil && retryproof.CodeOf(err) == retryproof.CodeConflict
 		if !conflict && !errors.Is(err, errDuplicate) {
-			fx.Errorf("with %d reads: got %v, want a duplicate", len(reads), err)
+			fx.Errorf("with %d keys in TxOptions.Reads: got %v, want a duplicate key error", len(reads), err)
 		}
 		check(fx, "committed rows", fx.order(fx.DB, store.List{Limit: 9}), "key0")
 		check(fx, "existing row", fx.thing("key", 0).size, 1)
 	}
 }
 
-// This is the sequence of calls that retryproof.Once makes. It must be safe without the lock.
+// concurrentDuplicates tests that only one of several concurrent transactions with the same key
+// commits, with or without TxOptions.Lock. Each makes the same calls as retryproof.Once.
 func concurrentDuplicates(fx *fixture) {
 	for round, opts := range []store.TxOptions{
 		{},

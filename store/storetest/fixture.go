@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// fixture is a running case and its database.
+// fixture holds the testing.T and the database of one running conformance test.
 type fixture struct {
 	*testing.T
 	Database
@@ -61,7 +61,7 @@ func at(seconds float64) time.Time {
 	return start.Add(time.Duration(math.Round(seconds*1e6)) * time.Microsecond)
 }
 
-// op wraps a function that cannot fail.
+// op returns a store.Op whose Decide function calls decide and never fails.
 func op(decide func(tx *store.Tx)) store.Op {
 	return store.Op{Now: at(1), Decide: func(tx *store.Tx) error { decide(tx); return nil }}
 }
@@ -101,7 +101,7 @@ func retryConflicts[T any](fx *fixture, f func(ctx context.Context) (T, error)) 
 	}
 }
 
-// must is like retryConflicts, but fails the test on an error.
+// must calls f, retrying conflicts, and returns its result. It fails the test on any other error.
 func must[T any](fx *fixture, f func(ctx context.Context) (T, error)) T {
 	fx.Helper()
 	got, err := retryConflicts(fx, f)
@@ -124,7 +124,8 @@ func (fx *fixture) mustUpdate(o store.Op) {
 	}
 }
 
-// concurrently calls f n times concurrently, alternating between instances, and returns the results.
+// concurrently calls f from n goroutines and returns the results. The calls alternate between two
+// instances of the database if the driver supports that. Conflicts are retried.
 func concurrently[T any](fx *fixture, n int, f func(ctx context.Context, i int, db Database) (T, error)) []T {
 	fx.Helper()
 	out, errs, gate, all := make([]T, n), make([]error, n), make(chan struct{}), fx.instances()
@@ -176,7 +177,7 @@ func countTrue(all []bool) (n int) {
 	return n
 }
 
-// key returns the key of the row with the given kind and number 0.
+// key returns the key in the things table for the given kind and number 0.
 func key(kind string) store.Key { return things.At(store.S(kind), store.N(0)) }
 
 func (fx *fixture) read(db store.DB, keys ...store.Key) []store.Row {
@@ -205,7 +206,7 @@ func describe(t *thing) string {
 	return fmt.Sprintf("%q %d %q %d %v %q %s", t.kind, t.number, t.label, t.size, t.note == nil, t.note, t.due.UTC())
 }
 
-// order returns the keys of the listed rows, separated by spaces.
+// order runs the range query l and returns the keys of its rows in order, such as "a1 b0".
 func (fx *fixture) order(db store.DB, l store.List) string {
 	fx.Helper()
 	var out []string

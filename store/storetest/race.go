@@ -10,8 +10,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Each update reads two rows and increments one if both are zero. A driver that validates only
-// written rows lets two such updates commit.
+// writeSkew tests concurrent updates that each read two rows and increment one if both are zero.
+// Only one may do so, but a driver that validates only written rows lets two commit.
 func writeSkew(fx *fixture) {
 	for round := range 10 {
 		kind := fmt.Sprint("skew", round)
@@ -29,7 +29,8 @@ func writeSkew(fx *fixture) {
 	}
 }
 
-// insertIfAbsent inserts a row that is assumed to be absent, and reports whether it already existed.
+// insertIfAbsent inserts a row unless it exists, using Table.GetFresh to skip the read. It reports
+// whether the row already existed.
 func insertIfAbsent(ctx context.Context, db store.DB, kind string, size int64) (exists bool, err error) {
 	return store.UpdateResult(ctx, db, at(1), func(tx *store.Tx) (bool, error) {
 		if things.GetFresh(tx, store.S(kind), store.N(0)) != nil {
@@ -47,7 +48,7 @@ func expectedAbsent(fx *fixture) {
 		want bool
 	}{{"there", true}, {"new", false}, {"new", true}} {
 		found := must(fx, func(ctx context.Context) (bool, error) { return insertIfAbsent(ctx, fx.DB, c.kind, 9) })
-		check(fx, "found row "+c.kind, found, c.want)
+		check(fx, "GetFresh found existing row "+c.kind, found, c.want)
 	}
 	check(fx, "existing row", fx.thing("there", 0).size, 1)
 
@@ -58,10 +59,10 @@ func expectedAbsent(fx *fixture) {
 		}
 		return nil
 	}})
-	check(fx, "GetFresh without an insert", err, nil)
+	check(fx, "error of an update that only calls GetFresh on an existing row", err, nil)
 }
 
-// A driver that caches its own writes must still see those of other processes.
+// otherProcess tests that a driver that caches its own writes still sees those of other processes.
 func otherProcess(fx *fixture) {
 	all := fx.instances()
 	fx.mustUpdate(putAll(&thing{kind: "hot"}))
@@ -70,7 +71,7 @@ func otherProcess(fx *fixture) {
 			fx.Fatal(err)
 		}
 		row := fx.read(all[(i+1)%len(all)], key("hot"))[0]
-		check(fx, "size seen by the other process", things.Decode("", row).size, int64(i+1))
+		check(fx, "size column as read by the other process", things.Decode("", row).size, int64(i+1))
 	}
 }
 
@@ -79,7 +80,7 @@ func insertRace(fx *fixture) {
 		return insertIfAbsent(ctx, db, "one", int64(i))
 	})
 	check(fx, "losers", countTrue(exists), 23)
-	check(fx, "stored row belongs to a loser", exists[fx.thing("one", 0).size], false)
+	check(fx, "stored row came from an insert that reported a duplicate", exists[fx.thing("one", 0).size], false)
 }
 
 func updateRace(fx *fixture) {
@@ -101,7 +102,8 @@ func sumRace(fx *fixture) {
 	check(fx, "sum", fx.sum("n"), 120)
 }
 
-// Two rows are always updated together, so a reader must never see them differ.
+// snapshotRead tests that Read uses one snapshot: two rows are always updated together, so a reader
+// must never see them differ.
 func snapshotRead(fx *fixture) {
 	fx.mustUpdate(putAll(&thing{kind: "x"}, &thing{kind: "y"}))
 	torn := concurrently(fx, 12, func(ctx context.Context, i int, db Database) (bool, error) {
@@ -123,8 +125,8 @@ func snapshotRead(fx *fixture) {
 	check(fx, "torn reads", countTrue(torn), 0)
 }
 
-// Among concurrent updates, two return an error, one is rejected by the database and one panics.
-// Each caller must get its own result.
+// isolatedFailures tests that each of many concurrent updates gets its own result when two return
+// an error, one is rejected by the database and one panics.
 func isolatedFailures(fx *fixture) {
 	fx.mustUpdate(op(func(tx *store.Tx) { counts.Add(tx, &count{"full", math.MaxInt64}) }))
 	results := concurrently(fx, 60, func(ctx context.Context, i int, _ Database) (result string, err error) {
@@ -171,7 +173,8 @@ func canceledContext(fx *fixture) {
 	check(fx, "row", describe(fx.thing("late", 0)), "absent")
 }
 
-// The context is canceled during Decide. The driver may commit or not, but must report it correctly.
+// canceledDuringUpdate cancels the context while Op.Decide runs. The driver may commit or not, but
+// must not report an outcome that contradicts what it did.
 func canceledDuringUpdate(fx *fixture) {
 	for i := range int64(3) {
 		ctx, cancel := context.WithCancel(fx.Context())
@@ -183,7 +186,7 @@ func canceledDuringUpdate(fx *fixture) {
 		fx.mustUpdate(putAll(&thing{kind: "later", number: i})) // Lets a commit in flight finish.
 		exists := fx.thing("left", i) != nil
 		if err == nil && !exists || err != nil && exists && retryproof.OutcomeOf(err) == retryproof.NotDone {
-			fx.Errorf("Update returned %v, but row exists = %v", err, exists)
+			fx.Errorf("canceled Update returned %v, which contradicts the database: row exists = %v", err, exists)
 		}
 	}
 }

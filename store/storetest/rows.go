@@ -34,14 +34,15 @@ func roundTrip(fx *fixture) {
 	check(fx, "8 MiB row is stored intact", describe(fx.thing("large", 0)) == describe(large), err == nil)
 }
 
-// Some default collations treat several of these keys as equal.
+// keysByBytes tests that keys are compared bytewise. It uses keys that some default collations
+// treat as equal, such as "a" and "A".
 func keysByBytes(fx *fixture) {
 	kinds := []string{"a", "A", "a ", " a", "\u00e4", "a\u0308", "\u00df", "ss", ""}
 	for i, kind := range kinds {
 		fx.mustUpdate(putAll(&thing{kind: kind, size: int64(i)}))
 	}
 	for i, kind := range kinds {
-		check(fx, fmt.Sprintf("the row of %q", kind), fx.thing(kind, 0).size, int64(i))
+		check(fx, fmt.Sprintf("size column of the row with key %q", kind), fx.thing(kind, 0).size, int64(i))
 	}
 }
 
@@ -67,13 +68,13 @@ func deleted(fx *fixture) {
 		things.Delete(tx, store.S("a"), store.N(0))
 		counts.Drop(tx, store.S("n"))
 	}))
-	check(fx, "the deleted row", describe(fx.thing("a", 0)), "absent")
-	check(fx, "the deleted sum", fx.sum("n"), 0)
+	check(fx, "row after Delete", describe(fx.thing("a", 0)), "absent")
+	check(fx, "counter after Drop", fx.sum("n"), 0)
 	check(fx, "the list", fx.order(fx.DB, store.List{Limit: 9})+fx.order(fx.DB, store.List{Limit: 9, Index: "due"}), "")
 	fx.mustUpdate(putAll(&thing{kind: "a", label: "new"}))
-	check(fx, "the new row", describe(fx.thing("a", 0)), describe(&thing{kind: "a", label: "new"}))
+	check(fx, "row that was deleted and inserted again", describe(fx.thing("a", 0)), describe(&thing{kind: "a", label: "new"}))
 	fx.mustUpdate(add)
-	check(fx, "the new sum", fx.sum("n"), 5)
+	check(fx, "counter that was dropped and added to again", fx.sum("n"), 5)
 }
 
 var errApplication = errors.New("application error")
@@ -106,7 +107,8 @@ func invalidStrings(fx *fixture) {
 	check(fx, "row", describe(fx.thing("text", 0)), "absent")
 }
 
-// addToSums writes a row and two sums. The last sum may overflow.
+// addToSums returns an update that writes a row, adds 1 to the counter "before" and adds n to the
+// counter "full", which may overflow.
 func addToSums(n int64) store.Op {
 	return op(func(tx *store.Tx) {
 		things.Put(tx, &thing{kind: "beside", size: n})
@@ -118,13 +120,14 @@ func addToSums(n int64) store.Op {
 func overflow(fx *fixture) {
 	fx.mustUpdate(addToSums(math.MaxInt64 - 1))
 	fx.wantInvalid("overflow", fx.update(fx.DB, addToSums(2)))
-	check(fx, "other sum in the failed update", fx.sum("before"), 1)
+	check(fx, "other counter of the update that overflowed", fx.sum("before"), 1)
 	check(fx, "other row", fx.thing("beside", 0).size, math.MaxInt64-1)
 	fx.mustUpdate(addToSums(1))
-	check(fx, "the largest sum", fx.sum("full"), math.MaxInt64)
+	check(fx, "counter raised to the int64 maximum", fx.sum("full"), math.MaxInt64)
 }
 
-// largeUpdateRows is large enough to exceed common limits on statement parameters.
+// largeUpdateRows is the number of rows in the suite's largest update. It is high enough to exceed
+// common limits on statement parameters.
 const largeUpdateRows = 1500
 
 func manyRows(fx *fixture) {
@@ -198,8 +201,8 @@ func listed(fx *fixture) {
 		check(fx, query, fx.order(fx.DB, c.list), c.want)
 	}
 	fx.mustUpdate(putAll(&thing{kind: "b", number: 4, size: 9}, &thing{kind: "a", number: 1}))
-	check(fx, "index due after updates", fx.order(fx.DB, store.List{Limit: 9, Index: "due"}), "a5 B2")
-	check(fx, "index sizes after updates", fx.order(fx.DB, store.List{Limit: 9, Index: "sizes", Prefix: []store.Value{s("b")}}), "b0 b6 b4")
+	check(fx, "rows in index due after updates", fx.order(fx.DB, store.List{Limit: 9, Index: "due"}), "a5 B2")
+	check(fx, "rows in index sizes after updates", fx.order(fx.DB, store.List{Limit: 9, Index: "sizes", Prefix: []store.Value{s("b")}}), "b0 b6 b4")
 }
 
 func restart(fx *fixture) {
@@ -232,14 +235,14 @@ func reopened(fx *fixture) Database {
 
 func identity(fx *fixture) {
 	id := fx.ID()
-	check(fx, "ID is valid", id.Valid(), true)
-	check(fx, "another database has the same ID", fx.open(fx.T).ID() == id, false)
+	check(fx, "installation ID is valid", id.Valid(), true)
+	check(fx, "another database has the same installation ID", fx.open(fx.T).ID() == id, false)
 	must(fx, func(ctx context.Context) (bool, error) {
 		return true, fx.Within(ctx, func(tx store.DB) error {
-			check(fx, "ID in a transaction", tx.ID(), id)
+			check(fx, "installation ID in a transaction", tx.ID(), id)
 			return nil
 		})
 	})
-	check(fx, "ID in another process", second(fx).ID(), id)
-	check(fx, "ID after a restart", reopened(fx).ID(), id)
+	check(fx, "installation ID in another process", second(fx).ID(), id)
+	check(fx, "installation ID after a restart", reopened(fx).ID(), id)
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// raw returns a table with the schema s whose values are plain rows.
+// raw returns a store.Table with the schema s that maps rows to store.Row instead of a struct, so
+// that the suite can test any table.
 func raw(s *store.Schema) *store.Table[store.Row] {
 	columns := slices.Clone(s.Columns)
 	if s.Versioned() {
@@ -38,7 +39,7 @@ func raw(s *store.Schema) *store.Table[store.Row] {
 	}, s.Indexes...)
 }
 
-// bindColumn binds v to a column.
+// bindColumn binds v to column in c, with the binding function that suits the column's kind.
 func bindColumn(v *store.Value, column store.Column, notNull bool, c *store.Columns) {
 	switch column.Kind {
 	case store.String:
@@ -104,7 +105,7 @@ func extremeRow(t *store.Table[store.Row], n int) store.Row {
 	return row
 }
 
-// The largest values that the library accepts must fit in every table and index.
+// everyTable tests that the largest values that the library accepts fit in every table and index.
 func everyTable(fx *fixture) {
 	all := fx.instances()
 	for _, s := range append(Tables(), fx.traits.Tables...) {

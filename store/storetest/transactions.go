@@ -52,14 +52,14 @@ func within(fx *fixture) {
 			got, err := tx.Read(ctx, key("own"))
 			if err == nil {
 				check(fx, "Update returns the error of Decide", errors.Is(rejected, errApplication), true)
-				check(fx, "size in the transaction", things.Decode("", got[0]).size, 1)
-				check(fx, "list in the transaction", fx.order(tx, store.List{Limit: 9, Index: "due"}), "own0")
+				check(fx, "size column read inside the transaction", things.Decode("", got[0]).size, 1)
+				check(fx, "rows listed inside the transaction", fx.order(tx, store.List{Limit: 9, Index: "due"}), "own0")
 			}
 			return errors.Join(err, end)
 		})
 		check(fx, "application error is returned", errors.Is(err, errApplication), end != nil)
 		check(fx, "row is committed", fx.thing("own", 0) != nil, end == nil)
-		check(fx, "sum is committed", fx.sum("own") == 1, end == nil)
+		check(fx, "counter increment is committed", fx.sum("own") == 1, end == nil)
 	}
 }
 
@@ -78,7 +78,7 @@ func withinPanics(fx *fixture) {
 	fx.mustUpdate(putAll(&thing{kind: "own"}))
 }
 
-// A write after the transaction has ended must fail rather than be lost.
+// lateCall tests that a write after the transaction has ended fails instead of being silently lost.
 func lateCall(fx *fixture) {
 	for _, end := range []error{nil, errApplication} {
 		var ended store.DB
@@ -91,13 +91,13 @@ func lateCall(fx *fixture) {
 	check(fx, "row", describe(fx.thing("late", 0)), "absent")
 }
 
-// A duplicate key must not abort the surrounding transaction.
+// withinDuplicate tests that inserting a duplicate key does not abort the surrounding transaction.
 func withinDuplicate(fx *fixture) {
 	fx.mustUpdate(putAll(&thing{kind: "there", size: 1}))
 	err := fx.inTransaction(func(ctx context.Context, tx store.DB) error {
 		before := tx.Update(ctx, putAll(&thing{kind: "before"}))
 		exists, err := insertIfAbsent(ctx, tx, "there", 9)
-		check(fx, "duplicate is detected", exists || err != nil, true)
+		check(fx, "duplicate key is detected", exists || err != nil, true)
 		return errors.Join(before, err, tx.Update(ctx, putAll(&thing{kind: "behind"})))
 	})
 	check(fx, "transaction error", err, nil)
@@ -117,13 +117,13 @@ func failedUpdateInTx(fx *fixture) {
 	if err != nil { // A driver may detect the overflow only at commit.
 		fx.wantInvalid("the commit", err)
 	}
-	check(fx, "the transaction's row", fx.thing("mine", 0) != nil, err == nil)
+	check(fx, "row written before the failed update is committed", fx.thing("mine", 0) != nil, err == nil)
 	check(fx, "row of the failed update", describe(fx.thing("beside", 0)), "absent")
-	check(fx, "sum of the failed update", fx.sum("before"), 0)
+	check(fx, "counter incremented by the failed update", fx.sum("before"), 0)
 }
 
-// A call on the database from inside a transaction must run independently or be rejected. Waiting
-// for the transaction would deadlock.
+// reentry tests a call on the database from inside one of its transactions. The call must run
+// independently or be rejected, because waiting for the transaction would deadlock.
 func reentry(fx *fixture) {
 	fx.mustUpdate(putAll(&thing{kind: "hot"}, &thing{kind: "other"}))
 	grown := map[string]int64{}
@@ -139,9 +139,9 @@ func reentry(fx *fixture) {
 			if err := fx.Update(ctx, o); err == nil {
 				grown[kind]++
 			} else {
-				check(fx, "outcome of the rejected call", retryproof.OutcomeOf(err), retryproof.NotDone)
+				check(fx, "outcome of a database call rejected inside a transaction", retryproof.OutcomeOf(err), retryproof.NotDone)
 			}
-			check(fx, "context error after the call", ctx.Err(), nil)
+			check(fx, "context error after a database call inside a transaction", ctx.Err(), nil)
 		}
 		return nil
 	})
@@ -150,7 +150,8 @@ func reentry(fx *fixture) {
 	check(fx, "contended row", fx.thing("hot", 0).size, grown["hot"]+1)
 }
 
-// A row must be listed even if it commits after a row with a higher key was listed.
+// committedLate tests that List returns a row even if it was committed after a row with a higher
+// key had been listed.
 func committedLate(fx *fixture) {
 	want := "late1"
 	err := fx.inTransaction(func(ctx context.Context, tx store.DB) error {
@@ -158,10 +159,10 @@ func committedLate(fx *fixture) {
 		// A single-writer driver rejects the second update.
 		if err == nil && fx.Update(ctx, putAll(&thing{kind: "late", number: 2})) == nil {
 			want = "late1 late2"
-			check(fx, "list before commit", fx.order(fx.DB, store.List{Limit: 9}), "late2")
+			check(fx, "rows listed before the transaction commits", fx.order(fx.DB, store.List{Limit: 9}), "late2")
 		}
 		return err
 	})
 	check(fx, "transaction error", err, nil)
-	check(fx, "list after commit", fx.order(fx.DB, store.List{Limit: 9}), want)
+	check(fx, "rows listed after the transaction commits", fx.order(fx.DB, store.List{Limit: 9}), want)
 }

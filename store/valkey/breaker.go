@@ -14,7 +14,8 @@ import (
 // breaker is a circuit breaker. Without it, every request to an unresponsive server would wait for
 // a timeout and then reconnect. While it is open, one call per second probes the server.
 type breaker struct {
-	// until is the time of the next probe in Unix microseconds, or 0 while the breaker is closed.
+	// until is the time at which the open breaker next lets a call through, in Unix microseconds. It
+	// is 0 while the breaker is closed.
 	until atomic.Int64
 	// failures counts consecutive calls without a response.
 	failures atomic.Int64
@@ -27,7 +28,8 @@ const (
 
 var errBreakerOpen = errors.New("valkey: circuit breaker is open because the server is not responding")
 
-// begin rejects a call while the breaker is open.
+// begin returns errBreakerOpen while the breaker is open, except for one call per second, which
+// tests whether the server is back.
 func (b *breaker) begin() error {
 	until, now := b.until.Load(), clock.System().Now()
 	if until != 0 && (now.UnixMicro() < until || !b.until.CompareAndSwap(until, now.Add(probeInterval).UnixMicro())) {

@@ -10,14 +10,15 @@ import (
 	"github.com/retryproof/retryproof/store/internal/kv"
 )
 
-// Update implements [store.DB].
+// Update implements [store.DB]: it applies op's writes with one Lua script, on the condition that
+// the rows it read are unchanged.
 func (db *DB) Update(ctx context.Context, op store.Op) error {
 	return store.Run(ctx, &db.Instance, op, func(context.Context) (store.Session, error) {
 		return &session{db: db, found: map[store.Key]string{}}, nil
 	})
 }
 
-// Read implements [store.DB].
+// Read implements [store.DB]: it reads all keys with one MGET.
 func (db *DB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
 		return (&session{db: db}).Read(ctx, keys)
@@ -29,7 +30,8 @@ func (db *DB) List(context.Context, store.List) ([]store.Row, error) {
 	return nil, store.Invalid("valkey: List is not supported; keep this table in the main database")
 }
 
-// session records the values it read and makes its write conditional on them.
+// session is one attempt at an update. It records the values that it reads and makes its write
+// conditional on them being unchanged.
 type session struct {
 	db    *DB
 	found map[store.Key]string
@@ -85,7 +87,7 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	var args []any
 	for _, w := range writes {
 		if w.Add {
-			return store.Invalid("valkey: sums are not supported; keep this table in the main database")
+			return store.Invalid("valkey: counter columns (Columns.Sums) are not supported; keep this table in the main database")
 		}
 		names = append(names, s.db.prefix+kv.Key(w.Key))
 		args = append(args, s.found[w.Key], kv.Encode(w.Key.Table, w.Row), kv.TTL(w, clock.System().Now()).Milliseconds())

@@ -6,8 +6,8 @@
 // flushed, run out of memory or fail over to a lagging replica. Correctness must not depend on a
 // row that exists only here.
 //
-// Lists and sums are not supported, so it cannot be the main database. Rows get a TTL according to
-// their table's [store.Expiry].
+// Range queries and counters are not supported, so it cannot be the main database. Rows get a TTL
+// according to their table's [store.Expiry].
 package valkey
 
 import (
@@ -82,7 +82,8 @@ func Open(c Config) (*DB, error) {
 // Close closes the connections.
 func (db *DB) Close() error { return db.client.Close() }
 
-// call sends a request through the breaker. An error response is NotDone; no response is Unknown.
+// call runs request through the circuit breaker. If the breaker is open or the server returns an
+// error, the outcome is NotDone. If the server does not respond, it is Unknown.
 func (db *DB) call(request func() error) error {
 	err := db.breaker.begin()
 	known := err != nil

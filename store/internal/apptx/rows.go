@@ -8,12 +8,13 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// maxDeferred bounds the number of rows held back until COMMIT.
+// maxDeferred is the maximum number of row writes that a transaction holds back to send together
+// with COMMIT.
 const maxDeferred = 256
 
 // Rows accesses the store's tables inside an SQL transaction.
 type Rows interface {
-	// Read reads sorted keys without locking.
+	// Read returns one row per key, nil if absent, without locking. The keys must be sorted.
 	Read(ctx context.Context, keys []store.Key) ([]store.Row, error)
 
 	List(ctx context.Context, l store.List) ([]store.Row, error)
@@ -22,10 +23,11 @@ type Rows interface {
 	Session(ctx context.Context) (store.Session, error)
 }
 
-// ID implements store.DB.
+// ID implements store.DB: it returns the installation ID of the transaction's database.
 func (s *Scope) ID() core.InstallationID { return s.tx.Instance.ID() }
 
-// Read implements store.DB.
+// Read implements store.DB: it reads the rows inside the transaction, or returns them from memory
+// if all were fetched when the transaction began and are unchanged.
 func (s *Scope) Read(ctx context.Context, keys ...store.Key) (rows []store.Row, err error) {
 	err = s.locked(ctx, func(t *transaction) error {
 		var ok bool
@@ -44,7 +46,8 @@ func (s *Scope) Read(ctx context.Context, keys ...store.Key) (rows []store.Row, 
 	return rows, err
 }
 
-// List implements store.DB.
+// List implements store.DB: it runs the range query inside the transaction, after sending any
+// writes that were held back for COMMIT.
 func (s *Scope) List(ctx context.Context, l store.List) (rows []store.Row, err error) {
 	err = s.locked(ctx, func(t *transaction) error {
 		return t.query(ctx, func() error {
@@ -55,7 +58,8 @@ func (s *Scope) List(ctx context.Context, l store.List) (rows []store.Row, err e
 	return rows, err
 }
 
-// Update implements store.DB.
+// Update implements store.DB: it runs op inside the transaction. If op.Deferred is set, its inserts
+// may be held back and sent together with COMMIT.
 func (s *Scope) Update(ctx context.Context, op store.Op) error {
 	if op.Now.IsZero() {
 		op.Now = s.tx.Now
@@ -90,7 +94,8 @@ func (t *transaction) noteExisting(keys []store.Key, rows []store.Row) {
 	}
 }
 
-// cached returns the rows for keys if all were prefetched and none has been written since.
+// cached returns the rows for keys from memory. ok is false unless all were fetched when the
+// transaction began and none has been written since.
 func (t *transaction) cached(keys []store.Key) (rows []store.Row, ok bool) {
 	rows = make([]store.Row, len(keys))
 	for i, key := range keys {
@@ -101,7 +106,8 @@ func (t *transaction) cached(keys []store.Key) (rows []store.Row, ok bool) {
 	return rows, true
 }
 
-// query runs a read after sending the deferred writes, which it must see.
+// query calls read under the store's database role. It first sends the writes that were held back
+// for COMMIT, so that read sees them.
 func (t *transaction) query(ctx context.Context, read func() error) error {
 	if err := t.flush(ctx); err != nil {
 		return err
@@ -109,8 +115,8 @@ func (t *transaction) query(ctx context.Context, read func() error) error {
 	return t.asStoreRole(ctx, read)
 }
 
-// flush sends the deferred writes. Their updates have already reported success, so a failure dooms
-// the transaction.
+// flush sends the writes that were held back for COMMIT. Their updates have already reported
+// success, so if sending fails, the whole transaction must roll back.
 func (t *transaction) flush(ctx context.Context) error {
 	if len(t.deferred) == 0 {
 		return nil
@@ -127,7 +133,8 @@ func (t *transaction) takeDeferred() []store.Write {
 	return writes
 }
 
-// canDefer reports whether writes only insert rows that are not known to exist.
+// canDefer reports whether writes may be held back until COMMIT: they must fit within maxDeferred
+// and only insert rows that are not known to exist.
 func (t *transaction) canDefer(writes []store.Write) bool {
 	if len(t.deferred)+len(writes) > maxDeferred {
 		return false
@@ -137,11 +144,12 @@ func (t *transaction) canDefer(writes []store.Write) bool {
 	})
 }
 
-// lazySession is a store.Session that contacts the database only when it has to.
+// lazySession is a store.Session that opens a real session only when it needs the database. An
+// update that reads only prefetched absent rows and defers its inserts costs no round trip.
 type lazySession struct {
 	tx         *transaction
 	deferrable bool
-	session    store.Session // nil until opened
+	session    store.Session // the real session; nil until the database is needed
 }
 
 func (l *lazySession) open(ctx context.Context) error {
@@ -198,7 +206,7 @@ func (l *lazySession) Abort(ctx context.Context) {
 	}
 }
 
-// SortedKeys returns the valid keys, sorted and without duplicates.
+// SortedKeys returns keys sorted, without duplicates and without keys that cannot be stored.
 func SortedKeys(keys []store.Key) (sorted []store.Key) {
 	_, _ = store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
 		sorted = keys
@@ -208,7 +216,7 @@ func SortedKeys(keys []store.Key) (sorted []store.Key) {
 }
 
 // Unmanaged returns a store.DB for a transaction that the application began and will end itself.
-// Nothing is deferred. If rows is nil, every call fails.
+// Writes are sent immediately, even with Op.Deferred. If rows is nil, every call fails.
 func Unmanaged(instance *store.Instance, rows Rows) store.DB { return unmanaged{instance, rows} }
 
 type unmanaged struct {
@@ -216,7 +224,7 @@ type unmanaged struct {
 	rows Rows
 }
 
-var errNilTx = store.Invalid("store: the transaction is nil")
+var errNilTx = store.Invalid("store: the transaction is nil; pass an open transaction")
 
 func (u unmanaged) Update(ctx context.Context, op store.Op) error {
 	if u.rows == nil {

@@ -14,14 +14,15 @@ import (
 // store.DB. It is safe for concurrent use; calls run one at a time.
 type Scope struct {
 	tx        *transaction
-	parent    *Scope // nil for the root
-	savepoint string // empty for the root
-	committed bool   // the application has called Commit on the root
-	wrote     bool   // a write went through this scope or a committed child
-	shared    bool   // rolling back would also undo a write that belongs to an outer scope
+	parent    *Scope // enclosing scope; nil for the root, which is the transaction itself
+	savepoint string // name of the savepoint; empty for the root scope
+	committed bool   // the application has called Commit on this scope, which is the root
+	wrote     bool   // a write was made through this scope or a committed nested one
+	shared    bool   // rolling back this scope would also undo a write of an outer scope
 }
 
-// noteWrite records a successful write of s. It also lies inside every savepoint set after s.
+// noteWrite records that a write through s succeeded. It marks every savepoint set after s as
+// shared, because rolling one of them back would also undo that write.
 func (t *transaction) noteWrite(s *Scope) {
 	s.wrote = true
 	for _, inner := range t.scopes[slices.Index(t.scopes, s)+1:] {
@@ -93,14 +94,16 @@ func (t *transaction) intercept(ctx context.Context, statement string, run func(
 	return t.Intercept(ctx, statement, run)
 }
 
-// Expose prepares for statements that bypass Do because the application has the raw connection.
+// Expose must be called before the application gets the raw connection, whose statements bypass
+// [Scope.Do]. It sends the writes held back for COMMIT, and from then on assumes that the
+// application may set savepoints and switch roles.
 func (s *Scope) Expose(ctx context.Context) error {
 	return s.locked(ctx, func(t *transaction) error { return t.admit(ctx, setsSavepoint|setsRole) })
 }
 
 func (t *transaction) admit(ctx context.Context, found traits) error {
 	if found&endsTransaction != 0 {
-		return t.fail(Aborted("COMMIT and ROLLBACK statements are not allowed; return nil or an error"))
+		return t.fail(Aborted("COMMIT and ROLLBACK statements are not allowed; return nil or an error from the transaction's function instead"))
 	}
 
 	if found&setsSavepoint != 0 {
@@ -115,7 +118,8 @@ func (t *transaction) admit(ctx context.Context, found traits) error {
 	return nil
 }
 
-// Observe records an error that a statement reported after Do returned, and returns it.
+// Observe records an error that a statement reported after [Scope.Do] returned, so that a conflict
+// is detected even if the application ignores it. It returns err.
 func (s *Scope) Observe(err error) error {
 	if err != nil {
 		s.tx.mutex <- struct{}{}
@@ -124,12 +128,13 @@ func (s *Scope) Observe(err error) error {
 	return s.tx.observe(err)
 }
 
-// Begin sets a savepoint. It fails if the transaction's isolation is weaker than requested.
+// Begin sets a savepoint and returns the scope for it. It fails if the transaction's isolation
+// level is weaker than isolation.
 func (s *Scope) Begin(ctx context.Context, isolation store.Isolation) (*Scope, error) {
 	if isolation > s.tx.Isolation {
 		return nil, misuse(
 			"store: a nested transaction cannot raise the isolation level",
-			"set the level on the route or call that begins the outer transaction",
+			"set the isolation level on the route or call that begins the outer transaction",
 		)
 	}
 
@@ -154,8 +159,9 @@ func (s *Scope) Begin(ctx context.Context, isolation store.Isolation) (*Scope, e
 	return nested, nil
 }
 
-// Commit releases the savepoint, or rolls it back if that fails. On the root it only disarms
-// Rollback, because the store has more to write before the real COMMIT.
+// Commit releases the savepoint, or rolls it back if that fails. On the root scope it sends nothing
+// and only keeps a later Rollback from taking effect, because the store has more to write before
+// the real COMMIT.
 func (s *Scope) Commit(ctx context.Context) error {
 	err := s.locked(ctx, func(t *transaction) error {
 		if s.savepoint == "" {
@@ -183,8 +189,9 @@ func (s *Scope) Commit(ctx context.Context) error {
 	return err
 }
 
-// Rollback rolls back to the savepoint. It dooms the transaction instead if s is the root, or if
-// that would undo another scope's write, which has already reported success.
+// Rollback rolls back to the savepoint. It makes the whole transaction fail instead if s is the
+// root scope, or if the rollback would undo another scope's write that has already reported
+// success.
 func (s *Scope) Rollback(ctx context.Context) error {
 	// A rollback must take effect even if ctx is canceled.
 	return s.locked(context.WithoutCancel(ctx), func(t *transaction) error {
@@ -192,7 +199,7 @@ func (s *Scope) Rollback(ctx context.Context) error {
 			return ErrClosed
 		}
 		if s.savepoint == "" {
-			t.failure = Aborted("the function called Rollback")
+			t.failure = Aborted("the transaction's function called Rollback; return an error to roll back instead")
 			return nil
 		}
 		if s.shared {
@@ -215,7 +222,7 @@ func (s *Scope) Rollback(ctx context.Context) error {
 	})
 }
 
-// abort dooms the whole transaction.
+// abort marks the whole transaction as failed with err, so that it can only roll back.
 func (s *Scope) abort(err error) error {
 	return s.locked(context.Background(), func(t *transaction) error { return t.fail(err) })
 }

@@ -14,7 +14,7 @@ import (
 // Acquire returns a connection of the application's database and a function that releases it.
 type Acquire func(context.Context) (conn *sql.Conn, release func(), err error)
 
-// From returns an Acquire for db.
+// From returns an [Acquire] function that takes connections from the pool of db.
 func From(db *sql.DB) Acquire {
 	return func(ctx context.Context) (*sql.Conn, func(), error) {
 		conn, err := db.Conn(ctx)
@@ -33,31 +33,34 @@ type SQLPool struct {
 	owner   store.DB
 	tables  *sqltable.DB
 	acquire Acquire
-	running sync.Map // *sql.Tx passed to the application -> *joined
+	running sync.Map // maps each *sql.Tx that was passed to the application to its *joined
 }
 
-// joined is a scope and the connection that it runs on.
+// joined is a running transaction or savepoint and the real connection that it runs on.
 type joined struct {
 	scope *Scope
 	conn  sqltable.Query
 }
 
-// rootKey is the context key with which Run passes the root scope to BeginTx.
+// rootKey is the context key with which [SQLPool.Run] hands a new transaction to
+// virtualConn.BeginTx, so that the resulting *sql.Tx forwards its calls to that transaction.
 type rootKey struct{}
 
 var errLimited = misuse(
-	"store: the pool wrapper has a connection limit",
+	"store: the *sql.DB returned by Pool has a connection limit, which could deadlock",
 	"call SetMaxOpenConns on the original *sql.DB, not on Pool() or GORM's DB()",
 )
 
-// NewSQLPool returns a pool that joins the transactions of owner. Only Within uses tables.
+// NewSQLPool returns a pool whose calls join the transaction of the store owner that their context
+// carries, and otherwise use a connection from acquire. Only [SQLPool.Within] uses tables.
 func NewSQLPool(owner store.DB, tables *sqltable.DB, acquire Acquire) *SQLPool {
 	p := &SQLPool{owner: owner, tables: tables, acquire: acquire}
 	p.DB = sql.OpenDB(connector{p})
 	return p
 }
 
-// Run is like the package-level [Run], but passes f a *sql.Tx whose statements go to conn.
+// Run calls f and then commits or rolls back the transaction that config describes, like the
+// package-level [Run]. It passes f a *sql.Tx whose statements go to conn.
 func (p *SQLPool) Run(ctx context.Context, config Config, conn sqltable.Query, f func(context.Context, *sql.Tx) error) error {
 	var tx *sql.Tx
 	defer func() {
@@ -84,7 +87,8 @@ func (p *SQLPool) Run(ctx context.Context, config Config, conn sqltable.Query, f
 	})
 }
 
-// Within implements store.Transactor.
+// Within returns a store.DB whose reads and updates are part of tx, which may come from
+// [SQLPool.Run] or from the application. Drivers use it to implement store.Transactor.
 func (p *SQLPool) Within(tx *sql.Tx) store.DB {
 	if tx == nil {
 		return Unmanaged(&p.tables.Instance, nil)
@@ -128,23 +132,26 @@ func (c connector) Connect(context.Context) (driver.Conn, error) { return c.Open
 func (c connector) Driver() driver.Driver                        { return c }
 func (c connector) Open(string) (driver.Conn, error)             { return &virtualConn{pool: c.pool}, nil }
 
-// virtualConn implements driver.Conn, and driver.Tx for the transaction that is open on it.
+// virtualConn is the driver.Conn behind [SQLPool], and the driver.Tx for the transaction that is
+// open on it. It forwards each call to a running transaction or to a real connection.
 type virtualConn struct {
 	pool *SQLPool
 
-	// A real connection is held from first use until this one is returned to the pool, so that
-	// sql.Conn keeps its session state.
+	// conn is the real connection. It is held from first use until the virtual connection returns to
+	// the pool, so that an sql.Conn keeps its session state.
 	conn    *sql.Conn
 	release func()
 
-	// At most one of these is set, between BeginTx and Commit or Rollback.
+	// Between BeginTx and Commit or Rollback, one of these is set: plain for an ordinary transaction,
+	// or joined for a transaction that the store manages or a savepoint in it.
 	plain  *sql.Tx
 	joined *joined
 
-	txContext context.Context // passed to BeginTx
+	txContext context.Context // the context that was passed to BeginTx
 }
 
-// route returns the destination of a call. The scope is nil outside a managed transaction.
+// route returns the connection or transaction on which a call with ctx must run. The scope is nil
+// unless that is a transaction that the store manages.
 func (c *virtualConn) route(ctx context.Context) (*Scope, sqltable.Query, error) {
 	if c.joined != nil {
 		return c.joined.scope, c.joined.conn, nil
@@ -156,7 +163,7 @@ func (c *virtualConn) route(ctx context.Context) (*Scope, sqltable.Query, error)
 		return nil, nil, err
 	case root != nil && c.plain != nil:
 		return nil, nil, misuse(
-			"store: this sql.Tx was begun outside the transaction in the context",
+			"store: this sql.Tx cannot join the transaction in the context because it was begun outside it",
 			"call BeginTx with the handler's context instead of Begin",
 		)
 	case root != nil:
@@ -279,7 +286,8 @@ func (c *virtualConn) Ping(ctx context.Context) error {
 	return err
 }
 
-// IsValid is called whenever the connection is returned to the pool.
+// IsValid releases the real connection and returns true. database/sql calls it whenever the virtual
+// connection is returned to the pool.
 func (c *virtualConn) IsValid() bool { return c.Close() == nil }
 
 func (c *virtualConn) Close() error {
@@ -290,10 +298,11 @@ func (c *virtualConn) Close() error {
 	return nil
 }
 
-// CheckNamedValue leaves argument conversion to the real driver.
+// CheckNamedValue accepts every argument unchanged, which leaves its conversion to the real driver.
 func (*virtualConn) CheckNamedValue(*driver.NamedValue) error { return nil }
 
-// Prepare only records the text, because each execution may go to a different connection.
+// Prepare returns a statement that only stores the query text and prepares nothing on the server,
+// because each execution may go to a different connection.
 func (c *virtualConn) Prepare(query string) (driver.Stmt, error) { return virtualStmt{c, query}, nil }
 
 // Begin is required by driver.Conn, but database/sql calls BeginTx instead.

@@ -14,7 +14,7 @@ import (
 
 // sqlRows adapts sql.Rows to driver.Rows, including the column metadata that ORMs use.
 type sqlRows struct {
-	rows     *sql.Rows // nil once buffered
+	rows     *sql.Rows // the open result; nil once it has been read into buffered
 	columns  []*sql.ColumnType
 	buffered [][]driver.Value
 }

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// traits is the set of ways in which SQL text affects the transaction around it.
+// traits is a bit set of the effects that SQL text has on its transaction: ending it, setting a
+// savepoint or switching roles.
 type traits uint8
 
 const (
@@ -15,8 +16,9 @@ const (
 	setsRole
 )
 
-// inspect classifies PostgreSQL or SQLite text, which may hold several statements, by the leading
-// keywords of each. It guards against mistakes and is not a security boundary.
+// inspect reports whether PostgreSQL or SQLite text, which may hold several statements, ends the
+// transaction, sets a savepoint or switches roles. It looks at the leading keywords of each
+// statement, so it guards against mistakes and is not a security boundary.
 func inspect(sql string) (found traits) {
 	if strings.Contains(sql, "set_config") && strings.Contains(sql, "'role'") {
 		found |= setsRole
@@ -48,7 +50,8 @@ func inspect(sql string) (found traits) {
 
 var modifiesData = regexp.MustCompile(`(?i)\b(insert|update|delete|merge)\b`)
 
-// mayWrite reports whether text may change rows. It misses a SELECT of a function that writes.
+// mayWrite reports whether the statements in sql may change rows. It does not detect a SELECT that
+// calls a function that writes.
 func mayWrite(sql string) bool {
 	for sql != "" {
 		words, rest := nextStatement(sql)

@@ -23,20 +23,22 @@ type Conn interface {
 	// Exec runs a statement and returns the database's error unchanged.
 	Exec(ctx context.Context, statement string) error
 
-	// Write applies sorted writes without a savepoint.
+	// Write applies writes, which are sorted by key, without setting a savepoint first.
 	Write(ctx context.Context, writes []store.Write) error
 
-	// Commit applies sorted writes and commits.
+	// Commit applies writes, which are sorted by key, and commits the transaction.
 	Commit(ctx context.Context, writes []store.Write) error
 
-	// Rollback rolls back, even if ctx is canceled, and then reads the sorted keys.
+	// Rollback rolls back the transaction, even if ctx is canceled. It then returns the current rows
+	// for the sorted keys, so that the caller can detect a concurrent commit.
 	Rollback(ctx context.Context, keys []store.Key) ([]store.Row, error)
 
-	// Check returns an error if the database is no longer in the transaction. afterError is true
-	// if a statement has failed since the last call.
+	// Check returns an error if the transaction has ended on the server. afterError is true if a
+	// statement has failed since the last call.
 	Check(ctx context.Context, afterError bool) error
 
-	// AsStoreRole runs f under the role that the store was opened with.
+	// AsStoreRole runs f under the database role that the store was opened with, even if the
+	// application has switched roles.
 	AsStoreRole(ctx context.Context, f func() error) error
 }
 
@@ -47,16 +49,17 @@ type Config struct {
 	Isolation store.Isolation
 	Now       time.Time
 
-	// Keys and Rows are the sorted TxOptions.Reads and their rows.
+	// Keys holds the keys of TxOptions.Reads, sorted, and Rows the rows that were fetched for them.
 	Keys []store.Key
 	Rows []store.Row
 
-	// Stale is true if Rows were read before the transaction began.
+	// Stale is true if Rows were read before the transaction began, so they may have changed since.
 	Stale bool
 
-	// HiddenRoles is shared by a store's transactions. It is set once the application has switched
-	// roles in a way that statement text does not reveal, such as inside an SQL function. It is nil
-	// for a database without roles.
+	// HiddenRoles is a flag shared by all transactions of a store. It is set once the application has
+	// switched database roles in a way that statement text does not reveal, such as inside an SQL
+	// function. The store then always restores its own role for its statements. It is nil for a
+	// database without roles.
 	HiddenRoles *atomic.Bool
 
 	// Intercept, if set, wraps each application statement and takes over the job of rejecting those
@@ -70,17 +73,19 @@ var ErrClosed = misuse(
 	"work that outlives a handler needs a context that is not derived from the handler's",
 )
 
-// ErrForeign is returned by a pool for a transaction that it cannot join.
+// ErrForeign is returned by a store's Pool when the context carries a transaction of a type that
+// the pool cannot join, such as a pgx.Tx for a database/sql pool.
 var ErrForeign = misuse(
 	"store: the context carries a different type of transaction",
-	"use the Pool of the store that began the transaction",
+	"use the Pool method of the store that began the transaction",
 )
 
 func misuse(message, hint string) error {
 	return &core.Error{Outcome: core.NotDone, Code: core.CodePermanent, Message: message, Hint: hint}
 }
 
-// Aborted reports that the application left its transaction unable to commit.
+// Aborted returns an error that wraps store.ErrAborted, for a transaction that cannot commit
+// because of what the application did in it.
 func Aborted(reason string) error {
 	return core.Reject(core.CodePermanent, "store: "+reason, store.ErrAborted)
 }
@@ -111,19 +116,20 @@ type transaction struct {
 	mutex chan struct{}
 
 	scopes     []*Scope // open scopes, root first; empty once the transaction has ended
-	savepoints int      // number created, for unique names
+	savepoints int      // number of savepoints set so far, used to name the next one
 	failure    error    // if set, the transaction must roll back
 	conflicted bool     // a statement hit a serialization failure or deadlock
 	unchecked  bool     // a statement failed since the last Conn.Check
 	roleSet    bool     // the application may have switched roles
-	untracked  bool     // the application may have set savepoints of its own
+	untracked  bool     // the application may have set savepoints with its own SQL statements
 
 	deferred   []store.Write
 	prefetched map[store.Key]store.Row
-	existing   map[store.Key]bool // rows known to exist, whose insert must not be deferred
+	existing   map[store.Key]bool // rows known to exist; inserting one must not wait until COMMIT
 }
 
-// Run calls f with the root scope, then commits or rolls back. It also rolls back if f panics.
+// Run calls f with a [Scope] for the transaction that config describes. It commits if f returns
+// nil, and rolls back if f fails or panics.
 func Run(ctx context.Context, config Config, f func(*Scope) error) (err error) {
 	t := &transaction{
 		Config:  config,
@@ -146,7 +152,8 @@ func Run(ctx context.Context, config Config, f func(*Scope) error) (err error) {
 	return f(root)
 }
 
-// finish ends the transaction. err is the result of the application's function.
+// finish commits the transaction if err, the result of the application's function, is nil.
+// Otherwise it rolls back. It returns the error to report to the caller.
 func (t *transaction) finish(ctx context.Context, err error) error {
 	t.check(ctx)
 	if errors.Is(t.failure, store.ErrEnded) {
@@ -203,7 +210,8 @@ func (t *transaction) commit(ctx context.Context) error {
 
 func (t *transaction) unlock() { <-t.mutex }
 
-// fail dooms the transaction if err is not nil, and returns err.
+// fail marks the transaction as failed if err is not nil, so that it can only roll back. It returns
+// err.
 func (t *transaction) fail(err error) error {
 	if t.failure == nil || errors.Is(err, store.ErrEnded) {
 		t.failure = err
@@ -211,13 +219,15 @@ func (t *transaction) fail(err error) error {
 	return err
 }
 
-// check keeps statements from running in autocommit mode after the transaction was lost.
+// check marks the transaction as failed if it has ended on the server. Otherwise later statements
+// would run in autocommit mode.
 func (t *transaction) check(ctx context.Context) {
 	_ = t.fail(t.Conn.Check(ctx, t.unchecked))
 	t.unchecked = false
 }
 
-// observe records the result of a statement and returns it.
+// observe records whether a statement failed, and whether with a serialization failure or deadlock.
+// It returns err unchanged.
 func (t *transaction) observe(err error) error {
 	if err != nil {
 		t.unchecked = true
@@ -226,8 +236,9 @@ func (t *transaction) observe(err error) error {
 	return err
 }
 
-// asStoreRole runs the store's statements with the store's privileges. Switching roles costs round
-// trips, so it is skipped unless the application may have switched.
+// asStoreRole runs f, which sends the store's statements, under the store's database role.
+// Switching roles costs round trips, so it is skipped unless the application may have changed the
+// role.
 func (t *transaction) asStoreRole(ctx context.Context, f func() error) error {
 	if t.roleSet {
 		return t.Conn.AsStoreRole(ctx, f)
@@ -235,8 +246,9 @@ func (t *transaction) asStoreRole(ctx context.Context, f func() error) error {
 	return t.detectRole(f())
 }
 
-// detectRole turns an unexpected permission error into a conflict, and makes the retry and all
-// later transactions switch roles.
+// detectRole treats a permission error as a sign that the application switched database roles
+// unnoticed. It returns a retryable conflict instead, and makes the retry and all later
+// transactions restore the store's role for the store's statements. Other errors are unchanged.
 func (t *transaction) detectRole(err error) error {
 	const insufficientPrivilege = "42501"
 	if t.roleSet || t.HiddenRoles == nil || SQLState(err) != insufficientPrivilege {

@@ -20,7 +20,8 @@ func Key(k store.Key) string {
 	return k.Table.Name + ":" + jsonOf(values)
 }
 
-// column is a non-NULL value. Bytes is used for data that is not valid UTF-8.
+// column is the JSON form of a non-NULL column value. Bytes is used for data that is not valid
+// UTF-8.
 type column struct {
 	Int   int64  `json:"n,omitempty"`
 	Text  string `json:"t,omitempty"`
@@ -46,7 +47,7 @@ func Encode(s *store.Schema, row store.Row) string {
 	return jsonOf(columns)
 }
 
-// Decode is the inverse of Encode.
+// Decode parses a row that [Encode] produced. It returns nil for the empty string.
 func Decode(s *store.Schema, text string) (store.Row, error) {
 	if text == "" {
 		return nil, nil
@@ -70,7 +71,8 @@ func jsonOf(v any) string {
 	return string(b)
 }
 
-// grace extends every TTL, because readers check expiry against their own clocks.
+// grace is added to every TTL so that a row is not deleted while a reader whose clock is behind
+// still considers it valid.
 const grace = time.Minute
 
 // TTL returns how long after now the written row must be kept, or 0 if it never expires.

@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/store/internal/txtest"
 )
 
-// Features uses each feature on a database that has only that feature's tables.
+// Features tests that each store.Feature works on a database that has only that feature's tables.
 func Features[Tx any](t *testing.T, open func(*testing.T, []store.Feature) store.Transactor[Tx]) {
 	for _, c := range []struct {
 		features []store.Feature
@@ -60,12 +60,12 @@ func useKeys[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
 			return attempt, nil
 		})
 		if got != 0 || err != nil {
-			t.Errorf("got %d, %v, want the first result", got, err)
+			t.Errorf("Once returned %d, %v, want the result of the first attempt", got, err)
 		}
 	}
 
 	if publish(t.Context(), client, "placed") == nil {
-		t.Error("an event was published without an outbox")
+		t.Error("Publish succeeded although the database has no outbox tables")
 	}
 }
 
@@ -83,12 +83,12 @@ func useOperations[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
 
 	scope := retryproof.Scope{Caller: "ann", Key: "k1"}
 	if _, err := charge.Do(t.Context(), scope, 300); retryproof.OutcomeOf(err) != retryproof.Unknown {
-		t.Fatalf("got %v, want an unknown outcome", err)
+		t.Fatalf("Do after a connection reset: got %v, want an unknown outcome", err)
 	}
 
 	runTasks(t, client)
 	if got, err := charge.Do(t.Context(), scope, 300); got != "ch_1" || err != nil || calls != 1 {
-		t.Errorf("got %q, %v after %d calls, want the recovered result", got, err, calls)
+		t.Errorf("retry got %q, %v after %d provider calls, want the result that recovery looked up", got, err, calls)
 	}
 }
 

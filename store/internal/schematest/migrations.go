@@ -13,15 +13,16 @@ import (
 	"github.com/retryproof/retryproof/store/migration"
 )
 
-// Database is an empty database.
+// Database describes an empty test database to run migrations on.
 type Database struct {
 	Dialect, Namespace, DSN string
 
-	// Check opens a store without migrating, and closes it.
+	// Check opens a store with the given features and tables without migrating, and closes it. It
+	// returns an error if part of their schema is missing.
 	Check func(features []store.Feature, tables []*store.Schema) error
 }
 
-// These are two versions of one table.
+// oldNotes and newNotes are two versions of one table. The new one adds a column and an index.
 var (
 	oldNotes = store.NewTable("notes", func(id *string, c *store.Columns) { store.Text(c, "id", id) })
 	newNotes = store.NewTable("notes", func(priority *int, c *store.Columns) {
@@ -31,8 +32,8 @@ var (
 	}, store.Index{Name: "urgent", By: []string{"priority"}})
 )
 
-// Migrations installs one feature, upgrades to all features and a changed table, and migrates down,
-// with goose and with golang-migrate.
+// Migrations tests generated migrations with goose and with golang-migrate. It installs the tables
+// of one feature, upgrades to all features and a changed table, and migrates down.
 func Migrations(t *testing.T, create func(*testing.T) Database) {
 	testservice.Interop(t)
 	for _, format := range []string{"goose", "golang-migrate"} {
@@ -57,7 +58,7 @@ func migrateWith(t *testing.T, format string, db Database) {
 		{Tables: []*store.Schema{newNotes.Schema}},
 	} {
 		if db.Check(config.Features, nil) == nil {
-			t.Fatal("the store opened before its tables were created")
+			t.Fatal("opening the store succeeded before its tables were created, want an error")
 		}
 
 		config.Dialect, config.Namespace = db.Dialect, db.Namespace
@@ -74,6 +75,6 @@ func migrateWith(t *testing.T, format string, db Database) {
 
 	run("down")
 	if db.Check(keys, nil) == nil {
-		t.Error("the store opened after migrating down")
+		t.Error("opening the store succeeded after migrating down, want an error")
 	}
 }

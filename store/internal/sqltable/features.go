@@ -40,8 +40,8 @@ func CheckFeatures(features []store.Feature) error {
 	return nil
 }
 
-// Select is like [WithLibraryTables], but omits the tables of other features. A nil list selects
-// all features.
+// Select returns the tables that a store needs: the library's tables for the given features, those
+// that are always required, and extra. A nil list selects all features.
 func Select(features []store.Feature, extra []*store.Schema) []*store.Schema {
 	return slices.DeleteFunc(WithLibraryTables(extra), func(t *store.Schema) bool {
 		f := featureOf(t)
@@ -52,8 +52,9 @@ func Select(features []store.Feature, extra []*store.Schema) []*store.Schema {
 // Exists reports whether a table is in the database's catalog.
 type Exists func(context.Context, *store.Schema) (bool, error)
 
-// Partial returns a view of db in which a library table that was neither selected nor created reads
-// as empty, because pruning and statistics visit every table. Writing to it still fails.
+// Partial returns a view of db in which a library table reads as empty if it is not in selected and
+// does not exist in the database. This lets pruning and statistics, which visit every table, work
+// on a partial schema. Writing to such a table still fails.
 //
 // The catalog is checked on each such read. Assuming that the table is absent would hide the rows
 // of a feature that is migrated and used but not selected.

@@ -42,7 +42,7 @@ func (MySQL) Widths(t *store.Schema) []int {
 	return widths
 }
 
-// Type returns the type of column i.
+// Type returns the MySQL type of column i of t.
 func (m MySQL) Type(t *store.Schema, i int) string {
 	if t.Columns[i].Kind == store.Integer {
 		return "bigint"
@@ -71,7 +71,8 @@ func (m MySQL) index(t *store.Schema, index string) string {
 	return fmt.Sprintf("KEY `%s` (%s)", m.IndexName(t, index), m.Quote(Order(t, index)...))
 }
 
-// create includes the indexes, because MySQL cannot make several schema statements atomic.
+// create returns the CREATE TABLE statement for t. It includes the indexes, because MySQL cannot
+// make several schema statements atomic.
 func (m MySQL) create(t *store.Schema) string {
 	var defs []string
 	for i := range t.Columns {
@@ -90,7 +91,8 @@ func (m MySQL) create(t *store.Schema) string {
 		m.Name(t), strings.Join(defs, ",\n  "))
 }
 
-// Steps is [Dialect.Steps] for MySQL.
+// Steps returns the MySQL migration steps for tables, and marks as applied those that the existing
+// schema, found, already has.
 func (m MySQL) Steps(tables []*store.Schema, found Found) (steps []Step) {
 	for _, t := range tables {
 		columns := found.Columns[t.Name]

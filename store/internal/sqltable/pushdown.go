@@ -7,7 +7,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// limitBlobs applies List.MaxBlob to a select list. length does not read the value itself.
+// limitBlobs rewrites a select list so that binary values longer than l.MaxBlob are returned as
+// NULL. The SQL function length checks the size without reading the value itself.
 func limitBlobs(l store.List, columns []string) []string {
 	if l.MaxBlob <= 0 {
 		return columns
@@ -27,7 +28,8 @@ var summarySchema = &store.Schema{
 	Columns: []store.Column{{Name: "count", Kind: store.Integer}, {Name: "min", Kind: store.Integer}},
 }
 
-// ListResult returns the result of a statement from [Dialect.List]. scan decodes its rows.
+// ListResult decodes the result of a statement from [Dialect.List] by calling scan with the schema
+// of its rows. If l.Summary is set, it fills that in and returns no rows.
 func ListResult(l store.List, scan func(*store.Schema) ([]store.Row, error)) ([]store.Row, error) {
 	if l.Summary == nil {
 		return scan(l.Table)
@@ -44,13 +46,15 @@ func sequenceColumn(t *store.Schema) int {
 	return slices.IndexFunc(t.Columns, func(c store.Column) bool { return c.Name == t.Sequence })
 }
 
-// Numbers reports whether w is an insert whose sequence column the database assigns.
+// Numbers reports whether w inserts a row whose sequence column (store.Columns.Sequence) gets its
+// value from the database instead of from w.
 func (d Dialect) Numbers(w store.Write) bool {
 	t := w.Key.Table
 	return w.Insert && d.Sequence != "" && t.Sequence != "" && w.Row[sequenceColumn(t)].Int > 0
 }
 
-// WithoutSequence removes the sequence column, if t has one, from a list with one item per column.
+// WithoutSequence returns list, which has one item per column of t, without the item for the
+// auto-numbered column (store.Columns.Sequence), if t has one.
 func WithoutSequence[S ~[]E, E any](t *store.Schema, list S) S {
 	if t.Sequence == "" {
 		return list

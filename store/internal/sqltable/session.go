@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Query is implemented by *sql.DB, *sql.Conn and *sql.Tx.
+// Query runs SQL statements. It is implemented by *sql.DB, *sql.Conn and *sql.Tx.
 type Query interface {
 	ExecContext(ctx context.Context, statement string, args ...any) (sql.Result, error)
 	QueryContext(ctx context.Context, statement string, args ...any) (*sql.Rows, error)
@@ -24,10 +24,10 @@ type DB struct {
 	Dialect
 	store.Instance
 
-	// Error classifies the error of a statement other than COMMIT.
+	// Error converts the driver's error for a statement other than COMMIT to a store error.
 	Error func(error) error
 
-	cache sync.Map // *store.Schema -> *statements
+	cache sync.Map // maps each *store.Schema to its generated *statements
 }
 
 // CleanupContext returns a context for a rollback, which must run even if ctx is canceled but must
@@ -36,12 +36,13 @@ func CleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 }
 
-// Tx accesses the tables in an open transaction.
+// Tx reads and writes the store's tables inside an open SQL transaction.
 type Tx struct {
 	DB    *DB
 	Query Query
 
-	// Speculative makes updates conditional on the row version, for rows that were not read.
+	// Speculative makes each UPDATE conditional on the row's old version. Set it if the writes are
+	// based on cached rows that this transaction has not read and locked.
 	Speculative bool
 }
 
@@ -91,7 +92,8 @@ func (t Tx) Write(ctx context.Context, writes []store.Write) error {
 	return nil
 }
 
-// Session begins an update under a savepoint.
+// Session sets a savepoint and returns a store.Session for one update, so that a failed update
+// leaves the transaction usable.
 func (t Tx) Session(ctx context.Context) (store.Session, error) {
 	const release = "RELEASE SAVEPOINT retryproof"
 	s := Session{
@@ -111,16 +113,17 @@ type Session struct {
 	Commit   string
 	Rollback []string
 
-	// CommitError classifies an error of the Commit statement.
+	// CommitError converts the driver's error for the Commit statement to a store error.
 	CommitError func(error) error
 }
 
-// Read implements store.Session.
+// Read implements store.Session: it reads the rows and, if the dialect has row locks, locks them.
 func (s Session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	return s.Tx.DB.Read(s.Tx.statementContext(ctx), s.Tx.Query, keys, true)
 }
 
-// Write implements store.Session.
+// Write implements store.Session: it applies the writes and runs the Commit statement. On failure
+// it rolls back.
 func (s Session) Write(ctx context.Context, writes []store.Write) error {
 	if err := s.Tx.Write(ctx, writes); err != nil {
 		s.Abort(ctx)
@@ -133,7 +136,7 @@ func (s Session) Write(ctx context.Context, writes []store.Write) error {
 	return nil
 }
 
-// Abort implements store.Session.
+// Abort implements store.Session: it runs the Rollback statements, even if ctx is canceled.
 func (s Session) Abort(ctx context.Context) {
 	ctx, cancel := CleanupContext(ctx)
 	defer cancel()
@@ -182,8 +185,8 @@ func (d *DB) selectList(t *store.Schema) []string {
 // statements holds the SQL for one table.
 type statements struct {
 	read, insert, update, remove, add string
-	check                             string // update, with the expected version as last argument
-	number                            string // insert, without the sequence column
+	check                             string // UPDATE that also takes the expected row version
+	number                            string // INSERT that omits the auto-numbered column
 }
 
 func (d *DB) table(t *store.Schema) *statements {
@@ -311,7 +314,8 @@ func (d *DB) decode(kind store.Kind, scanned any) (store.Value, bool) {
 	return store.Value{Kind: kind, Text: text}, kind != store.Integer
 }
 
-// Undecodable reports a value that does not match the declared type of its column.
+// Undecodable returns the error for a stored value that does not match the declared type of its
+// column.
 func Undecodable(t *store.Schema, column int) error {
 	return &core.Error{
 		Outcome: core.NotDone,
@@ -321,7 +325,7 @@ func Undecodable(t *store.Schema, column int) error {
 	}
 }
 
-// Preparer is implemented by *sql.DB and *sql.Conn.
+// Preparer prepares SQL statements. It is implemented by *sql.DB and *sql.Conn.
 type Preparer interface {
 	PrepareContext(ctx context.Context, statement string) (*sql.Stmt, error)
 }
@@ -330,7 +334,7 @@ type Preparer interface {
 // generated only from table declarations.
 type Prepared struct {
 	On    Preparer
-	cache sync.Map // statement text -> *sql.Stmt
+	cache sync.Map // maps statement text to its prepared *sql.Stmt
 }
 
 func (p *Prepared) get(ctx context.Context, statement string) (*sql.Stmt, error) {
@@ -347,7 +351,7 @@ func (p *Prepared) get(ctx context.Context, statement string) (*sql.Stmt, error)
 	return s, nil
 }
 
-// ExecContext implements Query.
+// ExecContext implements [Query]: it executes statement, which is prepared on first use.
 func (p *Prepared) ExecContext(ctx context.Context, statement string, args ...any) (sql.Result, error) {
 	s, err := p.get(ctx, statement) //nolint:sqlclosecheck // kept as long as the connection
 	if err != nil {
@@ -356,7 +360,7 @@ func (p *Prepared) ExecContext(ctx context.Context, statement string, args ...an
 	return s.ExecContext(ctx, args...)
 }
 
-// QueryContext implements Query.
+// QueryContext implements [Query]: it runs the query statement, which is prepared on first use.
 func (p *Prepared) QueryContext(ctx context.Context, statement string, args ...any) (*sql.Rows, error) {
 	s, err := p.get(ctx, statement) //nolint:sqlclosecheck // kept as long as the connection
 	if err != nil {

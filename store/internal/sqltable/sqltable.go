@@ -12,7 +12,7 @@ import (
 
 // Dialect describes the differences between databases.
 type Dialect struct {
-	// Types maps each kind to its column type.
+	// Types maps each kind of store value to its SQL column type.
 	Types map[store.Kind]string
 
 	// Mark is the prefix of a numbered placeholder: "$" or "?".
@@ -31,7 +31,8 @@ type Dialect struct {
 	// that are inserted without it. If it is empty, the caller's values are stored.
 	Sequence string
 
-	// HexBlobs selects binary columns as hex, which makes them independent of bytea_output.
+	// HexBlobs selects binary columns as hex text, so that decoding does not depend on PostgreSQL's
+	// bytea_output setting.
 	HexBlobs bool
 
 	// Uninterruptible ignores cancellation inside transactions. SQLite needs this because
@@ -53,7 +54,8 @@ func WithLibraryTables(extra []*store.Schema) []*store.Schema {
 // Name returns the qualified name of t.
 func (d Dialect) Name(t *store.Schema) string { return d.Prefix + t.Name }
 
-// IndexName returns a unique name without a dot, because CREATE INDEX rejects qualified names.
+// IndexName returns the SQL name for an index of t. It includes the prefix and table name to be
+// unique, but no dot, because CREATE INDEX rejects qualified names.
 func (d Dialect) IndexName(t *store.Schema, index string) string {
 	return strings.ReplaceAll(d.Prefix, ".", "_") + t.Name + "_" + index
 }
@@ -94,11 +96,11 @@ func (d Dialect) column(t *store.Schema, i int) string {
 type Step struct {
 	// Object is what the step creates, such as "table payments" or "column payments.note".
 	Object string
-	// Applied reports whether the object exists.
+	// Applied reports whether the table, column or index that the step creates already exists.
 	Applied bool
-	// SQL is the statement that creates it.
+	// SQL is the statement that applies the step.
 	SQL string
-	// Undo is the statement that removes it.
+	// Undo is the statement that reverts the step.
 	Undo string
 }
 
@@ -108,8 +110,9 @@ type Found struct {
 	Indexes []string
 }
 
-// Steps returns the migration steps for tables. Migrations only add, so two application versions
-// can share a database during a rollout.
+// Steps returns the migration steps for tables, and marks as applied those that the existing
+// schema, found, already has. Steps only add tables, columns and indexes, so two application
+// versions can share a database during a rollout.
 func (d Dialect) Steps(tables []*store.Schema, found Found) []Step {
 	var out []Step
 	for _, t := range tables {

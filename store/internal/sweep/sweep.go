@@ -1,6 +1,6 @@
-// Package sweep removes silent connections from a pool.
+// Package sweep pings the idle connections of a pool and removes those that no longer respond.
 //
-// Connections usually go silent together, for example when a NAT gateway loses its state. Without a
+// Connections usually fail together, for example when a NAT gateway loses its state. Without such a
 // sweep, each of them would make another call wait for its deadline.
 package sweep
 
@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// Interval is the minimum time between two sweeps.
+// Interval is the minimum time between two checks of a pool's idle connections.
 const Interval = time.Second
 
 // Trigger holds at most one pending request for background work.
@@ -23,7 +23,8 @@ type Trigger chan struct{}
 // NewTrigger returns a Trigger without a pending request.
 func NewTrigger() Trigger { return make(Trigger, 1) }
 
-// Request asks for the work to be done. It does not block.
+// Request signals [Trigger.Serve] to run its function, unless a request is already pending. It does
+// not block.
 func (t Trigger) Request() {
 	select {
 	case t <- struct{}{}:

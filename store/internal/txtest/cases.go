@@ -10,7 +10,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Run runs all cases as parallel subtests.
+// Run runs the tests of transactions, savepoints and the store's Pool as parallel subtests, each on
+// a new Fixture from open.
 func Run(t *testing.T, open func(*testing.T) Fixture) {
 	for _, c := range []struct {
 		name string
@@ -118,7 +119,7 @@ func savepoints(t *testing.T, fx Fixture) {
 		Must(t, err)
 		Must(t, nested.Exec(ctx, Insert(2)), Publish(ctx, tx, 2), Publish(ctx, nested, 3))
 		if nested.Exec(ctx, Insert(1)) == nil {
-			t.Error("duplicate order was inserted")
+			t.Error("inserting an order with a duplicate ID succeeded, want an error")
 		}
 		Must(t, nested.Rollback(ctx))
 
@@ -153,8 +154,9 @@ func unfinishedSavepoint(t *testing.T, fx Fixture) {
 	fx.Want(t, "[]", "[]")
 }
 
-// On a plain pool these writes are independent of the repository's transaction and survive its
-// rollback. Here they cannot, so nothing may commit.
+// savepointWithOtherWrites tests writes made outside a nested transaction while it is open. On a
+// plain pool they would survive its rollback. Under a savepoint they cannot, so the rollback must
+// make the whole transaction fail.
 func savepointWithOtherWrites(t *testing.T, fx Fixture) {
 	for _, write := range []func(context.Context) error{
 		func(ctx context.Context) error { return fx.Exec(ctx, Insert(2)) },
@@ -191,7 +193,7 @@ func savepointWithOtherReads(t *testing.T, fx Fixture) {
 		Must(t, err, other.Exec(ctx, "SELECT id FROM orders"), other.Commit(ctx))
 
 		if fx.Exec(ctx, Insert(1)) == nil {
-			t.Error("duplicate order was inserted")
+			t.Error("inserting an order with a duplicate ID succeeded, want an error")
 		}
 		return nested.Rollback(ctx)
 	}))
@@ -226,7 +228,8 @@ func deferredConstraint(t *testing.T, fx Fixture) {
 	fx.Want(t, "[]", "[2]")
 }
 
-// The function ignores every error and returns nil. Nothing may commit, before or after the attempt.
+// endedEarly tests a transaction function that commits or rolls back by itself, ignores every error
+// and returns nil. No write may commit, whether it was made before or after that attempt.
 func endedEarly(t *testing.T, fx Fixture) {
 	for _, statement := range []string{"", "COMMIT", "rollback", "SELECT 1; END; BEGIN"} {
 		err := fx.Run(t, func(ctx context.Context, tx Tx) error {

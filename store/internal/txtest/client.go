@@ -24,7 +24,8 @@ const patience = time.Minute
 // awkward is a payload that text encodings of bytea and arrays must escape.
 var awkward = []byte("\x00\xff\\x41'\"{NULL},é")
 
-// service is an application whose repository uses the store's pool wrapper.
+// service is the test application: a client, and a table that it accesses through the store's Pool,
+// which joins the transaction in the context.
 type service[T any] struct {
 	*retryproof.Client[T]
 	Fixture
@@ -61,7 +62,8 @@ func (s service[T]) insert(ctx context.Context, id int) error {
 	return s.Exec(ctx, fmt.Sprintf("INSERT INTO %s (id) VALUES (%d)", s.table, id))
 }
 
-// insertOrphan succeeds, but makes COMMIT fail.
+// insertOrphan returns no error but makes the transaction's COMMIT fail, by inserting a row that
+// violates a deferred foreign key.
 func (s service[T]) insertOrphan(ctx context.Context) error {
 	if s.ImmediateConstraints {
 		_ = s.Exec(ctx, "ROLLBACK") // A rejected statement has the same effect.
@@ -83,7 +85,7 @@ func (s service[T]) count(t *testing.T, first int) (rows int) {
 func (s service[T]) wantRows(t *testing.T, first, want int) {
 	t.Helper()
 	if got := s.count(t, first); got != want {
-		t.Errorf("got %d rows from ID %d, want %d", got, first, want)
+		t.Errorf("got %d rows among the 100 IDs that start at %d, want %d", got, first, want)
 	}
 }
 
@@ -110,7 +112,7 @@ func (s service[T]) unrelatedOperations(t *testing.T) {
 			for i := worker; i < 2*keys; i += workers { // the second half are replays
 				id := i % keys
 				if got, err := op.Do(t.Context(), scopeOf(id), id); err != nil || !bytes.Equal(got, awkward) {
-					t.Errorf("key %d: got %q, %v", id, got, err)
+					t.Errorf("Do with key %d: got %q, %v, want the provider's response", id, got, err)
 				}
 			}
 		})
@@ -121,7 +123,8 @@ func (s service[T]) unrelatedOperations(t *testing.T) {
 	s.wantRows(t, 100, keys)
 }
 
-// Without RetryFor and Lookup, the saved reply is the only evidence that the call succeeded.
+// keepsReply tests that an operation keeps the provider's response when its Commit transaction
+// fails. Without RetryFor and Lookup, that response is the only evidence that the call succeeded.
 func (s service[T]) keepsReply(t *testing.T) {
 	faults := []func(context.Context) error{
 		s.insertOrphan,
@@ -147,10 +150,10 @@ func (s service[T]) keepsReply(t *testing.T) {
 
 	for id := range faults {
 		if _, err := op.Do(t.Context(), scopeOf(id), id); retryproof.OutcomeOf(err) != retryproof.Unknown {
-			t.Errorf("fault %d: got %v, want an unknown outcome", id, err)
+			t.Errorf("Do with injected fault %d: got %v, want an unknown outcome", id, err)
 		}
 		if record, err := op.Get(t.Context(), op.ID(scopeOf(id))); record.State != retryproof.StateUnknown {
-			t.Fatalf("fault %d: got %s, %v, want it handed to recovery", id, record.State, err)
+			t.Fatalf("injected fault %d: operation state is %s, %v, want unknown", id, record.State, err)
 		}
 	}
 	s.wantRows(t, 200, 0)
@@ -189,7 +192,7 @@ func (s service[T]) racingReports(t *testing.T) {
 		reports.Wait()
 		replay, replayErr := op.Do(t.Context(), scopeOf(id), id)
 		if err = errors.Join(err, replayErr); err != nil || first != replay {
-			t.Errorf("key %d: got results %d and %d, %v", id, first, replay, err)
+			t.Errorf("key %d: got result %d and replay %d, %v, want them equal", id, first, replay, err)
 		}
 	}
 	s.wantRows(t, 300, keys)

@@ -16,7 +16,8 @@ import (
 const CreateOrders = `CREATE TABLE orders (
 	id bigint PRIMARY KEY, parent bigint REFERENCES orders (id) DEFERRABLE INITIALLY DEFERRED)`
 
-// Events is a store table that stands for the outbox and the idempotency keys.
+// Events is a store table that the tests write to in place of the real outbox and idempotency key
+// tables.
 var Events = store.NewTable("test_events", func(id *int, c *store.Columns) { store.Int(c, "id", id) })
 
 // Tx is a transaction or savepoint.
@@ -32,12 +33,13 @@ type Fixture struct {
 	DB       store.DB
 	Transact func(context.Context, store.TxOptions, func(context.Context, Tx) error) error
 
-	// Exec, Each and Begin go through the store's Pool.
+	// Exec, Each and Begin run a statement, iterate over a query's results and begin a transaction.
+	// They use the store's Pool, so they join the transaction in ctx.
 	Exec  func(ctx context.Context, statement string) error
 	Each  func(ctx context.Context, query string, f func(int) error) error
 	Begin func(ctx context.Context, serializable bool) (Tx, error)
 
-	// ImmediateConstraints is set for a database without DEFERRABLE.
+	// ImmediateConstraints is set for a database that does not support DEFERRABLE constraints.
 	ImmediateConstraints bool
 }
 
@@ -100,7 +102,8 @@ func (fx Fixture) Run(t *testing.T, f func(context.Context, Tx) error) error {
 	return fx.Transact(t.Context(), store.TxOptions{}, f)
 }
 
-// Want checks the committed IDs, formatted like "[1 2]".
+// Want checks that the committed order and event IDs equal orders and events, which are formatted
+// like "[1 2]".
 func (fx Fixture) Want(t *testing.T, orders, events string) {
 	t.Helper()
 	var gotOrders, gotEvents []int
@@ -121,7 +124,8 @@ func (fx Fixture) Want(t *testing.T, orders, events string) {
 // Insert returns a statement that inserts an order.
 func Insert(id int) string { return fmt.Sprintf("INSERT INTO orders (id) VALUES (%d)", id) }
 
-// Publish inserts an event with a deferred update.
+// Publish inserts id into [Events] with Op.Deferred set, so the driver may hold the insert back
+// until COMMIT.
 func Publish(ctx context.Context, db store.DB, id int) error {
 	return db.Update(ctx, store.Op{Deferred: true, Decide: func(tx *store.Tx) error {
 		Events.Insert(tx, &id)

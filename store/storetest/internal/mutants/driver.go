@@ -19,19 +19,19 @@ import (
 // state is an immutable snapshot of all rows.
 type state map[store.Key]store.Row
 
-// steps are the parts of a driver that a mutant can replace.
+// steps holds the functions of the reference driver that a mutant replaces to introduce its bug.
 type steps struct {
 	// get reads rows in the order of the keys.
 	get func(d *driver, keys []store.Key) []store.Row
 	// list runs a range query.
 	list func(s state, l store.List) []store.Row
-	// readForUpdate returns the row that Decide sees, given the stored row.
+	// readForUpdate returns the row that an update's Op.Decide function sees, given the stored row.
 	readForUpdate func(k store.Key, row store.Row) store.Row
-	// same reports whether a row that was read is unchanged.
+	// same reports whether a row is unchanged at commit, given its value when read and its value now.
 	same func(was, now store.Row) bool
-	// write changes one row of the next state.
+	// write applies w to next, the snapshot that is about to be committed.
 	write func(next state, w store.Write) error
-	// commit installs the next state, unless a write failed with err.
+	// commit makes next the current snapshot, unless err reports that a write failed.
 	commit func(ctx context.Context, d *driver, next state, err error) error
 	// open returns the DB that an application transaction uses.
 	open func(d, tx *driver) store.DB
@@ -45,7 +45,7 @@ type steps struct {
 	ended func(ctx context.Context, d *driver) error
 }
 
-// data is the state shared between processes.
+// data holds the committed rows, which all simulated processes of one database share.
 type data struct {
 	mu  sync.Mutex
 	now state
@@ -128,7 +128,7 @@ func (d *driver) Within(ctx context.Context, fn func(store.DB) error) error {
 	return nil
 }
 
-// session is one transaction.
+// session is one optimistic transaction: the snapshot it started from and the keys it has read.
 type session struct {
 	d       *driver
 	base    state
@@ -173,7 +173,8 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 
 func (s *session) Abort(context.Context) {}
 
-// networkDelay simulates network latency. On a busy machine, runtime.Gosched is not enough to interleave.
+// networkDelay sleeps briefly to simulate network latency. On a busy machine, runtime.Gosched is
+// not enough to make goroutines interleave.
 func networkDelay() { _ = clock.System().Sleep(context.Background(), 100*time.Microsecond) }
 
 func get(d *driver, keys []store.Key) []store.Row {
@@ -206,7 +207,7 @@ func ended(ctx context.Context, d *driver) error {
 	case ctx.Err() != nil:
 		return store.Unavailable(ctx.Err())
 	case d.closed:
-		return store.Invalid("transaction has ended")
+		return store.Invalid("the transaction has already been committed or rolled back")
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ import (
 type fault struct {
 	name        string
 	description string
-	killedBy    string // the conformance case that must fail
+	killedBy    string // name of the conformance test that must fail for this bug
 	mutate      func(d *driver)
 }
 
@@ -30,7 +30,7 @@ var writeFaults = []fault{
 		func(d *driver) { d.same = func(_, _ store.Row) bool { return true } }},
 	{"upsert", "an insert overwrites an existing row", "GetFresh_FindsExistingRow",
 		mutateWrites(func(next state, w *store.Write) { w.Insert = false })},
-	{"partial-commit", "the writes before one that fails are kept", "Add_RejectsOverflow",
+	{"partial-commit", "when one write of an update fails, its earlier writes are kept", "Add_RejectsOverflow",
 		func(d *driver) {
 			d.commit = func(_ context.Context, d *driver, next state, err error) error { d.now = next; return err }
 		}},
@@ -44,9 +44,9 @@ var writeFaults = []fault{
 				return write(next, w)
 			}
 		}},
-	{"sum-set", "Add overwrites the sum", "Add_NoLostUpdates",
+	{"sum-set", "Add overwrites a counter instead of incrementing it", "Add_NoLostUpdates",
 		mutateWrites(func(_ state, w *store.Write) { w.Add = false })},
-	{"sum-wraps", "a sum that does not fit wraps around", "Add_RejectsOverflow",
+	{"sum-wraps", "a counter that overflows 64 bits wraps around", "Add_RejectsOverflow",
 		mutateWrites(func(next state, w *store.Write) {
 			if old := next[w.Key]; w.Add && old != nil {
 				w.Add, w.Row = false, slices.Clone(w.Row)
@@ -55,7 +55,7 @@ var writeFaults = []fault{
 				}
 			}
 		})},
-	{"resurrected-sum", "a recreated sum keeps its old value", "Delete_RemovesRow",
+	{"resurrected-sum", "a deleted and recreated counter keeps its old value", "Delete_RemovesRow",
 		func(d *driver) {
 			gone := state{}
 			d.write = func(next state, w store.Write) error {
@@ -67,7 +67,7 @@ var writeFaults = []fault{
 				return write(next, w)
 			}
 		}},
-	{"false-not-done", "a commit is reported as NotDone after cancellation", "Update_NotDoneWritesNothing",
+	{"false-not-done", "after cancellation, a successful commit is reported as NotDone", "Update_NotDoneWritesNothing",
 		func(d *driver) {
 			d.commit = func(ctx context.Context, d *driver, next state, err error) error {
 				if err := commit(ctx, d, next, err); err != nil || ctx.Err() == nil {
@@ -89,7 +89,7 @@ var writeFaults = []fault{
 				return write(next, w)
 			}
 		}},
-	{"shared-error", "one update's error fails the next", "Update_FailuresAreIsolated",
+	{"shared-error", "the error of one update also fails the next update", "Update_FailuresAreIsolated",
 		func(d *driver) {
 			var last error
 			d.commit = func(ctx context.Context, d *driver, next state, err error) error {
@@ -102,7 +102,7 @@ var writeFaults = []fault{
 		}},
 }
 
-// mutateWrites returns a mutation that modifies each write.
+// mutateWrites returns a function that makes a driver apply f to each write before storing it.
 func mutateWrites(f func(next state, w *store.Write)) func(*driver) {
 	return func(d *driver) {
 		d.write = func(next state, w store.Write) error { f(next, &w); return write(next, w) }
@@ -120,14 +120,14 @@ var valueFaults = []fault{
 				w.Row[0].Text = w.Row[0].Text[:min(len(w.Row[0].Text), 255)]
 			}
 		})},
-	{"null-empty", "NULL is kept as an empty value", "Values_RoundTrip",
+	{"null-empty", "NULL is stored as an empty value", "Values_RoundTrip",
 		mutateValues(func(v store.Value) store.Value {
 			if v.Kind == store.Null {
 				v.Kind = store.Blob
 			}
 			return v
 		})},
-	{"empty-null", "an empty value is kept as NULL", "Values_RoundTrip",
+	{"empty-null", "an empty value is stored as NULL", "Values_RoundTrip",
 		mutateValues(func(v store.Value) store.Value {
 			if v.Kind == store.Blob && v.Text == "" {
 				v.Kind = store.Null
@@ -143,7 +143,8 @@ var valueFaults = []fault{
 		mutateKeys(func(s string) string { return strings.TrimRight(s, " ") })},
 }
 
-// mutateValues returns a mutation that applies f to each non-key value before storing it.
+// mutateValues returns a function that makes a driver apply f to each non-key value before storing
+// it.
 func mutateValues(f func(store.Value) store.Value) func(*driver) {
 	return mutateWrites(func(_ state, w *store.Write) {
 		w.Row = slices.Clone(w.Row)
@@ -153,7 +154,7 @@ func mutateValues(f func(store.Value) store.Value) func(*driver) {
 	})
 }
 
-// mutateKeys returns a mutation that normalizes keys with f.
+// mutateKeys returns a function that makes a driver normalize key strings with f.
 func mutateKeys(f func(string) string) func(*driver) {
 	fold := func(k store.Key) store.Key {
 		for i := range k.At {
@@ -228,7 +229,7 @@ var readFaults = []fault{
 				return core.NewInstallationID("constant installation identifier")
 			}
 		}},
-	{"sorted-read", "Read reorders its results", "Read_PreservesKeyOrder",
+	{"sorted-read", "Read returns rows in key order instead of the requested order", "Read_PreservesKeyOrder",
 		func(d *driver) {
 			d.get = func(d *driver, keys []store.Key) []store.Row {
 				return get(d, slices.SortedFunc(slices.Values(keys), store.CompareKeys))
@@ -258,14 +259,14 @@ var listFaults = []fault{
 				return store.Compare(a, b)
 			}, false)
 		}},
-	{"list-after", "List ignores After", "List_IndexOrder", mutateLists(func(l *store.List) { l.After = nil })},
+	{"list-after", "List ignores the After cursor", "List_IndexOrder", mutateLists(func(l *store.List) { l.After = nil })},
 	{"list-prefix", "List ignores Prefix", "List_IndexOrder", mutateLists(func(l *store.List) { l.Prefix = nil })},
 	{"list-limit", "List exceeds Limit", "List_IndexOrder", mutateLists(func(l *store.List) { l.Limit++ })},
-	{"list-null", "an index includes NULL rows", "List_IndexOrder",
+	{"list-null", "an index includes rows whose indexed column is NULL", "List_IndexOrder",
 		func(d *driver) { d.list = listBy(store.Compare, true) }},
 }
 
-// mutateLists returns a mutation that modifies each range query.
+// mutateLists returns a function that makes a driver apply f to each range query before running it.
 func mutateLists(f func(*store.List)) func(*driver) {
 	return func(d *driver) {
 		d.list = func(s state, l store.List) []store.Row { f(&l); return list(s, l) }
@@ -293,7 +294,7 @@ var withinFaults = []fault{
 				return get(d, keys)
 			}
 		}},
-	{"kept-sums", "a rollback keeps what was added to sums", "Transact_IsolatesWrites",
+	{"kept-sums", "a rollback keeps counter increments", "Transact_IsolatesWrites",
 		func(d *driver) {
 			d.rollback = func(d, tx *driver) {
 				sums := slices.DeleteFunc(tx.outer.writes, func(w store.Write) bool { return !w.Add })
@@ -322,7 +323,7 @@ var withinFaults = []fault{
 				}
 			}
 		})},
-	{"waiting", "a call from inside a transaction deadlocks", "Transact_ReentryDoesNotDeadlock",
+	{"waiting", "a call on the database from inside a transaction deadlocks", "Transact_ReentryDoesNotDeadlock",
 		func(d *driver) {
 			var inner *driver
 			d.open = func(_, tx *driver) store.DB { inner = tx; return tx }
@@ -362,7 +363,8 @@ var withinFaults = []fault{
 		mutateTransactions(func(_ *driver, next state, _ error) { clear(next) })},
 }
 
-// mutateTransactions returns a mutation that calls f after each update in an application transaction.
+// mutateTransactions returns a function that makes a driver call f after each update in an
+// application transaction.
 func mutateTransactions(f func(inner *driver, next state, err error)) func(*driver) {
 	return func(d *driver) {
 		d.open = func(_, tx *driver) store.DB {
