@@ -13,7 +13,8 @@ type Config struct {
 	Client Client `json:"client"`
 	// Server is the API that handles them.
 	Server Server `json:"server"`
-	// PSP is the external provider called with a derived key, such as a card processor.
+	// PSP is the external provider that the server calls with an idempotency key, such as a payment
+	// service provider (card processor).
 	PSP *PSP `json:"psp"`
 	// Resolver is the recovery process that queries the provider about unknown outcomes.
 	Resolver *Resolver `json:"resolver"`
@@ -46,21 +47,22 @@ type Server struct {
 	// processing). Defaults to "accept".
 	Stamp string `json:"stamp" enum:"balancer,accept,pickup"`
 	// WaitBeforeStamp is the longest delay between sending a request and its arrival timestamp. It
-	// covers the network for "balancer", adds the balancer's queue for "accept", and adds the
-	// server's queue for "pickup". No default.
+	// covers the network if Stamp is "balancer", adds the balancer's queue for "accept", and adds
+	// the server's queue for "pickup". No default.
 	WaitBeforeStamp time.Duration `json:"wait_before_stamp"`
 	// WaitBeforeQueue is the longest delay before a request reaches the server's queue: the network
-	// plus the balancer's queue. ShedAfter does not limit it, so load shedding counts only when
-	// this is set. No default.
+	// plus the load balancer's queue. ShedAfter does not limit this delay, so the rules take
+	// ShedAfter into account only when this field is set. No default.
 	WaitBeforeQueue time.Duration `json:"wait_before_queue"`
-	// ShedAfter is how long a request may wait in the server's queue before it is rejected. With
-	// "pickup", the wait before the timestamp is then at most WaitBeforeQueue + ShedAfter. Defaults
-	// to no load shedding.
+	// ShedAfter is how long a request may wait in the server's queue before it is rejected. If
+	// Stamp is "pickup", the wait before the arrival timestamp is then at most WaitBeforeQueue +
+	// ShedAfter. Defaults to no load shedding.
 	ShedAfter time.Duration `json:"shed_after"`
 	// Deadline is how long after its arrival a request may begin a side effect.
 	// Defaults to 5 s.
 	Deadline time.Duration `json:"deadline"`
-	// Lease is how long after its arrival a request owns its key. Defaults to Deadline.
+	// Lease is how long after its arrival a request owns its idempotency key, so that no retry can
+	// take over the work. Defaults to Deadline.
 	Lease time.Duration `json:"lease"`
 	// Margin is the extra delay before an expired lease is taken over. Defaults to 1 s.
 	Margin time.Duration `json:"margin"`
@@ -71,40 +73,44 @@ type Server struct {
 	BalancerTimeout time.Duration `json:"balancer_timeout"`
 	// ResponseTTL is how long responses are stored for replay. Defaults to 24 h.
 	ResponseTTL time.Duration `json:"answer_ttl"`
-	// Guard is the last safeguard against running a retry again: "durable" (a row kept as long as
-	// the record it protects), "window" (a key that expires) or "none" (only the provider's
-	// idempotency key). Defaults to "durable".
+	// Guard is the last safeguard against executing a retry as a new request: "durable" (a row kept
+	// as long as the record it protects), "window" (an idempotency key that expires) or "none"
+	// (only the provider's idempotency key). Defaults to "durable".
 	Guard string `json:"guard" enum:"durable,window,none"`
-	// GuardMemory is the guard's retention. Defaults to forever for "durable" and ResponseTTL for
-	// "window". For "none" it defaults to, and is capped at, PSP.KeyWindow.
+	// GuardMemory is how long a retry is still recognized as a duplicate. Defaults to forever if
+	// Guard is "durable" and to ResponseTTL if it is "window". For "none" it defaults to, and is
+	// capped at, PSP.KeyWindow.
 	GuardMemory time.Duration `json:"guard_memory"`
 }
 
-// PSP describes the external provider.
+// PSP describes the external provider that the server calls, such as a payment service provider.
 type PSP struct {
 	// Timeout is the time limit for one call. No default.
 	Timeout time.Duration `json:"timeout"`
-	// CutOff selects what cancels a call: "timeout" (only Timeout) or "lease" (also the expiry of
-	// the server's or resolver's lease). Defaults to "timeout".
+	// CutOff selects what cancels a call to the provider: "timeout" (only Timeout) or "lease" (also
+	// the expiry of the calling server's or resolver's lease). Defaults to "timeout".
 	CutOff string `json:"cut_off" enum:"timeout,lease"`
 	// KeyWindow is how long the provider retains idempotency keys. Defaults to 24 h.
 	KeyWindow time.Duration `json:"key_window"`
-	// WindowMargin is how long before KeyWindow ends that recovery switches from retrying the call
-	// to looking it up. Defaults to 1 h.
+	// WindowMargin is the final part of KeyWindow, in which the provider may be about to expire the
+	// key. From then on, recovery looks up a call's outcome instead of retrying it. Defaults to
+	// 1 h.
 	WindowMargin time.Duration `json:"window_margin"`
 	// Rate is the provider's limit in requests per second. Defaults to unlimited.
 	Rate float64 `json:"rate"`
 }
 
-// Resolver describes the recovery of unknown outcomes.
+// Resolver describes the background process that queries the provider about calls whose outcome is
+// unknown.
 type Resolver struct {
-	// Lease is how long one resolver owns an operation. Defaults to 15 s.
+	// Lease is how long one resolver process owns an operation with an unknown outcome before
+	// another may take it over. Defaults to 15 s.
 	Lease time.Duration `json:"lease"`
 	// Rate limits provider requests per second across all resolvers. Defaults to 5.
 	Rate float64 `json:"rate"`
 }
 
-// Relay describes the outbox relay.
+// Relay describes the background task that sends events from the transactional outbox to the queue.
 type Relay struct {
 	// Lease is how long a relay owns a claimed batch. Defaults to 15 s.
 	Lease time.Duration `json:"lease"`
@@ -118,8 +124,8 @@ type Queue struct {
 	// Retention is the longest time between the first and last delivery of a message that was sent
 	// once. No default.
 	Retention time.Duration `json:"retention"`
-	// RedriveWithin is how long after its first send a message may be redriven from the queue's or
-	// the outbox's dead letters. Defaults to never.
+	// RedriveWithin is how long after its first send a dead-lettered message may still be redriven
+	// (sent again), from the queue or from the outbox. Defaults to no redrives.
 	RedriveWithin time.Duration `json:"redrive_within"`
 	// DedupWindow is how long the broker drops duplicate sends of a message ID. It does not prevent
 	// redeliveries. Defaults to no deduplication.

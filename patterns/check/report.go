@@ -23,30 +23,64 @@ const (
 	Warn Severity = "warn"
 )
 
-// Stable rule codes. Each comment states the condition that the rule requires or reports.
+// Stable codes that identify rules in a [Report]. Each comment states what the rule requires or
+// reports.
 const (
-	CodeRetryHorizon    = "retry-horizon"     // guard retention ≥ retry horizon
-	CodeGuardMemory     = "guard-memory"      // the key is still retained when the last retry starts
-	CodeClientTimeout   = "client-timeout"    // deadline + wait before the timestamp < client timeout
-	CodeNotStated       = "not-stated"        // a required value is missing
-	CodeInvalid         = "invalid"           // a value is out of range
-	CodeLease           = "lease"             // the lease covers the deadline
-	CodeClockMargin     = "clock-margin"      // the margin covers the clock skew
-	CodeResponseTTL     = "response-ttl"      // a stored response outlives its request's lease
-	CodeShedding        = "shedding"          // shedding comes before the deadline
-	CodeBalancerTimeout = "balancer-timeout"  // the balancer waits for the deadline
-	CodePSPTimeout      = "psp-timeout"       // provider calls end within the lease
-	CodePSPWindow       = "psp-window"        // the provider retains a key while it is retried
-	CodePSPWindowMargin = "psp-window-margin" // the last retry arrives within that window
-	CodeResolverLease   = "resolver-lease"    // a lookup ends within its lease
-	CodeResolverRate    = "resolver-rate"     // recovery leaves capacity for live requests
-	CodeRelayLease      = "relay-lease"       // a send ends within its lease
-	CodeRelayWindow     = "relay-window"      // the queue deduplicates a resend after a relay crash
-	CodeWindowOnly      = "window-only"       // consumers have an inbox
-	CodeInboxRetention  = "inbox-retention"   // the inbox retains IDs as long as the queue retains messages
-	CodeRedelivery      = "redelivery"        // a message is redelivered before it expires
-	CodeVisibility      = "visibility"        // a message is handled before it is redelivered
-	CodeCacheEviction   = "cache-eviction"    // deduplication records are never evicted
+	// CodeRetryHorizon requires the server to recognize duplicates for as long as clients retry.
+	CodeRetryHorizon = "retry-horizon"
+	// CodeGuardMemory requires an idempotency key to be retained until the last retry starts to
+	// run, which can be up to the server's deadline after it arrives.
+	CodeGuardMemory = "guard-memory"
+	// CodeClientTimeout requires that no request can start after its client has timed out.
+	CodeClientTimeout = "client-timeout"
+	// CodeNotStated reports a rule that was not checked because a setting is missing.
+	CodeNotStated = "not-stated"
+	// CodeInvalid reports a setting that is out of range.
+	CodeInvalid = "invalid"
+	// CodeLease requires a request's lease on its key to be finite and to last at least until the
+	// request's deadline.
+	CodeLease = "lease"
+	// CodeClockMargin requires the delay before an expired lease is taken over to be at least the
+	// maximum clock skew.
+	CodeClockMargin = "clock-margin"
+	// CodeResponseTTL requires a stored response to outlive its request's lease.
+	CodeResponseTTL = "response-ttl"
+	// CodeShedding requires queued requests to be shed before the server's deadline rejects them.
+	CodeShedding = "shedding"
+	// CodeBalancerTimeout requires the load balancer's timeout to exceed the server's deadline.
+	CodeBalancerTimeout = "balancer-timeout"
+	// CodePSPTimeout requires calls to the provider to end before the calling request's lease does.
+	CodePSPTimeout = "psp-timeout"
+	// CodePSPWindow requires the provider to retain an idempotency key for as long as the call is
+	// retried.
+	CodePSPWindow = "psp-window"
+	// CodePSPWindowMargin requires the last retry of a call to reach the provider before the
+	// provider expires its idempotency key.
+	CodePSPWindowMargin = "psp-window-margin"
+	// CodeResolverLease requires a status query to the provider to end before the lease of the
+	// querying process does.
+	CodeResolverLease = "resolver-lease"
+	// CodeResolverRate requires recovery to leave half of the provider's rate limit for new
+	// requests.
+	CodeResolverRate = "resolver-rate"
+	// CodeRelayLease requires the outbox relay's lease on a batch to be finite and to outlast a
+	// send.
+	CodeRelayLease = "relay-lease"
+	// CodeRelayWindow requires the queue's deduplication window to cover an event that is sent
+	// again after the outbox relay crashes.
+	CodeRelayWindow = "relay-window"
+	// CodeWindowOnly reports consumers without an inbox (a table of handled message IDs). The
+	// queue's deduplication window does not stop redeliveries.
+	CodeWindowOnly = "window-only"
+	// CodeInboxRetention requires the inbox to keep message IDs for as long as the queue can
+	// deliver the messages.
+	CodeInboxRetention = "inbox-retention"
+	// CodeRedelivery requires an unacknowledged message to be redelivered before it expires.
+	CodeRedelivery = "redelivery"
+	// CodeVisibility requires a worker to finish a message before its visibility timeout ends.
+	CodeVisibility = "visibility"
+	// CodeCacheEviction requires that the cache never evicts deduplication records.
+	CodeCacheEviction = "cache-eviction"
 )
 
 // Result is one evaluated rule.
@@ -82,7 +116,8 @@ func (f Finding) Error() string {
 
 // Report is the result of checking a [Config].
 type Report struct {
-	// Findings are ordered from the client to the consumer.
+	// Findings lists the rules that failed or could not be checked, in the order in which a request
+	// passes through the system, from the client to the message consumer.
 	Findings []Finding `json:"findings"`
 	// Passed lists the rules that passed.
 	Passed []Result `json:"held"`
@@ -196,7 +231,7 @@ func (s side) join(show func(term) string) string {
 	return strings.Join(parts, " + ")
 }
 
-// unstated reports whether any term is missing.
+// unstated reports whether any setting in the sum is zero, which means that it was not configured.
 func (s side) unstated() bool {
 	return slices.ContainsFunc(s, func(t term) bool { return t.value == 0 })
 }
@@ -213,7 +248,8 @@ func (s side) sum() time.Duration {
 	return total
 }
 
-// formula is the rule "left op right". A zero term is a missing value.
+// formula is a rule that compares two sums of settings: "left op right". A setting with the value
+// zero counts as not configured.
 type formula struct {
 	code     string
 	severity Severity
@@ -221,7 +257,8 @@ type formula struct {
 	op       string // one of ≥ > <
 	right    side
 	impact   string
-	// fails, if set, replaces the comparison with the check that package deadline applies.
+	// fails, if set, reports whether the rule is violated and replaces the comparison of left and
+	// right. It lets a rule reuse a check from package deadline.
 	fails func() bool
 }
 
@@ -240,7 +277,7 @@ func (f formula) holds() bool {
 	return f.left.sum() < f.right.sum()
 }
 
-// evaluate evaluates f and records the result.
+// evaluate adds f to the report: as passed, as a finding, or as a warning if a setting is missing.
 func (b *builder) evaluate(f formula) {
 	expression := f.left.expression() + " " + f.op + " " + f.right.expression()
 	var missing []string

@@ -6,7 +6,8 @@ import (
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
-// retention checks that the guard outlives the last retry.
+// retention checks that the server still recognizes a duplicate request when the client's last
+// retry arrives.
 func (b *builder) retention() {
 	s := b.c.Server
 	guard := term{"server.guard_memory", s.GuardMemory}
@@ -39,7 +40,7 @@ func (b *builder) retention() {
 		left:     side{guard},
 		op:       "≥",
 		right:    side{horizon},
-		impact:   "a late retry is executed as a new request; keep a durable row that is unique on caller and key",
+		impact:   "a late retry is executed as a new request; store each request permanently, with a unique constraint on caller and idempotency key",
 		fails:    expires,
 	})
 
@@ -55,8 +56,8 @@ func (b *builder) retention() {
 	}
 }
 
-// offset returns the maximum clock skew. If it is not set, at least one second is assumed, so that
-// a small margin cannot justify itself.
+// offset returns the maximum clock skew. If Server.ClockOffset is not set, it assumes the larger of
+// Server.Margin and one second, so that a tiny margin does not pass the skew check by default.
 func (b *builder) offset() term {
 	s := b.c.Server
 	if s.ClockOffset > 0 {
@@ -84,7 +85,7 @@ func (b *builder) beforeStamp() side {
 	}
 
 	if queue.value > all.value && (all.value > 0 || s.Stamp == "accept") {
-		return side{queue} // the total wait includes this one
+		return side{queue} // the total wait is at least the wait before the queue
 	}
 
 	return side{all}
@@ -121,7 +122,7 @@ func (b *builder) arrival() {
 			left:     side{{"server.shed_after", s.ShedAfter}},
 			op:       "<",
 			right:    side{{"server.deadline", s.Deadline}},
-			impact:   "load shedding has no effect, because the deadline rejects those requests first",
+			impact:   "load shedding has no effect, because queued requests reach server.deadline before server.shed_after",
 		})
 	}
 }
@@ -135,7 +136,7 @@ func (b *builder) server() {
 		left:     side{lease},
 		op:       "≥",
 		right:    side{{"server.deadline", s.Deadline}},
-		impact:   "another process can take over while the first owner may still start a side effect",
+		impact:   "another process can take over a request while the original process may still start a side effect",
 	})
 
 	b.requireFinite(CodeLease, lease, margin)
@@ -154,7 +155,7 @@ func (b *builder) server() {
 		left:     side{{"server.answer_ttl", s.ResponseTTL}},
 		op:       "≥",
 		right:    side{lease, margin},
-		impact:   "a stored response can expire while its request can still be taken over",
+		impact:   "a stored response can expire before its request's lease and takeover margin have passed; raise server.answer_ttl",
 	})
 
 	if s.BalancerTimeout > 0 {
@@ -179,7 +180,7 @@ func (b *builder) requireFinite(code string, leases ...term) {
 	for _, l := range leases {
 		if l.value == deadline.Forever {
 			b.find(Error, code, l.field+" < forever", "forever",
-				"work held by a crashed owner is never taken over")
+				"the lease never expires, so the work of a crashed process is never taken over")
 		}
 	}
 }
@@ -218,7 +219,7 @@ func (b *builder) psp() {
 			left:     side{lease},
 			op:       "≥",
 			right:    side{{"server.deadline", s.Deadline}, timeout},
-			impact:   "a call that starts just before the deadline outlasts the lease, so a second owner calls too; cancel calls when the lease ends (psp.cut_off), or extend the lease",
+			impact:   "a call that starts just before the deadline outlasts the lease, so another process takes over and calls the provider too; cancel calls when the lease ends (psp.cut_off), or extend the lease",
 		})
 	}
 
@@ -237,7 +238,7 @@ func (b *builder) psp() {
 		left:     side{windowMargin},
 		op:       "≥",
 		right:    side{b.call(), margin},
-		impact:   "a takeover's retry can be sent within the provider's key window but arrive after it, and is executed twice",
+		impact:   "a call retried after a lease takeover can be sent before the provider expires its key but arrive afterwards, and is executed twice",
 	})
 
 	if r == nil {
@@ -251,7 +252,7 @@ func (b *builder) psp() {
 		left:     side{windowMargin},
 		op:       "≥",
 		right:    side{resolverLease, margin},
-		impact:   "a recovery retry can be sent within the provider's key window but arrive after it, and is executed twice",
+		impact:   "a call retried by recovery can be sent before the provider expires its key but arrive afterwards, and is executed twice",
 	})
 
 	if p.CutOff == "lease" {
@@ -332,7 +333,7 @@ func (b *builder) queue() {
 		if q.DedupWindow > 0 {
 			has = "queue.dedup_window " + deadline.FormatDuration(q.DedupWindow)
 		}
-		b.find(Error, CodeWindowOnly, "an inbox is described", has+" and no inbox",
+		b.find(Error, CodeWindowOnly, "the configuration has an inbox section", has+" and no inbox",
 			"a deduplication window drops duplicate sends but not redeliveries, so a worker that crashes before acknowledging applies the message twice; record message IDs in an inbox, in the handler's transaction")
 	} else {
 		b.evaluate(formula{

@@ -59,23 +59,24 @@ type Observation struct {
 	What string
 	// Header is the name of the header that was read, or empty.
 	Header string
-	// Age is the time elapsed since the timestamp, the arrival or the first send, depending on
-	// What. It is negative for a time in the future.
+	// Age is the time elapsed since the proxy's timestamp, since the request's arrival
+	// (ObservedShed) or since its first send (ObservedExpired). It is negative for a time in the
+	// future.
 	Age time.Duration
 }
 
-// Values of [Observation.What]. A request produces at most one of the first six, plus one
-// "malformed" for each value that cannot be parsed.
+// Values of [Observation.What]. [Arrivals] reports at most one value per request, plus one
+// "malformed" for each timestamp that cannot be parsed. Only a [Gate] reports "shed" and "expired".
 const (
-	ObservedUsed      = "used"      // the timestamp is the arrival time
-	ObservedMissing   = "missing"   // a trusted proxy sent none of the headers
-	ObservedUntrusted = "untrusted" // sent by an untrusted peer; ignored
-	ObservedAhead     = "ahead"     // at most ClockSkew in the future; ignored
-	ObservedFuture    = "future"    // more than ClockSkew in the future; ignored
-	ObservedOld       = "old"       // older than MaxAge; still used
-	ObservedMalformed = "malformed" // cannot be parsed; ignored
-	ObservedShed      = "shed"      // rejected by a Gate: queued for MaxWait or longer
-	ObservedExpired   = "expired"   // rejected by a Gate: first send older than Retention
+	ObservedUsed      = "used"      // the proxy's timestamp was used as the arrival time
+	ObservedMissing   = "missing"   // a trusted proxy sent no timestamp header
+	ObservedUntrusted = "untrusted" // an untrusted peer sent a timestamp, which was ignored
+	ObservedAhead     = "ahead"     // the timestamp is up to ClockSkew in the future; ignored
+	ObservedFuture    = "future"    // the timestamp is over ClockSkew in the future; ignored
+	ObservedOld       = "old"       // the timestamp is older than MaxAge but was still used
+	ObservedMalformed = "malformed" // the timestamp cannot be parsed
+	ObservedShed      = "shed"      // a Gate rejected a request queued for MaxWait or longer
+	ObservedExpired   = "expired"   // a Gate rejected a request first sent over Retention ago
 )
 
 func (c Config) withDefaults() Config {
@@ -159,8 +160,9 @@ func (a *Arrivals) Handler(next http.Handler) http.Handler {
 	})
 }
 
-// Arrived returns the arrival time of r, which is never in the future. Without [Arrivals.Handler],
-// the current time stands in for the accept time. Use it as idempotency.Config.Arrived.
+// Arrived returns the arrival time of r, which is never in the future. If r has not passed through
+// [Arrivals.Handler] and has no usable timestamp, that is the current time. Use this method as
+// idempotency.Config.Arrived.
 func (a *Arrivals) Arrived(r *http.Request) time.Time {
 	if at, ok := r.Context().Value(arrivalKey{a}).(time.Time); ok {
 		return at
@@ -168,7 +170,8 @@ func (a *Arrivals) Arrived(r *http.Request) time.Time {
 	return a.evaluate(r)
 }
 
-// evaluate applies the table in the package documentation.
+// evaluate returns the arrival time of r: the earliest valid timestamp from a trusted proxy, or the
+// current time if there is none or it is in the future. It reports the case to Config.Observe.
 func (a *Arrivals) evaluate(r *http.Request) time.Time {
 	accepted := a.config.Clock.Now()
 	if !a.trusts(r.RemoteAddr) {

@@ -11,8 +11,8 @@ import (
 
 type budgetKey struct{}
 
-// WithBudget returns a context in which no new side effect may start after until. It never extends
-// an existing budget and does not cancel the context.
+// WithBudget returns a context with a time budget: [Allow] and [Transport] start no new side effect
+// after until. It never extends an existing budget and does not cancel the context.
 func WithBudget(ctx context.Context, until time.Time) context.Context {
 	if current, ok := ctx.Value(budgetKey{}).(time.Time); ok && current.Before(until) {
 		return ctx
@@ -20,9 +20,9 @@ func WithBudget(ctx context.Context, until time.Time) context.Context {
 	return context.WithValue(ctx, budgetKey{}, until)
 }
 
-// Budget returns the time after which no new side effect may start: the earlier of the
-// [WithBudget] time and the context deadline. The Call function of a retryproof operation always
-// has a deadline. If ctx has neither, ok is false.
+// Budget returns the time after which no new side effect may start: the earlier of the [WithBudget]
+// time and the context deadline. If ctx has neither, ok is false. The context passed to the Call
+// function of a retryproof operation always has a deadline.
 func Budget(ctx context.Context) (until time.Time, ok bool) {
 	until, ok = ctx.Value(budgetKey{}).(time.Time)
 	if deadline, set := ctx.Deadline(); set && (!ok || deadline.Before(until)) {
@@ -31,8 +31,9 @@ func Budget(ctx context.Context) (until time.Time, ok bool) {
 	return until, ok
 }
 
-// Allow returns a NotDone error with CodeTooLate if less than need remains of the budget. Without
-// a budget it returns nil. Inside a database transaction it always fails; see
+// Allow checks that a side effect that takes need can still start. If less time remains until the
+// [Budget] of ctx, it returns an error with CodeTooLate and the outcome NotDone. Without a budget
+// it returns nil. Inside a database transaction it always fails; see
 // [retryproof.CheckExternalCall].
 //
 // The error describes only the side effect that was about to start. If the request has already

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Forever is the retention of a durable guard, which lasts as long as the operation's row.
+// Forever is an unlimited duration. Use it as the retention of an idempotency key that is stored
+// permanently with the operation's row (a durable guard).
 const Forever time.Duration = math.MaxInt64
 
 // ConstraintError reports settings that violate a timing constraint.
@@ -26,7 +27,7 @@ func (e *ConstraintError) Error() string {
 
 // CheckRetention checks that keys are stored for as long as retries can arrive: retention ≥
 // horizon. The horizon runs from the first send to the last retry, including manual retries by the
-// user. Pass [Forever] for a durable guard. The error is a [*ConstraintError].
+// user. Pass [Forever] if keys are stored permanently. The error is a [*ConstraintError].
 func CheckRetention(retention, horizon time.Duration) error {
 	e := &ConstraintError{Constraint: "key retention ≥ retry horizon"}
 	switch {

@@ -19,22 +19,24 @@ const CodeKeyExpired retryproof.Code = "key-expired"
 
 // GateConfig configures a [Gate]. At least one of Arrived and Retention is required.
 type GateConfig struct {
-	// MaxWait is the time since arrival at which a request is rejected with 503 too-late. Defaults
-	// to 2 s.
+	// MaxWait is how long a request may wait after its arrival. Once it has waited that long, it is
+	// rejected with status 503 and the code too-late. Defaults to 2 s.
 	MaxWait time.Duration
 
 	// Arrived returns the arrival time of a request. Use [Arrivals.Arrived], and install
-	// [Arrivals.Handler] ahead of the queue. If nil, no request is shed.
+	// [Arrivals.Handler] ahead of any middleware that queues requests. If nil, MaxWait is not
+	// enforced.
 	Arrived func(*http.Request) time.Time
 
-	// RetryAfter is the Retry-After value sent with a shed request. Defaults to 1 s.
+	// RetryAfter is the Retry-After value for a request rejected because of MaxWait. Defaults to
+	// 1 s.
 	RetryAfter time.Duration
 
 	// Retention is how long the service stores idempotency keys. A request with an older
 	// Repeatability-First-Sent header is rejected with 412, because a retry can no longer be
 	// distinguished from a new request. A malformed header gets 400; a missing or future one is
-	// allowed. Services with a durable guard do not need this. Defaults to 0, which ignores the
-	// header.
+	// allowed. Services that store their keys permanently do not need this. Defaults to 0, which
+	// ignores the header.
 	Retention time.Duration
 
 	// Clock is the time source. Defaults to clock.System().

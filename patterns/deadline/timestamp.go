@@ -11,9 +11,11 @@ import (
 
 // Headers in which proxies record when they received a request.
 const (
-	// HeaderTraceID is written by AWS Application Load Balancers; see ParseTraceID.
+	// HeaderTraceID is set by AWS Application Load Balancers and embeds the time at which they
+	// received the request. [ParseTraceID] extracts it.
 	HeaderTraceID = "X-Amzn-Trace-Id"
-	// HeaderRequestStart is written by most other proxies; see ParseRequestStart.
+	// HeaderRequestStart holds the time at which a proxy such as nginx, HAProxy or Envoy received
+	// the request. [ParseRequestStart] parses it.
 	HeaderRequestStart = "X-Request-Start"
 )
 
@@ -23,10 +25,11 @@ var (
 		"Unix seconds, milliseconds or microseconds with an optional t= prefix")
 )
 
-// Timestamps outside this range are treated as malformed, because they indicate a wrong unit.
+// The range of valid proxy timestamps, in Unix seconds. A value outside it is treated as malformed,
+// because it indicates a wrong unit.
 const (
-	firstSecond = 1_000_000_000  // 2001-09-09
-	endSecond   = 10_000_000_000 // 2286-11-20
+	firstSecond = 1_000_000_000  // earliest valid timestamp: 2001-09-09
+	endSecond   = 10_000_000_000 // end of the valid timestamps: 2286-11-20
 )
 
 // ParseTraceID returns the time in an X-Amzn-Trace-Id value set by an AWS Application Load

@@ -24,18 +24,20 @@ const HeaderEnvoyTimeout = "X-Envoy-Upstream-Rq-Timeout-Ms"
 type Transport struct {
 	// Base sends the requests. Defaults to http.DefaultTransport.
 	Base http.RoundTripper
-	// Need is the minimum remaining budget required to send a request. Defaults to 1 ms.
+	// Need is the minimum time that must remain until the context's [Budget] for a request to be
+	// sent. Defaults to 1 ms.
 	Need time.Duration
-	// Header names a request header to overwrite with the remaining budget in milliseconds. There
-	// is no standard name; use [HeaderEnvoyTimeout] with Envoy. Defaults to none.
+	// Header names a request header to overwrite with the milliseconds left until the context's
+	// [Budget]. There is no standard name; use [HeaderEnvoyTimeout] with Envoy. Defaults to none.
 	Header string
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
 }
 
-// RoundTrip implements http.RoundTripper. If the budget has expired, nothing is sent and the error
-// is NotDone with CodeTooLate. If it expires while waiting for the response or its body, the error
-// is Unknown regardless of what Base returned. Other results are passed through.
+// RoundTrip implements http.RoundTripper. If the context's [Budget] has expired, nothing is sent
+// and the error has CodeTooLate and the outcome NotDone. If it expires while waiting for the
+// response or its body, the outcome is Unknown regardless of what Base returned. Other results are
+// passed through.
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	base, c, need := cmp.Or(t.Base, http.DefaultTransport), cmp.Or(t.Clock, clock.System()), t.Need
 	if need <= 0 {
@@ -77,19 +79,20 @@ func timedOut(ctx context.Context) bool {
 	return errors.Is(context.Cause(ctx), context.DeadlineExceeded)
 }
 
-// errInFlight reports a call that was in flight when the budget expired. It is Unknown even if
-// cause claims NotDone.
+// errInFlight returns the error for a request that was in flight when its time budget expired. The
+// server may have received it, so the outcome is Unknown even if cause is marked NotDone.
 func errInFlight(cause error) error {
 	return &retryproof.Error{
 		Outcome: retryproof.Unknown,
 		Code:    retryproof.CodeUnknown,
 		Err:     cause,
-		Message: "deadline: the budget expired during the call",
+		Message: "deadline: the time budget expired during the call, which may have taken effect",
 		Hint:    "retry with the same key",
 	}
 }
 
-// body releases the timeout context at EOF, on error or on Close.
+// body wraps a response body and cancels the request's timeout context at EOF, on error or on
+// Close.
 type body struct {
 	io.ReadCloser
 	ctx    context.Context

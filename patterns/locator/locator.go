@@ -37,7 +37,7 @@ type Name struct {
 	ID    string
 }
 
-// State is the state of a locator.
+// State records whether an item is present or was deleted.
 type State string
 
 const (
@@ -47,7 +47,7 @@ const (
 	Tombstone State = "TOMBSTONE"
 )
 
-// Record is a locator.
+// Record is a locator: the permanent record of where an item currently is, or that it was deleted.
 type Record struct {
 	Name
 	State State
@@ -57,7 +57,8 @@ type Record struct {
 	Revision int64
 	// Fingerprint identifies the item's content. It is kept in a tombstone.
 	Fingerprint retryproof.Fingerprint
-	// Value is Put.Value. It is nil if that was empty, and in a tombstone.
+	// Value is the content, or the reference to it, that was stored by Put. It is nil if Put.Value
+	// was empty or the item was deleted.
 	Value     []byte
 	CreatedAt time.Time
 	ChangedAt time.Time
@@ -92,7 +93,7 @@ type Delete struct {
 	Now time.Time
 }
 
-// List selects a page of the items at one place.
+// List selects a page of the items at one location, such as one user's "Inbox".
 type List struct {
 	Kind, Owner, Place string
 	// After is the last ID of the previous page, or empty for the first page.
@@ -132,7 +133,8 @@ type Result struct {
 	Record *Record
 }
 
-// Next computes the result of a Put that passed Check, given the current record or nil.
+// Next computes the result of applying p to the item's current record, which is nil if the name was
+// never used. It stores nothing. p must have passed [Put.Check].
 func (p Put) Next(current *Record) Result {
 	switch {
 	case current == nil:
@@ -158,7 +160,8 @@ func (p Put) Next(current *Record) Result {
 	return Result{Exists, current}
 }
 
-// Next computes the result of a Move that passed Check, given the current record or nil.
+// Next computes the result of applying m to the item's current record, which is nil if the name was
+// never used. It stores nothing. m must have passed [Move.Check].
 func (m Move) Next(current *Record) Result {
 	switch {
 	case current == nil:
@@ -176,7 +179,8 @@ func (m Move) Next(current *Record) Result {
 	return Result{Moved, &r}
 }
 
-// Next computes the result of a Delete, given the current record or nil.
+// Next computes the result of applying d to the item's current record, which is nil if the name was
+// never used. It stores nothing.
 func (d Delete) Next(current *Record) Result {
 	switch {
 	case current == nil:
@@ -189,8 +193,8 @@ func (d Delete) Next(current *Record) Result {
 	return Result{Deleted, &r}
 }
 
-// Check validates p and applies defaults. Errors are NotDone with CodeInvalid. [Records.Put] calls
-// it first.
+// Check validates p and applies defaults. Its errors have CodeInvalid and the outcome NotDone (no
+// effect). [Records.Put] calls it first.
 func (p Put) Check() (Put, error) {
 	if err := p.Name.Validate(); err != nil {
 		return Put{}, err
@@ -219,7 +223,7 @@ func (p Put) Check() (Put, error) {
 	return p, nil
 }
 
-// Check validates m. Errors are NotDone with CodeInvalid.
+// Check validates m. Its errors have CodeInvalid and the outcome NotDone (no effect).
 func (m Move) Check() error {
 	if err := m.Name.Validate(); err != nil {
 		return err

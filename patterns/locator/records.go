@@ -29,12 +29,14 @@ func (n Name) at() []store.Value {
 	return []store.Value{store.S(n.Kind), store.S(n.Owner), store.S(n.ID)}
 }
 
-// Records stores locators. Each method is one transaction and is safe to retry with the same
-// arguments. A NotDone error means that nothing was written; any other error is Unknown. A failed
-// condition is reported as a [Status], not as an error.
+// Records stores locators, the records of where each item is. Each method is one transaction and is
+// safe to retry with the same arguments. An error with the outcome NotDone means that nothing was
+// written; after any other, the write may have committed. A failed condition is reported as a
+// [Status], not as an error.
 type Records struct{ db store.DB }
 
-// In returns the Records in db. To join a transaction, pass the result of Transactor.Within.
+// In returns a Records that reads and writes db. To use it inside your own transaction, pass the
+// result of store.Transactor.Within.
 func In(db store.DB) Records { return Records{db} }
 
 // Put creates the item if its name was never used. The status is Created, Exists, Gone or
@@ -82,7 +84,8 @@ func (r Records) change(
 	}, locators.At(n.at()...))
 }
 
-// Get returns a locator, or nil if it does not exist.
+// Get returns the record of the named item, even if it was deleted, or nil if the name was never
+// used.
 func (r Records) Get(ctx context.Context, n Name) (*Record, error) {
 	return locators.Find(ctx, r.db, n.at()...)
 }

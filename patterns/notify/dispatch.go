@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// A new notification belongs to the process that stored it for ownedFor, which saves a write
-	// for a lease. That process starts sending within startWithin or not at all, so the send ends
-	// before another process may claim it.
+	// ownedFor is how long a new notification is reserved for the process that stored it, which
+	// avoids writing a lease. That process starts sending within startWithin or not at all, so the
+	// send ends before another process may claim the notification.
 	ownedFor    = 20 * time.Second
 	startWithin = ownedFor - sendTimeout - 3*time.Second
 
@@ -27,8 +27,9 @@ const (
 )
 
 // Start makes [Notifier.Submit] and [Notifier.RunOnce] send in the background, up to
-// Config.Concurrency notifications at a time. stop waits up to 10 seconds for queued notifications
-// and cancels the rest, which stay PENDING. If the notifier is already started, neither has an effect.
+// Config.Concurrency notifications at a time. The returned stop function waits up to 10 seconds for
+// queued notifications and cancels the rest, which stay PENDING. If the notifier is already
+// started, Start and its stop function do nothing.
 func (n *Notifier) Start() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	d := &dispatcher{n: n, ctx: ctx, held: map[Key]bool{}, lanes: map[string]*lane{}}
@@ -86,22 +87,22 @@ type dispatcher struct {
 
 	mu      sync.Mutex
 	stopped bool
-	held    map[Key]bool // unread, waiting or being sent
+	held    map[Key]bool // notifications that are waiting to be loaded, queued or being sent
 	unread  []job
 	loading bool
 	lanes   map[string]*lane
-	ready   []*lane // lanes that wait for a free slot, in round-robin order
+	ready   []*lane // recipients' queues that wait for spare concurrency, in round-robin order
 	sending int
 	lastErr error
 }
 
 type job struct {
 	Record
-	ctx     context.Context // carries the submitter's trace
+	ctx     context.Context // carries the trace of the call to Submit
 	startBy time.Time
 }
 
-// lane holds the notifications of one recipient.
+// lane is the in-memory queue of one recipient's notifications.
 type lane struct {
 	recipient string
 	waiting   []job
@@ -109,7 +110,8 @@ type lane struct {
 	ready     bool
 }
 
-// hold reserves memory for a notification that is not held yet. The caller must hold d.mu.
+// hold registers a notification as held in memory. It returns false if it already is, the maxHeld
+// limit is reached or the dispatcher has stopped. The caller must hold d.mu.
 func (d *dispatcher) hold(k Key) bool {
 	if d.stopped || d.held[k] || len(d.held) >= maxHeld {
 		return false
@@ -118,7 +120,8 @@ func (d *dispatcher) hold(k Key) bool {
 	return true
 }
 
-// load reads the submitted notifications in batches until none is left.
+// load reads the notifications passed to Submit from the store, in batches, and queues them for
+// sending. It returns when none is left.
 func (d *dispatcher) load() {
 	for {
 		d.mu.Lock()
@@ -162,8 +165,9 @@ func (d *dispatcher) loadJobs(jobs []job) {
 	}
 }
 
-// claim leases due notifications and queues them. It claims nothing while other recipients wait for
-// a slot, because the leases could expire in the queue.
+// claim leases due notifications from the store, queues them and returns their number. It claims
+// nothing while the in-memory queues are backed up, because the leases could expire before the
+// sends start.
 func (d *dispatcher) claim(ctx context.Context) (int, error) {
 	d.mu.Lock()
 	busy := len(d.ready) >= d.n.config.Concurrency || len(d.held)+loadBatch > maxHeld
@@ -189,7 +193,8 @@ func (d *dispatcher) claim(ctx context.Context) (int, error) {
 	return len(due), err
 }
 
-// enqueue adds a held notification to its recipient's lane. The caller must hold d.mu.
+// enqueue adds a notification that was registered by hold to its recipient's queue, or releases it
+// if that queue is full. The caller must hold d.mu.
 func (d *dispatcher) enqueue(j job) {
 	l := d.lanes[j.To]
 	if l == nil {
@@ -205,7 +210,8 @@ func (d *dispatcher) enqueue(j job) {
 	d.schedule(l)
 }
 
-// schedule fills the free slots after a lane has changed. The caller must hold d.mu.
+// schedule starts queued sends, round-robin across recipients, up to Config.Concurrency. changed is
+// the recipient queue that was just modified. The caller must hold d.mu.
 func (d *dispatcher) schedule(changed *lane) {
 	d.markReady(changed)
 	for len(d.ready) > 0 && d.sending < d.n.config.Concurrency {
@@ -260,7 +266,8 @@ func (d *dispatcher) attempt(j job) error {
 	return nil
 }
 
-// release undoes hold and keeps err for RunOnce to report. The caller must hold d.mu.
+// release removes a notification from the set held in memory and keeps err, if any, for RunOnce to
+// return. The caller must hold d.mu.
 func (d *dispatcher) release(k Key, err error) {
 	delete(d.held, k)
 	if err != nil {

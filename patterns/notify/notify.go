@@ -41,20 +41,21 @@ import (
 
 // Sender submits notifications to a provider.
 type Sender interface {
-	// Send returns nil if the provider accepted the notification. A NotDone error with
-	// CodePermanent or CodeInvalid stops retries. Use those codes only for problems with this
-	// notification or recipient, never for outages or account problems. See also [ErrNoRetry].
+	// Send returns nil if the provider accepted the notification. An error with the outcome NotDone
+	// and CodePermanent or CodeInvalid stops retries, as does [ErrNoRetry]. Use those codes only
+	// for problems with this notification or recipient, never for outages or account problems.
 	Send(ctx context.Context, n push.Notification) error
 }
 
 // ErrNoRetry can be wrapped by a [Sender] to stop retries although the outcome is unknown.
-var ErrNoRetry = errors.New("not retried, to avoid a duplicate")
+var ErrNoRetry = errors.New("the notification is not retried, to avoid a duplicate")
 
 // Config configures a [Notifier]. The zero value is valid.
 type Config struct {
 	// Overdue is the age at which RunOnce picks up a notification that was never attempted. It
-	// should exceed the queue's redelivery delay, so that RunOnce does not race with a consumer.
-	// Defaults to 5 min. After [Notifier.Start], consumers do not send, and 20 s applies instead.
+	// should exceed the message queue's redelivery delay, so that RunOnce does not race with a
+	// consumer that calls Finish. Defaults to 5 min. After [Notifier.Start], a fixed 20 s applies
+	// instead.
 	Overdue time.Duration
 
 	// Concurrency limits the sends in progress after [Notifier.Start]. One recipient may use an
@@ -76,12 +77,14 @@ type Config struct {
 	// Rand is the source of retry jitter. Defaults to crypto/rand.
 	Rand rand.Source
 
-	// Observe receives "sent", "skipped" (finished or not yet due), "failed" and, once per
-	// notification, "rejected". It may be called concurrently. Optional.
+	// Observe is called with a notification and one of "sent", "skipped" (already finished or not
+	// yet due), "failed" and, once per notification, "rejected". It may be called concurrently.
+	// Optional.
 	Observe func(what string, rec Record)
 }
 
-// batch × sendTimeout must be less than lease, so that a lease outlasts its batch.
+// Limits of RunOnce: the notifications claimed at a time, the timeout of one send, and how long the
+// claim lasts. batch × sendTimeout must be less than lease, so that a lease outlasts its batch.
 const (
 	batch       = 10
 	sendTimeout = 5 * time.Second
@@ -108,18 +111,19 @@ type Notifier struct {
 	channel string
 	config  Config
 
-	dispatcher atomic.Pointer[dispatcher] // nil unless started
+	dispatcher atomic.Pointer[dispatcher] // sends in the background; nil unless Start was called
 
 	mu       sync.Mutex
-	breakers map[string]breaker // by recipient
+	breakers map[string]breaker // circuit breakers, by recipient
 }
 
 type breaker struct {
-	failures  int // consecutive
+	failures  int // consecutive failed sends to the recipient
 	openUntil time.Time
 }
 
-// maxBreakers limits memory during an outage in which every recipient fails.
+// maxBreakers caps the number of per-recipient circuit breakers, to limit memory during an outage
+// in which every recipient fails.
 const maxBreakers = 10_000
 
 // New returns a notifier for a channel, for example "orders.email". It sends every notification of
@@ -278,7 +282,7 @@ func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, caus
 	return f.Rejected && err == nil, cause, err
 }
 
-var errOutdated = retryproof.Reject(retryproof.CodePermanent, "the notification is outdated", nil)
+var errOutdated = retryproof.Reject(retryproof.CodePermanent, "the notification was not sent because it is outdated", nil)
 
 // isPermanent reports whether err rules out further attempts.
 func isPermanent(err error) bool {
@@ -290,8 +294,8 @@ func isPermanent(err error) bool {
 		(code == retryproof.CodePermanent || code == retryproof.CodeInvalid)
 }
 
-// recordResult updates a recipient's circuit breaker. A permanent error is a prompt response and
-// closes it.
+// recordResult updates a recipient's circuit breaker with the error of a send. Success closes the
+// breaker, and so does a permanent error, because it shows that the provider is responding.
 func (n *Notifier) recordResult(recipient string, cause error, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

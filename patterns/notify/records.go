@@ -8,8 +8,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// row is the stored form of a notification. While it is PENDING, due is NextAt, or CreatedAt
-// before the first attempt.
+// row is the stored form of a notification. While it is PENDING, the indexed field due holds
+// NextAt, or CreatedAt before the first attempt.
 type row struct {
 	Record
 	due time.Time
@@ -71,8 +71,8 @@ func (r *row) put(tx *store.Tx) {
 	notifications.Put(tx, r)
 }
 
-// Add inserts PENDING notifications in a row transaction and skips those that already exist.
-// CreatedAt defaults to now. Call [Record.Check] on each first.
+// Add inserts notifications as PENDING in tx and skips those that already exist. CreatedAt defaults
+// to now. Call [Record.Check] on each first.
 func Add(tx *store.Tx, now time.Time, list ...Record) {
 	for _, rec := range list {
 		if notifications.GetFresh(tx, rec.at()...) != nil {
@@ -86,12 +86,13 @@ func Add(tx *store.Tx, now time.Time, list ...Record) {
 	}
 }
 
-// Records implements [Store] on a store.DB.
+// Records implements [Store]: it keeps notifications in a table of a store.DB.
 type Records struct{ db store.DB }
 
 var _ Store = Records{}
 
-// In returns the Records in db. To join a transaction, pass the result of Transactor.Within.
+// In returns a Records that reads and writes db. To use it inside your own transaction, pass the
+// result of store.Transactor.Within.
 func In(db store.DB) Records { return Records{db} }
 
 // Add validates and inserts notifications. A [Notifier] sends them after the commit.
@@ -107,7 +108,7 @@ func (r Records) Add(ctx context.Context, now time.Time, list ...Record) error {
 	}})
 }
 
-// Get implements Store.
+// Get implements [Store]: it returns the notification with key k, or nil if it does not exist.
 func (r Records) Get(ctx context.Context, k Key) (*Record, error) {
 	row, err := notifications.Find(ctx, r.db, k.at()...)
 	if err != nil || row == nil {
@@ -116,7 +117,8 @@ func (r Records) Get(ctx context.Context, k Key) (*Record, error) {
 	return &row.Record, nil
 }
 
-// GetMany implements Store.
+// GetMany implements [Store]: it reads several notifications in one call and returns one entry per
+// key, which is nil if that notification does not exist.
 func (r Records) GetMany(ctx context.Context, keys []Key) ([]*Record, error) {
 	at := make([]store.Key, len(keys))
 	for i, k := range keys {
@@ -136,7 +138,8 @@ func (r Records) GetMany(ctx context.Context, keys []Key) ([]*Record, error) {
 	return records, nil
 }
 
-// change applies move to a PENDING notification and reports whether it was updated.
+// change lets the callback move modify a PENDING notification, and stores the result if move
+// returns true. It reports whether the notification was updated.
 func (r Records) change(ctx context.Context, name string, k Key, move func(*Record) bool) (bool, error) {
 	db := store.Named(r.db, name)
 	return store.UpdateResult(ctx, db, time.Time{}, func(tx *store.Tx) (bool, error) {
@@ -149,7 +152,8 @@ func (r Records) change(ctx context.Context, name string, k Key, move func(*Reco
 	}, notifications.At(k.at()...))
 }
 
-// MarkSent implements Store.
+// MarkSent implements [Store]: it moves a notification from PENDING to SENT, and returns false if
+// it was not PENDING.
 func (r Records) MarkSent(ctx context.Context, k Key, now time.Time) (bool, error) {
 	return r.change(ctx, "notify.mark_sent", k, func(rec *Record) bool {
 		rec.State, rec.SentAt, rec.NextAt = Sent, now, time.Time{}
@@ -158,7 +162,9 @@ func (r Records) MarkSent(ctx context.Context, k Key, now time.Time) (bool, erro
 	})
 }
 
-// Fail implements Store.
+// Fail implements [Store]: it records a failed attempt and either schedules a retry or marks the
+// notification REJECTED. It returns false unless the notification is PENDING with f.Attempts
+// attempts.
 func (r Records) Fail(ctx context.Context, f Failure) (bool, error) {
 	return r.change(ctx, "notify.fail", f.Key, func(rec *Record) bool {
 		if rec.Attempts != f.Attempts {
@@ -172,7 +178,8 @@ func (r Records) Fail(ctx context.Context, f Failure) (bool, error) {
 	})
 }
 
-// Claim implements Store.
+// Claim implements [Store]: it leases up to c.Limit due notifications by setting their NextAt to
+// c.Until, and returns them as they were before that.
 func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Record, error) {
 	due := func(rec *row) bool {
 		untried := rec.NextAt.IsZero() && !rec.CreatedAt.After(c.OverdueAt)

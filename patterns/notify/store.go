@@ -25,11 +25,12 @@ type Key struct {
 	EventID string
 	Channel string
 
-	// Source is the scope in which EventID is unique. For a message from any producer, join
-	// Message.Source, Service and Type, as the inbox does.
+	// Source is the scope in which EventID is unique. If events can come from several producers,
+	// combine the message's Source, Service and Type fields, as inbox deduplication does.
 	Source string
 
-	// Consumer names the service and subscription that notifies. It may be empty if there is only one.
+	// Consumer names the service and subscription that sends the notification. It may be empty if
+	// only one does.
 	Consumer string
 }
 
@@ -46,11 +47,11 @@ func (k Key) id() string {
 type Record struct {
 	Key
 
-	// Installation identifies the database. The store sets it.
+	// Installation is the ID of the database that holds this record. The store sets it.
 	Installation retryproof.InstallationID
 
-	// ReplaceID identifies the subject, such as a payment ID. A notification replaces an earlier
-	// one with the same ReplaceID on screen.
+	// ReplaceID identifies what the notification is about, such as a payment ID. On the recipient's
+	// screen, a notification replaces an earlier one with the same ReplaceID.
 	ReplaceID string
 
 	// Type is the kind of message, such as "receipt". It selects the delivery policy. Optional.
@@ -71,15 +72,16 @@ type Record struct {
 	CreatedAt time.Time
 	SentAt    time.Time
 
-	// NextAt is when a PENDING notification is due. It is zero until the first failure or claim.
+	// NextAt is when a PENDING notification is next due to be sent. It is zero until an attempt
+	// fails or [Store.Claim] leases the notification.
 	NextAt time.Time
 
 	// Reason is the error of the last failed attempt, or empty.
 	Reason string
 }
 
-// Check verifies that the key is complete and that all text can be stored. Errors are NotDone with
-// CodeInvalid.
+// Check verifies that the key is complete and that all text can be stored. Its errors have
+// CodeInvalid and the outcome NotDone (no effect).
 func (rec Record) Check() error {
 	if rec.EventID == "" || rec.Channel == "" {
 		return retryproof.Reject(retryproof.CodeInvalid,
@@ -107,9 +109,11 @@ type ClaimParams struct {
 	Channel string
 	// Now selects notifications with NextAt at or before it.
 	Now time.Time
-	// OverdueAt selects notifications without NextAt that were created at or before it.
+	// OverdueAt selects notifications that have no attempt scheduled (NextAt is zero) and were
+	// created at or before this time.
 	OverdueAt time.Time
-	// Until is the end of the lease. It is stored as NextAt.
+	// Until is the end of the lease. It is stored as NextAt, so that a claimed notification becomes
+	// due again at that time.
 	Until time.Time
 	// Limit is the maximum number to claim. Zero or less claims none.
 	Limit int

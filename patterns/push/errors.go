@@ -13,8 +13,9 @@ import (
 	"github.com/retryproof/retryproof/internal/httppool"
 )
 
-// TransportError classifies the error of a request that got no response. DNS and dial errors are
-// NotDone; all others are Unknown. It removes the URL, which may contain a device address.
+// TransportError classifies the error of a request that got no response. DNS and dial errors get
+// the outcome NotDone, because nothing was sent; all others get Unknown. It removes the URL, which
+// may contain a device address.
 func TransportError(err error) error {
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err
@@ -33,10 +34,10 @@ func TransportError(err error) error {
 	}
 }
 
-// StatusError classifies an unsuccessful HTTP response. A 4xx status other than 408 is NotDone:
-// CodeInvalid for a bad notification, CodeRateLimited for 429, [ErrGone] for 410, and a retryable
-// code for account or credential problems, which an operator can fix. Any other status is Unknown.
-// The reason comes from the provider and must not contain secrets.
+// StatusError classifies an unsuccessful HTTP response. A 4xx status other than 408 has the outcome
+// NotDone (not sent): CodeInvalid for a bad notification, CodeRateLimited for 429, [ErrGone] for
+// 410, and a retryable code for account or credential problems, which an operator can fix. Any
+// other status is Unknown. The reason comes from the provider and must not contain secrets.
 func StatusError(status int, header http.Header, reason string) *retryproof.Error {
 	out := &retryproof.Error{
 		Outcome: retryproof.NotDone,
@@ -67,8 +68,8 @@ func StatusError(status int, header http.Header, reason string) *retryproof.Erro
 	return out
 }
 
-// GoneError returns the error for a provider-specific response that marks the address as no longer
-// valid. It is NotDone with CodePermanent and wraps [ErrGone].
+// GoneError returns the error for a provider-specific response that marks a device address as no
+// longer valid. The error has the outcome NotDone and CodePermanent, and wraps [ErrGone].
 func GoneError(status int, reason string) *retryproof.Error {
 	return gone(StatusError(status, nil, reason))
 }
@@ -86,7 +87,8 @@ func WithoutRedirects(c *http.Client) *http.Client {
 	return &client
 }
 
-// defaultClient keeps enough idle connections for concurrent sends. net/http keeps two per host.
+// defaultClient keeps enough idle connections for concurrent sends; net/http's default is only two
+// per host.
 var defaultClient = &http.Client{Transport: httppool.DropIdleOnTimeout(defaultTransport)}
 
 var defaultTransport = httppool.NewTransport(256)

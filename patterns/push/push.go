@@ -19,7 +19,8 @@ type Notification struct {
 	// To is the recipient's ID. When passed to a driver, it is a device token, push subscription
 	// or email address.
 	To string
-	// ReplaceID identifies the subject of the notification, such as a payment ID.
+	// ReplaceID identifies what the notification is about, such as a payment ID. On the device, it
+	// replaces an earlier notification with the same ReplaceID.
 	ReplaceID string
 	Title     string
 	Body      string
@@ -29,7 +30,8 @@ type Notification struct {
 type Receipt struct {
 	// MessageID is the ID assigned by the provider, if any.
 	MessageID string
-	// Replaces is the replace ID as sent to the provider, or empty.
+	// Replaces is Notification.ReplaceID in the form that was sent to the provider, which may be a
+	// digest. It is empty if none was sent.
 	Replaces string
 }
 
@@ -53,7 +55,8 @@ func ShortID(id string, maxBytes int) string {
 }
 
 // Fit encodes n in at most maxBytes. If necessary, it truncates the body at a character boundary
-// and appends an ellipsis. If n still does not fit, the error is NotDone with CodeInvalid.
+// and appends an ellipsis. If n still does not fit, the error has CodeInvalid and the outcome
+// NotDone.
 func Fit(n Notification, maxBytes int, encode func(Notification) ([]byte, error)) ([]byte, error) {
 	data, err := encode(n)
 	if err == nil && len(data) > maxBytes {

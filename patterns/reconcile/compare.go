@@ -9,10 +9,11 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// Entry is one side's record of an operation.
+// Entry is a record of an operation, such as a charge, kept by either the application (local) or
+// the provider (remote).
 type Entry struct {
-	// Reference is the application's ID for the operation and is equal on both sides. It is empty
-	// for a remote entry that the application did not create.
+	// Reference is the application's ID for the operation, by which local and remote entries are
+	// matched. It is empty for a remote entry that the application did not create.
 	Reference string `json:"reference"`
 	// Ref is the provider's ID, such as "ch_1". It is empty in a local entry until it is known.
 	Ref string `json:"ref"`
@@ -21,9 +22,10 @@ type Entry struct {
 	Currency string `json:"currency"`
 	// Formatted is the amount for display, such as "USD 30.00". Defaults to Amount and Currency.
 	Formatted string `json:"formatted,omitempty"`
-	// State is the outcome on this side. It need not be final.
+	// State is the operation's outcome according to the system that keeps this entry, the
+	// application or the provider. It need not be final.
 	State retryproof.State `json:"state"`
-	// At is when this side created the entry.
+	// At is when the application or the provider created this entry.
 	At time.Time `json:"at"`
 }
 
@@ -31,37 +33,44 @@ type Entry struct {
 type Kind string
 
 const (
-	// MissingLocal means that a remote entry succeeded and has no local record.
+	// MissingLocal means that an operation succeeded at the provider and the application has no
+	// record of it.
 	MissingLocal Kind = "missing-local"
 	// MissingRemote means that a local entry succeeded and the provider has no record of it.
 	MissingRemote Kind = "missing-remote"
-	// AmountMismatch means that the amounts or currencies differ.
+	// AmountMismatch means that the application and the provider recorded different amounts or
+	// currencies.
 	AmountMismatch Kind = "amount-mismatch"
-	// OutcomeMismatch means that the local entry is final and exactly one side succeeded.
+	// OutcomeMismatch means that the application's record is final, and the operation succeeded
+	// according to either the application or the provider, but not both.
 	OutcomeMismatch Kind = "outcome-mismatch"
-	// RefMismatch means that both sides succeeded, with different provider IDs.
+	// RefMismatch means that the application and the provider both recorded a success, but with
+	// different provider IDs (Entry.Ref).
 	RefMismatch Kind = "ref-mismatch"
 	// Duplicate means that the operation succeeded more than once at the provider.
 	Duplicate Kind = "duplicate"
 	// SettledLate means that the remote entry was created more than [Config].Late after the local
 	// one, by a delayed request or a retry.
 	SettledLate Kind = "settled-late"
-	// Resolvable means that the local outcome is unknown and the remote outcome is final.
+	// Resolvable means that the application does not know the outcome and the provider has a final
+	// one, which Config.Settle can record locally.
 	Resolvable Kind = "resolvable"
-	// Unresolved means that the local outcome stays unknown: the remote entry is missing or
-	// pending, or it failed and other attempts may lie outside the listed range.
+	// Unresolved means that the application's outcome stays unknown: the provider's entry is
+	// missing or pending, or it failed but another attempt outside the listed period may have
+	// succeeded.
 	Unresolved Kind = "unresolved"
 )
 
-// Difference is one disagreement between the two sides.
+// Difference is one disagreement between the application's records and the provider's.
 type Difference struct {
 	Kind Kind `json:"kind"`
-	// Local and Remote are the entries. Either is nil if that side has none.
+	// Local is the application's entry and Remote is the provider's. Either is nil if it does not
+	// exist.
 	Local  *Entry `json:"local,omitempty"`
 	Remote *Entry `json:"remote,omitempty"`
 	// Detail describes the difference for an operator.
 	Detail string `json:"detail"`
-	// Settled reports that the unknown local outcome was resolved from Remote.
+	// Settled reports that the provider's outcome was recorded in place of the unknown local one.
 	Settled bool `json:"settled,omitempty"`
 	// Error is the message of the error returned by Ledger.Settle, if any. The write may still
 	// have committed; run the reconciliation again.
@@ -70,13 +79,14 @@ type Difference struct {
 
 // Compare matches local and remote entries by Reference and returns their differences, ordered by
 // reference and kind. remote must include every remote entry for each local one, because a decline
-// is evidence only if it is the sole attempt. late is as in [Config]. Compare has no side effects.
+// proves failure only if it is the sole attempt. A remote success created more than late after its
+// local entry is reported as SettledLate. Compare has no side effects.
 func Compare(local, remote []Entry, late time.Duration) []Difference {
 	return compare(local, remote, late, func(*Entry) bool { return true })
 }
 
-// compare implements Compare. complete reports whether all remote entries for a local entry
-// were listed.
+// compare is like [Compare], but allows an incomplete remote list: complete reports whether all
+// remote entries for a given local entry are included.
 func compare(local, remote []Entry, late time.Duration, complete func(*Entry) bool) []Difference {
 	ours := map[string]*Entry{}
 	for i := range local {
@@ -120,8 +130,9 @@ func amount(e *Entry) string {
 	return fmt.Sprintf("%d %s", e.Amount, e.Currency)
 }
 
-// compareOne compares a local entry with the remote entries that have its reference. If the list
-// is incomplete, a success is still evidence, but a lone decline or a missing success is not.
+// compareOne compares a local entry with theirs, the provider's entries for the same reference. If
+// complete is false, theirs may lack attempts, so a success in it is conclusive but a decline or
+// the absence of a success is not.
 func compareOne(l *Entry, theirs []*Entry, late time.Duration, complete bool) []Difference {
 	r, successes := pickRemote(theirs, l.Ref)
 	var out []Difference
@@ -152,7 +163,8 @@ func compareOne(l *Entry, theirs []*Entry, late time.Duration, complete bool) []
 	return out
 }
 
-// compareUnknown classifies a local entry that is not final. It returns no kind if the operation
+// compareUnknown compares the local entry l, whose outcome is not final, with the provider's entry
+// r and returns the kind of difference and its description. Both are empty if the operation
 // succeeded more than once at the provider.
 func compareUnknown(l, r *Entry, successes int, complete bool) (Kind, string) {
 	switch failed := r != nil && r.State == retryproof.StateFailed; {
@@ -168,7 +180,8 @@ func compareUnknown(l, r *Entry, successes int, complete bool) (Kind, string) {
 	return "", ""
 }
 
-// compareFinal classifies a final local entry. It returns no kind if the two sides agree.
+// compareFinal compares the final local entry l with the provider's entry r, which may be nil, and
+// returns the kind of difference and its description. Both are empty if it finds no difference.
 func compareFinal(l, r *Entry, complete bool) (Kind, string) {
 	succeeded := r != nil && r.State == retryproof.StateSucceeded
 	switch {
@@ -188,14 +201,16 @@ func compareFinal(l, r *Entry, complete bool) (Kind, string) {
 	return "", ""
 }
 
-// amountMatters reports whether money moved on both sides or the remote entry would resolve an
-// unknown outcome. Otherwise a disagreement is an OutcomeMismatch, whatever the amounts.
+// amountMatters reports whether different amounts in the local entry l and the remote entry r count
+// as an AmountMismatch. They do if both entries succeeded, or if r would resolve the unknown
+// outcome of l.
 func amountMatters(l, r *Entry) bool {
 	return !l.State.Final() && r.State != retryproof.StateUnknown ||
 		l.State == retryproof.StateSucceeded && r.State == retryproof.StateSucceeded
 }
 
-// formatState returns the state for display. The provider's non-final state is not "unknown".
+// formatState returns the state of e for display. A non-final entry that has a provider ID is shown
+// as "undecided", because it is pending at the provider rather than unknown.
 func formatState(e *Entry) string {
 	if e.State == retryproof.StateUnknown && e.Ref != "" {
 		return "undecided"
@@ -203,8 +218,9 @@ func formatState(e *Entry) string {
 	return string(e.State)
 }
 
-// pickRemote returns the decisive remote entry and the number of successes. It prefers the success
-// with the given ref, then any success. It picks another entry only if it is the sole one.
+// pickRemote chooses the provider's entry to compare with a local one, and counts the successes in
+// theirs. It prefers the success whose provider ID is ref, then any success. Without a success, it
+// returns the only entry, or nil if there is not exactly one.
 func pickRemote(theirs []*Entry, ref string) (*Entry, int) {
 	var picked *Entry
 	successes := 0

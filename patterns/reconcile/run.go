@@ -22,7 +22,8 @@ type Remote interface {
 
 // Ledger reads and resolves the application's own records.
 type Ledger interface {
-	// List is like Remote.List, for local records.
+	// List returns one page of the application's entries created in [from, to), in a stable order.
+	// Pass next as after to get the following page; it is empty on the last page.
 	List(ctx context.Context, from, to time.Time, after string) (page []Entry, next string, err error)
 	// Get returns the local entry with the given reference, from any period.
 	Get(ctx context.Context, reference string) (e Entry, found bool, err error)
@@ -33,14 +34,16 @@ type Ledger interface {
 
 // Config configures [Run]. The zero value only reports differences.
 type Config struct {
-	// Slack widens the remote period at both ends, because the two sides create their entries at
-	// different times. A remote entry created even later is reported as MissingRemote or
-	// Unresolved; reconcile the earlier period again. Defaults to 1 hour.
+	// Slack extends the period listed at the provider at both ends, because the application and the
+	// provider create their entries at different times. If the provider's entry is created even
+	// later, the local one is reported as MissingRemote or Unresolved; reconcile the earlier period
+	// again. Defaults to 1 hour.
 	Slack time.Duration
-	// Late is the delay between the local and the remote entry above which SettledLate is
-	// reported. Defaults to 1 minute.
+	// Late is how long after the local entry the provider's entry may be created before it is
+	// reported as SettledLate. Defaults to 1 minute.
 	Late time.Duration
-	// Settle resolves unknown local outcomes that are final at the provider.
+	// Settle makes Run record the provider's final outcome in each local entry whose outcome is
+	// unknown.
 	Settle bool
 }
 
@@ -52,7 +55,7 @@ func (c Config) Validate() error {
 	return nil
 }
 
-// Report is the result of a run.
+// Report is the result of reconciling one period with [Run].
 type Report struct {
 	From time.Time `json:"from"`
 	To   time.Time `json:"to"`
@@ -83,7 +86,7 @@ func Run(ctx context.Context, ours Ledger, theirs Remote, from, to time.Time, co
 		return r, err
 	}
 	if !from.Before(to) {
-		return r, errors.New("reconcile: from must be before to")
+		return r, errors.New("reconcile: the start of the period (from) must be before its end (to)")
 	}
 
 	slack, late := cmp.Or(config.Slack, time.Hour), cmp.Or(config.Late, time.Minute)
@@ -129,8 +132,8 @@ func Run(ctx context.Context, ours Ledger, theirs Remote, from, to time.Time, co
 	return r, nil
 }
 
-// settle resolves the Resolvable differences. It continues after an error, so that one bad entry
-// blocks neither the others nor the report.
+// settle records the provider's outcome in the local ledger for each Resolvable difference. It
+// continues after an error, so that one bad entry blocks neither the others nor the report.
 func (r *Report) settle(ctx context.Context, ours Ledger) {
 	for i := range r.Differences {
 		d := &r.Differences[i]

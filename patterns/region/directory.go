@@ -12,9 +12,10 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Directory manages Regions that all write to one database. It stores the list of Regions next to
-// the homes that [Fence] checks, so no two Regions can disagree about either. Adding or removing a
-// Region never changes a home; only [Directory.Move] does.
+// Directory manages Regions that all write to one database. It stores the list of Regions in that
+// database along with each caller's home Region, which [Fence] checks, so no two Regions can
+// disagree about either. Adding or removing a Region never changes a caller's home; only
+// [Directory.Move] does.
 type Directory struct{ DB store.DB }
 
 // Member is a Region in a [Directory].
@@ -58,9 +59,9 @@ func (d Directory) Add(ctx context.Context, name, url string) error {
 	}})
 }
 
-// Remove removes a Region, if it exists. Stop it first, or it may become the home of a new caller
-// meanwhile. The error has CodeStateChanged if it is still some caller's home, except that removing
-// the last Region deletes all homes.
+// Remove removes a Region, if it exists. Stop the Region first, or it may become the home of a new
+// caller meanwhile. If it is still some caller's home, the error has CodeStateChanged. The last
+// Region can always be removed, which deletes every caller's home assignment.
 func (d Directory) Remove(ctx context.Context, name string) error {
 	all, err := d.Members(ctx)
 	if err != nil {
@@ -138,7 +139,8 @@ func (d Directory) Move(ctx context.Context, caller, to string) error {
 	})
 }
 
-// EachCaller calls f with each caller that has a home, in order, and stops at the first error.
+// EachCaller calls f with each caller that has a stored home Region, ordered by caller, and stops
+// at the first error.
 func (d Directory) EachCaller(ctx context.Context, f func(caller, home string) error) error {
 	var stopped error
 	err := callerHomes.Each(ctx, d.DB, store.List{}, func(p *homeRow) bool {

@@ -30,19 +30,22 @@ type Fence struct {
 	store.DB
 	// Here is the name of this Region.
 	Here string
-	// Homes assigns initial homes. After a caller's first write, the stored row takes precedence
-	// and Homes may change.
+	// Homes assigns each caller's initial home Region. The caller's first write stores that
+	// assignment, so later changes to Homes do not move the caller.
 	Homes Homes
-	// Replicated reports whether everything that the old home wrote before Leave has been
-	// replicated here. If nil, commits are assumed to replicate in order, as in PostgreSQL.
-	// DynamoDB global tables are unordered: wait longer than their replication lag.
+	// Replicated reports whether everything that a caller's previous home Region, from, wrote
+	// before [Fence.Leave] has been replicated to this one. If nil, commits are assumed to
+	// replicate in order, as in PostgreSQL. DynamoDB global tables are unordered: wait longer than
+	// their replication lag.
 	Replicated func(ctx context.Context, from string) (bool, error)
 }
 
-// homeRow holds a caller's home and, during a move, its destination.
+// homeRow holds a caller's home Region and, while the caller is being moved, the destination
+// Region.
 type homeRow struct {
 	caller, home, next string
-	// commits counts fenced transactions, each of which locks the row by incrementing it.
+	// commits counts the caller's transactions through [Fenced.Transact]. Each increments it in
+	// order to lock this row against a concurrent move.
 	commits int64
 }
 
@@ -73,8 +76,8 @@ func errMoving() error {
 	return retryproof.Reject(retryproof.CodeUnavailable, "the caller is moving to another Region", nil)
 }
 
-// Home returns the caller's home according to this Region's replica. During a move, it returns an
-// error with CodeUnavailable.
+// Home returns the caller's home Region according to this Region's replica. While the caller is
+// being moved to another Region, it returns an error with CodeUnavailable.
 func (f Fence) Home(ctx context.Context, caller string) (string, error) {
 	p, err := callerHomes.Find(ctx, f.DB, store.S(caller))
 	switch {
@@ -88,8 +91,9 @@ func (f Fence) Home(ctx context.Context, caller string) (string, error) {
 	return p.home, nil
 }
 
-// Update implements store.DB. It writes nothing and returns CodeOtherRegion if the caller's home
-// is another Region, or CodeUnavailable during a move.
+// Update implements store.DB: it applies op only if this Region is the home of the caller set by
+// [WithCaller]. Otherwise it writes nothing and returns CodeOtherRegion, or CodeUnavailable while
+// the caller is being moved. Without a caller in ctx, op is applied unchecked.
 func (f Fence) Update(ctx context.Context, op store.Op) error {
 	caller, ok := ctx.Value(callerKey{}).(string)
 	if !ok {
@@ -107,9 +111,9 @@ func (f Fence) Update(ctx context.Context, op store.Op) error {
 	return f.DB.Update(ctx, op)
 }
 
-// checkHome returns the caller's row, and an error unless the home is this Region. It inserts a
-// missing row because databases cannot lock absent rows, so Leave would not conflict with
-// concurrent writers.
+// checkHome returns the row that stores the caller's home, and an error unless the home is this
+// Region. It inserts the row if it is missing: databases cannot lock an absent row, so
+// [Fence.Leave] would otherwise not conflict with concurrent writers.
 func (f Fence) checkHome(tx *store.Tx, caller string) (*homeRow, error) {
 	p := callerHomes.Get(tx, store.S(caller))
 	if p == nil {
@@ -154,8 +158,9 @@ func (f Fence) Leave(ctx context.Context, caller, to string) error {
 	})
 }
 
-// Enter completes a move into this Region. It is idempotent. Until Leave and all earlier writes
-// have been replicated here, the error is NotDone with CodeConflict; retry later.
+// Enter makes this Region the caller's home, completing a move that [Fence.Leave] started in the
+// old one. It is idempotent. Until Leave and all earlier writes have been replicated here, it
+// changes nothing and returns CodeConflict; retry later.
 func (f Fence) Enter(ctx context.Context, caller string) error {
 	seen, err := callerHomes.Find(ctx, f.DB, store.S(caller))
 	if err != nil {
@@ -175,9 +180,9 @@ func (f Fence) Enter(ctx context.Context, caller string) error {
 			switch {
 			case p != nil && p.home == f.Here && p.next == "":
 				return nil
-			case p == nil || p.next != f.Here, seen == nil || *p != *seen: // Replicated only covered seen
+			case p == nil || p.next != f.Here, seen == nil || *p != *seen: // Replicated checked only the row read above
 				return retryproof.Reject(retryproof.CodeConflict,
-					"region: Leave was not called in the old home or has not replicated yet", nil)
+					"region: Fence.Leave was not called in the caller's old home Region, or has not replicated here yet", nil)
 			}
 			p.home, p.next = f.Here, ""
 			callerHomes.Put(tx, p)
@@ -186,27 +191,31 @@ func (f Fence) Enter(ctx context.Context, caller string) error {
 	})
 }
 
-// Fenced is a [Fence] that implements store.Transactor.
+// Fenced is a [Fence] that also implements store.Transactor, so that the application's own
+// transactions are rejected too if their caller's home is another Region.
 type Fenced[T any] struct {
 	Fence
 	db store.Transactor[T]
 }
 
-// NewFenced wraps db with the fence f. It ignores f.DB.
+// NewFenced wraps db so that it rejects writes for callers whose home Region is not f.Here. It
+// ignores f.DB.
 func NewFenced[T any](db store.Transactor[T], f Fence) Fenced[T] {
 	f.DB = db
 	return Fenced[T]{f, db}
 }
 
-// Within implements store.Transactor.
+// Within implements store.Transactor: it returns a store.DB that runs in tx and still rejects
+// writes for callers whose home is another Region.
 func (f Fenced[T]) Within(tx T) store.DB {
 	in := f.Fence
 	in.DB = f.db.Within(tx)
 	return in
 }
 
-// Transact implements store.Transactor. It also fences writes to the application's own tables. The
-// caller's row is locked only just before the commit, so one caller's transactions can overlap.
+// Transact implements store.Transactor: it runs do in a transaction that commits only if this
+// Region is the caller's home, which also protects the application's own tables. The row that
+// stores the home is locked only just before the commit, so one caller's transactions can overlap.
 func (f Fenced[T]) Transact(
 	ctx context.Context,
 	opts store.TxOptions,

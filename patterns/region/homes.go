@@ -8,9 +8,9 @@ import (
 // Homes maps callers to home Regions deterministically, so all processes with equal values agree.
 // With the zero value, every Region serves every caller.
 type Homes struct {
-	// Regions lists the Regions across which callers are hashed. Changing the list moves callers
-	// without the protection of a [Fence]; populate a new Region through Table or by moving
-	// callers instead. Defaults to none.
+	// Regions lists the Regions across which callers are distributed by hash. Changing the list
+	// moves callers without the protection of a [Fence]. To populate a new Region, use Table or
+	// move callers explicitly instead. Defaults to none.
 	Regions []string
 	// Table pins individual callers to Regions. Defaults to none.
 	Table map[string]string

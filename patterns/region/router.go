@@ -64,18 +64,21 @@ type Config struct {
 	// Homes maps callers to Regions. Defaults to serving every caller locally.
 	Homes Homes
 
-	// Home overrides Homes. Use [Fence.Home] if callers can move. Defaults to Homes.Of.
+	// Home returns a caller's home Region and takes precedence over Homes. Use [Fence.Home] if
+	// callers can move between Regions. Defaults to Homes.Of.
 	Home func(ctx context.Context, caller string) (string, error)
 
-	// Caller returns the authenticated caller, as in idempotency.Config. If it fails, the request
-	// goes to the local handler, which is expected to reject it. Required with Regions.
+	// Caller returns the ID of the request's authenticated user or account, like the function of
+	// the same name in idempotency.Config. If it fails, the request goes to the local handler,
+	// which is expected to reject it. Required with Regions.
 	Caller func(*http.Request) (string, error)
 
-	// Routing handles requests that belong to another Region. Defaults to Forward.
+	// Routing selects whether a request that belongs to another Region is forwarded, redirected or
+	// rejected. Defaults to Forward.
 	Routing Routing
 
-	// Arrived returns the arrival time to forward to the home Region; see [deadline.Arrivals].
-	// Defaults to the current time.
+	// Arrived returns a request's arrival time, which is forwarded to the home Region so that its
+	// deadline starts then; see [deadline.Arrivals]. Defaults to the current time.
 	Arrived func(*http.Request) time.Time
 
 	// Timeout limits a forwarded request, measured from its arrival. Defaults to 30 s.
@@ -205,9 +208,9 @@ type tripKey struct{}
 // trip holds the state of one forwarded request.
 type trip struct {
 	to *url.URL
-	// connected records that a connection was obtained, so the request may have run.
-	// http.Transport retries bodyless requests that have an idempotency key and returns only the
-	// last error.
+	// connected is true once a connection to the home Region was obtained, so the request may have
+	// run. A dial error does not rule that out: http.Transport retries bodyless requests that have
+	// an idempotency key and returns only the last error.
 	connected atomic.Bool
 }
 

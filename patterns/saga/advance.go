@@ -48,7 +48,8 @@ func (r *Runner) advance(ctx context.Context, rec Record) (Record, bool, error) 
 	return rec, moved, nil
 }
 
-// move records a state transition.
+// move stores the saga's new state, d.To. It returns the updated record, and false if the state was
+// not stored because another runner took over or the write failed.
 func (r *Runner) move(ctx context.Context, rec Record, d Decision, now time.Time) (Record, bool, error) {
 	next := rec
 	next.State, next.NextAt, next.Until = d.To, now, now.Add(r.config.Lease)
@@ -74,8 +75,8 @@ func (r *Runner) release(ctx context.Context, rec Record, nextAt time.Time) (Rec
 	return r.save(ctx, rec, next)
 }
 
-// incompatible alerts an operator and reschedules the saga, because a later deployment may have a
-// matching definition.
+// incompatible handles a saga whose stored log does not match its definition. It alerts an operator
+// and reschedules the saga, because a later deployment may have a matching definition.
 func (r *Runner) incompatible(
 	ctx context.Context,
 	rec Record,
@@ -87,8 +88,9 @@ func (r *Runner) incompatible(
 	return r.release(ctx, rec, now.Add(r.config.MaxBackoff))
 }
 
-// act logs an attempt, makes the call and logs the outcome. held is false if another runner took
-// over before or after the call.
+// act makes one attempt at an action or compensation, and records it in the saga's log before and
+// after the call. held is false if another runner took over. definite is true if the call succeeded
+// or was permanently rejected.
 func (r *Runner) act(
 	ctx context.Context,
 	d Definition,
@@ -128,8 +130,9 @@ func (r *Runner) act(
 	return after, held, definite && held, err
 }
 
-// call makes one attempt. A panic is an unknown outcome. runtime.Goexit is not intercepted and
-// leaves the entry STARTED.
+// call invokes the step's action or compensation once, as the log entry e specifies. A panic is
+// returned as an error with an unknown outcome. runtime.Goexit is not intercepted and leaves the
+// entry STARTED.
 func (r *Runner) call(ctx context.Context, s Step, rec Record, e Entry) (result []byte, err error) {
 	clone := rec.Clone() // the call may modify its arguments
 	c := Call{
@@ -178,7 +181,8 @@ func (r *Runner) observeEnd(rec Record, i int) {
 	}
 }
 
-// alert calls Config.Alert if an alert is due and returns the new value of Entry.Alerted.
+// alert calls Config.Alert if the call in e has been attempted often enough. It returns the attempt
+// count at the latest alert, to be stored in Entry.Alerted.
 func (r *Runner) alert(ctx context.Context, rec Record, e Entry, cause error) int {
 	if !alertDue(e, r.config.AlertAfter) {
 		return e.Alerted
@@ -187,7 +191,8 @@ func (r *Runner) alert(ctx context.Context, rec Record, e Entry, cause error) in
 	return e.Attempts
 }
 
-// wait returns the jittered backoff. It honors the error's RetryAfter up to MaxBackoff.
+// wait returns the jittered delay before the next attempt of a call. It honors the error's
+// RetryAfter up to MaxBackoff.
 func (r *Runner) wait(attempts int, err error) time.Duration {
 	policy := backoff.Doubling{Min: r.config.MinBackoff, Max: r.config.MaxBackoff}
 	wait := policy.Drawn(attempts, r.config.Rand)

@@ -10,18 +10,21 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// BarrierState is the state of an action at a participant.
+// BarrierState is the state of a saga action as recorded by the service that executes it.
 type BarrierState string
 
-// Barrier states. The transitions are STARTED → DONE → CANCELLED and STARTED → CANCELLED. A
-// compensation that arrives before its action inserts CANCELLED.
+// States of a [Barrier], the record that a called service keeps of one action. The transitions are
+// STARTED → DONE → CANCELLED and STARTED → CANCELLED. A compensation that arrives before its
+// action inserts CANCELLED.
 const (
 	BarrierStarted   BarrierState = "STARTED"
 	BarrierDone      BarrierState = "DONE"
 	BarrierCancelled BarrierState = "CANCELLED"
 )
 
-// Barrier is a participant's record of one action, unique by the action's key.
+// Barrier is the record that a called service keeps of one action, unique by the action's
+// idempotency key. It deduplicates retries and blocks an action that arrives after its
+// compensation.
 type Barrier struct {
 	// Key is the action's idempotency key, Call.OriginalKey.
 	Key   string
@@ -32,7 +35,8 @@ type Barrier struct {
 	UpdatedAt time.Time
 }
 
-// Barriers stores barriers in the participant's database. Errors follow the rules of [Store]. Both
+// Barriers stores [Barrier] records in the called service's database. An error with the outcome
+// NotDone means that nothing was written; after any other, the write may have committed. Both
 // methods are safe to retry with the same arguments.
 type Barriers interface {
 	// Mark inserts m, timestamped m.CreatedAt, unless its key exists, and returns the stored
@@ -44,7 +48,8 @@ type Barriers interface {
 	Move(ctx context.Context, m BarrierMove) (bool, error)
 }
 
-// BarrierMove is a compare-and-set of one key's barrier.
+// BarrierMove is a request to change the [Barrier] with the given Key to state To, if it is still
+// in state From.
 type BarrierMove struct {
 	Key      string
 	From, To BarrierState
@@ -52,7 +57,7 @@ type BarrierMove struct {
 	Now      time.Time
 }
 
-// Check validates the fields. Errors are NotDone with CodeInvalid.
+// Check validates the fields. Its errors have CodeInvalid and the outcome NotDone (no effect).
 func (m Barrier) Check() error {
 	switch {
 	case m.Key == "":
@@ -65,12 +70,12 @@ func (m Barrier) Check() error {
 	return retryproof.CheckIDs("saga: Barrier.Key", m.Key)
 }
 
-// Check validates the fields. Errors are NotDone with CodeInvalid.
+// Check validates the fields. Its errors have CodeInvalid and the outcome NotDone (no effect).
 func (m BarrierMove) Check() error {
 	allowed := m.From == BarrierStarted && (m.To == BarrierDone || m.To == BarrierCancelled) ||
 		m.From == BarrierDone && m.To == BarrierCancelled
 	if !allowed {
-		return store.Invalid("saga: invalid barrier transition")
+		return store.Invalid("saga: invalid barrier transition: BarrierMove must go from STARTED to DONE or CANCELLED, or from DONE to CANCELLED")
 	}
 	return Barrier{Key: m.Key, State: m.To, Result: m.Result}.Check()
 }
@@ -98,8 +103,9 @@ func NewParticipant(barriers Barriers, c clock.Clock) *Participant {
 	return &Participant{barriers: barriers, clock: c}
 }
 
-// Do runs the action identified by c.OriginalKey. If the action is already DONE, Do returns the
-// stored result. If it is CANCELLED, the error is NotDone with CodeVoid.
+// Do calls run to execute the action identified by c.OriginalKey, and stores its result. If the
+// action is already DONE, Do returns the stored result instead. If it was already compensated
+// (CANCELLED), run is not called and the error has CodeVoid and the outcome NotDone.
 func (p *Participant) Do(
 	ctx context.Context,
 	c Call,
@@ -137,7 +143,9 @@ func (p *Participant) Do(
 	return result, nil
 }
 
-// settled returns the result of an attempt whose barrier was changed concurrently.
+// settled is called when another attempt or a compensation changed an action's [Barrier] while the
+// action ran. It returns the stored result, or an error with CodeVoid if the action was
+// compensated.
 func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
 	m, _, err := p.barriers.Mark(ctx, Barrier{Key: key, State: BarrierStarted, CreatedAt: p.clock.Now()})
 	if err != nil {
@@ -207,7 +215,7 @@ func (p *Participant) Cancel(
 	// meantime. A retry handles both cases.
 	return &retryproof.Error{
 		Code:    retryproof.CodeConflict,
-		Message: "saga: the barrier changed concurrently; retry the compensation",
+		Message: "saga: the action's recorded state changed concurrently; retry the compensation",
 	}
 }
 
@@ -229,12 +237,12 @@ func (p *Participant) move(
 	})
 }
 
-// unknownOutcome wraps a store error that follows an external call. The result is Unknown even if
-// the write was NotDone.
+// unknownOutcome wraps an error from the barrier store that follows an external call. That call may
+// have taken effect, so the outcome is Unknown even if the store wrote nothing.
 func unknownOutcome(err error) error {
 	return &retryproof.Error{
 		Code:    retryproof.CodeUnknown,
-		Message: "saga: cannot update the barrier",
+		Message: "saga: cannot record the action's state after calling the service",
 		Err:     err,
 	}
 }

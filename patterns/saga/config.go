@@ -17,7 +17,7 @@ type Config struct {
 	// Batch is how many sagas one RunOnce advances. Defaults to 20.
 	Batch int
 
-	// CallTimeout bounds one call. Defaults to 20 s.
+	// CallTimeout limits one attempt of an action or compensation. Defaults to 20 s.
 	CallTimeout time.Duration
 
 	// WriteTimeout limits one store write. Writes complete even during shutdown. Defaults to 5 s.
@@ -42,9 +42,10 @@ type Config struct {
 	// to 10.
 	AlertAfter int
 
-	// Alert notifies an operator of a call that keeps failing or a log that does not match its
-	// definition. It is called after AlertAfter attempts and each time the count doubles. An alert
-	// is recorded after Alert returns, so a crash can duplicate it but not lose it. Optional.
+	// Alert notifies an operator of a call that keeps failing, or of a saga whose stored log does
+	// not match its definition. For a failing call, it is called after AlertAfter attempts and each
+	// time the count doubles. An alert is recorded after Alert returns, so a crash can duplicate it
+	// but not lose it. Optional.
 	Alert func(ctx context.Context, a Alarm)
 
 	// Clock is the time source. Defaults to clock.System().
@@ -60,7 +61,8 @@ type Config struct {
 // Alarm describes a saga that needs an operator's attention.
 type Alarm struct {
 	Saga Record
-	// Entry is the failing call. It is zero if the log does not match the definition.
+	// Entry is the log entry of the call that keeps failing. It is zero if the alarm is instead
+	// about a stored log that does not match the saga's definition.
 	Entry Entry
 	// Cause is the last error. It wraps a [*Panic] if the last attempt panicked.
 	Cause error
@@ -85,20 +87,20 @@ func (p *Panic) Unwrap() error {
 
 // Values of [Observation.What].
 const (
-	ObservedCalled       = "called"       // an attempt was logged and is starting
-	ObservedDone         = "done"         // the call succeeded
+	ObservedCalled       = "called"       // an attempt was stored in the saga's log and is starting
+	ObservedDone         = "done"         // an action or compensation succeeded
 	ObservedRejected     = "rejected"     // the action failed permanently
 	ObservedNotDone      = "not_done"     // the call had no effect and will be retried
 	ObservedUnknown      = "unknown"      // the outcome is unknown; the call will be retried
-	ObservedCompensating = "compensating" // compensation begins
+	ObservedCompensating = "compensating" // the saga starts to undo its steps
 	ObservedCompleted    = "completed"    // all actions succeeded
 	ObservedCompensated  = "compensated"  // all compensations succeeded
 	ObservedFenced       = "fenced"       // another runner took over the saga
-	ObservedIncompatible = "incompatible" // the log does not match the definition
-	ObservedLostCommit   = "lost_commit"  // a write was not acknowledged and is retried
-	ObservedReadBack     = "read_back"    // an unacknowledged write had committed
-	ObservedDropped      = "dropped"      // a result exceeded MaxResultBytes
-	ObservedInterrupted  = "interrupted"  // an earlier runner left this call STARTED
+	ObservedIncompatible = "incompatible" // the saga's stored log does not match its definition
+	ObservedLostCommit   = "lost_commit"  // a store write may or may not have committed; retrying
+	ObservedReadBack     = "read_back"    // a read showed that an unacknowledged write had committed
+	ObservedDropped      = "dropped"      // a call's result exceeded MaxResultBytes; not stored
+	ObservedInterrupted  = "interrupted"  // an earlier runner stopped before recording the outcome
 	ObservedPanicked     = "panicked"     // an attempt panicked; its outcome is unknown
 )
 

@@ -12,7 +12,8 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// cancelPart is the second part of every compensation's key.
+// cancelPart follows the saga ID in the idempotency key of every compensation, which keeps it
+// distinct from the keys of actions.
 const cancelPart = "cancel"
 
 // MaxNameBytes is the longest name of a saga, a step or a compensation.
@@ -73,22 +74,24 @@ func (c Call) Result(step string) ([]byte, bool) {
 
 // Step is one action with its compensation.
 type Step struct {
-	// Name identifies the step, for example "charge". The action's key is id.Sub(Name). It must be
-	// at most MaxNameBytes of printable ASCII without spaces or ':'. The name "cancel" is
-	// reserved.
+	// Name identifies the step, for example "charge", and is appended to the saga's ID to form the
+	// action's idempotency key. It must be at most MaxNameBytes of printable ASCII without spaces
+	// or ':'. The name "cancel" is reserved.
 	Name string
 
 	// Action performs the step. Required.
 	Action Func
 
-	// Cancel compensates the action. It is called whether the action succeeded, was rejected or
-	// has an unknown outcome. It must undo any effect and otherwise leave a barrier that rejects a
-	// delayed action. It may return nil only when the effect is gone and can no longer occur.
-	// Leave Cancel unset if there is nothing to undo, as for a read-only step.
+	// Cancel compensates the action. It is called whether the action succeeded, was rejected or has
+	// an unknown outcome. It must undo any effect or, if there is none yet, leave a record that
+	// rejects a delayed action (see [Participant]). It may return nil only when the effect is gone
+	// and can no longer occur. Leave Cancel unset if there is nothing to undo, as for a read-only
+	// step.
 	Cancel Func
 
-	// CancelName identifies the compensation, for example "refund". Its key is id.Sub("cancel",
-	// CancelName). The same characters are allowed as in Name. Defaults to Name.
+	// CancelName identifies the compensation, for example "refund". Its idempotency key consists of
+	// the saga's ID, "cancel" and CancelName. The same characters are allowed as in Name. Defaults
+	// to Name.
 	CancelName string
 
 	// MaxAttempts starts compensation if the action is not DONE after this many attempts. It
@@ -96,20 +99,24 @@ type Step struct {
 	MaxAttempts int
 }
 
-// ActionKey returns the key of the step's action in a saga. Call.Key prefixes it with the
-// installation ID; see [retryproof.InstallationID.Name].
+// ActionKey returns the idempotency key of the step's action in the saga with the given ID.
+// Call.Key is this key prefixed with the database's installation ID; see
+// [retryproof.InstallationID.Name].
 func (s Step) ActionKey(id retryproof.ID) string { return id.Sub(s.Name) }
 
-// CancelKey returns the key of the step's compensation; see [Step.ActionKey].
+// CancelKey returns the idempotency key of the step's compensation in the saga with the given ID.
+// Call.Key is this key prefixed with the database's installation ID.
 func (s Step) CancelKey(id retryproof.ID) string { return id.Sub(cancelPart, s.cancelName()) }
 
 func (s Step) cancelName() string { return cmp.Or(s.CancelName, s.Name) }
 
 // Definition lists the steps of one kind of saga. While sagas are running, steps may be appended
-// but not renamed, reordered or removed, because their keys would change. If a log does not match
-// the definition, the runner pauses that saga and calls Config.Alert.
+// but not renamed, reordered or removed, because their idempotency keys would change. If a saga's
+// stored log of calls does not match the definition, the runner pauses that saga and calls
+// Config.Alert.
 type Definition struct {
-	// Name is stored with every saga.
+	// Name identifies the definition. It is stored with every saga, so that a runner can find the
+	// saga's steps.
 	Name string
 	// Steps run in order and are compensated in reverse order.
 	Steps []Step
@@ -135,7 +142,7 @@ func (d Definition) Validate() error {
 		nameErr := checkName(what, s.Name)
 		errs = append(errs, nameErr)
 		if s.Name == cancelPart {
-			errs = append(errs, fmt.Errorf("%s: the name is reserved", what))
+			errs = append(errs, fmt.Errorf("%s: the name is reserved for the keys of compensations", what))
 		}
 		if nameErr == nil {
 			claim(s.ActionKey("id"), "the action of "+what)
@@ -183,20 +190,21 @@ func checkName(what, name string) error {
 	return nil
 }
 
-// mismatch describes why a log is incompatible with the definition, or returns "".
+// mismatch describes why a saga's stored log of calls is incompatible with the definition, or
+// returns "" if it is compatible.
 func (d Definition) mismatch(id retryproof.ID, log []Entry) string {
 	actions := 0
 	for _, e := range log {
 		i := slices.IndexFunc(d.Steps, func(s Step) bool { return s.Name == e.Step })
 		switch {
 		case i < 0:
-			return fmt.Sprintf("step %q is in the log but not in the definition", e.Step)
+			return fmt.Sprintf("step %q is in the saga's stored log but not in the definition", e.Step)
 		case !e.Cancel && i != actions:
-			return fmt.Sprintf("step %q is number %d in the definition and %d in the log",
+			return fmt.Sprintf("step %q is number %d in the definition and %d in the saga's stored log",
 				e.Step, i+1, actions+1)
 
 		case e.Cancel && d.Steps[i].Cancel == nil:
-			return fmt.Sprintf("the compensation of step %q is in the log but not in the definition",
+			return fmt.Sprintf("the compensation of step %q is in the saga's stored log but not in the definition",
 				e.Step)
 
 		case !e.Cancel &&

@@ -12,37 +12,40 @@ import (
 type Command int
 
 const (
-	// Nothing means that the saga is final.
+	// Nothing means that the saga has finished, so the runner has nothing to do.
 	Nothing Command = iota + 1
 	// Wait means that the saga is not due until Decision.Until.
 	Wait
-	// Act logs and then calls Decision.Step.
+	// Act means that the runner must record an attempt in the saga's log and then call the action
+	// or compensation of Decision.Step.
 	Act
 	// Compensate starts undoing the started actions.
 	Compensate
 	// Finish records the final state Decision.To.
 	Finish
-	// Incompatible means that the log does not match the definition and needs an operator.
+	// Incompatible means that the saga's stored log does not match its definition, so an operator
+	// must intervene.
 	Incompatible
 )
 
-// Decision is the result of [Next].
+// Decision is what a runner must do next for a saga, as computed by [Next].
 type Decision struct {
 	Command Command
-	// Step is the index in Definition.Steps of the step to call (Act).
+	// Step is the index in Definition.Steps of the step to call. It is set if Command is Act.
 	Step int
-	// Cancel selects the step's compensation instead of its action (Act).
+	// Cancel selects the step's compensation instead of its action. It applies if Command is Act.
 	Cancel bool
-	// To is the state to record (Compensate, Finish).
+	// To is the saga state to record. It is set if Command is Compensate or Finish.
 	To State
-	// Until is when the saga is due (Wait).
+	// Until is when the saga is next due. It is set if Command is Wait.
 	Until time.Time
-	// Problem describes the mismatch (Incompatible) or the failure (Compensate).
+	// Problem describes how the log differs from the definition if Command is Incompatible, or
+	// which action failed if it is Compensate.
 	Problem string
 }
 
-// Next is the saga state machine. It is a pure function shared by the runner, the simulator and
-// the tests.
+// Next decides what a runner must do next for the saga r. It is the saga state machine, a pure
+// function shared by the runner, the simulator and the tests.
 func Next(d Definition, r Record, now time.Time) Decision {
 	if r.State.Final() {
 		return Decision{Command: Nothing}
@@ -67,7 +70,9 @@ func Next(d Definition, r Record, now time.Time) Decision {
 	return next
 }
 
-// forward finds the first action that is not DONE.
+// forward returns the next decision for a RUNNING saga: call the first action that is not DONE,
+// start compensation if that action was rejected or ran out of attempts, or finish if there is
+// none.
 func forward(d Definition, r Record) Decision {
 	for i, s := range d.Steps {
 		e, begun := r.Entry(s.Name, false)
@@ -91,8 +96,9 @@ func forward(d Definition, r Record) Decision {
 	return Decision{Command: Finish, To: Completed}
 }
 
-// backward finds the last step whose compensation is not DONE. Every started action is compensated
-// regardless of its outcome; see the package documentation.
+// backward returns the next decision for a COMPENSATING saga: compensate the last started step that
+// has not been compensated yet, or finish if there is none. Even a rejected action is compensated,
+// because an earlier attempt may have succeeded.
 func backward(d Definition, r Record) Decision {
 	for i, s := range slices.Backward(d.Steps) {
 		if _, begun := r.Entry(s.Name, false); !begun || s.Cancel == nil {
@@ -105,8 +111,9 @@ func backward(d Definition, r Record) Decision {
 	return Decision{Command: Finish, To: Compensated}
 }
 
-// inDoubt returns the name of a step that has neither a known outcome nor a compensation, or "".
-// Such a step blocks cancellation.
+// inDoubt returns the name of a started step whose action has no final outcome and that defines no
+// compensation, or "". While there is one, [Runner.Cancel] fails, because its effect could not be
+// undone.
 func inDoubt(d Definition, r Record) string {
 	for _, s := range d.Steps {
 		e, begun := r.Entry(s.Name, false)
@@ -144,8 +151,9 @@ func begin(d Definition, r Record, next Decision, now time.Time) (Record, int) {
 	return r, i
 }
 
-// conclude returns a copy of r with the outcome of the last attempt. If the outcome is definite,
-// the saga continues without backoff.
+// conclude returns a copy of r in which log entry i holds the outcome of its latest attempt.
+// definite is true if the call succeeded or the action was permanently rejected, so that the saga
+// can continue without backoff.
 func conclude(r Record, i int, result []byte, err error, now time.Time) (after Record, definite bool) {
 	r = r.Clone()
 	e := &r.Log[i]
@@ -176,14 +184,16 @@ func conclude(r Record, i int, result []byte, err error, now time.Time) (after R
 	return r, false
 }
 
-// alertDue reports whether the attempt count has reached after or doubled since the last alert. It
-// uses stored counts, so a crash during that attempt does not lose the alert.
+// alertDue reports whether an unfinished call needs an alert: the first is due when e.Attempts
+// reaches the threshold after, and another whenever the count has doubled. It uses stored counts,
+// so a crash does not lose an alert.
 func alertDue(e Entry, after int) bool {
 	return e.State != Done && e.State != Rejected && e.Attempts >= after &&
 		(e.Alerted == 0 || e.Attempts/2 >= e.Alerted)
 }
 
-// transientCodes are the codes of NotDone errors that are worth retrying.
+// transientCodes are the error codes for which a call that had no effect (outcome NotDone) is
+// retried.
 var transientCodes = []retryproof.Code{
 	"",
 	retryproof.CodeConflict,

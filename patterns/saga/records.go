@@ -11,7 +11,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// sagaRow is the stored form of a saga. due equals NextAt until the saga is final.
+// sagaRow is the stored form of a saga. The indexed field due equals NextAt, and is zero once the
+// saga has finished.
 type sagaRow struct {
 	Record
 	log []byte
@@ -78,7 +79,7 @@ func (r *sagaRow) record() (*Record, error) {
 	return &r.Record, err
 }
 
-// Records implements [Store] and [Barriers] on a store.DB.
+// Records implements [Store] and [Barriers]: it keeps sagas and barriers in tables of a store.DB.
 type Records struct{ db store.DB }
 
 var (
@@ -86,10 +87,12 @@ var (
 	_ Barriers = Records{}
 )
 
-// In returns the Records in db. To join a transaction, pass the result of Transactor.Within.
+// In returns a Records that reads and writes db. To use it inside your own transaction, pass the
+// result of store.Transactor.Within.
 func In(db store.DB) Records { return Records{db} }
 
-// Start implements Store.
+// Start implements [Store]: it inserts a RUNNING saga unless its ID exists, and returns the stored
+// saga.
 func (r Records) Start(ctx context.Context, s Start) (Record, error) {
 	if err := s.Check(); err != nil {
 		return Record{}, err
@@ -121,7 +124,8 @@ func (r Records) Start(ctx context.Context, s Start) (Record, error) {
 	})
 }
 
-// Lease implements Store.
+// Lease implements [Store]: it makes l.Owner the owner of one due saga, or of the saga l.ID, and
+// returns that saga. It returns nil if none is available.
 func (r Records) Lease(ctx context.Context, l Lease) (*Record, error) {
 	if err := l.Check(); err != nil {
 		return nil, err
@@ -172,7 +176,8 @@ func (r Records) Lease(ctx context.Context, l Lease) (*Record, error) {
 	return nil, nil
 }
 
-// Save implements Store.
+// Save implements [Store]: it writes a saga's progress. It returns false, and writes nothing, if
+// the saga has finished or its owner or version differs from s.
 func (r Records) Save(ctx context.Context, s Save) (bool, error) {
 	if err := s.Check(); err != nil {
 		return false, err
@@ -194,7 +199,7 @@ func (r Records) Save(ctx context.Context, s Save) (bool, error) {
 	}, sagas.At(store.S(s.ID)))
 }
 
-// Read implements Store.
+// Read implements [Store]: it returns the saga with the given ID, or nil if it does not exist.
 func (r Records) Read(ctx context.Context, id retryproof.ID) (*Record, error) {
 	row, err := sagas.Find(ctx, r.db, store.S(id))
 	if err != nil {
@@ -203,7 +208,7 @@ func (r Records) Read(ctx context.Context, id retryproof.ID) (*Record, error) {
 	return row.record()
 }
 
-// List implements Store.
+// List implements [Store]: it returns one page of the sagas that match q, oldest first.
 func (r Records) List(ctx context.Context, q Query) ([]Record, error) {
 	l := store.List{Index: "created"}
 	if q.After != nil {
@@ -226,7 +231,8 @@ func (r Records) List(ctx context.Context, q Query) ([]Record, error) {
 	return out, cmp.Or(err, decodeErr)
 }
 
-// Mark implements Barriers.
+// Mark implements [Barriers]: it inserts m unless its key exists. It returns the stored barrier and
+// reports whether this call inserted it.
 func (r Records) Mark(ctx context.Context, m Barrier) (Barrier, bool, error) {
 	if err := m.Check(); err != nil {
 		return Barrier{}, false, err
@@ -249,7 +255,8 @@ func (r Records) Mark(ctx context.Context, m Barrier) (Barrier, bool, error) {
 	return existing.Barrier, existing.first, err
 }
 
-// Move implements Barriers.
+// Move implements [Barriers]: it changes a barrier's state from m.From to m.To, and returns false
+// if the barrier was not in state m.From.
 func (r Records) Move(ctx context.Context, m BarrierMove) (bool, error) {
 	if err := m.Check(); err != nil {
 		return false, err

@@ -176,7 +176,7 @@ func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (R
 	var rejection error
 	if rec.State == Running {
 		if step := inDoubt(r.definitions[rec.Name], rec); step != "" {
-			rejection = inProgress("saga: step " + step + " has an unknown outcome and no compensation")
+			rejection = inProgress("saga: cannot cancel yet: step " + step + " has an unknown outcome and no compensation")
 		} else {
 			next.State, next.NextAt = Compensating, r.config.Clock.Now()
 			next.Reason = clip.Text(reason, clip.Reason)
@@ -209,7 +209,8 @@ func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (R
 	return after, nil
 }
 
-// cancelError returns the result of Cancel for a saga that this runner does not hold.
+// cancelError returns the error for a Cancel call that could not get or keep the saga's lease. It
+// is nil if the saga is already compensating or compensated.
 func cancelError(rec Record) error {
 	switch rec.State {
 	case Compensating, Compensated:
@@ -217,7 +218,7 @@ func cancelError(rec Record) error {
 	case Completed:
 		return retryproof.Reject(retryproof.CodePermanent, "saga: cannot cancel a completed saga", nil)
 	default:
-		return inProgress("saga: another runner holds the lease")
+		return inProgress("saga: cannot cancel the saga while another runner holds its lease")
 	}
 }
 
@@ -241,7 +242,8 @@ func (r *Runner) found(ctx context.Context, id retryproof.ID) (Record, error) {
 	return *rec, nil
 }
 
-// lease acquires a saga with a new unique token. If the response is lost, nothing runs and the
+// lease acquires the saga with the given ID, or any due saga if id is empty, under a new owner
+// token. It returns nil if none is available. If the store's response is lost, no step runs and the
 // lease expires.
 func (r *Runner) lease(ctx context.Context, id retryproof.ID) (*Record, error) {
 	now := r.config.Clock.Now()
@@ -259,9 +261,9 @@ func (r *Runner) lease(ctx context.Context, id retryproof.ID) (*Record, error) {
 	return r.store.Lease(ctx, l)
 }
 
-// save replaces rec with next. It retries an unacknowledged COMMIT and uses SavedBy to detect
-// whether the first write committed. held is false if another runner owns the saga; the caller
-// must then stop.
+// save replaces the stored saga rec with next. It retries an unacknowledged COMMIT and uses
+// Record.SavedBy to detect whether the first write committed. held is false if another runner owns
+// the saga; the caller must then stop.
 func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held bool, err error) {
 	ctx, cancel := r.config.Clock.WithTimeout(context.WithoutCancel(ctx), r.config.WriteTimeout)
 	defer cancel()
@@ -293,7 +295,7 @@ func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held
 			Code:       retryproof.CodeUnknown,
 			RetryAfter: time.Second,
 			Message:    "saga: cannot record progress",
-			Hint:       "a runner resumes from the log when the lease expires",
+			Hint:       "a runner resumes the saga from its last stored step when the lease expires",
 			Err:        err,
 		}
 	}
@@ -310,7 +312,8 @@ func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held
 	return next, true, nil
 }
 
-// committed reports whether an unacknowledged Save is the saga's latest write.
+// committed rereads the saga and reports whether s, a write whose COMMIT was not acknowledged, is
+// its latest write.
 func (r *Runner) committed(ctx context.Context, s Save) (bool, error) {
 	var found *Record
 	_, err := r.retry(ctx, func() (err error) {
@@ -324,8 +327,9 @@ func (r *Runner) committed(ctx context.Context, s Save) (bool, error) {
 	return true, nil
 }
 
-// retry retries attempt after conflicts and unknown outcomes. lost reports whether any outcome was
-// unknown.
+// retry calls attempt, a store operation, and repeats it after write conflicts and unknown
+// outcomes. lost reports whether any outcome was unknown, in which case an earlier try may have
+// committed.
 func (r *Runner) retry(ctx context.Context, attempt func() error) (lost bool, err error) {
 	const retries = 4
 	err = backoff.Retry(ctx, r.config.Clock, r.config.Rand, retries, attempt, func() {

@@ -24,7 +24,7 @@ const (
 // undone.
 func (s State) Final() bool { return s == Completed || s == Compensated }
 
-// EntryState is the state of the latest attempt of a call.
+// EntryState is the state of the latest attempt of an action or compensation.
 type EntryState string
 
 const (
@@ -40,19 +40,21 @@ const (
 	Done EntryState = "DONE"
 )
 
-// Entry is one call in the log.
+// Entry records one action or compensation, with all its attempts, in a saga's log.
 type Entry struct {
 	Step   string `json:"step"`
 	Cancel bool   `json:"cancel,omitempty"`
 
-	// Key is the call's idempotency key without the installation prefix.
+	// Key is the call's idempotency key, without the installation ID that is prepended in Call.Key.
 	Key   string     `json:"key"`
 	State EntryState `json:"state"`
 
-	// Attempts counts attempts. Each is counted before it starts.
+	// Attempts is the number of attempts so far. Each is counted before it starts, so one that was
+	// interrupted by a crash is included.
 	Attempts int `json:"attempts"`
 
-	// Alerted is the value of Attempts at the last alert, or 0.
+	// Alerted is the value that Attempts had when Config.Alert was last called for this entry, or
+	// 0.
 	Alerted int `json:"alerted,omitempty"`
 
 	// Result is the return value of a DONE call, at most MaxResultBytes.
@@ -81,7 +83,7 @@ const MaxInputBytes = 64 << 10
 type Record struct {
 	ID retryproof.ID
 
-	// Installation identifies the database. The store sets it.
+	// Installation is the ID of the database that holds this record. The store sets it.
 	Installation retryproof.InstallationID
 
 	// Name is the name of the saga's definition.
@@ -105,11 +107,11 @@ type Record struct {
 	// Until is the end of the owner's lease; zero without an owner.
 	Until time.Time
 
-	// SavedBy is the owner whose Save was the latest write, or empty. It identifies a Save that
-	// committed without an acknowledgement.
+	// SavedBy is the lease token of the runner whose Save was the latest write, or empty. A runner
+	// reads it to learn whether a Save whose COMMIT was not acknowledged took effect.
 	SavedBy string
 
-	// NextAt is when the saga is next due.
+	// NextAt is the earliest time at which a runner makes the saga's next call.
 	NextAt    time.Time
 	CreatedAt time.Time
 	UpdatedAt time.Time
@@ -136,7 +138,7 @@ func (r Record) Clone() Record {
 	return r
 }
 
-// EncodeLog encodes a log in its stored form, deterministic JSON.
+// EncodeLog encodes a saga's log of calls in its stored form, which is deterministic JSON.
 func EncodeLog(log []Entry) ([]byte, error) {
 	if log == nil {
 		log = []Entry{}

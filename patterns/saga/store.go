@@ -21,7 +21,8 @@ type Store interface {
 	Start(ctx context.Context, s Start) (Record, error)
 	// Lease acquires one due saga, or returns nil if there is none; see [Lease].
 	Lease(ctx context.Context, l Lease) (*Record, error)
-	// Save writes a saga's progress and reports whether its conditions held; see [Save].
+	// Save writes a saga's progress. It returns false, and writes nothing, if the saga has finished
+	// or its owner or version differs from s; see [Save].
 	Save(ctx context.Context, s Save) (bool, error)
 	// Read returns a saga, or nil if it does not exist.
 	Read(ctx context.Context, id retryproof.ID) (*Record, error)
@@ -47,11 +48,12 @@ type Start struct {
 // Acquiring a saga sets Owner and Until, increments Version and clears SavedBy. An active lease
 // also blocks its own owner, which may not have received the response.
 type Lease struct {
-	// Names lists the definitions that the owner can run.
+	// Names lists the saga definitions that the requesting runner can run. Other sagas are not
+	// leased.
 	Names []string
 	// ID selects one saga. If empty, the first due saga is selected.
 	ID retryproof.ID
-	// Owner is the new owner's token, Until the end of its lease.
+	// Owner is a token that identifies the runner's new lease, and Until is when that lease ends.
 	Owner string
 	Now   time.Time
 	Until time.Time
@@ -64,7 +66,8 @@ type Lease struct {
 // UpdatedAt.
 type Save struct {
 	ID retryproof.ID
-	// Owner and Version come from the most recently leased or saved record.
+	// Owner and Version must match the stored saga. Take them from the record that was most
+	// recently leased or saved.
 	Owner   string
 	Version int64
 	Now     time.Time
@@ -82,14 +85,14 @@ func (s Save) KeepsLease() bool { return !s.State.Final() && !s.Until.IsZero() }
 
 // Query selects a page of sagas.
 type Query struct {
-	// State lists sagas in that state. Empty lists all that are not final.
+	// State selects the sagas in that state. If empty, all unfinished sagas are selected.
 	State State
 	// After is the last record of the previous page. Only its CreatedAt and ID are used.
 	After *Record
 	Limit int
 }
 
-// Check validates the fields. Errors are NotDone with CodeInvalid.
+// Check validates the fields. Its errors have CodeInvalid and the outcome NotDone (no effect).
 func (s Start) Check() error {
 	if s.ID == "" || s.Name == "" || s.Fingerprint == "" {
 		return store.Invalid("saga: Start.ID, Start.Name and Start.Fingerprint are required")
@@ -103,7 +106,7 @@ func (s Start) Check() error {
 	)
 }
 
-// Check validates the fields. Errors are NotDone with CodeInvalid.
+// Check validates the fields. Its errors have CodeInvalid and the outcome NotDone (no effect).
 func (l Lease) Check() error {
 	if l.Owner == "" {
 		return store.Invalid("saga: Lease.Owner is required")
@@ -114,7 +117,7 @@ func (l Lease) Check() error {
 	return retryproof.CheckText("saga: Lease.Owner", l.Owner)
 }
 
-// Check validates the fields. Errors are NotDone with CodeInvalid.
+// Check validates the fields. Its errors have CodeInvalid and the outcome NotDone (no effect).
 func (s Save) Check() error {
 	if s.ID == "" || s.Owner == "" {
 		return store.Invalid("saga: Save.ID and Save.Owner are required")

@@ -13,8 +13,8 @@ type Journal interface {
 	// Load returns the highest number issued by a counter, or 0.
 	Load(ctx context.Context, id CounterID) (int64, error)
 	// Advance raises a counter from one value to a higher one. It returns true once the new value
-	// is durable, and false if the counter is no longer at from. After an error, the number may
-	// current been consumed.
+	// is durable, and false if the counter is no longer at from. After an error, the counter may or
+	// may not have been raised.
 	Advance(ctx context.Context, id CounterID, from, to int64) (bool, error)
 }
 
@@ -36,7 +36,8 @@ func NewCounter(journal Journal, id CounterID) (*Counter, error) {
 	return &Counter{journal: journal, id: id}, nil
 }
 
-// Next returns the next number. The number is journaled first and is never issued again.
+// Next returns the next version number. It stores the number in the journal first, so that it is
+// never issued again.
 func (c *Counter) Next(ctx context.Context) (int64, error) {
 	for {
 		current, err := c.journal.Load(ctx, c.id)
@@ -58,9 +59,9 @@ func (c *Counter) Next(ctx context.Context) (int64, error) {
 	}
 }
 
-// Restore raises the counter to at least accepted, the version returned by [Store.Last], after the
-// app has lost its journal. Call it before the first action of a new installation, and when a new
-// action gets Stale or Mismatch.
+// Restore raises the counter to at least accepted, the highest version that the server has accepted
+// (see [Store.Last]), after the app has lost its journal. Call it before the first action of a
+// newly installed app, and when the server reports a new action as Stale or Mismatch.
 func (c *Counter) Restore(ctx context.Context, accepted int64) error {
 	for {
 		current, err := c.journal.Load(ctx, c.id)
@@ -83,14 +84,15 @@ type MemoryJournal struct {
 
 var _ Journal = (*MemoryJournal)(nil)
 
-// Load implements Journal.
+// Load implements [Journal]: it returns the highest number that the counter has issued, or 0.
 func (j *MemoryJournal) Load(_ context.Context, id CounterID) (int64, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.taken[id], nil
 }
 
-// Advance implements Journal.
+// Advance implements [Journal]: it raises the counter in memory, and returns false unless the
+// counter is at from and to is higher.
 func (j *MemoryJournal) Advance(_ context.Context, id CounterID, from, to int64) (bool, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

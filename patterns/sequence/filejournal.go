@@ -33,7 +33,7 @@ func OpenFileJournal(dir string) (*FileJournal, error) {
 	return &FileJournal{dir}, nil
 }
 
-// Load implements Journal.
+// Load implements [Journal]: it returns the highest number for which the counter has a file, or 0.
 func (j *FileJournal) Load(ctx context.Context, id CounterID) (int64, error) {
 	if ctx.Err() != nil {
 		return 0, context.Cause(ctx)
@@ -42,7 +42,8 @@ func (j *FileJournal) Load(ctx context.Context, id CounterID) (int64, error) {
 	return slices.Max(append(taken, 0)), err
 }
 
-// Advance implements Journal.
+// Advance implements [Journal]: it durably creates the file for the number to and removes those of
+// lower numbers. It returns false if the counter is not at from or another process raised it first.
 func (j *FileJournal) Advance(ctx context.Context, id CounterID, from, to int64) (bool, error) {
 	if current, err := j.Load(ctx, id); err != nil || current != from || to <= from {
 		return false, err
@@ -84,7 +85,7 @@ func (j *FileJournal) create(path string) (bool, error) {
 	return true, nil
 }
 
-// taken returns the numbers that have a file.
+// taken returns the counter's issued numbers whose files are still in the journal directory.
 func (j *FileJournal) taken(id CounterID) ([]int64, error) {
 	entries, err := os.ReadDir(j.dir)
 	if err != nil {

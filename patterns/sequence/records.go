@@ -6,8 +6,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// markRow is the stored form of a mark. rank is the negated version, so that the index lists the
-// highest version first.
+// markRow is the stored form of a [Mark], the latest write to a subject. rank is the negated
+// version, so that the index lists the highest version first.
 type markRow struct {
 	Mark
 	rank int64
@@ -35,15 +35,17 @@ func (id CounterID) at() []store.Value {
 	return []store.Value{store.S(id.Stream), store.S(id.Caller), store.S(id.Device)}
 }
 
-// Records implements [Store] on a store.DB.
+// Records implements [Store]: it keeps the latest write to each subject in a table of a store.DB.
 type Records struct{ db store.DB }
 
 var _ Store = Records{}
 
-// In returns the Records in db. To join a transaction, pass the result of Transactor.Within.
+// In returns a Records that reads and writes db. To use it inside your own transaction, pass the
+// result of store.Transactor.Within.
 func In(db store.DB) Records { return Records{db} }
 
-// Apply implements Store.
+// Apply implements [Store]: in one transaction, it stores w unless the subject already has a write
+// with the same or a higher version.
 func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
 	w, err := Check(w)
 	if err != nil {
@@ -65,7 +67,7 @@ func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
 	}, marks.At(key...))
 }
 
-// Last implements Store.
+// Last implements [Store]: it returns the counter's stored write with the highest version, or nil.
 func (r Records) Last(ctx context.Context, id CounterID) (*Mark, error) {
 	last, err := r.Recent(ctx, id, Mark{}, 1)
 	if err != nil || len(last) == 0 {
@@ -74,7 +76,8 @@ func (r Records) Last(ctx context.Context, id CounterID) (*Mark, error) {
 	return &last[0], nil
 }
 
-// Recent implements Store.
+// Recent implements [Store]: it returns one page of the counter's latest writes, one per subject,
+// highest version first.
 func (r Records) Recent(ctx context.Context, id CounterID, after Mark, limit int) ([]Mark, error) {
 	q := store.List{Index: "newest", Prefix: id.at(), Limit: limit}
 	if after.Version > 0 {
@@ -88,7 +91,8 @@ func (r Records) Recent(ctx context.Context, id CounterID, after Mark, limit int
 	return out, err
 }
 
-// Get implements Store.
+// Get implements [Store]: it returns the counter's latest write to subject, or nil if there is
+// none.
 func (r Records) Get(ctx context.Context, id CounterID, subject string) (*Mark, error) {
 	row, err := marks.Find(ctx, r.db, append(id.at(), store.S(subject))...)
 	if err != nil || row == nil {

@@ -33,30 +33,32 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// MaxValueBytes is the maximum size of [Write.Value]. It is small because marks never expire.
+// MaxValueBytes is the maximum size of [Write.Value]. It is small because the latest value of each
+// subject is stored forever.
 const MaxValueBytes = 8 << 10
 
-// Store persists high-water marks. Each method is one self-contained transaction.
+// Store persists the latest write to each subject as a high-water [Mark]. Each method is one
+// self-contained transaction.
 //
 // A NotDone error means that nothing was written; any other error is Unknown. After an Unknown
 // error, retry the same write: [Duplicate] means that the first attempt committed.
 type Store interface {
-	// Apply stores w if its version is higher than the subject's mark, and returns the current
-	// mark.
+	// Apply stores w if its version is higher than that of the subject's latest write. It returns
+	// the status and the write that is now the latest.
 	Apply(ctx context.Context, w Write) (Result, error)
-	// Last returns the counter's mark with the highest version, or nil. If a faulty device used
-	// one version for two subjects, it returns the subject that sorts first.
+	// Last returns the counter's stored write with the highest version, or nil. If a faulty device
+	// used one version for two subjects, it returns the write whose subject sorts first.
 	Last(ctx context.Context, id CounterID) (*Mark, error)
-	// Recent returns up to limit marks of a counter, ordered by descending Version and then by
-	// Subject. Pass the last mark of the previous page as after, or the zero Mark for the first
-	// page. Each subject has one mark, so use a separate subject per action to keep a full
-	// history.
+	// Recent returns up to limit of a counter's stored writes, ordered by descending Version and
+	// then by Subject. Pass the last [Mark] of the previous page as after, or the zero Mark for the
+	// first page. Only the latest write to each subject is stored, so use a separate subject per
+	// action to keep a full history.
 	Recent(ctx context.Context, id CounterID, after Mark, limit int) ([]Mark, error)
-	// Get returns the subject's mark, or nil if it has none.
+	// Get returns the counter's latest write to subject, or nil if there is none.
 	Get(ctx context.Context, id CounterID, subject string) (*Mark, error)
 }
 
-// CounterID identifies a counter.
+// CounterID identifies the counter with which one device of one caller numbers one kind of action.
 type CounterID struct {
 	// Stream is the kind of action being numbered, such as "likes".
 	Stream string
@@ -71,9 +73,9 @@ type CounterID struct {
 type Write struct {
 	CounterID
 
-	// Subject identifies the object being changed. Subjects are ordered independently, although
-	// they share a counter. It may be empty; if all writes use one subject, every older action is
-	// stale.
+	// Subject identifies the object being changed. A write's version is compared only with earlier
+	// writes to the same subject, although subjects share a counter. It may be empty; if all writes
+	// use one subject, any write older than the newest is stale.
 	Subject string
 
 	// Version is the number from [Counter.Next], at least 1.
@@ -88,7 +90,7 @@ type Write struct {
 	// Value is the new state or the result to store, at most MaxValueBytes.
 	Value []byte
 
-	// Now is stored with the mark. It does not affect ordering.
+	// Now is the time of the write, stored as Mark.At for information. It does not affect ordering.
 	Now time.Time
 }
 
@@ -100,13 +102,13 @@ type Mark struct {
 	Version     int64
 	Action      string
 	Fingerprint retryproof.Fingerprint
-	// Value is Write.Value, or nil if that was empty.
+	// Value is the state or result that the write stored, or nil if Write.Value was empty.
 	Value []byte
-	// At is Write.Now.
+	// At is the time that was passed as Write.Now. It does not affect ordering.
 	At time.Time
 }
 
-// Status is the outcome of a write. Only Applied changes the mark.
+// Status is the outcome of a write. Only Applied changes the stored state.
 type Status string
 
 const (
@@ -124,11 +126,12 @@ const (
 // Result is the outcome of [Store.Apply].
 type Result struct {
 	Status Status
-	// Mark is the subject's current mark.
+	// Mark is the subject's latest write: the one just applied, or the one that was already stored.
 	Mark Mark
 }
 
-// Next computes the result of a write that passed [Check], given the subject's mark or nil.
+// Next computes the result of applying w, given the subject's latest write or nil. It stores
+// nothing. w must have passed [Check].
 func Next(current *Mark, w Write) Result {
 	switch {
 	case current == nil || current.Version < w.Version:
@@ -156,8 +159,8 @@ func (w Write) mark() Mark {
 	return m
 }
 
-// Check validates w and applies defaults. Errors are NotDone with CodeInvalid. [Records.Apply]
-// calls it first.
+// Check validates w and applies defaults. Its errors have CodeInvalid and the outcome NotDone (no
+// effect). [Records.Apply] calls it first.
 func Check(w Write) (Write, error) {
 	if err := w.CounterID.Validate(); err != nil {
 		return Write{}, err

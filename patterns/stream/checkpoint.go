@@ -15,13 +15,14 @@ import (
 // are in separate tables, which each checkpoint updates incrementally.
 type checkpoint struct {
 	job string
-	// generation is the fencing token of the run that owns the job.
+	// generation is the fencing token of the process that runs the job. Each takeover increases it.
 	generation int64
-	// tag is the checkpoint's barrier.
+	// tag is the value that [Results.Barrier] returned for this checkpoint. Restoring the
+	// checkpoint rolls back the results written since that call.
 	tag       Tag
 	watermark time.Time
 	position  Position
-	// chunks is the number of the next ID chunk.
+	// chunks is the sequence number for the next stored batch of processed event IDs.
 	chunks            int
 	savedAt, leasedTo time.Time
 }
@@ -56,7 +57,8 @@ var chunks = store.NewTable("stream_ids", func(k *chunk, c *store.Columns) {
 	c.Bytes("ids", &k.ids)
 })
 
-// chunkSize stays below DynamoDB's item limit of 400 KB.
+// chunkSize is the maximum size in bytes of one stored batch of event IDs. It stays below
+// DynamoDB's item limit of 400 KB.
 const chunkSize = 12_000 * recordSize
 
 // Checkpoint describes the progress of a job.
@@ -131,8 +133,9 @@ func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 	return true, nil
 }
 
-// renewLease extends the lease once half of it has elapsed. Long restores and recounts call it
-// too; otherwise two processes would keep taking over from each other.
+// renewLease extends this process's lease on the job once half of it has elapsed. Restores and
+// recounts call it too, because they can outlast a lease; otherwise two processes would keep taking
+// over from each other.
 func (j *Job[R, E]) renewLease(ctx context.Context) error {
 	now := j.config.Clock.Now()
 	if j.last.leasedTo.Sub(now) > j.config.Lease/2 {
@@ -141,7 +144,8 @@ func (j *Job[R, E]) renewLease(ctx context.Context) error {
 	return j.lease(ctx, now.Add(j.config.Lease), now)
 }
 
-// lease updates only the lease expiry. Progress since the last checkpoint is not saved.
+// lease sets the expiry of this process's lease on the job. It does not save progress made since
+// the last checkpoint.
 func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
 	next := j.last
 	next.leasedTo = to
@@ -158,10 +162,11 @@ func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
 }
 
 var errRewound = retryproof.Reject(retryproof.CodeStateChanged,
-	"stream: the database has lost a checkpoint; the job continues from the one it has", nil)
+	"stream: the database has lost the job's latest checkpoint; the job resumes from the stored one", nil)
 
-// check returns an error unless this run still owns the job and the database has the checkpoint with
-// the given tag. After a restore or a failover it may not, and the state in memory is then ahead of it.
+// check returns an error unless this process still owns the job and the stored checkpoint has the
+// given tag. A database restore or failover can lose a checkpoint, which leaves the state in memory
+// ahead of the database.
 func (p checkpoint) check(tx *store.Tx, tag Tag) error {
 	switch current := checkpoints.Get(tx, store.S(p.job)); {
 	case current == nil || current.generation != p.generation:
@@ -172,7 +177,8 @@ func (p checkpoint) check(tx *store.Tx, tag Tag) error {
 	return nil
 }
 
-// put writes the header row if the database has this run's previous checkpoint.
+// put stores p as the job's latest checkpoint. It fails if another process has taken over the job
+// or the stored checkpoint's tag is not previous.
 func (p checkpoint) put(tx *store.Tx, previous Tag) error {
 	if err := p.check(tx, previous); err != nil {
 		return err
@@ -181,13 +187,15 @@ func (p checkpoint) put(tx *store.Tx, previous Tag) error {
 	return nil
 }
 
-// Fence returns an error that satisfies [Replaced] unless the database has this run's last
-// checkpoint. A source that keeps its events in the job's database must call it in the transaction
-// that discards them. Otherwise a failover could lose the checkpoint and keep the deletion.
+// Fence returns an error that satisfies [Replaced] unless this process still owns the job and its
+// last checkpoint is in the database. A source that keeps its events in the job's database must
+// call Fence in the transaction that deletes them. Otherwise a failover could lose the checkpoint
+// and keep the deletion.
 func (j *Job[R, E]) Fence(tx *store.Tx) error { return j.last.check(tx, j.last.tag) }
 
-// isHeld reports whether another process holds the lease. A lease that stays unchanged for
-// Config.Lease has expired, even if its holder's clock was far ahead.
+// isHeld reports whether another process still holds the job's lease, whose stored expiry is to. A
+// lease that has not been renewed for Config.Lease counts as expired, even if its holder's clock
+// was far ahead.
 func (j *Job[R, E]) isHeld(to, now time.Time) bool {
 	if !to.Equal(j.foreignLease) {
 		j.foreignLease, j.foreignLeaseSeenAt = to, now
@@ -211,7 +219,8 @@ func (j *Job[R, E]) loadIDs(ctx context.Context) (err error) {
 	return errors.Join(eachErr, err)
 }
 
-// Get implements State with the last checkpoint.
+// Get implements [State]: it returns the results that the last checkpoint holds for keys, omitting
+// those that do not exist.
 func (j *Job[R, E]) Get(ctx context.Context, keys []R) ([]R, error) {
 	if err := j.renewLease(ctx); err != nil {
 		return nil, err
@@ -228,7 +237,7 @@ func (j *Job[R, E]) Get(ctx context.Context, keys []R) ([]R, error) {
 	return out, err
 }
 
-// Each implements State with the last checkpoint.
+// Each implements [State]: it calls f for each result in the last checkpoint until f returns false.
 func (j *Job[R, E]) Each(ctx context.Context, f func(R) bool) (err error) {
 	list := store.List{Prefix: []store.Value{store.S(j.config.Job)}}
 	eachErr := j.program.Tables.state.Each(ctx, j.db, list, func(s *saved[R]) bool {
@@ -238,7 +247,8 @@ func (j *Job[R, E]) Each(ctx context.Context, f func(R) bool) (err error) {
 	return errors.Join(eachErr, err)
 }
 
-// write publishes the changed results.
+// write stores the results that changed since the last write in the results table, where readers
+// see them.
 func (j *Job[R, E]) write(ctx context.Context, now time.Time) error {
 	if len(j.unwritten) == 0 {
 		return nil
@@ -322,7 +332,8 @@ func (j *Job[R, E]) save(ctx context.Context, now time.Time) error {
 	return j.confirm(ctx)
 }
 
-// confirm reports the checkpointed position to the source.
+// confirm reports the position of the last checkpoint to the source, so that it may discard earlier
+// events, and then deletes expired event IDs.
 func (j *Job[R, E]) confirm(ctx context.Context) error {
 	if j.confirmed {
 		return nil
@@ -347,7 +358,8 @@ func (j *Job[R, E]) newChunks(next *checkpoint) (out []*chunk) {
 	return out
 }
 
-// commit writes the checkpoint atomically.
+// commit writes the checkpoint next in one transaction, with the changed results, the new batches
+// of event IDs in added, and the changes to dead letters.
 func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk, now time.Time) error {
 	t, previous := j.program.Tables, j.last.tag
 	reads := []store.Key{checkpoints.At(store.S(j.config.Job))}
@@ -411,7 +423,8 @@ func (j *Job[R, E]) saved(next checkpoint, added []*chunk) {
 	}
 }
 
-// prune deletes event IDs older than the horizon. After a crash, the next call finishes the work.
+// prune deletes the IDs of events that are more than Config.Horizon older than the newest event.
+// After a crash, the next call finishes the work.
 func (j *Job[R, E]) prune(ctx context.Context) error {
 	if !j.seen.expire(j.watermark, j.config.Horizon) {
 		return nil

@@ -10,7 +10,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// deadLetter is an event for which Program.Row failed.
+// deadLetter is an event that Program.Row could not process. It is stored and retried when the job
+// next starts.
 type deadLetter struct {
 	job, digest string
 	id          string
@@ -50,11 +51,12 @@ func (e *Event[E]) deadLetter(job string, reason error, now time.Time) *deadLett
 	}
 }
 
-// redriveBatch limits the dead letters redriven per checkpoint. Each changes two rows, and
-// DynamoDB allows 100 per transaction.
+// redriveBatch limits the dead-lettered events that are retried per checkpoint. Each changes two
+// rows, and DynamoDB allows 100 per transaction.
 const redriveBatch = 40
 
-// redrive processes the dead letters that the current program can decode.
+// redrive retries the dead-lettered events that the current Program.Row accepts, and removes them
+// from the dead letters. The others stay stored.
 func (j *Job[R, E]) redrive(ctx context.Context, now time.Time) error {
 	var events []Event[E]
 	var rows []*deadLetter

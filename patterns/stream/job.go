@@ -16,8 +16,8 @@ import (
 
 // Event is one input of a job. A source may deliver it more than once.
 type Event[E any] struct {
-	// ID identifies the event across redeliveries. An event without an ID is a heartbeat that only
-	// advances the watermark.
+	// ID identifies the event across redeliveries. An event without an ID is a heartbeat: it only
+	// advances the watermark, the newest event time that the job has seen.
 	ID string
 	// At is the event time. It must be the same in every redelivery.
 	At time.Time
@@ -29,7 +29,7 @@ type Event[E any] struct {
 type Position string
 
 // Source delivers events roughly in event-time order. An event more than Config.Horizon older than
-// the newest one is late and requires a recount.
+// the newest one is late: it is not counted, and the application must recompute its result.
 type Source[E any] interface {
 	// Seek moves to a checkpointed position. All later events are delivered again.
 	Seek(ctx context.Context, at Position) error
@@ -44,8 +44,8 @@ type Source[E any] interface {
 // events produces the same results.
 type Program[R comparable, E any] struct {
 	Tables *Tables[R]
-	// Row returns the result that an event affects, with only its key fields set. [ErrIgnored]
-	// skips the event; any other error dead-letters it.
+	// Row returns the result that an event affects, with only its key fields set. Return
+	// [ErrIgnored] to skip the event; any other error stores it as a dead letter.
 	Row func(E) (R, error)
 	// Step applies an event to a result.
 	Step func(R, E) R
@@ -62,13 +62,13 @@ type Config struct {
 	// Job is the name under which results are stored. Defaults to "main".
 	Job string
 
-	// Horizon is the allowed lateness relative to the newest event, and the retention of event
-	// IDs. Defaults to 2 h.
+	// Horizon is how much older than the newest event an event may be and still be counted. Event
+	// IDs are kept that long for deduplication. Defaults to 2 h.
 	Horizon time.Duration
 
 	// ClockSkew is how far an event time may be in the future. Events beyond it are counted but do
-	// not advance the watermark, so one wrong clock cannot make all other events late. Defaults to
-	// 1 min.
+	// not advance the watermark (the newest event time seen), so one wrong clock cannot make all
+	// other events late. Defaults to 1 min.
 	ClockSkew time.Duration
 
 	// Batch is the maximum number of events per read. Defaults to 1,000.
@@ -80,8 +80,8 @@ type Config struct {
 	// CheckpointEvery is the minimum interval between checkpoints. Defaults to 2 s.
 	CheckpointEvery time.Duration
 
-	// Lease is how long other processes wait before taking over from an unresponsive one. Safety
-	// does not depend on it. Defaults to 6 s.
+	// Lease is how long other processes wait before taking over the job from an unresponsive one.
+	// Correctness does not depend on it, because a replaced process cannot write. Defaults to 6 s.
 	Lease time.Duration
 
 	// SingleProcess declares that no other process runs the job, so a restart does not wait for
@@ -91,7 +91,8 @@ type Config struct {
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
 
-	// Rand is the source of run IDs. Defaults to crypto/rand.
+	// Rand is the source of the random ID that identifies each start of the job. Defaults to
+	// crypto/rand.
 	Rand rand.Source
 
 	// Observe receives one of the Observed constants and the event ID. Optional.
@@ -100,10 +101,10 @@ type Config struct {
 
 // Events reported to Config.Observe.
 const (
-	ObservedDuplicate  = "duplicate"   // the ID was already counted
-	ObservedReused     = "reused"      // same ID, different content; needs a recount
-	ObservedLate       = "late"        // older than the horizon; needs a recount
-	ObservedDeadLetter = "dead_letter" // Program.Row returned an error
+	ObservedDuplicate  = "duplicate"   // an event with this ID was already counted
+	ObservedReused     = "reused"      // a known ID has new content; its result needs a recount
+	ObservedLate       = "late"        // older than Config.Horizon allows; its result needs a recount
+	ObservedDeadLetter = "dead_letter" // Program.Row returned an error; the event is stored
 )
 
 func (c Config) withDefaults() Config {
@@ -155,22 +156,24 @@ type Job[R comparable, E any] struct {
 	running bool
 	last    checkpoint
 
-	// foreignLease is the last observed lease expiry of another process, first seen at
-	// foreignLeaseSeenAt.
+	// foreignLease is the expiry of another process's lease on the job, as last read.
+	// foreignLeaseSeenAt is when that value was first read, which shows how long the lease has gone
+	// without renewal.
 	foreignLease, foreignLeaseSeenAt time.Time
 
-	// position and watermark include the last event read.
+	// position is the source offset after the last event read, and watermark is the newest event
+	// time so far. Both can be ahead of the checkpoint.
 	position  Position
 	watermark time.Time
 	seen      seen
-	chunks    []*chunk // metadata only; the IDs are in seen
+	chunks    []*chunk // the stored batches of event IDs, without the IDs, which are in seen
 
-	// confirmed is true once the last checkpoint was confirmed to the source.
+	// confirmed is true once the position of the last checkpoint was passed to Source.Confirm.
 	confirmed bool
 	rows      map[R]*cell[R]
 
-	// unwritten and unsaved hold changes missing from the results table and the checkpoint,
-	// respectively.
+	// unwritten holds the changed results that are not yet in the results table, and unsaved those
+	// that are not yet in a checkpoint.
 	unwritten, unsaved    []*cell[R]
 	deadLetters, redriven []*deadLetter
 
@@ -182,7 +185,7 @@ type Job[R comparable, E any] struct {
 	touched []touched[R]
 }
 
-// cell is a result in memory.
+// cell is one result row cached in memory, with flags for where its changes have been stored.
 type cell[R any] struct {
 	saved[R]
 	unwritten, unsaved, published bool
@@ -239,8 +242,9 @@ func (j *Job[R, E]) Running() bool { return j.running }
 // TrackedIDs returns the number of event IDs held in memory for deduplication.
 func (j *Job[R, E]) TrackedIDs() int { return len(j.seen.marks) }
 
-// handleError forces a restore from the checkpoint unless err left the stored state unchanged and
-// a plain retry can succeed.
+// handleError makes the next RunOnce restart from the last checkpoint, unless err left the stored
+// state unchanged and a plain retry can succeed. After a transaction that was too large, it also
+// halves the number of events per checkpoint.
 func (j *Job[R, E]) handleError(err error) {
 	switch {
 	case err == nil:
@@ -275,8 +279,8 @@ func (j *Job[R, E]) read(ctx context.Context, now time.Time) (int, error) {
 	return len(events), nil
 }
 
-// count applies events to the state. again marks redriven dead letters, which skip deduplication
-// because they were never counted.
+// count applies events to the results in memory. again is true for dead-lettered events that are
+// being retried, which skip deduplication because they were never counted.
 func (j *Job[R, E]) count(ctx context.Context, now time.Time, events []Event[E], again bool) error {
 	if err := j.touch(ctx, events); err != nil {
 		return err
@@ -316,8 +320,8 @@ func (j *Job[R, E]) count(ctx context.Context, now time.Time, events []Event[E],
 	return nil
 }
 
-// classify records the ID of a new, on-time event and returns "". For any other event it returns
-// an Observed constant.
+// classify records the ID of an event that is new and not late, and returns "". For any other event
+// it returns ObservedDuplicate, ObservedReused or ObservedLate.
 func (j *Job[R, E]) classify(e *Event[E], late time.Time) string {
 	id, fingerprint := digestOf(e.ID), j.program.Fingerprint(e.Data)
 	switch was, known := j.seen.marks[id]; {
@@ -338,7 +342,8 @@ type touched[R any] struct {
 	unreadable error
 }
 
-// touch finds the result for each event and loads those that are not cached.
+// touch sets j.touched to the result that each event affects, and loads the results that are not
+// cached from the checkpoint.
 func (j *Job[R, E]) touch(ctx context.Context, events []Event[E]) error {
 	j.touched = j.touched[:0]
 	var missing []*cell[R]
@@ -357,7 +362,8 @@ func (j *Job[R, E]) touch(ctx context.Context, events []Event[E]) error {
 	return j.load(ctx, missing)
 }
 
-// cell returns the cached result for key. A new cell is appended to missing.
+// cell returns the cached result for key. If there is none, it caches an empty one and appends it
+// to missing, the list of results that the caller must load.
 func (j *Job[R, E]) cell(key R, missing []*cell[R]) (*cell[R], []*cell[R]) {
 	c := j.rows[key]
 	if c == nil {
@@ -368,7 +374,8 @@ func (j *Job[R, E]) cell(key R, missing []*cell[R]) (*cell[R], []*cell[R]) {
 	return c, missing
 }
 
-// load fills cells from the checkpoint. An error invalidates the in-memory state.
+// load reads the values of the given cached results from the last checkpoint. After an error, the
+// job discards its in-memory state and restarts from the checkpoint.
 func (j *Job[R, E]) load(ctx context.Context, cells []*cell[R]) error {
 	if len(cells) == 0 {
 		return nil

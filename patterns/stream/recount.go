@@ -7,11 +7,14 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// indexLag is the time allowed for an eventually consistent index to include an event.
+// indexLag is how long a result must have been marked for a recount before it is recomputed. It
+// allows an eventually consistent index, which the application may read for that, to include the
+// late event.
 const indexLag = time.Minute
 
-// Recounts returns checkpointed results that were marked for a recount at least one minute ago,
-// oldest first.
+// Recounts returns the results that the application must recompute, because of a late event or a
+// reused event ID, and pass to [Job.Correct]. It lists those marked at least one minute ago, as of
+// the last checkpoint, oldest first.
 func (j *Job[R, E]) Recounts(ctx context.Context, limit int) ([]R, error) {
 	var out []R
 	until := j.config.Clock.Now().Add(-indexLag)
@@ -27,12 +30,13 @@ func (j *Job[R, E]) Recounts(ctx context.Context, limit int) ([]R, error) {
 	return out, err
 }
 
-// Correct replaces results with values recomputed from all events up to the last checkpoint, and
-// clears their recount marks.
+// Correct replaces results, such as those listed by [Job.Recounts], with values that the
+// application has recomputed from all events up to the last checkpoint. They are then no longer
+// marked for a recount.
 //
-// Call Save before recomputing. If an event arrives in the meantime, postpone its result;
-// otherwise the event could be counted twice or not at all. Correct skips results marked less than
-// a minute ago, and does nothing unless this process is running the job.
+// Call Save before recomputing. If an event arrives in the meantime, leave its result for a later
+// call; otherwise the event could be counted twice or not at all. Correct skips results marked less
+// than a minute ago, and does nothing unless this process is running the job.
 func (j *Job[R, E]) Correct(ctx context.Context, rows []R) error {
 	if !j.running {
 		return nil

@@ -10,21 +10,24 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Tag orders result writes. It combines the writer's generation with its latest checkpoint
-// barrier, so it keeps increasing even if checkpoint numbers go back after a restore.
+// Tag is stored with each result row and orders the writes. It combines the writer's generation,
+// which increases with every takeover, with the number of its latest checkpoint. It therefore keeps
+// increasing even if checkpoint numbers go back after a restore.
 type Tag int64
 
-// barrierBits is the number of low bits of a Tag that hold the barrier.
+// barrierBits is the number of low bits of a Tag that hold the checkpoint number. The high bits
+// hold the writer's generation.
 const barrierBits = 40
 
 func (t Tag) barrier() int64 { return int64(t) & (1<<barrierBits - 1) }
 
-// jobRow holds a job's fencing token. Every write checks the generation.
+// jobRow identifies the current writer of a job's results. Its generation is a fencing token, which
+// increases with every takeover and is checked by every write.
 type jobRow struct {
 	job        string
 	generation int64
 	run        string
-	// barrier is the latest barrier recorded for the results table.
+	// barrier is the Tag of the latest checkpoint that a writer has started with [Results.Barrier].
 	barrier Tag
 }
 
@@ -37,7 +40,8 @@ var jobs = store.NewTable("stream_jobs", func(j *jobRow, c *store.Columns) {
 	store.Int(c, "barrier", &j.barrier)
 })
 
-// runRow permanently records a run, so that a replaced run cannot start again.
+// runRow permanently records a run (one start of a job, with a unique ID), so that a run that was
+// replaced cannot take over again.
 type runRow struct {
 	job, run string
 	attempt  int
@@ -51,9 +55,9 @@ var runs = store.NewTable("stream_runs", func(r *runRow, c *store.Columns) {
 	store.Int(c, "attempt", &r.attempt)
 })
 
-// Results writes the results table of one job. Other writers, in any language, must follow the
-// same protocol: call Start and Restore first, check the generation in every transaction, and tag
-// every row.
+// Results writes the results table of one job. Other writers, in any language, must follow the same
+// protocol: call Start and Restore first, check in every transaction that no other writer has taken
+// over (the job's generation is unchanged), and store a [Tag] with every row.
 type Results[R comparable] struct {
 	db         store.DB
 	tables     *Tables[R]
@@ -68,8 +72,8 @@ func NewResults[R comparable](db store.DB, tables *Tables[R], job string) *Resul
 	return &Results[R]{db: db, tables: tables, job: job}
 }
 
-// LastBarrier returns the latest barrier that a job's writer has recorded, or 0. It changes with every
-// checkpoint, also if the writer is another program.
+// LastBarrier returns the [Tag] of the latest checkpoint that a job's writer has started, or 0. It
+// changes with every checkpoint, even if the writer is another program, such as Apache Flink.
 func LastBarrier(ctx context.Context, db store.DB, job string) (Tag, error) {
 	j, err := jobs.Find(ctx, db, store.S(job))
 	if j == nil {
@@ -78,15 +82,17 @@ func LastBarrier(ctx context.Context, db store.DB, job string) (Tag, error) {
 	return j.barrier, nil
 }
 
-// Replaced reports whether err means that a newer run has taken over. Nothing was written.
+// Replaced reports whether err means that another writer has taken over the job, so that nothing
+// was written.
 func Replaced(err error) bool { return retryproof.CodeOf(err) == retryproof.CodeStateChanged }
 
 var errReplaced = retryproof.Reject(retryproof.CodeStateChanged,
-	"stream: a newer run has taken over the job", nil)
+	"stream: a newer run has taken over the job, so this process can no longer write its results", nil)
 
-// Start registers the writer. A new run permanently replaces the previous one. Within a run, a
-// higher attempt replaces lower ones, and writers of the same attempt share the table. A replaced
-// writer gets an error; see [Replaced]. Start is idempotent.
+// Start makes w the writer of the job's results. run identifies one start of the job, and attempt
+// counts its restarts. A new run permanently replaces the previous one. Within a run, a higher
+// attempt replaces lower ones, and writers of the same attempt share the table. A replaced writer
+// gets an error; see [Replaced]. Start is idempotent.
 func (w *Results[R]) Start(ctx context.Context, run string, attempt int, now time.Time) error {
 	db := store.Named(w.db, "stream.start")
 	generation, err := store.UpdateResult(ctx, db, now, func(tx *store.Tx) (int64, error) {
@@ -112,8 +118,9 @@ func (w *Results[R]) Start(ctx context.Context, run string, attempt int, now tim
 	return err
 }
 
-// checkGeneration returns the job's row, or an error if this writer was replaced. It also compares
-// the run, because both sides of a split brain can issue the same generation.
+// checkGeneration returns the job's row, or an error if another writer has taken over. It compares
+// the run ID as well as the generation number, because two database primaries in a split brain can
+// issue the same number.
 func (w *Results[R]) checkGeneration(tx *store.Tx) (*jobRow, error) {
 	if j := jobs.Get(tx, store.S(w.job)); j != nil && j.generation == w.generation && j.run == w.run {
 		return j, nil
@@ -121,8 +128,9 @@ func (w *Results[R]) checkGeneration(tx *store.Tx) (*jobRow, error) {
 	return nil, errReplaced
 }
 
-// Barrier starts a checkpoint and returns the tag to store in it. Later writes may not be part of
-// the checkpoint. id must increase within a generation.
+// Barrier marks the start of checkpoint number id and returns the [Tag] to store in that
+// checkpoint. Restoring the checkpoint rolls back the rows written after this call. id must
+// increase until another writer takes over.
 func (w *Results[R]) Barrier(ctx context.Context, id int64, now time.Time) (Tag, error) {
 	tag := Tag(w.generation<<barrierBits + id)
 	err := w.db.Update(ctx, store.Op{
@@ -188,7 +196,8 @@ func (w *Results[R]) change(ctx context.Context, rows []R, gone map[R]bool, now 
 	return nil
 }
 
-// State provides the results of a restored checkpoint.
+// State provides the results in a checkpoint, to which [Results.Restore] rolls the results table
+// back.
 type State[R comparable] interface {
 	// Get returns the results that exist for keys, which are rows with only key fields set.
 	Get(ctx context.Context, keys []R) ([]R, error)
@@ -196,9 +205,10 @@ type State[R comparable] interface {
 	Each(ctx context.Context, f func(R) bool) error
 }
 
-// Restore rolls the table back to a checkpoint and returns the number of rows changed. Results
-// written after the checkpoint's barrier are reset or deleted. Call it after Start and before any
-// write, and again after an error. The zero Tag means that there is no checkpoint.
+// Restore rolls the results table back to a checkpoint and returns the number of rows changed.
+// Results written since the checkpoint's call to Barrier are reset from state or deleted. Call it
+// after Start and before any write, and again after an error. The zero Tag means that there is no
+// checkpoint.
 //
 // The cost is proportional to the writes since the barrier. All rows are rewritten only if the
 // table never saw the barrier, for example because it is empty, or has since continued from

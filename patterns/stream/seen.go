@@ -14,20 +14,23 @@ func digestOf(id string) digest {
 	return digest(sum[:16])
 }
 
-// mark is the deduplication state of one event.
+// mark is what deduplication retains for one event ID: the event's time and a hash of its content.
 type mark struct {
-	at          uint32 // seconds since 1970
+	at          uint32 // event time, in Unix seconds
 	fingerprint uint32
 }
 
-// seen is the set of counted events that are still within the horizon.
+// seen is the set of counted events, used to detect duplicates. It retains those within
+// Config.Horizon of the newest event.
 type seen struct {
 	marks map[digest]mark
-	// added holds the entries since the last checkpoint, recordSize bytes each.
+	// added holds the encoded events that were counted since the last checkpoint, recordSize bytes
+	// each.
 	added []byte
-	// newest is the latest event time in added.
+	// newest is the latest event time, in Unix seconds, among the events counted since the last
+	// checkpoint.
 	newest uint32
-	// swept is the watermark at the last expiry scan.
+	// swept is the job's watermark (its newest event time) when expired IDs were last removed.
 	swept time.Time
 }
 
@@ -44,7 +47,8 @@ func (s *seen) add(id digest, at time.Time, fingerprint uint32) {
 	s.added = binary.BigEndian.AppendUint32(s.added, m.fingerprint)
 }
 
-// load adds checkpointed entries, skipping events older than late.
+// load adds the encoded events from a checkpoint to the set, skipping those whose time is before
+// late, in Unix seconds.
 func (s *seen) load(records []byte, late uint32) {
 	for ; len(records) >= recordSize; records = records[recordSize:] {
 		at := len(digest{})
@@ -58,8 +62,9 @@ func (s *seen) load(records []byte, late uint32) {
 	}
 }
 
-// expire removes IDs older than the horizon and reports whether it ran. It scans the whole map, so
-// it runs at most once per eighth of the horizon.
+// expire removes the IDs of events more than horizon older than watermark, the newest event time.
+// That scans the whole map, so it does nothing, and returns false, until watermark has advanced by
+// an eighth of horizon since the last scan.
 func (s *seen) expire(watermark time.Time, horizon time.Duration) bool {
 	if watermark.Sub(s.swept) < horizon/8 {
 		return false

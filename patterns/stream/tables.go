@@ -8,24 +8,26 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Tables stores results of type R in two tables: the published results and the checkpointed state.
+// Tables stores a job's results of type R in two tables: one with the latest values, for readers,
+// and one with the values as of the last checkpoint, for recovery.
 type Tables[R comparable] struct {
 	results *store.Table[result[R]]
 	state   *store.Table[saved[R]]
 }
 
-// result is a published row.
+// result is a row of the results table that readers query, with the [Tag] of its last write.
 type result[R any] struct {
 	job string
 	row R
 	tag Tag
 }
 
-// saved is a row of the last checkpoint.
+// saved is a result as of the last checkpoint.
 type saved[R any] struct {
 	job string
 	row R
-	// recount is when the row was marked for a recount, or zero.
+	// recount is when a late event or a reused event ID marked the result for recomputation, or
+	// zero.
 	recount time.Time
 }
 
@@ -60,7 +62,8 @@ func (t *Tables[R]) Schemas() []*store.Schema {
 	}
 }
 
-// key returns a row's primary key, which is the same in both tables.
+// key returns a row's primary key, which is the same in the results table and the checkpoint's
+// table.
 func (t *Tables[R]) key(job string, row R) []store.Value {
 	return t.results.Encode(&result[R]{job: job, row: row})[:t.results.Key]
 }
@@ -104,7 +107,8 @@ func (t *Tables[R]) Get(ctx context.Context, db store.DB, job string, keys []R) 
 	return out, nil
 }
 
-// read reads rows from either table, in batches if the database requires it.
+// read returns the stored row for each key, or nil, from the results table or the checkpoint's
+// table. It reads in batches if the database requires it.
 func (t *Tables[R]) read(
 	ctx context.Context,
 	db store.DB,

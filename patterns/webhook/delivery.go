@@ -16,13 +16,13 @@ import (
 
 // delivery is an event that its endpoint has not acknowledged yet.
 type delivery struct {
-	id      string // the webhook-id
+	id      string // the webhook-id header, which is the same on every attempt
 	service string
 	event   retryproof.Event // its Group is the endpoint's name
 
-	attempts int       // including the one in progress; also its fencing token
-	nextAt   time.Time // during an attempt, the end of its lease
-	reason   string    // the last error
+	attempts int       // attempts started so far; a failure is stored only if this is unchanged
+	nextAt   time.Time // when the next attempt is due; during an attempt, the end of its lease
+	reason   string    // the error of the last failed attempt
 }
 
 var deliveries = store.NewTable("webhook_deliveries", func(d *delivery, c *store.Columns) {
@@ -65,12 +65,14 @@ func newDelivery(m queue.Message, now time.Time) *delivery {
 	}
 }
 
-// storeTimeout limits each database call, and is how long a lease outlasts its request.
+// storeTimeout limits each database call. It is also added to Config.Timeout in a delivery's lease,
+// which leaves time to store the result of the request.
 const storeTimeout = 5 * time.Second
 
 var retryBackoff = backoff.Doubling{Min: time.Second, Max: time.Hour}
 
-// attempt leases a delivery that the scheduler has started, sends it and records the result.
+// attempt leases a delivery that the scheduler has admitted, sends it to its endpoint and records
+// the result.
 func (p *Publisher) attempt(ctx context.Context, found *delivery) {
 	defer p.scheduler.finish(found)
 
@@ -86,7 +88,7 @@ func (p *Publisher) attempt(ctx context.Context, found *delivery) {
 		}
 
 		err = p.finish(ctx, d, failure)
-		p.scheduler.finish(found) // before the loop wakes, so that it finds the free place
+		p.scheduler.finish(found) // before waking the loop, so that it can start another attempt
 		p.wake.Notify()
 	}
 
@@ -95,7 +97,8 @@ func (p *Publisher) attempt(ctx context.Context, found *delivery) {
 	}
 }
 
-// lease returns nil if the delivery is gone or no longer due, because another process was faster.
+// lease reserves a delivery for one attempt and returns it. It returns nil if the delivery is gone
+// or no longer due, because another process took it first.
 func (p *Publisher) lease(ctx context.Context, id string) (*delivery, error) {
 	ctx, cancel := p.config.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -136,13 +139,14 @@ func (p *Publisher) finish(ctx context.Context, d *delivery, failure error) erro
 
 	p.config.Observe(result, d.event.Group)
 	if result == ObservedDeadLettered && err == nil {
-		p.config.Logger.Error("webhook dead-lettered; fix the endpoint and redrive it",
+		p.config.Logger.Error("webhook dead-lettered; fix the endpoint and redrive the event",
 			"endpoint", d.event.Group, "event", d.event.ID, "error", failure)
 	}
 	return err
 }
 
-// write stores a result. A failure is discarded if a later attempt has begun.
+// write stores the result of an attempt: it deletes a delivered event, and reschedules or
+// dead-letters a failed one. A failure is discarded if a later attempt has begun.
 func (d *delivery) write(tx *store.Tx, result string, now time.Time) {
 	if result == ObservedDelivered {
 		deliveries.Drop(tx, store.S(d.id))

@@ -33,7 +33,8 @@ type Endpoint struct {
 	Secrets []string `json:"secrets"`
 }
 
-// Check returns an error if the URL or a secret is invalid. The error contains neither.
+// Check returns an error if the URL or a secret is invalid. The error message does not include the
+// URL or the secrets.
 func (e Endpoint) Check() error {
 	_, err := e.keys()
 	return err
@@ -72,7 +73,8 @@ func sign(keys [][]byte, id, timestamp string, body []byte) string {
 	return strings.Join(signatures, " ")
 }
 
-// payload is the structure that the specification recommends.
+// payload is the JSON body of a webhook request, as the Standard Webhooks specification recommends
+// it.
 type payload struct {
 	Type      string          `json:"type"`
 	Timestamp time.Time       `json:"timestamp"`
@@ -139,7 +141,7 @@ func (p *Publisher) newRequest(ctx context.Context, d *delivery) (*http.Request,
 	return request, nil
 }
 
-// statusError is a response other than 2xx.
+// statusError is the error for an endpoint's response with a status other than 2xx.
 type statusError struct {
 	status     int
 	retryAfter time.Duration
@@ -149,15 +151,17 @@ func (e statusError) Error() string {
 	return "the endpoint returned status " + strconv.Itoa(e.status)
 }
 
-// gone reports that the endpoint wants no more webhooks.
+// gone reports whether the status is 410, by which an endpoint declines further webhooks.
 func (e statusError) gone() bool { return e.status == http.StatusGone }
 
-// publicTransport checks each address after name resolution, which a check of the URL cannot do.
+// publicTransport returns a transport that connects only to public IP addresses, to prevent
+// server-side request forgery. It checks each address after DNS resolution, which a check of the
+// URL cannot do.
 func publicTransport(idlePerHost int) *http.Transport {
 	dialer := httppool.NewDialer()
 	dialer.Control = func(_, address string, _ syscall.RawConn) error {
 		if to, err := netip.ParseAddrPort(address); err != nil || !isPublic(to.Addr()) {
-			return errors.New("webhook: the address is not public; set Config.Transport to allow it")
+			return errors.New("webhook: the endpoint's IP address is not public; set Config.Transport to allow it")
 		}
 		return nil
 	}
@@ -171,7 +175,8 @@ func publicTransport(idlePerHost int) *http.Transport {
 	return transport
 }
 
-// specialRanges are not publicly routable (RFC 6890), or embed an IPv4 address that may not be.
+// specialRanges are the IP ranges that webhooks may not reach, in addition to the private ones.
+// They are not publicly routable (RFC 6890), or embed an IPv4 address that could be private.
 var specialRanges = []netip.Prefix{
 	netip.MustParsePrefix("0.0.0.0/8"),
 	netip.MustParsePrefix("100.64.0.0/10"),

@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	// maxRequests limits the requests of a process. Beyond sharedRequests, only an endpoint without
-	// a request may start one, so slow endpoints cannot use up the limit.
+	// maxRequests limits the concurrent webhook requests of a process. Once sharedRequests are in
+	// progress, only an endpoint with none in progress may start one, so that slow endpoints cannot
+	// use up the limit.
 	maxRequests    = 1024
 	sharedRequests = 256
 
@@ -20,27 +21,27 @@ const (
 	failureThreshold = 5
 	failurePause     = time.Second
 
-	// maxFailing bounds the failure counts in memory. One is left behind if another process delivers
-	// the endpoint's last event.
+	// maxFailing caps the number of endpoints whose failure counts are kept in memory. A count is
+	// otherwise never removed if another process delivers the endpoint's last event.
 	maxFailing = 10_000
 
-	// One scan reads at most maxPages pages of pageSize rows.
+	// One scan for due deliveries reads at most maxPages pages of pageSize rows.
 	pageSize = 64
 	maxPages = 32
 )
 
 // scheduler decides which deliveries this process may start.
 type scheduler struct {
-	concurrency int // per endpoint
+	concurrency int // maximum concurrent requests per endpoint
 
 	mu       sync.Mutex
-	running  map[string]*delivery // by ID
-	requests map[string]int       // by endpoint
-	failing  map[string]streak    // by endpoint
-	cursor   string               // the endpoint after which the next scan continues
+	running  map[string]*delivery // attempts in progress, by delivery ID
+	requests map[string]int       // number of attempts in progress, by endpoint
+	failing  map[string]streak    // consecutive failures, by endpoint
+	cursor   string               // the next scan for due deliveries starts after this endpoint
 }
 
-// streak is a run of consecutive failures.
+// streak counts an endpoint's consecutive failed requests and records the time of the latest.
 type streak struct {
 	failures int
 	lastAt   time.Time
@@ -73,7 +74,8 @@ func (s *scheduler) start(d *delivery, now time.Time) bool {
 	return true
 }
 
-// finish frees the place of d. Further calls do nothing.
+// finish removes d from the attempts in progress, so that it no longer counts toward the
+// concurrency limits. Further calls do nothing.
 func (s *scheduler) finish(d *delivery) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -87,8 +89,8 @@ func (s *scheduler) finish(d *delivery) {
 	}
 }
 
-// record notes the result of a request. It returns the endpoint's consecutive failures after and
-// before it.
+// record updates the endpoint's count of consecutive failures with the result of a request. It
+// returns the new count and the previous one.
 func (s *scheduler) record(d *delivery, ok bool, now time.Time) (failures, before int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -106,7 +108,8 @@ func (s *scheduler) record(d *delivery, ok bool, now time.Time) (failures, befor
 	return before + 1, before
 }
 
-// swapCursor sets the position of the next scan and returns the previous one.
+// swapCursor sets the endpoint after which the next scan for due deliveries starts, and returns the
+// previous value.
 func (s *scheduler) swapCursor(next string) (previous string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,8 +117,9 @@ func (s *scheduler) swapCursor(next string) (previous string) {
 	return previous
 }
 
-// findDue returns the deliveries that the scheduler has started. Each page begins with a new
-// endpoint and its earliest deliveries, so a backlog of any size costs at most two queries.
+// findDue returns the due deliveries that the scheduler admits; the caller must attempt each one.
+// Each page of the scan begins with a new endpoint and its earliest deliveries, so one endpoint's
+// backlog costs at most two queries, whatever its size.
 func (p *Publisher) findDue(ctx context.Context) (due []*delivery, _ error) {
 	ctx, cancel := p.config.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -151,8 +155,9 @@ func (p *Publisher) findDue(ctx context.Context) (due []*delivery, _ error) {
 	return due, nil
 }
 
-// lastSeenEndpoint returns the endpoint after which the next page begins. The last one of a page may
-// have had room for only a few deliveries, so it is read again, unless it filled the page.
+// lastSeenEndpoint returns the endpoint after which the next page of deliveries begins. The end of
+// a page may cut off its last endpoint's deliveries, so this is the second-to-last endpoint, unless
+// one endpoint filled the whole page.
 func lastSeenEndpoint(page []*delivery) string {
 	last := page[len(page)-1].event.Group
 	for _, d := range slices.Backward(page) {

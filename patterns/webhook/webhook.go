@@ -39,7 +39,8 @@ import (
 
 // Config configures a [Publisher].
 type Config struct {
-	// Service is the Config.Service of the client that publishes the events. Required.
+	// Service must equal Config.Service of the retryproof.Client that publishes the events.
+	// Required.
 	Service string
 
 	// Endpoint returns the endpoint that an event's Group names. It is called for every attempt, so
@@ -81,12 +82,12 @@ type Config struct {
 // Results reported to Config.Observe.
 const (
 	ObservedDelivered    = "delivered"     // the endpoint returned a 2xx status
-	ObservedFailed       = "failed"        // the event will be sent again
-	ObservedDeadLettered = "dead_lettered" // the last attempt failed
+	ObservedFailed       = "failed"        // the attempt failed; the event will be sent again
+	ObservedDeadLettered = "dead_lettered" // the attempt failed; the event is now a dead letter
 )
 
-// Publisher implements retryproof.Sender. It is safe for concurrent use, and any number of processes
-// may share a database.
+// Publisher delivers outbox events as signed webhooks. It implements retryproof.Sender. It is safe
+// for concurrent use, and any number of processes may share a database.
 type Publisher struct {
 	db        store.DB
 	config    Config
@@ -94,7 +95,8 @@ type Publisher struct {
 	scheduler scheduler
 }
 
-// New returns a Publisher. db must be the client's database and have [Tables]. New performs no I/O.
+// New returns a Publisher. db must be the database of the retryproof.Client that publishes the
+// events, and must contain [Tables]. New performs no I/O.
 func New(db store.DB, config Config) (*Publisher, error) {
 	var errs []error
 	if db == nil || config.Service == "" || config.Endpoint == nil {
@@ -128,8 +130,8 @@ func New(db store.DB, config Config) (*Publisher, error) {
 // sendBatch is the number of events that Send stores per transaction.
 const sendBatch = 32
 
-// Send stores events for delivery by [Publisher.Run]. The client's relay calls it. An event whose
-// body is not JSON gets CodePermanent.
+// Send stores events for delivery by [Publisher.Run]. The outbox relay of a retryproof.Client calls
+// it. An event whose body is not JSON is rejected with CodePermanent.
 func (p *Publisher) Send(ctx context.Context, messages ...queue.Message) error {
 	defer p.wake.Notify()
 
@@ -141,7 +143,8 @@ func (p *Publisher) Send(ctx context.Context, messages ...queue.Message) error {
 	return results.Err()
 }
 
-// store stores the valid messages and sets the result of each one.
+// store inserts a pending delivery for each valid message, and sets results[i] to the error for
+// messages[i], or nil.
 func (p *Publisher) store(ctx context.Context, messages []queue.Message, results []error) {
 	now := p.config.Clock.Now()
 	var rows []*delivery
@@ -174,7 +177,7 @@ func (p *Publisher) check(m queue.Message) error {
 	switch {
 	case m.Source != p.config.Service:
 		return retryproof.Reject(retryproof.CodeUnavailable,
-			"webhook: Config.Service must be the client's, which is "+m.Source, nil)
+			"webhook: Config.Service must match the Service of the publishing client, which is "+m.Source, nil)
 	case !json.Valid(m.Body):
 		return retryproof.Reject(retryproof.CodePermanent, "webhook: Event.Body must be JSON", nil)
 	}

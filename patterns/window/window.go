@@ -30,10 +30,11 @@ import (
 
 // Window admits a limited number of requests per key. The zero value admits every request.
 type Window struct {
-	// DB stores the slots. The store/valkey driver is a good fit, but any database with [Tables]
-	// works. If nil, every request is admitted.
+	// DB stores the requests admitted for each key. The store/valkey driver is a good fit, but any
+	// database with [Tables] works. If nil, every request is admitted.
 	DB store.DB
-	// Timeout is how long to wait for DB before failing open. Defaults to 100 ms.
+	// Timeout is how long to wait for DB before admitting the request unchecked. Defaults to
+	// 100 ms.
 	Timeout time.Duration
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
@@ -44,33 +45,33 @@ type Window struct {
 
 // Events reported to Window.Observe.
 const (
-	ObservedEntered    = "entered"     // the request holds a slot
-	ObservedRejected   = "rejected"    // other requests hold all slots
+	ObservedEntered    = "entered"     // the request was admitted and counts toward the limit
+	ObservedRejected   = "rejected"    // other requests have used up the key's limit
 	ObservedFailedOpen = "failed_open" // the database failed and the request was admitted
 )
 
-// Entry is a request for a slot.
+// Entry is a request to be admitted by [Window.Enter], with the limit that applies to it.
 type Entry struct {
 	// Key groups the requests that share a limit, for example by buyer and order.
 	Key string
 	// Request identifies the request. It must be unique and stable across retries.
 	Request string
-	// Limit is the number of slots for Key. Defaults to 1.
+	// Limit is how many requests with this Key are admitted at a time. Defaults to 1.
 	Limit int
-	// Length is how long a request holds its slot. Defaults to 10 min.
+	// Length is how long an admitted request counts toward Limit. Defaults to 10 min.
 	Length time.Duration
 }
 
-// slot is the reservation of one request.
+// slot records one admitted request and the time until which it counts toward its key's limit.
 type slot struct {
 	Request string    `json:"request"`
 	Until   time.Time `json:"until"`
 }
 
-// windowRow holds the slots of one key.
+// windowRow is the stored list of requests admitted for one key.
 type windowRow struct {
 	key   string
-	in    []byte // []slot as JSON
+	in    []byte // the admitted requests: a []slot encoded as JSON
 	until time.Time
 }
 
@@ -85,8 +86,9 @@ var windows = store.NewTable("windows", func(p *windowRow, c *store.Columns) {
 // Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{windows.Schema} }
 
-// Enter reserves a slot for the request and returns nil. If all slots are taken, it returns the
-// requests that hold them, oldest first. A request that already holds a slot is not counted again.
+// Enter admits the request and returns nil, unless e.Limit other requests are already admitted for
+// e.Key. It then returns their IDs, oldest first. A retry of an admitted request is not counted
+// again.
 func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
 	err := w.change(ctx, "window.enter", e.Key, func(in []slot, now time.Time) []slot {
 		others = nil
@@ -116,15 +118,16 @@ func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
 	return others
 }
 
-// Leave releases the slot of a request that had no effect. If the database fails, the slot expires
-// normally.
+// Leave stops counting an admitted request toward its key's limit. Call it if the request had no
+// effect. If the database fails, the request counts until it expires.
 func (w Window) Leave(ctx context.Context, key, request string) {
 	_ = w.change(ctx, "window.leave", key, func(in []slot, _ time.Time) []slot {
 		return slices.DeleteFunc(in, func(p slot) bool { return p.Request == request })
 	})
 }
 
-// change replaces the unexpired slots of key with the result of next, unless that is nil.
+// change passes the unexpired requests admitted for key to next and stores the list that it
+// returns. If that is nil, nothing is written.
 func (w Window) change(
 	ctx context.Context,
 	name, key string,

@@ -6,8 +6,9 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// maxStalledCalls limits the concurrent calls to a provider whose last call timed out. It exceeds
-// one recipient's default share in package notify, so one recipient cannot use it up.
+// maxStalledCalls limits the concurrent calls to a provider whose last call timed out. It is higher
+// than the 32 concurrent sends that package notify allows one recipient by default, so one
+// recipient cannot use up the limit.
 const maxStalledCalls = 48
 
 var errStalled = retryproof.Reject(retryproof.CodeUnavailable,
@@ -19,7 +20,8 @@ type bulkhead struct {
 	stalled atomic.Bool
 }
 
-// enter reports whether a call may start. If so, the caller must call leave.
+// enter reports whether a call to the provider may start. If so, the caller must call leave
+// afterwards.
 func (b *bulkhead) enter() bool {
 	if b.calls.Add(1) > maxStalledCalls && b.stalled.Load() {
 		b.leave()

@@ -35,8 +35,9 @@ import (
 
 // Provider sends notifications to one kind of device.
 type Provider interface {
-	// Send submits a notification for the address n.To. A NotDone error with CodePermanent or
-	// CodeInvalid is not retried. An error that wraps push.ErrGone removes the address.
+	// Send submits a notification for the address n.To. It is not retried after an error that has
+	// the outcome NotDone and CodePermanent or CodeInvalid. After an error that wraps push.ErrGone,
+	// the device is unregistered.
 	Send(ctx context.Context, n push.Notification) (push.Receipt, error)
 }
 
@@ -47,25 +48,28 @@ type Finder interface {
 	Find(ctx context.Context, id string) (push.Receipt, bool, error)
 }
 
-// Policy determines what happens after an attempt with an unknown outcome.
+// Policy determines whether a message is sent again when it is unknown if the provider accepted it.
 type Policy int
 
 const (
-	// AtLeastOnce sends again and risks a duplicate. Use it for providers that support replace IDs
-	// and for messages that must arrive, such as receipts.
+	// AtLeastOnce sends a message again after an unknown outcome, and risks a duplicate. Use it for
+	// providers that collapse duplicates by ReplaceID, and for messages that must arrive, such as
+	// receipts.
 	AtLeastOnce Policy = iota
-	// AtMostOnce does not send again and risks a loss. Use it for messages that the recipient can
-	// request again, such as one-time passwords, and for marketing.
+	// AtMostOnce does not send a message again after an unknown outcome, and risks losing it. Use
+	// it for messages that the recipient can request again, such as one-time passwords, and for
+	// marketing.
 	AtMostOnce
-	// Lookup queries the provider, which must implement [Finder], and sends again only if the
-	// message is not found.
+	// Lookup queries the provider after an unknown outcome, and sends the message again only if the
+	// provider does not have it. The provider must implement [Finder].
 	Lookup
 )
 
 // Channel is a provider with its delivery settings.
 type Channel struct {
 	Provider
-	// Policy defaults to AtLeastOnce.
+	// Policy determines whether a message is sent again after an unknown outcome. Defaults to
+	// AtLeastOnce.
 	Policy Policy
 	// PolicyByType overrides Policy for notifications of the given types. Optional.
 	PolicyByType map[string]Policy
@@ -93,20 +97,21 @@ type Config struct {
 	Timeout time.Duration
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
-	// Observe receives each recorded outcome. Optional.
+	// Observe is called with each delivery outcome that is recorded for a device. Optional.
 	Observe func(Send)
 }
 
 // Sender sends notifications to registered devices. It is safe for concurrent use.
 type Sender struct {
 	Config
-	bulkheads map[string]*bulkhead // by provider
+	bulkheads map[string]*bulkhead // limits on concurrent calls, by provider name
 }
 
 // minTimeout is the minimum timeout of a provider call.
 const minTimeout = time.Second
 
-// lease is how long a SENDING record blocks other attempts.
+// lease is how long a delivery in the SENDING state blocks other attempts for the same message and
+// device. After that, its process is presumed to have crashed.
 const lease = time.Minute
 
 // New validates c and returns a Sender.
@@ -122,7 +127,7 @@ func New(c Config) (*Sender, error) {
 
 		policies := append(slices.Sorted(maps.Values(channel.PolicyByType)), channel.Policy)
 		if _, canFind := channel.Provider.(Finder); slices.Contains(policies, Lookup) && !canFind {
-			errs = append(errs, fmt.Errorf("delivery: channel %q: Lookup requires a Finder", name))
+			errs = append(errs, fmt.Errorf("delivery: channel %q: the Lookup policy requires a provider that implements Finder", name))
 		}
 	}
 
@@ -138,8 +143,8 @@ func New(c Config) (*Sender, error) {
 }
 
 // Register stores or replaces the address of a device and removes that address from any other
-// device or recipient. An unconfigured provider or an invalid address is rejected as NotDone with
-// CodeInvalid.
+// device or recipient. An unconfigured provider or an invalid address is rejected with CodeInvalid
+// and the outcome NotDone.
 func (s *Sender) Register(ctx context.Context, d Device) error {
 	d.SeenAt = s.Clock.Now()
 	if err := d.Check(); err != nil {
@@ -185,9 +190,10 @@ func (s *Sender) Sends(ctx context.Context, message string) ([]Send, error) {
 	return out, err
 }
 
-// Send implements [notify.Sender]. It returns nil if at least one device received the message and
-// none needs a retry. If only an AtMostOnce attempt may have delivered it, the error is Unknown
-// and wraps [notify.ErrNoRetry].
+// Send implements [notify.Sender]: it sends n to each of the recipient's devices that still needs
+// it. It returns nil if at least one device received the message and none needs a retry. If the
+// only possible delivery was an AtMostOnce attempt with an unknown outcome, the error has the
+// outcome Unknown and wraps [notify.ErrNoRetry].
 func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 	to, err := devicesOf(ctx, s.DB, n.To)
 	if err != nil {
@@ -204,7 +210,7 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 	before, err := s.Sends(ctx, n.ID)
 	if err != nil {
 		return retryproof.Reject(retryproof.CodeUnavailable,
-			"delivery: cannot read earlier deliveries", err)
+			"delivery: cannot read the notification's earlier delivery attempts", err)
 	}
 
 	known, states := map[string]Send{}, map[State]bool{}
@@ -251,7 +257,7 @@ var (
 		"delivery: timed out; the remaining devices will be retried", nil)
 	errNewAddress = retryproof.Reject(retryproof.CodeUnavailable,
 		"delivery: the device address changed during the send", nil)
-	errInterrupted = errors.New("the sender stopped before recording the outcome")
+	errInterrupted = errors.New("the process that was sending the message stopped before recording the outcome")
 	errInProgress  = &retryproof.Error{
 		Outcome:    retryproof.NotDone,
 		Code:       retryproof.CodeInProgress,
@@ -281,8 +287,8 @@ func (s *Sender) finished(n push.Notification, b Send, d Device) bool {
 	return b.State == Sent || b.State == Rejected
 }
 
-// deliver makes one attempt for one device and returns its state, which is empty if nothing was
-// sent. An error means that the device needs a retry.
+// deliver makes one attempt to send n to one device and returns the resulting delivery state, which
+// is empty if nothing was sent. An error means that the device needs a retry.
 func (s *Sender) deliver(
 	ctx context.Context,
 	n push.Notification,
@@ -341,8 +347,8 @@ func (s *Sender) deliver(
 	return s.recordOutcome(ctx, r, d, channel.Policy, err)
 }
 
-// begin records SENDING ahead of the provider call. It fails if another process has changed the
-// record since before was read.
+// begin stores the delivery r as SENDING ahead of the provider call. before is the record as it was
+// read earlier; begin fails if another process has changed it since.
 func (s *Sender) begin(ctx context.Context, r, before Send) error {
 	r.State, r.At = Sending, s.Clock.Now()
 	return s.DB.Update(ctx, store.Op{Name: "delivery.begin", Now: r.At, Decide: func(tx *store.Tx) error {
@@ -355,7 +361,8 @@ func (s *Sender) begin(ctx context.Context, r, before Send) error {
 	}})
 }
 
-// recordOutcome stores the outcome of a provider call that returned cause.
+// recordOutcome stores the outcome of a provider call and returns the delivery state. cause is the
+// call's error, or nil. A returned error means that the device needs a retry.
 func (s *Sender) recordOutcome(
 	ctx context.Context,
 	r Send,
@@ -420,7 +427,7 @@ func (s *Sender) removeGone(ctx context.Context, r Send, d Device) error {
 	return nil
 }
 
-// record stores a state. It never overwrites SENT.
+// record stores the state of the delivery r, with cause as its reason. It never overwrites SENT.
 func (s *Sender) record(ctx context.Context, r Send, state State, cause error) error {
 	if r.State, r.At = state, s.Clock.Now(); cause != nil {
 		r.Reason = clip.Text(cause.Error(), clip.Reason)

@@ -38,14 +38,15 @@ const (
 	Rejected State = "REJECTED"
 )
 
-// Send is the record of one message to one device.
+// Send records the delivery of one message to one device.
 type Send struct {
 	// Message is the notification ID.
 	Message  string
 	Device   string
 	Provider string
 	State    State
-	// MessageID and Replaces are copied from the provider's [push.Receipt].
+	// MessageID is the ID that the provider assigned, and Replaces is the replace ID as it was
+	// sent. Both are copied from the provider's [push.Receipt].
 	MessageID, Replaces string
 	Reason              string
 	// At is when the state was written.
@@ -53,15 +54,16 @@ type Send struct {
 }
 
 const (
-	// maxDevices is the limit per recipient. A new device evicts the least recently registered
-	// one.
+	// maxDevices is the maximum number of devices per recipient. A new device evicts the least
+	// recently registered one.
 	maxDevices = 20
 	maxAddress = 4096
 )
 
 type deviceRow struct {
 	Device
-	// digest is a short, indexed hash of the address, used to find its previous owner.
+	// digest is a short, indexed hash of the address. Registration uses it to find other devices
+	// with the same address.
 	digest string
 }
 
@@ -101,7 +103,7 @@ func Tables() []*store.Schema { return []*store.Schema{devices.Schema, sends.Sch
 
 func (d Device) at() store.Key { return devices.At(store.S(d.Recipient), store.S(d.ID)) }
 
-// Check validates d. Errors are NotDone with CodeInvalid.
+// Check validates d. Its errors have CodeInvalid and the outcome NotDone (no effect).
 func (d Device) Check() error {
 	if d.Recipient == "" || d.ID == "" || d.Provider == "" || d.Address == "" ||
 		len(d.Address) > maxAddress {

@@ -75,8 +75,8 @@ func New(c Config) (*Client, error) {
 	return &Client{client, c.Topic}, nil
 }
 
-// Check verifies that address is a device token, because it becomes part of the request path.
-// Errors are NotDone with CodePermanent.
+// Check verifies that address is a device token, because it becomes part of the request path. Its
+// errors have CodePermanent and the outcome NotDone (not sent).
 func (*Client) Check(address string) error {
 	if _, err := hex.DecodeString(address); err != nil || address == "" {
 		return retryproof.Reject(retryproof.CodePermanent,
@@ -116,7 +116,8 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	return push.Receipt{}, c.classify(resp)
 }
 
-// classify maps an APNs reason to an error. Status 400 does not always mean a bad message.
+// classify converts an APNs error response to an error, based on its reason field. The status is
+// not enough: 400 can also mean a bad device token or a wrong topic.
 func (c *Client) classify(resp *apns2.Response) error {
 	out := push.StatusError(resp.StatusCode, nil, resp.Reason)
 	switch resp.Reason {

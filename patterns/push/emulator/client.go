@@ -29,8 +29,9 @@ type Client struct {
 	Timeout time.Duration
 }
 
-// Send sends one notification. The error is NotDone if the request definitely did not reach the
-// provider or was rejected, and Unknown otherwise.
+// Send posts one notification to the emulator. The error has the outcome NotDone if the request
+// definitely did not arrive or was rejected, and Unknown if the notification may have been
+// accepted.
 func (c *Client) Send(ctx context.Context, n push.Notification) error {
 	if err := Validate(n); err != nil {
 		return err

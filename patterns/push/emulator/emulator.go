@@ -49,21 +49,23 @@ type Config struct {
 	Journal Journal
 }
 
-// Shown is a notification displayed on a screen.
+// Shown is a notification displayed on an emulated device's screen.
 type Shown struct {
-	// ReplaceID is empty for a notification that stacks.
+	// ReplaceID is the ID by which a later notification replaces this one. If it is empty, the
+	// notification is never replaced.
 	ReplaceID string `json:"replace_id"`
 	Title     string `json:"title"`
 	Body      string `json:"body"`
-	// At is the arrival time of the displayed text.
+	// At is when the emulator accepted the send whose text is currently displayed.
 	At time.Time `json:"at"`
-	// Alerts is the number of alerts, including those for replacements.
+	// Alerts is how many times the device alerted its user for this notification: once for the
+	// first send and once for each replacement.
 	Alerts int64 `json:"alerts"`
 }
 
 // Totals holds counts across all devices.
 type Totals struct {
-	// Shown is the number of notifications on the screens.
+	// Shown is the number of notifications displayed on all emulated devices.
 	Shown int64
 	// Alerts is the number of accepted sends.
 	Alerts int64
@@ -82,19 +84,20 @@ type Emulator struct {
 	faults  []Fault
 }
 
-// slot identifies an entry on a screen by replace ID or, without one, by sequence number.
+// slot is the key of a notification on a device's screen: its replace ID or, if it has none, the
+// sequence number of its send.
 type slot struct {
 	replaceID string
-	seq       int64 // 0 if replaceID is set
+	seq       int64 // the send's sequence number; 0 if replaceID is set
 }
 
 type line struct {
 	Shown
-	seq int64 // sequence number of the displayed text
+	seq int64 // sequence number of the send whose text is displayed
 }
 
-// New returns an emulator restored from its journal. Journal errors are returned unchanged; a
-// corrupt record is an Unknown error.
+// New returns an emulator with the notifications stored in config.Journal, if set. Journal errors
+// are returned unchanged; a corrupt record is an error with the outcome Unknown.
 func New(ctx context.Context, config Config) (*Emulator, error) {
 	e := &Emulator{clock: config.Clock, journal: config.Journal, screens: map[string]map[slot]*line{}}
 	e.clock = cmp.Or(e.clock, clock.System())
@@ -116,8 +119,9 @@ func New(ctx context.Context, config Config) (*Emulator, error) {
 	return e, nil
 }
 
-// Send accepts a notification for n.To. [FaultReject], invalid input and a canceled context are
-// NotDone. A lost response and a journal error are Unknown.
+// Send accepts a notification and displays it on the device of n.To. The error has the outcome
+// NotDone for [FaultReject], invalid input and a canceled context, and Unknown for [FaultLoseReply]
+// and a failed journal write.
 func (e *Emulator) Send(ctx context.Context, n push.Notification) error {
 	if err := Validate(n); err != nil {
 		return err
@@ -180,7 +184,7 @@ func (e *Emulator) accept(ctx context.Context, n push.Notification) error {
 			return &retryproof.Error{
 				Outcome: retryproof.Unknown,
 				Code:    retryproof.CodeUnknown,
-				Message: "the push provider's journal failed",
+				Message: "the push emulator cannot write the notification to its journal",
 				Err:     err,
 			}
 		}
@@ -190,8 +194,8 @@ func (e *Emulator) accept(ctx context.Context, n push.Notification) error {
 	return nil
 }
 
-// apply updates a screen. The result is independent of order, because concurrent sends may be
-// journaled out of sequence.
+// apply displays an accepted send on its recipient's screen. The result does not depend on the
+// order of calls, because concurrent sends may be written to the journal out of sequence.
 func (e *Emulator) apply(r record) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -42,17 +42,17 @@ func (f Fault) Validate() error {
 		problems = append(problems, errors.New(`kind is not "lose_reply", "reject" or "delay"`))
 	}
 	if f.Next < 0 {
-		problems = append(problems, errors.New("next is negative"))
+		problems = append(problems, errors.New(`"next" (the number of affected sends) is negative`))
 	}
 	if f.Delay < 0 || f.Delay > maxDelay {
 		problems = append(problems, errors.New("the delay is negative or longer than 10 minutes"))
 	}
 
 	if f.Kind == FaultDelay && f.Delay == 0 {
-		problems = append(problems, errors.New("a delay fault needs a delay"))
+		problems = append(problems, errors.New(`a fault of kind "delay" needs a nonzero delay`))
 	}
 	if len(f.To) > MaxToBytes {
-		problems = append(problems, errors.New("to is too long"))
+		problems = append(problems, errors.New(`"to" (the recipient) is too long`))
 	}
 	if len(problems) == 0 {
 		return nil
@@ -60,7 +60,7 @@ func (f Fault) Validate() error {
 	return retryproof.Reject(retryproof.CodeInvalid, "the fault is invalid", errors.Join(problems...))
 }
 
-// AddFault appends a fault to the script.
+// AddFault validates f and queues it for injection into upcoming sends.
 func (e *Emulator) AddFault(f Fault) error {
 	if err := f.Validate(); err != nil {
 		return err
@@ -72,14 +72,14 @@ func (e *Emulator) AddFault(f Fault) error {
 	return nil
 }
 
-// Faults returns the faults that have not been consumed.
+// Faults returns the queued faults that have yet to be injected into a send.
 func (e *Emulator) Faults() []Fault {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return slices.Clone(e.faults)
 }
 
-// ClearFaults empties the script.
+// ClearFaults removes all faults queued by AddFault.
 func (e *Emulator) ClearFaults() {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -14,10 +14,12 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-// maxRequestBytes limits a request body. JSON escaping can expand one byte to six.
+// maxRequestBytes limits a request body. It is well above the size of a notification, because JSON
+// escaping can expand one byte to six.
 const maxRequestBytes = 16 << 10
 
-// screenLimit caps the notifications in one response. The counts still cover the whole screen.
+// screenLimit caps the notifications listed in a response to GET /screen/{to}. The counts in that
+// response still cover all notifications on the device.
 const screenLimit = 100
 
 type sendRequest struct {
@@ -208,8 +210,8 @@ func writeError(w http.ResponseWriter, err error) {
 	writeProblem(w, status, e.Code, e.Error())
 }
 
-// writeProblem writes a problem document. For an unregistered code, the title is the HTTP status
-// text.
+// writeProblem writes an RFC 9457 error response. If package idempotency has no title for code, the
+// title is the HTTP status text.
 func writeProblem(w http.ResponseWriter, status int, code retryproof.Code, detail string) {
 	p := idempotency.ProblemOf(retryproof.Reject(code, detail, nil))
 	if p.Code != code {

@@ -54,7 +54,7 @@ func badRecord(why string, cause error) error {
 		Outcome: retryproof.Unknown,
 		Code:    retryproof.CodeUnknown,
 		Message: "push emulator: cannot read journal record: " + why,
-		Hint:    "start with the version that wrote it, or with an empty journal",
+		Hint:    "start the emulator with the version that wrote the journal, or with an empty journal",
 		Err:     cause,
 	}
 }

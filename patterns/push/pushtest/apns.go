@@ -58,11 +58,11 @@ func ReadAPNs(r *http.Request) (Message, error) {
 			Body:  body.APS.Alert.Body,
 		}, errors.Join(err, checkRules(map[string]bool{
 			"HTTP/2": r.ProtoMajor == 2,
-			"the device path": r.Method == "POST" &&
+			"a POST to /3/device/TOKEN": r.Method == "POST" &&
 				r.URL.Path == "/3/device/"+IPhone,
 			"a token":                         bearer.MatchString(r.Header.Get("Authorization")),
 			"the topic":                       r.Header.Get("Apns-Topic") == App,
-			"the push type":                   r.Header.Get("Apns-Push-Type") == "alert",
+			"apns-push-type: alert":           r.Header.Get("Apns-Push-Type") == "alert",
 			"at most 64 bytes of collapse id": len(r.Header.Get("Apns-Collapse-Id")) <= 64,
 			"at most 4096 bytes of payload":   len(data) <= 4096,
 		}))

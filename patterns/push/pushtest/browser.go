@@ -60,7 +60,7 @@ func (b *Browser) Subscription(endpoint string) string {
 // decrypt decrypts a message according to RFC 8291.
 func (b *Browser) decrypt(body []byte) ([]byte, error) {
 	if len(body) < 86 {
-		return nil, errors.New("the body is too short")
+		return nil, errors.New("the body is shorter than the 86-byte encryption header")
 	}
 
 	salt, sender, text := body[:16], body[21:86], body[86:]
@@ -124,13 +124,13 @@ func (b *Browser) ReadWebPush(r *http.Request) (Message, error) {
 	}
 
 	return m, errors.Join(append(errs, checkRules(map[string]bool{
-		"its own origin as audience": claims.Aud == "https://"+r.Host,
-		"a contact":                  claims.Sub == "mailto:"+Contact,
-		"an expiry within 24 hours":  time.Until(time.Unix(claims.Exp, 0)) < 24*time.Hour,
-		"the encoding":               r.Header.Get("Content-Encoding") == "aes128gcm",
-		"a TTL":                      r.Header.Get("TTL") != "",
-		"a topic of 32 characters":   topic.MatchString(r.Header.Get("Topic")),
-		"the topic as tag":           r.Header.Get("Topic") == m.Tag,
-		"at most 4096 bytes":         len(data) <= 4096,
+		"the push service's origin as the VAPID audience": claims.Aud == "https://"+r.Host,
+		"a contact": claims.Sub == "mailto:"+Contact,
+		"a VAPID token that expires within 24 hours": time.Until(time.Unix(claims.Exp, 0)) < 24*time.Hour,
+		"the encoding": r.Header.Get("Content-Encoding") == "aes128gcm",
+		"a TTL":        r.Header.Get("TTL") != "",
+		"a Topic header of at most 32 characters": topic.MatchString(r.Header.Get("Topic")),
+		"a payload tag equal to the Topic header": r.Header.Get("Topic") == m.Tag,
+		"a body of at most 4096 bytes":            len(data) <= 4096,
 	}))...)
 }

@@ -86,12 +86,12 @@ func ReadFCM(r *http.Request) (Message, error) {
 			Title: m.Notification.Title,
 			Body:  m.Notification.Body,
 		}, errors.Join(err, checkRules(map[string]bool{
-			"the project's path": r.Method == "POST" &&
+			"a POST to the project's messages:send path": r.Method == "POST" &&
 				r.URL.Path == "/v1/projects/shop/messages:send",
-			"an access token":    strings.HasPrefix(r.Header.Get("Authorization"), "Bearer t"),
-			"the device's token": m.Token == Android,
-			"at most 4096 bytes": len(data) <= 4097, // plus a newline
-			"one replace id": m.Android.CollapseKey == m.Android.Notification.Tag &&
+			"an access token":              strings.HasPrefix(r.Header.Get("Authorization"), "Bearer t"),
+			"the device's token":           m.Token == Android,
+			"a body of at most 4096 bytes": len(data) <= 4097, // plus a newline
+			"equal collapse key, tag and apns-collapse-id": m.Android.CollapseKey == m.Android.Notification.Tag &&
 				m.Apns.Headers["apns-collapse-id"] == m.Android.Notification.Tag,
 		}))
 }

@@ -26,7 +26,7 @@ type Driver interface {
 
 // Message is a notification decoded from a request.
 type Message struct {
-	// Tag is the replace ID.
+	// Tag is the replace ID: a message replaces a displayed one with the same Tag.
 	Tag   string `json:"tag"`
 	Title string `json:"title"`
 	Body  string `json:"body"`
@@ -119,7 +119,7 @@ func (s *Server) show(m Message) {
 	s.alerts++
 }
 
-// Reject responds to the next request with a, without accepting the message.
+// Reject makes the server send the response a to the next request, without accepting the message.
 func (s *Server) Reject(a Response) {
 	s.script(func(w http.ResponseWriter, _ *http.Request) bool { a.write(w); return false })
 }
@@ -129,7 +129,7 @@ func (s *Server) DropResponse() {
 	s.script(func(http.ResponseWriter, *http.Request) bool { return true })
 }
 
-// Hang calls arrived on the next request and never responds.
+// Hang makes the server call arrived when it receives the next request, and never respond to it.
 func (s *Server) Hang(arrived func()) {
 	s.script(func(_ http.ResponseWriter, r *http.Request) bool {
 		arrived()
@@ -144,7 +144,8 @@ func (s *Server) script(f func(http.ResponseWriter, *http.Request) bool) {
 	s.next = append(s.next, f)
 }
 
-// Want checks the number of displayed notifications and alerts.
+// Want fails the test unless shown is the number of notifications on the fake device and alerts is
+// the number of accepted messages, including replacements.
 func (s *Server) Want(t *testing.T, shown, alerts int) {
 	t.Helper()
 	s.mu.Lock()
@@ -295,7 +296,7 @@ func longIDs(t *testing.T, s *Server, d Driver, n push.Notification) {
 	for _, id := range []string{"", ""} {
 		n.ReplaceID = id
 		if got := send(t, d, n); got.Replaces != "" {
-			t.Errorf("got %q replaced, want nothing", got.Replaces)
+			t.Errorf("got Receipt.Replaces %q for an empty ReplaceID, want it empty", got.Replaces)
 		}
 	}
 }

@@ -77,7 +77,8 @@ func New(c Config) (*Client, error) {
 	return out, err
 }
 
-// Check verifies that address is a bare email address. Errors are NotDone with CodePermanent.
+// Check verifies that address is a bare email address. Its errors have CodePermanent and the
+// outcome NotDone (not sent).
 func (*Client) Check(address string) error {
 	if a, err := mail.ParseAddress(address); err != nil || a.Address != address {
 		return retryproof.Reject(retryproof.CodePermanent,
@@ -135,9 +136,9 @@ func messageID(id, from string) string {
 	return push.ShortID(id+" ", 64) + from[strings.LastIndexByte(from, '@'):]
 }
 
-// classify maps an SMTP error to an outcome. The server accepts a message by acknowledging the end
-// of DATA. An explicit rejection is NotDone; a missing response is NotDone only before the content
-// is sent.
+// classify converts an SMTP error to an error with an outcome. An explicit rejection is NotDone
+// (not sent). A missing response is NotDone before the content is sent and Unknown afterwards,
+// because the server may have accepted the message at the end of DATA.
 func classify(err error) error {
 	var e *gomail.SendError
 	if !errors.As(err, &e) {
@@ -178,7 +179,8 @@ func classify(err error) error {
 	return out
 }
 
-// reason omits the server's text, which often contains the recipient's address.
+// reason describes an SMTP failure by its step and status codes. It omits the server's text, which
+// often contains the recipient's address.
 func reason(e *gomail.SendError) error {
 	if e.ErrorCode() == 0 {
 		return errors.New(e.Reason.String())

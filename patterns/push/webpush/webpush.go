@@ -27,7 +27,8 @@ import (
 const (
 	// maxTopic is the Topic limit in base64url characters (RFC 8030 §5.4).
 	maxTopic = 32
-	// maxMessage is a 4096-byte record minus its header, tag and delimiter.
+	// maxMessage is the largest plaintext, in bytes: a 4096-byte encrypted record minus its header,
+	// authentication tag and padding delimiter.
 	maxMessage = 4096 - 86 - 16 - 1
 	// ttl is how long a push service queues a message for an offline browser.
 	ttl = 24 * time.Hour
@@ -41,7 +42,8 @@ var Browsers = []string{
 	".notify.windows.com",
 }
 
-// Config identifies the sender. Generate the keys once: subscriptions are bound to them.
+// Config identifies the sender to push services. Generate the VAPID keys only once, because browser
+// subscriptions are bound to them.
 type Config struct {
 	// PublicKey and PrivateKey are the VAPID key pair, in base64url. Required.
 	PublicKey, PrivateKey string
@@ -90,8 +92,8 @@ func New(c Config) (*Client, error) {
 	return &Client{c}, errors.Join(errs...)
 }
 
-// Check verifies that a subscription is well formed and uses an allowed host. Errors are NotDone
-// with CodePermanent and wrap push.ErrGone.
+// Check verifies that a subscription is well formed and uses an allowed host. Its errors have
+// CodePermanent and the outcome NotDone (not sent), and wrap push.ErrGone.
 func (c *Client) Check(subscription string) error {
 	_, err := c.read(subscription)
 	return err
@@ -175,7 +177,8 @@ func messageID(location string) string {
 	return path.Base(location)
 }
 
-// trackingClient records whether a request was attempted.
+// trackingClient wraps an HTTP client and records whether it was called, so that Send can
+// distinguish an encryption error from a network error.
 type trackingClient struct {
 	client *http.Client
 	tried  bool

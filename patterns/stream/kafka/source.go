@@ -20,9 +20,9 @@ import (
 	queuekafka "github.com/retryproof/retryproof/queue/kafka"
 )
 
-// Source implements [stream.Source]. Offsets are stored in the job's checkpoints, so it needs no
-// consumer group. Partitions are merged in event-time order, and reading waits for a lagging
-// partition; otherwise its events would be late after an outage.
+// Source implements [stream.Source] for a Kafka topic. Offsets are stored in the job's checkpoints,
+// so it needs no consumer group. Partitions are merged in event-time order, and reading waits for a
+// lagging partition; otherwise the job would treat that partition's events as late after an outage.
 type Source[E any] struct {
 	topic   string
 	options []kgo.Opt
@@ -36,8 +36,8 @@ type Source[E any] struct {
 
 // partition is the read state of one partition.
 type partition[E any] struct {
-	// The offsets after the last delivered event, the last fetched record and the broker's last
-	// committed record.
+	// next is the offset after the last event returned by Read, fetched the offset after the last
+	// record received from the broker, and end the offset after the broker's last committed record.
 	next, fetched, end int64
 	assigned           bool
 	buffered           []stream.Event[E]
@@ -49,7 +49,7 @@ func (p *partition[E]) isBehind() bool { return len(p.buffered) == 0 && p.fetche
 const (
 	// refreshInterval is the interval between checks for new partitions.
 	refreshInterval = time.Minute
-	// metadataTimeout limits one such check.
+	// metadataTimeout limits one query for the topic's partitions and their offsets.
 	metadataTimeout = 5 * time.Second
 	// maxBatch limits a decompressed record batch, in bytes.
 	maxBatch = 64 << 20
@@ -76,7 +76,7 @@ func NewSource[E any](
 
 	defaults := []kgo.Opt{
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.KeepControlRecords(), // they occupy offsets
+		kgo.KeepControlRecords(), // transaction markers occupy offsets
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.MaxDecompressBatchBytes(maxBatch),
 	}
@@ -98,8 +98,9 @@ func (s *Source[E]) Close() {
 	s.admin, s.client = nil, nil
 }
 
-// Seek implements [stream.Source]. If the topic no longer retains the position, events were lost
-// and the error has CodePermanent.
+// Seek implements [stream.Source]: it reconnects and resumes each partition at its offset in at. If
+// the topic no longer retains one of those offsets, events were lost and the error has
+// CodePermanent.
 func (s *Source[E]) Seek(ctx context.Context, at stream.Position) (err error) {
 	s.Close()
 	if s.parts, err = readPosition[E](at); err != nil {
@@ -161,9 +162,9 @@ func (s *Source[E]) refresh(ctx context.Context) error {
 				Outcome: retryproof.NotDone,
 				Code:    retryproof.CodePermanent,
 				Message: fmt.Sprintf(
-					"stream/kafka: partition %d starts at offset %d, after unread offset %d",
+					"stream/kafka: unread events were deleted: partition %d now starts at offset %d, but the job is at offset %d",
 					n, start.Offset, p.next),
-				Hint: "recount the results and restart the job without its checkpoint",
+				Hint: "recompute the job's results and restart the job without its checkpoint",
 			}
 		}
 
@@ -185,7 +186,8 @@ func (s *Source[E]) refresh(ctx context.Context) error {
 	return nil
 }
 
-// Read implements [stream.Source].
+// Read implements [stream.Source]: it returns up to limit events, merged from all partitions in
+// event-time order, and the position after them. It waits up to 250 ms for the first event.
 func (s *Source[E]) Read(ctx context.Context, limit int) ([]stream.Event[E], stream.Position, error) {
 	if time.Since(s.refreshedAt) > refreshInterval {
 		if err := s.refresh(ctx); err != nil {
@@ -214,8 +216,9 @@ func (s *Source[E]) Read(ctx context.Context, limit int) ([]stream.Event[E], str
 	return out, s.position(), nil
 }
 
-// earliest returns the partition with the oldest buffered event. It returns nil while a lagging
-// partition has nothing buffered.
+// earliest returns the partition with the oldest buffered event. It returns nil if nothing is
+// buffered, or while a partition has unfetched records and an empty buffer, because those records
+// may be older.
 func (s *Source[E]) earliest() (first *partition[E]) {
 	for _, n := range slices.Sorted(maps.Keys(s.parts)) {
 		p := s.parts[n]
@@ -278,7 +281,8 @@ func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 	return nil
 }
 
-// Confirm implements [stream.Source]. It does nothing; the topic's retention settings apply.
+// Confirm implements [stream.Source]. It does nothing, because Kafka deletes records according to
+// the topic's retention settings.
 func (*Source[E]) Confirm(context.Context, stream.Position) error { return nil }
 
 func unavailable(message string, cause error) error {

@@ -20,7 +20,8 @@ import (
 const (
 	// connectTimeout is the default connect_timeout per host.
 	connectTimeout = 5 * time.Second
-	// setupTimeout limits work on a new connection. Creating a slot waits for open transactions.
+	// setupTimeout limits connecting and the queries that follow. It is long because creating a
+	// replication slot waits for open transactions.
 	setupTimeout = time.Minute
 	// silenceTimeout is how long an open connection may take to respond.
 	silenceTimeout = 10 * time.Second
@@ -31,7 +32,8 @@ type Config struct {
 	// URL is a postgres:// URL or libpq connection string. It must point to the primary, not to a
 	// pooler, and use a role with REPLICATION. Defaults to libpq's environment variables.
 	URL string
-	// Publication selects the tables. It must exist before the slot. Defaults to "retryproof".
+	// Publication names the PostgreSQL publication that lists the tables to read. It must exist
+	// before the replication slot is created. Defaults to "retryproof".
 	Publication string
 	// Slot is the replication slot, which Seek creates if necessary. Use one per job, because a
 	// starting source disconnects the slot's current reader. Defaults to "retryproof".
@@ -91,7 +93,8 @@ type Slot struct {
 	confirmed, end pglogrepl.LSN
 }
 
-// warnRetainedBytes is the warning threshold. It equals PostgreSQL's default max_wal_size.
+// warnRetainedBytes is the amount of WAL retained for a replication slot at which [Slot.Warning]
+// reports a problem. It equals PostgreSQL's default max_wal_size.
 const warnRetainedBytes = 1 << 30
 
 // Warning describes a problem with the slot and how to fix it, or returns "".
@@ -100,7 +103,7 @@ func (s Slot) Warning() string {
 	case s.Status == "":
 		return "the replication slot does not exist; no WAL is retained until the job starts"
 	case s.Status == "lost":
-		return "the replication slot was invalidated and the job has lost events; see Source.Renew"
+		return "the replication slot was invalidated and the job has lost events; recreate the slot with Source.Renew"
 	case s.Status != "unreserved" && s.RetainedBytes < warnRetainedBytes:
 		return ""
 	}
@@ -115,8 +118,9 @@ func (s Slot) Warning() string {
 		s.RetainedBytes>>20, left)
 }
 
-// Inspect queries the slot's status on a new connection. An unread slot can fill the disk, so
-// monitor it from a process that does not depend on the job.
+// Inspect queries the replication slot's status on a new connection. A slot that is not being read
+// retains WAL and can fill the disk, so monitor it from a process that does not depend on the
+// stream job.
 func (c Config) Inspect(ctx context.Context) (s Slot, err error) {
 	err = c.withConn(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		s, err = c.withDefaults().inspect(ctx, conn)
@@ -138,7 +142,8 @@ func (c Config) Database(ctx context.Context) (name string, err error) {
 	return name, err
 }
 
-// Watch returns a background task step that logs [Slot.Warning] if there is one.
+// Watch returns a function to call periodically from a background task. Each call inspects the
+// replication slot and logs its [Slot.Warning], if there is one.
 func (c Config) Watch(log *slog.Logger) func(context.Context) (int, error) {
 	return func(ctx context.Context) (int, error) {
 		slot, err := c.Inspect(ctx)
@@ -203,7 +208,7 @@ func (c Config) publish(ctx context.Context, conn *pgx.Conn, schema, table strin
 		_, err = conn.Exec(ctx, statement)
 	}
 	if err != nil {
-		return unavailable("cannot publish the table; run as its owner: "+statement, err)
+		return unavailable("cannot add the table to the publication; run this as the table's owner: "+statement, err)
 	}
 	return nil
 }
@@ -248,8 +253,8 @@ func (c Config) inspect(ctx context.Context, conn *pgx.Conn) (s Slot, err error)
 	return s, nil
 }
 
-// create creates the slot. The publication must exist first, because PostgreSQL looks it up as of
-// each row's commit.
+// create creates the replication slot. The publication must exist first, because PostgreSQL decodes
+// each row with the publication as it was when that row was committed.
 func (c Config) create(ctx context.Context, conn *pgx.Conn) (Slot, error) {
 	var exists bool
 	err := conn.QueryRow(
@@ -280,7 +285,8 @@ func (c Config) create(ctx context.Context, conn *pgx.Conn) (Slot, error) {
 	return c.inspect(ctx, conn)
 }
 
-// terminateReader disconnects the slot's current reader, which may be hanging after a takeover.
+// terminateReader disconnects the replication slot's current reader, which may be a hung process
+// from which this one has taken over the job.
 func (c Config) terminateReader(ctx context.Context, conn *pgx.Conn) error {
 	_, err := conn.Exec(
 		ctx,
@@ -289,7 +295,7 @@ func (c Config) terminateReader(ctx context.Context, conn *pgx.Conn) error {
 	)
 	if err != nil {
 		return unavailable(
-			"cannot disconnect the current reader of the replication slot; use the same role for both",
+			"cannot disconnect the current reader of the replication slot; connect with the same database role as that reader",
 			err)
 	}
 	return nil

@@ -26,16 +26,17 @@ import (
 	"github.com/retryproof/retryproof/patterns/stream"
 )
 
-// Row is an inserted row. If Program.Row cannot decode it, for example after a schema change, it
-// is dead-lettered until a later version can. Return [stream.ErrIgnored] to skip other tables.
+// Row is a row inserted into a published table. If the job's Program.Row cannot decode it, for
+// example after a schema change, it is kept as a dead letter until a later version can. Program.Row
+// should return [stream.ErrIgnored] for tables that it does not need.
 type Row struct {
 	Schema, Table string
 	// Columns holds values in PostgreSQL's text format. NULL columns are omitted.
 	Columns map[string]string
 }
 
-// Source implements [stream.Source]. The event time is the server's commit time. A Source is not
-// safe for concurrent use.
+// Source implements [stream.Source]: it reads inserted rows from a logical replication slot. The
+// event time is the server's commit time. A Source is not safe for concurrent use.
 type Source struct {
 	config Config
 
@@ -44,8 +45,8 @@ type Source struct {
 	log     *pgconn.PgConn
 	tables  map[uint32]*pglogrepl.RelationMessage
 
-	// next is the end of the last fully delivered transaction, and confirmed is the end of the
-	// last checkpointed one.
+	// next is the WAL position after the last fully delivered transaction, and confirmed is the
+	// position after the last one that the job has checkpointed.
 	next, confirmed pglogrepl.LSN
 
 	// begun is the transaction being received, and rows counts its rows so far.
@@ -53,17 +54,20 @@ type Source struct {
 	rows        int
 	heartbeatAt time.Time
 
-	// awaitingHeartbeat is true if nothing has been received since the last heartbeat was written.
+	// awaitingHeartbeat is true if the source has written a heartbeat message to the WAL and has
+	// received nothing from the server since.
 	awaitingHeartbeat bool
 
-	// renewed is the start of the slot created by Renew.
+	// renewed is the WAL position at which [Source.Renew] recreated the replication slot. Seek may
+	// skip ahead to it without reporting lost WAL.
 	renewed pglogrepl.LSN
 }
 
 const (
 	// readWait is how long Read waits to fill a batch.
 	readWait = 100 * time.Millisecond
-	// heartbeatInterval is how often an idle source writes a WAL message to advance the watermark.
+	// heartbeatInterval is how often an idle source writes an empty WAL message, so that the job's
+	// event time advances even without inserts.
 	heartbeatInterval = 10 * time.Second
 )
 
@@ -88,9 +92,9 @@ func (s *Source) Close() {
 	s.queries, s.log, s.awaitingHeartbeat = nil, nil, false
 }
 
-// Seek implements [stream.Source]. The empty position is the start of the slot, which is created
-// if necessary. If the WAL at a position is no longer available, the error has CodePermanent; see
-// [Source.Renew].
+// Seek implements [stream.Source]: it reconnects and starts replication at the WAL position at. The
+// empty position is the start of the replication slot, which is created if necessary. If the WAL at
+// a position is no longer available, the error has CodePermanent; see [Source.Renew].
 func (s *Source) Seek(ctx context.Context, at stream.Position) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
@@ -157,7 +161,8 @@ func parse(at stream.Position) (pglogrepl.LSN, error) {
 	return lsn, nil
 }
 
-// slot returns the slot's status, creating the slot for a new job.
+// slot returns the replication slot's status, creating the slot for a job without a checkpoint. It
+// returns an error if the WAL at the source's position is no longer available.
 func (s *Source) slot(ctx context.Context) (Slot, error) {
 	slot, err := s.config.inspect(ctx, s.queries)
 	if err == nil && slot.Status == "" && s.next == 0 {
@@ -174,14 +179,15 @@ func (s *Source) slot(ctx context.Context) (Slot, error) {
 			Code:    retryproof.CodePermanent,
 			Message: fmt.Sprintf("WAL from %s is no longer available for replication slot %s",
 				s.next, s.config.Slot),
-			Hint: "call Renew, start the job, and recount the rows committed since its last checkpoint",
+			Hint: "recreate the slot with Source.Renew, start the job, and recount the rows committed since its last checkpoint",
 		}
 	}
 	return slot, nil
 }
 
-// Renew recreates the slot at the current WAL position, where the job then resumes. Rows committed
-// between the last checkpoint and this call are skipped and must be recounted.
+// Renew recreates the replication slot at the current WAL position, where the job then resumes. Use
+// it after WAL was lost. Rows committed between the last checkpoint and this call are skipped, so
+// the application must recompute the results that they affect.
 func (s *Source) Renew(ctx context.Context) error {
 	s.Close()
 	return s.config.withConn(ctx, func(ctx context.Context, conn *pgx.Conn) error {
@@ -203,7 +209,8 @@ func (s *Source) Renew(ctx context.Context) error {
 	})
 }
 
-// Read implements [stream.Source]. After an error, call Seek before reading again.
+// Read implements [stream.Source]: it returns up to limit events from the replication stream,
+// waiting up to 100 ms for them. After an error, call Seek before reading again.
 func (s *Source) Read(ctx context.Context, limit int) ([]stream.Event[Row], stream.Position, error) {
 	ctx, cancel := context.WithTimeout(ctx, silenceTimeout)
 	defer cancel()
@@ -260,7 +267,7 @@ func (s *Source) read(ctx context.Context, limit int) (out []stream.Event[Row], 
 
 	if len(out) == 0 && time.Since(s.heartbeatAt) >= heartbeatInterval && ctx.Err() == nil {
 		if s.awaitingHeartbeat {
-			return nil, errors.New("the server did not stream the last heartbeat")
+			return nil, errors.New("the last heartbeat written to the WAL did not arrive on the replication connection")
 		}
 		s.heartbeatAt, s.awaitingHeartbeat = time.Now(), true
 		_, err = s.queries.Exec(ctx, "SELECT pg_logical_emit_message(true, 'retryproof', '')")
@@ -268,7 +275,8 @@ func (s *Source) read(ctx context.Context, limit int) (out []stream.Event[Row], 
 	return out, err
 }
 
-// take appends the event in a WAL message, if any. A commit without rows becomes a heartbeat.
+// take decodes one WAL message and, if it is an insert, appends its event to out. A commit without
+// rows appends a heartbeat, an event that has only a time.
 func (s *Source) take(out []stream.Event[Row], data []byte) ([]stream.Event[Row], error) {
 	x, err := pglogrepl.ParseXLogData(data)
 	if err != nil {

@@ -13,20 +13,22 @@ import (
 //go:embed results.json
 var script []byte
 
-// Writer is a process that writes results. A row is formatted as "merchant day currency total
-// count". Errors of a replaced writer must satisfy Table.Replaced.
+// Writer is the implementation under test: a process that writes a stream job's results. A row is
+// formatted as "merchant day currency total count". Once another writer has taken over, its errors
+// must satisfy Table.Replaced.
 type Writer interface {
 	// Start takes over the results table.
 	Start(run string, attempt int) error
-	// Restore rolls the table back. checkpoint is a result of Barrier, or 0 for none, and state
-	// holds all of its rows.
+	// Restore rolls the results table back to a checkpoint. checkpoint is a value returned by
+	// Barrier, or 0 for none, and state holds all rows of that checkpoint.
 	Restore(checkpoint int64, state []string) error
 	Write(rows []string) error
-	// Barrier starts a checkpoint and returns its tag.
+	// Barrier marks the start of checkpoint number id and returns the value that identifies it to
+	// Restore.
 	Barrier(id int64) (checkpoint int64, err error)
 }
 
-// Table is a table of results.
+// Table is the results table that the writers in one test scenario share.
 type Table interface {
 	// Writer returns a new writer that has not started.
 	Writer() Writer
@@ -34,11 +36,11 @@ type Table interface {
 	Rows() []string
 	// Empty deletes all results and writer registrations.
 	Empty()
-	// Replaced reports whether err means that a newer run has taken over.
+	// Replaced reports whether err means that another writer has taken over the table.
 	Replaced(err error) bool
 }
 
-// step is one line of the script.
+// step is one action of a test scenario in results.json.
 type step struct {
 	Writer, Do, Run, Checkpoint string
 	Attempt                     int
@@ -47,7 +49,7 @@ type step struct {
 	Replaced                    bool
 }
 
-// Run runs each scenario on a separate table.
+// Run runs each conformance scenario in results.json as a subtest, on a separate table from open.
 func Run(t *testing.T, open func(t *testing.T) Table) {
 	var cases []struct {
 		Name  string
