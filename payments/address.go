@@ -18,7 +18,8 @@ type Devices interface {
 	Sends(ctx context.Context, message string) ([]delivery.Send, error)
 }
 
-// deviceOf authenticates the buyer and returns the device named in the path.
+// deviceOf authenticates the buyer, and returns the device named in the URL path and the store of
+// push addresses. It returns CodeNotFound if Deps.Push does not store addresses.
 func (s *System) deviceOf(r *http.Request) (d delivery.Device, devices Devices, err error) {
 	devices, ok := s.deps.Push.(Devices)
 	if d.Recipient, d.ID, err = s.ownDevice(r); err == nil && !ok {

@@ -19,23 +19,24 @@ import (
 // Adjustment is money that moved at the processor without a request from this service: a dispute, a
 // refund made in the dashboard, or the reversal of a dispute or of any refund. It never changes.
 type Adjustment struct {
-	// ID is derived from Ref and Type. It is also the ID of the journal entry and of the event.
+	// ID is derived from Ref and Type. The adjustment's journal entry and its event have the same ID.
 	ID        retryproof.ID `json:"id"`
 	PaymentID retryproof.ID `json:"payment_id"`
 	// Type is EventDisputed, EventDisputeReversed, EventRefundedExternally or EventRefundReversed.
 	Type string `json:"type"`
 	// Ref is the processor's ID of the dispute or refund.
 	Ref string `json:"processor_id"`
-	// RefundID is set if a refund made by this service was reversed.
+	// RefundID is the ID of the reversed refund, if this service made it. It is otherwise empty.
 	RefundID retryproof.ID `json:"refund_id,omitempty"`
 	// Amount is the change of the merchant's balance, in minor units of Currency.
 	Amount   int64  `json:"amount"`
 	Currency string `json:"currency"`
 	// Reason is the cardholder's reason for a dispute, or the bank's for returning a refund.
 	Reason string `json:"reason,omitempty"`
-	// Source is the webhook, or the operator of the reconciliation, that first reported it.
+	// Source names what first reported the adjustment: a webhook, or the operator or task that ran a
+	// reconciliation.
 	Source string `json:"source,omitempty"`
-	// CreatedAt is when it was booked.
+	// CreatedAt is when the adjustment was recorded in the database.
 	CreatedAt time.Time `json:"created_at,omitzero"`
 }
 
@@ -79,8 +80,9 @@ func (s *System) showAdjustments(r *http.Request) (any, error) {
 	return map[string]any{"payment_id": p.ID, "adjustments": list}, err
 }
 
-// movement is a snapshot of a dispute or refund, as the adjustments that it proves. A reversal also
-// proves the withdrawal before it, so snapshots can be booked in any order and any number of times.
+// movement is the state of one dispute or refund at the processor, expressed as the adjustments
+// that it implies. A reversed one lists both the withdrawal and its reversal, so movements can be
+// recorded in any order and any number of times.
 type movement struct {
 	chargeID    string
 	adjustments []Adjustment
@@ -107,13 +109,15 @@ func disputeMovement(d psp.Dispute) movement {
 	return m
 }
 
-// isExternal reports whether a refund was made by something other than an installation of this service.
+// isExternal reports whether a refund was made outside this service, for example in the processor's
+// dashboard. Such a refund has no installation ID in its reference.
 func isExternal(r psp.Refund) bool {
 	_, _, ours := retryproof.CutInstallation(r.Reference)
 	return r.ID != "" && !ours
 }
 
-// externalMovement treats a pending refund as made, because its amount can no longer be refunded.
+// externalMovement returns the adjustments for a refund that was made outside this service. A
+// pending refund counts as made, because its amount can no longer be refunded.
 func externalMovement(r psp.Refund) movement {
 	m := movement{chargeID: r.ChargeID}
 	m.add(EventRefundedExternally, r.ID, r.Amount, r.Currency, "")
@@ -123,8 +127,9 @@ func externalMovement(r psp.Refund) movement {
 	return m
 }
 
-// withoutOwnRefund corrects a movement whose refund belongs to this service after all. Metadata can be
-// edited in the dashboard, and the refund would then be booked twice.
+// withoutOwnRefund removes the external-refund adjustment from m if this service made that refund
+// itself, and keeps only a reversal of it. A refund looks external once its metadata is edited in
+// the processor's dashboard, and would otherwise be recorded twice.
 func (s *System) withoutOwnRefund(ctx context.Context, id retryproof.ID, m movement) (movement, error) {
 	if m.adjustments[0].Type != EventRefundedExternally {
 		return m, nil
@@ -144,8 +149,9 @@ func (s *System) withoutOwnRefund(ctx context.Context, id retryproof.ID, m movem
 	return m, err
 }
 
-// reversalOf returns the payment and the adjustment for a refund of this service that the processor
-// reports as failed. There is no adjustment unless the refund had succeeded.
+// reversalOf returns the payment ID and the reversing adjustment for a refund that this service
+// recorded as successful and that the processor now reports as failed. For any other refund it
+// returns no adjustment.
 func (s *System) reversalOf(ctx context.Context, r psp.Refund) (retryproof.ID, []Adjustment, error) {
 	installation, id, _ := retryproof.CutInstallation(r.Reference)
 	if r.State != psp.Failed || installation != s.deps.DB.ID() || id == "" {
@@ -162,8 +168,8 @@ func (s *System) reversalOf(ctx context.Context, r psp.Refund) (retryproof.ID, [
 	return row.PaymentID, m.adjustments, nil
 }
 
-// chargeOf looks up the charge of a movement, whose metadata identifies the payment. The ID is empty
-// if the charge does not belong to this installation.
+// chargeOf fetches from the processor the charge that m disputes or refunds, and returns it with
+// the payment ID in its metadata. The ID is empty if the charge was not made by this installation.
 func (s *System) chargeOf(ctx context.Context, m movement) (retryproof.ID, record, error) {
 	if m.chargeID == "" {
 		return "", record{}, nil
@@ -185,21 +191,23 @@ func processorUnavailable(cause error) error {
 	return &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the card processor is unavailable", Err: cause}
 }
 
-// errNotAdjustable is for an adjustment whose payment is not recorded as that charge.
+// errNotAdjustable means that a dispute or refund cannot be recorded on a payment, because the
+// payment has not succeeded or has a different charge or currency.
 var errNotAdjustable = retryproof.Reject(retryproof.CodeStateChanged,
-	"payments: the payment has not succeeded with this charge and currency", nil)
+	"payments: cannot record the dispute or refund: the payment has not succeeded, or has a different charge or currency", nil)
 
-// adjustCharge books a movement on the payment of a charge, and returns how many adjustments were
-// new. It returns CodeNotFound if there is no such payment.
+// adjustCharge updates payment id from the processor's charge, and then records on it the dispute
+// or refund m. It returns the number of new adjustments, or CodeNotFound if there is no such
+// payment.
 func (s *System) adjustCharge(ctx context.Context, id retryproof.ID, charge record, m movement, source string) (int, error) {
-	// The charge is evidence if the payment is unresolved or lost.
+	// If the payment is unresolved or lost, the charge resolves or rebuilds it.
 	if err := s.charges.apply(ctx, charge, "lookup"); err != nil {
 		return 0, err
 	}
 
 	booked, err := s.book(ctx, id, m, source)
 	if errors.Is(err, errNotAdjustable) {
-		detail := fmt.Sprintf("%s moved money on %s, which is not this payment's successful charge; it is not booked",
+		detail := fmt.Sprintf("dispute or refund %s is not booked, because its charge %s is not this payment's successful charge; check the charge at the processor",
 			m.adjustments[0].Ref, m.chargeID)
 		_, conflictErr := s.client.RecordConflict(ctx, id, source, detail)
 		err = cmp.Or(conflictErr, err)
@@ -207,8 +215,9 @@ func (s *System) adjustCharge(ctx context.Context, id retryproof.ID, charge reco
 	return booked, err
 }
 
-// book records the new adjustments of a movement, with their postings and events, and returns their
-// number. They are facts, so it books them even if they exceed the payment, and records a conflict.
+// book records the adjustments in m that payment id does not have yet, with their postings and
+// events, and returns their number. The money has already moved, so it records them even if they
+// exceed the payment's amount, and then opens a conflict for an operator.
 func (s *System) book(ctx context.Context, id retryproof.ID, m movement, source string) (int, error) {
 	var booked []Adjustment
 	var exceeds bool
@@ -245,14 +254,14 @@ func (s *System) book(ctx context.Context, id retryproof.ID, m movement, source 
 			"amount", a.Amount, "currency", a.Currency, "reason", a.Reason)
 	}
 	if exceeds {
-		detail := "with " + m.adjustments[0].Ref + ", refunds and disputes exceed the payment's amount"
+		detail := "after dispute or refund " + m.adjustments[0].Ref + ", refunds and disputes exceed the payment's amount"
 		_, err = s.client.RecordConflict(ctx, id, source, detail)
 	}
 	return len(booked), err
 }
 
-// applyAdjustment writes one adjustment. It posts directly to the merchant's account, so that the
-// balance does not depend on the delivery of the event.
+// applyAdjustment stores one adjustment and updates its payment. It posts to the merchant's account
+// in the same transaction, so that the balance does not depend on the delivery of an event.
 func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, a Adjustment) error {
 	if a.Currency != p.Currency {
 		return errNotAdjustable
@@ -288,7 +297,8 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, 
 	return s.publish(ctx, tx, a.Type, event)
 }
 
-// notifyReversal replaces the buyer's notification of a refund. NotifyOnce sends it.
+// notifyReversal records a push notification that the bank has returned a refund. On the buyer's
+// device it replaces the refund's own notification. [System.NotifyOnce] sends it.
 func (s *System) notifyReversal(tx *store.Tx, p *Payment, a Adjustment) {
 	n := notify.Record{
 		Key:       notificationKey(string(a.ID)),

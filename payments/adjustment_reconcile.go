@@ -13,29 +13,33 @@ import (
 // AdjustmentReport is the part of a [Reconciliation] that covers adjustments. It includes the
 // disputes and refunds created in the period, in their current state.
 type AdjustmentReport struct {
-	// Matched counts the adjustments that were already booked, and Booked those that this run booked.
+	// Matched counts the adjustments that were already in the database, and Booked those that this
+	// reconciliation added.
 	Matched int `json:"matched"`
 	Booked  int `json:"booked"`
-	// Missing counts those that are still not booked, and Differences lists the first 1,000 of them.
+	// Missing counts the adjustments that the processor reports and the database still lacks.
+	// Differences lists the first 1,000 of them.
 	Missing     int          `json:"missing"`
 	Differences []Adjustment `json:"differences,omitempty"`
 }
 
 const maxAdjustmentDifferences = 1000
 
-// adjustmentRun is the state of one reconciliation of adjustments.
+// adjustmentRun holds the state of one comparison of the processor's disputes and refunds with the
+// adjustments in the database.
 type adjustmentRun struct {
 	*System
 	actor  string
 	settle bool
 	report *AdjustmentReport
 
-	// explained holds the processor's IDs of the refunds that adjustments account for, or that were
-	// made on another installation's charges.
+	// explained marks, by the processor's ID, the refunds that must not be reported as differences:
+	// those that are recorded as adjustments, and those made on another installation's charges.
 	explained map[string]bool
 }
 
-// reconcile compares the disputes and refunds created in [from, to) with the adjustments.
+// reconcile compares the processor's disputes and refunds created in [from, to) with the stored
+// adjustments. If r.settle is set, it records the missing ones.
 func (r adjustmentRun) reconcile(ctx context.Context, from, to time.Time) error {
 	err := eachListed(ctx, r.deps.Lister.ListDisputes, from, to, func(d psp.Dispute) error {
 		return r.compareOnCharge(ctx, disputeMovement(d))
@@ -120,7 +124,7 @@ func eachListed[T any](
 			return err
 		}
 		if next == after {
-			return errors.New("payments: the processor's list does not advance")
+			return errors.New("payments: cannot page through the processor's records: it returned the same cursor twice")
 		}
 		after = next
 	}

@@ -11,10 +11,12 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Audit holds counts and sums that must agree when no work is in flight. Sums are in minor units,
-// across all currencies.
+// Audit holds database-wide counts and sums for checking the service's accounting. For example,
+// CreditSum must equal SucceededSum when no work is in flight. Sums are in minor units, across all
+// currencies.
 type Audit struct {
-	// ByState counts payments, including keys that were voided before their order arrived.
+	// ByState counts payments by state. An idempotency key that was voided before its payment request
+	// arrived counts as a VOID payment.
 	ByState map[retryproof.State]int64
 	// Credits and CreditSum are the number and sum of merchant credits for payments. Debits and
 	// DebitSum are the same for refunds, as positive numbers.
@@ -25,12 +27,12 @@ type Audit struct {
 	RefundsByState map[retryproof.State]int64
 	RefundedSum    int64
 
-	// AdjustmentSum is the signed sum of the adjustments, and AdjustedSum that of their postings to
-	// merchants.
+	// AdjustmentSum is the signed sum of all [Adjustment] amounts. AdjustedSum is the sum that they
+	// posted to merchant accounts, and must be equal.
 	AdjustmentSum, AdjustedSum int64
 
-	// WrongRefunded counts payments whose Refunded or Disputed differs from their refunds and
-	// adjustments, or whose own refunds exceed Amount.
+	// WrongRefunded counts the payments whose Refunded or Disputed field differs from the sum of
+	// their refunds and adjustments, or on which this service refunded more than Amount.
 	WrongRefunded int64
 	// Unbalanced counts journal entries that do not sum to zero in each currency.
 	Unbalanced int64
@@ -42,7 +44,8 @@ type Audit struct {
 	// InboxDeadLetters counts messages that could not be applied, plus the charges and refunds that
 	// the processor reported and the database does not have.
 	InboxDeadLetters int64
-	// NotificationsPending, NotificationsSent and NotificationsRejected count notifications.
+	// NotificationsPending, NotificationsSent and NotificationsRejected count the push notifications
+	// to buyers in each state.
 	NotificationsPending, NotificationsSent, NotificationsRejected int64
 	// ClaimsInProgress counts the claims on idempotency keys that have not been completed.
 	ClaimsInProgress int64
@@ -61,7 +64,8 @@ func (r Reader) Audit(ctx context.Context) (Audit, error) {
 	return a, nil
 }
 
-// auditStates counts operations rather than rows, to include UNKNOWN outcomes and voided keys.
+// auditStates counts payments and refunds by state. It reads the library's operation records,
+// because the service's own tables show neither UNKNOWN outcomes nor voided keys.
 func (r Reader) auditStates(ctx context.Context, a *Audit) error {
 	return r.admin.EachOperation(ctx, func(op admin.Request) bool {
 		switch op.Operation {
@@ -74,7 +78,8 @@ func (r Reader) auditStates(ctx context.Context, a *Audit) error {
 	})
 }
 
-// auditAmounts sums payments and refunds, and recomputes each payment's reserved amount.
+// auditAmounts sums the payments, refunds and adjustments, and checks each payment's Refunded and
+// Disputed fields against its refunds and adjustments.
 func (r Reader) auditAmounts(ctx context.Context, a *Audit) error {
 	reserved := map[retryproof.ID]int64{}
 	err := RefundsTable.Each(ctx, r.db, store.List{}, func(refund *Refund) bool {

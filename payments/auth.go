@@ -16,7 +16,8 @@ import (
 // can view and refund any payment and resolve unknown outcomes.
 type principal struct{ buyer, merchant, operator string }
 
-// Stored caller names of merchants and operators have these prefixes. A buyer's name must not.
+// asMerchant and asOperator are the prefixes of the caller names stored for merchants and
+// operators. A buyer's name must not start with either.
 const asMerchant, asOperator = "merchant ", "operator "
 
 // String returns the caller name that is stored with the principal's requests.
@@ -60,7 +61,7 @@ func isBuyerName(name string) bool {
 	return name != AnyCaller && !strings.HasPrefix(name, asMerchant) && !strings.HasPrefix(name, asOperator)
 }
 
-// caller authenticates a buyer.
+// caller authenticates a request that only a buyer may make, and returns the buyer's name.
 func (s *System) caller(r *http.Request) (string, error) {
 	p, err := s.authenticate(r)
 	if err == nil && p.buyer == "" {
@@ -122,8 +123,9 @@ func (s *System) authorizedPayment(r *http.Request) (Payment, principal, error) 
 	return p, who, err
 }
 
-// mayRefund rejects a buyer's refund after Config.BuyerRefunds. A retry of a recorded refund is
-// still allowed, because a rejection would wrongly imply that no money was returned.
+// mayRefund rejects a buyer's refund once the payment is older than Config.BuyerRefunds. A retry of
+// a recorded refund is still allowed, because a rejection would wrongly imply that no money was
+// returned.
 func (s *System) mayRefund(ctx context.Context, who principal, p Payment, id retryproof.ID) error {
 	if who.buyer == "" || s.deps.Clock.Now().Sub(p.CreatedAt) < s.config.BuyerRefunds {
 		return nil
@@ -137,7 +139,8 @@ func (s *System) mayRefund(ctx context.Context, who principal, p Payment, id ret
 // unauthorizedLogInterval limits how often authentication failures are logged.
 const unauthorizedLogInterval = 10 * time.Second
 
-// unauthorized counts an authentication failure and returns its error.
+// unauthorized counts an authentication failure in the metrics, logs it at a limited rate, and
+// returns a CodeUnauthorized error with the given message.
 func (s *System) unauthorized(r *http.Request, message string) error {
 	s.deps.Metrics.Add("retryproof_unauthorized_total", 1)
 	now, last := s.deps.Clock.Now().UnixNano(), s.unauthorizedAt.Load()

@@ -26,8 +26,9 @@ func (r Reader) Backfills(ctx context.Context) ([]migration.Progress, error) {
 	return idle.backfills().Status(ctx)
 }
 
-// backfillTotals schedules a recount of each day that has postings. The totals job alone counts only
-// those in the journal's feed. The cursor is the next UTC day.
+// backfillTotals is one step of the data migration that computes daily totals for old postings,
+// which the totals job never receives. It schedules a recount of the first day with postings on or
+// after cursor, a UTC date, and returns the next date, or "" when it is done.
 func (s *System) backfillTotals(ctx context.Context, cursor string) (string, error) {
 	from := time.Unix(0, 0)
 	if day, err := time.Parse(time.DateOnly, cursor); err == nil {

@@ -9,36 +9,40 @@ import (
 )
 
 const (
-	// lagWindow is how long deliveries must be continuously late to count as overload. The burst of
-	// old messages after a restart is shorter. It is also the Retry-After of a rejected payment.
+	// lagWindow is how long queue deliveries must continuously exceed Config.MaxLag before new
+	// payments are rejected. It outlasts the burst of old messages that follows a restart. It is also
+	// the Retry-After of a rejected payment.
 	lagWindow = 5 * time.Second
 
-	// maxLateMerchants limits the merchants whose lag is tracked individually.
+	// maxLateMerchants limits the number of merchants whose queue lag is tracked individually.
 	maxLateMerchants = 10_000
 
-	// allMerchants is the key under which the lag of the whole consumer is tracked.
+	// allMerchants is the map key under which the queue lag of all merchants together is tracked.
 	allMerchants = ""
 )
 
-// pressure is this process's view of the backlog. Requests consult it without I/O.
+// pressure is this process's in-memory view of the event backlog and the queue lag. New payments
+// are checked against it without I/O, and rejected during overload.
 type pressure struct {
-	mu       sync.Mutex
-	late     map[string]latePeriod // by merchant
-	lagging  map[string]bool       // merchants whose new payments are rejected
+	mu sync.Mutex
+	// late holds, by merchant ID, the current period in which deliveries have exceeded Config.MaxLag.
+	late     map[string]latePeriod
+	lagging  map[string]bool // merchants whose new payments are rejected
 	full     bool
-	admitted int   // payments since the backlog was last counted
+	admitted int   // payments accepted since the backlog was last counted
 	queued   int64 // messages in the queue when the broker last responded
 
 	worstLag   time.Duration
 	worstLagAt time.Time
 }
 
-// latePeriod is a run of deliveries that all exceeded Config.MaxLag.
+// latePeriod is a period in which every delivered message had waited in the queue for longer than
+// Config.MaxLag.
 type latePeriod struct{ first, last time.Time }
 
-// admit rejects a new payment to an unknown merchant, after too many declines or during overload. It
-// runs when the key is claimed, so it precedes the charge, leaves the key unused and never affects
-// retries of accepted payments.
+// admit rejects a new payment if its merchant is unknown, its sender has had too many declines, or
+// the service is overloaded. It runs when the idempotency key is claimed, so a rejection charges
+// nothing, leaves the key unused and never affects retries of accepted payments.
 func (s *System) admit(t transfer) error {
 	if !s.deps.IsMerchant(t.MerchantID) {
 		return errUnknownMerchant
@@ -100,7 +104,8 @@ func (s *System) recordLag(m retryproof.Message, merchantID string) {
 	}
 }
 
-// lagMemory is how long ConsumerLag reports a peak, so that a scrape does not miss it.
+// lagMemory is how long ConsumerLag keeps reporting a peak, so that a metrics scrape does not miss
+// it.
 const lagMemory = 30 * time.Second
 
 // ConsumerLag returns the longest time that a recently received message waited in the queue. It is
@@ -117,8 +122,9 @@ func (s *System) ConsumerLag() time.Duration {
 	return p.worstLag
 }
 
-// checkPressure decides which payments admit rejects. It counts the backlog only after enough
-// payments to matter, so an idle service makes no query.
+// checkPressure is the background task that updates the overload state by which admit rejects new
+// payments. It counts the event backlog only while it is full or after 1% of Config.MaxBacklog new
+// payments, so an idle service makes no query.
 func (s *System) checkPressure(ctx context.Context) (int, error) {
 	now := s.deps.Clock.Now()
 

@@ -14,8 +14,9 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// backup is a request as it is stored at the processor, with its charge or refund. It is encrypted,
-// because it names the buyer. Later releases must be able to decode it.
+// backup is a copy of a payment or refund request that is stored in the processor's metadata, so
+// that the request can be rebuilt if the database loses it. It is encrypted, because it names the
+// buyer. Later releases must be able to decode it.
 type backup struct {
 	Endpoint string         `json:"endpoint"`
 	Caller   string         `json:"caller"`
@@ -27,14 +28,15 @@ func (b backup) scope() retryproof.Scope {
 	return retryproof.Scope{Endpoint: b.Endpoint, Caller: b.Caller, Key: b.Key}
 }
 
-// backupOf returns the encrypted backup of the current attempt, or "" without Deps.Lister.
+// backupOf returns the encrypted copy of the current request that is sent to the processor as
+// metadata. It returns "" without Deps.Lister, because lost requests are then not rebuilt.
 func (s *System) backupOf(ctx context.Context, t transfer) (string, error) {
 	if s.deps.Lister == nil {
 		return "", nil
 	}
 	key, err := s.backupKey(ctx)
 	if err != nil {
-		return "", retryproof.Reject(retryproof.CodeUnavailable, "the backup key cannot be read", err)
+		return "", retryproof.Reject(retryproof.CodeUnavailable, "the encryption key for request backups cannot be read from the database", err)
 	}
 
 	// The processor rejects a retry with other parameters, so leave out what differs between them.
@@ -44,7 +46,8 @@ func (s *System) backupOf(ctx context.Context, t transfer) (string, error) {
 	return key.seal(jsonOf(backup{scope.Endpoint, scope.Caller, scope.Key, t}), s.reference(t.id())), nil
 }
 
-// backupKey returns the installation's key, which it reads once.
+// backupKey returns the key that encrypts request backups and list cursors. It reads the key from
+// the database on first use and caches it.
 func (s *System) backupKey(ctx context.Context) (*backupKey, error) {
 	if key := s.cachedKey.Load(); key != nil {
 		return key, nil
@@ -59,8 +62,9 @@ func (s *System) backupKey(ctx context.Context) (*backupKey, error) {
 	return key, err
 }
 
-// backupKey encrypts with AES-256-GCM. The nonce is an HMAC of the input, as in RFC 5297, so equal
-// requests have equal backups and different ones never share a nonce.
+// backupKey encrypts the request backups stored at the processor, with AES-256-GCM. The nonce is an
+// HMAC of the input, as in RFC 5297, so equal requests have equal ciphertexts and different ones
+// never share a nonce.
 type backupKey struct {
 	aead     cipher.AEAD
 	nonceKey []byte
@@ -84,14 +88,16 @@ func mac(key, message []byte) []byte {
 	return h.Sum(nil)
 }
 
-// seal encrypts text and binds it to a reference, so that it is invalid on any other record.
+// seal encrypts text with reference as associated data, so that the result cannot be decrypted for
+// a charge or refund with another reference.
 func (k *backupKey) seal(text []byte, reference string) string {
 	n := k.aead.NonceSize()
 	nonce := mac(mac(k.nonceKey, []byte(reference)), text)[:n:n]
 	return base64.RawURLEncoding.EncodeToString(k.aead.Seal(nonce, nonce, text, []byte(reference)))
 }
 
-// unseal reverses seal. It returns nil if sealed is damaged, or is for another key or reference.
+// unseal decrypts the output of seal. It returns nil if sealed is damaged, or was encrypted with
+// another key or reference.
 func (k *backupKey) unseal(sealed, reference string) []byte {
 	data, err := base64.RawURLEncoding.DecodeString(sealed)
 	n := k.aead.NonceSize()
@@ -103,13 +109,13 @@ func (k *backupKey) unseal(sealed, reference string) []byte {
 	return text
 }
 
-// open decodes the backup of a processor's record.
+// open decrypts and decodes the request backup stored with a charge or refund at the processor.
 func (k *backupKey) open(r record) (b backup, err error) {
 	if r.backup == "" {
-		return b, errors.New("it has no backup")
+		return b, errors.New("the processor's record has no backup of the request")
 	}
 	if json.Unmarshal(k.unseal(r.backup, r.reference), &b) != nil {
-		return b, errors.New("its backup is damaged or was encrypted with another key")
+		return b, errors.New("the request backup in the processor's record is damaged or was encrypted with another key")
 	}
 	return b, nil
 }

@@ -15,7 +15,7 @@ import (
 // Canceling a SUCCEEDED payment is a full refund. For an unresolved payment, the request is stored.
 // Recovery then prevents the charge if it can, and finishCancellations refunds it otherwise.
 
-// cancellation is a request to cancel a payment that was unresolved at the time.
+// cancellation is a stored request to cancel a payment whose outcome was not yet known.
 type cancellation struct {
 	paymentID retryproof.ID
 	caller    string
@@ -44,7 +44,8 @@ type cancelBody struct {
 	PaymentState string `json:"payment_state"`
 }
 
-// serveCancel serves POST /payments/{id}/cancel. It leaves a SUCCEEDED payment to refund.
+// serveCancel serves POST /payments/{id}/cancel. For a SUCCEEDED payment it calls the refund
+// handler, which refunds it in full. For an unresolved one it stores the cancellation.
 func (s *System) serveCancel(refund http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p, who, err := s.authorizedPayment(r)
@@ -56,7 +57,7 @@ func (s *System) serveCancel(refund http.Handler) http.HandlerFunc {
 		switch {
 		case err != nil:
 			writeError(w, err)
-		case refundNow || r.URL.RawQuery != "": // refund rejects a query
+		case refundNow || r.URL.RawQuery != "": // the refund handler rejects query parameters
 			refund.ServeHTTP(w, r)
 		default:
 			cancel := func(r *http.Request) (any, error) { return s.cancelUncharged(r.Context(), who, p) }
@@ -65,8 +66,9 @@ func (s *System) serveCancel(refund http.Handler) http.HandlerFunc {
 	}
 }
 
-// mayRefundNow reports false while a stored cancellation has yet to start its refund. A request that
-// failed to start it would report that nothing will happen, although finishCancellations continues.
+// mayRefundNow reports whether a cancel request may be passed to the refund handler. It is false
+// while an earlier, stored cancellation has yet to start its refund: if the handler failed, it
+// would report that nothing will happen, although finishCancellations still makes the refund.
 func (s *System) mayRefundNow(ctx context.Context, id retryproof.ID) (bool, error) {
 	ctx, cancel := s.deps.Clock.WithTimeout(ctx, s.config.Deadline)
 	defer cancel()
@@ -130,19 +132,21 @@ func (s *System) recordCancellation(ctx context.Context, id retryproof.ID, calle
 	return err
 }
 
-// freeKey deletes a payment that the processor did not accept. A canceled one keeps its key, because
-// a retry would be charged as new. Recovery then ends it as canceled.
+// freeKey deletes a payment that the processor did not accept, so that its idempotency key can be
+// used again. It returns an error if the payment was canceled, because a retry would then be
+// charged as a new payment. Recovery later ends that payment as canceled.
 func freeKey(tx *store.Tx, id retryproof.ID) error {
 	if PaymentsTable.Get(tx, store.S(id)) != nil && cancellations.Get(tx, store.S(id)) != nil {
-		return errors.New("payments: the payment was canceled, so it keeps its key")
+		return errors.New("payments: cannot free the idempotency key of a canceled payment, because a retry would be charged as new")
 	}
 	PaymentsTable.Delete(tx, store.S(id))
 	return nil
 }
 
-// chargeUnlessCanceled sends a charge request. If the payment was canceled after an earlier attempt,
-// it first tries to use up the key without charging the card. Only if the earlier attempt has used
-// the key does it repeat that request, which the processor then merely replays.
+// chargeUnlessCanceled sends a charge request. If the payment was canceled after an earlier
+// attempt, it instead sends an unconfirmed request, which uses up the processor's idempotency key
+// without charging the card. If the earlier attempt has already used the key, it repeats the
+// original request, whose result the processor only replays.
 func (s *System) chargeUnlessCanceled(ctx context.Context, id retryproof.ID, r psp.ChargeRequest) (psp.Charge, error) {
 	if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Repeat {
 		var err error
@@ -159,11 +163,13 @@ func (s *System) chargeUnlessCanceled(ctx context.Context, id retryproof.ID, r p
 	return charge, err
 }
 
-// cancellationBatch is the number of cancellations that one step examines.
+// cancellationBatch is the number of stored cancellations that one call of finishCancellations
+// examines.
 const cancellationBatch = 20
 
-// finishCancellations finishes a batch of the cancellations whose payments have ended, and returns
-// how many it finished. Successive steps cycle through the table.
+// finishCancellations examines a batch of stored cancellations. Once a payment's outcome is final,
+// it refunds the payment if it succeeded and deletes the cancellation. It returns the number
+// deleted. Successive calls cycle through the table.
 func (s *System) finishCancellations(ctx context.Context) (finished int, err error) {
 	list := store.List{Limit: cancellationBatch}
 	if after := s.cancelCursor.Swap(nil); after != nil {
@@ -218,8 +224,9 @@ func (s *System) finishCancellation(ctx context.Context, c *cancellation) (done 
 	return err == nil, err
 }
 
-// refundCanceled makes the refund that a retry of the cancellation would make, so there is only one.
-// It reports whether nothing is left to do.
+// refundCanceled fully refunds a payment that succeeded although it was canceled. It uses the same
+// refund ID as a client's retry of the cancellation, so only one refund is made. It reports true
+// once the refund has succeeded or its failure is recorded as a conflict.
 func (s *System) refundCanceled(ctx context.Context, p Payment, caller string) (bool, error) {
 	scope := cancelScope(p.ID, caller)
 	refund := p.refundOf(s.refunds.id(scope), p.Amount)

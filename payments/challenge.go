@@ -20,7 +20,8 @@ import (
 // has no charge ID yet. It is removed after the cancellation. charging.save rejects a failure while
 // it is there.
 
-// stateRequiresAction is the state that clients see during a challenge.
+// stateRequiresAction is the payment state that clients see while the buyer has yet to complete a
+// 3-D Secure challenge.
 const stateRequiresAction = "REQUIRES_ACTION"
 
 var errChallengeOpen = &retryproof.Error{
@@ -30,8 +31,10 @@ var errChallengeOpen = &retryproof.Error{
 	Hint:    "cancel the payment instead",
 }
 
-// advance takes the next step for a charge that has not succeeded, and returns its record
-// afterwards. During a challenge it returns a *retryproof.WaitError.
+// advance handles a charge that has not succeeded, and returns its updated record. It cancels the
+// charge at the processor if it was declined but could still be confirmed, if its payment was
+// canceled, or if its 3-D Secure challenge has expired. While the challenge is open, it returns a
+// *retryproof.WaitError.
 func (s charging) advance(ctx context.Context, t transfer, r record) (record, error) {
 	if r.state == retryproof.StateSucceeded || r.ref == "" {
 		return r, nil
@@ -59,7 +62,7 @@ func (s charging) advance(ctx context.Context, t transfer, r record) (record, er
 			return r, errors.New("the processor did not cancel the charge")
 		}
 		if after.state != retryproof.StateFailed {
-			return after, nil // the buyer was faster
+			return after, nil // the buyer completed the charge before it could be canceled
 		}
 		if r.confirmable {
 			after.code = r.code // the decline is more useful than "canceled"
@@ -68,14 +71,15 @@ func (s charging) advance(ctx context.Context, t transfer, r record) (record, er
 	}
 
 	closed, err := s.setChallenge(ctx, t.PaymentID, r.ref, "")
-	if closed != nil && declined { // countDecline saw only the start of the challenge
+	if closed != nil && declined { // countDecline ran before this decline was known
 		s.limits.declines.use(closed.refundOf("", 0).declineKey(), s.deps.Clock.Now(), 1)
 	}
 	return r, err
 }
 
-// reasonToCancel returns why an unfinished charge must be canceled, or "" if it must not. In that
-// case it opens the charge's challenge, if there is one.
+// reasonToCancel returns why an unfinished charge must be canceled: its payment was canceled, or
+// its 3-D Secure challenge has expired. Otherwise it returns "". If the charge awaits a challenge,
+// it then stores the client secret and returns a *retryproof.WaitError.
 func (s charging) reasonToCancel(ctx context.Context, t transfer, r record) (psp.CancelReason, error) {
 	switch requested, err := s.cancelRequested(ctx, t.PaymentID); {
 	case requested:
@@ -101,7 +105,8 @@ func (s charging) reasonToCancel(ctx context.Context, t transfer, r record) (psp
 	return "", &retryproof.WaitError{For: "the buyer to complete 3-D Secure", Until: expiry}
 }
 
-// closeCharge cancels a charge that was seen to be declined, and reports whether its payment may fail.
+// closeCharge cancels a declined charge at the processor, so that the buyer cannot complete it with
+// another card. It reports whether the payment can now safely be recorded as FAILED.
 func (s *System) closeCharge(ctx context.Context, id retryproof.ID, chargeID string) (bool, error) {
 	ctx, cancel := s.deps.Clock.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
@@ -111,8 +116,9 @@ func (s *System) closeCharge(ctx context.Context, id retryproof.ID, chargeID str
 	return err == nil && r.state == retryproof.StateFailed, err
 }
 
-// setChallenge opens the challenge of an unresolved payment, or closes it permanently if secret is
-// empty. It returns the payment if its challenge was open until now.
+// setChallenge opens the 3-D Secure challenge of an unresolved payment by storing its charge ID and
+// client secret. An empty secret closes the challenge permanently. It returns the payment if this
+// call closed an open challenge, and otherwise nil.
 func (s *System) setChallenge(ctx context.Context, id retryproof.ID, chargeID, secret string) (*Payment, error) {
 	db := store.Named(s.deps.DB, "payments.challenge")
 	return store.UpdateResult(ctx, db, s.deps.Clock.Now(), func(tx *store.Tx) (closed *Payment, _ error) {
@@ -130,8 +136,9 @@ func (s *System) setChallenge(ctx context.Context, id retryproof.ID, chargeID, s
 	})
 }
 
-// checkChallenge returns the payment after looking up its charge, if it has an open challenge. A
-// client thus need not wait for the webhook. On an error, recovery finishes the payment later.
+// checkChallenge updates a payment that has an open 3-D Secure challenge from its charge at the
+// processor, so that a client need not wait for the webhook. If there is no challenge or the lookup
+// fails, it returns p unchanged; recovery finishes the payment later.
 func (s *System) checkChallenge(ctx context.Context, p Payment) Payment {
 	if p.ClientSecret == "" {
 		return p
@@ -144,7 +151,7 @@ func (s *System) checkChallenge(ctx context.Context, p Payment) Payment {
 		_, err = s.charges.report(ctx, p.ID, retryproof.Report[string]{Source: "lookup"}, chargeRecord(charge))
 	}
 	if err != nil {
-		s.deps.Logger.Info("challenge could not be checked", "payment", p.ID, "error", err)
+		s.deps.Logger.Info("could not check the result of a 3-D Secure challenge; recovery will retry", "payment", p.ID, "error", err)
 		return p
 	}
 
@@ -154,10 +161,12 @@ func (s *System) checkChallenge(ctx context.Context, p Payment) Payment {
 	return p
 }
 
-// challengeReadTimeout limits the read for a 202 response, which is valid without it.
+// challengeReadTimeout limits the database read that adds an open 3-D Secure challenge to a 202
+// response. If the read times out, the response is sent without the challenge.
 const challengeReadTimeout = time.Second
 
-// pendingResponse returns the response for an unresolved transfer, with its challenge if it has one.
+// pendingResponse returns the 202 response for a payment or refund whose outcome is not yet known.
+// It includes the client secret if a 3-D Secure challenge is open.
 func (s *System) pendingResponse(t transfer, _ retryproof.ID) idempotency.Response {
 	body := t.responseBody(outcome{state: retryproof.StateUnknown})
 	if t.RefundID == "" {

@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// endpointPayments is the endpoint in the scope of a payment's idempotency key.
+// endpointPayments is the endpoint name that, with the caller, scopes a payment's idempotency key.
 const endpointPayments = "payments"
 
 func (s *System) defineCharge() error {
@@ -74,7 +74,8 @@ func (s *System) decodePayment(r *http.Request, scope retryproof.Scope, body []b
 	}, nil
 }
 
-// payment returns the row of a charge, without its key and timestamps.
+// payment returns the payments row for t with outcome o, without its idempotency key and
+// timestamps.
 func (t transfer) payment(o outcome) Payment {
 	return Payment{
 		ID:          t.PaymentID,
@@ -92,7 +93,7 @@ func (t transfer) payment(o outcome) Payment {
 	}
 }
 
-// charging implements direction for payments.
+// charging implements [direction] for payments: it charges cards and writes the payments table.
 type charging struct{ *System }
 
 func (charging) id(scope retryproof.Scope) retryproof.ID {

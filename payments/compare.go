@@ -12,26 +12,29 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// comparison records how much of the processor's list is known to be in the database. A restore
-// rewinds this row with the others, so the next pass covers exactly the period that was lost.
+// comparison is the stored progress of the background task that lists the processor's charges or
+// refunds, in repeated passes, and rebuilds those that the database lacks. A database restore
+// rewinds this row too, so the next pass covers exactly the period that was lost.
 type comparison struct {
 	operation string
 
-	// from is where the next pass begins, by the processor's clock. Earlier records have been checked.
+	// from is the creation time, by the processor's clock, at which the next pass over the
+	// processor's records begins. Earlier records are known to be in the database.
 	from time.Time
-	// checkedAt is when the last complete pass started.
+	// checkedAt is the start time of the last completed pass over the processor's records.
 	checkedAt time.Time
 
-	// startedAt is when the current pass started, or zero. cursor is its next page, and newest is
-	// the latest creation time that it has seen.
+	// startedAt is when the current pass over the processor's records started, or zero if none is
+	// running. cursor is its next page, and newest is the latest creation time that it has seen.
 	startedAt time.Time
 	cursor    string
 	newest    time.Time
 
-	// lostFrom and lostAt are the start and the latest detection of a loss whose events have yet to
-	// be replayed, or zero.
+	// lostFrom is the start of a period whose commits the database has lost, and lostAt is when lost
+	// data was last detected. Both are reset to zero once that period's events have been replayed.
 	lostFrom, lostAt time.Time
-	// hasMissing reports that missingRecords is not empty.
+	// hasMissing reports that the processor has a charge or refund that the database lost and that
+	// could not be rebuilt. The missingRecords table lists them.
 	hasMissing bool
 }
 
@@ -50,26 +53,30 @@ var comparisons = store.NewTable("comparisons", func(r *comparison, c *store.Col
 })
 
 const (
-	// A pass is due compareBusy after the previous one if there were requests, and otherwise after
-	// compareIdle, because processors limit reads in proportion to transactions.
+	// The database is compared with the processor's records every compareBusy while there are
+	// requests, and otherwise every compareIdle, because processors limit reads in proportion to
+	// transactions.
 	compareBusy = 10 * time.Second
 	compareIdle = 10 * time.Minute
 
-	// compareOverlap allows for a record that is listed later than its creation time suggests.
+	// compareOverlap is how far consecutive listings of the processor's records overlap, because a
+	// record can appear in the list later than its creation time suggests.
 	compareOverlap = 15 * time.Second
 	// processorSkew is the most by which the processor's clock may differ from ours.
 	processorSkew = time.Hour
 
-	// replayAfterLoss is how long events are replayed after a loss, which allows recovery to finish
-	// the payments that were in flight when the backup was taken.
+	// replayAfterLoss is how long events keep being replayed after the service detects that the
+	// database has lost commits. In that time, recovery can finish the payments that were in flight
+	// when the database backup was taken.
 	replayAfterLoss = time.Minute
 
 	sourceList = "comparison"
 )
 
-// Initialize stores what is needed to rebuild payments after a restore: the key that encrypts their
-// backups at the processor, and the time from which to look for them. A [System] does this on first
-// use. Call it after creating the tables, so that every backup of the database has both.
+// Initialize stores the two values needed to rebuild payments after a database restore: the key
+// that encrypts the request copies kept at the processor, and the time from which to list the
+// processor's records. A [System] does this on first use. Call Initialize right after creating the
+// tables, so that every database backup contains both.
 func Initialize(ctx context.Context, db store.DB, now time.Time) error {
 	_, err := backupSecret(ctx, db)
 	for _, kind := range []string{"payment", "refund"} {
@@ -80,7 +87,9 @@ func Initialize(ctx context.Context, db store.DB, now time.Time) error {
 	return err
 }
 
-// backupSecret does not use Deps.Rand, which may be predictable. Its value never affects behavior.
+// backupSecret returns the secret from which the encryption key of request backups is derived, and
+// creates it on first use. It uses crypto/rand, because Deps.Rand may be predictable. The value
+// never affects behavior, so simulations stay deterministic.
 func backupSecret(ctx context.Context, db store.DB) (string, error) {
 	return store.Identify(ctx, db, "backup key", rand.Text()) //nolint:forbidigo // a secret
 }
@@ -89,7 +98,8 @@ func newComparison(kind string, now time.Time) *comparison {
 	return &comparison{operation: kind, from: now.Add(-processorSkew), checkedAt: now}
 }
 
-// loadComparison reads the row of payments or refunds, and creates it on first use.
+// loadComparison reads how far the records of a kind, "payment" or "refund", have been compared
+// with the processor's. It creates the row on first use.
 func loadComparison(ctx context.Context, db store.DB, kind string, now time.Time) (*comparison, error) {
 	if c, err := comparisons.Find(ctx, db, store.S(kind)); c != nil || err != nil {
 		return c, err
@@ -105,7 +115,8 @@ func loadComparison(ctx context.Context, db store.DB, kind string, now time.Time
 	})
 }
 
-// compareState is a process's own part of the comparison of payments or refunds.
+// compareState is the in-memory, per-process state of the task that compares payments or refunds
+// with the processor's records.
 type compareState struct {
 	// calledAt is when the latest call to the processor ended, in Unix microseconds.
 	calledAt atomic.Int64
@@ -127,8 +138,9 @@ func (o *operation) readComparison(ctx context.Context) (*comparison, error) {
 	return c, err
 }
 
-// cachedComparison may be a second old, which is less than any restore takes. It is older while the
-// database is down, so that a key store can still replay responses.
+// cachedComparison returns the progress of the comparison with the processor, cached for up to a
+// second, which is less than any database restore takes. While the database is down it returns an
+// older value, so that retries can still be served from Deps.KeyStore.
 func (o *operation) cachedComparison(ctx context.Context) (*comparison, error) {
 	cached := o.compare.cached.Load()
 	if cached == nil {
@@ -155,8 +167,9 @@ func (o *operation) updateComparison(ctx context.Context, change func(*store.Tx,
 	}})
 }
 
-// recordLoss schedules a replay. The queue has seen the events of the lost period, so it drops them
-// as duplicates when they are published again.
+// recordLoss notes that the database has lost commits, which schedules a [System.Replay] of that
+// period. Publishing its events again is not enough, because the queue has already seen them and
+// drops them as duplicates.
 func (o *operation) recordLoss(ctx context.Context) error {
 	now := o.s.deps.Clock.Now()
 	return o.updateComparison(ctx, func(_ *store.Tx, c *comparison) {
@@ -167,8 +180,9 @@ func (o *operation) recordLoss(ctx context.Context) error {
 	})
 }
 
-// afterCall makes a pass due. A first call that the processor replays shows that the database lost
-// an earlier one.
+// afterCall records that the processor was called, so that the next comparison with its records
+// runs sooner. If the processor replayed a stored response to what should be the first attempt, the
+// database has lost an earlier attempt, and afterCall records that too.
 func (o *operation) afterCall(ctx context.Context, attempt retryproof.Attempt, r record) {
 	o.compare.calledAt.Store(o.s.deps.Clock.Now().UnixMicro())
 	if o.s.deps.Lister != nil && r.replayed && !attempt.Repeat {
@@ -176,9 +190,9 @@ func (o *operation) afterCall(ctx context.Context, attempt retryproof.Attempt, r
 	}
 }
 
-// CompareOnce lists the processor's charges and refunds since the previous call by any process, and
-// rebuilds those that the database has lost. It does nothing without Deps.Lister. The count is always
-// 0. [System.Reconcile] also compares amounts and outcomes.
+// CompareOnce lists the charges and refunds created at the processor since any process last did so,
+// and rebuilds those that the database has lost. It does nothing without Deps.Lister. The returned
+// count is always 0. To compare amounts and outcomes too, use [System.Reconcile].
 func (s *System) CompareOnce(ctx context.Context) (int, error) {
 	if s.deps.Lister == nil {
 		return 0, nil
@@ -186,7 +200,8 @@ func (s *System) CompareOnce(ctx context.Context) (int, error) {
 	return 0, errors.Join(s.charges.runComparison(ctx), s.refunds.runComparison(ctx))
 }
 
-// pacedCompare is CompareOnce for the passes that are due.
+// pacedCompare is like [System.CompareOnce], but skips payments or refunds if their next comparison
+// is not yet due.
 func (s *System) pacedCompare(ctx context.Context) (int, error) {
 	if s.deps.Lister == nil {
 		return 0, nil
@@ -203,19 +218,22 @@ func (s *System) pacedCompare(ctx context.Context) (int, error) {
 	return 0, errors.Join(errs...)
 }
 
-// comparisonDue is true soon after any loss. Either the process has restarted, or it has called the
-// processor since the last pass that the database remembers.
+// comparisonDue reports whether it is time to compare the database with the processor's records: at
+// process start, after compareBusy if there has been activity, and otherwise after compareIdle.
+// Lost commits are thus found soon, because the process that made them has either restarted or
+// called the processor since the last comparison in the database.
 func (o *operation) comparisonDue(c *comparison) bool {
 	age := o.s.deps.Clock.Now().Sub(c.checkedAt)
 	active := !c.lostAt.IsZero() || o.compare.calledAt.Load() >= c.checkedAt.UnixMicro()
 	return !o.compare.started.Load() || age >= compareIdle || active && age >= compareBusy
 }
 
-// runComparison completes the current pass, or a new one.
+// runComparison makes one pass over the processor's new records and rebuilds those that the
+// database lacks. It resumes an unfinished pass if there is one.
 //
-// The start of a pass is committed before anything is listed, and each page is accepted only if the
-// row still shows that pass. A failover that loses a request after it was checked therefore also
-// loses the pass.
+// The start of a pass is committed before anything is listed, and a page's progress is saved only
+// if the comparison row still shows that pass. A failover that loses an already checked request
+// therefore also loses the pass, and the request is checked again.
 func (o *operation) runComparison(ctx context.Context) error {
 	now := o.s.deps.Clock.Now()
 	err := o.updateComparison(ctx, func(_ *store.Tx, c *comparison) {
@@ -241,7 +259,7 @@ func (o *operation) runComparison(ctx context.Context) error {
 		}
 	}
 
-	if now.Sub(c.checkedAt) < compareBusy { // it was not a pass that came with a restored backup
+	if now.Sub(c.checkedAt) < compareBusy { // a fresh pass, not one resumed from a restored backup
 		o.compare.started.Store(true)
 	}
 	err = o.replayLost(ctx, c)
@@ -251,15 +269,16 @@ func (o *operation) runComparison(ctx context.Context) error {
 	return err
 }
 
-// bookLostAdjustments books the disputes and external refunds created since the given time. The
-// processor does not repeat a webhook that was acknowledged before the loss. The daily reconciliation
-// covers reversals of older ones, and a failure here.
+// bookLostAdjustments records the disputes and external refunds created since the given time, in
+// case a database restore has lost them: the processor does not resend an acknowledged webhook. The
+// daily reconciliation catches reversals of older ones, and anything that fails here.
 func (s *System) bookLostAdjustments(ctx context.Context, since time.Time) error {
 	run := adjustmentRun{s, sourceList, true, &AdjustmentReport{}, map[string]bool{}}
 	return run.reconcile(ctx, since.Add(-processorSkew), s.deps.Clock.Now().Add(processorSkew))
 }
 
-// comparePage checks the next page of a pass and stores the progress.
+// comparePage lists the next page of the processor's records, rebuilds those that the database
+// lacks, and saves the progress of the pass.
 func (o *operation) comparePage(ctx context.Context, pass *comparison) error {
 	listCtx, cancel := o.s.deps.Clock.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
@@ -282,7 +301,8 @@ func (o *operation) comparePage(ctx context.Context, pass *comparison) error {
 	})
 }
 
-// advance moves past a page, and ends the pass if it was the last.
+// advance records that a page of the processor's records has been checked. If next is empty, it
+// completes the pass and sets where the following one begins.
 func (c *comparison) advance(page []record, next string) {
 	for _, r := range page {
 		c.newest = later(c.newest, r.createdAt)
@@ -307,8 +327,9 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// rebuildLost rebuilds this installation's records that have no row. A row is committed before its
-// call, so this cannot race with a request.
+// rebuildLost rebuilds the charges or refunds in page that belong to this installation and have no
+// row in the database. A row is committed before the processor is called, so a request in flight is
+// never mistaken for a lost one.
 func (o *operation) rebuildLost(ctx context.Context, page []record) error {
 	var ours []record
 	for _, r := range page {
@@ -336,8 +357,9 @@ func (o *operation) rebuildLost(ctx context.Context, page []record) error {
 	return err
 }
 
-// replayLost applies the events of a lost period. It also covers those that were in the queue when
-// the backup was taken.
+// replayLost applies the events of the period that the database lost, if there is one, and
+// schedules a recount of its totals. It starts a little earlier, to cover the events that were
+// still in the queue when the database backup was taken.
 func (o *operation) replayLost(ctx context.Context, loss *comparison) error {
 	if loss.lostAt.IsZero() {
 		return nil

@@ -15,8 +15,8 @@ type Config struct {
 	// Margin is the allowance for clock skew: how long after a lease expires another process may
 	// take over. Defaults to 1 second.
 	Margin time.Duration
-	// ResponseTTL is how long a key's claim is stored. Later retries are served from the
-	// operation's durable record. Defaults to 24 hours.
+	// ResponseTTL is how long the claim on an idempotency key, which caches the response, is stored.
+	// Later retries are served from the operation's permanent record. Defaults to 24 hours.
 	ResponseTTL time.Duration
 	// MaxBody is the maximum size of a request body in bytes. Defaults to 64 KiB.
 	MaxBody int64
@@ -39,31 +39,33 @@ type Config struct {
 	// seconds, its new payments get 429; if all messages do, all get 503. Defaults to 30 seconds.
 	MaxLag time.Duration
 
-	// MaxDeclines is the number of declines after which a buyer's new payments get 429. Like the next
-	// two allowances, it applies in each process and is restored gradually over 10 minutes, and a
-	// negative value disables it. Defaults to 10.
+	// MaxDeclines is the number of declines after which a buyer's new payments get 429. Like
+	// MaxMerchantDeclines and MaxVoids, it is counted per process, refills gradually over 10 minutes,
+	// and is disabled by a negative value. Defaults to 10.
 	MaxDeclines int
-	// MaxMerchantDeclines is the same for all the payments that a merchant creates. Each success
-	// offsets one decline. Defaults to 50.
+	// MaxMerchantDeclines is the number of declines, among all payments that a merchant creates,
+	// after which its new payments get 429. Each success offsets one decline. Defaults to 50.
 	MaxMerchantDeclines int
-	// MaxVoids is the number of unused keys that a caller can void, each of which is stored forever.
-	// Defaults to 100.
+	// MaxVoids is the number of unused idempotency keys that a caller can void (block permanently)
+	// before it gets 429. The limit exists because each is stored forever. Defaults to 100.
 	MaxVoids int
 
-	// FingerprintSecrets key the stored fingerprints; see retryproof.Config. Optional.
+	// FingerprintSecrets are secret keys for the stored request fingerprints (hashes), so that a
+	// request's fields cannot be guessed from its hash. See [retryproof.Config] for rotation.
+	// Optional.
 	FingerprintSecrets []string
 
 	// PSPWindow is how long the processor retains an idempotency key. Defaults to 24 hours, which
 	// is Stripe's minimum.
 	PSPWindow time.Duration
-	// PSPWindowMargin is how long before the end of PSPWindow the service stops retrying a call
-	// and only looks it up. Defaults to 1 hour.
+	// PSPWindowMargin is how long before the end of PSPWindow the service stops retrying a processor
+	// call and only looks up its outcome. Defaults to 1 hour.
 	PSPWindowMargin time.Duration
 	// PSPRate is the processor's rate limit per endpoint, in requests per second. It must exceed
 	// three times ResolveRate. Defaults to 25, as at Stripe (docs.stripe.com/rate-limits).
 	PSPRate float64
-	// HopsQueryPSP makes the hop table count charges at the processor rather than in the database.
-	// Each view then costs one search request.
+	// HopsQueryPSP makes GET /payments/{id}/hops count a payment's charges at the processor rather
+	// than in the database. Each request then costs one search at the processor.
 	HopsQueryPSP bool
 
 	// ResolveEvery is the interval at which recovery polls for unknown outcomes. Defaults to 2 s.
@@ -85,27 +87,29 @@ type Config struct {
 	// RelayEvery is how often an idle relay looks for events that other processes have left.
 	// Defaults to 3 seconds.
 	RelayEvery time.Duration
-	// Workers is the maximum number of messages handled concurrently. Concurrent messages share
-	// commits. Defaults to 16.
+	// Workers is the maximum number of queue messages handled concurrently. Messages that are handled
+	// at the same time may share a database transaction. Defaults to 16.
 	Workers int
 	// InboxRetention is how long message IDs are stored for deduplication. It must exceed the
 	// queue's retention. Defaults to 30 days.
 	InboxRetention time.Duration
-	// HistoryRetention is how long finished notifications and hop counters are stored. Defaults
-	// to 90 days.
+	// HistoryRetention is how long finished notifications and the diagnostic counters of GET
+	// /payments/{id}/hops are stored. Defaults to 90 days.
 	HistoryRetention time.Duration
 
 	// TimeZone returns the time zone of a merchant's daily totals. If the zone's name changes, the
 	// next daily recount recomputes all days, one per minute. Until it finishes, a payment can be
 	// counted on two days or on none. Defaults to UTC.
 	TimeZone func(merchantID string) *time.Location
-	// TotalsEvery is the polling interval of the totals job. Defaults to 1 second.
+	// TotalsEvery is how often the job that sums the merchants' daily totals polls for new postings.
+	// Defaults to 1 second.
 	TotalsEvery time.Duration
-	// ExternalTotals indicates that another program, such as the Flink job, writes the totals
-	// table. The service compares them with the journal, and serves its own sum where they differ.
+	// ExternalTotals indicates that another program, such as the Flink job, writes the merchants'
+	// daily totals. The service compares them with the accounting journal, and serves its own sum
+	// where they differ.
 	ExternalTotals bool
-	// Alone indicates that no other process can open the database, so the totals job need not wait
-	// for a crashed process's lease.
+	// Alone indicates that no other process can open the database. After a crash, the daily totals
+	// job then resumes without waiting for the previous process's lease to expire.
 	Alone bool
 }
 

@@ -19,17 +19,20 @@ const (
 	subscriptionCredit = "merchant-credit"
 	channelPush        = "push"
 
-	// creditBatch is the number of credits that may share a transaction.
+	// creditBatch is the maximum number of merchant credits that share a database transaction.
 	creditBatch = 32
 )
 
-// errOtherInstallation leaves a message to the workers of the installation that published it.
-// CodeUnavailable keeps this consumer from dead-lettering it for a day.
+// errOtherInstallation rejects a message that another installation published to a shared queue, so
+// that it is redelivered to that installation's workers. With CodeUnavailable, this consumer does
+// not dead-letter the message until a day has passed.
 var errOtherInstallation = retryproof.Reject(retryproof.CodeUnavailable,
 	"payments: the message belongs to another installation that shares this queue", nil)
 
-// aroundCredit does the parts of a delivery that need I/O and so cannot run in its transaction.
-// It also runs for redeliveries, which completes a notification that a crash interrupted.
+// aroundCredit is the middleware of the subscription that credits merchants. It does the I/O that
+// cannot run in the message's transaction: flagging an order that was paid twice, and sending the
+// buyer's notification. It also runs for redeliveries, which completes a notification that a crash
+// interrupted.
 func (s *System) aroundCredit(
 	ctx context.Context,
 	m retryproof.Message,
@@ -76,7 +79,7 @@ func (s *System) decodeMessage(m retryproof.Message) (eventBody, error) {
 	case m.Source != "" && m.Source != string(s.deps.DB.ID()):
 		return e, errOtherInstallation
 	case m.Type == "":
-		return e, malformed("the message has no type", nil)
+		return e, malformed("the queue message has no event type", nil)
 	case m.Type != EventSucceeded && m.Type != EventRefunded:
 		return e, fmt.Errorf("payments: %w: %q", retryproof.ErrUnknownType, m.Type)
 	}
@@ -102,7 +105,7 @@ func readEvent(body []byte, to any, required ...*string) error {
 		return malformed("the event body is not valid JSON for its type", err)
 	}
 	if slices.ContainsFunc(required, func(field *string) bool { return *field == "" }) {
-		return malformed("the event body is missing a required member", nil)
+		return malformed("the event body is missing a required field (caller, order_id, merchant_id or currency)", nil)
 	}
 	return nil
 }
@@ -138,8 +141,8 @@ func (s *System) credit(tx *store.Tx, e eventBody) error {
 	return ledger.Post(tx, postings, cmp.Or(e.At, now))
 }
 
-// notifies reports whether the caller of a payment gets notifications. A merchant informs its own
-// customers.
+// notifies reports whether the creator of a payment gets push notifications. Only buyers do; a
+// merchant informs its own customers.
 func (s *System) notifies(caller string) bool { return s.deps.Push != nil && isBuyerName(caller) }
 
 // printable reduces untrusted text to one line without control and format characters, which could
@@ -156,7 +159,8 @@ func printable(text string) string {
 	}, text)
 }
 
-// notificationKey has no source, because the service applies only its own installation's events.
+// notificationKey returns the key of an event's push notification. It omits the event's source,
+// because the service applies only its own installation's events.
 func notificationKey(eventID string) notify.Key {
 	return notify.Key{EventID: eventID, Channel: channelPush}
 }
@@ -166,8 +170,9 @@ func (s *System) notification(ctx context.Context, eventID string) (*notify.Reco
 	return notify.In(s.deps.DB).Get(ctx, notificationKey(eventID))
 }
 
-// outdated suppresses the notification of a payment that has since been fully refunded. If the
-// payment cannot be read it reports false, because an extra notification is better than none.
+// outdated reports whether n announces a payment that has since been fully refunded, in which case
+// it is not sent. If the payment cannot be read it reports false, because an extra notification is
+// better than none.
 func (s *System) outdated(ctx context.Context, n notify.Record) bool {
 	id := paymentOf(n.EventID)
 	if id == "" {

@@ -13,19 +13,19 @@ import (
 
 // The kinds of entries in GET /operator/dead-letters.
 const (
-	deadOutbox    = "outbox"    // an event that could not be sent
+	deadOutbox    = "outbox"    // an outbox event that could not be sent to the queue
 	deadWebhook   = "webhook"   // a webhook that a merchant did not acknowledge
-	deadInbox     = "inbox"     // a message that could not be applied
+	deadInbox     = "inbox"     // a queue message that could not be applied
 	deadProcessor = "processor" // a charge or refund that only the processor has
-	deadConflict  = "conflict"  // a payment or refund with an open conflict
+	deadConflict  = "conflict"  // a payment or refund with conflicting evidence, for an operator to review
 )
 
-// deadLetterBody is one entry of the list. It omits the message body, which can be large and
-// contains personal data.
+// deadLetterBody is one entry of GET /operator/dead-letters. It omits the message body, which can
+// be large and contains personal data.
 type deadLetterBody struct {
 	Hop            string    `json:"hop"`
-	ID             string    `json:"id"`    // escaped with retryproof.EscapeID
-	Group          string    `json:"group"` // the merchant
+	ID             string    `json:"id"`    // the event, message, payment or refund ID, escaped with retryproof.EscapeID
+	Group          string    `json:"group"` // the message's ordering group, which is the merchant ID
 	Type           string    `json:"type"`
 	Bytes          int       `json:"bytes"`
 	Attempts       int       `json:"attempts"`
@@ -33,7 +33,7 @@ type deadLetterBody struct {
 	DeadLetteredAt time.Time `json:"dead_lettered_at"`
 }
 
-// maxDeadLetters limits the events, the messages and the conflicts in the list.
+// maxDeadLetters is the most entries of each kind that GET /operator/dead-letters returns.
 const maxDeadLetters = 200
 
 // listDeadLetters serves GET /operator/dead-letters, oldest first.
@@ -126,7 +126,8 @@ func (s *System) redrive(r *http.Request, operator string) (any, error) {
 	return map[string]string{"hop": hop, "id": id, "status": "redriven"}, nil
 }
 
-// redriveMessage takes an ID as the list shows it: escaped, and without this installation's prefix.
+// redriveMessage retries a dead-lettered queue message. listedID is its ID as GET
+// /operator/dead-letters shows it: escaped, and without this installation's prefix.
 func (s *System) redriveMessage(ctx context.Context, listedID string) error {
 	id, _ := retryproof.UnescapeID(listedID)
 	err := s.client.Redrive(ctx, subscriptionCredit, s.reference(retryproof.ID(id)))
@@ -150,7 +151,7 @@ func (s *System) annotateRedrive(ctx context.Context, eventID, operator, hop str
 	id := retryproof.ID(strings.TrimSuffix(eventID, ":SUCCEEDED"))
 	err := op.runner.Annotate(ctx, id, asOperator+operator, "redrove the "+hop+" dead letter")
 	if err != nil && !isNotFound(err) {
-		s.deps.Logger.Warn("redrive not added to the audit trail", "id", id, "error", err)
+		s.deps.Logger.Warn("dead letter was redriven, but the audit trail entry could not be written", "id", id, "error", err)
 	}
 }
 
@@ -163,5 +164,5 @@ func (s *System) dismiss(ctx context.Context, id, operator string) error {
 	case actions[0].Status == admin.Failed:
 		return notFound(actions[0].Detail)
 	}
-	return &retryproof.Error{Code: retryproof.CodeUnknown, Message: "the dismissal is not confirmed yet", Hint: "reload the list"}
+	return &retryproof.Error{Code: retryproof.CodeUnknown, Message: "the dismissal of the conflict is not confirmed yet", Hint: "reload the dead-letter list to check"}
 }

@@ -29,7 +29,7 @@ type PSP interface {
 	// Retrieve returns the current state of a charge, given the processor's ID.
 	Retrieve(ctx context.Context, id string) (psp.Charge, error)
 	// Cancel ensures that a charge which has not succeeded never will, and returns its current state.
-	// If it is too late, the error is nil. reason may be empty.
+	// If it is too late to cancel, it still returns that state and a nil error. reason may be empty.
 	Cancel(ctx context.Context, id string, reason psp.CancelReason) (psp.Charge, error)
 	// Find returns every charge with the given reference. An empty result does not prove that
 	// there is none, because the search index may lag.
@@ -42,8 +42,9 @@ type PSP interface {
 	Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error)
 }
 
-// Lister lists the processor's records created in [from, to), in a stable order. Pass next as
-// after to get the following page; it is empty on the last page.
+// Lister lists the processor's records created in [from, to), in a stable order. To get the
+// following page, pass the returned cursor next as the argument after; next is empty on the last
+// page.
 type Lister interface {
 	// List returns a page of charges.
 	List(ctx context.Context, from, to time.Time, after string, limit int) (page []psp.Charge, next string, err error)
@@ -74,14 +75,15 @@ type Metrics interface {
 type Deps struct {
 	// DB stores all state and must have the schemas returned by [Tables]. Required.
 	DB store.DB
-	// KeyStore is a separate database for claims and cached responses, and StrongClaims makes it
-	// authoritative across Regions; see [retryproof.Config]. Optional.
+	// KeyStore is a separate database for the claims on idempotency keys and their cached responses.
+	// StrongClaims makes it authoritative across Regions, so that no payment runs while it is down;
+	// see [retryproof.Config]. Optional.
 	KeyStore     store.DB
 	StrongClaims bool
-	// Regions gives each merchant a home Region, which alone accepts its payments and refunds: the
-	// Region of its first payment, until [region.Directory.Move] changes it. Every Region must use
-	// the same DB. Set Here, Regions or Address, and optionally Routing and Transport; the service
-	// sets the other fields. Defaults to serving every merchant here.
+	// Regions gives each merchant a home Region, the only one that accepts its payments and refunds.
+	// The home is the Region of its first payment, until [region.Directory.Move] changes it. Every
+	// Region must use the same DB. Set the fields Here, either Regions or Address, and optionally
+	// Routing and Transport; the service sets the others. If nil, this process serves every merchant.
 	Regions *region.Config
 	// Queue carries events from the outbox to the workers. Required.
 	Queue queue.Queue
@@ -94,7 +96,8 @@ type Deps struct {
 	// Webhook returns the endpoint that receives a merchant's events, or false if it has none. It must
 	// not block. Optional.
 	Webhook func(merchant string) (webhook.Endpoint, bool)
-	// WebhookTransport sends the webhooks. Defaults to one that reaches only public addresses.
+	// WebhookTransport sends the webhooks to merchants. Defaults to a transport that connects only to
+	// public IP addresses.
 	WebhookTransport http.RoundTripper
 
 	// Authenticate maps a bearer token to a buyer, or returns false. Names that start with
@@ -119,13 +122,15 @@ type Deps struct {
 	// Currencies defines the currencies that the processor accepts and their minor units. Amounts
 	// are passed to the processor unchanged. Defaults to psp.CommonCurrencies().
 	Currencies psp.Currencies
-	// Window tracks the orders paid within Config.OrderWindow, so that a second payment with a
-	// different key is declined. It may lose data or be unavailable, so a cache such as Valkey is
-	// suitable. It needs window.Tables. Without it, both payments succeed and a conflict is recorded.
+	// Window is a store that tracks the orders paid within Config.OrderWindow, so that a second
+	// payment for one of them, with a different idempotency key, is declined. It may lose data or be
+	// unavailable, so a cache such as Valkey is suitable. It needs the schemas in window.Tables.
+	// Without it, both payments succeed and a conflict is recorded for an operator.
 	Window store.DB
-	// Movements is the input of the merchants' daily totals. It must confirm checkpointed postings
-	// to a ledger.Feed, because the recount skips totals with unconfirmed postings. Defaults to
-	// reading that feed.
+	// Movements supplies the credits and debits that are summed into the merchants' daily totals.
+	// After each checkpoint it must confirm the postings that it delivered to a [ledger.Feed],
+	// because the daily recount skips totals that have unconfirmed postings. Defaults to reading that
+	// feed.
 	Movements stream.Source[Movement]
 
 	// Clock provides the time. Defaults to clock.System().
@@ -136,7 +141,7 @@ type Deps struct {
 	Logger *slog.Logger
 	// Metrics receives counters. Optional.
 	Metrics Metrics
-	// Tracer traces each request through all hops. Optional.
+	// Tracer traces each payment from its HTTP request to its push notification. Optional.
 	Tracer Tracer
 }
 

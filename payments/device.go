@@ -19,18 +19,20 @@ const (
 	// HeaderDevice identifies the device: 1 to 64 visible ASCII characters, without a comma,
 	// slash, backslash or percent sign.
 	HeaderDevice = "Device-Id"
-	// HeaderDeviceAction is the value of the device's counter, starting at 1.
+	// HeaderDeviceAction carries the payment's sequence number on the device, starting at 1.
 	HeaderDeviceAction = "Device-Action"
 )
 
 const (
 	maxDevice      = 64
 	streamPayments = "payments"
-	// actionsPage is the page size for listing actions. The first entry is usually the result.
+	// actionsPage is the page size for reading a device's numbered payments, highest number first.
+	// The first entry is usually the one needed.
 	actionsPage = 20
 )
 
-// deviceAction is a numbered action of a device. The zero value means that no headers were sent.
+// deviceAction is the device ID and sequence number from a payment's Device-Id and Device-Action
+// headers. The zero value means that neither was sent.
 type deviceAction struct {
 	device string
 	number int64
@@ -67,17 +69,17 @@ func readDevice(h http.Header) (deviceAction, error) {
 
 const deviceIDRule = "a device ID must have 1 to 64 visible ASCII characters and no comma, slash, backslash or %"
 
-// acceptedAction is the stored value of an action.
+// acceptedAction is the value stored for a device's sequence number: the payment that used it.
 type acceptedAction struct {
 	PaymentID retryproof.ID `json:"payment_id"`
 }
 
-// recordAction links the device's action number to a payment. A number below the latest one is
-// accepted too.
+// recordAction links a device's sequence number to a payment. A number below the latest one is
+// accepted too, but one that another payment has used is rejected.
 //
-// Each number is its own subject, so its mark is never replaced and a second payment with that
-// number is a Mismatch. With one subject per device, an action whose payment was released would
-// hide earlier ones. With the payment as the subject, one number could have two payments.
+// Package sequence keeps one entry per subject, so each number is its own subject and is never
+// replaced. With one subject per device, a number whose payment was deleted would hide earlier
+// ones. With the payment as the subject, one number could have two payments.
 func (s *System) recordAction(ctx context.Context, d deviceAction, id retryproof.ID, caller string) error {
 	if d.device == "" {
 		return nil
@@ -88,11 +90,11 @@ func (s *System) recordAction(ctx context.Context, d deviceAction, id retryproof
 		return nil // a retry or a reused key; the first request recorded its number
 	}
 	if !isNotFound(err) {
-		return retryproof.Reject(retryproof.CodeUnavailable, "the payment could not be read", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "the database could not be checked for an earlier payment with this key", err)
 	}
 
 	if err := s.checkDeclines(transfer{Buyer: caller}); err != nil {
-		return err // before the number, which is stored forever
+		return err // reject before storing the number, which is kept forever
 	}
 
 	got, err := sequence.In(s.deps.DB).Apply(ctx, sequence.Write{
@@ -116,9 +118,10 @@ func (s *System) recordAction(ctx context.Context, d deviceAction, id retryproof
 // lastActionBody is the response of GET /devices/{device}/last-action.
 type lastActionBody struct {
 	Device string `json:"device"`
-	// Action, AcceptedAt and Payment describe the latest action that has a payment, or are null.
+	// Action is the device's highest sequence number that has a payment, AcceptedAt is when it was
+	// recorded, and Payment is that payment. All are null if there is none.
 	Action *int64 `json:"action"`
-	// Counter is the highest number that the device has used.
+	// Counter is the highest Device-Action sequence number that the device has used.
 	Counter    int64        `json:"counter"`
 	AcceptedAt *time.Time   `json:"accepted_at"`
 	Payment    *paymentBody `json:"payment"`
@@ -142,11 +145,12 @@ func (s *System) lastAction(r *http.Request) (any, error) {
 	return s.findLastAction(r.Context(), sequence.CounterID{Stream: streamPayments, Caller: caller, Device: device})
 }
 
-// findLastAction scans from the highest number down to the first one that has a payment.
+// findLastAction returns the device's highest sequence number that has a payment, with that
+// payment.
 //
-// A number is recorded before its payment, and a payment that never reached the processor is
-// deleted when its key is released, so some numbers have none. Numbers are read before payments,
-// so an accepted payment is never skipped in favour of an older one.
+// Some numbers have none: a number is recorded before its payment, and a payment that never reached
+// the processor is deleted. Numbers are read before payments, so an accepted payment is never
+// skipped in favour of an older one.
 func (s *System) findLastAction(ctx context.Context, counter sequence.CounterID) (lastActionBody, error) {
 	body := lastActionBody{Device: counter.Device}
 	var after sequence.Mark
@@ -171,15 +175,15 @@ func (s *System) findLastAction(ctx context.Context, counter sequence.CounterID)
 		case len(marks) == actionsPage:
 			after = marks[actionsPage-1]
 		case body.Counter == 0:
-			return body, notFound("no action is recorded for this device")
+			return body, notFound("this device has sent no payment with a Device-Action number")
 		default:
 			return body, nil
 		}
 	}
 }
 
-// acceptedPayment reads the payment of an action. It reports false if the key was released, even
-// if the key was voided afterwards.
+// acceptedPayment reads the payment that a device's sequence number points to. found is false if
+// the payment was never stored or was deleted, even if its idempotency key was voided afterwards.
 func (s *System) acceptedPayment(
 	ctx context.Context,
 	id retryproof.ID,

@@ -19,7 +19,8 @@ import (
 // Processors use the same code (docs.stripe.com/declines/codes).
 const duplicateTransaction = "duplicate_transaction"
 
-// checkOrderWindow returns a Failure if another payment holds the order's slot in the window.
+// checkOrderWindow declines a buyer's payment, with a *retryproof.Failure, if another payment has
+// paid or is paying the same order within Config.OrderWindow.
 func (s *System) checkOrderWindow(ctx context.Context, t transfer) error {
 	if s.deps.Window == nil || t.ByMerchant {
 		return nil
@@ -30,8 +31,9 @@ func (s *System) checkOrderWindow(ctx context.Context, t transfer) error {
 	return context.Cause(ctx) // do not start the charge if the check used up the lease
 }
 
-// orderIsTaken tries to take the order's slot. The holder's payment row decides whether it keeps the
-// slot; that row was committed before the holder entered the window.
+// orderIsTaken tries to reserve t's order in Deps.Window, and reports whether another payment holds
+// it. It releases the reservation of a payment that has failed, is fully refunded or has no row; a
+// row is always committed before its reservation. On an error it reports false.
 func (s *System) orderIsTaken(ctx context.Context, t transfer) bool {
 	orders := window.Window{DB: s.deps.Window, Clock: s.deps.Clock, Observe: s.observeWindow}
 	slot := window.Entry{
@@ -58,9 +60,9 @@ func (s *System) orderIsTaken(ctx context.Context, t transfer) bool {
 	return false
 }
 
-// paidOrder is a slot that links an order to a successful payment. An order has several slots only
-// if it was paid twice. Inserting the first detects a duplicate without a query, which would slow
-// down the ordered consumer.
+// paidOrder is a row that links a buyer's order to a successful payment. An order has several rows
+// only if it was paid more than once. Inserting the first row detects a duplicate without the cost
+// of a separate query.
 type paidOrder struct{ order, payment retryproof.ID }
 
 var paidOrders = store.NewTable("paid_orders", func(o *paidOrder, c *store.Columns) {
@@ -70,10 +72,12 @@ var paidOrders = store.NewTable("paid_orders", func(o *paidOrder, c *store.Colum
 	store.Text(c, "payment_id", &o.payment)
 })
 
-// maxOrderSlots limits the reads for one order. Further duplicates are flagged, but not recorded.
+// maxOrderSlots is the most paidOrder rows that are read or stored for one order. Further payments
+// of the order are reported as duplicates but get no row.
 const maxOrderSlots = 4
 
-// markOrderPaid returns the payment that paid the order before t did, or "" if there is none.
+// markOrderPaid records that t has paid its order, and returns the payment that paid the order
+// before t did, or "" if there is none.
 func markOrderPaid(tx *store.Tx, t transfer) (retryproof.ID, error) {
 	if t.RefundID != "" {
 		return "", nil
@@ -116,8 +120,9 @@ func fullyRefunded(tx *store.Tx, id retryproof.ID) bool {
 	return p != nil && p.Refunded >= p.Amount
 }
 
-// duplicateOf is markOrderPaid for the event of a success. A rebuilt payment is left to
-// flagRebuiltDuplicates, because the refund that freed its order may not be rebuilt yet.
+// duplicateOf calls markOrderPaid and returns the earlier payment of the same order, for t's
+// success event. For a payment rebuilt after a database restore it returns "", because a refund of
+// the earlier payment may not be rebuilt yet; flagRebuiltDuplicates checks it later.
 func duplicateOf(tx *store.Tx, t transfer) (retryproof.ID, error) {
 	first, err := markOrderPaid(tx, t)
 	if t.rebuilt() {
@@ -126,7 +131,8 @@ func duplicateOf(tx *store.Tx, t transfer) (retryproof.ID, error) {
 	return first, err
 }
 
-// flagRebuiltDuplicates checks the rebuilt payments that were created in [from, to).
+// flagRebuiltDuplicates records a conflict for each payment created in [from, to) that was rebuilt
+// after a database restore and whose order was already paid.
 func (s *System) flagRebuiltDuplicates(ctx context.Context, from, to time.Time) error {
 	return s.charges.eachSuccess(ctx, from, to, func(id retryproof.ID) error {
 		stored, err := s.charges.runner.Get(ctx, id)

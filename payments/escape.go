@@ -13,7 +13,8 @@ import (
 // Otherwise an ID that the database cannot store would leave a payment UNKNOWN forever.
 type escapingPSP struct{ PSP }
 
-// VerifyHeader implements HeaderVerifier if the wrapped PSP does.
+// VerifyHeader implements [HeaderVerifier]: it calls the wrapped PSP's VerifyHeader, or returns nil
+// if the PSP has none.
 func (h escapingPSP) VerifyHeader(header http.Header, now time.Time) error {
 	if v, ok := h.PSP.(HeaderVerifier); ok {
 		return v.VerifyHeader(header, now)
@@ -106,7 +107,8 @@ func (h escapingPSP) Webhook(payload []byte, header http.Header, now time.Time) 
 	return e, err
 }
 
-// escapingLister is the equivalent of escapingPSP for a Lister.
+// escapingLister escapes the identifiers in the records that a [Lister] returns, so that the
+// database can store them.
 type escapingLister struct{ Lister }
 
 func (h escapingLister) List(

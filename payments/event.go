@@ -33,7 +33,8 @@ var eventSigns = map[string]int64{
 	EventRefundReversed:     1,
 }
 
-// informational reports whether an event type is known and leaves no work to the credit consumer.
+// informational reports whether an event type is known and needs no work from the consumer that
+// credits merchants. That is true of failures and adjustments.
 func informational(eventType string) bool {
 	_, known := eventSigns[eventType]
 	return known && eventType != EventSucceeded && eventType != EventRefunded

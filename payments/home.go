@@ -15,11 +15,12 @@ import (
 // merchant, and can each serve reads, status checks, webhooks and recovery. Only the requests that
 // start to move money are routed to the merchant's home.
 
-// forwardMargin is how much longer than Config.Deadline a forwarded request may take. The home
-// Region still records an unknown outcome after the deadline.
+// forwardMargin is how much longer than Config.Deadline a request may take when it is forwarded to
+// the merchant's home Region. That Region needs the extra time to record an unknown outcome.
 const forwardMargin = 3 * time.Second
 
-// fence makes this Region the home of any merchant that has none yet.
+// fence returns the database wrapper that rejects writes for a merchant whose home is another
+// Region. A merchant that has no home yet is assigned to this Region.
 func (s *System) fence() region.Fence {
 	here := s.deps.Regions.Here
 	return region.Fence{
@@ -29,8 +30,9 @@ func (s *System) fence() region.Fence {
 	}
 }
 
-// fencedDB returns the database for operations. It rejects the writes of a routed request once its
-// merchant has moved, and recovery then finishes the operation.
+// fencedDB returns the database on which payments and refunds run. With Deps.Regions, it rejects a
+// request's writes once the merchant's home has moved to another Region, and recovery then finishes
+// the operation.
 func (s *System) fencedDB() store.DB {
 	if s.deps.Regions == nil {
 		return s.deps.DB
@@ -113,7 +115,8 @@ func (s *System) merchantOfOrder(r *http.Request) (string, error) {
 	return order.MerchantID, nil
 }
 
-// merchantOfPayment returns the merchant of the payment in the path, or "" for a voided key.
+// merchantOfPayment returns the merchant of the payment in the URL path, or "" if the ID belongs to
+// an idempotency key that was voided before its request arrived.
 func (s *System) merchantOfPayment(r *http.Request) (string, error) {
 	ctx, cancel := s.deps.Clock.WithTimeout(r.Context(), s.config.Deadline)
 	defer cancel()

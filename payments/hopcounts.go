@@ -12,24 +12,27 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// maxHopEvents limits the events buffered between two flushes. Further events are not counted.
+// maxHopEvents limits the increments of per-payment diagnostic counters that are buffered between
+// two database writes. Further increments are dropped.
 const maxHopEvents = 100_000
 
-// hopEvent increments one counter in a payment's hop table.
+// hopEvent is one increment of a diagnostic counter that GET /payments/{id}/hops shows.
 type hopEvent struct {
 	paymentID    retryproof.ID
 	hop, counter string
 	at           time.Time
 }
 
-// hopBuffer holds hop events in memory, so that counting adds no write to the request path. A crash
-// loses unflushed events; the counters are diagnostics, and no guarantee depends on them.
+// hopBuffer holds increments of the per-payment diagnostic counters in memory, so that counting
+// adds no write to the request path. A crash loses the unwritten ones; no guarantee depends on
+// them.
 type hopBuffer struct {
 	mu     sync.Mutex
 	events []hopEvent
 }
 
-// countHop increments a counter of a payment. It does nothing if id or counter is empty.
+// countHop increments a payment's diagnostic counter for one hop, such as the API or the queue. It
+// does nothing if id or counter is empty.
 func (s *System) countHop(id retryproof.ID, hop, counter string) {
 	if id == "" || counter == "" {
 		return
@@ -44,7 +47,8 @@ func (s *System) countHop(id retryproof.ID, hop, counter string) {
 	}
 }
 
-// flushHops writes the buffered events. After an error, the unwritten ones are dropped.
+// flushHops writes the buffered increments of the per-payment diagnostic counters to the database.
+// After an error, the unwritten ones are dropped.
 func (s *System) flushHops(ctx context.Context) (int, error) {
 	buffer := &s.hopBuffer
 	buffer.mu.Lock()
@@ -61,11 +65,12 @@ func (s *System) flushHops(ctx context.Context) (int, error) {
 	return 0, nil
 }
 
-// hopRow stores all counters of a payment in one row, because they are always read together.
+// hopRow stores all diagnostic counters of a payment in one row, because they are always read
+// together.
 type hopRow struct {
 	paymentID retryproof.ID
 	createdAt time.Time
-	counters  []byte // hopCounters as JSON
+	counters  []byte // a hopCounters value, encoded as JSON
 }
 
 // hopCounters maps a hop and a counter name to the count and its last update in Unix microseconds.
@@ -81,7 +86,8 @@ var hopCounts = store.NewTable("hop_counts", func(h *hopRow, c *store.Columns) {
 	store.Index{Name: "created", By: []string{"created_at"}},
 ).Expires(store.Expiry{Index: "created", After: 90 * 24 * time.Hour})
 
-// writeHopEvents adds events to the stored counters in one transaction with the given name.
+// writeHopEvents adds increments to the stored per-payment counters in one transaction, which is
+// labeled with name.
 func (s *System) writeHopEvents(ctx context.Context, name string, events []hopEvent) error {
 	now := s.deps.Clock.Now()
 	byPayment := map[retryproof.ID][]hopEvent{}

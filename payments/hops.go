@@ -14,7 +14,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// The hops that a payment passes through.
+// The names of the hops: the components that a payment passes through, as GET /payments/{id}/hops
+// shows them.
 const (
 	hopPhone    = "phone"
 	hopAPI      = "payment API"
@@ -81,7 +82,8 @@ func (s *System) messages(ctx context.Context, id string) ([]HopMessage, error) 
 	return out, err
 }
 
-// hops builds a payment's hop table from its derived IDs, stored state and counters.
+// hops returns the rows of GET /payments/{id}/hops: for each component that the payment passes
+// through, its ID there, its state and its counters.
 func (s *System) hops(ctx context.Context, p Payment) ([]Hop, error) {
 	row, err := hopCounts.Find(ctx, s.deps.DB, store.S(p.ID))
 	if err != nil {
@@ -116,7 +118,8 @@ func (s *System) hops(ctx context.Context, p Payment) ([]Hop, error) {
 	return table, nil
 }
 
-// describeHops returns the rows before the push provider, without counters.
+// describeHops returns the rows of GET /payments/{id}/hops without their counters. It omits the
+// push provider's row, which needs I/O.
 func (s *System) describeHops(p Payment) []Hop {
 	const permanent = "as long as the payment"
 	event := p.ID.Sub("SUCCEEDED")

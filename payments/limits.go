@@ -10,19 +10,19 @@ import (
 )
 
 const (
-	// limitWindow is the time in which a used-up allowance is restored.
+	// limitWindow is how long an exhausted per-caller limit on declines or voids takes to refill.
 	limitWindow = 10 * time.Minute
 
-	// maxLimited bounds the callers that an allowance tracks.
+	// maxLimited is the most callers that one rate limiter tracks in memory.
 	maxLimited = 100_000
 )
 
-// limits holds this process's per-caller allowances. They are in memory, so that a flood costs no
-// database writes.
+// limits holds this process's per-caller rate limits on declined payments and voided keys. They are
+// in memory, so that a flood of requests costs no database writes.
 type limits struct {
-	declines         allowance // by buyer
-	merchantDeclines allowance // by merchant, for the payments that it creates
-	voids            allowance // by caller
+	declines         allowance // limits declined payments, per buyer
+	merchantDeclines allowance // limits declines of the payments that a merchant creates, per merchant
+	voids            allowance // limits voided idempotency keys, per caller
 }
 
 // allowance is a token bucket per caller, which holds size tokens and refills in limitWindow. A
@@ -31,7 +31,7 @@ type allowance struct {
 	size int
 
 	mu     sync.Mutex
-	fullAt map[string]time.Time // when each bucket will be full again; absent if it is
+	fullAt map[string]time.Time // when each caller's token bucket will be full again; full ones are absent
 }
 
 // wait returns how long the caller must wait for a token, which is 0 if it has one.
@@ -61,8 +61,8 @@ func (a *allowance) take(caller string, now time.Time) time.Duration {
 	return wait
 }
 
-// use takes n tokens, or returns some if n is negative. Concurrent requests can overdraw a bucket,
-// by up to its size.
+// use takes n tokens from the caller's bucket, or puts tokens back if n is negative. Concurrent
+// requests can overdraw a bucket by up to its size.
 func (a *allowance) use(caller string, now time.Time, n int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -92,7 +92,8 @@ func (a *allowance) useLocked(caller string, now time.Time, n int) {
 	a.fullAt[caller] = now.Add(min(used, 2*limitWindow))
 }
 
-// declineKey identifies the buyer of a payment. Names contain no control characters.
+// declineKey returns the rate-limit key under which the declines of t's buyer are counted. A
+// newline is a safe separator, because names contain no control characters.
 func (t transfer) declineKey() string { return t.caller() + "\n" + t.namedBuyer() }
 
 // checkDeclines rejects a new payment of a buyer or merchant whose cards keep being declined, which
@@ -100,16 +101,17 @@ func (t transfer) declineKey() string { return t.caller() + "\n" + t.namedBuyer(
 func (s *System) checkDeclines(t transfer) error {
 	now := s.deps.Clock.Now()
 	if wait := s.limits.declines.wait(t.declineKey(), now); wait > 0 {
-		return s.limited("declines", "too many payments of this buyer were declined", wait)
+		return s.limited("declines", "too many of this buyer's recent payments were declined", wait)
 	}
 	if wait := s.limits.merchantDeclines.wait(t.caller(), now); wait > 0 {
-		return s.limited("merchant_declines", "too many payments of this merchant were declined", wait)
+		return s.limited("merchant_declines", "too many of this merchant's recent payments were declined", wait)
 	}
 	return nil
 }
 
-// countDecline records the processor's response to a charge. A success returns a token to its
-// merchant, so that a busy shop's ordinary share of declines never adds up.
+// countDecline counts a declined charge against the rate limits of its buyer and, if the merchant
+// created the payment, of its merchant. A success offsets one of the merchant's declines, so that a
+// busy shop's ordinary share of declines never reaches the limit.
 func (s *System) countDecline(t transfer, charge psp.Charge) {
 	now := s.deps.Clock.Now()
 	switch {

@@ -21,15 +21,17 @@ type paymentList struct {
 	NextCursor string           `json:"next_cursor,omitempty"`
 }
 
-// listCursor is the position of the last payment of a page. Its ID alone would not do, because a
-// payment that never reached the processor is deleted. It is encrypted, because it names the buyer.
+// listCursor is the position of the last payment on a page of GET /payments. The ID alone is not
+// enough, because a payment that never reached the processor may be deleted before the next page is
+// read. The cursor is encrypted, because it names the buyer.
 type listCursor struct {
 	Caller    string        `json:"c"`
-	CreatedAt int64         `json:"t"` // Unix microseconds
+	CreatedAt int64         `json:"t"` // the payment's creation time, in Unix microseconds
 	ID        retryproof.ID `json:"i"`
 }
 
-// cursorReference separates encrypted cursors from backups.
+// cursorReference is the associated data with which list cursors are encrypted. Request backups use
+// the same key, and this keeps one from being decrypted as the other.
 const cursorReference = "cursor"
 
 type listQuery struct {
@@ -45,7 +47,7 @@ func (s *System) listPayments(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if who.operator != "" {
-		return nil, retryproof.Reject(retryproof.CodeForbidden, "operators search with GET /operator/payments", nil)
+		return nil, retryproof.Reject(retryproof.CodeForbidden, "this endpoint is for buyers and merchants; operators must use GET /operator/payments", nil)
 	}
 
 	key, err := s.backupKey(r.Context())
@@ -57,7 +59,7 @@ func (s *System) listPayments(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if query.order != "" && who.merchant == "" {
-		return nil, invalid("order_id requires a merchant's token")
+		return nil, invalid("filtering by order_id requires a merchant's token")
 	}
 
 	rows, err := PaymentsTable.Rows(r.Context(), s.deps.DB, query.list(who))
@@ -80,8 +82,8 @@ func (s *System) listPayments(r *http.Request) (any, error) {
 	return body, nil
 }
 
-// list returns the range of the page, plus one row that shows whether another page follows. The
-// prefix comes from the token, so no cursor reaches the payments of others.
+// list returns the index scan for one page, plus one row that shows whether another page follows.
+// The scan is restricted to the authenticated client, so no cursor can reach others' payments.
 func (q listQuery) list(who principal) store.List {
 	list := store.List{Limit: q.limit + 1}
 	position := []store.Value{store.N(q.after.CreatedAt), store.S(q.after.ID)}
@@ -101,8 +103,8 @@ func (q listQuery) list(who principal) store.List {
 	return list
 }
 
-// parseListQuery rejects unknown parameters, because a misspelled filter would return the payments
-// of other orders.
+// parseListQuery parses the query string of GET /payments. It rejects unknown parameters, because
+// ignoring a misspelled order_id would return the payments of other orders.
 func parseListQuery(raw string, key *backupKey) (listQuery, error) {
 	query := listQuery{limit: maxListed}
 	values, err := url.ParseQuery(raw)
@@ -114,7 +116,7 @@ func parseListQuery(raw string, key *backupKey) (listQuery, error) {
 		value := values.Get(name)
 		switch {
 		case len(values[name]) > 1:
-			err = invalid("a query parameter is repeated")
+			err = invalid("each query parameter may appear only once")
 		case name == "order_id":
 			query.order, err = value, checkField(name, value)
 		case name == "limit":

@@ -10,17 +10,18 @@ import (
 )
 
 // liveOrder links a merchant's order to its live payments: those that may still succeed, or have
-// succeeded and are not fully refunded. The row is written in the same transactions as they are, so
-// its primary key lets only one of two concurrent payments reach the processor.
+// succeeded and are not fully refunded. The row is written in the same transaction as the payment,
+// so its primary key lets only one of two concurrent payments reach the processor.
 //
-// There is normally one. A reversed refund or a rebuilt payment cannot be rejected and may add
-// another, and the order stays taken until all have ended.
+// An order normally has one live payment. A reversed refund, or a payment rebuilt after a database
+// restore, cannot be rejected and may add another. The order cannot be paid again until none is
+// left.
 //
-// Only payments that the merchant creates have a row. A buyer chooses the order ID and the amount, and
-// could otherwise block the orders of others.
+// Only payments that the merchant creates have a row. A buyer chooses the order ID and the amount,
+// and could otherwise block the orders of others.
 type liveOrder struct {
 	merchant, order string
-	holders         []byte // a JSON array of orderHolder
+	holders         []byte // the order's live payments, as a JSON array of orderHolder
 }
 
 var liveOrders = store.NewTable("live_orders", func(o *liveOrder, c *store.Columns) {
@@ -31,11 +32,13 @@ var liveOrders = store.NewTable("live_orders", func(o *liveOrder, c *store.Colum
 	c.Bytes("holders", &o.holders)
 })
 
-// orderHolder is one payment's claim on an order. Successful payments are in the order of their commits.
+// orderHolder is a payment that keeps a merchant's order from being paid again. In an order's list,
+// successful payments appear in commit order.
 type orderHolder struct {
 	Payment retryproof.ID `json:"payment_id"`
-	// Unrefunded counts only successful refunds, unlike Payment.Refunded: a pending one may fail. It
-	// is negative if a refund was booked before the reversal that made it possible.
+	// Unrefunded is the payment's amount minus its successful refunds. Unlike Payment.Refunded, it
+	// ignores pending refunds, which may fail. It is negative if a refund was recorded before the
+	// reversal of an earlier refund that made it possible.
 	Unrefunded int64 `json:"unrefunded"`
 }
 
@@ -59,7 +62,8 @@ func (t transfer) orderKey() []store.Value {
 	return []store.Value{store.S(t.MerchantID), store.S(t.OrderID)}
 }
 
-// putHolders stores the holders of t's order, except those that have nothing left.
+// putHolders stores the payments that keep t's order from being paid again. It drops the fully
+// refunded ones, and deletes the row if none remains.
 func putHolders(tx *store.Tx, t transfer, holders orderHolders) {
 	holders = slices.DeleteFunc(holders, func(h orderHolder) bool { return h.Unrefunded == 0 })
 	if len(holders) == 0 {
@@ -69,8 +73,9 @@ func putHolders(tx *store.Tx, t transfer, holders orderHolders) {
 	liveOrders.Put(tx, &liveOrder{t.MerchantID, t.OrderID, jsonOf(holders)})
 }
 
-// holdOrder takes or releases the order of a payment that enters the given state. An empty state
-// means that the payment is deleted.
+// holdOrder reserves a merchant's order for a payment that is pending or has succeeded, and
+// releases it if the payment has failed or is being deleted (an empty state). It rejects a new
+// payment if another one holds the order.
 func holdOrder(tx *store.Tx, t transfer, state retryproof.State) error {
 	if !t.ByMerchant {
 		return nil
@@ -108,13 +113,14 @@ func orderTaken(by retryproof.ID) error {
 	return &retryproof.Error{
 		Outcome: retryproof.NotDone,
 		Code:    retryproof.CodeStateChanged,
-		Message: "the order already has the payment " + string(by),
+		Message: "the order is already paid, or being paid, by payment " + string(by),
 		Hint:    "nothing was charged; the order can be paid again once that payment has failed or is fully refunded",
 	}
 }
 
-// otherLivePayment returns a live payment that paid the order before t did, if t is live too. It
-// writes nothing, because a replay may call it after t has been refunded.
+// otherLivePayment returns a payment that paid the merchant's order before t did, or "" if there is
+// none or either of the two is fully refunded. It writes nothing, because [System.Replay] may call
+// it after t has been refunded.
 func otherLivePayment(tx *store.Tx, t transfer) (retryproof.ID, error) {
 	holders, err := holdersOf(liveOrders.Get(tx, t.orderKey()...))
 	for _, earlier := range holders[:max(0, holders.index(t.PaymentID))] {
@@ -126,8 +132,9 @@ func otherLivePayment(tx *store.Tx, t transfer) (retryproof.ID, error) {
 	return "", err
 }
 
-// refundOrder records a successful refund, and releases the order once nothing is left. A negative
-// amount reverses a refund, which takes the order back. The order of the calls does not matter.
+// refundOrder subtracts a successful refund from the amount paid for a merchant's order. Once that
+// is zero, the order can be paid again. A negative amount reverses a refund and reserves the order
+// again. The calls may come in any sequence.
 func refundOrder(tx *store.Tx, refund transfer) error {
 	if !refund.ByMerchant {
 		return nil

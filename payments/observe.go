@@ -5,10 +5,12 @@ import (
 	"github.com/retryproof/retryproof/patterns/notify"
 )
 
-// observer converts the library's observations to metrics and hop counters.
+// observer turns the events that the retryproof client reports into metrics and into the
+// per-payment counters of GET /payments/{id}/hops.
 type observer struct{ *System }
 
-// Observe implements retryproof.Observer.
+// Observe implements [retryproof.Observer]: it counts an operation, outbox or inbox event in the
+// metrics and in its payment's diagnostic counters.
 func (s observer) Observe(o retryproof.Observation) {
 	switch o.Component {
 	case "operation":
@@ -26,7 +28,8 @@ func (s observer) Observe(o retryproof.Observation) {
 	}
 }
 
-// These map observed events to hop counters. Other events appear only in the metrics.
+// These tables map the events that the retryproof client reports to the counter names in GET
+// /payments/{id}/hops. Other events appear only in the metrics.
 var (
 	requestCounters = map[string]struct{ hop, counter string }{
 		"first":       {hopAPI, "first requests"},
@@ -77,7 +80,7 @@ func (s *System) observeNotification(event string, n notify.Record) {
 	s.deps.Metrics.Add("retryproof_notifications_total", 1, "result", event)
 	s.countHop(paymentOf(n.EventID), hopPush, sendCounters[event])
 	if event == "rejected" {
-		s.deps.Logger.Warn("notification will not be retried; its row has the reason", "event", n.EventID)
+		s.deps.Logger.Warn("push notification failed permanently; the reason is stored with the notification in the database", "event", n.EventID)
 	}
 }
 

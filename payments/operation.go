@@ -28,14 +28,15 @@ type operation struct {
 	direction
 	s *System
 
-	// runner's reply is the processor's ID, and its result is the response body.
+	// runner runs the operation once per idempotency key. Its reply type is the processor's ID of the
+	// charge or refund, and its result type is the HTTP response body.
 	runner *retryproof.Runner[*store.Tx, transfer, string, []byte]
 
-	table   *store.Schema // of the rows, keyed by ID
+	table   *store.Schema // the payments or the refunds table, keyed by ID
 	compare compareState
 
 	kind         string // "payment" or "refund"
-	from, to     string // the accounts that a success is posted to
+	from, to     string // the journal accounts between which a success moves the amount
 	eventType    string
 	failedType   string // the event type of a failure
 	rejectedCode string // the failure code if the processor rejects the request as invalid
@@ -43,9 +44,10 @@ type operation struct {
 
 // direction is the part of an operation that differs between charges and refunds.
 type direction interface {
-	// id derives the ID of a request.
+	// id derives the payment or refund ID from a request's endpoint, caller and idempotency key.
 	id(retryproof.Scope) retryproof.ID
-	// save writes the row with the given outcome, or deletes it if the state is empty.
+	// save writes the payment's or refund's row with the given outcome, or deletes the row if the
+	// outcome's state is empty.
 	save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcome) error
 	// describeOutcome explains a final outcome to a client that has reused its key. It returns ""
 	// if the row cannot be read.
@@ -53,14 +55,16 @@ type direction interface {
 
 	// send calls the processor to move the money.
 	send(ctx context.Context, key string, t transfer) (record, error)
-	// refresh returns the current state of a record that was not final.
+	// refresh fetches from the processor the current state of a charge or refund that was not final.
 	refresh(ctx context.Context, t transfer, r record) (record, error)
-	// advance does what the record needs before it can count as a failure or be left waiting.
+	// advance takes any step that a charge needs before it can be recorded as failed or left waiting,
+	// such as canceling it or opening its 3-D Secure challenge. Refunds need none.
 	advance(ctx context.Context, t transfer, r record) (record, error)
-	// find searches the processor by the transfer's reference.
+	// find searches the processor for the charges or refunds that carry t's ID as their reference.
 	find(ctx context.Context, t transfer) ([]record, error)
 
-	// listRemote and listLocal return one page of the records created in [from, to).
+	// listRemote returns one page of the processor's charges or refunds created in [from, to), and
+	// listLocal one page of the database's.
 	listRemote(ctx context.Context, from, to time.Time, after string) (page []record, next string, err error)
 	listLocal(ctx context.Context, from, to time.Time, after record) ([]record, error)
 }
@@ -134,7 +138,9 @@ func (o *operation) call(ctx context.Context, key string, t transfer) (string, e
 	return "", o.firstCallError(t, err)
 }
 
-// firstCallError classifies the error of the first call with a key.
+// firstCallError converts the error of the first processor call for a payment or refund. An invalid
+// request becomes a final failure. Any other call that certainly had no effect becomes a retryable
+// error that frees the idempotency key. An unknown outcome is returned unchanged.
 func (o *operation) firstCallError(t transfer, err error) error {
 	if retryproof.OutcomeOf(err) != retryproof.NotDone {
 		o.s.deps.Logger.Info("card processor call has an unknown outcome", o.kind, t.id(), "error", err)
@@ -162,7 +168,8 @@ func (o *operation) firstCallError(t transfer, err error) error {
 	}
 }
 
-// lookup decides from a search result that has exactly one success, or exactly one record.
+// lookup searches the processor for the outcome of t. The search is conclusive only if it finds
+// exactly one successful record, or exactly one record in all. Several successes are a mismatch.
 func (o *operation) lookup(ctx context.Context, _ string, t transfer) (string, error) {
 	found, err := o.find(ctx, t)
 	if err != nil {
@@ -183,11 +190,12 @@ func (o *operation) lookup(ctx context.Context, _ string, t transfer) (string, e
 	case len(found) == 1:
 		return o.decide(ctx, t, found[0])
 	}
-	return "", fmt.Errorf("the processor lists %d records and no success, which is inconclusive", len(found))
+	return "", fmt.Errorf("the outcome is still unknown: a search at the processor found %d matching records, none of them successful", len(found))
 }
 
-// decide is like verify for a record of an unresolved transfer that may need another step first.
-// Its errors never free the key, because the processor has the record.
+// decide returns the outcome that the processor's record r shows for the unresolved payment or
+// refund t, after canceling the charge or opening its 3-D Secure challenge if needed. Its errors
+// never free the idempotency key, because the processor has received the request.
 func (o *operation) decide(ctx context.Context, t transfer, r record) (string, error) {
 	if _, err := o.verify(t, r); isMismatch(err) {
 		return "", err
@@ -198,7 +206,7 @@ func (o *operation) decide(ctx context.Context, t transfer, r record) (string, e
 		return "", err
 	}
 	if err != nil {
-		return "", &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the charge could not be updated", Err: err}
+		return "", &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the unfinished charge could not be canceled or prepared for 3-D Secure", Err: err}
 	}
 	return o.verify(t, r)
 }
@@ -208,15 +216,16 @@ func isMismatch(err error) bool {
 	return ok
 }
 
-// verify converts the processor's record to a reply, provided that it matches the transfer. It
-// decides what counts as evidence for calls, lookups and webhooks alike.
+// verify returns the outcome in the processor's record r, or a *retryproof.MismatchError if its
+// reference, amount or currency differs from t's. Responses, lookups and webhooks all pass this
+// check.
 func (o *operation) verify(t transfer, r record) (string, error) {
 	var detail string
 	switch format := o.s.deps.Currencies.Format; {
 	case r.reference != o.s.reference(t.id()):
-		detail = fmt.Sprintf("its reference %q does not match this %s", r.reference, o.kind)
+		detail = fmt.Sprintf("the processor's record has the reference %q, which does not match this %s", r.reference, o.kind)
 	case r.amount != t.Amount || r.currency != t.Currency:
-		detail = fmt.Sprintf("it is %s for %s, but the %s is for %s",
+		detail = fmt.Sprintf("the amounts differ: the processor's record (state %s) is for %s, but the %s is for %s",
 			r.state, format(r.amount, r.currency), o.kind, format(t.Amount, t.Currency))
 	default:
 		return r.reply()
@@ -224,7 +233,8 @@ func (o *operation) verify(t transfer, r record) (string, error) {
 	return "", &retryproof.MismatchError{Reference: r.ref, Detail: detail}
 }
 
-// reply converts an outcome to the return values of Operation.Call.
+// reply converts an outcome to the return values of retryproof.Operation.Call: the processor's ID
+// for a success, a *retryproof.Failure for a failure, and another error while it is pending.
 func (o outcome) reply() (string, error) {
 	switch o.state {
 	case retryproof.StateSucceeded:
@@ -232,7 +242,7 @@ func (o outcome) reply() (string, error) {
 	case retryproof.StateFailed:
 		return "", &retryproof.Failure{Code: o.code, Reference: o.ref}
 	}
-	return "", fmt.Errorf("%s is still pending at the processor", o.ref)
+	return "", fmt.Errorf("charge or refund %s is still pending at the processor", o.ref)
 }
 
 // commit records a success with its journal entry and event, and returns the response body.
@@ -258,7 +268,8 @@ func (o *operation) commit(ctx context.Context, tx *store.Tx, t transfer, ref st
 	return t.responseBody(success), o.s.publish(ctx, tx, o.eventType, event)
 }
 
-// abort records a failure or a manual void, or deletes the row if the key is being freed.
+// abort records that a payment or refund has failed or was voided by an operator, and publishes its
+// event. If the request had no effect and its idempotency key is being freed, it deletes the row.
 func (o *operation) abort(ctx context.Context, tx *store.Tx, t transfer, failure *retryproof.Failure) error {
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	result := outcome{state: attempt.State}
@@ -301,7 +312,8 @@ func (o *operation) resolve(ctx context.Context, id retryproof.ID, result outcom
 // prefix lets several databases share one processor account.
 func (s *System) reference(id retryproof.ID) string { return s.deps.DB.ID().Name(string(id)) }
 
-// currentRow reads the row that save is about to write. A PENDING row is new, so its read is skipped.
+// currentRow reads a payment's or refund's row before it is saved with the state next. If next is
+// PENDING, the row is expected to be new, so the insert verifies its absence instead of a read.
 func currentRow[T any](tx *store.Tx, table *store.Table[T], id retryproof.ID, next retryproof.State) *T {
 	if next == retryproof.StatePending {
 		return table.GetFresh(tx, store.S(id))

@@ -9,7 +9,8 @@ import (
 	"github.com/retryproof/retryproof/admin"
 )
 
-// evidenceBody is the JSON form of admin.Evidence.
+// evidenceBody is the JSON form of [admin.Evidence], one entry in the audit trail of a payment or
+// refund.
 type evidenceBody struct {
 	At     time.Time `json:"at"`
 	Kind   string    `json:"kind"`
@@ -17,7 +18,8 @@ type evidenceBody struct {
 	Detail string    `json:"detail"`
 }
 
-// operatorPayment is an operator's view of a payment. Its State tells PENDING from UNKNOWN.
+// operatorPayment is an operator's view of a payment. Its State distinguishes PENDING from UNKNOWN,
+// which other clients both see as PROCESSING.
 type operatorPayment struct {
 	paymentBody
 	State     retryproof.State `json:"state"`
@@ -30,7 +32,7 @@ type operatorPayment struct {
 	Evidence  []evidenceBody   `json:"evidence"`
 	Refunds   []operatorRefund `json:"refunds"`
 
-	// These are only in GET /operator/payments/{id}.
+	// Hops and Adjustments are set only in the response to GET /operator/payments/{id}.
 	Hops        []Hop        `json:"hops,omitempty"`
 	Adjustments []Adjustment `json:"adjustments,omitempty"`
 
@@ -108,7 +110,7 @@ func (s *System) showToOperator(r *http.Request, _ string) (any, error) {
 	return view, err
 }
 
-// maxUnknown limits the payments, and the refunds, in GET /operator/unknown.
+// maxUnknown is the most payments, and the most refunds, that GET /operator/unknown returns.
 const maxUnknown = 200
 
 type unknownBody struct {
@@ -123,7 +125,8 @@ type unknownBody struct {
 	NextAt    time.Time        `json:"next_at,omitzero"`
 }
 
-// listUnknown serves GET /operator/unknown: payments, then refunds, in the order of recovery.
+// listUnknown serves GET /operator/unknown. It lists the unresolved payments and then the
+// unresolved refunds, each in the order in which recovery will attempt them.
 func (s *System) listUnknown(r *http.Request, _ string) (any, error) {
 	list := []unknownBody{}
 	for _, op := range []*operation{&s.charges, &s.refunds} {
@@ -152,7 +155,7 @@ func (s *System) listUnknown(r *http.Request, _ string) (any, error) {
 	return map[string]any{"unknown": list, "limit": maxUnknown}, nil
 }
 
-// deliveryTimes describes the last message that this process received.
+// deliveryTimes holds when this process's latest queue message was sent and received.
 type deliveryTimes struct{ sentAt, receivedAt time.Time }
 
 // statusBody is the response of GET /operator/status.
@@ -171,7 +174,7 @@ type outboxStatus struct {
 
 type queueStatus struct {
 	LastAt       time.Time `json:"last_at"`       // when this process last received a message
-	DelaySeconds float64   `json:"delay_seconds"` // how long that message was in the queue
+	DelaySeconds float64   `json:"delay_seconds"` // how long the last received message had waited in the queue
 }
 
 func (s *System) showStatus(r *http.Request, operator string) (any, error) {

@@ -24,7 +24,8 @@ type Order struct {
 	// Buyer is the merchant's own ID for its customer. Only a merchant sends it.
 	Buyer string
 
-	// These optional fields are passed on; see [psp.ChargeRequest]. Only a merchant may send Customer.
+	// Customer, Description and ReceiptEmail are optional and are passed to the processor; see
+	// [psp.ChargeRequest]. Only a merchant may send Customer.
 	Customer     string
 	Description  string
 	ReceiptEmail string
@@ -33,7 +34,8 @@ type Order struct {
 // MaxFieldBytes is the maximum length of an order's string fields other than the description.
 const MaxFieldBytes = 200
 
-// maxDescriptionBytes is within Stripe's limit of 1,000 characters.
+// maxDescriptionBytes is the maximum length of an order's description. It is within Stripe's limit
+// of 1,000 characters.
 const maxDescriptionBytes = 1000
 
 // orderField is a string member of an order's JSON form.
@@ -107,11 +109,12 @@ func (o Order) checkOptional() error {
 	return nil
 }
 
-// checkSender checks the fields that depend on who sent the order: merchant, or a buyer if that is empty.
+// checkSender checks the fields whose rules depend on who sent the order. merchant is the
+// authenticated merchant, or "" if a buyer sent it.
 func (o Order) checkSender(merchant string) error {
 	switch {
 	case merchant == "" && (o.Buyer != "" || o.Customer != ""):
-		return invalid("buyer and customer require a merchant's token")
+		return invalid("the buyer and customer fields require a merchant's token")
 	case merchant == "":
 		return nil
 	case o.MerchantID != merchant:
@@ -157,9 +160,9 @@ func checkMerchant(id string, merchants []string) error {
 	return nil
 }
 
-// isSegment reports whether name survives as one URL path segment. Clients and proxies resolve
-// dot segments even if escaped (RFC 3986 §5.2.4), decode %2F, sometimes twice, and treat a
-// backslash as a slash.
+// isSegment reports whether name can be used as one URL path segment without being altered on the
+// way. Clients and proxies resolve dot segments even if escaped (RFC 3986 §5.2.4), decode %2F,
+// sometimes twice, and treat a backslash as a slash.
 func isSegment(name string) bool {
 	return name != "." && name != ".." && !strings.ContainsAny(name, `/\%`)
 }
@@ -225,7 +228,8 @@ var unsupportedOptions = []string{
 	"statement_descriptor_suffix", "transfer_data", "transfer_group", "use_stripe_sdk",
 }
 
-// rejectOptions also rejects other spellings of an option, such as captureMethod.
+// rejectOptions returns an error if the request sets a Stripe option that this service does not
+// support, in any spelling, such as capture_method or captureMethod.
 func rejectOptions(members []idempotency.Member) error {
 	for _, m := range members {
 		if option, ok := optionsBySpelling[foldName(m.Name)]; ok && string(m.Value) != "null" {

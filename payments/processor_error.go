@@ -12,11 +12,12 @@ import (
 // The failure is final, because the processor may have stored the rejection under the key.
 const failureRejected = "processor_rejected"
 
-// CodeProcessorRejected is the problem code of such a payment. It is not a decline: the card was
-// never tried.
+// CodeProcessorRejected is the error code in the response to a payment that the processor rejected
+// as invalid. It is not a decline: the card was never tried.
 const CodeProcessorRejected retryproof.Code = "processor-rejected"
 
-// failedResponse returns the response for a transfer that has failed.
+// failedResponse returns the response for a failed payment or refund: 424 if the processor rejected
+// a charge request as invalid, and otherwise 402.
 func failedResponse(t transfer, failure *retryproof.Failure) idempotency.Response {
 	if failure.Code != failureRejected {
 		body := t.responseBody(outcome{state: retryproof.StateFailed, code: failure.Code})
@@ -36,8 +37,9 @@ func failedResponse(t transfer, failure *retryproof.Failure) idempotency.Respons
 	return response
 }
 
-// logProcessorError logs and counts an error response of the processor. Its text has the processor's
-// request ID. Errors that only show that there is no result yet are left to recovery and its alerts.
+// logProcessorError logs and counts an error response from the processor, whose text includes the
+// processor's request ID. It ignores errors that only mean that there is no result yet, such as
+// timeouts; recovery handles those and raises its own alerts.
 func (s *System) logProcessorError(ctx context.Context, id retryproof.ID, err error) {
 	switch code := retryproof.CodeOf(err); code {
 	case retryproof.CodeInvalid, retryproof.CodePermanent, retryproof.CodeNotFound, retryproof.CodeKeyReused,
@@ -49,5 +51,5 @@ func (s *System) logProcessorError(ctx context.Context, id retryproof.ID, err er
 
 // replayedRejection describes a rejection that the processor has stored under an idempotency key.
 func replayedRejection(code, requestID string) error {
-	return invalid("the PSP replayed the rejection " + code + " request " + requestID)
+	return invalid("the PSP replayed its earlier rejection for this idempotency key: code " + code + ", request " + requestID)
 }

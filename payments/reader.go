@@ -37,8 +37,9 @@ var (
 )
 
 // Payment returns a payment of the given buyer, or CodeNotFound. Another buyer's payment takes the
-// same reads as a missing one, so that timing does not reveal that it exists. For a key that was
-// voided before its order arrived, it returns a VOID payment without order fields.
+// same reads as a missing one, so that timing does not reveal that it exists. For an idempotency
+// key that was voided before its payment request arrived, it returns a VOID payment without order
+// fields.
 func (r Reader) Payment(ctx context.Context, id retryproof.ID, caller string) (Payment, error) {
 	p, err := PaymentsTable.Find(ctx, r.db, store.S(id))
 	if err != nil {
@@ -52,7 +53,8 @@ func (r Reader) Payment(ctx context.Context, id retryproof.ID, caller string) (P
 	return *p, err
 }
 
-// voidedPayment represents a voided key, which has an operation record but no payments row.
+// voidedPayment returns a VOID payment for an idempotency key that was voided before its request
+// arrived. Such a key has an operation record but no payments row. Any other ID is not found.
 func (r Reader) voidedPayment(ctx context.Context, id retryproof.ID, caller string) (Payment, error) {
 	op, err := r.client.Record(ctx, id)
 	if err != nil && !isNotFound(err) {
@@ -74,8 +76,9 @@ func (r Reader) voidedPayment(ctx context.Context, id retryproof.ID, caller stri
 	}, nil
 }
 
-// currentState tells UNKNOWN from PENDING, which only the operation's record does. If the operation
-// has ended since the row was read, the state stays PENDING to match the row's other fields.
+// currentState returns UNKNOWN if the row's stored state is PENDING and the library's operation
+// record, which alone distinguishes the two, is UNKNOWN. Otherwise it returns stored, even if the
+// operation has ended since the row was read, so that the state matches the row's other fields.
 func (r Reader) currentState(ctx context.Context, id retryproof.ID, stored retryproof.State) (retryproof.State, error) {
 	if stored.Final() {
 		return stored, nil
@@ -99,7 +102,7 @@ type Query struct {
 	// OrderID without Caller, with or without MerchantID, may match several buyers. That result is
 	// a single page that ignores From and To and is not in time order.
 	Caller, MerchantID, OrderID string
-	// Key selects by idempotency key. It cannot be combined with the three fields above.
+	// Key selects by idempotency key. It cannot be combined with Caller, MerchantID or OrderID.
 	Key string
 	// After is the last payment of the previous page, or zero for the first page.
 	After Payment
@@ -107,8 +110,8 @@ type Query struct {
 	Limit int
 }
 
-// Payments returns one page of payments, ordered by CreatedAt and ID. Keys that were voided before
-// their order arrived are not listed.
+// Payments returns one page of payments, ordered by CreatedAt and ID. Idempotency keys that were
+// voided before their payment request arrived are not listed.
 func (r Reader) Payments(ctx context.Context, q Query) ([]Payment, error) {
 	page, err := r.paymentRows(ctx, q)
 	for i := 0; i < len(page) && err == nil; i++ {
@@ -181,7 +184,7 @@ func (r Reader) Refunds(ctx context.Context, paymentID retryproof.ID) ([]Refund,
 // after is the last refund of the previous page, or zero for the first page.
 func (r Reader) RefundsBetween(ctx context.Context, from, to time.Time, after Refund, limit int) ([]Refund, error) {
 	if limit <= 0 {
-		return nil, invalid("payments: the limit must be positive")
+		return nil, invalid("payments: RefundsBetween: limit must be positive")
 	}
 	list := store.List{Index: "created", After: position(nil, from, after.CreatedAt, after.ID), Limit: limit}
 	return r.listRefunds(ctx, list, to)

@@ -15,7 +15,8 @@ import (
 // it must not cause a write per request.
 const readyEvery = time.Second
 
-// stalledAfter is how long events may fail before GET /readyz reports it.
+// stalledAfter is how long sending or receiving events must keep failing before GET /readyz reports
+// it.
 const stalledAfter = 15 * time.Second
 
 // readiness is the state behind GET /readyz.
@@ -35,12 +36,13 @@ func (r *readiness) observeSend(event string) {
 	}
 }
 
-// ready reports whether a payment could be recorded and credited now. Payments do not need the
-// broker, so a load balancer should skip that check with ?exclude=events.
+// ready serves GET /readyz, which reports whether a payment could be recorded and credited now.
+// Payments are accepted while the message broker is down, so a load balancer should skip the broker
+// check with ?exclude=events.
 func (s *System) ready(r *http.Request) (any, error) {
 	exclude := r.URL.Query().Get("exclude")
 	if exclude != "" && exclude != "events" {
-		return nil, invalid(`exclude must be "events"`)
+		return nil, invalid(`the exclude query parameter must be "events" or absent`)
 	}
 
 	now, last := s.deps.Clock.Now(), s.readiness.last.Load()
@@ -75,8 +77,9 @@ func (s *System) probe(ctx context.Context, now time.Time) *probeResult {
 	}
 }
 
-// checkClaims returns an error if payments depend on a key store that cannot be read. Any read of a
-// linearizable store needs a quorum, whether or not the row exists.
+// checkClaims returns an error if Deps.StrongClaims is set and Deps.KeyStore cannot be read,
+// because no payment can run then. It reads a row that does not exist: in a linearizable store,
+// even that needs a quorum.
 func (s *System) checkClaims(ctx context.Context) error {
 	if !s.deps.StrongClaims {
 		return nil
@@ -90,7 +93,7 @@ func (s *System) checkEvents(ctx context.Context, now time.Time) error {
 	const impact = "payments are accepted, but credits are delayed: "
 	for _, task := range s.client.FailingTasks(stalledAfter) {
 		if task == "relay" || strings.HasPrefix(task, "consume:") {
-			return retryproof.Reject(retryproof.CodeUnavailable, impact+"task "+task+" keeps failing", nil)
+			return retryproof.Reject(retryproof.CodeUnavailable, impact+"background task "+task+" keeps failing", nil)
 		}
 	}
 	if !s.readiness.sendFailed.Load() {

@@ -70,16 +70,20 @@ func (o *operation) entryOf(r record) reconcile.Entry {
 	}
 }
 
-// remoteBook lists the processor's records, except for those of other installations.
+// remoteBook is the processor's side of a reconciliation. It lists the processor's charges or
+// refunds, except those of other installations.
 type remoteBook struct {
 	*operation
 	skipped *int
-	ours    map[string]record // this installation's records so far, by the processor's ID
+	ours    map[string]record // this installation's records listed so far, by the processor's ID
 
-	adjusted map[string]bool // see adjustmentRun.explained
+	// adjusted marks, by the processor's ID, the refunds that are recorded as adjustments or were
+	// made on another installation's charges, and so are not differences.
+	adjusted map[string]bool
 }
 
-// rebuildMissing books the listed records that have no local one, and adds the results to report.
+// rebuildMissing rebuilds the charges or refunds that report shows as missing from the database,
+// and adds the results to report.
 func (b remoteBook) rebuildMissing(ctx context.Context, report *reconcile.Report) {
 	for i := range report.Differences {
 		d := &report.Differences[i]
@@ -99,7 +103,8 @@ func (b remoteBook) rebuildMissing(ctx context.Context, report *reconcile.Report
 	}
 }
 
-// List implements reconcile.Remote.
+// List implements [reconcile.Remote]: it returns one page of the processor's charges or refunds,
+// without other installations' records and external refunds that are already accounted for.
 func (b remoteBook) List(ctx context.Context, from, to time.Time, after string) ([]reconcile.Entry, string, error) {
 	page, next, err := b.listRemote(ctx, from, to, after)
 
@@ -117,7 +122,7 @@ func (b remoteBook) List(ctx context.Context, from, to time.Time, after string) 
 			if !ok {
 				continue
 			}
-			r.state = retryproof.StateSucceeded // as it is stored; its reversal is booked
+			r.state = retryproof.StateSucceeded // matches the row; the reversal is a separate adjustment
 		}
 		r.reference = id // empty for a record created outside the service, such as in the dashboard
 		entries = append(entries, b.entryOf(r))
@@ -125,13 +130,15 @@ func (b remoteBook) List(ctx context.Context, from, to time.Time, after string) 
 	return entries, next, err
 }
 
-// localBook lists and resolves the payments or the refunds in the database.
+// localBook is the database's side of a reconciliation. It lists the payments or the refunds, and
+// resolves their unknown outcomes.
 type localBook struct {
 	*operation
 	actor string
 }
 
-// List implements reconcile.Ledger.
+// List implements [reconcile.Ledger]: it returns one page of the database's payments or refunds
+// created in [from, to).
 func (b localBook) List(
 	ctx context.Context,
 	from, to time.Time,
@@ -150,7 +157,9 @@ func (b localBook) List(
 	return each(page, b.entryOf), next, err
 }
 
-// Get implements reconcile.Ledger. It reads the operation, so that it also finds voided keys.
+// Get implements [reconcile.Ledger]: it returns the payment or refund whose ID is reference. It
+// reads the library's operation record, so it also finds voided idempotency keys, which have no
+// row.
 func (b localBook) Get(ctx context.Context, reference string) (reconcile.Entry, bool, error) {
 	stored, err := b.runner.Get(ctx, retryproof.ID(reference))
 	if isNotFound(err) {
@@ -167,7 +176,8 @@ func (b localBook) Get(ctx context.Context, reference string) (reconcile.Entry, 
 	}), err == nil, err
 }
 
-// Settle implements reconcile.Ledger. The processor's entry is the evidence.
+// Settle implements [reconcile.Ledger]: it resolves an unknown outcome to the state that the
+// processor lists in remote, and reports whether this call resolved it.
 func (b localBook) Settle(ctx context.Context, reference string, remote reconcile.Entry) (bool, error) {
 	if b.operation == &b.s.charges && remote.State == retryproof.StateFailed {
 		if closed, err := b.s.closeCharge(ctx, retryproof.ID(reference), remote.Ref); !closed {

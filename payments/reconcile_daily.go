@@ -10,8 +10,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// dailyRun is the progress of the daily reconciliation. A restore rewinds it, so the lost days are
-// reconciled again.
+// dailyRun is the stored progress of the daily reconciliation. A database restore rewinds it too,
+// so the lost days are reconciled again.
 type dailyRun struct {
 	name        string
 	next        time.Time // the start of the first UTC day that has not been reconciled
@@ -34,17 +34,21 @@ const (
 	// reversalPeriod is how long after its creation a dispute or refund is checked for a reversal.
 	reversalPeriod = 120 * dayLength
 
-	// dailyDelay lets the requests of a day finish. It equals the default of reconcile.Config.Slack.
+	// dailyDelay is how long after a day ends it is reconciled, so that its requests have finished.
+	// It equals the default of reconcile.Config.Slack.
 	dailyDelay = time.Hour
-	// dailyLease keeps other processes from repeating the work, and paces retries after an error.
+	// dailyLease is how long a process has a day's reconciliation to itself. It is also the delay
+	// before a failed reconciliation is retried.
 	dailyLease = time.Hour
-	// dailyTimeout allows for listing several million records.
+	// dailyTimeout limits one daily reconciliation. It is long enough to list several million
+	// records.
 	dailyTimeout = 6 * time.Hour
 )
 
-// ReconcileOnce reconciles the next UTC day that ended over an hour ago, and returns 1 if there was
-// one. It books what it can, and opens a conflict for each other difference. It starts with the day
-// of its first call, and does nothing without Deps.Lister.
+// ReconcileOnce compares the database with the processor for the next UTC day that ended over an
+// hour ago, and returns 1 if there was such a day. It repairs the differences that it can, and
+// opens a conflict for each of the others. The first day reconciled is the day of its first call.
+// It does nothing without Deps.Lister.
 func (s *System) ReconcileOnce(ctx context.Context) (int, error) {
 	if s.deps.Lister == nil {
 		return 0, nil
@@ -83,7 +87,8 @@ func (s *System) ReconcileOnce(ctx context.Context) (int, error) {
 	}})
 }
 
-// leaseDay returns the start of the day to reconcile, or zero if none is due.
+// leaseDay takes the lease on the next day to reconcile and returns the start of that day. It
+// returns the zero time if no day is due or the lease is already held.
 func (s *System) leaseDay(ctx context.Context) (time.Time, error) {
 	now, db := s.deps.Clock.Now(), store.Named(s.deps.DB, "payments.reconcile")
 	return store.UpdateResult(ctx, db, now, func(tx *store.Tx) (time.Time, error) {
@@ -99,9 +104,10 @@ func (s *System) leaseDay(ctx context.Context) (time.Time, error) {
 	})
 }
 
-// flagDifference opens a conflict if a difference needs an operator. Unknown outcomes have their own
-// alert, and rebuild has flagged the records that it could not book. A record without a reference
-// may belong to another application on the account.
+// flagDifference opens a conflict if a difference found by the daily reconciliation needs an
+// operator. It skips unknown outcomes, which have their own alert, and records that only the
+// processor has: rebuild has already flagged those of this service, and the rest may belong to
+// another application on the account.
 func (s *System) flagDifference(ctx context.Context, d reconcile.Difference) error {
 	harmless := []reconcile.Kind{reconcile.SettledLate, reconcile.Resolvable, reconcile.Unresolved}
 	if d.Settled || d.Local == nil || slices.Contains(harmless, d.Kind) {
@@ -112,16 +118,18 @@ func (s *System) flagDifference(ctx context.Context, d reconcile.Difference) err
 	return s.recordConflict(ctx, id, dailyActor, string(d.Kind)+": "+printable(d.Detail))
 }
 
-// Checked is how far the database has been checked against the processor. A time is zero until its
-// task has first run.
+// Checked reports how far the database has been checked against the processor. Each field is zero
+// until the background task that sets it has first run.
 type Checked struct {
-	// Compared is the time up to which no payment or refund is missing; see [System.CompareOnce].
+	// Compared is the time up to which the database is known to have every charge and refund that the
+	// processor has; see [System.CompareOnce].
 	Compared time.Time
 	// Reconciled is the start of the next day to reconcile; see [System.ReconcileOnce].
 	Reconciled time.Time
 }
 
-// Checked returns the progress of the comparison and of the daily reconciliation.
+// Checked returns how far [System.CompareOnce] and [System.ReconcileOnce] have checked the database
+// against the processor.
 func (r Reader) Checked(ctx context.Context) (checked Checked, err error) {
 	err = comparisons.Each(ctx, r.db, store.List{}, func(c *comparison) bool {
 		if checked.Compared.IsZero() || c.checkedAt.Before(checked.Compared) {

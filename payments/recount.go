@@ -15,7 +15,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// recount records the latest daily comparison of the totals with the journal.
+// recount is the stored result of the latest daily check of the merchants' totals against the
+// accounting journal.
 type recount struct {
 	job, day        string
 	at              time.Time
@@ -32,7 +33,8 @@ var recounts = store.NewTable("totals_recounts", func(r *recount, c *store.Colum
 	store.Int(c, "differences", &r.wrong)
 })
 
-// correctionsPerCheckpoint keeps a checkpoint below DynamoDB's limit of 100 rows per transaction.
+// correctionsPerCheckpoint is the most daily totals corrected in one checkpoint of the totals job.
+// It keeps the checkpoint below DynamoDB's limit of 100 rows per transaction.
 const correctionsPerCheckpoint = 50
 
 // WrongTotal is a daily total that differs from the journal.
@@ -43,14 +45,16 @@ type WrongTotal struct {
 	LedgerCount int64 `json:"ledger_count"`
 }
 
-// A calendar day spans these offsets from its start in UTC, across all time zones.
+// Across all time zones, a calendar day lasts from dayFirst before its start in UTC until dayEnds
+// after that start.
 const (
-	dayEnds  = 38 * time.Hour // after: the end in UTC-12, plus two hours for late postings
-	dayFirst = 14 * time.Hour // before: the start in UTC+14
+	dayEnds  = 38 * time.Hour // from 00:00 UTC to the day's end in UTC-12, plus two hours for late postings
+	dayFirst = 14 * time.Hour // how much earlier the day starts in UTC+14 than in UTC
 )
 
-// recountKey identifies the recount's progress. Externally computed totals have a separate key, so
-// that the service resumes from its own last day if it takes the job back.
+// recountKey returns the key of the row that stores the progress of the daily recount of totals.
+// With Config.ExternalTotals the key differs, so that the service resumes from its own last day if
+// that setting is turned off again.
 func (s *System) recountKey() string {
 	if s.config.ExternalTotals {
 		return TotalsJob + " external"
@@ -58,8 +62,9 @@ func (s *System) recountKey() string {
 	return TotalsJob
 }
 
-// recountInterval is shorter for external totals, because a correction hides the job's progress
-// until the next recount.
+// recountInterval returns how often to look for daily totals to recount. It is shorter with
+// Config.ExternalTotals, because a corrected total hides the external job's updates until the next
+// recount.
 func (s *System) recountInterval() time.Duration {
 	if s.config.ExternalTotals {
 		return 10 * time.Second
@@ -67,8 +72,8 @@ func (s *System) recountInterval() time.Duration {
 	return time.Minute
 }
 
-// recountDue recounts stale days, the next finished day and any days with late postings, at most
-// once per recountInterval.
+// recountDue checks daily totals against the journal, at most once per recountInterval. It covers
+// the days marked as stale, the next day that has ended and any days with late postings.
 func (s *System) recountDue(ctx context.Context) error {
 	now := s.deps.Clock.Now()
 	if now.Sub(s.recountedAt) < s.recountInterval() || !s.totals.Running() && !s.config.ExternalTotals {
@@ -126,7 +131,8 @@ func (s *System) recountDue(ctx context.Context) error {
 	return err
 }
 
-// merchantZone is the time zone in which a merchant's days were last recounted.
+// merchantZone is the time zone in which a merchant's daily totals were last checked against the
+// journal.
 type merchantZone struct{ merchant, zone string }
 
 var zones = store.NewTable("totals_zones", func(z *merchantZone, c *store.Columns) {
@@ -166,8 +172,8 @@ func (s *System) syncZones(ctx context.Context) (changed bool, err error) {
 	return changed, errors.Join(err, failed)
 }
 
-// saveZone stores a merchant's time zone. Days in two zones overlap or leave a gap, so a change
-// also rewinds the recount, in the same transaction, to before the merchant's first day.
+// saveZone stores a merchant's time zone. A change of zone moves postings between days, so the same
+// transaction rewinds the daily recount to before the merchant's first day.
 func (s *System) saveZone(ctx context.Context, z merchantZone, changed bool) error {
 	db, back := s.deps.DB, ""
 	err := totals.Each(ctx, db, TotalsJob, []store.Value{store.S(z.merchant)}, nil, func(first Total) bool {
@@ -189,10 +195,10 @@ func (s *System) saveZone(ctx context.Context, z merchantZone, changed bool) err
 	}})
 }
 
-// RecountTotals compares the totals of a day, such as "2026-12-22", with the journal. It returns
-// the number of totals compared and those that differ. It corrects them if this process runs the
-// totals job, skipping those with unprocessed postings, or if the job is external. It must not run
-// concurrently with [System.TotalsOnce].
+// RecountTotals compares the merchants' totals for a day, such as "2026-12-22", with the journal.
+// It returns the number of totals compared and those that differ. It corrects them if this process
+// runs the totals job or Config.ExternalTotals is set. Totals with postings that the built-in job
+// has yet to add are skipped. It must not run concurrently with [System.TotalsOnce].
 func (s *System) RecountTotals(ctx context.Context, day string) (compared int, wrong []WrongTotal, err error) {
 	result, err := s.recount(ctx, day)
 	if err == nil && len(result.wrong) > 0 && !dayHasEnded(day, s.deps.Clock.Now()) {
@@ -264,7 +270,7 @@ func (s *System) correct(ctx context.Context, journal, shown []Total) error {
 func (s *System) reportWrong(wrong []WrongTotal) {
 	for _, w := range wrong {
 		s.deps.Metrics.Add("retryproof_totals_differences_total", 1)
-		s.deps.Logger.Warn("daily total differed from the journal",
+		s.deps.Logger.Warn("merchant's daily total differed from the journal",
 			"merchant", w.MerchantID, "day", w.Day, "currency", w.Currency,
 			"total", w.Total.Total, "ledger", w.Ledger)
 	}
@@ -314,7 +320,8 @@ func (s *System) sumOfDay(ctx context.Context, day string) (map[Total]Total, err
 	return sums, errors.Join(err, leaseErr)
 }
 
-// changing returns the totals to which the built-in job has yet to add postings.
+// changing returns the daily totals to which the service's own totals job has yet to add postings.
+// It returns none with Config.ExternalTotals.
 func (s *System) changing(ctx context.Context) (map[Total]bool, error) {
 	if s.config.ExternalTotals {
 		return map[Total]bool{}, nil

@@ -40,8 +40,8 @@ func (s *System) refunder(r *http.Request) (string, error) {
 	return who.String(), err
 }
 
-// refundEndpoint returns the endpoint in a refund's scope. Cancellations have a separate one, so
-// that a client's key "cancel" cannot collide with them.
+// refundEndpoint returns the endpoint name that scopes a refund's idempotency key. Cancellations
+// have a separate name, so that their fixed key "cancel" cannot collide with a client's key.
 func refundEndpoint(r *http.Request) string {
 	if isCancel(r) {
 		return "payments/" + r.PathValue("id") + "/cancel"
@@ -87,7 +87,8 @@ func (s *System) decodeRefund(r *http.Request, scope retryproof.Scope, body []by
 	return refund, nil
 }
 
-// refundOf returns the input of a refund of the payment.
+// refundOf returns the input of the operation that refunds amount from the payment, under the
+// refund ID id.
 func (p Payment) refundOf(id retryproof.ID, amount int64) transfer {
 	return transfer{
 		RefundID:   id,
@@ -129,10 +130,11 @@ func (t transfer) refund(o outcome) Refund {
 	}
 }
 
-// refunding implements direction for refunds.
+// refunding implements [direction] for refunds: it refunds charges and writes the refunds table.
 type refunding struct{ *System }
 
-// id ignores the caller of a cancellation, so that all roles share one refund.
+// id derives a refund's ID from its scope. A cancellation's ID depends only on the payment, so that
+// the buyer, the merchant and operators all share one refund.
 func (refunding) id(scope retryproof.Scope) retryproof.ID {
 	if path, ok := strings.CutSuffix(scope.Endpoint, "/cancel"); ok {
 		payment := retryproof.ID(strings.TrimPrefix(path, "payments/"))
@@ -159,9 +161,10 @@ func (s refunding) save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcom
 	return reserve(tx, t, row.reserved()-old.reserved())
 }
 
-// reserve adds delta to the refunded amount of the transfer's payment. An increase requires a
-// SUCCEEDED payment in the same currency with enough left. A rebuilt refund has already been made, so
-// it may exceed what a later dispute has left.
+// reserve adds delta to the Refunded amount of t's payment. An increase requires a SUCCEEDED
+// payment in the same currency with enough left to refund. A refund that is rebuilt after a
+// database restore has already been made, so it is accepted even if a later dispute has left too
+// little.
 func reserve(tx *store.Tx, t transfer, delta int64) error {
 	if delta == 0 {
 		return nil
@@ -183,8 +186,8 @@ func reserve(tx *store.Tx, t transfer, delta int64) error {
 var errExceeds = &retryproof.Error{
 	Outcome: retryproof.NotDone,
 	Code:    retryproof.CodeLimitExceeded,
-	Message: "the refund exceeds the remaining amount",
-	Hint:    "cancel refunds the full amount; after a partial refund, request another for the remainder",
+	Message: "the refund exceeds the remaining amount of the payment",
+	Hint:    "canceling refunds the full amount, so after a partial refund, request a refund of the remainder instead",
 }
 
 func (s refunding) send(ctx context.Context, key string, t transfer) (record, error) {

@@ -15,14 +15,16 @@ import (
 // After a database restore, a queue's deduplication window can also drop the events of payments that
 // are made again. Events are derived from payments and refunds, so a replay can rebuild them.
 
-// ReplayOnce covers payments older than an event's normal delivery time and younger than a day.
+// ReplayOnce checks the payments whose age is between replayMinAge, by which their event has
+// normally been delivered, and replayMaxAge.
 const (
 	replayMinAge = 15 * time.Minute
 	replayMaxAge = 24 * time.Hour
 )
 
-// ReplayOnce calls [System.Replay] for the payments and refunds that are between 15 minutes and 24
-// hours old and that this process has not checked yet. The count is always 0.
+// ReplayOnce applies events that the queue has lost. It calls [System.Replay] for the payments and
+// refunds that are between 15 minutes and 24 hours old and that this process has not checked yet.
+// The returned count is always 0.
 func (s *System) ReplayOnce(ctx context.Context) (int, error) {
 	now := s.deps.Clock.Now()
 	from, to := now.Add(-replayMaxAge), now.Add(-replayMinAge)
@@ -49,7 +51,7 @@ func (s *System) ReplayOnce(ctx context.Context) (int, error) {
 type Replayed struct {
 	// Events counts the successful payments and refunds in the period.
 	Events int `json:"events"`
-	// Applied counts those whose event had not been applied before.
+	// Applied counts the payments and refunds whose event was missing and was applied by this replay.
 	Applied int `json:"applied"`
 }
 
@@ -62,7 +64,7 @@ type Replayed struct {
 func (s *System) Replay(ctx context.Context, from, to time.Time) (Replayed, error) {
 	var result Replayed
 	if oldest := s.deps.Clock.Now().Add(-s.config.HistoryRetention); !from.After(oldest) {
-		return result, invalid("from must be after " + oldest.UTC().Format(time.RFC3339) + "; older history has expired")
+		return result, invalid("the start of the replay (from) must be after " + oldest.UTC().Format(time.RFC3339) + "; older history has expired")
 	}
 
 	for _, op := range []*operation{&s.charges, &s.refunds} {
@@ -94,7 +96,8 @@ func (o *operation) eachSuccess(ctx context.Context, from, to time.Time, f func(
 	return nil
 }
 
-// replayEvent handles one success. Its journal entry shows whether the event was applied.
+// replayEvent applies the event of one successful payment or refund, unless the journal already has
+// the event's entry, and sends its notification if that is still pending.
 func (s *System) replayEvent(ctx context.Context, op *operation, id retryproof.ID, result *Replayed) error {
 	result.Events++
 	eventID := id.Sub("SUCCEEDED")

@@ -14,11 +14,11 @@ import (
 // resolutionBody is an operator's manual resolution of an unknown outcome.
 type resolutionBody struct {
 	State     retryproof.State // SUCCEEDED, FAILED or VOID
-	Reference string           // the processor's ID; required for SUCCEEDED
-	Reason    string           // stored in the audit trail
+	Reference string           // the processor's charge or refund ID; required for SUCCEEDED
+	Reason    string           // the operator's explanation, stored in the audit trail
 }
 
-// Size limits of a resolution, in bytes.
+// The size limits, in bytes, of the request body and the reason of an operator's manual resolution.
 const (
 	maxResolutionBody = 16 << 10
 	maxReason         = 1000
@@ -32,7 +32,8 @@ func readResolution(r *http.Request) (resolutionBody, error) {
 	return parseResolution(body)
 }
 
-// parseResolution parses a resolution. The error lists every invalid member.
+// parseResolution parses the JSON body of an operator's manual resolution. The error lists every
+// invalid member.
 func parseResolution(body []byte) (resolutionBody, error) {
 	var v resolutionBody
 	members, err := idempotency.ObjectMembers(body)
@@ -87,7 +88,8 @@ func (v resolutionBody) problems() (problems []string) {
 	return problems
 }
 
-// operationInPath returns the refund in the request's path or, if there is none, the payment.
+// operationInPath returns the operation and ID of the refund in the URL path or, if the path names
+// no refund, of the payment.
 func (s *System) operationInPath(r *http.Request) (*operation, retryproof.ID, error) {
 	p, err := s.reader.Payment(r.Context(), retryproof.ID(r.PathValue("id")), AnyCaller)
 	if err != nil || r.PathValue("refund") == "" {
@@ -133,6 +135,6 @@ func (s *System) recheck(r *http.Request, operator string) (any, error) {
 		return nil, err
 	}
 
-	s.deps.Logger.Info("recovery attempt requested", "id", id, "by", operator)
+	s.deps.Logger.Info("operator requested an immediate recovery attempt for an unknown outcome", "id", id, "by", operator)
 	return s.operatorView(r)
 }

@@ -10,8 +10,9 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// resolveKey voids the request's idempotency key if it has no record, so that a delayed request
-// with that key can never run. It returns the key's ID and state, or CodeInProgress.
+// resolveKey checks the status of the request's idempotency key. If the key was never used, it
+// voids the key, so that a delayed request with it can never run. It returns the ID and state of
+// the key's payment or refund, or CodeInProgress.
 func (o *operation) resolveKey(r *http.Request, endpoint, caller string) (retryproof.Info, error) {
 	key, err := retryproof.KeyFromHeader(r.Header.Values(idempotency.HeaderKey))
 	if err != nil {
@@ -23,7 +24,7 @@ func (o *operation) resolveKey(r *http.Request, endpoint, caller string) (retryp
 	wait := voids.take(caller, o.s.deps.Clock.Now())
 	if wait > 0 { // a key that has a record is not voided, so it can always be checked
 		if _, err := o.s.client.Record(r.Context(), o.id(scope)); isNotFound(err) {
-			return retryproof.Info{}, o.s.limited("voids", "this caller has voided too many keys", wait)
+			return retryproof.Info{}, o.s.limited("voids", "this caller has voided too many unused idempotency keys", wait)
 		} else if err != nil {
 			return retryproof.Info{}, err
 		}
@@ -42,16 +43,18 @@ func (o *operation) resolveKey(r *http.Request, endpoint, caller string) (retryp
 	return info, err
 }
 
-// errNotReadable is for a key that has a record but no row: it was just released, or the row has not
-// been replicated to this Region. A 404 would wrongly suggest that nothing was charged.
+// errNotReadable means that an idempotency key has an operation record but no payment or refund
+// row: the row was just deleted to free the key, or has not been replicated to this Region. A 404
+// would wrongly suggest that nothing was charged.
 var errNotReadable = &retryproof.Error{
 	Code:       retryproof.CodeUnknown,
-	Message:    "the record for this key is not readable yet",
+	Message:    "the payment or refund for this idempotency key is not readable yet",
 	Hint:       "retry with the same key",
 	RetryAfter: time.Second,
 }
 
-// resolvePayment serves POST /payments/resolve.
+// resolvePayment serves POST /payments/resolve, which returns the payment made with an idempotency
+// key, or voids the key if it was never used.
 func (s *System) resolvePayment(r *http.Request) (any, error) {
 	caller, err := s.payer(r)
 	if err != nil {
@@ -77,7 +80,8 @@ func (s *System) resolvePayment(r *http.Request) (any, error) {
 	return currentOf(current), nil
 }
 
-// resolveRefund serves POST /payments/{id}/refunds/resolve. A cancellation has no such endpoint,
+// resolveRefund serves POST /payments/{id}/refunds/resolve, which returns the refund made with an
+// idempotency key, or voids the key if it was never used. A cancellation has no such endpoint,
 // because it has no key; the client retries it instead.
 func (s *System) resolveRefund(r *http.Request) (any, error) {
 	p, who, err := s.authorizedPayment(r)

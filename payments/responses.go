@@ -16,7 +16,8 @@ func publicState(state retryproof.State) string {
 	return "PROCESSING"
 }
 
-// paymentBody is the JSON form of a payment. A voided key without an order has only ID and State.
+// paymentBody is the JSON form of a payment. For an idempotency key that was voided before its
+// request arrived, only ID and State are set.
 type paymentBody struct {
 	ID            retryproof.ID `json:"id"`
 	State         string        `json:"state"`
@@ -27,7 +28,7 @@ type paymentBody struct {
 	Buyer         string        `json:"buyer,omitempty"`
 	PaymentMethod string        `json:"payment_method,omitempty"`
 	DeclineCode   string        `json:"decline_code,omitempty"`
-	FailureCode   string        `json:"failure_code,omitempty"` // for a failure that is not a decline
+	FailureCode   string        `json:"failure_code,omitempty"` // the reason for a failure that is not a card decline
 }
 
 func bodyOf(p Payment) paymentBody {
@@ -51,7 +52,8 @@ func bodyOf(p Payment) paymentBody {
 	return body
 }
 
-// currentPayment adds the fields that change, which the stored response of POST /payments omits.
+// currentPayment is the JSON form of a payment with the fields that can change later. The stored
+// response of POST /payments omits them.
 type currentPayment struct {
 	paymentBody
 	Refunded     int64  `json:"refunded,omitempty"`
@@ -63,7 +65,8 @@ func currentOf(p Payment) currentPayment {
 	return currentPayment{bodyOf(p), p.Refunded, p.Disputed, p.ClientSecret}
 }
 
-// refundBody is the JSON form of a refund. A voided key without a refund has only ID and State.
+// refundBody is the JSON form of a refund. For an idempotency key that was voided before its
+// request arrived, only ID and State are set.
 type refundBody struct {
 	ID          retryproof.ID `json:"id"`
 	PaymentID   retryproof.ID `json:"payment_id,omitempty"`
@@ -88,7 +91,7 @@ func bodyOfRefund(r Refund) refundBody {
 	}
 }
 
-// responseBody returns the body of the response to the request that created the transfer.
+// responseBody returns the JSON body of the response to a payment or refund request with outcome o.
 func (t transfer) responseBody(o outcome) []byte {
 	if t.RefundID != "" {
 		return append(jsonOf(bodyOfRefund(t.refund(o))), '\n')
@@ -96,7 +99,7 @@ func (t transfer) responseBody(o outcome) []byte {
 	return append(jsonOf(bodyOf(t.payment(o))), '\n')
 }
 
-// location returns the URL at which a client can poll the transfer.
+// location returns the URL at which a client can poll the payment or refund.
 func (t transfer) location() string {
 	if t.RefundID != "" {
 		return "/payments/" + string(t.PaymentID) + "/refunds"

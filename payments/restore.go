@@ -17,8 +17,9 @@ import (
 // processor before the two actions that rely on a missing record: a void, and a first call that the
 // processor might no longer deduplicate. compare.go finds the other lost requests.
 
-// rebuild books a charge or refund of this installation that the database does not have. It reports
-// whether the request now has a record. If that is impossible, it opens a conflict instead.
+// rebuild recreates a payment or refund that the database has lost, from the request backup in the
+// processor's record r, and reports whether it succeeded. If r cannot be rebuilt, it marks the
+// request as missing instead, with a conflict if money was moved.
 func (o *operation) rebuild(ctx context.Context, r record, source string) (bool, error) {
 	if o.s.deps.Lister == nil {
 		return false, o.recordMissing(ctx, r, source, errors.New("Deps.Lister is not set"))
@@ -41,8 +42,8 @@ func (o *operation) rebuild(ctx context.Context, r record, source string) (bool,
 	return err == nil, err
 }
 
-// restore recreates a request and applies the processor's record to it. After a crash between the
-// two, recovery finishes it.
+// restore recreates a lost request from its backup b, and then applies the outcome in the
+// processor's record r. After a crash between the two steps, recovery finishes the request.
 func (o *operation) restore(ctx context.Context, b backup, r record, source string) error {
 	t := b.Transfer
 	t.RebuiltFrom = r.createdAt
@@ -62,7 +63,7 @@ func (o *operation) restore(ctx context.Context, b backup, r record, source stri
 	}
 	if restored {
 		o.s.deps.Metrics.Add("retryproof_rebuilt_total", 1)
-		o.s.deps.Logger.Warn("rebuilt a "+o.kind+" that the database had lost; it was restored, failed over or copied",
+		o.s.deps.Logger.Warn("rebuilt a "+o.kind+" that the database had lost; the database was probably restored, failed over or copied",
 			o.kind, t.id(), "source", source)
 	}
 
@@ -70,7 +71,8 @@ func (o *operation) restore(ctx context.Context, b backup, r record, source stri
 	return err
 }
 
-// ensureCharged brings the payment of a lost refund up to date, because its success may be lost too.
+// ensureCharged updates a payment from its charge at the processor before a lost refund of it is
+// rebuilt, because the database may have lost the payment's success too.
 func (s *System) ensureCharged(ctx context.Context, refund transfer, source string) error {
 	p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(refund.PaymentID))
 	if err != nil || p != nil && p.State.Final() {
@@ -87,7 +89,8 @@ func (s *System) ensureCharged(ctx context.Context, refund transfer, source stri
 	return s.charges.apply(ctx, chargeRecord(charge), source)
 }
 
-// apply reports a processor's record to its request, which it rebuilds if necessary.
+// apply records the outcome in the processor's record r on its payment or refund, and rebuilds that
+// payment or refund if the database has lost it.
 func (o *operation) apply(ctx context.Context, r record, source string) error {
 	_, err := o.report(ctx, r.localID(), retryproof.Report[string]{Source: source}, r)
 	if isNotFound(err) {
@@ -96,10 +99,11 @@ func (o *operation) apply(ctx context.Context, r record, source string) error {
 	return err
 }
 
-// missingRecord is a request that the processor has and that could not be rebuilt.
+// missingRecord is a charge or refund that the processor has, and that the database has lost and
+// could not rebuild.
 type missingRecord struct {
 	id    retryproof.ID
-	state retryproof.State // at the processor
+	state retryproof.State // the state of the charge or refund at the processor
 }
 
 var missingRecords = store.NewTable("missing_records", func(m *missingRecord, c *store.Columns) {
@@ -109,8 +113,9 @@ var missingRecords = store.NewTable("missing_records", func(m *missingRecord, c 
 	store.Text(c, "state", &m.state)
 })
 
-// recordMissing keeps a request that cannot be rebuilt from being voided or sent again. If it moved
-// money, it also opens a conflict, once.
+// recordMissing marks a lost charge or refund that cannot be rebuilt, so that its idempotency key
+// is neither voided nor sent to the processor again. If it moved money, recordMissing also opens a
+// conflict, once.
 func (o *operation) recordMissing(ctx context.Context, r record, source string, cause error) error {
 	id := r.localID()
 	known, err := missingRecords.Find(ctx, o.s.deps.DB, store.S(id))
@@ -119,7 +124,7 @@ func (o *operation) recordMissing(ctx context.Context, r record, source string, 
 	}
 
 	if r.state == retryproof.StateSucceeded {
-		detail := fmt.Sprintf("%s reported %s for %s, which is not in the database and cannot be rebuilt (%v); "+
+		detail := fmt.Sprintf("%s reported the charge or refund %s for %s, which is not in the database and cannot be rebuilt (%v); "+
 			"check whether the database was restored from a backup or copied",
 			source, r.ref, o.s.deps.Currencies.Format(r.amount, r.currency), cause)
 		if err := o.s.recordConflict(ctx, id, source, detail); err != nil {
@@ -133,7 +138,8 @@ func (o *operation) recordMissing(ctx context.Context, r record, source string, 
 	})
 }
 
-// recordConflict opens a conflict with the processor's records, and counts it if it is new.
+// recordConflict flags for an operator that a payment or refund contradicts the processor's
+// records, and counts the conflict in the metrics if it is new.
 func (s *System) recordConflict(ctx context.Context, id retryproof.ID, source, detail string) error {
 	isNew, err := s.client.RecordConflict(ctx, id, source, detail)
 	if isNew {
@@ -142,11 +148,12 @@ func (s *System) recordConflict(ctx context.Context, id retryproof.ID, source, d
 	return err
 }
 
-// isMissingRecord reports whether a conflict concerns a request without a record.
+// isMissingRecord reports whether a conflict concerns a charge or refund that the processor has and
+// the database does not.
 func isMissingRecord(c admin.Conflict) bool { return c.Operation == "" }
 
-// afterLookup wraps decode so that a request that may be a retry of a lost one is looked up at the
-// processor before its key is claimed.
+// afterLookup wraps decode so that, before the idempotency key is claimed, the processor is checked
+// for an earlier request with that key if the database may have lost one.
 func (o *operation) afterLookup(decode decodeFunc) decodeFunc {
 	if o.s.deps.Lister == nil {
 		return decode
@@ -164,8 +171,10 @@ func (o *operation) afterLookup(decode decodeFunc) decodeFunc {
 	}
 }
 
-// lookUpIfLost normally makes no call. Every request before the last comparison has a record, and
-// the processor deduplicates the later ones as long as that comparison is within its window.
+// lookUpIfLost searches the processor for an earlier attempt at request that the database may have
+// lost, and restores it. It normally makes no call: requests before the last comparison with the
+// processor are in the database, and the processor deduplicates later ones. It searches only if
+// that comparison is nearly as old as Config.PSPWindow, or the request is marked as missing.
 func (o *operation) lookUpIfLost(ctx context.Context, request backup) error {
 	c, err := o.cachedComparison(ctx)
 	if err != nil {
@@ -194,7 +203,9 @@ func (o *operation) lookUpIfLost(ctx context.Context, request backup) error {
 	return o.restoreFound(ctx, request, found)
 }
 
-// restoreFound restores a request from its backup or, failing that, from the client's retry.
+// restoreFound recreates a lost request from the records found at the processor, preferring a
+// successful one. It uses the request backup in that record or, if that is unreadable, the client's
+// retry.
 func (o *operation) restoreFound(ctx context.Context, retry backup, found []record) error {
 	decisive := found[0]
 	for _, r := range found {
@@ -218,8 +229,9 @@ func (o *operation) isMissing(ctx context.Context, id retryproof.ID) (bool, erro
 	return m != nil, err
 }
 
-// checkBeforeVoid returns nil once the request has a record or the processor is known not to have
-// it. It lists the records since the last comparison, because a search may miss recent ones.
+// checkBeforeVoid guards against voiding an idempotency key whose request the database has lost. It
+// returns nil if the request is in the database, has been rebuilt, or is not at the processor. It
+// lists the processor's records since the last comparison, because a search may miss recent ones.
 func (o *operation) checkBeforeVoid(ctx context.Context, id retryproof.ID) error {
 	if o.s.deps.Lister == nil {
 		return nil
@@ -252,8 +264,9 @@ func (o *operation) checkBeforeVoid(ctx context.Context, id retryproof.ID) error
 	return errMissingRecord
 }
 
-// maxVoidPages limits the processor requests of one status check. More pages mean that the comparison
-// is catching up.
+// maxVoidPages limits the pages of processor records that are listed before an idempotency key is
+// voided. If there are more, the background comparison with the processor is behind and the void
+// fails.
 const maxVoidPages = 50
 
 // findListed returns the processor's record of a request, if it was created since from.
@@ -271,7 +284,7 @@ func (o *operation) findListed(ctx context.Context, id retryproof.ID, from time.
 		}
 		after = next
 	}
-	return nil, errors.New("the comparison with the processor has not caught up")
+	return nil, errors.New("the processor has too many records that are not yet compared with the database; retry later")
 }
 
 var errMissingRecord = &retryproof.Error{
@@ -281,14 +294,16 @@ var errMissingRecord = &retryproof.Error{
 	RetryAfter: time.Minute,
 }
 
-// notChecked reports a failed check as unknown, whatever its cause: the key may have been charged.
+// notChecked converts a failure to check an idempotency key at the processor into an error with an
+// unknown outcome, whatever its cause, because an earlier request with the key may have moved
+// money.
 func notChecked(err error) error {
 	if err == nil || errors.Is(err, errMissingRecord) {
 		return err
 	}
 	return &retryproof.Error{
 		Code:       retryproof.CodeUnavailable,
-		Message:    "earlier use of this key could not be checked",
+		Message:    "could not check whether this idempotency key was used before",
 		Hint:       "retry with the same key",
 		RetryAfter: time.Second,
 		Err:        err,

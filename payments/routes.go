@@ -78,10 +78,11 @@ func noRoute(m *http.ServeMux, w http.ResponseWriter, r *http.Request) {
 	p.Write(w)
 }
 
-// catchAll is the pattern that noRoute handles.
+// catchAll is the ServeMux pattern for requests that match no endpoint.
 const catchAll = "/"
 
-// endpoint returns a body to write as JSON with status 200, or an error to write as problem details.
+// endpoint is an HTTP handler that returns either a body to write as JSON with status 200, or an
+// error to write as problem details.
 type endpoint func(*http.Request) (any, error)
 
 // noContent makes an endpoint respond with 204.
@@ -116,7 +117,8 @@ func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(body) // fails only if the client has disconnected
 }
 
-// writeError writes err as problem details. An error without a code comes from the database.
+// writeError writes err as problem details. An error without a retryproof code is assumed to come
+// from the database, and is reported as unavailable.
 func writeError(w http.ResponseWriter, err error) {
 	if retryproof.CodeOf(err) == "" {
 		err = &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the database is unavailable", Err: err}

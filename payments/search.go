@@ -10,10 +10,10 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// maxFound limits the search results for each kind of identifier.
+// maxFound limits the results of GET /operator/payments for each kind of identifier that matches.
 const maxFound = 50
 
-// foundBody is one search result.
+// foundBody is one search result of GET /operator/payments.
 type foundBody struct {
 	paymentBody
 	State     retryproof.State `json:"state"`
@@ -88,7 +88,7 @@ func (s *System) search(ctx context.Context, name string, found func(by string, 
 	case err != nil:
 		return retryproof.Reject(
 			retryproof.CodeUnavailable,
-			"no local match, and the charge lookup at the processor failed",
+			"no payment in the database matches, and the charge lookup at the processor failed",
 			err,
 		)
 	}
@@ -127,8 +127,8 @@ func (s *System) searchID(
 	return err
 }
 
-// newest returns a buyer's most recent payments. Stores list in ascending order only, so it widens
-// the time range until it has enough.
+// newest returns a buyer's most recent payments, up to maxFound. The database lists only in
+// ascending order, so it widens the time range until it has enough.
 func (s *System) newest(ctx context.Context, buyer string) (last []Payment, err error) {
 	now := s.deps.Clock.Now()
 	const day = 24 * time.Hour

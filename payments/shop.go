@@ -11,18 +11,21 @@ import (
 )
 
 // WebhookService is the service name of the outbox that holds the webhooks to merchants. It is
-// separate from the outbox of the ledger's events, so that neither waits for the other's destination.
+// separate from the outbox of the events for the queue, so that an outage of one destination does
+// not delay the other.
 const WebhookService = "payments-webhooks"
 
-// webhookRefunded is the webhook type of a refund, whether it was made here or at the processor.
+// webhookRefunded is the type of the webhook that reports a refund to a merchant, whether the
+// refund was made through this service or directly at the processor.
 const webhookRefunded = "payment.refunded"
 
-// webhookData is the "data" member of a webhook. It is a public format, unlike the event's body.
+// webhookData is the "data" member of a webhook to a merchant. Unlike eventBody, it is a public
+// format.
 type webhookData struct {
 	PaymentID    retryproof.ID `json:"payment_id"`
 	MerchantID   string        `json:"merchant_id"`
 	OrderID      string        `json:"order_id"`
-	Buyer        string        `json:"buyer,omitempty"` // only if the merchant created the payment
+	Buyer        string        `json:"buyer,omitempty"` // the merchant's ID for its customer, if the merchant created the payment
 	Amount       int64         `json:"amount"`
 	Currency     string        `json:"currency"`
 	RefundID     retryproof.ID `json:"refund_id,omitempty"`
@@ -106,7 +109,8 @@ func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType str
 	})
 }
 
-// start relays and delivers webhooks until ctx is canceled or stop is called. stop waits for that.
+// start relays and delivers webhooks in the background until ctx is canceled or stop is called.
+// stop waits for the goroutines to exit.
 func (w shopWebhooks) start(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup //nolint:forbidigo // the simulator never calls start
@@ -120,11 +124,12 @@ func (w shopWebhooks) start(ctx context.Context) (stop func()) {
 	}
 }
 
-// WebhookClient returns the library client of [WebhookService], or nil without Deps.Webhook.
+// WebhookClient returns the retryproof client whose outbox holds the webhooks to merchants, or nil
+// without Deps.Webhook.
 func (s *System) WebhookClient() *retryproof.Client[*store.Tx] { return s.shops.client }
 
-// WebhooksOnce relays one batch of webhooks to merchants and attempts those that are due. It returns
-// the number of attempts.
+// WebhooksOnce moves one batch of webhooks to merchants from the outbox to the sender, and tries to
+// deliver those that are due. It returns the number of delivery attempts.
 func (s *System) WebhooksOnce(ctx context.Context) (int, error) {
 	if s.shops.client == nil {
 		return 0, nil

@@ -33,8 +33,8 @@ type System struct {
 	notifier *notify.Notifier
 	shops    shopWebhooks
 	totals   *stream.Job[Total, Movement]
-	router   *region.Router      // nil without Deps.Regions
-	handler  func() http.Handler // built on first use
+	router   *region.Router      // routes requests to a merchant's home Region; nil without Deps.Regions
+	handler  func() http.Handler // returns the HTTP API, which is built on first use
 	tasks    []retryproof.Task
 
 	readiness      readiness
@@ -44,10 +44,10 @@ type System struct {
 	external       externalJob
 	cachedKey      atomic.Pointer[backupKey]
 	lastDelivery   atomic.Pointer[deliveryTimes]
-	cancelCursor   atomic.Pointer[retryproof.ID] // where finishCancellations continues
+	cancelCursor   atomic.Pointer[retryproof.ID] // the last payment ID that finishCancellations examined
 	recountedAt    time.Time                     // when TotalsOnce last checked for days to recount
 	unauthorizedAt atomic.Int64                  // when an authentication failure was last logged, in Unix nanoseconds
-	largeWebhooks  atomic.Int32                  // large webhook bodies being read
+	largeWebhooks  atomic.Int32                  // the number of large webhook bodies being read
 	replayedUntil  atomic.Int64                  // the end of the period that ReplayOnce has checked, in Unix microseconds
 }
 
@@ -136,8 +136,9 @@ func (s *System) addTasks() error {
 	return errors.Join(each(tasks, s.client.AddTask)...)
 }
 
-// pacedTotals reports a nearly empty batch as no work. Otherwise steady traffic would make the job
-// poll without pause and read one posting per query.
+// pacedTotals calls [System.TotalsOnce] and returns 0 for a batch of fewer than ten postings, so
+// that the task waits before its next poll. Otherwise steady traffic would make it poll without
+// pause and read one posting per query.
 func (s *System) pacedTotals(ctx context.Context) (int, error) {
 	const smallBatch = 10
 
@@ -154,12 +155,12 @@ func (s *System) Handler() http.Handler { return s.handler() }
 // Client returns the library client that the service runs on, for adding tasks and reading statistics.
 func (s *System) Client() *retryproof.Client[*store.Tx] { return s.client }
 
-// flushTimeout limits the final writes of Run.
+// flushTimeout limits the writes that [System.Run] makes at shutdown.
 const flushTimeout = 5 * time.Second
 
 // Run performs all background work until ctx is canceled; see [retryproof.Client.Run]. It then
-// writes the buffered hop counters and checkpoints the totals. A failure of those two writes loses
-// no money and is only logged.
+// writes the buffered per-payment diagnostic counters and checkpoints the daily totals. A failure
+// of those two writes loses no money and is only logged.
 func (s *System) Run(ctx context.Context) error {
 	stopNotifier, stopWebhooks := s.notifier.Start(), s.shops.start(ctx)
 	err := s.client.Run(ctx)
@@ -174,7 +175,7 @@ func (s *System) Run(ctx context.Context) error {
 
 	_, err = s.flushHops(ctx)
 	if err = errors.Join(err, s.totals.Close(ctx)); err != nil {
-		s.deps.Logger.Warn("hop counters or totals checkpoint not written at shutdown", "error", err)
+		s.deps.Logger.Warn("could not save the diagnostic counters or the daily totals checkpoint at shutdown; payments are unaffected", "error", err)
 	}
 	return nil
 }
@@ -195,7 +196,7 @@ func (s *System) RelayOnce(ctx context.Context, relay int) (int, error) {
 	return 0, invalid("payments: the relay number must be less than Config.Relays")
 }
 
-// WorkOnce receives and applies one message.
+// WorkOnce receives one message from the queue and applies it, crediting or debiting the merchant.
 func (s *System) WorkOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "consume:") }
 
 // ResolveOnce runs recovery for one batch each of payments, refunds and cancellations, and returns how
@@ -205,8 +206,8 @@ func (s *System) ResolveOnce(ctx context.Context) (int, error) { return s.runTas
 // PruneOnce deletes one batch of expired rows from each table.
 func (s *System) PruneOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "prune") }
 
-// NotifyOnce sends one batch of due notifications: retries, and those whose message was lost before
-// they were sent.
+// NotifyOnce sends one batch of due push notifications: retries, and those that were recorded but
+// never sent because their queue message was lost.
 func (s *System) NotifyOnce(ctx context.Context) (int, error) {
 	if s.deps.Push == nil {
 		return 0, nil
@@ -225,7 +226,8 @@ func (s *System) runTasks(ctx context.Context, prefix string) (total int, err er
 	return total, err
 }
 
-// prune covers the service's own tables. The client prunes the library's.
+// prune deletes one batch of expired rows from the service's own tables. The retryproof client
+// prunes the library's tables.
 func (s *System) prune(ctx context.Context) (int, error) {
 	pruner := store.Pruner{
 		DB:     s.deps.DB,
@@ -236,7 +238,7 @@ func (s *System) prune(ctx context.Context) (int, error) {
 	return pruner.RunOnce(ctx)
 }
 
-// refOpening is the prefix of the journal ref of an opening balance.
+// refOpening is the prefix of [ledger.Posting].Ref in the entry for a merchant's opening balance.
 const refOpening = "opening:"
 
 // OpenMerchant posts a merchant's opening balance, in minor units. Repeating the call has no effect,

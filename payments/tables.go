@@ -21,22 +21,24 @@ type Payment struct {
 	ID retryproof.ID
 	// Installation identifies the database that holds the payment.
 	Installation retryproof.InstallationID
-	// Caller created the payment. It is a buyer, or a name such as "merchant m1".
+	// Caller is the client that created the payment: a buyer's name, or a name such as "merchant m1".
 	Caller string
 	// Buyer is the merchant's own ID for its customer, if the merchant is the caller.
 	Buyer          string
 	IdempotencyKey retryproof.Key
 	OrderID        string
 	MerchantID     string
-	// Amount is in minor units of Currency. It is 0 if the key was voided before its order arrived.
+	// Amount is in minor units of Currency. It is 0 if the idempotency key was voided before the
+	// payment request arrived.
 	Amount int64
 	// Currency is an uppercase ISO 4217 code.
 	Currency string
 	// Method is the processor's ID of the payment method.
 	Method string
-	// State is stored as PENDING until it is final. [Reader] also reports UNKNOWN.
+	// State is stored as PENDING until it is final. [Reader] returns UNKNOWN instead if the outcome
+	// of the processor call is unknown.
 	State retryproof.State
-	// ChargeID is the processor's ID, once it is known.
+	// ChargeID is the processor's ID of the charge, once it is known.
 	ChargeID string
 	// DeclineCode is the reason for a FAILED payment, such as "insufficient_funds".
 	DeclineCode string
@@ -61,21 +63,23 @@ func (p Payment) Key(parts ...string) string { return p.Installation.Name(p.ID.S
 // remaining returns the amount that can still be refunded.
 func (p Payment) remaining() int64 { return p.Amount - p.Refunded - p.Disputed }
 
-// neverBegan reports whether the key was voided before its order arrived.
+// neverBegan reports whether p only stands for an idempotency key that was voided before its
+// payment request arrived.
 func (p Payment) neverBegan() bool { return p.State == retryproof.StateVoid && p.Amount == 0 }
 
-// Refund is a row of the refunds table. Fields without a comment are as in [Payment].
+// Refund is a row of the refunds table. Fields without a comment mean the same for the refund as
+// the fields of [Payment] do for a payment.
 type Refund struct {
 	ID           retryproof.ID
 	Installation retryproof.InstallationID
 	PaymentID    retryproof.ID
-	// Caller requested the refund. It is the buyer, or a name such as "merchant m1" or
-	// "operator alice".
+	// Caller is the client that requested the refund: the buyer's name, or a name such as "merchant
+	// m1" or "operator alice".
 	Caller   string
 	Amount   int64
 	Currency string
 	State    retryproof.State
-	// RefundID is the processor's ID, once it is known.
+	// RefundID is the processor's ID of the refund, once it is known.
 	RefundID string
 	// FailureCode is the reason for a FAILED or reversed refund.
 	FailureCode string
@@ -84,7 +88,8 @@ type Refund struct {
 	UpdatedAt   time.Time
 }
 
-// Key returns the refund's identifier in external systems; see [Payment.Key].
+// Key returns the refund's identifier in external systems: Key() is its reference at the processor,
+// and Key("refund") is the idempotency key sent with it.
 func (r Refund) Key(parts ...string) string { return r.Installation.Name(r.ID.Sub(parts...)) }
 
 // Reversed reports whether the bank returned the refund after it had succeeded. Its State stays
@@ -133,7 +138,7 @@ func paymentColumns(p *Payment, c *store.Columns) {
 	c.Time("updated_at", &p.UpdatedAt)
 }
 
-// RefundsTable is the refunds table; see [PaymentsTable].
+// RefundsTable is the refunds table. Use it to decode raw rows, and [Reader] for queries.
 var RefundsTable = store.NewTable("refunds", refundColumns,
 	store.Index{Name: "created", By: []string{"created_at"}},
 	store.Index{Name: "payments", By: []string{"payment_id", "created_at"}},

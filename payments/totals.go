@@ -41,15 +41,16 @@ func totalColumns(t *Total, c *store.Columns) {
 	store.Int(c, "count", &t.Count)
 }
 
-// TotalsJob is the job name under which totals are stored, whichever program computes them.
+// TotalsJob is the job name under which the merchants' daily totals are stored, whether this
+// service or an external program computes them.
 const TotalsJob = "totals"
 
-// Movement is an input of the totals job: a merchant's credit or debit, given either as a journal
-// posting or as an event from a log.
+// Movement is an input of the job that sums daily totals: a merchant's credit or debit, given
+// either as a journal posting or as an event from a log such as a Kafka topic.
 type Movement struct {
 	ledger.Posting
 	At time.Time
-	// Message is an event that has not been decoded into the posting yet.
+	// Message, if set, is a raw event that has yet to be decoded into Posting and At.
 	Message *queue.Message `json:",omitempty"`
 }
 
@@ -116,17 +117,19 @@ func TotalsProgram(zone func(merchantID string) *time.Location) stream.Program[T
 	}
 }
 
-// ledgerSource reads the merchant postings that are not in the totals yet.
+// ledgerSource is the default input of the daily totals job. It reads from a [ledger.Feed] the
+// merchant postings that are not in the totals yet.
 type ledgerSource struct{ *ledger.Feed }
 
-// Seek implements stream.Source. It needs no position: a checkpointed posting has either been
-// removed from the feed or is deduplicated by its ref.
+// Seek implements [stream.Source]: it restarts at the oldest posting in the feed. It ignores the
+// position, because a checkpointed posting has either left the feed or is deduplicated by its Ref.
 func (s ledgerSource) Seek(context.Context, stream.Position) error {
 	s.Restart()
 	return nil
 }
 
-// Read implements stream.Source.
+// Read implements [stream.Source]: it returns up to limit postings from the feed, with an empty
+// position.
 func (s ledgerSource) Read(ctx context.Context, limit int) ([]stream.Event[Movement], stream.Position, error) {
 	list, err := s.Feed.Read(ctx, limit)
 	out := make([]stream.Event[Movement], len(list))
@@ -136,7 +139,7 @@ func (s ledgerSource) Read(ctx context.Context, limit int) ([]stream.Event[Movem
 	return out, "", err
 }
 
-// Confirm implements stream.Source.
+// Confirm implements [stream.Source]: it deletes the postings read so far from the feed.
 func (s ledgerSource) Confirm(ctx context.Context, _ stream.Position) error {
 	return s.Feed.Confirm(ctx)
 }
@@ -169,7 +172,8 @@ func (s *System) initTotals() (err error) {
 	return err
 }
 
-// TotalsOnce adds new postings to the merchants' totals.
+// TotalsOnce adds one batch of new postings to the merchants' daily totals, and recounts any days
+// that are due. With Config.ExternalTotals, it leaves the adding to the external job.
 func (s *System) TotalsOnce(ctx context.Context) (int, error) {
 	run := s.totals.RunOnce
 	if s.config.ExternalTotals {

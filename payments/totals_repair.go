@@ -15,10 +15,10 @@ import (
 // The daily recount checks each day once, after it has ended. This file repairs totals sooner, or
 // again, after a replay, a restore or an upgrade, and covers those that an external job computes.
 
-// staleDay is a day whose totals may differ from the journal.
+// staleDay is a day whose merchant totals may differ from the journal and must be recounted.
 type staleDay struct {
 	day   string
-	dueAt time.Time // of the next recount
+	dueAt time.Time // when the day is next recounted
 }
 
 var staleDays = store.NewTable("totals_stale_days", func(d *staleDay, c *store.Columns) {
@@ -44,8 +44,8 @@ func (s *System) markStale(ctx context.Context, from, to time.Time) error {
 	return nil
 }
 
-// markStaleIfExternal is for postings that an external job may have missed, because it reads the
-// queue. The built-in job reads the journal.
+// markStaleIfExternal schedules a recount of the days in [from, to] if Config.ExternalTotals is
+// set. An external job reads the queue and can miss postings; the built-in job reads the journal.
 func (s *System) markStaleIfExternal(ctx context.Context, from, to time.Time) error {
 	if !s.config.ExternalTotals {
 		return nil
@@ -53,7 +53,8 @@ func (s *System) markStaleIfExternal(ctx context.Context, from, to time.Time) er
 	return s.markStale(ctx, from, to)
 }
 
-// recountStale recounts up to ten stale days that are due.
+// recountStale checks against the journal the totals of up to ten days that are marked as stale and
+// are due.
 func (s *System) recountStale(ctx context.Context) error {
 	var due []*staleDay
 	err := staleDays.Each(ctx, s.deps.DB, store.List{}, func(d *staleDay) bool {
@@ -69,8 +70,9 @@ func (s *System) recountStale(ctx context.Context) error {
 	return err
 }
 
-// recountStaleDay recounts a day. It stays stale if some totals were skipped, or if it is still open
-// and has corrections, which do not follow new postings.
+// recountStaleDay checks a stale day's totals against the journal. The day stays marked as stale if
+// some totals were skipped, or if it has not ended and has corrections to an external job's totals,
+// because new postings do not update those corrections.
 func (s *System) recountStaleDay(ctx context.Context, stale *staleDay) error {
 	began := s.deps.Clock.Now()
 	result, err := s.recount(ctx, stale.day)
@@ -98,12 +100,13 @@ func dayHasEnded(day string, now time.Time) bool {
 	return day <= now.Add(-dayEnds).Format(time.DateOnly)
 }
 
-// corrections replace the totals of an external job that differ from the journal. The job's own
-// table cannot be corrected, because the job would overwrite it from its state.
+// corrections holds the daily totals that are served in place of an external job's where those
+// differ from the journal. The job's own table cannot be corrected, because the job would overwrite
+// it from its state.
 var corrections = store.NewTable("totals_corrections", totalColumns)
 
-// correctExternal stores the journal's totals where they differ from those shown, and deletes the
-// corrections that are no longer needed.
+// correctExternal stores a correction for each total computed from the journal that differs from
+// the external job's total in shown. It deletes the corrections that are no longer needed.
 func (s *System) correctExternal(ctx context.Context, journal, shown []Total) error {
 	keys := each(journal, func(t Total) store.Key { return corrections.Of(corrections.Encode(&t)) })
 	return s.deps.DB.Update(ctx, store.Op{Name: "totals.correct", Reads: keys, Decide: func(tx *store.Tx) error {
@@ -142,14 +145,16 @@ func (s *System) applyCorrections(ctx context.Context, list []Total, merchant, a
 	return list, err
 }
 
-// externalJob is what a process has seen of the external job's checkpoints.
+// externalJob holds the latest checkpoint that this process has seen from the external program that
+// computes the daily totals, and when that checkpoint last changed.
 type externalJob struct {
 	barrier    stream.Tag
 	advancedAt time.Time
 }
 
-// followExternal drains the journal's feed, which has no other reader, while the external job is
-// making checkpoints. The age of the feed therefore shows a stalled job, whichever program it is.
+// followExternal consumes the [ledger.Feed] when an external job computes the daily totals, since
+// nothing else reads it then. It does so only while that job keeps making checkpoints, so the age
+// of the feed's oldest posting reveals a stalled job, as it does for the built-in one.
 func (s *System) followExternal(ctx context.Context) (int, error) {
 	const aliveFor = time.Minute
 

@@ -13,8 +13,8 @@ import (
 // Tracer creates spans for distributed tracing. The W3C traceparent of a request is stored with
 // its payment and travels with the event, so a trace continues across hops and restarts.
 type Tracer interface {
-	// Start starts a span under the span in ctx or, if there is none, under the traceparent
-	// parent. Call end with the result of the work.
+	// Start starts a child of the span in ctx. If ctx has no span, it uses parent, a W3C traceparent,
+	// instead. Call end with the result of the work.
 	Start(ctx context.Context, name, parent string) (_ context.Context, end func(error))
 	// Parent returns the traceparent of the span in ctx, or "" if there is none.
 	Parent(ctx context.Context) string
@@ -66,7 +66,8 @@ type tracedPush struct {
 	reader Reader
 }
 
-// Send implements notify.Sender. A retry has no span in ctx and joins the payment's trace instead.
+// Send implements [notify.Sender]: it sends the notification in a "push" span. A retry has no span
+// in ctx, so it joins the trace stored with the payment.
 func (p tracedPush) Send(ctx context.Context, n push.Notification) error {
 	parent := ""
 	if p.tracer.Parent(ctx) == "" {

@@ -13,25 +13,27 @@ import (
 // call and the commit need, so that recovery can finish without the request. Later releases must
 // be able to decode it.
 type transfer struct {
-	RefundID   retryproof.ID `json:"refund_id,omitempty"` // empty for a charge
+	RefundID   retryproof.ID `json:"refund_id,omitempty"` // the ID of the refund, or empty for a charge
 	PaymentID  retryproof.ID `json:"payment_id"`
 	Buyer      string        `json:"buyer"`
 	OrderID    string        `json:"order_id"`
 	MerchantID string        `json:"merchant_id"`
 	Amount     int64         `json:"amount"`
 	Currency   string        `json:"currency"`
-	Method     string        `json:"payment_method,omitempty"` // charges only
-	ChargeID   string        `json:"charge_id,omitempty"`      // refunds only
+	Method     string        `json:"payment_method,omitempty"` // the payment method; set only for a charge
+	ChargeID   string        `json:"charge_id,omitempty"`      // the processor's ID of the charge; set only for a refund
 	Trace      string        `json:"trace,omitempty"`
 
-	// RebuiltFrom is the creation time of the processor's record, if the request was rebuilt from it.
+	// RebuiltFrom is the creation time of the processor's record if the database lost the request and
+	// it was rebuilt from that record. It is otherwise zero.
 	RebuiltFrom time.Time `json:"rebuilt_from,omitzero"`
 
 	// ByMerchant reports that the merchant created the payment. Buyer is then the merchant's own ID
 	// for its customer, which is unrelated to the names of authenticated buyers.
 	ByMerchant bool `json:"by_merchant,omitempty"`
 
-	// These are passed on with a charge.
+	// Customer, Description and ReceiptEmail are optional and are passed to the processor with a
+	// charge.
 	Customer     string `json:"customer,omitempty"`
 	Description  string `json:"description,omitempty"`
 	ReceiptEmail string `json:"receipt_email,omitempty"`
@@ -45,7 +47,8 @@ func (t transfer) caller() string {
 	return t.Buyer
 }
 
-// namedBuyer returns the buyer that a merchant has named, or "" if the buyer is the caller.
+// namedBuyer returns the merchant's ID for its customer if the merchant created the payment, and
+// otherwise "".
 func (t transfer) namedBuyer() string {
 	if t.ByMerchant {
 		return t.Buyer
@@ -56,10 +59,12 @@ func (t transfer) namedBuyer() string {
 // id returns the ID of the payment or refund, which is also the ID of its operation.
 func (t transfer) id() retryproof.ID { return cmp.Or(t.RefundID, t.PaymentID) }
 
-// rebuilt reports whether the processor already has the request, so that it must not be rejected.
+// rebuilt reports whether the request was recreated from the processor's record after the database
+// lost it. The processor has already run such a request, so the service must not reject it.
 func (t transfer) rebuilt() bool { return !t.RebuiltFrom.IsZero() }
 
-// Fingerprint implements retryproof.Fingerprinter. It leaves out the trace, which differs on retries.
+// Fingerprint implements [retryproof.Fingerprinter]: it hashes the fields that a retry must repeat.
+// It leaves out Trace, which differs on retries.
 func (t transfer) Fingerprint() retryproof.Fingerprint {
 	if t.RefundID != "" {
 		return retryproof.FingerprintOf(
@@ -83,24 +88,25 @@ func (t transfer) Fingerprint() retryproof.Fingerprint {
 // outcome is the status of a charge or a refund.
 type outcome struct {
 	state retryproof.State
-	ref   string // the processor's ID, if known
+	ref   string // the processor's ID of the charge or refund, if known
 	code  string // the reason for a failure
 }
 
 // record is a charge or a refund as the processor or the database lists it.
 type record struct {
 	outcome
-	// reference is the payment or refund ID. At the processor it has the installation as a prefix.
+	// reference is the payment or refund ID. In a record from the processor, it is prefixed with the
+	// installation ID.
 	reference string
 	amount    int64
 	currency  string
 	createdAt time.Time
 
-	backup   string // the encrypted request; at the processor only
+	backup   string // the encrypted copy of the request; set only in the processor's records
 	replayed bool   // the processor returned the response to an earlier call
 
 	secret      string // the client secret of a charge that requires 3-D Secure
-	confirmable bool   // see psp.Charge.Confirmable
+	confirmable bool   // the charge failed, but can still succeed with another card until it is canceled
 	rejection   error  // the processor's rejection of the request, if that is why it failed
 }
 
@@ -126,7 +132,7 @@ func chargeRecord(c psp.Charge) record {
 	switch {
 	case c.State != psp.Failed:
 	case c.Confirmable:
-		r.code, r.rejection = failureRejected, invalid("the PSP failed the charge "+c.ID+" with "+c.DeclineCode)
+		r.code, r.rejection = failureRejected, invalid("the PSP rejected charge "+c.ID+" with error code "+c.DeclineCode)
 	default:
 		r.code, r.rejection = failureRejected, replayedRejection(c.DeclineCode, c.RequestID)
 	}
@@ -212,7 +218,7 @@ type eventBody struct {
 	RefundID   retryproof.ID `json:"refund_id,omitempty"`
 	PaymentID  retryproof.ID `json:"payment_id"`
 	Caller     string        `json:"caller"`
-	Buyer      string        `json:"buyer,omitempty"` // see Payment.Buyer
+	Buyer      string        `json:"buyer,omitempty"` // the merchant's ID for its customer, if the merchant created the payment
 	OrderID    string        `json:"order_id"`
 	MerchantID string        `json:"merchant_id"`
 	Amount     int64         `json:"amount"`
@@ -222,17 +228,18 @@ type eventBody struct {
 	At time.Time `json:"at"`
 	// DuplicateOf is an earlier successful payment for the same order, if any.
 	DuplicateOf retryproof.ID `json:"duplicate_of,omitempty"`
-	// AdjustmentID is set in the event of an adjustment, and Reason in that and in a failure.
+	// AdjustmentID is set in the event of an [Adjustment]. Reason is the adjustment's reason or, in
+	// the event of a failed payment or refund, the failure code.
 	AdjustmentID retryproof.ID `json:"adjustment_id,omitempty"`
 	Reason       string        `json:"reason,omitempty"`
 
 	trace string
 }
 
-// subject returns the ID of the refund, or else of the payment.
+// subject returns the refund's ID if the event concerns a refund, and otherwise the payment's.
 func (e eventBody) subject() retryproof.ID { return cmp.Or(e.RefundID, e.PaymentID) }
 
-// id returns the ID of the event for a success.
+// id returns the ID of the event that reports the success of the payment or refund.
 func (e eventBody) id() string { return e.subject().Sub("SUCCEEDED") }
 
 func (t transfer) succeededAt(at time.Time) eventBody {

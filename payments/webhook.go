@@ -15,12 +15,12 @@ import (
 // The results of a webhook in addition to "applied", "duplicate" and "conflict", which are those of
 // retryproof.ReportResult. They appear in the response and as metric labels.
 const (
-	webhookPending           = "pending"            // the event has no final outcome
+	webhookPending           = "pending"            // the event's charge or refund has no final outcome yet
 	webhookLate              = "late"               // the same outcome was already recorded
 	webhookUnknownPayment    = "unknown_payment"    // the database has no such payment or refund
-	webhookEarly             = "early"              // as above, but the event is recent and was rejected
-	webhookOtherAccount      = "other_account"      // another processor account, or test versus live mode
-	webhookOtherInstallation = "other_installation" // its reference does not belong to this database
+	webhookEarly             = "early"              // the payment or refund is missing, and the recent event was rejected for redelivery
+	webhookOtherAccount      = "other_account"      // the event is for another processor account or mode (test or live)
+	webhookOtherInstallation = "other_installation" // the event's charge or refund was not made through this database
 )
 
 // webhook serves POST /webhooks/psp. Each event is applied once. Every valid event that was
@@ -33,7 +33,7 @@ func (s *System) webhook(r *http.Request) (any, error) {
 
 	event, err := s.deps.PSP.Webhook(body, r.Header, s.deps.Clock.Now())
 	if err == nil && event.ID == "" {
-		err = invalid("the event has no ID")
+		err = invalid("the webhook event has no ID")
 	}
 	if err != nil {
 		return nil, s.rejectWebhook(err)
@@ -111,7 +111,8 @@ func (s *System) routeWebhook(ctx context.Context, event psp.WebhookEvent) (stri
 	return bookingResult(s.book(ctx, payment, movement{adjustments: reversal}, "webhook "+event.ID))
 }
 
-// adjustByWebhook books a dispute or an external refund.
+// adjustByWebhook records the dispute or external refund that a webhook reports, and returns the
+// result for the response, such as "applied" or "duplicate".
 func (s *System) adjustByWebhook(ctx context.Context, event psp.WebhookEvent, m movement) (string, error) {
 	if len(m.adjustments) == 0 {
 		return webhookPending, nil
@@ -160,8 +161,9 @@ func (s *System) missingPayment(event psp.WebhookEvent, r record) (string, error
 	}
 }
 
-// report applies a record that the processor has sent or that was looked up. If the report has an
-// event ID, that is recorded in the same transaction.
+// report applies the processor's record of a charge or refund, from a webhook or a lookup, to the
+// operation id. It returns a result such as "applied" or "duplicate". If report.EventID is set, it
+// is stored in the same transaction, to deduplicate redeliveries.
 func (o *operation) report(
 	ctx context.Context,
 	id retryproof.ID,
@@ -198,9 +200,9 @@ func (o *operation) report(
 	return webhookPending, nil
 }
 
-// isExpectedChange reports whether a record differs from a final outcome only because the object has
-// changed over time: a refund can succeed and then fail, and a charge can be declined and then
-// succeed with another card.
+// isExpectedChange reports whether the processor's record r differs from the stored final outcome
+// only because it shows an earlier or later state: a refund can succeed and then fail, and a charge
+// can be declined and then succeed with another card.
 func (o *operation) isExpectedChange(ctx context.Context, stored retryproof.Record[transfer], r record) (bool, error) {
 	ref, _ := retryproof.UnescapeID(stored.Reference) // the library escapes it a second time
 	switch {
@@ -228,8 +230,9 @@ type HeaderVerifier interface {
 	VerifyHeader(header http.Header, now time.Time) error
 }
 
-// The endpoint is unauthenticated until the body is verified, so its memory must be limited. Real
-// events are far smaller than smallWebhookBytes and are not subject to maxLargeWebhooks.
+// Limits on the memory used by the processor's webhooks, which are unauthenticated until the whole
+// body is read. At most maxLargeWebhooks bodies above smallWebhookBytes are read concurrently. Real
+// events are far smaller.
 const (
 	maxWebhookBytes   = 1 << 20
 	smallWebhookBytes = 32 << 10

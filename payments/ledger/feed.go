@@ -8,9 +8,10 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Feed reads unconfirmed changes in approximate commit order. A change that commits behind the
-// cursor is delivered after the next Confirm. Use one Feed at a time: a second one receives the
-// same changes. Unconfirmed changes expire after 30 days.
+// Feed reads the postings to merchant accounts, as [Change] values, in approximate commit order. A
+// change stays in the feed until [Feed.Confirm] deletes it or it expires after 30 days. One that
+// commits late, behind the read position, is delivered after the next Confirm. Use one Feed at a
+// time: a second one receives the same changes.
 type Feed struct {
 	db    store.DB
 	after []store.Value
@@ -21,7 +22,8 @@ type Feed struct {
 // NewFeed returns a Feed that starts at the oldest unconfirmed change.
 func NewFeed(db store.DB) *Feed { return &Feed{db: db} }
 
-// SetFence makes each transaction of Confirm call fence, whose error prevents the deletion.
+// SetFence sets a check that runs in each transaction of [Feed.Confirm]. If it returns an error,
+// that transaction deletes no changes.
 func (f *Feed) SetFence(fence func(*store.Tx) error) { f.fence = fence }
 
 // Read returns up to limit changes, or none when the feed has caught up.

@@ -11,13 +11,14 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// line is a stored posting. Lines are numbered from 0 in account order. An entry is written
-// atomically, so the presence of line 0 shows whether a ref has an entry.
+// line is a stored posting. The lines of a journal entry are numbered from 0 in account order. An
+// entry is written atomically, so it exists exactly if its line 0 does.
 type line struct {
 	Posting
 	n  int
 	at time.Time
-	// merchantAt equals at for merchant accounts and is otherwise zero, which omits the line from the index.
+	// merchantAt equals at for a merchant account. For other accounts it is zero, which leaves the
+	// line out of the index of merchant postings.
 	merchantAt time.Time
 }
 
@@ -53,8 +54,8 @@ type Change struct {
 	seq int64
 }
 
-// changes holds the changes that no Feed has confirmed. It is a separate table because a cursor
-// into the journal would skip transactions that commit out of order.
+// changes holds the merchant postings that no [Feed] has confirmed as processed. It is a separate
+// table because a cursor into the journal would skip transactions that commit out of order.
 var changes = store.NewTable(ChangesTable, func(c *Change, to *store.Columns) {
 	store.Int(to, "seq", &c.seq)
 	store.Text(to, "ref", &c.Ref)
@@ -70,9 +71,9 @@ func Tables() []*store.Schema {
 	return []*store.Schema{postings.Schema, balances.Schema, changes.Schema}
 }
 
-// Post validates entries with [Check] and writes them in tx with the date at. It skips an entry
-// that already exists with the same postings, in any order. If a ref already has different
-// postings, it returns NotDone with CodeInvalid.
+// Post validates list with [Check] and writes it in tx, dated at, as one journal entry per Ref. It
+// skips an entry that already exists with the same postings, in any order. If the existing entry
+// has different postings, it returns an error with outcome NotDone and CodeInvalid.
 func Post(tx *store.Tx, list []Posting, at time.Time) error {
 	if err := Check(list); err != nil {
 		return err
@@ -120,9 +121,9 @@ func postEntry(tx *store.Tx, entry []Posting, at time.Time) error {
 	return nil
 }
 
-var errRefReused = store.Invalid("ledger: the ref already has an entry with different postings")
+var errRefReused = store.Invalid("ledger: a journal entry with this Ref already exists and has different postings")
 
-// Posted reports whether ref has an entry.
+// Posted reports whether the journal has an entry whose Ref is ref.
 func Posted(ctx context.Context, db store.DB, ref string) (bool, error) {
 	first, err := postings.Find(ctx, db, store.S(ref), store.N(0))
 	return first != nil, err

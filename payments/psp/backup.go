@@ -13,8 +13,9 @@ const (
 
 func backupKey(part int) string { return "backup_" + strconv.Itoa(part) }
 
-// AddBackup stores a request's Backup in metadata, under backup_0, backup_1 and so on. A backup of
-// more than 20,000 bytes is left out, so that it cannot make the request fail.
+// AddBackup splits a request's Backup, the opaque text from which a lost request is rebuilt, across
+// the metadata keys backup_0, backup_1 and so on. A backup of more than 20,000 bytes is left out,
+// so that it cannot make the request fail.
 func AddBackup(metadata map[string]string, backup string) {
 	if len(backup) > maxBackupPart*maxBackupParts {
 		return
@@ -25,7 +26,8 @@ func AddBackup(metadata map[string]string, backup string) {
 	}
 }
 
-// BackupOf returns what [AddBackup] stored in metadata, or "".
+// BackupOf reassembles the request backup that [AddBackup] split across metadata keys. It returns
+// "" if there is none.
 func BackupOf(metadata map[string]string) string {
 	var backup strings.Builder
 	for part := 0; metadata[backupKey(part)] != ""; part++ {

@@ -13,8 +13,8 @@ import (
 type Currency struct {
 	// Decimals is the number of decimal places. With 2, the amount 3000 means 30.00.
 	Decimals int `json:"decimals"`
-	// Step is the required increment, at least 1. It is 100 if the PSP counts in hundredths
-	// but accepts only whole units.
+	// Step is the number that every amount must be a multiple of, at least 1. It is 100 if the PSP
+	// counts in hundredths but accepts only whole units.
 	Step int64 `json:"step"`
 	// Min and Max are the inclusive limits on a charge.
 	Min int64 `json:"min"`
@@ -44,7 +44,7 @@ func (all Currencies) CheckCharge(amount int64, currency string) error {
 		return invalidf("currency %q is not supported by the card processor: "+
 			"use an upper-case ISO 4217 code such as USD", currency)
 	case amount < c.Min || amount > c.Max:
-		return invalidf("amount must be %d to %d, which is %s to %s",
+		return invalidf("amount must be from %d to %d in minor units (%s to %s)",
 			c.Min, c.Max, all.Format(c.Min, currency), all.Format(c.Max, currency))
 	}
 	return c.checkStep(amount, currency)

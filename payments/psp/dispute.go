@@ -10,8 +10,8 @@ type Dispute struct {
 	// ChargeID is Charge.ID of the disputed charge. It is empty if the charge was made through an
 	// API that this service does not use.
 	ChargeID string
-	// Withdrawn is the amount taken from the account, in minor units of Currency and without fees.
-	// It is 0 for an inquiry.
+	// Withdrawn is the amount taken from the PSP account, in minor units of Currency and without
+	// fees. It is 0 for an inquiry, a dispute that moves no money.
 	Withdrawn int64
 	// Reinstated is the amount returned to the account, usually because the dispute was won.
 	Reinstated int64

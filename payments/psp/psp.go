@@ -16,7 +16,8 @@ type State string
 const (
 	// Succeeded means that the card was charged or the refund was issued.
 	Succeeded State = "SUCCEEDED"
-	// Declined means that the card was not charged. It is final unless Charge.Confirmable is set.
+	// Declined means that the card was not charged. It is final unless Charge.Confirmable is set,
+	// which means that the charge can still be completed with another card.
 	Declined State = "DECLINED"
 	// Processing means that the PSP has accepted the request but has no outcome yet.
 	Processing State = "PROCESSING"
@@ -79,16 +80,17 @@ type ChargeRequest struct {
 	// Backup is opaque ASCII text that the PSP stores with the charge and returns with it, so that
 	// the payment can be rebuilt if the database loses it. Optional; see [AddBackup].
 	Backup string
-	// Unconfirmed creates the charge without attempting it, so that it can be canceled. That uses up
-	// Key: a delayed request with the same key is rejected. If such a request arrived first, the
-	// error is CodeKeyReused. Method, Customer and ReceiptEmail are not sent, because an invalid one
-	// would get this request rejected too.
+	// Unconfirmed creates the charge without trying the card, so that it can be canceled. This uses
+	// up the idempotency key, so a delayed charge request with the same Key is rejected. If that
+	// request arrived first, the error is CodeKeyReused. Method, Customer and ReceiptEmail are not
+	// sent, because an invalid value would make the PSP reject this request too.
 	Unconfirmed bool
 }
 
 // Charge is the PSP's record of a charge.
 type Charge struct {
-	// ID is assigned by the PSP. It is empty for a [RejectedCharge].
+	// ID is assigned by the PSP. It is empty if the PSP rejected the request without creating a
+	// charge; see [RejectedCharge].
 	ID string
 	// Reference and Backup are copied from the ChargeRequest.
 	Reference string
@@ -98,14 +100,15 @@ type Charge struct {
 	State     State
 	// DeclineCode is the reason if State is Declined or Failed.
 	DeclineCode string
-	// Confirmable reports that a Declined or Failed charge can still succeed, if its client secret was
-	// disclosed and is used with another card. Canceling the charge rules that out. It is false in a
-	// declined response to a ChargeRequest, which shows that no secret was ever returned.
+	// Confirmable reports that a Declined or Failed charge can still succeed, if the cardholder has
+	// its client secret and tries another card. Canceling the charge rules that out. It is false if
+	// the ChargeRequest itself was declined, because no client secret was then ever returned.
 	Confirmable bool
 	// ClientSecret lets the cardholder's browser or app complete the charge. It is set if State is
 	// RequiresAction, and must not be logged.
 	ClientSecret string
-	// RequestID is the PSP's ID of the request, for its support. It is set for a [RejectedCharge].
+	// RequestID is the PSP's ID of the API request, to quote to its support team. It is set if the
+	// PSP rejected the request; see [RejectedCharge].
 	RequestID string
 	// Created is the creation time by the PSP's clock.
 	Created time.Time

@@ -34,7 +34,8 @@ type RefundRequest struct {
 	// Currency is the charge's upper-case ISO 4217 code. It is not sent to Stripe, which infers
 	// it from the charge, so compare it with the currency in the response.
 	Currency string
-	// Backup is as in [ChargeRequest].
+	// Backup is opaque ASCII text that the PSP stores with the refund and returns with it, so that
+	// the refund can be rebuilt if the database loses it. Optional; see [AddBackup].
 	Backup string
 }
 
@@ -48,17 +49,17 @@ func (r RefundRequest) Validate() error {
 	}
 
 	need(r.Key != "" && len(r.Key) <= MaxKey && r.Key == strings.TrimSpace(r.Key),
-		fmt.Sprintf("the key must have 1 to %d bytes and no surrounding whitespace", MaxKey))
-	need(!strings.ContainsFunc(r.Key, func(c rune) bool { return c < ' ' || c >= 0x7f }), "the key must be visible ASCII")
+		fmt.Sprintf("the idempotency key must have 1 to %d bytes and no surrounding whitespace", MaxKey))
+	need(!strings.ContainsFunc(r.Key, func(c rune) bool { return c < ' ' || c >= 0x7f }), "the idempotency key must be visible ASCII")
 	need(validReference(r.Reference), fmt.Sprintf("the reference must have 1 to %d characters", MaxReference))
-	need(validReference(r.Payment), fmt.Sprintf("the payment must have 1 to %d characters", MaxReference))
+	need(validReference(r.Payment), fmt.Sprintf("the payment reference must have 1 to %d characters", MaxReference))
 	need(r.ChargeID != "", "charge ID is required")
 	need(r.Amount > 0, "the amount must be positive")
 	need(len(r.Currency) == 3, "the currency must have three letters")
 	if len(errs) == 0 {
 		return nil
 	}
-	return retryproof.Reject(retryproof.CodeInvalid, "the refund was not sent", errors.Join(errs...))
+	return retryproof.Reject(retryproof.CodeInvalid, "the refund was not sent because the request is invalid", errors.Join(errs...))
 }
 
 func validReference(s string) bool {
@@ -67,12 +68,13 @@ func validReference(s string) bool {
 
 // Refund is the PSP's record of a refund.
 type Refund struct {
-	// ID is assigned by the PSP. It is empty for a [RejectedRefund].
+	// ID is assigned by the PSP. It is empty if the PSP rejected the request without creating a
+	// refund; see [RejectedRefund].
 	ID string
 	// Reference and Payment are copied from the RefundRequest. They are empty for a refund that
 	// was created manually.
 	Reference, Payment string
-	// Backup is copied from the RefundRequest.
+	// Backup is the opaque text from RefundRequest.Backup, from which a lost refund is rebuilt.
 	Backup string
 	// ChargeID is the ID of the refunded charge.
 	ChargeID string
@@ -84,7 +86,8 @@ type Refund struct {
 	State State
 	// FailureCode is the reason for the failure if State is Failed.
 	FailureCode string
-	// RequestID is the PSP's ID of the request, for its support. It is set in a [RejectedRefund].
+	// RequestID is the PSP's ID of the API request, to quote to its support team. It is set if the
+	// PSP rejected the request; see [RejectedRefund].
 	RequestID string
 	// Created is the creation time by the PSP's clock.
 	Created time.Time
@@ -93,9 +96,9 @@ type Refund struct {
 	Replayed bool
 }
 
-// RejectedRefund returns the Failed refund that represents a replayed rejection. A replay is the
-// result of the first request, which proves that the key did not and will not create a refund.
-// A rejection that is not a replay covers only one attempt and must be returned as an error.
+// RejectedRefund returns a Failed refund for a request whose rejection the PSP has stored under the
+// idempotency key and replayed. That proves that the key did not and will not create a refund. A
+// rejection that is not a replay covers only one attempt and must be returned as an error.
 func RejectedRefund(r RefundRequest, reason, requestID string) Refund {
 	return Refund{
 		Reference:   r.Reference,
@@ -110,7 +113,8 @@ func RejectedRefund(r RefundRequest, reason, requestID string) Refund {
 	}
 }
 
-// RejectedCharge is like [RejectedRefund] but returns a Failed charge.
+// RejectedCharge returns a Failed charge for a request whose rejection the PSP has stored under the
+// idempotency key and replayed, which proves that the key will never charge the card.
 func RejectedCharge(r ChargeRequest, reason, requestID string) Charge {
 	return Charge{
 		Reference:   r.Reference,

@@ -26,11 +26,11 @@ func TestRefundRequest_ValidateReportsAllProblems(t *testing.T) {
 	}
 
 	for word, change := range map[string]func(*psp.RefundRequest){
-		"the key must have":       func(r *psp.RefundRequest) { r.Key = strings.Repeat("k", psp.MaxKey+1) },
+		"key must have":           func(r *psp.RefundRequest) { r.Key = strings.Repeat("k", psp.MaxKey+1) },
 		"whitespace":              func(r *psp.RefundRequest) { r.Key = "k " },
 		"visible ASCII":           func(r *psp.RefundRequest) { r.Key = "k\nk" },
 		"the reference must have": func(r *psp.RefundRequest) { r.Reference = "" },
-		"the payment must have":   func(r *psp.RefundRequest) { r.Payment = "\xff" },
+		"the payment reference":   func(r *psp.RefundRequest) { r.Payment = "\xff" },
 		"charge ID":               func(r *psp.RefundRequest) { r.ChargeID = "" },
 		"the amount":              func(r *psp.RefundRequest) { r.Amount = 0 },
 		"the currency":            func(r *psp.RefundRequest) { r.Currency = "" },
@@ -41,7 +41,7 @@ func TestRefundRequest_ValidateReportsAllProblems(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), word) || retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeInvalid {
 			t.Errorf("%s: got %v, want NotDone, invalid and a mention of the field", word, err)
 		}
-		if all := (psp.RefundRequest{}).Validate().Error(); !strings.Contains(all, "the key") || !strings.Contains(all, "the currency") {
+		if all := (psp.RefundRequest{}).Validate().Error(); !strings.Contains(all, "the idempotency key") || !strings.Contains(all, "the currency") {
 			t.Errorf("got %s, want all problems listed", all)
 		}
 	}

@@ -5,7 +5,8 @@ import "strings"
 // Stripe's currencies, from docs.stripe.com/currencies. They are defined here so that the
 // emulator can apply the same limits without importing stripe-go.
 const (
-	// Amounts have two decimal places and up to eight digits unless listed below.
+	// stripeSupported lists every supported currency. Amounts have two decimal places and up to eight
+	// digits, unless another list in this file overrides that.
 	stripeSupported = `
 AED AFN ALL AMD ANG AOA ARS AUD AWG AZN BAM BBD BDT BGN BHD BIF BMD BND BOB BRL BSD BWP BYN BZD CAD CDF CHF CLP CNY
 COP CRC CVE CZK DJF DKK DOP DZD EGP ETB EUR FJD FKP GBP GEL GIP GMD GNF GTQ GYD HKD HNL HTG HUF IDR ILS INR ISK JMD
@@ -13,9 +14,10 @@ JOD JPY KES KGS KHR KMF KRW KWD KYD KZT LAK LBP LKR LRD LSL MAD MDL MGA MKD MMK 
 NGN NIO NOK NPR NZD OMR PAB PEN PGK PHP PKR PLN PYG QAR RON RSD RUB RWF SAR SBD SCR SEK SGD SHP SLE SOS SRD STD SZL
 THB TJS TND TOP TRY TTD TWD TZS UAH UGX USD UYU UZS VND VUV WST XAF XCD XOF XPF YER ZAR ZMW`
 	stripeZeroDecimal = "BIF CLP DJF GNF JPY KMF KRW MGA PYG RWF VND VUV XAF XOF XPF"
-	// Three decimal places; the last digit must be 0.
+	// stripeThreeDecimal lists the currencies with three decimal places, of which the last must be 0.
 	stripeThreeDecimal = "BHD JOD KWD OMR TND"
-	// Two decimal places that must be 00. HUF and TWD have this rule only for payouts.
+	// stripeWholeUnits lists the currencies with two decimal places that must be 00. HUF and TWD have
+	// this rule only for payouts.
 	stripeWholeUnits = "ISK UGX"
 )
 

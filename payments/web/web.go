@@ -28,7 +28,8 @@ import (
 const Policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
-// consolePolicy also enforces Trusted Types, because the console displays buyer-supplied text.
+// consolePolicy is the Content-Security-Policy of the operator console. It adds Trusted Types to
+// [Policy], because the console displays buyer-supplied text.
 const consolePolicy = Policy + "; require-trusted-types-for 'script'; trusted-types 'none'"
 
 //go:embed static
@@ -54,9 +55,9 @@ type file struct {
 	data             []byte
 }
 
-// Handler serves the phone demo at "/", the story at "/story", the operator console at "/ops",
-// their assets, and the browser client at "/js/retryproof.js". It returns 404 for other paths
-// and 405 for methods other than GET and HEAD.
+// Handler serves the phone demo at "/", the interactive sequence diagram at "/story", the operator
+// console at "/ops", their assets, and the browser client at "/js/retryproof.js". It returns 404
+// for other paths and 405 for methods other than GET and HEAD.
 func Handler(config Config) http.Handler {
 	files := load()
 	if config.ConsoleOnly {

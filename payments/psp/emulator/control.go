@@ -27,7 +27,7 @@ func (c *Core) CompleteChallenge(ctx context.Context, clientSecret string, passe
 		case clientSecret != i.clientSecret():
 			return errors.New("emulator: the client secret is wrong")
 		case i.Status != statusNeedsAction:
-			return fmt.Errorf("emulator: %s has no open challenge; its status is %s", id, i.status(now))
+			return fmt.Errorf("emulator: %s has no open 3-D Secure challenge; its status is %s", id, i.status(now))
 		case passed:
 			c.authorize(k, w, now)
 		default:
@@ -81,8 +81,9 @@ func (c *Core) CloseDispute(ctx context.Context, id string, won bool) error {
 	})
 }
 
-// DashboardRefund creates a refund without metadata and returns its ID. Its parameters are those of
-// [Core.OpenDispute]. Faults for [OperationRefund] apply to it.
+// DashboardRefund imitates a refund made in Stripe's dashboard, which has no metadata, and returns
+// its ID. payment is a PaymentIntent ID or its payment_id metadata. amount is in minor units and
+// defaults to the part that is not refunded. Faults for [OperationRefund] apply to it.
 func (c *Core) DashboardRefund(ctx context.Context, payment string, amount int64) (string, error) {
 	form := url.Values{"payment_intent": {c.intentOf(payment)}}
 	if amount != 0 {
@@ -121,7 +122,8 @@ func (c *Core) intentOf(payment string) string {
 	return payment
 }
 
-// change lets f modify a copy of a PaymentIntent in w.Intent, with c.mu held, and commits it.
+// change locks the PaymentIntent id and calls f, with c.mu held, to modify the copy in the
+// writeRecord's Intent field. It then commits that record to the journal.
 func (c *Core) change(ctx context.Context, id string, f func(*call, *writeRecord, time.Time) error) error {
 	k := &call{route: route{operation: OperationCharge, id: id}}
 	defer c.release(k)
@@ -146,7 +148,8 @@ func (c *Core) change(ctx context.Context, id string, f func(*call, *writeRecord
 	return c.commit(ctx, record{At: now, Write: w})
 }
 
-// controlBody holds the parameters of the endpoints below.
+// controlBody is the JSON body of the POST /_emulator/ endpoints for challenges, disputes and
+// refunds.
 type controlBody struct {
 	ClientSecret string `json:"client_secret"`
 	Result       string `json:"result"`
@@ -180,7 +183,8 @@ func (h *Handler) addControls() {
 	})
 }
 
-// control adds an endpoint that responds with the ID of the object that it created or changed.
+// control registers a /_emulator/ endpoint that calls do and responds with the ID of the object
+// that do created or changed.
 func (h *Handler) control(pattern string, do func(*http.Request, controlBody) (id string, err error)) {
 	h.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 		var in controlBody

@@ -11,7 +11,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// Defaults of [Config].
+// The defaults of [Config].WebhookSecret and [Config].KeyRetention.
 const (
 	DefaultWebhookSecret = "whsec_emulator"
 	DefaultKeyRetention  = 24 * time.Hour
@@ -19,8 +19,8 @@ const (
 
 // Webhook delivery settings.
 const (
-	apiVersion     = "2026-03-25.dahlia" // api_version field of events
-	webhookTimeout = 10 * time.Second    // per delivery
+	apiVersion     = "2026-03-25.dahlia" // the api_version field of webhook events
+	webhookTimeout = 10 * time.Second    // the time limit of one webhook delivery
 	webhookBatch   = 100                 // maximum deliveries per RunOnce
 )
 
@@ -82,15 +82,16 @@ type Core struct {
 
 	mu          sync.Mutex
 	account     string
-	seq         int64 // last sequence number assigned
+	seq         int64 // the last sequence number assigned to an object or event
 	requests    int64 // last request ID assigned
 	keys        map[string]*storedKey
-	expiryQueue []keyUse // keys with a stored response, in journal order
+	expiryQueue []keyUse // idempotency keys with a stored response, roughly oldest first
 	intents     map[string]*intent
 	refunds     map[string]*refund
 	events      map[string]*event
-	methods     map[string]string // method → decline code, "" approves
-	// IDs sorted by sequence number, which defines the order of list results.
+	// methods maps a payment method to its decline code from SetMethod; "" approves charges.
+	methods map[string]string
+	// These lists hold object IDs sorted by sequence number, which defines the order of list results.
 	intentOrder, refundOrder, disputeOrder, eventOrder []numbered
 	// undelivered holds events that may still need delivery. Core.due removes finished ones.
 	undelivered []numbered
@@ -101,7 +102,7 @@ type Core struct {
 	// disputed maps the ID of a dispute to that of its PaymentIntent.
 	disputed map[string]string
 
-	executing map[string]fingerprint // keys whose first request has no result yet
+	executing map[string]fingerprint // idempotency keys whose first request is still running
 	busy      map[string]bool        // PaymentIntents that a request is changing
 	counts    map[string]*keyCount
 	faults    []*armedFault
@@ -164,15 +165,16 @@ func (c *Core) lookupKey(key string, now time.Time) *storedKey {
 	return k
 }
 
-// keyUse identifies one generation of a key by the time of its first use.
+// keyUse identifies one use of an idempotency key, which can be used again after it expires, by the
+// time at which that use began.
 type keyUse struct {
 	key   string
 	since time.Time
 }
 
-// pruneResponses deletes the responses of expired keys but keeps their generation numbers. Keys
-// are journaled roughly in order of first use, so an out-of-order key is pruned slightly late.
-// c.mu must be held.
+// pruneResponses deletes the stored responses of expired idempotency keys, but keeps the count of
+// how often each key was used. Keys are journaled roughly in order of first use, so an out-of-order
+// key is pruned slightly late. c.mu must be held.
 func (c *Core) pruneResponses(now time.Time) {
 	for len(c.expiryQueue) > 0 {
 		oldest := c.expiryQueue[0]
@@ -187,7 +189,8 @@ func (c *Core) pruneResponses(now time.Time) {
 	}
 }
 
-// nextGeneration returns the generation number for a new use of key. c.mu must be held.
+// nextGeneration returns 1 for a new idempotency key, and one more each time the key is reused
+// after expiring. c.mu must be held.
 func (c *Core) nextGeneration(key string) int {
 	if k := c.keys[key]; k != nil {
 		return k.Generation + 1

@@ -29,8 +29,8 @@ type Direct struct {
 	Core *Core
 }
 
-// Charge creates and confirms a PaymentIntent in one request. A decline is a
-// Charge with State Declined. See the Stripe adapter for the errors.
+// Charge creates and confirms a PaymentIntent in one request. A decline is a Charge with State
+// Declined. The errors are those documented in package psp/stripe.
 func (d Direct) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	form := url.Values{
 		"amount":                         {strconv.FormatInt(r.Amount, 10)},
@@ -130,9 +130,9 @@ func (d Direct) Cancel(ctx context.Context, id string, reason psp.CancelReason) 
 	return psp.Charge{}, a.lookupError()
 }
 
-// Webhook verifies and parses a webhook, which must be signed within five minutes of now. Charge,
-// Refund and Dispute are empty unless the event concerns one; a charge must have a reference.
-// Acknowledge such events with a 2xx status and ignore them.
+// Webhook verifies and parses a webhook, which must be signed within five minutes of now. The
+// result's Charge, Refund and Dispute are all empty for other event types, and for a charge without
+// a reference. Acknowledge such events with a 2xx status and ignore them.
 func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	if err := verify(d.Core.cfg.WebhookSecret, payload, header.Get(SignatureHeader), now); err != nil {
 		return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeUnauthorized, "invalid webhook signature", err)
@@ -166,13 +166,13 @@ func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.
 	}
 	if refund {
 		if object.ID == "" {
-			return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeInvalid, "the webhook has no refund", nil)
+			return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeInvalid, "the refund webhook does not contain a valid refund object", nil)
 		}
 		out.Refund = object.refund(false)
 	}
 	if disputed {
 		if object.ID == "" {
-			return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeInvalid, "the webhook has no dispute", nil)
+			return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeInvalid, "the dispute webhook does not contain a valid dispute object", nil)
 		}
 		out.Dispute = object.dispute(false)
 	}
@@ -194,7 +194,7 @@ var permanentRefundCodes = []string{
 	"amount_too_large", "charge_already_refunded", "charge_disputed", "charge_not_refundable", "refund_disputed_payment",
 }
 
-// Refund refunds all or part of a charge. See the Stripe adapter for the errors.
+// Refund refunds all or part of a charge. The errors are those documented in package psp/stripe.
 func (d Direct) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
 	if err := r.Validate(); err != nil {
 		return psp.Refund{}, err
@@ -269,12 +269,14 @@ func (d Direct) List(ctx context.Context, from, to time.Time, after string, limi
 	return window(ctx, d, "/v1/payment_intents", from, to, after, limit, apiObject.charge)
 }
 
-// ListRefunds is like [Direct.List] for refunds, including those created manually.
+// ListRefunds returns a page of the refunds created in [from, to), including those created
+// manually, with the same paging as [Direct.List].
 func (d Direct) ListRefunds(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Refund, string, error) {
 	return window(ctx, d, "/v1/refunds", from, to, after, limit, apiObject.refund)
 }
 
-// ListDisputes is like [Direct.List] for disputes.
+// ListDisputes returns a page of the disputes opened in [from, to), with the same paging as
+// [Direct.List].
 func (d Direct) ListDisputes(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Dispute, string, error) {
 	return window(ctx, d, "/v1/disputes", from, to, after, limit, apiObject.dispute)
 }

@@ -52,7 +52,8 @@ type reply struct {
 	requestID string
 }
 
-// send sends one request. Its errors are Unknown.
+// send sends one request to the emulator and decodes the response. Its errors have the outcome
+// Unknown, because the request may have run.
 func (d Direct) send(ctx context.Context, r Request) (reply, error) {
 	resp, err := d.Core.Do(ctx, r)
 	if err != nil {

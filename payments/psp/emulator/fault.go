@@ -16,39 +16,40 @@ type Operation string
 
 // Operations that support fault injection.
 const (
-	OperationCharge   Operation = "charge"   // create or confirm a PaymentIntent
-	OperationRetrieve Operation = "retrieve" // retrieve or list PaymentIntents, refunds or disputes
-	OperationSearch   Operation = "search"   // search PaymentIntents
-	OperationRefund   Operation = "refund"   // create a refund
-	OperationCancel   Operation = "cancel"   // cancel a PaymentIntent
+	OperationCharge   Operation = "charge"   // selects requests that create or confirm a PaymentIntent
+	OperationRetrieve Operation = "retrieve" // selects requests that retrieve or list PaymentIntents, refunds or disputes
+	OperationSearch   Operation = "search"   // selects requests that search PaymentIntents
+	OperationRefund   Operation = "refund"   // selects requests that create a refund
+	OperationCancel   Operation = "cancel"   // selects requests that cancel a PaymentIntent
 )
 
 // Action is the failure that a [Fault] injects.
 type Action string
 
-// Actions in the first group apply to any request. Those in the second apply only to requests
-// that execute, so a replay does not consume them.
+// The failures that can be injected. LoseRequest, LoseReply, Delay and RateLimited apply to any
+// request. The others apply only to requests that execute, so a replayed response does not use them
+// up.
 const (
-	LoseRequest Action = "lose_request" // close the connection without executing
-	LoseReply   Action = "lose_reply"   // execute, then close the connection
-	Delay       Action = "delay"        // wait for Fault.By before or after executing
+	LoseRequest Action = "lose_request" // close the connection without executing the request
+	LoseReply   Action = "lose_reply"   // execute the request, then close the connection without a response
+	Delay       Action = "delay"        // wait for Fault.By before or after executing the request
 	RateLimited Action = "rate_limited" // return 429 without executing or storing a response
 
 	Decline      Action = "decline"       // reject the charge or refund with Fault.DeclineCode
 	Error500     Action = "error_500"     // return and store a 500, before or after executing
-	Processing   Action = "processing"    // stay pending for Fault.By, then succeed
+	Processing   Action = "processing"    // keep the charge or refund pending for Fault.By, then let it succeed
 	FailPending  Action = "fail_pending"  // keep the refund pending for Fault.By, then fail it
 	FailLater    Action = "fail_later"    // let the refund succeed, then fail it after Fault.By
-	WebhookEarly Action = "webhook_early" // deliver before the API response
-	WebhookLate  Action = "webhook_late"  // delay delivery by Fault.By
-	WebhookTwice Action = "webhook_twice" // redeliver Fault.By after the first delivery
-	WebhookNever Action = "webhook_never" // never deliver
+	WebhookEarly Action = "webhook_early" // deliver the webhook before the API response
+	WebhookLate  Action = "webhook_late"  // delay the webhook's delivery by Fault.By
+	WebhookTwice Action = "webhook_twice" // deliver the webhook again, Fault.By after the first delivery
+	WebhookNever Action = "webhook_never" // never deliver the webhook
 )
 
 // When selects whether a delay or 500 occurs before or after the request takes effect.
 type When string
 
-// Values of [When].
+// The values of [When]: the fault occurs before or after the request takes effect.
 const (
 	BeforeEffect When = "before"
 	AfterEffect  When = "after"
@@ -68,7 +69,8 @@ type Fault struct {
 	// By is the duration of the fault. It is required for Delay, Processing, FailPending,
 	// FailLater and WebhookLate, and optional for WebhookTwice.
 	By time.Duration
-	// When applies to Delay and Error500. Defaults to BeforeEffect.
+	// When selects whether a Delay or Error500 fault occurs before or after the request takes effect.
+	// Defaults to BeforeEffect.
 	When When
 	// DeclineCode is the reason for a decline or refund failure. Defaults to generic_decline for a
 	// charge, charge_disputed for a rejected refund and expired_or_canceled_card for a failed one.
@@ -103,27 +105,27 @@ func (f Fault) Validate() error {
 
 	var errs []error
 	if !slices.Contains(actions, f.Do) {
-		errs = append(errs, fmt.Errorf("do %q must be one of %v for operation %s", f.Do, actions, f.Operation))
+		errs = append(errs, fmt.Errorf("the fault's action (do) is %q, but must be one of %v for operation %s", f.Do, actions, f.Operation))
 	}
 	if f.Count < 0 || (f.Always && f.Count != 0) {
-		errs = append(errs, errors.New("count must be at least 1 and cannot be combined with always"))
+		errs = append(errs, errors.New(`"count" must be at least 1 and cannot be combined with "always"`))
 	}
 
 	fails := f.Do == FailPending || f.Do == FailLater
 	needsBy := f.Do == Delay || f.Do == Processing || f.Do == WebhookLate || fails
 	switch {
 	case f.By < 0:
-		errs = append(errs, errors.New("by must not be negative"))
+		errs = append(errs, errors.New(`the duration in the "by" field must not be negative`))
 	case needsBy && f.By == 0:
-		errs = append(errs, fmt.Errorf("do %q requires a duration in the by field", f.Do))
+		errs = append(errs, fmt.Errorf(`action %q requires a duration in the "by" field`, f.Do))
 	case f.By > 0 && !needsBy && f.Do != WebhookTwice:
-		errs = append(errs, fmt.Errorf("do %q does not accept the by field", f.Do))
+		errs = append(errs, fmt.Errorf(`action %q does not accept a duration in the "by" field`, f.Do))
 	}
 	if f.When != "" && ((f.When != BeforeEffect && f.When != AfterEffect) || (f.Do != Delay && f.Do != Error500)) {
-		errs = append(errs, errors.New("when must be before or after, and applies only to delay and error_500"))
+		errs = append(errs, errors.New(`"when" must be "before" or "after", and applies only to the actions delay and error_500`))
 	}
 	if f.DeclineCode != "" && f.Do != Decline && !fails {
-		errs = append(errs, errors.New("decline_code is for decline, fail_pending and fail_later only"))
+		errs = append(errs, errors.New("decline_code applies only to the actions decline, fail_pending and fail_later"))
 	}
 	return errors.Join(errs...)
 }
@@ -171,8 +173,8 @@ func (c *Core) ClearFaults() {
 	c.faults = nil
 }
 
-// take consumes one use of the first matching rule and returns it, or nil if none matches.
-// An empty when matches either position. c.mu must be held.
+// take consumes one use of the first matching fault rule and returns it, or nil if none matches. An
+// empty when matches both BeforeEffect and AfterEffect. c.mu must be held.
 func (c *Core) take(op Operation, do Action, when When) *Fault {
 	for i, f := range c.faults {
 		at := cmp.Or(f.When, BeforeEffect)
@@ -248,7 +250,7 @@ func ParseFaults(b []byte) ([]Fault, error) {
 		if j.By != "" {
 			by, err := time.ParseDuration(j.By)
 			if err != nil {
-				return nil, fmt.Errorf("emulator: fault %d: by must be a duration like \"1.5s\"", i+1)
+				return nil, fmt.Errorf("emulator: fault %d: the \"by\" field must be a duration like \"1.5s\"", i+1)
 			}
 			f.By = by
 		}

@@ -62,7 +62,8 @@ func NewHandler(core *Core, cfg HandlerConfig) *Handler {
 	return h
 }
 
-// ServeHTTP implements http.Handler. [LoseRequest] and [LoseReply] abort the connection.
+// ServeHTTP implements http.Handler. For a [LoseRequest] or [LoseReply] fault, it aborts the
+// connection without a response.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	control := strings.HasPrefix(r.URL.Path, "/_emulator/")
 	if !(control && h.cfg.ControlWithoutKey) && !h.authorized(r) {

@@ -79,7 +79,9 @@ func (f *form) checkCreate(confirm bool) *failure {
 
 func (f *form) needsReturnURL() bool { return !f.explicitTypes && !f.noRedirects }
 
-// checkConfirm applies the rules of docs.stripe.com/changelog/2023-08-16/automatic-payment-methods.
+// checkConfirm rejects a confirmation that lacks a required return_url, or that sets
+// error_on_requires_action without payment_method_types, as Stripe does
+// (docs.stripe.com/changelog/2023-08-16/automatic-payment-methods).
 func (f *form) checkConfirm(explicitTypes, needsReturnURL bool) *failure {
 	const name = "error_on_requires_action"
 	enabled, fail := f.flag(name)

@@ -77,7 +77,7 @@ type writeRecord struct {
 	Events      []event     `json:"events,omitempty"`
 }
 
-// reject sets f as the stored response.
+// reject makes the error f the response that is stored under the write's idempotency key.
 func (w *writeRecord) reject(f *failure) { w.Status, w.Body = f.status, f.body() }
 
 // webhookRecord records a successful webhook delivery.

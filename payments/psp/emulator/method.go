@@ -12,14 +12,15 @@ const defaultDecline = "generic_decline"
 
 // card is the behavior of a payment method. The zero value approves every charge.
 type card struct {
-	decline   string // the issuer's reason
+	decline   string // the issuer's decline code, or "" to approve charges
 	challenge bool   // 3-D Secure is required, before any decline
-	dispute   string // the reason of a dispute that follows the charge
-	inquiry   bool   // that dispute moves no money
-	refunds   Action // Processing or FailLater
+	dispute   string // if set, each charge is disputed with this reason
+	inquiry   bool   // the card's disputes are inquiries, which move no money
+	refunds   Action // the fault applied to the card's refunds: Processing, FailLater or none
 }
 
-// cardRefundDelay is when the refund of a test card changes its status.
+// cardRefundDelay is how long after its creation a refund changes status, for the test cards whose
+// refunds stay pending or fail later.
 const cardRefundDelay = 2 * time.Second
 
 // cards lists the supported payment methods. Those that start with pm_card_ are Stripe's

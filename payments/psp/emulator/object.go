@@ -30,12 +30,14 @@ type intent struct {
 	Metadata    map[string]string `json:"metadata,omitempty"`
 	Created     time.Time         `json:"created"`
 	Status      string            `json:"status"`
-	// Only the prefix of Customer is checked, because the emulator has no customers. No receipt is sent.
+	// Customer is checked only for its cus_ prefix, because the emulator has no customers.
+	// ReceiptEmail is stored, but no receipt is sent.
 	Customer     string `json:"customer,omitempty"`
 	ReceiptEmail string `json:"receipt_email,omitempty"`
 	// ExplicitTypes reports whether the PaymentIntent was created with payment_method_types.
 	ExplicitTypes bool `json:"explicit_types,omitempty"`
-	// NeedsReturnURL reports whether it accepts payment methods that redirect the customer.
+	// NeedsReturnURL reports whether the PaymentIntent accepts payment methods that redirect the
+	// customer, so that confirming it requires a return_url.
 	NeedsReturnURL     bool     `json:"needs_return_url,omitempty"`
 	CancellationReason string   `json:"cancellation_reason,omitempty"`
 	Dispute            *dispute `json:"dispute,omitempty"`
@@ -65,7 +67,8 @@ type decline struct {
 	Method      string `json:"method"`
 }
 
-// codeAuthenticationFailure is the error code of a failed challenge. It has no decline code.
+// codeAuthenticationFailure is the error code of a failed 3-D Secure challenge, which has no
+// decline code.
 const codeAuthenticationFailure = "payment_intent_authentication_failure"
 
 func (i *intent) clientSecret() string {
@@ -91,8 +94,9 @@ func (i *intent) refunded(now time.Time) int64 {
 	return total
 }
 
-// newID derives an object ID from the idempotency key and its generation, so that every process
-// produces the same ID. Without a key it uses the sequence number and time.
+// newID derives an object ID from the idempotency key and its generation, which counts the key's
+// reuses after expiry, so that every process produces the same ID. Without a key it uses the
+// sequence number and time.
 func newID(kind, key string, generation int, seq int64, at time.Time) string {
 	if key != "" {
 		return string(retryproof.Derive(kind, "key", key, strconv.Itoa(generation)))

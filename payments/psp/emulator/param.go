@@ -43,11 +43,11 @@ type form struct {
 	values   map[string]string
 	metadata map[string]string
 	expand   []string
-	created  map[string]string // gt, gte, lt, lte, or "" for equality
+	created  map[string]string // creation time filters, by operator: gt, gte, lt, lte, or "" for equality
 
 	explicitTypes bool // payment_method_types was given
 	automatic     bool // automatic_payment_methods was given
-	noRedirects   bool // with allow_redirects=never
+	noRedirects   bool // automatic_payment_methods[allow_redirects] is "never"
 }
 
 // parseForm parses in, rejecting unknown parameters, duplicates and invalid UTF-8.

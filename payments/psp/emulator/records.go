@@ -76,7 +76,8 @@ type RefundRecord struct {
 	Status string `json:"status"`
 	// At is when the refund was created.
 	At time.Time `json:"at"`
-	// Requests and Replays count requests with Key, as in [ChargeRecord].
+	// Requests counts the requests received with Key since the process started. Replays counts those
+	// that received the stored response.
 	Requests int `json:"requests"`
 	Replays  int `json:"replays"`
 }
@@ -84,7 +85,7 @@ type RefundRecord struct {
 // Refunds returns all refunds, including failed ones, in creation order.
 func (c *Core) Refunds() []RefundRecord { return c.RefundsAfter(0) }
 
-// RefundsAfter is like [Core.Refunds] but skips the first n.
+// RefundsAfter returns the refunds in creation order, including failed ones, and skips the first n.
 func (c *Core) RefundsAfter(n int) []RefundRecord {
 	now := c.clock.Now()
 	c.mu.Lock()

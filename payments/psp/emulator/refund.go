@@ -126,8 +126,8 @@ func parseRefund(c *Core, k *call) (*form, *failure) {
 	return f, nil
 }
 
-// executeRefund refunds up to the remaining amount of a charge. Rejections at this stage are
-// stored under the idempotency key, like successes.
+// executeRefund refunds up to the remaining amount of a charge. Unlike validation errors, its
+// rejections are stored under the idempotency key and replayed.
 func executeRefund(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 	i, fail := c.lockIntent(k)
 	if fail != nil {
@@ -190,7 +190,8 @@ func executeRefund(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 	return nil
 }
 
-// applyRefundFault sets the refund's future status from a fault or the card. c.mu must be held.
+// applyRefundFault makes the refund stay pending or fail later, if an injected fault or the test
+// card calls for that. c.mu must be held.
 func (c *Core) applyRefundFault(k *call, r *refund, method string) {
 	card, _ := c.lookupMethod(method)
 	for _, outcome := range []struct {

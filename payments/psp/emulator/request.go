@@ -63,7 +63,7 @@ type call struct {
 	generation  int
 	form        *form
 	stored      *storedKey // response to replay, if any
-	reserved    bool       // the key is marked as executing
+	reserved    bool       // the idempotency key is marked as in use by this call
 	busy        string     // ID of the PaymentIntent that this call has locked
 	early       []string   // IDs of webhooks to deliver before responding
 }
@@ -94,7 +94,8 @@ func (c *Core) Do(ctx context.Context, r Request) (Response, error) {
 	return c.reply(ctx, k, resp)
 }
 
-// arrive routes the request, applies inbound faults and claims the key of a write.
+// arrive routes the request and applies the LoseRequest and RateLimited faults. For a write, it
+// then claims the idempotency key.
 func (c *Core) arrive(k *call) (*failure, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -169,7 +170,8 @@ func (c *Core) claim(k *call) *failure {
 	return nil
 }
 
-// serve applies any BeforeEffect delay and then reads, replays or executes.
+// serve waits out any Delay fault set to BeforeEffect, and then serves a read, replays a stored
+// response or executes a write.
 func (c *Core) serve(ctx context.Context, k *call) (Response, error) {
 	defer c.release(k)
 	c.mu.Lock()
@@ -222,7 +224,8 @@ func (c *Core) read(k *call) Response {
 	return Response{ID: k.id, Status: 200, Body: body}
 }
 
-// replay returns the response that claim found, even if the key expired during a delay.
+// replay returns the stored response that was found when the request arrived, even if the
+// idempotency key has expired during an injected delay.
 func (c *Core) replay(k *call) Response {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -264,7 +267,8 @@ func (c *Core) plan(k *call, now time.Time) (*writeRecord, *failure) {
 	return w, nil
 }
 
-// reply applies outbound faults to the response.
+// reply applies the faults that follow execution: it delays the response, or drops it and returns
+// [ErrReplyLost].
 func (c *Core) reply(ctx context.Context, k *call, resp Response) (Response, error) {
 	c.mu.Lock()
 	delay := c.take(k.route.operation, Delay, AfterEffect)

@@ -141,7 +141,8 @@ func readIntent(c *Core, k *call, now time.Time) ([]byte, *failure) {
 	return encode(i.render(now, k.form.wantsCharge())), nil
 }
 
-// createdFilter returns the created filter, which compares whole seconds as Stripe does.
+// createdFilter returns a predicate for the request's "created" parameters. It compares whole
+// seconds, as Stripe does.
 func (f *form) createdFilter() func(time.Time) bool {
 	first, last := int64(math.MinInt64), int64(math.MaxInt64)
 	for _, op := range []string{"", "gt", "gte", "lt", "lte"} {
@@ -182,8 +183,9 @@ type listing struct {
 	render          func(id string) any
 }
 
-// page renders one page, newest first. The cursor may be any object in all, including one that the
-// filters exclude. It reads only as far as the page needs, because the service lists continuously.
+// page renders one page of the list, newest first. The cursor may be any object in l.all, including
+// one that the filters exclude. It reads only as far as the page needs, because the payment service
+// polls these lists continuously.
 func (l listing) page(k *call) ([]byte, *failure) {
 	limit, fail := k.form.limit()
 	if fail != nil {

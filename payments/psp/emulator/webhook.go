@@ -98,7 +98,7 @@ func verify(secret string, payload []byte, header string, now time.Time) error {
 		return errors.New("signature header has no timestamp")
 	}
 	if age := now.Sub(time.Unix(seconds, 0)); age > webhookTolerance || age < -webhookTolerance {
-		return errors.New("signature timestamp is outside the tolerance")
+		return errors.New("signature timestamp differs from the current time by more than 5 minutes")
 	}
 
 	want := mac(secret, t, payload)
@@ -108,7 +108,7 @@ func verify(secret string, payload []byte, header string, now time.Time) error {
 			return nil
 		}
 	}
-	return errors.New("no matching signature")
+	return errors.New("no signature in the header matches the payload and the webhook secret")
 }
 
 // event is a webhook and its delivery state. Only the exported fields are journaled.
@@ -117,7 +117,7 @@ type event struct {
 	Seq     int64           `json:"seq"`
 	Type    string          `json:"type"`
 	Due     time.Time       `json:"due"`
-	Times   int             `json:"times"` // 1, or 2 for WebhookTwice, or 0 for WebhookNever
+	Times   int             `json:"times"` // deliveries to make: 1, or 2 for WebhookTwice, or 0 for WebhookNever
 	Gap     time.Duration   `json:"gap,omitempty"`
 	Payload json.RawMessage `json:"payload"`
 
@@ -145,7 +145,8 @@ type eventJSON struct {
 	Type string `json:"type"`
 }
 
-// queueEvent adds a webhook to the record. c.mu must be held.
+// queueEvent adds a webhook to the journal record w, applying any webhook faults. c.mu must be
+// held.
 func (c *Core) queueEvent(k *call, w *writeRecord, kind string, object any, due time.Time) {
 	e := event{Seq: c.nextSeq(), Type: kind, Due: due, Times: 1}
 	// Attempts or Refunded changes with every write, which makes the ID unique per write while

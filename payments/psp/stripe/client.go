@@ -18,7 +18,8 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// DefaultTolerance is the default for [Config].Tolerance.
+// DefaultTolerance is the default for [Config].Tolerance, the most by which a webhook's timestamp
+// may differ from the current time.
 const DefaultTolerance = 5 * time.Minute
 
 // Request timeout and connection pool size of the default HTTP client.
@@ -198,7 +199,8 @@ type noRetryTransport struct {
 	prefix string
 }
 
-// RoundTrip implements http.RoundTripper. It does not modify r.
+// RoundTrip implements http.RoundTripper: it sends a copy of r with the path prefix added and the
+// Idempotency-Key header in lower case, so that net/http does not retry it.
 func (t noRetryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	sent := r.Clone(r.Context())
 	if keys, ok := sent.Header["Idempotency-Key"]; ok {
@@ -272,9 +274,9 @@ func check(ctx context.Context, r psp.ChargeRequest) error {
 	var problem string
 	switch {
 	case r.Key == "" || len(r.Key) > psp.MaxKey || r.Key != strings.TrimSpace(r.Key):
-		problem = "the key must have 1 to 255 bytes and no surrounding whitespace"
+		problem = "the idempotency key must have 1 to 255 bytes and no surrounding whitespace"
 	case strings.ContainsFunc(r.Key, func(c rune) bool { return c < ' ' || c >= 0x7f }):
-		problem = "the key must be visible ASCII"
+		problem = "the idempotency key must be visible ASCII"
 	case r.Reference == "" || len([]rune(r.Reference)) > psp.MaxReference:
 		problem = "the reference must have 1 to 500 characters"
 	case r.Method == "":
@@ -293,7 +295,7 @@ func check(ctx context.Context, r psp.ChargeRequest) error {
 // Stripe's search is eventually consistent, so the result may be incomplete and does not prove
 // that a charge is absent. Errors have the outcome Unknown.
 func (c *Client) Find(ctx context.Context, reference string) ([]psp.Charge, error) {
-	if err := checkLookup(ctx, reference, "reference is required"); err != nil {
+	if err := checkLookup(ctx, reference, "a payment reference is required to search for charges"); err != nil {
 		return nil, err
 	}
 	p := &stripesdk.PaymentIntentSearchParams{}
@@ -329,8 +331,8 @@ func (c *Client) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
 	return chargeOf(intent, false), nil
 }
 
-// chargeOf converts a PaymentIntent. One that awaits confirmation maps to Processing
-// because it may still succeed. A canceled one maps to Declined.
+// chargeOf converts a Stripe PaymentIntent to a psp.Charge. One that awaits confirmation maps to
+// Processing because it may still succeed. A canceled one maps to Declined.
 func chargeOf(i *stripesdk.PaymentIntent, wasReplayed bool) psp.Charge {
 	c := psp.Charge{
 		ID:        i.ID,
@@ -363,7 +365,8 @@ func replayed(r *stripesdk.APIResponse) bool {
 	return r != nil && r.Header.Get("Idempotent-Replayed") == "true"
 }
 
-// optional omits an empty parameter, which Stripe would treat as a request to unset it.
+// optional returns a pointer to value, or nil if it is empty. Stripe would treat an empty parameter
+// as a request to unset it.
 func optional(value string) *string {
 	if value == "" {
 		return nil

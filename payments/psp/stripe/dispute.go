@@ -11,8 +11,8 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// ListDisputes is like [Client.List] for disputes. The interval selects by the time at which a
-// dispute was opened, which can be months before its funds are reinstated.
+// ListDisputes returns a page of the disputes opened in [from, to), with the same paging as
+// [Client.List]. A dispute can be opened months before its funds are reinstated.
 func (c *Client) ListDisputes(
 	ctx context.Context,
 	from, to time.Time,

@@ -53,7 +53,8 @@ func declineOf(err error, r psp.ChargeRequest) (psp.Charge, bool) {
 	return inside, true
 }
 
-// declineCode is the issuer's reason, or Stripe's code when there is none.
+// declineCode returns the card issuer's reason for a decline, or Stripe's error code if there is
+// none.
 func declineCode(e *stripesdk.Error) string { return cmp.Or(string(e.DeclineCode), string(e.Code)) }
 
 // classify maps the error from a charge or refund request to an outcome and code.
@@ -72,7 +73,7 @@ func classify(ctx context.Context, err error) *retryproof.Error {
 	}
 	if neverSent(err) {
 		out.Outcome, out.Code = retryproof.NotDone, retryproof.CodeUnavailable
-		out.Message, out.Hint = "the PSP cannot be reached", "nothing was sent"
+		out.Message, out.Hint = "the PSP cannot be reached", "the request was not sent, so it is safe to retry"
 	}
 	return out
 }
@@ -86,8 +87,8 @@ func neverSent(err error) bool {
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-// redact reduces err to its transport-level cause. URLs contain search terms, and stripe-go's
-// decoding errors quote the response body.
+// redact reduces err to its transport-level cause, so that it is safe to log: URLs contain search
+// terms, and stripe-go's decoding errors quote the response body.
 func redact(err error) error {
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		return u.Err
@@ -95,7 +96,7 @@ func redact(err error) error {
 	if _, ok := errors.AsType[net.Error](err); ok || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return err
 	}
-	return errors.New("cannot decode the response")
+	return errors.New("cannot decode the PSP response")
 }
 
 // classifyResponse classifies an error response from Stripe. It does not wrap e, whose text includes the
@@ -129,8 +130,9 @@ func classifyResponse(e *stripesdk.Error) *retryproof.Error {
 	return out
 }
 
-// replayedRejection returns the error code and request ID of a replayed 400 response, or "".
-// Stripe stores a response only once execution has begun (docs.stripe.com/api/idempotent_requests).
+// replayedRejection returns the error code and request ID if err is a 400 response that Stripe
+// replayed for the idempotency key, and otherwise empty strings. Such a rejection is final: Stripe
+// stores a response only once execution has begun (docs.stripe.com/api/idempotent_requests).
 func replayedRejection(err error) (code, requestID string) {
 	var e *stripesdk.Error
 	if !errors.As(err, &e) || e.HTTPStatusCode != http.StatusBadRequest ||

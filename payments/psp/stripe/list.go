@@ -28,7 +28,8 @@ func (c *Client) List(ctx context.Context, from, to time.Time, after string, lim
 		func(c psp.Charge) string { return c.ID })
 }
 
-// ListRefunds is like [Client.List] for refunds, including those created manually.
+// ListRefunds returns a page of the refunds created in [from, to), including those created
+// manually, with the same paging as [Client.List].
 func (c *Client) ListRefunds(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Refund, string, error) {
 	params, window, err := listParams(ctx, from, to, after, limit)
 	if err != nil || window == nil {

@@ -66,7 +66,8 @@ func (c *Client) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, e
 	return psp.Refund{}, classifyRefund(ctx, err)
 }
 
-// classifyRefund is like classify but also recognizes permanent refund rejections.
+// classifyRefund maps the error from a refund request to an outcome and code. A refund that the
+// charge's state rules out gets CodePermanent.
 func classifyRefund(ctx context.Context, err error) *retryproof.Error {
 	out := classify(ctx, err)
 	if e, ok := errors.AsType[*stripesdk.Error](err); ok && out.Code == retryproof.CodeInvalid && e.HTTPStatusCode == http.StatusBadRequest &&
@@ -99,7 +100,7 @@ func (c *Client) FindRefunds(ctx context.Context, reference, chargeID string) ([
 		return nil, err
 	}
 	if reference == "" {
-		return nil, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "reference is required"}
+		return nil, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "a refund reference is required to search for refunds"}
 	}
 
 	p := &stripesdk.RefundListParams{PaymentIntent: new(chargeID)}

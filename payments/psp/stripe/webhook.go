@@ -63,7 +63,7 @@ func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp
 		stripesdk.EventTypePaymentIntentProcessing, stripesdk.EventTypePaymentIntentCanceled:
 		var i stripesdk.PaymentIntent
 		if err := readObject(e.Data, &i); err != nil || i.ID == "" {
-			return psp.WebhookEvent{}, invalidEvent("the webhook has no PaymentIntent")
+			return psp.WebhookEvent{}, invalidEvent("the payment_intent webhook does not contain a valid PaymentIntent")
 		}
 		if i.Metadata[referenceKey] != "" {
 			out.Charge = chargeOf(&i, false)
@@ -72,7 +72,7 @@ func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp
 		stripesdk.EventTypeChargeRefundUpdated:
 		var r stripesdk.Refund
 		if err := readObject(e.Data, &r); err != nil || r.ID == "" {
-			return psp.WebhookEvent{}, invalidEvent("the webhook has no refund")
+			return psp.WebhookEvent{}, invalidEvent("the refund webhook does not contain a valid refund object")
 		}
 		out.Refund = refundOf(&r, false)
 	case stripesdk.EventTypeChargeDisputeCreated, stripesdk.EventTypeChargeDisputeUpdated,
@@ -80,7 +80,7 @@ func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp
 		stripesdk.EventTypeChargeDisputeFundsReinstated:
 		var d stripesdk.Dispute
 		if err := readObject(e.Data, &d); err != nil || d.ID == "" {
-			return psp.WebhookEvent{}, invalidEvent("the webhook has no dispute")
+			return psp.WebhookEvent{}, invalidEvent("the dispute webhook does not contain a valid dispute object")
 		}
 		out.Dispute = disputeOf(&d)
 	}
@@ -135,7 +135,7 @@ func (c *Client) VerifyHeader(header http.Header, now time.Time) error {
 		return signatureError(err)
 	}
 	if age := now.Sub(at); age > c.tolerance || age < -c.tolerance {
-		return signatureError(errors.New("signature timestamp is outside the tolerance"))
+		return signatureError(errors.New("signature timestamp differs from the current time by more than Config.Tolerance"))
 	}
 	return nil
 }
