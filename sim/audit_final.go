@@ -27,7 +27,7 @@ func (w *World) settled() bool {
 	return merchant == ""
 }
 
-// inProgress reports whether the system still has work to do on t.
+// inProgress reports whether the payment service still has work to do on the payment or refund t.
 func (a *auditor) inProgress(t *transfer) bool {
 	switch t.state {
 	case retryproof.StatePending:
@@ -40,11 +40,13 @@ func (a *auditor) inProgress(t *transfer) bool {
 	return false
 }
 
-// has reports whether evidence of the given kind is recorded.
+// has reports whether the database holds an evidence row of the given kind, such as an alert or a
+// resolution, for this payment or refund.
 func (t *transfer) has(kind string) bool { return slices.Contains(t.evidence, kind) }
 
-// unprovable reports whether t correctly stays UNKNOWN. That is so if the processor has no record
-// of it and either replays an error for its key or may have expired the key.
+// unprovable reports whether the payment or refund t is right to stay UNKNOWN because no retry can
+// establish its outcome: the payment processor never executed it, and either replays an error for
+// its idempotency key or may have expired that key.
 func (a *auditor) unprovable(t *transfer) bool {
 	if t == nil || len(t.executions) > 0 || t.state != retryproof.StateUnknown {
 		return false
@@ -56,8 +58,9 @@ func (a *auditor) unprovable(t *transfer) bool {
 	return t.storedError || expired
 }
 
-// checkFinal checks the end state. It reads through the service's own queries, so it also detects
-// rows that disagree with their operation.
+// checkFinal checks the payments, refunds, ledger and daily totals at the end of a simulation. It
+// reads through the payment service's own queries, so it also detects a payment or refund row that
+// disagrees with its operation row.
 func (a *auditor) checkFinal() {
 	for _, t := range a.transfers {
 		a.checkTransfer(t)
@@ -66,7 +69,8 @@ func (a *auditor) checkFinal() {
 	a.checkLedger()
 
 	if merchant, got, want := a.w.wrongTotal(); merchant != "" {
-		a.violate(ViolationSinkWrong, "daily totals of %s sum to %d, but its balance is %d", merchant, got, want)
+		a.violate(ViolationSinkWrong, "the daily totals of merchant %s sum to %d, but its balance is %d",
+			merchant, got, want)
 	}
 
 	for _, i := range a.intents {
@@ -86,20 +90,25 @@ func (a *auditor) checkLedger() {
 	case err != nil:
 		a.violate(ViolationStuck, "auditing the ledger: %v", err)
 	case audit.Unbalanced > 0 || audit.WrongBalance > 0 || audit.WrongRefunded > 0:
-		a.violate(ViolationUnbalanced, "%d unbalanced entries, %d wrong balances, %d wrong refunded amounts",
+		a.violate(ViolationUnbalanced,
+			"the ledger has %d unbalanced entries, %d wrong balances and %d wrong refunded amounts",
 			audit.Unbalanced, audit.WrongBalance, audit.WrongRefunded)
 	case audit.DebitSum != audit.RefundedSum:
-		a.violate(ViolationUnbalanced, "debits sum to %d, but refunds to %d", audit.DebitSum, audit.RefundedSum)
+		a.violate(ViolationUnbalanced, "merchants were debited %d for refunds that sum to %d",
+			audit.DebitSum, audit.RefundedSum)
 	case audit.AdjustedSum != audit.AdjustmentSum:
-		a.violate(ViolationUnbalanced, "adjustments sum to %d, but their postings to %d", audit.AdjustmentSum, audit.AdjustedSum)
+		a.violate(ViolationUnbalanced, "adjustments sum to %d, but their ledger postings sum to %d",
+			audit.AdjustmentSum, audit.AdjustedSum)
 	case a.externalOnly:
 	case audit.OutboxWaiting > 0 || audit.NotificationsPending > 0:
-		a.violate(ViolationStuck, "%d events and %d notifications are still pending",
+		a.violate(ViolationStuck,
+			"%d outbox events and %d notifications are still pending at the end of the simulation",
 			audit.OutboxWaiting, audit.NotificationsPending)
 	}
 }
 
-// stored returns t's state and amount according to the service. The state is empty without a row.
+// stored returns the state and amount that the payment service reports for the payment or refund t.
+// The state is empty if the database has no row for t.
 func (a *auditor) stored(t *transfer) (retryproof.State, int64) {
 	reader := payments.NewReader(a.w.home)
 	if !t.isRefund {
@@ -128,14 +137,16 @@ func (a *auditor) checkTransfer(t *transfer) {
 
 	switch {
 	case state == "" && executed:
-		a.violate(ViolationLostEffect, "%s was executed as %s but is not in the database", t.id, t.executions[0])
+		a.violate(ViolationLostEffect, "the payment processor executed %s as %s, but the database has no row for it",
+			t.id, t.executions[0])
 	case state == "":
 	case (state == retryproof.StateFailed || state == retryproof.StateVoid) && executed:
-		a.violate(ViolationLostEffect, "%s is %s but was executed as %s", t.id, state, t.executions[0])
+		a.violate(ViolationLostEffect, "%s is %s in the database, but the payment processor executed it as %s",
+			t.id, state, t.executions[0])
 	case a.unprovable(t) && !a.w.hasOperator:
 		a.w.counts.Unprovable++
 		if !t.has(engine.EvidenceAlert) {
-			a.violate(ViolationStuck, "%s is still UNKNOWN and raised no alert", t.id)
+			a.violate(ViolationStuck, "the outcome of %s is still UNKNOWN, but no operator was alerted", t.id)
 		}
 	case !state.Final():
 		a.violate(ViolationStuck, "%s is still %s", t.id, state)
@@ -155,14 +166,16 @@ func (a *auditor) checkSucceeded(t *transfer, amount int64) {
 	case t.credits == 0:
 		a.violate(ViolationLostEffect, "%s is SUCCEEDED but missing from the merchant's account", t.id)
 	case t.credited != amount:
-		a.violate(ViolationWrongAmount, "%s of %d was posted to the merchant as %d", t.id, amount, t.credited)
+		a.violate(ViolationWrongAmount, "%s has amount %d, but %d was posted to the merchant's account",
+			t.id, amount, t.credited)
 	case t.pushes == 0 && t.refunded < amount && a.notifiedRefunds(t) < amount:
 		// A fully refunded payment needs only the refund's notification.
 		a.violate(ViolationMissingNotice, "%s is SUCCEEDED but the buyer was not notified", t.id)
 	}
 }
 
-// notifiedRefunds sums a payment's notified refunds, including those that the bank later returned.
+// notifiedRefunds sums the refunds of a payment that the buyer was notified of, including those
+// that the bank later reversed.
 func (a *auditor) notifiedRefunds(payment *transfer) (sum int64) {
 	for _, t := range a.transfers {
 		if t.paymentID == payment.id && t.pushes > 0 {

@@ -12,15 +12,23 @@ import (
 // A response that reports a request as not executed is a guarantee: the operation has not run, and
 // will not run unless the client sends it again. This file checks that guarantee.
 
-// requestHistory tracks the requests for one operation.
+// requestHistory tracks the HTTP requests for one payment or refund, to check that a response that
+// reports it as not executed is true.
 type requestHistory struct {
-	handlers        []*Process    // processes that are handling a request now
-	reportedNotDone bool          // the guarantee was given, and no request has arrived since
-	executedAt      time.Duration // 0 if the processor has not executed the operation
-	rowLost         bool          // a failover lost the row, so the service cannot know the history
+	// handlers are the processes that are currently handling a request for the operation.
+	handlers []*Process
+	// reportedNotDone is set if a response reported the operation as not executed, and no request
+	// for it has arrived since.
+	reportedNotDone bool
+	// executedAt is when the payment processor executed the operation, or 0 if it has not.
+	executedAt time.Duration
+	// rowLost is set if the operation had no row after a failover, so the service cannot know
+	// whether it was executed.
+	rowLost bool
 }
 
-// requested returns the ID of the operation that m requests, or "".
+// requested returns the ID of the payment or refund that the HTTP request m would create, or "" for
+// any other request.
 func requested(m Message) string {
 	id, _, _ := strings.Cut(strings.TrimPrefix(m.Path, "/payments/"), "/")
 	switch {
@@ -37,7 +45,8 @@ func requested(m Message) string {
 	return ""
 }
 
-// arrived records a new request, which ends any earlier guarantee.
+// arrived records that process p has received a request for operation id. The operation may now
+// execute even if an earlier response reported it as not executed.
 func (a *auditor) arrived(p *Process, id string) {
 	if id == "" {
 		return
@@ -52,7 +61,9 @@ func (a *auditor) arrived(p *Process, id string) {
 	history.handlers = append(history.handlers, p)
 }
 
-// served records a response. It is a guarantee only if no other request is being handled.
+// served records p's response to a request for operation id. If the response reports the operation
+// as not executed and no other request for it is in progress, the operation must not have executed,
+// and must not until the client retries.
 func (a *auditor) served(p *Process, id string, r Reply) {
 	if id == "" {
 		return
@@ -70,14 +81,16 @@ func (a *auditor) served(p *Process, id string, r Reply) {
 	}
 }
 
-// reportsNotDone reports whether the response states that the operation was not executed. That
-// statement is made to people, in prose, so a test checks that these phrases still occur.
+// reportsNotDone reports whether the response states that the operation was not executed. It
+// matches phrases in the human-readable error message, so a test checks that the service still uses
+// them.
 func reportsNotDone(r Reply) bool {
 	return r.Status >= 500 &&
 		(bytes.Contains(r.Body, []byte("nothing ran")) || bytes.Contains(r.Body, []byte("no money was moved")))
 }
 
-// executed records that the processor executed the operation.
+// executed records that the payment processor executed operation id. That is a violation if a
+// response reported it as not executed and the client has not retried since.
 func (a *auditor) executed(id string) {
 	history := a.requests[id]
 	if history == nil {

@@ -11,11 +11,12 @@ import (
 // keyHistory summarizes the responses that one caller received for one key.
 type keyHistory struct {
 	id      string
-	final   string // first final state reported
+	final   string // first final state, such as SUCCEEDED, that a response reported
 	finalAt time.Duration
 }
 
-// responded audits a response when the handler returns, before the network can reorder it.
+// responded audits the response r to request m. It runs when the handler returns, before the
+// simulated network can reorder responses.
 func (a *auditor) responded(m Message, r Reply) {
 	switch {
 	case m.Method == http.MethodGet:
@@ -39,13 +40,15 @@ func carriesState(status int) bool {
 func (a *auditor) checkPaymentResponse(m Message, r Reply) {
 	p, ok := r.payment()
 	if !ok {
-		a.violate(ViolationContradictory, "%s received status %d without a payment", m.Label, r.Status)
+		a.violate(ViolationContradictory, "request %s received status %d, but the body contains no payment",
+			m.Label, r.Status)
 		return
 	}
 
 	name, _, _ := strings.Cut(m.Label, " ")
 	if i := a.byName[name]; i != nil && p.OrderID != i.Order && p.OrderID != "" {
-		a.violate(ViolationCrossCaller, "%s requested order %s and received order %s", m.Token, i.Order, p.OrderID)
+		a.violate(ViolationCrossCaller, "caller %s paid for order %s but received the response for order %s",
+			m.Token, i.Order, p.OrderID)
 	}
 	a.checkCaller(m, p.ID)
 	a.checkAmount(m, p)
@@ -57,7 +60,8 @@ func (a *auditor) checkRefundResponse(m Message, r Reply) {
 	t := a.byID[paymentID]
 	refundable := t != nil && t.settledAs == retryproof.StateSucceeded && t.settledAt < r.Began
 	if refundable && hasCode(r, retryproof.CodeStateChanged) {
-		a.violate(ViolationContradictory, "%s is SUCCEEDED, but its refund was rejected for its state", paymentID)
+		a.violate(ViolationContradictory,
+			"payment %s is SUCCEEDED, but a refund was rejected as if it were in another state", paymentID)
 	}
 	if !carriesState(r.Status) {
 		return
@@ -65,7 +69,8 @@ func (a *auditor) checkRefundResponse(m Message, r Reply) {
 
 	p, ok := r.payment()
 	if !ok || p.PaymentID == "" {
-		a.violate(ViolationContradictory, "%s received status %d without a refund", m.Label, r.Status)
+		a.violate(ViolationContradictory, "request %s received status %d, but the body contains no refund",
+			m.Label, r.Status)
 		return
 	}
 	a.checkCaller(m, p.PaymentID)
@@ -81,7 +86,8 @@ func (a *auditor) checkRefundResponse(m Message, r Reply) {
 // checkCaller checks that the payment belongs to the sender of m.
 func (a *auditor) checkCaller(m Message, paymentID string) {
 	if t := a.byID[paymentID]; t != nil && t.caller != "" && t.caller != m.Token {
-		a.violate(ViolationCrossCaller, "%s received %s, which belongs to %s", m.Token, paymentID, t.caller)
+		a.violate(ViolationCrossCaller, "caller %s received payment %s, which belongs to caller %s",
+			m.Token, paymentID, t.caller)
 	}
 }
 
@@ -93,10 +99,11 @@ func (a *auditor) checkAmount(m Message, response paymentJSON) {
 
 	request, ok := readPayment(m.Body)
 	if !ok {
-		a.violate(ViolationContradictory, "%s was accepted with a malformed body", m.Label)
+		a.violate(ViolationContradictory, "request %s was accepted with a malformed body", m.Label)
 	}
 	if request.Amount != response.Amount {
-		a.violate(ViolationWrongAmount, "%s requested %d and received %d", m.Label, request.Amount, response.Amount)
+		a.violate(ViolationWrongAmount, "request %s has amount %d, but its response has amount %d",
+			m.Label, request.Amount, response.Amount)
 	}
 }
 
@@ -110,7 +117,8 @@ func (a *auditor) checkConsistent(m Message, id, state string, began time.Durati
 		a.responses[key] = history
 	}
 	if history.id != id {
-		a.violate(ViolationContradictory, "%s received %s and then %s for one key", m.Token, history.id, id)
+		a.violate(ViolationContradictory, "caller %s received ID %s and then ID %s for one idempotency key",
+			m.Token, history.id, id)
 	}
 
 	t := a.transfer(id)
@@ -120,15 +128,18 @@ func (a *auditor) checkConsistent(m Message, id, state string, began time.Durati
 			history.final, history.finalAt = state, a.w.now
 		}
 		if history.final != state {
-			a.violate(ViolationContradictory, "%s received %s and then %s", m.Token, history.final, state)
+			a.violate(ViolationContradictory, "caller %s received final state %s and then %s for one key",
+				m.Token, history.final, state)
 		}
 		if state == "VOID" {
 			t.reportedVoid = true
 			a.checkVoid(t)
 		}
 	case history.final != "" && history.finalAt < began:
-		a.violate(ViolationContradictory, "%s received %s, retried and received %s", m.Token, history.final, state)
+		a.violate(ViolationContradictory, "caller %s received final state %s, but its retry received state %s",
+			m.Token, history.final, state)
 	case t.settledAs != "" && t.settledAt < began:
-		a.violate(ViolationContradictory, "%s received %s for %s, which was already %s", m.Token, state, id, t.settledAs)
+		a.violate(ViolationContradictory, "caller %s received state %s for %s, which was already %s",
+			m.Token, state, id, t.settledAs)
 	}
 }

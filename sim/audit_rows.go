@@ -11,7 +11,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// committed audits one committed update of the payment service.
+// committed audits the rows written by one committed database update of the payment service.
 func (a *auditor) committed(c StoreCall) {
 	for i := range c.Rows {
 		row := &c.Rows[i]
@@ -32,7 +32,8 @@ func (a *auditor) committed(c StoreCall) {
 	}
 }
 
-// mirror updates the auditor's copy of a row. A nil row was deleted.
+// mirror updates the auditor's view of the database after a row was written. A nil row means that
+// it was deleted.
 func (a *auditor) mirror(key store.Key, row store.Row) {
 	id := key.At[0].Text
 	switch table := key.Table; table {
@@ -78,7 +79,8 @@ func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
 	}
 }
 
-// transitioned audits a write to an operation.
+// transitioned audits a write to an operation's row. If the write makes the state final, it notes
+// whether an evidence row must explain that result.
 func (a *auditor) transitioned(by *Process, row *store.Access) {
 	t := a.transfer(row.Key.At[0].Text)
 	if t.state.Final() && t.settledAs == "" && row.Old != nil {
@@ -89,7 +91,7 @@ func (a *auditor) transitioned(by *Process, row *store.Access) {
 	a.becomes(t, t.state)
 }
 
-// becomes checks that a final state never changes.
+// becomes records t's first final state, and reports a violation if the state changes after that.
 func (a *auditor) becomes(t *transfer, state retryproof.State) {
 	switch {
 	case t.settledAs == "":
@@ -97,7 +99,7 @@ func (a *auditor) becomes(t *transfer, state retryproof.State) {
 			t.settledAs, t.settledAt = state, a.w.now
 		}
 	case t.settledAs != state && !a.externalOnly:
-		a.violate(ViolationContradictory, "%s changed from %s to %s", t.id, t.settledAs, state)
+		a.violate(ViolationContradictory, "%s changed from final state %s to %s", t.id, t.settledAs, state)
 	}
 }
 
@@ -115,8 +117,9 @@ func (a *auditor) anyUnknown() bool {
 	return slices.ContainsFunc(a.unfinished, func(t *transfer) bool { return t.state == retryproof.StateUnknown })
 }
 
-// failover discards the commits made after the given time, which were not replicated. A payment
-// reported as final since then may be reported as processing again, but never with another result.
+// failover resets the auditor's view to the promoted replica, which lacks the commits made after
+// the given time. A payment reported as final since then may be reported as processing again, but
+// never with another result.
 func (a *auditor) failover(after time.Duration) {
 	for _, t := range a.transfers {
 		if t.settledAt > after {

@@ -17,7 +17,7 @@ const (
 	ViolationDoubleCharge  = "double-charge"        // a payment or order was charged twice
 	ViolationDoubleCredit  = "double-credit"        // a merchant was credited or debited twice
 	ViolationDoubleEffect  = "double-effect"        // a request or event was applied twice
-	ViolationLostEffect    = "lost-effect"          // the ledger and the processor disagree
+	ViolationLostEffect    = "lost-effect"          // the ledger and the payment processor disagree
 	ViolationWrongAmount   = "wrong-amount"         // the wrong amount was moved or reported
 	ViolationCrossCaller   = "cross-caller-answer"  // a caller received another caller's response
 	ViolationContradictory = "contradictory-answer" // a final result changed or was misreported
@@ -26,11 +26,11 @@ const (
 	ViolationStacked       = "stacked-notification" // a buyer was notified twice
 	ViolationMissingNotice = "missing-notification" // a buyer was never notified
 	ViolationLostEvent     = "lost-event"           // an event was never published
-	ViolationStuck         = "stuck"                // work was unfinished at the end of the run
+	ViolationStuck         = "stuck"                // work was unfinished when the simulation ended
 	ViolationUnbalanced    = "unbalanced"           // the ledger's entries or balances do not add up
-	ViolationSinkWrong     = "sink-wrong"           // daily totals differ from the ledger
-	ViolationNoEvidence    = "no-evidence"          // a resolution or conflict was not recorded
-	ViolationInvariant     = "invariant"            // Subject.Check failed
+	ViolationSinkWrong     = "sink-wrong"           // a merchant's daily totals differ from the ledger
+	ViolationNoEvidence    = "no-evidence"          // no evidence row records a resolution or conflict
+	ViolationInvariant     = "invariant"            // the invariant check in Subject.Check failed
 )
 
 // Violation is a failed invariant.
@@ -52,35 +52,39 @@ func (v Violation) String() string {
 type transfer struct {
 	id        string
 	isRefund  bool
-	paymentID string // of a refund
+	paymentID string // for a refund, the ID of the refunded payment
 
-	// At the processor.
-	executions  []string // charge or refund IDs
-	amount      int64    // sum over executions
+	// What the payment processor has done.
+	executions  []string // IDs of the charges or refunds that the processor made
+	amount      int64    // total amount that the processor charged or refunded
 	refunded    int64    // sum of a payment's refunds, except those that will fail
-	attributed  int      // executions already counted towards the order
+	attributed  int      // number of executions already added to auditor.orders
 	failing     bool     // the refund is pending and will fail
-	reversed    bool     // the refund succeeded and the bank will return it
-	storedError bool     // the processor replays an error for the key
+	reversed    bool     // the refund succeeded and the bank will reverse it
+	storedError bool     // the processor replays an error for the idempotency key
 
-	// In the database.
+	// What the payment service's database holds.
 	caller, order string
-	state         retryproof.State // empty without an operation row
+	state         retryproof.State // the operation's state, or empty if it has no row
 	createdAt     time.Time
-	due           time.Time        // when recovery may take over
-	evidence      []string         // kinds of evidence recorded
-	settledAs     retryproof.State // first final state
+	due           time.Time        // when recovery may take over the unfinished operation
+	evidence      []string         // kinds of the operation's evidence rows
+	settledAs     retryproof.State // first final state that was committed
 	settledAt     time.Duration
-	needsEvidence bool // settled by recovery, a webhook or an operator
-	rolledBack    bool // the settlement was lost in a failover; its event may still arrive
-	credits       int  // merchant credits, or debits for a refund
-	credited      int64
-	creditedAt    time.Duration
-	markedSent    bool // the notification is recorded as sent
+	// needsEvidence is set if recovery, a webhook or an operator made the state final. An evidence
+	// row must then record why.
+	needsEvidence bool
+	// rolledBack is set if a failover lost the commit of the final state. The event of that commit
+	// may still arrive.
+	rolledBack bool
+	credits    int // number of merchant credits, or of debits for a refund
+	credited   int64
+	creditedAt time.Duration
+	markedSent bool // the notification is recorded as sent
 
-	cancelPending bool // a cancellation is stored
+	cancelPending bool // the database holds a request to cancel the payment
 
-	// In messages.
+	// What HTTP responses, queue messages and push notifications have reported.
 	cancelAccepted    bool
 	published, pushes int
 	reportedVoid      bool
@@ -91,11 +95,12 @@ type auditor struct {
 	w         *World
 	violation *Violation
 
-	// foreignEvents is set if the queue carries the events of a Subject instead of payments.
+	// foreignEvents is set if the queue carries the events of a [Subject] instead of payment
+	// events, so the auditor does not check them.
 	foreignEvents bool
 
 	transfers  []*transfer
-	unfinished []*transfer // those whose operation is PENDING or UNKNOWN
+	unfinished []*transfer // payments and refunds that are PENDING or UNKNOWN
 	byID       map[string]*transfer
 
 	intents []*Intent
@@ -103,18 +108,18 @@ type auditor struct {
 	byOrder map[string]*Intent
 	orders  map[string][]string // charge IDs by order, across payments
 
-	// seenRefunds is a position in the processor's records.
+	// seenRefunds is the number of the payment processor's refunds that have been audited.
 	seenRefunds int
 
-	responses map[string]*keyHistory     // by caller and key
-	requests  map[string]*requestHistory // by operation ID
+	responses map[string]*keyHistory     // response history by caller and idempotency key
+	requests  map[string]*requestHistory // request history by operation ID
 
-	// alreadyNotified holds the transfer that each consumer is handling, if its notification was
-	// marked as sent before the message was received.
+	// alreadyNotified maps a consumer process to the payment or refund whose event it is handling,
+	// if the notification was already marked as sent. Another push is then a violation.
 	alreadyNotified map[*Process]*transfer
 
-	// externalOnly skips the checks on internal state. It is set for the built-in mutants, which
-	// must cause damage that a buyer or merchant would notice.
+	// externalOnly skips the checks on internal database state. It is set when a built-in [Mutant]
+	// is active, because those must cause damage that a buyer or merchant would notice.
 	externalOnly bool
 }
 
@@ -153,10 +158,12 @@ func (a *auditor) watch(i *Intent) {
 	a.byOrder[i.order()] = i
 }
 
-// order identifies the intent's order across buyers.
+// order returns the buyer's name and the order ID, because different buyers may use the same order
+// ID.
 func (i *Intent) order() string { return i.Buyer + " " + i.Order }
 
-// localID strips the installation prefix, which would make traces differ between databases.
+// localID strips the installation ID prefix from an ID. The prefix would make traces differ between
+// databases.
 func localID(name string) string {
 	if _, id, ok := retryproof.CutInstallation(name); ok {
 		return id
@@ -177,7 +184,8 @@ func (a *auditor) transfer(id string) *transfer {
 	return t
 }
 
-// refund is like transfer, and also links the refund to its payment.
+// refund returns the auditor's record of refund id, creating it if necessary, and links it to its
+// payment.
 func (a *auditor) refund(id, paymentID string) *transfer {
 	t := a.transfer(id)
 	if t.paymentID == "" {
@@ -186,7 +194,8 @@ func (a *auditor) refund(id, paymentID string) *transfer {
 	return t
 }
 
-// charged audits a new charge at the processor.
+// charged audits a new charge at the payment processor. A payment or order must be charged at most
+// once, and never if it was reported as void.
 func (a *auditor) charged(r emulator.ChargeRecord) {
 	t := a.transfer(r.Reference)
 	t.executions = append(t.executions, r.ID)
@@ -200,15 +209,17 @@ func (a *auditor) charged(r emulator.ChargeRecord) {
 	a.attribute(t)
 }
 
-// checkVoid checks that an operation reported as void is not executed, before or afterwards.
+// checkVoid checks that the payment processor never executes an operation that a response reports
+// as void, whether before or after that response.
 func (a *auditor) checkVoid(t *transfer) {
 	if t.reportedVoid && len(t.executions) > 0 {
 		a.violate(ViolationVoidedRan, "%s was reported as void but executed: %v", t.id, t.executions)
 	}
 }
 
-// attribute counts a payment's new charges towards its order. If the payment has no row yet, that
-// happens when the row is written; if it never is, the final check reports a lost charge.
+// attribute adds a payment's new charges to its order, and checks that the order is charged once
+// and for the right amount. The order is unknown until the payment's row is written, so attribute
+// runs again then. If the row is never written, checkFinal reports a lost charge.
 func (a *auditor) attribute(t *transfer) {
 	if t.order == "" || len(t.executions) == t.attributed {
 		return
@@ -220,12 +231,12 @@ func (a *auditor) attribute(t *transfer) {
 		a.violate(ViolationDoubleCharge, "order %s was charged %d times: %v", t.order, len(charges), charges)
 	}
 	if i := a.byOrder[t.order]; i != nil && t.amount != i.Amount && t.amount != i.Edited {
-		a.violate(ViolationWrongAmount, "order %s for %d was charged %d", t.order, i.Amount, t.amount)
+		a.violate(ViolationWrongAmount, "order %s has amount %d, but %d was charged", t.order, i.Amount, t.amount)
 	}
 }
 
-// checkRefunds audits the processor's new refunds. Each must execute once, and together they must
-// not exceed the charge. action is the fault that applied to them.
+// checkRefunds audits the payment processor's new refunds. Each must execute once, and together
+// they must not exceed the charge. action is the fault that was injected into them, if any.
 func (a *auditor) checkRefunds(action emulator.Action) {
 	for _, r := range a.w.core.RefundsAfter(a.seenRefunds) {
 		a.seenRefunds++
@@ -244,10 +255,12 @@ func (a *auditor) checkRefunds(action emulator.Action) {
 		}
 
 		if len(t.executions) > 1 {
-			a.violate(ViolationWrongAmount, "refund %s of %d was executed %d times", t.id, r.Amount, len(t.executions))
+			a.violate(ViolationWrongAmount, "refund %s of amount %d was executed %d times",
+				t.id, r.Amount, len(t.executions))
 		}
 		if payment.refunded > payment.amount {
-			a.violate(ViolationWrongAmount, "payment %s of %d was refunded %d", payment.id, payment.amount, payment.refunded)
+			a.violate(ViolationWrongAmount, "payment %s has amount %d, but its refunds sum to %d",
+				payment.id, payment.amount, payment.refunded)
 		}
 		a.checkVoid(t)
 		a.executed(t.id)
@@ -264,11 +277,13 @@ func (a *auditor) sent(m queue.Message) {
 	t.published++
 	succeeded := !strings.Contains(m.ID, ":FAILED")
 	if (t.settledAs == "" || succeeded != (t.settledAs == retryproof.StateSucceeded)) && !t.rolledBack {
-		a.violate(ViolationContradictory, "event %s was published while its operation was %q", m.ID, t.state)
+		a.violate(ViolationContradictory,
+			"event %s was published, but its operation has not committed that result and is %q", m.ID, t.state)
 	}
 }
 
-// isAdjustment reports whether an event or a journal entry is that of an adjustment.
+// isAdjustment reports whether id, an event ID or a ledger reference, belongs to an adjustment: a
+// balance change that starts at the payment processor, such as a dispute.
 func isAdjustment(id string) bool { return strings.HasPrefix(localID(id), "adj_") }
 
 // credited audits a posting to a merchant's account. The amount is negative for a refund.
@@ -284,11 +299,13 @@ func (a *auditor) credited(t *transfer, amount int64) {
 		a.violate(ViolationDoubleCredit, "%s was %s %d times", t.id, verb, t.credits)
 	}
 	if t.credited > t.amount || amount < 0 {
-		a.violate(ViolationWrongAmount, "%s was %s %d; the processor moved %d", t.id, verb, t.credited, t.amount)
+		a.violate(ViolationWrongAmount, "for %s, the merchant was %s %d, but the payment processor moved %d",
+			t.id, verb, t.credited, t.amount)
 	}
 }
 
-// received records that a consumer received an event.
+// received notes, when consumer p receives an event, whether the event's notification is already
+// marked as sent, in which case p must not push it again.
 func (a *auditor) received(p *Process, d queue.Delivery) {
 	delete(a.alreadyNotified, p)
 	if t := a.transfer(d.ID); t.markedSent {
@@ -296,7 +313,8 @@ func (a *auditor) received(p *Process, d queue.Delivery) {
 	}
 }
 
-// pushed audits a notification that the provider accepted from process p.
+// pushed audits a notification that the push provider accepted from process p. The buyer must not
+// be notified twice.
 func (a *auditor) pushed(p *Process, n push.Notification) {
 	t := a.notified(n)
 	t.pushes++
@@ -311,12 +329,13 @@ func (a *auditor) pushed(p *Process, n push.Notification) {
 		}
 	}
 	if shown > 1 {
-		a.violate(ViolationStacked, "%s has %d notifications on screen", t.id, shown)
+		a.violate(ViolationStacked, "%s has %d identical notifications on the buyer's screen", t.id, shown)
 	}
 }
 
-// notified returns the transfer that a notification refers to. Without a replace ID, it matches
-// the order in the text and prefers a transfer that has not been pushed yet.
+// notified returns the payment or refund that a push notification is about, which is normally its
+// ReplaceID. If that is empty, it matches the order ID in the text and prefers a payment or refund
+// that has not been pushed yet.
 func (a *auditor) notified(n push.Notification) *transfer {
 	if n.ReplaceID != "" {
 		return a.transfer(n.ReplaceID)

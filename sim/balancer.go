@@ -12,7 +12,8 @@ import (
 // The load balancer stamps each request with its arrival time, using its own clock, and may then
 // queue it. Faults corrupt the stamp or add one supplied by the client.
 
-// balancerAddress is the source address of forwarded requests. It is inside trustedNetworks.
+// balancerAddress is the simulated load balancer's address. It is inside trustedNetworks, so
+// servers trust the arrival times that it adds to requests.
 const balancerAddress = "10.0.0.1:443"
 
 var trustedNetworks = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}

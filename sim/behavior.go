@@ -5,33 +5,40 @@ import (
 	"time"
 )
 
-// Behavior configures client behavior that stresses the safeguards. A correct system tolerates all
-// of it. The zero value is a well-behaved buyer.
+// Behavior configures how simulated buyers retry, cancel and refund, to stress the payment
+// service's safeguards. A correct service tolerates every setting. The zero value is a well-behaved
+// buyer.
 type Behavior struct {
 	// SameOrders gives all buyers the same order IDs, merchant and amount, as in a subscription.
 	SameOrders bool
-	// Edit is the probability that a buyer changes the amount but not the key when retrying.
+	// Edit is the probability that a buyer retries with a different amount under the same
+	// idempotency key.
 	Edit float64
 	// PayAgain is the probability that a buyer retries with a new key after a decline.
 	PayAgain float64
-	// Late is the probability that a buyer without a final response retries after the key expires.
+	// Late is the probability that a buyer without a final response retries once more, after the
+	// server's record of the idempotency key has expired.
 	Late float64
-	// Restore is the probability that such a late retry is sent even after a final response.
+	// Restore is the probability that a buyer sends the retry described under Late even after a
+	// final response, like an app restored from a backup.
 	Restore float64
 	// ShortTimeout is the probability that a buyer's timeout is only 1 to 3 s.
 	ShortTimeout float64
-	// CheckStatus is the probability that a buyer checks a key's status. CheckStatusFirst is the probability
-	// of a check before the first attempt.
+	// CheckStatus is the probability that a buyer without a final response queries the status of
+	// its idempotency key. CheckStatusFirst is the probability of such a query before the first
+	// attempt.
 	CheckStatus, CheckStatusFirst float64
 	// TrustNotDone is the probability that a buyer stops when a request is reported as not executed.
 	TrustNotDone float64
-	// TrustDeadline makes all buyers rely on the server's deadline; see [Buyer].
+	// TrustDeadline makes all buyers pay again with a new key if no payment exists once the
+	// server's request deadline has passed; see [Buyer.TrustsDeadline].
 	TrustDeadline bool
-	// Refund is the probability that a buyer requests refunds. The pattern defaults to a random one.
+	// Refund is the probability that a buyer requests refunds. Refunding selects which refunds, and
+	// defaults to a random choice.
 	Refund    float64
 	Refunding Refunding
-	// Challenge is the probability that a payment requires 3-D Secure, and CancelEarly that its buyer
-	// cancels it while it is unresolved.
+	// Challenge is the probability that a payment requires 3-D Secure authentication. CancelEarly
+	// is the probability that a buyer cancels a payment whose outcome is not yet known.
 	Challenge, CancelEarly float64
 	// Adjust is the probability that a charge is disputed or refunded in the processor's dashboard.
 	Adjust float64
@@ -39,8 +46,9 @@ type Behavior struct {
 	Pause time.Duration
 }
 
-// drawConditions draws the conditions other than per-call faults: client behavior, clock skew beyond the
-// configured margin, and a processor that expires keys during the run.
+// drawConditions randomly chooses the plan's conditions other than per-call faults, such as client
+// behavior, clock skew beyond the configured margin, and a payment processor that expires
+// idempotency keys during the simulation.
 func (p *Plan) drawConditions(r *rand.Rand) {
 	p.Behavior = Behavior{SameOrders: r.IntN(3) == 0, Late: 0.25, Restore: 0.25, Pause: 2 * time.Second}
 	if r.IntN(3) == 0 {
@@ -89,38 +97,43 @@ func (p *Plan) drawConditions(r *rand.Rand) {
 	}
 }
 
-// Partition is a period in which the processor executes requests but its responses and webhooks do
-// not arrive. It can outlast the fault phase. The zero value is no partition.
+// Partition is a period in which the payment processor executes requests but its responses and
+// webhooks do not arrive. It can continue after random faults have stopped. The zero value is no
+// partition.
 type Partition struct {
 	From, For time.Duration
-	// DeliverWebhooks exempts webhooks.
+	// DeliverWebhooks lets webhooks through during the partition, so that only responses are lost.
 	DeliverWebhooks bool
 }
 
-// partitioned reports whether the processor is currently partitioned.
+// partitioned reports whether the current time is within Options.Partition, when the payment
+// processor's responses are lost.
 func (w *World) partitioned() bool {
 	s := w.options.Partition
 	return w.now >= s.From && w.now < s.From+s.For
 }
 
-// edit makes buyers change amounts. A buyer who gets a 422 stops retrying, so recovery has to
-// handle PENDING payments too.
+// edit makes half of the orders be retried with a different amount under the same key. The buyer
+// then gets a 422 and stops retrying, so edit also enables recovery of PENDING payments.
 func (p *Plan) edit() {
 	p.Behavior.Edit, p.Config.ResolveUnknownOnly = 0.5, false
 }
 
-// expireProcessorKeys sets the processor's key retention and configures the service to match. The margin
-// covers a pause, a slow or duplicated request, and twice the clock skew.
+// expireProcessorKeys makes the payment processor expire idempotency keys after the given time, and
+// configures the service to match. The service's one-minute safety margin covers a process pause, a
+// slow or duplicated request, and twice the clock skew.
 func (o *Options) expireProcessorKeys(after time.Duration) {
 	o.KeyRetention, o.Config.PSPWindow, o.Config.PSPWindowMargin = after, after, time.Minute
 }
 
 // trustAfter is how long a buyer waits before assuming that a request can no longer start. It
-// covers the 5 s deadline, up to 4.6 s before the arrival stamp, commit latency and clock skew.
+// covers the server's 5 s deadline, up to 4.6 s in transit to the load balancer, commit latency and
+// clock skew.
 const trustAfter = 13 * time.Second
 
-// trustDeadline makes buyers rely on the server's deadline and removes the faults that make this unsafe:
-// pauses, late commits and corrupted arrival stamps.
+// trustDeadline makes buyers assume that a request cannot start after the server's deadline. It
+// removes the faults that break that assumption: process pauses, late commits and corrupted arrival
+// timestamps.
 func (p *Plan) trustDeadline() {
 	p.Behavior.TrustDeadline = true
 	c := &p.Chaos

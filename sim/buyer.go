@@ -24,7 +24,7 @@ type Intent struct {
 	// Challenged selects a card that requires 3-D Secure. CancelsEarly makes the buyer cancel the
 	// payment after a 202 response.
 	Challenged, CancelsEarly bool
-	secret                   string // of the latest challenge
+	secret                   string // 3-D Secure client secret of the latest challenge
 
 	// Key is the current idempotency key.
 	Key string
@@ -46,17 +46,19 @@ type Buyer struct {
 
 	// Timeout limits one attempt, and Pause is the longest delay between attempts.
 	Timeout, Pause time.Duration
-	// MaxAttempts is the number of attempts per intent.
+	// MaxAttempts is the number of attempts that the buyer makes to pay one order with one key.
 	MaxAttempts int
-	// LateRetry, if set, is the delay after which the buyer retries unfinished intents once more.
+	// LateRetry, if set, is the delay after which the buyer retries once more each order that has
+	// no final response.
 	LateRetry time.Duration
-	// Restores also resends finished intents after LateRetry, like an app restored from a backup.
+	// Restores makes the buyer also resend finished orders after LateRetry, like an app restored
+	// from a backup.
 	Restores bool
 	// PaysAgain retries a declined payment with a new key.
 	PaysAgain bool
 
-	// These make the buyer check a key's status after the last attempt, between attempts and before
-	// the first attempt.
+	// ChecksLast, ChecksBetween and ChecksFirst make the buyer query the status of its idempotency
+	// key after the last attempt, between attempts and before the first attempt, respectively.
 	ChecksLast, ChecksBetween, ChecksFirst bool
 	// TrustsDeadline makes the buyer pay with a new key if no payment exists once the server's deadline has
 	// passed. That is safe only if the server enforces the deadline from the time of arrival.
@@ -66,7 +68,8 @@ type Buyer struct {
 	// Refunds selects the refunds that the buyer requests for each payment.
 	Refunds Refunding
 
-	// StatusRequest builds the status check. The default is POST /payments/resolve.
+	// StatusRequest builds the request that queries the status of an idempotency key. The default
+	// is POST /payments/resolve.
 	StatusRequest func(b *Buyer, i *Intent, key string) Message
 	// KeyOf returns the key for an attempt. The default is the intent's key.
 	KeyOf func(i *Intent, try int) string
@@ -90,7 +93,8 @@ func (i *Intent) amount(try int) int64 {
 	return i.Amount
 }
 
-// run pays each intent in turn, then retries unfinished ones after LateRetry.
+// run pays each of the buyer's orders in turn, retries unfinished ones after LateRetry, and then
+// calls done.
 func (b *Buyer) run(w *World, p *Process, done func()) {
 	for k, i := range b.Intents {
 		if k > 0 && k == len(b.Intents)-1 && w.options.Totals.LateOrders {
@@ -116,7 +120,8 @@ func (b *Buyer) run(w *World, p *Process, done func()) {
 	done()
 }
 
-// retryLate makes the late retry. An app restored from a backup also resends voided keys.
+// retryLate retries the payment of i once more, after Buyer.LateRetry has passed. A buyer that
+// simulates an app restored from a backup also resends its voided keys.
 func (b *Buyer) retryLate(w *World, p *Process, i *Intent) {
 	if b.Restores {
 		for _, key := range i.VoidedKeys {
@@ -132,8 +137,8 @@ func (b *Buyer) retryLate(w *World, p *Process, i *Intent) {
 	}
 }
 
-// pay retries until it has a final response or runs out of attempts. Switching to a new key resets
-// the attempt count.
+// pay sends the payment request for i until it has a final response or runs out of attempts.
+// Switching to a new idempotency key resets the attempt count.
 func (b *Buyer) pay(w *World, p *Process, i *Intent) {
 	if b.ChecksFirst {
 		b.checkStatus(w, p, i, 0)
@@ -194,7 +199,8 @@ func (i *Intent) replaceVoidedKey() {
 	i.renew()
 }
 
-// renew switches to a new key. The buyer gives up after three.
+// renew switches the intent to a new idempotency key. After three switches it gives up and marks
+// the intent VOID.
 func (i *Intent) renew() {
 	if i.Renewed++; i.Renewed > 3 {
 		i.Done = "VOID"
@@ -203,7 +209,8 @@ func (i *Intent) renew() {
 	i.Key += "-new"
 }
 
-// newBuyer returns a buyer with n intents.
+// newBuyer returns a buyer with n orders to pay, whose retry behavior is chosen at random according
+// to h.
 func newBuyer(w *World, name string, n int, h Behavior) *Buyer {
 	b := &Buyer{
 		Name:          name,

@@ -8,9 +8,9 @@ import (
 // Refunding selects the refunds that a buyer requests for a payment. The zero value is none.
 type Refunding int
 
-// The refund patterns.
+// The values of [Refunding].
 const (
-	// RefundAll cancels the payment.
+	// RefundAll cancels the payment, which refunds it in full.
 	RefundAll Refunding = iota + 1
 	// RefundPart requests one partial refund.
 	RefundPart

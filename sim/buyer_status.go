@@ -7,7 +7,8 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// derivedID returns the payment ID for a key. Clients can compute it without a response.
+// derivedID returns the payment ID that the service derives from a caller and an idempotency key. A
+// client can compute it even if it never received a response.
 func derivedID(caller, key string) retryproof.ID {
 	return retryproof.DeriveScoped("pay", paymentScope(caller, key))
 }
@@ -16,12 +17,14 @@ func paymentScope(caller, key string) retryproof.Scope {
 	return retryproof.Scope{Endpoint: "payments", Caller: caller, Key: retryproof.Key(key)}
 }
 
-// resolveKey requests the status of a key. The server voids the key if it has no record of it.
+// resolveKey builds the request that queries the status of an idempotency key. The server voids the
+// key if it has no record of it.
 func resolveKey(b *Buyer, i *Intent, key string) Message {
 	return Message{Label: i.Name + " status", Path: "/payments/resolve", Token: b.Name, Key: key}
 }
 
-// getPayment reads the key's payment. Unlike resolveKey, it leaves an unused key usable.
+// getPayment builds a GET request for the payment that belongs to an idempotency key. Unlike
+// resolveKey's request, it does not void an unused key.
 func getPayment(b *Buyer, i *Intent, key string) Message {
 	return Message{
 		Label:  i.Name + " get",
@@ -31,7 +34,8 @@ func getPayment(b *Buyer, i *Intent, key string) Message {
 	}
 }
 
-// checkStatus checks the status of an attempt's key and acts on the response.
+// checkStatus queries the status of the idempotency key of attempt number try. It records a final
+// result, or switches to a new key if the old one is unused or void.
 func (b *Buyer) checkStatus(w *World, p *Process, i *Intent, try int) {
 	w.counts.StatusChecks++
 	b.applyStatus(w, p, i, b.StatusRequest(b, i, b.KeyOf(i, try)))

@@ -38,7 +38,8 @@ func (p *Plan) drawCardholders(r *rand.Rand) {
 	}
 }
 
-// whileUnresolved reacts to a 202 response, by starting its challenge or canceling the payment.
+// whileUnresolved reacts to a 202 response to a payment. Depending on the intent, the buyer starts
+// the 3-D Secure challenge in the response, cancels the payment, or does nothing.
 func (b *Buyer) whileUnresolved(w *World, p *Process, i *Intent, r Reply) {
 	var body struct {
 		ID     string `json:"id"`
@@ -65,7 +66,8 @@ func (b *Buyer) whileUnresolved(w *World, p *Process, i *Intent, r Reply) {
 	}
 }
 
-// playChallenge passes or fails a challenge, possibly too late, and may then try another card.
+// playChallenge simulates a cardholder who passes or fails a 3-D Secure challenge, possibly after
+// it has timed out, and may then try another card.
 func (w *World) playChallenge(secret string) {
 	w.counts.Challenges++
 	delay := func() time.Duration {
@@ -91,7 +93,8 @@ func (w *World) playChallenge(secret string) {
 	}
 }
 
-// auditCharges passes the processor's new charges to the auditor, and may start adjusting them.
+// auditCharges passes the payment processor's new charges to the auditor. With probability
+// Behavior.Adjust, it starts a task that disputes or refunds each of them.
 func (w *World) auditCharges() {
 	for _, charge := range w.core.Charges() { // a challenge can add one in the middle
 		if slices.Contains(w.audit.transfer(charge.Reference).executions, charge.ID) {
@@ -110,8 +113,8 @@ func (w *World) auditCharges() {
 	}
 }
 
-// adjustCharge refunds part of a charge in the dashboard, disputes it, or both. The processor rejects
-// what the charge's state rules out.
+// adjustCharge refunds part of a charge in the payment processor's dashboard, disputes it, or both.
+// It ignores errors from actions that the charge's state does not allow.
 func (w *World) adjustCharge(charge emulator.ChargeRecord) {
 	step := func(do func()) {
 		w.sleep(w.upTo(10 * time.Second))
@@ -140,7 +143,8 @@ func (w *World) adjustCharge(charge emulator.ChargeRecord) {
 	})
 }
 
-// cardholdersActive reports whether a challenge, an adjustment or the webhook of one is outstanding.
+// cardholdersActive reports whether a 3-D Secure challenge, a dispute or a dashboard refund is in
+// progress, or a webhook that may report an adjustment is still to be delivered.
 func (w *World) cardholdersActive() bool {
 	if w.outsiders > 0 || !w.adjusted || w.options.NoWebhooks {
 		return w.outsiders > 0
@@ -149,7 +153,8 @@ func (w *World) cardholdersActive() bool {
 	return pending || w.pumping
 }
 
-// reconcile starts a reconciliation in a new process, and returns whether it has ended.
+// reconcile schedules a reconciliation of the ledger with the payment processor's records, in a new
+// process after the given delay. *done becomes true when it has finished.
 func (w *World) reconcile(after time.Duration) (done *bool) {
 	done = new(bool)
 	w.After(after, func() {
@@ -176,12 +181,13 @@ func (w *World) reconcile(after time.Duration) (done *bool) {
 	return done
 }
 
-// checkBalances checks that each merchant's balance equals the processor's. If a webhook or a commit
-// was lost, that must hold after one reconciliation.
+// checkBalances checks that each merchant's ledger balance matches the payment processor's records.
+// If a webhook or a commit was lost, it first runs one reconciliation, which must fix any
+// difference.
 func (w *World) checkBalances() {
 	undelivered := func(e emulator.WebhookRecord) bool { return e.Delivered == 0 }
 	if w.adjusted && (w.homeFailed || slices.ContainsFunc(w.core.Webhooks(), undelivered)) {
-		partition := w.options.Partition // It can outlast the fault phase.
+		partition := w.options.Partition // It can continue after random faults have stopped.
 		done := w.reconcile(max(0, partition.From+partition.For-w.now))
 		for limit := w.now + 10*time.Minute; !*done && w.now < limit; {
 			w.Run(w.now + time.Second)
@@ -197,25 +203,29 @@ func (w *World) checkBalances() {
 	for _, merchant := range []string{"m1", "m2"} {
 		got, err := payments.NewReader(w.home).Balance(background, payments.MerchantAccount(merchant), "USD")
 		if err != nil || got != want[merchant] {
-			w.audit.violate(ViolationLostEffect, "the balance of %s is %d, but %d at the processor", merchant, got, want[merchant])
+			w.audit.violate(ViolationLostEffect, "merchant %s has balance %d in the ledger but %d at the payment processor",
+				merchant, got, want[merchant])
 		}
 	}
 }
 
-// owesRefund reports whether t was charged and the refund of its cancellation has not begun.
+// owesRefund reports whether payment t succeeded and the refund that canceling it requires is
+// absent or still PENDING.
 func (a *auditor) owesRefund(t *transfer) bool {
 	refund := a.byID[t.id+":cancel"]
 	return t.state == retryproof.StateSucceeded && (refund == nil || !refund.state.Final() && refund.state != retryproof.StateUnknown)
 }
 
-// checkCanceled checks that an accepted cancellation was carried out. A failover can lose it.
+// checkCanceled checks that a payment whose cancellation was accepted is refunded if it was
+// charged. The check is skipped after a failover, which can lose the cancellation.
 func (a *auditor) checkCanceled(t *transfer) {
 	if t.cancelAccepted && a.owesRefund(t) && !t.has(engine.EvidenceConflict) && !a.w.homeFailed {
 		a.violate(ViolationLostEffect, "%s was canceled, but was charged and not refunded", t.id)
 	}
 }
 
-// faultyLister is the equivalent of faultyPSP for the processor's lists.
+// faultyLister injects faults, as faultyPSP does, into the calls that list the payment processor's
+// charges, refunds and disputes.
 type faultyLister struct {
 	faultyPSP
 	in payments.Lister

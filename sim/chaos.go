@@ -7,37 +7,46 @@ import (
 
 // Chaos holds the probability of each fault, per call. The zero value injects no faults.
 type Chaos struct {
-	// Reject fails the call with NotDone before it takes effect.
+	// Reject is the probability that a call fails before it takes effect, with outcome
+	// retryproof.NotDone.
 	Reject float64
-	// Lose drops the response after the call has taken effect, like an unacknowledged COMMIT.
+	// Lose is the probability that a call takes effect but its response is lost, like an
+	// unacknowledged COMMIT.
 	Lose float64
-	// Late returns Unknown from a store call and commits it up to MaxLate afterwards. Some late
-	// transactions hold their row locks until then.
+	// Late is the probability that a database update returns an unknown outcome and commits up to
+	// MaxLate afterwards. Some of these transactions hold their row locks until then.
 	Late float64
-	// Slow delays the call by up to MaxSlow.
+	// Slow is the probability that a call is delayed by up to MaxSlow.
 	Slow float64
-	// Duplicate delivers an API request, a processor request or a queue message twice.
+	// Duplicate is the probability that an API request, a payment processor request or a queue
+	// message is delivered twice.
 	Duplicate float64
-	// Crash kills the calling process, before or after the call takes effect.
+	// Crash is the probability that the calling process is killed, before or after the call takes
+	// effect.
 	Crash float64
-	// Pause suspends the calling process after the call, for up to MaxPause.
+	// Pause is the probability that the calling process is suspended after a call, for up to
+	// MaxPause.
 	Pause float64
-	// Conflict fails a store call with a lock conflict.
+	// Conflict is the probability that a database call fails with a lock conflict.
 	Conflict float64
 	// Outage is the probability that, after an unacknowledged commit, the database rejects all calls
 	// from that process for up to MaxOutage, so that the process cannot look up the outcome.
 	Outage float64
 
-	// Decline makes the processor decline the card, and replay that decline for the key.
+	// Decline is the probability that the payment processor declines the card. It replays the
+	// decline to retries with the same idempotency key.
 	Decline float64
-	// Error500 makes the processor return status 500, and replay that error for the key.
+	// Error500 is the probability that the payment processor returns status 500. It replays the
+	// error to retries with the same idempotency key.
 	Error500 float64
-	// WebhookFault delivers a webhook late, twice or not at all.
+	// WebhookFault is the probability that a webhook is delivered late, twice or not at all.
 	WebhookFault float64
 
-	// Queue delays a request by up to MaxQueue after the load balancer has stamped it.
+	// Queue is the probability that a request waits for up to MaxQueue after the load balancer has
+	// recorded its arrival time.
 	Queue float64
-	// Stamp makes the arrival stamp missing, wrong or untrusted, or adds one from the client.
+	// Stamp is the probability that the header with a request's arrival time at the load balancer
+	// is missing, wrong or untrusted, or is joined by one that the client sent.
 	Stamp float64
 
 	// Skew is the largest clock offset in either direction.
@@ -45,12 +54,13 @@ type Chaos struct {
 	// Drift is the largest clock drift; 1e-5 is 10 ppm.
 	Drift float64
 
-	// These are the upper bounds of the delays above.
+	// MaxSlow, MaxLate, MaxPause, MaxOutage and MaxQueue are the longest durations of the Slow,
+	// Late, Pause, Outage and Queue faults.
 	MaxSlow, MaxLate, MaxPause, MaxOutage, MaxQueue time.Duration
 }
 
-// swarm draws a Chaos for swarm testing. Each fault is either disabled or gets a random intensity,
-// so some runs concentrate on one fault and others combine many.
+// swarm returns random fault probabilities for swarm testing. Each fault is either disabled or gets
+// a random intensity, so some simulations concentrate on one fault and others combine many.
 func swarm(r *rand.Rand) Chaos {
 	draw := func(limit float64) float64 {
 		if r.IntN(2) == 0 {
@@ -116,12 +126,14 @@ func (w *World) chance(p float64) bool {
 	return true
 }
 
-// extent returns a duration of up to d for the latest fault decision.
+// extent returns a pseudo-random duration in [0, d] for the fault that chance last decided on. It
+// depends only on the seed and the number of that decision.
 func (w *World) extent(d time.Duration) time.Duration {
 	return time.Duration(splitmix64(w.options.Seed+w.decisions*0x632be59bd9b4e019) % uint64(d+1))
 }
 
-// pick returns a number in [0, n) for the latest fault decision.
+// pick returns a pseudo-random number in [0, n), to choose a variant of the fault that chance last
+// decided on. It depends only on the seed and the number of that decision.
 func (w *World) pick(n int) int {
 	return int(splitmix64(w.options.Seed^w.decisions*0x9fb21c651e98df25) % uint64(n))
 }

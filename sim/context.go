@@ -8,22 +8,25 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// simContext is a context with a deadline in virtual time. Value finds it through any standard
-// contexts derived from it, so the scheduler can wake a waiting task without a goroutine.
+// simContext is a context with a deadline in virtual time. The scheduler finds it with Value, even
+// below contexts that package context derived from it, and so needs no goroutine to wake a waiting
+// task when the deadline passes.
 type simContext struct {
-	// Context is the parent. A standard parent can be canceled without notifying the scheduler.
+	// Context is the parent. If package context created it, it can be canceled without notifying
+	// the scheduler.
 	context.Context
 	above    *simContext
 	deadline time.Time
-	// at is the deadline in scheduler time. Most contexts are canceled well before it, so the timer
-	// is only set when a task might wait that long.
+	// at is the deadline in scheduler time. Most contexts are canceled well before their deadline,
+	// so a timer for it is set only when a task might wait that long.
 	at      time.Duration
 	timer   *timer
 	s       *Scheduler
 	waiting []waiter
 	over    bool
 	why     error
-	// standard is the parent of standard child contexts. It is created on first use.
+	// standard is a regular cancelable context that ends when this one does, so that package
+	// context can derive children from it. It is created on first use.
 	standard context.Context
 	stop     context.CancelCauseFunc
 }
@@ -36,7 +39,8 @@ type waiter struct {
 
 type contextKey struct{}
 
-// Value returns c itself for contextKey.
+// Value returns c itself for contextKey, which is how the scheduler finds the nearest simContext.
+// Other keys are looked up in the parent.
 func (c *simContext) Value(key any) any {
 	if key == (contextKey{}) {
 		return c
@@ -50,7 +54,8 @@ func (c *simContext) Value(key any) any {
 // Deadline returns the deadline on the clock of the process that set it.
 func (c *simContext) Deadline() (time.Time, bool) { return c.deadline, true }
 
-// Done supports standard child contexts. Simulated tasks register a waiter instead.
+// Done returns a channel that is closed when c ends, which package context needs for derived
+// contexts. Simulated tasks do not block on it; they register a waiter instead.
 func (c *simContext) Done() <-chan struct{} { return c.std().Done() }
 
 func (c *simContext) std() context.Context {
@@ -98,7 +103,8 @@ func (c *simContext) arm() {
 	}
 }
 
-// armUntil arms c and each ancestor whose deadline is at or before wake.
+// armUntil sets the deadline timer of c and of each ancestor, if that deadline is at or before
+// wake, the time until which a task is about to wait.
 func (c *simContext) armUntil(wake time.Duration) {
 	for ; c != nil; c = c.above {
 		if c.at <= wake {
@@ -107,7 +113,7 @@ func (c *simContext) armUntil(wake time.Duration) {
 	}
 }
 
-// leave cancels a waiter's notification.
+// leave removes w from the tasks and child contexts that are notified when c ends.
 func (c *simContext) leave(w waiter) { c.waiting = remove(c.waiting, w) }
 
 func (c *simContext) end(cause error) {
@@ -160,7 +166,8 @@ func (c processClock) Sleep(ctx context.Context, d time.Duration) error {
 }
 
 // waitable returns the nearest simContext that can cancel ctx, or nil. Every simContext has a
-// deadline, so a missing deadline means that there is none or that WithoutCancel detached it.
+// deadline, so if ctx has none, it either has no such ancestor or was detached from it by
+// context.WithoutCancel.
 func waitable(ctx context.Context) *simContext {
 	if _, bounded := ctx.Deadline(); !bounded {
 		return nil

@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// coroutine runs tasks in sequence. Coroutines are reused because growing a new stack for every
-// request is expensive.
+// coroutine runs simulated tasks, one after another. Coroutines are reused because growing a new
+// stack for every request is expensive.
 type coroutine struct {
 	next  func() (struct{}, bool)
 	stop  func()
@@ -14,7 +14,7 @@ type coroutine struct {
 	job   *task
 }
 
-// idle is the pool of unused coroutines, shared by all worlds.
+// idle is the pool of unused coroutines, shared by all simulations.
 var idle struct {
 	sync.Mutex
 	free []*coroutine

@@ -20,13 +20,16 @@ type Counts struct {
 	InboxDuplicates int `json:"inbox_repeats"`
 	Declines        int `json:"declines"`
 
-	// Unprovable counts payments and refunds that correctly stayed UNKNOWN and raised an alert: the
-	// processor has no record of them and replays an error for the key, or has expired the key.
+	// Unprovable counts payments and refunds that correctly stayed UNKNOWN and raised an alert. The
+	// payment processor has no record of them, and replays an error for their idempotency key or
+	// has expired the key.
 	Unprovable int `json:"unprovable"`
-	// Queued counts requests delayed by the load balancer, and TooLate those rejected as a result.
+	// Queued counts requests delayed by the load balancer, and TooLate those rejected because their
+	// deadline passed during the delay.
 	Queued  int `json:"queued"`
 	TooLate int `json:"too_late"`
-	// StampsIgnored counts arrival stamps that were missing, malformed, in the future or untrusted.
+	// StampsIgnored counts requests whose arrival timestamp from the load balancer was missing,
+	// malformed, in the future or untrusted.
 	StampsIgnored int `json:"stamps_ignored"`
 	// StatusChecks counts key status checks, Voids the keys that they voided, and VoidedKeyUses the later
 	// requests that used a voided key.
@@ -41,18 +44,21 @@ type Counts struct {
 	// Challenges counts 3-D Secure challenges, and EarlyCancels accepted cancellations of unresolved payments.
 	Challenges   int `json:"challenges"`
 	EarlyCancels int `json:"early_cancels"`
-	// Adjustments counts booked adjustments, and Reconciled those that a reconciliation booked.
+	// Adjustments counts the disputes and other changes made at the payment processor that were
+	// posted to the ledger, and Reconciled those of them that a reconciliation posted.
 	Adjustments int `json:"adjustments"`
 	Reconciled  int `json:"adjustments_reconciled"`
 	// Resolutions counts an operator's manual resolutions, and LateResolutions those that arrived after
 	// the operation was already final.
 	Resolutions     int `json:"verdicts"`
 	LateResolutions int `json:"verdicts_moved"`
-	// LateNotifications counts notifications claimed by the background notifier.
+	// LateNotifications counts notifications that the background notifier took over because the
+	// event's consumer had not sent them.
 	LateNotifications int `json:"late_notices"`
-	// LogDuplicates counts batches that the log deduplicated by sequence number.
+	// LogDuplicates counts resent batches that the Kafka-like log dropped as duplicates by their
+	// sequence number.
 	LogDuplicates int `json:"log_repeats"`
-	// RegionsFailed counts failures of the home Region.
+	// RegionsFailed counts failures of the first (primary) Region.
 	RegionsFailed int `json:"regions_failed"`
 	// Moves counts attempts to move a merchant to another Region.
 	Moves int `json:"merchant_moves"`
@@ -66,7 +72,8 @@ func (c *Counts) Add(o Counts) {
 	}
 }
 
-// Missing returns the names of the expected faults and recovery paths that never occurred.
+// Missing returns the names of the faults and recovery paths that simulations should exercise but
+// whose count is zero.
 func (c Counts) Missing() []string {
 	var out []string
 	for _, x := range []struct {

@@ -15,13 +15,15 @@ import (
 )
 
 // DB is one process's connection to a database, with fault injection. It works with any driver and
-// any tables. Besides the faults of every call, it injects lock conflicts, unacknowledged and late
-// commits, and outages. Create one with [World.Connect].
+// any tables. In addition to the delays, lost responses and crashes that can hit any call, it
+// injects lock conflicts, unacknowledged and late commits, and outages. Create one with
+// [World.Connect].
 type DB struct {
 	link
-	db        store.DB
-	instance  store.Instance // issues stamps inside Transact
-	downUntil time.Duration  // end of the current outage
+	db store.DB
+	// instance issues the logical timestamps (store.Tx.Stamp) of updates inside Transact.
+	instance  store.Instance
+	downUntil time.Duration // when the injected database outage ends for this process
 
 	// audit, if set, receives each committed update before Options.Observe does.
 	audit func(StoreCall)
@@ -29,9 +31,11 @@ type DB struct {
 
 var _ store.Transactor[store.DB] = (*DB)(nil)
 
-// StoreCall is a committed update or a completed read; see [Options].
+// StoreCall describes a committed database update or a completed read. It is passed to
+// [Options.Observe].
 type StoreCall struct {
-	// Process made the call. After a late commit, it may be dead.
+	// Process is the process that made the call. If the commit was delayed, the process may have
+	// crashed since.
 	Process *Process
 	// Name is the name of the store.Op or transaction, or "read " followed by a table name.
 	Name string
@@ -57,17 +61,19 @@ func columnIndex(table *store.Schema, name string) int {
 	panic("sim: table " + table.Name + " has no column " + name)
 }
 
-// Connect returns p's connection to db. The driver must not block on locks.
+// Connect returns a connection from process p to db that injects faults. db's driver must not block
+// on locks.
 func (w *World) Connect(p *Process, db store.DB) *DB {
 	d := &DB{link: link{w, p}, db: db}
 	d.instance.SetID(db.ID())
 	return d
 }
 
-// ID implements store.DB.
+// ID implements store.DB: it returns the installation ID of the underlying database.
 func (d *DB) ID() retryproof.InstallationID { return d.db.ID() }
 
-// begin sends a call to the database. If it returns an error, the call must not be executed.
+// begin simulates sending a call to the database, including outages and lock conflicts, and returns
+// the faults chosen for the call. If it returns an error, the call must not be executed.
 func (d *DB) begin(ctx context.Context, name, subject string) (callFaults, error) {
 	f, err := d.request(ctx, "store", name, subject)
 	switch {
@@ -82,7 +88,8 @@ func (d *DB) begin(ctx context.Context, name, subject string) (callFaults, error
 	return f, nil
 }
 
-// Read implements store.DB.
+// Read implements store.DB: it reads rows by key from the underlying database, with fault
+// injection, and reports them to Options.Observe.
 func (d *DB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	name := readName(keys)
 	return d.query(ctx, name, subjectOf(keys), func() ([]store.Row, error) {
@@ -98,7 +105,7 @@ func (d *DB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	})
 }
 
-// List implements store.DB.
+// List implements store.DB: it lists rows of the underlying database, with fault injection.
 func (d *DB) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return d.query(ctx, "list "+l.Table.Name, "", func() ([]store.Row, error) {
 		return d.db.List(background, l)
@@ -130,7 +137,8 @@ func readName(keys []store.Key) string {
 	return "read " + keys[0].Table.Name
 }
 
-// subjectOf identifies a call's first row for the trace.
+// subjectOf returns the first key column of a call's first row, which the trace shows as
+// [Event.Subject].
 func subjectOf(keys []store.Key) string {
 	if len(keys) == 0 {
 		return ""
@@ -138,7 +146,8 @@ func subjectOf(keys []store.Key) string {
 	return keys[0].At[0].Text
 }
 
-// Update implements store.DB.
+// Update implements store.DB: it runs op on the underlying database, with fault injection. After an
+// error with an unknown outcome, op may have committed or may still commit.
 func (d *DB) Update(ctx context.Context, op store.Op) error {
 	op.Name = cmp.Or(op.Name, "update")
 	subject := subjectOf(op.Reads)
@@ -159,7 +168,7 @@ func (d *DB) Update(ctx context.Context, op store.Op) error {
 	return d.respond(f, op.Name, subject, d.commit(op))
 }
 
-// commit executes op and reports its rows to the observers.
+// commit executes op and reports the rows that it accessed to the auditor and to Options.Observe.
 func (d *DB) commit(op store.Op) error {
 	rows, err := d.execute(op, nil)
 	if err != nil {
@@ -178,8 +187,8 @@ func (d *DB) commit(op store.Op) error {
 }
 
 // execute runs op on the driver and returns the rows that it accessed. It fails with a conflict if
-// one of them is locked. If abort is not nil, it rolls back and returns that error. The rows are
-// valid until the next update.
+// a delayed commit holds a lock on one of them. If abort is not nil, it rolls back and returns that
+// error. The rows are valid until the next update.
 func (d *DB) execute(op store.Op, abort error) (rows []store.Access, err error) {
 	blocked := func(row store.Access) bool { return needsLock(op, row) && d.locked(row) }
 
@@ -201,30 +210,32 @@ func (d *DB) execute(op store.Op, abort error) (rows []store.Access, err error) 
 	return rows, err
 }
 
-// lateMode is the mechanism that delays a commit.
+// lateMode selects how a commit that the simulator delays behaves until it takes effect.
 type lateMode int
 
 const (
-	// lateLocked is a COMMIT in transit. The transaction keeps its row locks, as in PostgreSQL.
+	// lateLocked delays a commit like a COMMIT statement in transit: the transaction keeps its row
+	// locks, as in PostgreSQL.
 	lateLocked lateMode = iota
-	// lateConditional is a conditional write in transit, as in DynamoDB. It holds no locks and
-	// fails if a row that it read has changed.
+	// lateConditional delays a commit like a conditional write in transit, as in DynamoDB. It holds
+	// no locks and fails if a row that it read has changed.
 	lateConditional //nolint:unused // drawn by number; it is the mode without special handling
-	// lateQueued is an update waiting for group commit. Its function runs after the caller has
-	// given up, and sees the rows as they are then.
+	// lateQueued delays a commit like an update waiting for group commit. Its Decide function runs
+	// after the caller has given up, and sees the rows as they are then.
 	lateQueued
 
 	lateModes
 )
 
-// rowLock is a lock held by a late transaction.
+// rowLock is a row lock held by a transaction whose commit the simulator has delayed.
 type rowLock struct {
 	db  store.DB
 	key store.Key
 }
 
-// needsLock reports whether op locks a row. Undeclared reads are exempt: a discarded speculative run
-// may have made them, and drivers differ in how they speculate.
+// needsLock reports whether op needs a lock on row, which is so if it writes the row or lists it in
+// op.Reads. Other reads are exempt: they may come from a speculative run of op.Decide that was
+// discarded, and those runs differ between drivers.
 func needsLock(op store.Op, row store.Access) bool {
 	return row.Written || slices.Contains(op.Reads, row.Key)
 }
@@ -233,7 +244,8 @@ func (d *DB) locked(row store.Access) bool { return slices.Contains(d.w.locks, r
 
 var errPostponed = errors.New("sim: commit postponed")
 
-// commitLate runs op without committing, and schedules the commit.
+// commitLate simulates a delayed commit: it runs op now without committing, and schedules the
+// commit for f.late from now.
 func (d *DB) commitLate(op store.Op, f callFaults) {
 	rows, err := d.execute(op, errPostponed)
 	if !errors.Is(err, errPostponed) {
@@ -260,7 +272,8 @@ func (d *DB) commitLate(op store.Op, f callFaults) {
 	})
 }
 
-// applyIfUnchanged returns an update that repeats a transaction's writes if its reads still hold.
+// applyIfUnchanged returns an update function that applies the writes recorded in rows. It fails
+// with a conflict if a row that was read has changed since.
 func applyIfUnchanged(rows []store.Access) func(*store.Tx) error {
 	var once sync.Once // a new key on every rerun would be a read miss every time
 	return func(tx *store.Tx) error {
@@ -280,8 +293,8 @@ func applyIfUnchanged(rows []store.Access) func(*store.Tx) error {
 	}
 }
 
-// renumber gives inserted rows their sequence numbers at commit, as PostgreSQL would here, so that
-// their order is the same on every driver.
+// renumber gives inserted rows new sequence numbers when their transaction commits. PostgreSQL
+// would number them at that point, and doing the same keeps their order identical on every driver.
 func renumber(tx *store.Tx, rows []store.Access) []store.Access {
 	rows = slices.Clone(rows)
 	for i, row := range rows {
@@ -293,7 +306,7 @@ func renumber(tx *store.Tx, rows []store.Access) []store.Access {
 	return rows
 }
 
-// Within implements store.Transactor.
+// Within implements store.Transactor: it returns tx, which is already a store.DB.
 func (d *DB) Within(tx store.DB) store.DB { return tx }
 
 // Transact implements store.Transactor with the optimistic transactions of package memory. Each

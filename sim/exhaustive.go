@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// paymentScenario returns a plan with one payment and no random faults. With grayFailure, the processor's
-// first response is lost, so recovery has to settle the payment.
+// paymentScenario returns a plan with one payment and no random faults. If grayFailure is set, the
+// payment processor's first response is lost, so recovery has to determine the outcome.
 func paymentScenario(seed uint64, grayFailure bool) Plan {
 	p := Plan{
 		Options: Options{
@@ -50,13 +50,14 @@ type ExhaustiveResult struct {
 	// Calls holds the number of calls in the payment, refund and failover scenarios, each first
 	// without and then with a lost processor response.
 	Calls [6]int
-	// Runs is the number of runs, one per call and fault.
+	// Runs is the number of simulations run, one for each combination of call and injected fault.
 	Runs       int
 	Violations []Violation
 	Counts     Counts
 }
 
-// The faults injected at each call of the single-Region and the failover scenarios.
+// The faults that [Exhaust] injects at each call: exhaustiveFaults in the single-Region scenarios,
+// and regionFaults in the failover scenarios.
 var (
 	exhaustiveFaults = []string{CrashBefore, CrashAfter, LoseResponse, Reject}
 	regionFaults     = []string{FailRegion}

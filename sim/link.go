@@ -12,7 +12,8 @@ import (
 // if the caller gives up.
 var background = context.Background()
 
-// link connects a process to external systems. Each call over it is traced and can be faulted.
+// link connects a simulated process to external systems. Each call over it is recorded in the trace
+// and is subject to fault injection.
 type link struct {
 	w *World
 	p *Process
@@ -22,17 +23,19 @@ type link struct {
 const (
 	CrashBefore  = "crash-before" // kill the process before the call is sent
 	CrashAfter   = "crash-after"  // kill the process before it receives the response
-	LoseResponse = "lose"         // execute the call and return Unknown
-	Reject       = "reject"       // return NotDone without executing the call
-	FailRegion   = "fail-region"  // fail the home Region before the call
+	LoseResponse = "lose"         // execute the call, but report an unknown outcome
+	Reject       = "reject"       // fail the call without executing it
+	FailRegion   = "fail-region"  // fail the primary Region before the call
 
-	// These need a duration, so they are only available in a ScriptedFault.
+	// PauseBefore, CommitLate and Outage need a duration, so only a [ScriptedFault] can request
+	// them.
 	PauseBefore = "pause-before" // suspend the process before the call
-	CommitLate  = "commit-late"  // return Unknown, hold the row locks and commit later
-	Outage      = "outage"       // commit, return Unknown, then reject the process's database calls
+	CommitLate  = "commit-late"  // report an unknown outcome, keep the locks and commit later
+	Outage      = "outage"       // commit, lose the response, then reject database calls
 )
 
-// Injection is a fault at a numbered call; see [Exhaust].
+// Injection is one fault to inject at the nth call of a simulation. [Exhaust] uses it to try every
+// call in turn.
 type Injection struct {
 	// Call is the number of the call, counted from 1 across all processes.
 	Call int
@@ -48,19 +51,20 @@ func noResponseError(op string) error {
 	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: op + ": no response"}
 }
 
-// callFaults holds the faults drawn for one call.
+// callFaults holds the faults chosen for one call to an external system.
 type callFaults struct {
 	reject, lose            bool
 	crashBefore, crashAfter bool
 	slow, pause             time.Duration
 
-	// The remaining faults apply only to databases.
+	// conflict, late, outage and lateMode are faults that apply only to database calls.
 	conflict     bool
 	late, outage time.Duration
 	lateMode     lateMode
 }
 
-// drawFaults combines the scripted, injected and random faults for the next call.
+// drawFaults chooses the faults for the next call, by combining the scripted fault, Options.Inject
+// and the random faults of Options.Chaos.
 func (w *World) drawFaults(kind string, script ScriptedFault) callFaults {
 	w.calls++
 	if inject := w.options.Inject; inject.Call == w.calls {
@@ -124,7 +128,8 @@ func (w *World) upTo(d time.Duration) time.Duration {
 	return time.Duration(w.rand.Int64N(int64(d) + 1))
 }
 
-// enter draws a call's faults and applies those that precede sending it.
+// enter begins a call and returns the faults chosen for it. It applies those that come before the
+// request is sent: a pause or a crash.
 func (x *link) enter(kind, op, subject string) callFaults {
 	x.p.resumeAfterPause()
 	f := x.w.drawFaults(kind, x.scripted(op))
@@ -134,7 +139,8 @@ func (x *link) enter(kind, op, subject string) callFaults {
 	return f
 }
 
-// request simulates the way to the server. If it returns an error, the call must not be executed.
+// request simulates a call's trip to the server, with its latency and faults. If it returns an
+// error, the request did not arrive and the call must not be executed.
 func (x *link) request(ctx context.Context, kind, op, subject string) (callFaults, error) {
 	w := x.w
 	f := x.enter(kind, op, subject)
@@ -159,7 +165,8 @@ func (x *link) reject(op, subject string) error {
 	return rejectedError(op)
 }
 
-// respond simulates the way back for a call that returned err. It returns what the caller sees.
+// respond simulates the response's trip back from the server, for a call whose result was err. It
+// returns the error that the caller sees, which has an unknown outcome if the response is lost.
 func (x *link) respond(f callFaults, op, subject string, err error) error {
 	x.w.record(x.p.Name, op, outcomeOf(err), subject)
 	if f.crashAfter {
@@ -184,7 +191,8 @@ func (x *link) pause(d time.Duration) {
 	x.p.Pause(d)
 }
 
-// do runs one call over the link. execute must not block.
+// do simulates one call to an external system, with latency and faults. execute is the server's
+// work, and must not block.
 func (x *link) do(ctx context.Context, kind, op, subject string, execute func() error) error {
 	f, err := x.request(ctx, kind, op, subject)
 	if err != nil {
@@ -220,7 +228,8 @@ func outcomeOf(err error) string {
 	return retryproof.OutcomeOf(err).String()
 }
 
-// latency draws the one-way latency for a kind of call.
+// latency returns the one-way latency for a kind of call, such as "store" or "psp", including
+// random jitter.
 func (w *World) latency(kind string) time.Duration {
 	d := w.options.Latency[kind]
 	if w.options.Jitter > 0 {

@@ -13,8 +13,8 @@ import (
 // Log makes producers write to a model of an Apache Kafka topic. Records that become visible to
 // consumers are forwarded to the in-memory queue, which delivers them without deduplication.
 type Log struct {
-	// TransactionalID returns a process's transactional.id. If it is nil or returns "", the
-	// producer is idempotent but not transactional.
+	// TransactionalID returns the Kafka transactional.id of a process's producer. If it is nil or
+	// returns "", the producer is idempotent but not transactional.
 	TransactionalID func(process string) string
 	// Isolation is the consumers' isolation level.
 	Isolation topic.Isolation
@@ -26,7 +26,8 @@ const (
 	logTimeout = time.Minute
 )
 
-// readLog forwards newly visible records to the queue.
+// readLog forwards the records that have become visible in the Kafka-like log to the in-memory
+// queue that workers consume.
 func (w *World) readLog() {
 	if w.log == nil {
 		return
@@ -62,7 +63,7 @@ type logProducer struct {
 	faultyQueue
 	transactionalID string
 	session         topic.Session
-	next            [logPartitions]int // sequence number by partition
+	next            [logPartitions]int // next sequence number for each partition
 	lost            bool
 }
 
@@ -70,7 +71,8 @@ func (p *logProducer) open() {
 	p.session, p.next, p.lost = p.x.w.log.Open(p.transactionalID), [logPartitions]int{}, false
 }
 
-// Send appends the message. A transactional producer uses one transaction per message.
+// Send appends the messages to the Kafka-like log. A transactional producer uses one transaction
+// per message.
 func (p *logProducer) Send(ctx context.Context, messages ...queue.Message) error {
 	return queue.SendEach(messages, func(m queue.Message) error { return p.sendOne(ctx, m) })
 }
@@ -141,7 +143,8 @@ func withoutDedup(c queuememory.Config) queuememory.Config {
 	return c
 }
 
-// drawQueue draws the queue's features. Safety must not depend on any of them.
+// drawQueue randomly chooses the queue's features, such as deduplication and ordering. The service
+// must be correct with any of them.
 func (p *Plan) drawQueue(r *rand.Rand) {
 	if r.IntN(2) == 0 {
 		return // an SQS FIFO queue

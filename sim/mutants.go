@@ -17,27 +17,32 @@ import (
 // Mutant disables one safeguard by changing the service's dependencies, configuration or clients.
 // Production code is never modified. The function fields are optional, and mutants can be combined.
 type Mutant struct {
-	// Name identifies the safeguard, as in "retryproof explore --without NAME".
+	// Name identifies the safeguard that the mutant disables, as in "retryproof explore --without
+	// NAME".
 	Name string
 	// Description states what the system does without the safeguard.
 	Description string
-	// Violations lists the rules that the mutant is expected to violate. At least one must be found.
+	// Violations lists the values of [Violation.Rule] that the mutant is expected to cause.
+	// Simulations must find at least one of them.
 	Violations []string
 
-	// Rows is called once per world. Its filter applies to all processes and keeps its state across
-	// restarts. The argument is an accurate clock.
+	// Rows returns a filter that changes the database rows that the service reads and writes. It is
+	// called once per [World], so the filter applies to all processes and keeps its state across
+	// restarts. now is a clock without skew.
 	Rows func(now func() time.Time) RowFilter
 	// Deps changes the dependencies of each process as it starts.
 	Deps func(*Incarnation)
 	// Config changes the service's configuration.
 	Config func(*payments.Config)
-	// Buyer changes each buyer.
+	// Buyer changes the behavior of each simulated buyer before it starts.
 	Buyer func(*Buyer)
-	// Plan makes the relevant faults more likely. A correct system must tolerate the changed plan.
+	// Plan changes the simulation's plan so that the faults that expose the mutant are more likely.
+	// A correct service must tolerate the changed plan.
 	Plan func(*Plan)
 }
 
-// Incarnation is a node's process that is about to start, together with its dependencies.
+// Incarnation is a process of a [Node] that is about to start, together with its dependencies,
+// which [Mutant.Deps] may replace.
 type Incarnation struct {
 	*payments.Deps
 	*link
@@ -46,13 +51,14 @@ type Incarnation struct {
 	middleware func(http.Handler) http.Handler
 }
 
-// Process returns the process.
+// Process returns the process that is about to start.
 func (in *Incarnation) Process() *Process { return in.p }
 
-// filter applies f to this process only.
+// filter applies f to the database calls of this process only.
 func (in *Incarnation) filter(f RowFilter) { in.DB = f.Wrap(in.DB) }
 
-// Mutants returns the built-in mutants, in the order in which a payment passes their safeguards.
+// Mutants returns the built-in mutants, ordered by where their safeguards act along a payment's
+// path, from the client to the daily totals.
 func Mutants() []Mutant { return slices.Clone(mutants) }
 
 // MutantNames returns the names of [Mutants].
@@ -77,7 +83,7 @@ func MutantOf(name string) (Mutant, error) {
 var mutants = []Mutant{
 	{
 		Name:        "key-before-send",
-		Description: "the client generates a new key for every attempt",
+		Description: "the client generates a new idempotency key for every attempt",
 		Violations:  []string{ViolationDoubleCharge},
 		Buyer: func(b *Buyer) {
 			b.KeyOf = func(i *Intent, try int) string { return fmt.Sprintf("%s-try-%d", i.Key, try) }
@@ -85,7 +91,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "scope-caller",
-		Description: "keys are not scoped by caller",
+		Description: "idempotency keys are not scoped by caller",
 		Violations:  []string{ViolationCrossCaller},
 		Rows:        ignoreCaller,
 		Plan: func(p *Plan) {
@@ -94,14 +100,14 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "fingerprint",
-		Description: "a known key is replayed even if the request differs",
+		Description: "a known key gets its stored response even if the request differs",
 		Violations:  []string{ViolationWrongAmount},
 		Rows:        ignoreFingerprint,
 		Plan:        (*Plan).edit,
 	},
 	{
 		Name:        "guard",
-		Description: "only the expiring claim links a key to its payment",
+		Description: "only an expiring record links an idempotency key to its payment",
 		Violations:  []string{ViolationDoubleCharge, ViolationContradictory, ViolationLostEffect},
 		Deps:        withoutDurableGuard,
 	},
@@ -114,7 +120,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "derived-psp-key",
-		Description: "each charge attempt uses a new processor key",
+		Description: "each charge attempt sends the payment processor a new idempotency key",
 		Violations:  []string{ViolationDoubleCharge, ViolationLostEffect},
 		Deps: func(in *Incarnation) {
 			in.PSP = rekeyedCharges{in.PSP, func(psp.ChargeRequest) string { return entropy.Token(in.Rand) }}
@@ -122,7 +128,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "unknown",
-		Description: "a processor timeout is recorded as FAILED",
+		Description: "a payment processor timeout is recorded as FAILED",
 		Violations:  []string{ViolationLostEffect, ViolationDoubleCharge},
 		Deps:        func(in *Incarnation) { in.PSP = timeoutAsDecline{in.PSP} },
 		Plan:        func(p *Plan) { p.Behavior.PayAgain = 1 },
@@ -141,7 +147,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "takeover-reads-guard",
-		Description: "a takeover trusts the claim and recreates the payment",
+		Description: "a retry that takes over an expired lease ignores the existing payment and recreates it",
 		Violations:  []string{ViolationContradictory, ViolationDoubleCharge, ViolationVoidedRan},
 		Deps:        trustClaimOnTakeover,
 		Plan: func(p *Plan) {
@@ -196,7 +202,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "release-mark",
-		Description: "a released key is deleted, so a delayed write can claim it again",
+		Description: "a failed attempt's key record is deleted, so its delayed write can still claim the key",
 		Violations:  []string{ViolationFalseNotDone},
 		Rows:        deleteReleasedClaims,
 		Plan: func(p *Plan) {
@@ -218,7 +224,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "refund-key",
-		Description: "each refund attempt uses a new processor key",
+		Description: "each refund attempt sends the payment processor a new idempotency key",
 		Violations:  []string{ViolationWrongAmount},
 		Deps:        func(in *Incarnation) { in.PSP = randomRefundKeys{in.PSP, in.Rand} },
 		Plan:        func(p *Plan) { p.Behavior.Refund, p.Config.ResolveUnknownOnly = 1, false },
@@ -274,13 +280,13 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "replace-id",
-		Description: "notifications have no replace ID",
+		Description: "a duplicate push notification is shown next to the first instead of replacing it",
 		Violations:  []string{ViolationStacked},
 		Deps:        func(in *Incarnation) { in.Push = withoutReplaceID{in.Push} },
 	},
 	{
 		Name:        "primary-reads",
-		Description: "keys are looked up on a replica with 3 s of lag",
+		Description: "idempotency keys are looked up on a replica with 3 s of lag",
 		Violations:  []string{ViolationContradictory},
 		Rows:        readFromReplica,
 	},
@@ -293,14 +299,14 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "dedup-window",
-		Description: "the consumer relies on a 10 s deduplication window, but a relay lease lasts 15 s",
+		Description: "the consumer relies on the queue's 10 s deduplication window, but the relay may resend after 15 s",
 		Violations:  []string{ViolationDoubleCredit},
 		Deps:        trustQueue,
 		Plan:        onQueue(func(f *queue.Features) { f.DedupWindow = 10 * time.Second }),
 	},
 	{
 		Name:        "dedup-group",
-		Description: "the consumer relies on per-group deduplication, but each relay process uses new groups",
+		Description: "the consumer relies on deduplication within a message group, but each relay process uses new groups",
 		Violations:  []string{ViolationDoubleCredit},
 		Deps: func(in *Incarnation) {
 			suffix := fmt.Sprintf(" by %s since %v", in.p.Name, in.w.now)
@@ -311,7 +317,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "dedup-id",
-		Description: "the queue deduplicates by content, and the body has no ID",
+		Description: "the queue deduplicates by content, and message bodies have no event ID to tell them apart",
 		Violations:  []string{ViolationLostEffect},
 		Deps:        omitIDsFromBody,
 		Plan: func(p *Plan) {
@@ -320,7 +326,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "home-region",
-		Description: "each Region claims keys and writes in its local replica",
+		Description: "each Region claims idempotency keys and writes in its own asynchronous replica",
 		Violations:  []string{ViolationDoubleCredit, ViolationUnbalanced, ViolationContradictory, ViolationStacked},
 		Deps: func(in *Incarnation) {
 			in.Regions = nil
@@ -342,7 +348,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "region-free-key",
-		Description: "the second Region includes its name in processor keys",
+		Description: "the second Region adds its name to the idempotency keys that it sends to the processor",
 		Violations:  []string{ViolationDoubleCharge},
 		Deps: func(in *Incarnation) {
 			if in.p.region > 0 {
@@ -353,35 +359,35 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "full-flush",
-		Description: "a restarted job rewrites only the totals that it recomputes",
+		Description: "after a restart, the daily totals job keeps stale totals unless it recomputes them",
 		Violations:  []string{ViolationSinkWrong},
 		Rows:        skipFlush,
 		Plan:        crashingTotals(Totals{Zones: true}),
 	},
 	{
 		Name:        "barrier-tag",
-		Description: "totals are tagged with the last completed checkpoint",
+		Description: "daily totals are tagged with too old a checkpoint, so a restart does not reset them",
 		Violations:  []string{ViolationSinkWrong},
 		Rows:        tagByCompletion,
 		Plan:        crashingTotals(Totals{Zones: true}),
 	},
 	{
 		Name:        "checkpointed-dedup",
-		Description: "changes are deduplicated in a cache that is not restored with the checkpoint",
+		Description: "the daily totals job deduplicates in a cache that is not rolled back with its checkpoint",
 		Violations:  []string{ViolationSinkWrong},
 		Rows:        deduplicateInCache,
 		Plan:        crashingTotals(Totals{}),
 	},
 	{
 		Name:        "watermark-floor",
-		Description: "the watermark restarts at zero",
+		Description: "a restart resets the daily totals job's watermark, so it counts late duplicates again",
 		Violations:  []string{ViolationSinkWrong},
 		Rows:        resetWatermark,
 		Plan:        lateOrders,
 	},
 	{
 		Name:        "event-time-expiry",
-		Description: "event IDs expire after 2 h of processing time instead of event time",
+		Description: "the daily totals job expires its deduplication IDs after 2 h of processing time, not event time",
 		Violations:  []string{ViolationSinkWrong},
 		Rows:        expireByProcessingTime,
 		Plan:        crashingTotals(Totals{Redeliver: true, Downtime: 3 * time.Hour}),

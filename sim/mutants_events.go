@@ -49,8 +49,9 @@ func publishAfterCommit(in *Incarnation) {
 	}}
 }
 
-// randomEventIDs appends a unique suffix to each event ID as it is written to the outbox. The time
-// serves as the suffix because it is stable when the transaction reruns.
+// randomEventIDs appends a unique suffix to each event ID as it is written to the outbox. The
+// suffix is the current virtual time, which unlike a random value stays the same if the transaction
+// reruns.
 func randomEventIDs(in *Incarnation) {
 	in.filter(RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
 		for i, w := range writes {
@@ -91,8 +92,9 @@ func (q queueHook) Receive(ctx context.Context, name string, limit int, wait tim
 	return deliveries, err
 }
 
-// deduplicateBy makes the consumer treat deliveries of one event as distinct if their suffixes
-// differ. The suffix goes into the inbox key, and into the ledger reference, which also deduplicates.
+// deduplicateBy makes the consumer treat deliveries of one event as distinct if suffixOf returns
+// different suffixes for them. The suffix is added to the inbox key and also to the ledger
+// reference, which would otherwise reject the duplicate.
 func deduplicateBy(in *Incarnation, suffixOf func(*queue.Delivery) string) {
 	suffixes := map[string]string{} // by event ID, for its latest delivery
 	in.Queue = queueHook{Queue: in.Queue, receive: func(d *queue.Delivery) {
@@ -124,7 +126,8 @@ func trustQueue(in *Incarnation) {
 	deduplicateBy(in, func(d *queue.Delivery) string { return fmt.Sprintf(":%d", d.SentAt.UnixMicro()) })
 }
 
-// onQueue returns a plan change that uses a single, modified SQS FIFO queue.
+// onQueue returns a [Mutant.Plan] function that makes the simulation use one Region and an SQS FIFO
+// queue whose features are modified by change.
 func onQueue(change func(*queue.Features)) func(*Plan) {
 	return func(p *Plan) {
 		features := queuememory.SQSFIFO()
@@ -133,8 +136,9 @@ func onQueue(change func(*queue.Features)) func(*Plan) {
 	}
 }
 
-// omitIDsFromBody moves an event's IDs to message attributes, which content-based deduplication in
-// SQS ignores. The Type field stands in for the attributes.
+// omitIDsFromBody moves an event's IDs from the message body to its attributes, which content-based
+// deduplication in SQS ignores, so distinct events can look like duplicates. The Type field stands
+// in for the attributes.
 func omitIDsFromBody(in *Incarnation) {
 	in.Queue = queueHook{
 		Queue: in.Queue,
@@ -156,7 +160,7 @@ func omitIDsFromBody(in *Incarnation) {
 	}
 }
 
-// fireAndForget reports every send as successful.
+// fireAndForget is a queue that reports every send as successful, even if it failed.
 type fireAndForget struct{ queue.Queue }
 
 func (f fireAndForget) Send(ctx context.Context, messages ...queue.Message) error {
@@ -200,7 +204,8 @@ func markInboxSeparately(in *Incarnation) {
 	}}
 }
 
-// notifyOnFirstDeliveryOnly hides a notification from everything but the delivery that created it.
+// notifyOnFirstDeliveryOnly makes a notification's row visible only to the message delivery that
+// created it, so neither a redelivery nor the background notifier retries an unsent notification.
 func notifyOnFirstDeliveryOnly(in *Incarnation) {
 	var created store.Key
 	in.Queue = queueHook{Queue: in.Queue, receive: func(*queue.Delivery) { created = store.Key{} }}
@@ -223,7 +228,8 @@ func notifyOnFirstDeliveryOnly(in *Incarnation) {
 	})
 }
 
-// ignoreSentState shows every notification to the consumer as pending and due.
+// ignoreSentState makes every notification row appear pending and due, so the consumer sends it
+// again on each redelivery.
 func ignoreSentState(func() time.Time) RowFilter {
 	return RowFilter{Read: func(op string, key store.Key, row store.Row) store.Row {
 		if row == nil || op != "read "+notificationsTable.Name {
@@ -234,7 +240,8 @@ func ignoreSentState(func() time.Time) RowFilter {
 	}}
 }
 
-// withoutReplaceID sends notifications that stack instead of replacing each other.
+// withoutReplaceID clears the ReplaceID of push notifications, so a duplicate appears next to the
+// original on the phone instead of replacing it.
 type withoutReplaceID struct{ notify.Sender }
 
 func (s withoutReplaceID) Send(ctx context.Context, n push.Notification) error {

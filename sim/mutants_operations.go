@@ -18,7 +18,8 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// updateHook replaces a database's Update, for mutants that act between transactions.
+// updateHook is a database that passes the updates with a given name to a custom function, for
+// mutants that act before or after a transaction.
 type updateHook struct {
 	store.DB
 	name   string
@@ -32,7 +33,8 @@ func (h updateHook) Update(ctx context.Context, op store.Op) error {
 	return h.DB.Update(ctx, op)
 }
 
-// newClaim returns the claim that op would write to an empty database, or nil.
+// newClaim returns the claim (the idempotency key's row) that op would write to an empty database,
+// or nil.
 func newClaim(op store.Op) store.Row {
 	if op.Name != opBegin {
 		return nil
@@ -52,8 +54,8 @@ func isOperationRow(key store.Key) bool {
 	return key.Table == claimsTable || key.Table == operationsTable
 }
 
-// ignoreCaller stores all claims with the same idempotency key in one row. Payment IDs still include
-// the caller.
+// ignoreCaller makes all callers that use the same idempotency key share one claim row, so one can
+// receive another's response. Payment IDs still include the caller.
 func ignoreCaller(func() time.Time) RowFilter {
 	shared := map[store.Key]store.Key{}
 	return RowFilter{
@@ -71,7 +73,8 @@ func ignoreCaller(func() time.Time) RowFilter {
 	}
 }
 
-// ignoreFingerprint makes every stored fingerprint match the incoming request.
+// ignoreFingerprint makes every stored request fingerprint match the incoming request, so a key
+// that is reused for a different request goes undetected.
 func ignoreFingerprint(func() time.Time) RowFilter {
 	var claim store.Row
 	return RowFilter{
@@ -85,7 +88,8 @@ func ignoreFingerprint(func() time.Time) RowFilter {
 	}
 }
 
-// withoutDurableGuard gives a key a new payment ID each time its claim has expired.
+// withoutDurableGuard simulates a service with no permanent record of an idempotency key: each time
+// the key's claim row has expired, a retry gets a new payment ID.
 func withoutDurableGuard(in *Incarnation) {
 	expired := func(h http.Header) bool {
 		id := store.S(derivedID(bearer(h), h.Get(idempotency.HeaderKey)))
@@ -109,7 +113,8 @@ func withoutDurableGuard(in *Incarnation) {
 	}
 }
 
-// recordAfterCall keeps a new payment and its operation in memory until the processor responds.
+// recordAfterCall keeps the rows of a new payment in memory until the payment processor responds,
+// instead of committing them before the call.
 func recordAfterCall(in *Incarnation) {
 	unwritten := map[store.Key]store.Row{}
 	holdBack := func(w store.Write) bool {
@@ -148,7 +153,8 @@ func recordAfterCall(in *Incarnation) {
 	})
 }
 
-// replayPendingResponse shows retries the claim and the operation as they were at the first 202.
+// replayPendingResponse makes retries read a payment's claim and operation rows as they were when
+// the outcome became UNKNOWN, so they get 202 even after the payment is final.
 func replayPendingResponse(func() time.Time) RowFilter {
 	frozen := map[store.Key]store.Row{}
 	return RowFilter{
@@ -172,8 +178,9 @@ func replayPendingResponse(func() time.Time) RowFilter {
 	}
 }
 
-// withoutFencing makes a role's transitions unconditional. Each task sees the rows as they were
-// when it acquired its lease, so its owner and state checks always pass.
+// withoutFencing lets processes of the given role change an operation's state after they have lost
+// its lease. Each task sees the rows as they were when it acquired the lease, so its owner and
+// state checks always pass.
 func withoutFencing(role string) func(*Incarnation) {
 	type lease struct {
 		task *task
@@ -205,7 +212,8 @@ func withoutFencing(role string) func(*Incarnation) {
 	}
 }
 
-// trustClaimOnTakeover hides the payment and its operation from a retry whose claim is in progress.
+// trustClaimOnTakeover hides the existing payment and operation rows from a retry that finds its
+// idempotency key IN_PROGRESS, so taking over the key creates the payment again.
 func trustClaimOnTakeover(in *Incarnation) {
 	if roleOf(in.p.Name) != "api" {
 		return
@@ -254,7 +262,8 @@ func assumeRollback(in *Incarnation) {
 	}}
 }
 
-// deleteReleasedClaims drops the tombstone that fences a released attempt's delayed writes.
+// deleteReleasedClaims deletes a claim row instead of marking it RELEASED. That row is the
+// tombstone that rejects delayed writes from the attempt that gave up the key.
 func deleteReleasedClaims(func() time.Time) RowFilter {
 	return RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
 		for i, w := range writes {
@@ -266,7 +275,8 @@ func deleteReleasedClaims(func() time.Time) RowFilter {
 	}}
 }
 
-// readFromReplica serves existing claims and operations to new requests with 3 s of lag.
+// readFromReplica makes new requests read existing claim and operation rows as they were 3 s
+// earlier, as on a lagging replica.
 func readFromReplica(now func() time.Time) RowFilter {
 	type version struct {
 		visibleAt time.Time

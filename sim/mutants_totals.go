@@ -7,10 +7,12 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// IDRetention is how long the "event-time-expiry" mutant keeps an event ID, in processing time.
+// IDRetention is how long the daily totals job keeps an event ID for deduplication under the
+// "event-time-expiry" mutant. It is measured in processing time, not event time.
 const IDRetention = 2 * time.Hour
 
-// crashingTotals returns a plan change that applies t and makes crashes frequent.
+// crashingTotals returns a [Mutant.Plan] function that applies the faults t to the daily totals job
+// and makes crashes frequent.
 func crashingTotals(t Totals) func(*Plan) {
 	return func(p *Plan) {
 		p.Totals, p.Regions = t, nil
@@ -19,13 +21,15 @@ func crashingTotals(t Totals) func(*Plan) {
 	}
 }
 
-// lateOrders advances event time until the first payments' IDs expire, then redelivers them.
+// lateOrders delays each buyer's last order until the daily totals job has expired the first
+// payments' deduplication IDs, and then redelivers those payments to the job.
 func lateOrders(p *Plan) {
 	p.Totals, p.Regions = Totals{Redeliver: true, LateOrders: true}, nil
 	p.IntentsEach = max(p.IntentsEach, 2)
 }
 
-// skipFlush hides the results written after the last checkpoint, so a restart does not reset them.
+// skipFlush hides from the daily totals job the totals that it wrote after its last checkpoint, so
+// a restart does not reset them.
 func skipFlush(func() time.Time) RowFilter {
 	return RowFilter{List: func(l store.List, rows []store.Row) []store.Row {
 		if l.Index == "tags" {
@@ -35,8 +39,9 @@ func skipFlush(func() time.Time) RowFilter {
 	}}
 }
 
-// tagByCompletion tags results with the last checkpoint known to be complete. A checkpoint's
-// completion becomes known when the next one starts.
+// tagByCompletion tags each total with the last checkpoint known to be complete, which is one too
+// old, so a restart misses totals that it should reset. A checkpoint counts as complete once the
+// next one starts.
 func tagByCompletion(func() time.Time) RowFilter {
 	var last, complete int64
 	return RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
@@ -55,7 +60,8 @@ func tagByCompletion(func() time.Time) RowFilter {
 	}}
 }
 
-// deduplicateInCache drops changes that were read before, even if a restart discarded their results.
+// deduplicateInCache drops the ledger changes that the daily totals job has read before, even if a
+// restart has since discarded their results.
 func deduplicateInCache(func() time.Time) RowFilter {
 	seen := map[store.Key]bool{}
 	return RowFilter{List: func(l store.List, rows []store.Row) []store.Row {
@@ -71,7 +77,8 @@ func deduplicateInCache(func() time.Time) RowFilter {
 	}}
 }
 
-// resetWatermark reads each checkpoint's watermark as zero.
+// resetWatermark makes the daily totals job read each checkpoint's event-time watermark as zero, so
+// after a restart it does not recognize old events as late.
 func resetWatermark(func() time.Time) RowFilter {
 	return RowFilter{Read: func(_ string, key store.Key, row store.Row) store.Row {
 		if key.Table != checkpointsTable || row == nil {
@@ -81,7 +88,8 @@ func resetWatermark(func() time.Time) RowFilter {
 	}}
 }
 
-// expireByProcessingTime hides event IDs once IDRetention has passed since they were written.
+// expireByProcessingTime hides the event IDs that the daily totals job stores for deduplication,
+// once IDRetention has passed since they were written.
 func expireByProcessingTime(now func() time.Time) RowFilter {
 	writtenAt := map[store.Key]time.Time{}
 	return RowFilter{

@@ -9,9 +9,9 @@ import (
 
 var errConnection = errors.New("sim: connection refused")
 
-// Deliver sends m to a node. After the given delay, the load balancer stamps it and holds it for
-// m.Queued. The callback receives the response, or an error if the node is down. It is never called
-// if the node crashes while handling the request.
+// Deliver sends the HTTP request m to node n. After the given delay, the load balancer adds its
+// arrival time and holds it for m.Queued. responded receives the response, or an error if the node
+// is down. It is never called if the node crashes while handling the request.
 func (w *World) Deliver(n *Node, after time.Duration, m Message, responded func(Reply, error)) {
 	w.within(after, func() {
 		w.stamp(&m)
@@ -26,7 +26,7 @@ func (w *World) Deliver(n *Node, after time.Duration, m Message, responded func(
 	})
 }
 
-// within is like After, but calls run synchronously if d is 0.
+// within schedules run after d, like [Scheduler.After], but calls it synchronously if d is 0.
 func (w *World) within(d time.Duration, run func()) {
 	if d > 0 {
 		w.After(d, run)
@@ -97,7 +97,7 @@ func (w *World) Exchange(p *Process, m Message, timeout time.Duration) (reply Re
 	return reply, ok
 }
 
-// oneWay draws the one-way network latency.
+// oneWay returns a random one-way network latency, including any delay from Chaos.Slow.
 func (w *World) oneWay() time.Duration {
 	d := w.latency("net")
 	if w.chance(w.chaos.Slow) {

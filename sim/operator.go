@@ -19,7 +19,7 @@ const operatorToken = "operator-alice"
 
 func operatorOf(token string) (string, bool) { return "alice", token == operatorToken }
 
-// quietAfter is how long after the fault phase a delayed request can still arrive.
+// quietAfter is how long a delayed request can still arrive after fault injection has stopped.
 const quietAfter = 3 * time.Minute
 
 func (w *World) startOperator() {
@@ -87,7 +87,8 @@ type resolutionJSON struct {
 	Reason    string           `json:"reason"`
 }
 
-// resolution returns the resolution that the processor's records support, if any.
+// resolution returns the manual resolution that the payment processor's records justify for an
+// unknown outcome, or false if the operator cannot decide yet.
 func (w *World) resolution(o unknownItem) (resolutionJSON, bool) {
 	if o.Kind == "refund" {
 		all := w.core.Refunds()

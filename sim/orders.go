@@ -14,15 +14,17 @@ import (
 
 // The values of [Plan.Workload].
 const (
-	WorkloadPayments = "payments" // the payment service
-	WorkloadOrders   = "orders"   // an order service that uses every job of the library
+	WorkloadPayments = "payments" // simulate the payment service
+	WorkloadOrders   = "orders"   // simulate a sample order service built on the library
 )
 
 // orderRoute is a kind of request to the order service.
 type orderRoute struct {
 	method, path string
-	publishes    bool // it runs under Keys.Tx and causes one shipment
-	charges      bool
+	// publishes is set if the handler runs under Keys.Tx and publishes an event, which must cause
+	// exactly one shipment.
+	publishes bool
+	charges   bool
 }
 
 var orderRoutes = []orderRoute{
@@ -40,9 +42,9 @@ type orderIntent struct {
 	orderRoute
 	name string
 
-	response  *Reply         // the first final one
-	notDone   []string       // attempts that were reported as having had no effect
-	entries   []journalEntry // committed
+	response  *Reply         // the first final response
+	notDone   []string       // IDs of the attempts that were reported as having had no effect
+	entries   []journalEntry // the request's committed effects, other than shipments
 	shipments int
 	charged   int
 	declined  bool
@@ -57,7 +59,8 @@ type orderAuditor struct {
 	byName  map[string]*orderIntent
 }
 
-// runOrders has each buyer send one request to every route.
+// runOrders simulates the order service: each buyer sends one request to every route and retries it
+// until it gets a final response.
 func runOrders(p Plan) (Result, error) {
 	if len(p.Mutants) > 0 {
 		return Result{}, errors.New("sim: mutants apply only to the payments workload")
@@ -84,7 +87,8 @@ func runOrders(p Plan) (Result, error) {
 	})
 }
 
-// request uses one key for everything, so only the caller and the route distinguish intents.
+// request returns the HTTP request for intent n. All requests have the same idempotency key, so
+// only the caller and the route distinguish them.
 func (a *orderAuditor) request(n int) Message {
 	intent := a.intents[n]
 	return Message{
@@ -97,7 +101,8 @@ func (a *orderAuditor) request(n int) Message {
 	}
 }
 
-// served records a response, whether or not it reaches the client.
+// served audits a response, whether or not it reaches the client. All final responses to one
+// request and its retries must be identical.
 func (a *orderAuditor) served(m Message, r Reply) {
 	intent := a.byName[m.Label]
 	problem, _ := idempotency.ParseProblem(r.Body)
@@ -126,7 +131,7 @@ func (a *orderAuditor) served(m Message, r Reply) {
 
 var disputesTable = tableNamed("conflicts")
 
-// load reads the committed effects of every intent.
+// load reads from the database the effects that have been committed for each request.
 func (a *orderAuditor) load() error {
 	for _, intent := range a.intents {
 		intent.entries, intent.shipments = intent.entries[:0], 0
@@ -140,7 +145,7 @@ func (a *orderAuditor) load() error {
 		id, detail := Column(disputesTable, row, "operation_id").Text, Column(disputesTable, row, "detail").Text
 		intent := a.byName[id]
 		if intent == nil {
-			return fmt.Errorf("unexpected conflict on %s: %s", id, detail)
+			return fmt.Errorf("a conflict is recorded for operation %s, which no request created: %s", id, detail)
 		}
 		intent.entries = append(intent.entries, journalEntry{attempt: detail})
 	}
@@ -167,7 +172,8 @@ func (a *orderAuditor) check() error {
 	return nil
 }
 
-// violation returns the first safety rule that the intent breaks, or "".
+// violation returns the first invariant that this request's effects or response violate, with a
+// description. rule is empty if there is none.
 func (i *orderIntent) violation() (rule, problem string) {
 	applied := len(i.entries)
 	succeeded := i.response != nil && i.response.Status < 400
@@ -176,7 +182,7 @@ func (i *orderIntent) violation() (rule, problem string) {
 	case i.charged > 1:
 		return ViolationDoubleCharge, "was charged twice"
 	case applied > 1:
-		return ViolationDoubleEffect, "was applied twice"
+		return ViolationDoubleEffect, "had its database writes committed twice"
 	case i.shipments > applied:
 		return ViolationDoubleEffect, fmt.Sprintf("has %d shipments for %d orders", i.shipments, applied)
 	case i.charges && applied > i.charged:
@@ -186,9 +192,9 @@ func (i *orderIntent) violation() (rule, problem string) {
 	case succeeded && !bytes.Contains(i.response.Body, []byte(i.entries[0].id)):
 		return ViolationContradictory, "returned the response of an attempt that did not commit"
 	case i.response != nil && !succeeded && !i.declined:
-		return ViolationContradictory, fmt.Sprintf("is valid but returned %d", i.response.Status)
+		return ViolationContradictory, fmt.Sprintf("is a valid request but failed with status %d", i.response.Status)
 	case applied == 1 && slices.Contains(i.notDone, i.entries[0].attempt):
-		return ViolationFalseNotDone, "was committed by an attempt that was reported as not done"
+		return ViolationFalseNotDone, "was committed by an attempt whose response reported that it had no effect"
 	}
 	return "", ""
 }
@@ -204,7 +210,8 @@ func (a *orderAuditor) unshipped() (n int) {
 	return n
 }
 
-// Observe counts the recovery paths that a run exercises.
+// Observe implements retryproof.Observer: it adds the library's replays, takeovers and other
+// recovery events to the simulation's [Counts].
 func (a *orderAuditor) Observe(o retryproof.Observation) {
 	switch counts := &a.w.counts; o.Event {
 	case "replay":
@@ -220,8 +227,9 @@ func (a *orderAuditor) Observe(o retryproof.Observation) {
 	}
 }
 
-// cardProcessor replays its first reply for each key, even a server error, as Stripe does. Only a
-// lookup can then find the charge.
+// cardProcessor is the order service's simulated payment processor. Like Stripe, it replays its
+// first reply for each idempotency key, even a server error. After such an error, only a lookup can
+// find the charge.
 type cardProcessor struct {
 	audit   *orderAuditor
 	replies map[string]error

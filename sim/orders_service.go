@@ -11,20 +11,20 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// orderService is examples/orders with row tables in place of SQL. It uses only the library's
-// public API and defaults.
+// orderService is the service in examples/orders, with store tables in place of SQL so that it can
+// be simulated. It uses only the library's public API and defaults.
 type orderService struct {
 	env    Env
 	client *retryproof.Client[store.DB]
 }
 
-// journalEntry is one effect of the order service. Its ID is random, so that no unique constraint
-// hides a duplicate.
+// journalEntry is a row that records one side effect of the order service. Its ID is random, so
+// that no unique constraint hides a duplicate.
 type journalEntry struct {
 	id      string
 	intent  string
-	attempt string // the HTTP request that wrote it, if any
-	shipped bool   // written by the subscriber
+	attempt string // ID of the HTTP request attempt that wrote the entry, if any
+	shipped bool   // the entry is a shipment, written by the event subscriber
 }
 
 var journal = store.NewTable("journal", func(e *journalEntry, c *store.Columns) {
@@ -35,7 +35,8 @@ var journal = store.NewTable("journal", func(e *journalEntry, c *store.Columns) 
 	c.Bool("shipped", &e.shipped)
 })
 
-// journalHead counts the entries. Every transaction updates it, which causes write conflicts.
+// journalHead is the single row that counts the order service's journal entries. Every write
+// updates it, so that concurrent transactions conflict.
 type journalHead struct {
 	id      string
 	entries int
@@ -48,7 +49,8 @@ var journalHeads = store.NewTable("journal_heads", func(h *journalHead, c *store
 	store.Int(c, "entries", &h.entries)
 })
 
-// headerOutcome carries the outcome of a webhook's error to the auditor.
+// headerOutcome is the response header in which a failed webhook handler reports its error's
+// retryproof.Outcome to the auditor.
 const headerOutcome = "Outcome"
 
 func newOrderService(env Env, cards *cardProcessor, observer retryproof.Observer) (http.Handler, error) {
@@ -109,7 +111,8 @@ func entryFor(r *http.Request) journalEntry {
 	return journalEntry{intent: r.URL.Query().Get("intent"), attempt: r.Header.Get(headerAttempt)}
 }
 
-// external calls the card processor over the faulty network.
+// external wraps call, a request to the card processor, so that it goes over the simulated network
+// and is subject to faults.
 func (s *orderService) external(
 	name string, call func(key, intent string) error,
 ) func(context.Context, string, string) (string, error) {
@@ -118,7 +121,7 @@ func (s *orderService) external(
 	}
 }
 
-// write appends an entry to the journal and returns its ID.
+// write inserts a row that records one side effect of the service, and returns the row's random ID.
 func (s *orderService) write(ctx context.Context, tx store.DB, entry journalEntry) (string, error) {
 	entry.id = fmt.Sprintf("%016x", s.env.Rand.Uint64())
 
@@ -169,7 +172,8 @@ func (s *orderService) deposit(r *http.Request) (string, error) {
 	return retryproof.Once(r.Context(), s.client, scope, entry.intent, apply)
 }
 
-// dispute opens a conflict for an operator to review. Its detail identifies the attempt.
+// dispute handles a dispute webhook by recording a conflict for an operator to review. The
+// conflict's detail is the ID of the HTTP attempt, so the auditor can tell which one committed.
 func (s *orderService) dispute(r *http.Request) (string, error) {
 	entry := entryFor(r)
 	_, err := s.client.RecordConflict(r.Context(), retryproof.ID(entry.intent), "bank", entry.attempt)

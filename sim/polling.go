@@ -18,10 +18,10 @@ import (
 // backlog tracks the rows that background loops have yet to process.
 type backlog struct {
 	events        dueRows // outbox events, with the time of their next attempt
-	leases        dueRows // leased outbox slots, with their expiry
-	notifications dueRows // pending notifications
+	leases        dueRows // outbox partitions (slots) that a relay has leased, with their expiry
+	notifications dueRows // unsent notifications, with the time at which they are due
 
-	// totalsUntil is the time until which the totals job may have work.
+	// totalsUntil is the time until which the daily totals job may have work, and so keeps polling.
 	totalsUntil time.Duration
 }
 
@@ -46,7 +46,8 @@ func (r *dueRows) set(key store.Key, at time.Time, pending bool) {
 	}
 }
 
-// notifierDelay is how long the notifier leaves a new notification to the consumer that created it.
+// notifierDelay is how long the background notifier waits before it takes over an unsent
+// notification from the event consumer that created it.
 const notifierDelay = 5 * time.Minute
 
 // track updates the backlog after a row was written, and wakes the loop that processes it.
@@ -76,7 +77,8 @@ func (w *World) track(key store.Key, row store.Row) {
 	}
 }
 
-// eachSendable yields the time at which each outbox group's first event can be claimed.
+// eachSendable yields, for each message group in the outbox, the time at which the relay can claim
+// the group's first event.
 func (b *backlog) eachSendable(yield func(time.Time)) {
 	const slot, group = 1, 2 // columns of the key
 
@@ -151,7 +153,8 @@ func (w *World) nextPoll(n *Node) time.Duration {
 	return max(at, n.notBefore)
 }
 
-// wakeRole reschedules the idle nodes of a role if work is now due earlier.
+// wakeRole makes the idle nodes with the given role, such as "relay", poll sooner if they now have
+// work that is due before their next poll.
 func (w *World) wakeRole(role string) {
 	for _, n := range w.nodes {
 		if n.Role != role || n.idle == nil || n.p.dead {
@@ -164,7 +167,8 @@ func (w *World) wakeRole(role string) {
 	}
 }
 
-// awaitWork blocks a node's loop until its next poll, for at least pause.
+// awaitWork blocks a node's background loop until it should poll again, which is at least pause
+// from now.
 func (w *World) awaitWork(n *Node, p *Process, pause time.Duration) {
 	maxIdle := cmp.Or(w.options.MaxIdle, time.Minute)
 	n.notBefore, n.notAfter = w.now+pause, w.now+w.upTo(maxIdle)
@@ -207,7 +211,8 @@ func (n *Node) Step() func(context.Context) (int, error) {
 	return nil
 }
 
-// startLoop runs the node's step repeatedly until its process dies.
+// startLoop starts the node's background loop, which calls the function from [Node.Step] repeatedly
+// until the process dies.
 func (w *World) startLoop(n *Node) {
 	const shortest, afterError, longest = 50 * time.Millisecond, time.Second, 2 * time.Minute
 

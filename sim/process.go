@@ -14,12 +14,13 @@ type Process struct {
 	scheduler *Scheduler
 	tasks     []*task
 	dead      bool
-	// The clock shows scheduler time plus offset, and runs fast by drift (1e-5 is 10 ppm).
+	// offset and drift are the error of the process's clock: it shows scheduler time plus offset,
+	// and runs fast by the fraction drift (1e-5 is 10 ppm).
 	offset time.Duration
 	drift  float64
-	// region is where the process runs.
+	// region is the number of the Region in which the process runs, from 0.
 	region int
-	// pausedUntil is the earliest time at which its tasks may resume.
+	// pausedUntil is the earliest time at which the tasks of a paused process may resume.
 	pausedUntil time.Duration
 }
 

@@ -22,7 +22,8 @@ type faultyPSP struct {
 // pspTimeout is how long a caller without a deadline waits for the processor.
 const pspTimeout = 30 * time.Second
 
-// callPSP sends one request to the processor and waits for the response.
+// callPSP sends one request to the payment processor, with fault injection, and waits for the
+// response. do is the processor's work.
 func callPSP[T any](s faultyPSP, ctx context.Context, op, subject string, do func() (T, error)) (T, error) {
 	w, p := s.x.w, s.x.p
 	f := s.x.enter("psp", op, subject)
@@ -128,7 +129,8 @@ func (s faultyPSP) Webhook(payload []byte, header http.Header, now time.Time) (p
 	return s.in.Webhook(payload, header, now)
 }
 
-// loseReply reports whether LoseReplies applies to this response.
+// loseReply reports whether to drop the payment processor's response to op, as requested with
+// [World.LoseReplies], and counts the drop.
 func (w *World) loseReply(op string) bool {
 	if w.losing[op] > 0 {
 		w.losing[op]--
@@ -140,7 +142,8 @@ func (w *World) loseReply(op string) bool {
 // deliverer sends the processor's webhooks to the API through the faulty network.
 type deliverer struct{ w *World }
 
-// Deliver implements emulator.Deliverer.
+// Deliver implements emulator.Deliverer: it posts a webhook to an API node and returns an error
+// unless the response is 2xx.
 func (d deliverer) Deliver(_ context.Context, payload []byte, signature string) error {
 	w := d.w
 	m := Message{
@@ -155,7 +158,7 @@ func (d deliverer) Deliver(_ context.Context, payload []byte, signature string) 
 	if r, ok := w.Exchange(w.processor, m, 10*time.Second); ok && r.Status/100 == 2 {
 		return nil
 	}
-	return errors.New("sim: webhook was not acknowledged")
+	return errors.New("sim: the API did not acknowledge the webhook with a 2xx response")
 }
 
 // pumpWebhooks starts a task that delivers webhooks until none is pending.
@@ -179,7 +182,8 @@ func (w *World) pumpWebhooks() {
 	})
 }
 
-// drawChargeFaults draws the processor's faults for the next charge.
+// drawChargeFaults randomly chooses the faults that the payment processor injects into the next
+// charge and its webhook.
 func (w *World) drawChargeFaults() {
 	if !w.faulty {
 		return
@@ -187,8 +191,9 @@ func (w *World) drawChargeFaults() {
 	w.setPSPFaults(append(w.drawFailure(emulator.OperationCharge), w.drawWebhookFault(emulator.OperationCharge)...))
 }
 
-// drawRefundFaults draws the processor's faults for the next refund. If the refund will stay pending
-// for a while or be reversed by the bank, it returns that action.
+// drawRefundFaults randomly chooses the faults that the payment processor injects into the next
+// refund. It returns the fault that keeps the refund pending or has the bank reverse it, or "" if
+// there is none.
 func (w *World) drawRefundFaults() emulator.Action {
 	if !w.faulty {
 		return ""

@@ -17,14 +17,17 @@ import (
 type Regions struct {
 	// Lag is the replication lag.
 	Lag time.Duration
-	// FailsAt is when the home Region fails. Zero means never.
+	// FailsAt is when the first (primary) Region fails. Zero means never.
 	FailsAt time.Duration
-	// Route gives each merchant a home Region that the other forwards to, and that an operator keeps
-	// changing in random runs. By default each Region serves the requests that it receives.
+	// Route gives each merchant a home Region, to which the other Region forwards its requests. In
+	// [Run], a simulated operator keeps moving merchants between the Regions. By default each
+	// Region serves the requests that it receives.
 	Route bool
-	// PromoteAfter is the delay between the failure and the promotion.
+	// PromoteAfter is the delay between the first Region's failure and the promotion of the second
+	// Region's replica.
 	PromoteAfter time.Duration
-	// QueueDownFor is how long after the promotion the failed Region's queue and its messages return.
+	// QueueDownFor is how long the failed Region's queue and its messages stay unreachable after
+	// the second Region is promoted.
 	QueueDownFor time.Duration
 }
 
@@ -65,9 +68,9 @@ func (w *World) Replicas() *replicas.Database { return w.replicas }
 // HomeFailed reports whether the first Region has failed.
 func (w *World) HomeFailed() bool { return w.homeFailed }
 
-// FailHome fails the first Region: its processes die, its unreplicated commits are lost and its queue
-// becomes unreachable. The second Region is promoted automatically if its nodes run loops. FailHome
-// does nothing in a single-Region world.
+// FailHome fails the first Region: its processes die, its unreplicated commits are lost and its
+// queue becomes unreachable. The second Region is promoted automatically if its nodes were booted
+// with loops set to true; see [World.Boot]. FailHome does nothing if there is only one Region.
 func (w *World) FailHome() {
 	r := w.options.Regions
 	if w.homeFailed || r == nil {
@@ -96,7 +99,8 @@ func (w *World) FailHome() {
 	}
 }
 
-// promote restarts the second Region's nodes on their local replica.
+// promote completes a failover: it restarts the second Region's nodes so that they use their local
+// replica as the primary database.
 func (w *World) promote() {
 	if !w.Node("api R2").loops {
 		return // manually driven nodes are also rebooted manually
@@ -117,8 +121,9 @@ func (w *World) promote() {
 	})
 }
 
-// watchCredits acts as an operator who replays events while credits are missing. A failover can
-// lose a credit whose message was already acknowledged.
+// watchCredits simulates an operator who replays events every minute while a successful payment has
+// not been credited to its merchant. That happens when a failover loses a credit whose message was
+// already acknowledged.
 func (w *World) watchCredits() {
 	w.After(time.Minute, func() {
 		w.watchCredits()
@@ -134,7 +139,8 @@ func (w *World) watchCredits() {
 }
 
 // needsSingleRegion reports whether the plan relies on state that an asynchronous failover can lose
-// despite all safeguards: a voided key, a fingerprint, a refund, or a charge whose key has expired.
+// despite all safeguards: a voided key, a request fingerprint, a refund, or the record of a charge
+// whose key has expired at the payment processor.
 func (p *Plan) needsSingleRegion() bool {
 	h := p.Behavior
 	clientsRelyOnState := h.Edit+h.CheckStatus+h.CheckStatusFirst+h.TrustNotDone+h.Refund > 0 || h.TrustDeadline
@@ -153,8 +159,9 @@ func (p *Plan) drawRegions(r *rand.Rand) {
 	p.Regions.QueueDownFor = time.Duration(1+r.IntN(600)) * time.Second
 }
 
-// twoRegions prepares the plan for a failover. Every buyer retries late, which recreates the payments
-// that were lost.
+// twoRegions adds a second Region to the plan and disables the behavior that is unsafe in a
+// failover. Every buyer resends its orders much later, which recreates any payments that the
+// failover lost.
 func (p *Plan) twoRegions(lag time.Duration) {
 	p.Regions = &Regions{Lag: lag, PromoteAfter: 5 * time.Second, QueueDownFor: time.Minute}
 	p.Log, p.Operator = nil, false
@@ -164,7 +171,8 @@ func (p *Plan) twoRegions(lag time.Duration) {
 	p.KeyRetention, p.Config.PSPWindow, p.Config.PSPWindowMargin = 0, 0, 0
 }
 
-// failingHome makes the home Region fail during the fault phase.
+// failingHome adds a second Region to the plan and makes the first fail a third of the way through
+// Plan.FaultsFor.
 func failingHome(p *Plan) {
 	p.twoRegions(3 * time.Second)
 	p.Regions.FailsAt = p.FaultsFor / 3

@@ -14,16 +14,18 @@ import (
 
 // Message is a simulated HTTP request.
 type Message struct {
-	// Label identifies the request in the trace, such as "A1".
+	// Label is a short name that identifies the request in the trace.
 	Label string
 	// Method defaults to POST, and Path includes the query. The Content-Type defaults to JSON.
 	Method, Path string
 	Token, Key   string
 	Header       http.Header
 	Body         []byte
-	// Queued is the delay between the load balancer's arrival stamp and the handler.
+	// Queued is how long the request waits between its arrival at the load balancer and the start
+	// of the handler.
 	Queued time.Duration
-	// stamps and remote are set by the load balancer.
+	// stamps holds the arrival-time header values and remote the source address. The load balancer
+	// sets both.
 	stamps []string
 	remote string
 }

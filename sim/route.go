@@ -14,12 +14,13 @@ import (
 	"github.com/retryproof/retryproof/patterns/region"
 )
 
-// regionNames is indexed by Region number.
+// regionNames holds the names of the two Regions, indexed by Region number.
 var regionNames = []string{"R1", "R2"}
 
 func addressOf(name string) string { return "https://" + strings.ToLower(name) + ".example" }
 
-// routing returns an API node's payments.Deps.Regions.
+// routing returns the configuration with which API node n forwards requests to a merchant's home
+// Region.
 func (w *World) routing(n *Node) *region.Config {
 	return &region.Config{
 		Here:      regionNames[n.region],
@@ -28,7 +29,7 @@ func (w *World) routing(n *Node) *region.Config {
 	}
 }
 
-// moveInterval is the longest pause between two moves.
+// moveInterval is the longest pause between two attempts to move the merchants to another Region.
 const moveInterval = 4 * time.Second
 
 // moveMerchants acts as an operator who keeps moving all merchants between the Regions, through the
@@ -81,7 +82,8 @@ type regionTransport struct {
 	p *Process
 }
 
-// RoundTrip implements http.RoundTripper.
+// RoundTrip implements http.RoundTripper: it delivers r to an API node in the Region that the URL
+// names. The request or the response may be lost.
 func (c regionTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := c.w
 	to := slices.IndexFunc(regionNames, func(name string) bool { return addressOf(name) == "https://"+r.URL.Host })

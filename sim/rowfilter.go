@@ -17,13 +17,14 @@ import (
 type RowFilter struct {
 	// Begin is called before an update reads its rows.
 	Begin func(op store.Op)
-	// Key returns the key under which a row is actually stored.
+	// Key returns the key under which a row is actually stored, given the key that the caller used.
 	Key func(op string, key store.Key) store.Key
-	// Read returns the row that the caller sees. An absent row is nil.
+	// Read returns the row that the caller sees in place of the stored one. nil means that the row
+	// is absent.
 	Read func(op string, key store.Key, row store.Row) store.Row
-	// Write returns the writes to commit.
+	// Write returns the writes to commit in place of those that the update made.
 	Write func(op string, writes []store.Write) []store.Write
-	// List returns the rows that the caller sees in a list.
+	// List returns the rows that the caller sees in place of those that a List call found.
 	List func(l store.List, rows []store.Row) []store.Row
 }
 
@@ -93,7 +94,8 @@ func (d *filteredDB) visibleRow(op string, key store.Key, row store.Row) store.R
 	return withKey(row, key)
 }
 
-// filteredSession presents a running transaction as a store.Session.
+// filteredSession presents a running transaction as a store.Session whose reads and writes pass
+// through a [RowFilter].
 type filteredSession struct {
 	db *filteredDB
 	tx *store.Tx

@@ -15,34 +15,38 @@ type Result struct {
 	// Steps counts task switches, and Calls counts calls to stores, queues and providers.
 	Steps uint64
 	Calls int
-	// FaultyCalls counts the calls made during the fault phase.
+	// FaultyCalls counts the calls made while faults were being injected.
 	FaultyCalls int
 	// Payments counts the distinct payments, or the distinct requests of the order workload.
 	Payments int
 	Counts   Counts
-	// Hits lists the numbers of the decisions that injected a fault. It is set only on a violation.
+	// Hits lists the sequence numbers of the random decisions that injected a fault, for use in
+	// Options.Suppress. It is set only if there was a violation.
 	Hits []uint64
 	// Violation is the first violation, or nil.
 	Violation *Violation
-	// Trace is nil unless Options.KeepTrace is set.
+	// Trace is the simulation's event history. It is nil unless Options.KeepTrace is set.
 	Trace *Trace
 }
 
 // Plan describes the workload, topology and faults of a run.
 type Plan struct {
 	Options
-	// Workload defaults to [WorkloadPayments]. [WorkloadOrders] runs on two processes in one Region,
-	// and of the fields below uses only Buyers and FaultsFor.
+	// Workload selects the service to simulate, and defaults to [WorkloadPayments].
+	// [WorkloadOrders] runs on two processes in one Region, and of Plan's own fields uses only
+	// Buyers and FaultsFor.
 	Workload string
 	// Buyers is the number of buyers, and IntentsEach the number of orders per buyer.
 	Buyers, IntentsEach int
 	// APIs, Relays and Workers are the numbers of nodes in each role.
 	APIs, Relays, Workers int
-	// FaultsFor is the length of the fault phase. All work must finish within HealFor after it.
+	// FaultsFor is how long faults are injected, from the start of the simulation. All work must
+	// finish within HealFor after they stop.
 	FaultsFor, HealFor time.Duration
 	// SameKeys gives all buyers the same idempotency keys, to test scoping by caller.
 	SameKeys bool
-	// GrayFailure loses the processor's first reply to a charge and to a refund.
+	// GrayFailure drops the payment processor's first response to a charge and its first response
+	// to a refund.
 	GrayFailure bool
 	// Behavior configures the buyers.
 	Behavior Behavior
@@ -85,9 +89,9 @@ func PlanOf(seed uint64) Plan {
 	return p
 }
 
-// Run executes a plan. Safety is checked at every event. Liveness is checked after the fault phase:
-// all work must finish within HealFor. A failed check is reported in Result.Violation; the error is
-// for plans that cannot start.
+// Run simulates a plan. It checks safety invariants at every event, and liveness once faults have
+// stopped: all work must finish within HealFor. A failed check is reported in Result.Violation. Run
+// returns an error only if the plan cannot start.
 func Run(p Plan) (Result, error) {
 	switch p.Workload {
 	case "", WorkloadPayments:
@@ -163,7 +167,8 @@ func (w *World) result(intents, faultyCalls int) Result {
 	return r
 }
 
-// checkInterval is how often a run checks whether its current phase is over.
+// checkInterval is how often, in virtual time, a simulation checks whether it has finished or found
+// a violation.
 const checkInterval = 250 * time.Millisecond
 
 // drain runs until all work is finished, or until timeout has passed since the last active client
@@ -239,7 +244,7 @@ func (w *World) sendBuyers(p Plan) *int {
 	return &left
 }
 
-// heal ends the fault phase. Messages and commits that were lost stay lost.
+// heal stops the injection of random faults. Messages and commits that were lost stay lost.
 func (w *World) heal() {
 	w.faulty, w.healed, w.healedAt = false, true, w.now
 	w.balancer.offset, w.balancer.drift = 0, 0

@@ -13,7 +13,8 @@ import (
 type Scheduler struct {
 	now  time.Duration
 	rand *rand.Rand
-	// timers is sorted with the earliest last. A world has only a few dozen, so a slice is enough.
+	// timers holds the pending timers, sorted with the earliest last. A simulation has only a few
+	// dozen, so a slice is enough.
 	timers    []*timer
 	processes []*Process
 	current   *task
@@ -38,7 +39,7 @@ type task struct {
 	// wake is the timer that will resume the task, if any.
 	wake  *timer
 	timer timer
-	// cause is why a wait ended early.
+	// cause is the error that interrupted the task's current wait, or nil.
 	cause error
 }
 
@@ -185,7 +186,8 @@ func (s *Scheduler) Close() {
 	}
 }
 
-// MeasureSwitches makes n switches between two tasks and returns the rate per wall-clock second.
+// MeasureSwitches benchmarks the scheduler: it makes n switches between two tasks and returns the
+// number of switches per wall-clock second.
 func MeasureSwitches(n int) float64 {
 	s := NewScheduler(1)
 	p := s.NewProcess("a")

@@ -8,7 +8,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// The tables that the auditor and the mutants inspect. Renaming one fails at startup.
+// The payment service's tables that the auditor and the mutants inspect. If the service renames
+// one, this package panics at startup.
 var (
 	claimsTable        = tableNamed("operation_claims")
 	operationsTable    = tableNamed("operations")
@@ -26,7 +27,7 @@ var (
 	streamIDsTable     = tableNamed("stream_ids")
 )
 
-// The names of the updates that the auditor and the mutants inspect.
+// The names (store.Op.Name) of the database updates that the auditor and the mutants inspect.
 const (
 	opBegin       = "operation.begin"
 	opTakeover    = "operation.takeover"

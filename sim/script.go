@@ -19,7 +19,8 @@ type ScriptedFault struct {
 	// "operation.begin". The special name "set deadline" matches Clock.WithTimeout and supports only
 	// PauseBefore.
 	Node, Op string
-	// Nth selects among the matching calls made after the fault is added. Defaults to 1.
+	// Nth selects which matching call gets the fault, counting from 1 from when the fault is added.
+	// Defaults to 1.
 	Nth int
 	// Do is the fault, such as [CrashAfter].
 	Do string
@@ -27,7 +28,7 @@ type ScriptedFault struct {
 	For time.Duration
 }
 
-// Script schedules faults.
+// Script adds faults, each of which is injected once, at the call that it matches.
 func (w *World) Script(faults ...ScriptedFault) { w.script = append(w.script, faults...) }
 
 // Unscript cancels a node's pending scripted faults.
@@ -35,7 +36,8 @@ func (w *World) Unscript(node string) {
 	w.script = slices.DeleteFunc(w.script, func(f ScriptedFault) bool { return f.Node == node })
 }
 
-// scripted counts a call and returns its scripted fault, if any. It performs PauseBefore itself.
+// scripted counts a call named op against the pending scripted faults and returns the fault that is
+// now due, or the zero value. If that is PauseBefore, scripted also performs the pause.
 func (x *link) scripted(op string) ScriptedFault {
 	w := x.w
 	i := slices.IndexFunc(w.script, func(f ScriptedFault) bool { return f.Node == x.p.Name && f.Op == op })
@@ -55,7 +57,8 @@ func (x *link) scripted(op string) ScriptedFault {
 	return f
 }
 
-// scriptedClock applies scripted "set deadline" faults.
+// scriptedClock is a clock that lets a [ScriptedFault] with Op "set deadline" pause the process in
+// WithTimeout.
 type scriptedClock struct {
 	clock.Clock
 	x *link
@@ -67,7 +70,8 @@ func (c scriptedClock) WithTimeout(ctx context.Context, d time.Duration) (contex
 }
 
 // Call runs do as a call from process p to an external system, with tracing and fault injection.
-// kind is a key of Options.Latency. The function must not block.
+// kind selects the latency in Options.Latency, and op and subject label the call in the trace. do
+// must not block.
 func Call[T any](ctx context.Context, w *World, p *Process, kind, op, subject string, do func() (T, error)) (T, error) {
 	return call(&link{w, p}, ctx, kind, op, subject, do)
 }
@@ -86,12 +90,14 @@ func (w *World) Running() string {
 // RunningTask returns a comparable value that identifies the running task.
 func (w *World) RunningTask() any { return w.current }
 
-// KillRunning crashes the running process and records op in the trace. It does not return.
+// KillRunning crashes the running process. op describes the point of the crash in the trace.
+// KillRunning does not return.
 func (w *World) KillRunning(op string) {
 	w.crash(w.current.process, op, "")
 }
 
-// AddProcess creates a process for a custom program and returns the dependencies that a node would get.
+// AddProcess creates a process that runs the caller's own code instead of the payment service. It
+// also returns the simulated dependencies that the service would get.
 func (w *World) AddProcess(name string) (*Process, payments.Deps) {
 	p := w.NewProcess(name)
 	return p, *w.incarnate(p).Deps
@@ -119,7 +125,8 @@ func (w *World) QueueStats() queuememory.Stats {
 	return all
 }
 
-// ReadLog returns the records visible to a new consumer, by partition. It is nil without Options.Log.
+// ReadLog returns the records of the Kafka-like log that a new consumer would see at the given
+// isolation level, ordered by partition. It returns nil unless Options.Log is set.
 func (w *World) ReadLog(level topic.Isolation) []topic.Record {
 	var out []topic.Record
 	for i := range w.read {

@@ -84,8 +84,8 @@ type Fault struct {
 	Late time.Duration
 }
 
-// Faults returns the remaining faults in trace order. It locates each by rerunning the plan
-// without it and finding where the traces diverge.
+// Faults returns the faults that remain after shrinking, in trace order. It locates each by
+// rerunning the plan without it and finding where the traces diverge.
 func (s Shrunk) Faults() ([]Fault, error) {
 	if s.Result.Trace == nil {
 		return nil, nil
@@ -106,7 +106,8 @@ func (s Shrunk) Faults() ([]Fault, error) {
 	return out, nil
 }
 
-// firstDifference compares a trace with that of the same plan with one fault suppressed.
+// firstDifference locates a fault by comparing a trace with that of the same plan without that
+// fault. It returns false if the faulty trace has no event that differs.
 func firstDifference(faulty, without []Event) (Fault, bool) {
 	at := 0
 	for at < len(faulty) && at < len(without) && faulty[at] == without[at] {
@@ -128,7 +129,8 @@ func firstDifference(faulty, without []Event) (Fault, bool) {
 	return Fault{Event: here}, true
 }
 
-// Timeline returns the trace without successful polls, except those affected by one of the faults.
+// Timeline returns the trace for display. It omits successful queue receives and list calls, which
+// are mostly polling, unless one of the given faults affected them.
 func (s Shrunk) Timeline(faults []Fault) []Event {
 	if s.Result.Trace == nil {
 		return nil

@@ -22,12 +22,14 @@ type Subject struct {
 	// goroutines, and must use env.Clock for all timing.
 	Handler func(env Env) (http.Handler, error)
 
-	// Request returns the request for intent n. ExploreHandler adds a key if it has none, and retries
-	// until it gets a final response, which is anything but 202, 409, 429 or 5xx.
+	// Request returns the HTTP request for intent n, the nth distinct user action, counted from 0.
+	// ExploreHandler adds an idempotency key if the request has none, and retries until it gets a
+	// final response, which is anything but 202, 409, 429 or 5xx.
 	Request func(n int) Message
 
-	// Check verifies the invariants after every response and at the end. done lists the intents that
-	// received a final 2xx or 3xx. Check for duplicated effects as well as missing ones.
+	// Check verifies the service's invariants after every response and at the end. done lists the
+	// numbers of the requests that have received a final 2xx or 3xx. It should detect duplicated
+	// effects as well as missing ones.
 	Check func(done []int) error
 
 	// Intents is the number of distinct requests. Defaults to 5.
@@ -48,8 +50,8 @@ type Env struct {
 	// response or crash the process. The function must not block.
 	External func(ctx context.Context, name string, do func() error) error
 
-	// Poll runs step in the background of this process, waiting for interval between calls. Use it
-	// for the steps of retryproof.Client.Tasks, in place of Run.
+	// Poll runs step repeatedly in the background of this process, waiting for interval between
+	// calls. Use it to run each of retryproof.Client.Tasks, instead of calling Client.Run.
 	Poll func(interval time.Duration, step func(context.Context) (int, error))
 }
 
@@ -61,15 +63,16 @@ type subjectRun struct {
 	process [2]*Process
 	handler [2]http.Handler
 	done    []int
-	active  int   // intents without a final response
-	err     error // setup error, as opposed to a violation
+	active  int   // number of requests that have no final response yet
+	err     error // an error that prevents simulating, as opposed to a violation
 
 	attempts   int                  // requests served so far
-	served     func(Message, Reply) // receives every response
+	served     func(Message, Reply) // called with every request and its response
 	unfinished func() int           // counts the events that are still to be handled
 }
 
-// headerAttempt numbers each delivery of a request, including duplicates made by the network.
+// headerAttempt is the request header that numbers each delivery of a request, including duplicates
+// made by the network.
 const headerAttempt = "X-Request-Id"
 
 // ExploreHandler simulates the given number of seeds, starting at from, with a new Subject for each.
@@ -134,10 +137,10 @@ func (r *subjectRun) run(s Subject) (Result, error) {
 	}
 	r.check()
 	if r.active > 0 {
-		w.audit.violate(ViolationStuck, "%d intents have no final response", r.active)
+		w.audit.violate(ViolationStuck, "%d requests still have no final response after the faults stopped", r.active)
 	}
 	if n := r.unfinished(); n > 0 {
-		w.audit.violate(ViolationLostEvent, "%d events were never handled", n)
+		w.audit.violate(ViolationLostEvent, "%d published events were never handled by their subscriber", n)
 	}
 	return w.result(intents, faultyCalls), nil
 }
@@ -164,7 +167,7 @@ func (r *subjectRun) check() {
 	}
 }
 
-// restartCrashed starts each process that is not running.
+// restartCrashed starts each of the Subject's processes that has crashed or has not started yet.
 func (r *subjectRun) restartCrashed() (err error) {
 	for i, p := range r.process {
 		if p != nil && !p.dead {
@@ -201,7 +204,8 @@ func (w *World) env(p *Process) Env {
 	}
 }
 
-// startClient sends intent n until it gets a final response.
+// startClient starts a client that sends the Subject's nth request and retries it until it gets a
+// final response.
 func (r *subjectRun) startClient(n int) {
 	w := r.w
 	client := w.NewProcess("client")

@@ -12,17 +12,20 @@ import (
 
 // Totals configures faults specific to the job that computes merchants' daily totals.
 type Totals struct {
-	// Zones changes the time zone at each restart, as a new version of the job might.
+	// Zones changes the time zone in which the daily totals job splits days at each restart, as a
+	// new version of the job might.
 	Zones bool
-	// Redeliver makes the change stream repeat old changes after each restart.
+	// Redeliver makes the daily totals job receive old ledger changes again after each restart.
 	Redeliver bool
-	// Downtime is added to the restart delay after a crash.
+	// Downtime is the extra time that the daily totals job stays down after a crash.
 	Downtime time.Duration
-	// LateOrders delays each buyer's last order by hours, and restarts the job after it.
+	// LateOrders delays each buyer's last order by three hours, and then restarts the daily totals
+	// job.
 	LateOrders bool
 }
 
-// zones are the time zones that the job alternates between. Epoch is on a different day in each.
+// zones are the time zones that the daily totals job alternates between with Totals.Zones. [Epoch]
+// falls on a different date in each, so switching moves payments to another day.
 var zones = []*time.Location{time.UTC, time.FixedZone("an hour west", -3600)}
 
 func (p *Plan) drawTotals(r *rand.Rand) {
@@ -44,7 +47,8 @@ func (w *World) configureTotals(n *Node, deps *payments.Deps, config *payments.C
 	w.wakeTotals()
 }
 
-// redeliveringDB adds all previously read ledger changes to a process's first batch.
+// redeliveringDB simulates redelivery to the daily totals job: the first batch of ledger changes
+// that a process lists also contains every change that was read before.
 type redeliveringDB struct {
 	store.DB
 	w           *World
@@ -76,10 +80,12 @@ func (w *World) wakeTotals() {
 
 var totalsTables = payments.TotalsProgram(func(string) *time.Location { return time.UTC }).Tables
 
-// lateOrder is the delay of each buyer's last order with Totals.LateOrders.
+// lateOrder is how long each buyer waits before its last order if Totals.LateOrders is set.
 const lateOrder = 3 * time.Hour
 
-// restartTotals restarts the job after the late orders, and keeps the run active until then.
+// restartTotals schedules a restart of the daily totals job after the orders that Totals.LateOrders
+// delays. It adds one to *left, the number of active clients, until 20 minutes after the restart,
+// so that the simulation keeps running.
 func (w *World) restartTotals(left *int) {
 	*left++
 	w.After(lateOrder+30*time.Minute, func() {

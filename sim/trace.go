@@ -24,7 +24,7 @@ type Event struct {
 // The common values of [Event.Op]. Database calls are named as in [StoreCall].
 const (
 	OpBoot           = "boot"
-	OpPause          = "pause" // the outcome is the duration
+	OpPause          = "pause" // a process was paused; Event.Outcome is the duration
 	OpSetDeadline    = "set deadline"
 	OpPSPCharge      = "psp charge"
 	OpPSPRefund      = "psp refund"
@@ -35,7 +35,7 @@ const (
 	OpQueueReceive   = "queue receive"
 	OpQueueAck       = "queue ack"
 	OpPushSend       = "push send"
-	OpHTTP           = "http " // followed by Message.Label
+	OpHTTP           = "http " // an HTTP request; Message.Label follows this prefix
 	OpWebhook        = OpHTTP + webhookLabel
 )
 
@@ -52,8 +52,8 @@ const (
 	OutcomeRejected     = "rejected"      // the call failed without taking effect
 	OutcomeConflict     = "conflict"      // the store reported a lock conflict
 	OutcomeRequestLost  = "request lost"  // the request never arrived
-	OutcomeResponseLost = "response lost" // the call took effect, but the caller got Unknown
-	OutcomeNoResponse   = "no response"   // the caller got Unknown, and the call may commit later
+	OutcomeResponseLost = "response lost" // the call took effect, but its response was lost
+	OutcomeNoResponse   = "no response"   // the caller got no response; the call may commit later
 	OutcomeTimedOut     = "timed out"     // the caller stopped waiting
 	OutcomeDuplicate    = "duplicate"     // the network delivered a second copy
 )
@@ -76,14 +76,14 @@ const (
 	fnvPrime  = 1099511628211
 )
 
-// word is FNV-1a applied to eight bytes at a time. Multiplication only carries upwards, so the high
-// bits are folded back down.
+// word adds w to the trace's hash. It is FNV-1a applied to eight bytes at a time. Multiplication
+// never carries high bits into low ones, so word also XORs the high half into the low half.
 func (t *Trace) word(w uint64) {
 	h := (t.hash ^ w) * fnvPrime
 	t.hash = h ^ h>>32
 }
 
-// mix hashes a length-prefixed string.
+// mix adds the length and bytes of s to the trace's hash.
 func (t *Trace) mix(s string) {
 	t.word(uint64(len(s)))
 	for ; len(s) >= 8; s = s[8:] {
@@ -122,7 +122,7 @@ func (t *Trace) Hash() string { return fmt.Sprintf("%016x", t.hash) }
 // Len returns the number of events.
 func (t *Trace) Len() int { return t.n }
 
-// Hash is a running hash over the hashes of several runs.
+// Hash combines the trace hashes of several simulations into one.
 type Hash struct{ t Trace }
 
 // NewHash returns an empty hash.

@@ -28,19 +28,22 @@ type Options struct {
 	// Latency is the one-way latency by kind of call: "store", "queue", "push", "psp", and "net"
 	// for the client's network.
 	Latency map[string]time.Duration
-	// Jitter is the largest random addition to each latency. If it is set, every call yields.
+	// Jitter is the largest random addition to each latency. If it is set, every call yields to the
+	// scheduler, so other tasks can run between any two calls.
 	Jitter time.Duration
-	// MaxIdle is the longest time between polls of an idle node during the fault phase. Afterwards,
-	// polls are about ten times as far apart. Defaults to 1 minute.
+	// MaxIdle is the longest time between polls of an idle node while faults are being injected.
+	// Afterwards, polls are about ten times as far apart. Defaults to 1 minute.
 	MaxIdle time.Duration
 
 	// Chaos sets the probabilities of random faults.
 	Chaos Chaos
-	// Inject adds one fault at a numbered call.
+	// Inject adds one fault at the nth call of the simulation.
 	Inject Injection
-	// Suppress disables fault decisions by number; see [Shrink].
+	// Suppress holds the sequence numbers of random fault decisions, as listed in Result.Hits, that
+	// must not inject their fault. [Shrink] uses it to remove faults.
 	Suppress map[uint64]bool
-	// Mutants disable safeguards.
+	// Mutants lists the deliberate defects to apply. Each disables one safeguard of the payment
+	// service.
 	Mutants []Mutant
 
 	// DB is the payment service's database. Defaults to a new in-memory store.
@@ -56,12 +59,14 @@ type Options struct {
 
 	// KeyRetention is how long the processor keeps idempotency keys. Defaults to 24 h.
 	KeyRetention time.Duration
-	// Partition cuts off the processor's responses for a period.
+	// Partition is a period in which the payment processor executes requests but its responses are
+	// lost.
 	Partition Partition
 	// NoWebhooks disables the processor's webhooks.
 	NoWebhooks bool
-	// ListRecords lets the service list the processor's records, as serve does. Each request then
-	// carries a backup, and the processor is checked before a key is voided.
+	// ListRecords lets the service list the payment processor's records, as "retryproof serve"
+	// does. The service then stores an encrypted copy of each request at the processor, for use
+	// after a database restore, and checks the processor before it voids a key.
 	ListRecords bool
 
 	// KeepTrace keeps the trace's events in addition to its hash.
@@ -79,44 +84,46 @@ type World struct {
 	counts  Counts
 	audit   *auditor
 
-	// Fault injection.
+	// The state of fault injection.
 	chaos     Chaos
 	faulty    bool // random faults are enabled
-	healed    bool // restarts are fast and new clocks are accurate
+	healed    bool // faults have stopped: restarts are fast and new clocks are accurate
 	healedAt  time.Duration
 	calls     int
-	decisions uint64          // number of fault decisions so far
-	hits      []uint64        // decisions that injected a fault
+	decisions uint64          // number of random fault decisions so far
+	hits      []uint64        // sequence numbers of the decisions that injected a fault
 	script    []ScriptedFault // pending scripted faults
-	losing    map[string]int  // processor responses still to be dropped, by call
+	losing    map[string]int  // number of processor responses still to drop, by call name
 	locks     []rowLock
-	filters   []RowFilter // from the mutants
+	filters   []RowFilter // row filters of the active mutants
 
-	// The service.
+	// The payment service's nodes and their pending work.
 	nodes       []*Node
 	backlog     backlog
 	seenChanges []store.Row // ledger changes that the totals job has read
 	hasOperator bool
 
-	// Databases and queues.
-	home       store.DB       // the home Region's database, without faults
-	accessed   []store.Access // reused by DB.execute
+	// The simulated databases and queues.
+	home       store.DB       // the current primary database, without fault injection
+	accessed   []store.Access // buffer that DB.execute reuses for accessed rows
 	homeFailed bool
-	sites      []*site // by Region
+	sites      []*site // each Region's database and queue
 	replicas   *replicas.Database
-	log        *topic.Topic       // nil without Options.Log
-	read       [logPartitions]int // the log consumers' next offsets
+	log        *topic.Topic       // the Kafka-like log; nil unless Options.Log is set
+	read       [logPartitions]int // next offset to read in each partition of the log
 
-	// Providers. Their processes never crash, and only the load balancer's clock can be skewed.
+	// The emulated payment processor and push provider, and the processes outside the service.
+	// Those processes never crash, and only the load balancer's clock can be skewed.
 	core                         *emulator.Core
 	phones                       *pushemulator.Emulator
 	processor, outside, balancer *Process
 	pumping                      bool // a task is delivering webhooks
 
-	// Cardholders and the dashboard.
-	adjust    float64 // Behavior.Adjust
-	adjusted  bool    // some charge or refund needs an adjustment
-	outsiders int     // tasks that will still change a charge
+	// Changes that start at the payment processor: 3-D Secure challenges, disputes and refunds made
+	// in its dashboard.
+	adjust    float64 // probability that a charge is disputed or refunded there
+	adjusted  bool    // a dispute, dashboard refund or reversed refund may need posting
+	outsiders int     // number of running tasks that may still change a charge
 }
 
 // Node is an instance of the payment service that performs one role. It persists across restarts.
@@ -124,18 +131,18 @@ type Node struct {
 	// Role is "api", "resolver", "relay", "worker", "notifier" or "totals".
 	Role string
 	Name string
-	// System is the service in the node's current process.
+	// System is the payment service instance in the node's current process.
 	System *payments.System
 	// Handler serves the API. It is nil for other roles, and may be replaced until the next restart.
 	Handler http.Handler
 
 	region int
 	p      *Process
-	loops  bool // the background loop runs automatically
+	loops  bool // the node runs its background loop itself, without calls to Step
 	starts int
 
-	// idle is the loop's task while it waits for work. It polls between notBefore and notAfter,
-	// delayed by lag.
+	// idle is the background loop's task while it waits for work. The next poll is scheduled
+	// between notBefore and notAfter, plus the random delay lag.
 	idle                     *task
 	notBefore, notAfter, lag time.Duration
 }
@@ -193,7 +200,7 @@ func NewWorld(o Options) (*World, error) {
 // FixedRand is a constant rand.Source. It gives every simulated database the same installation ID.
 type FixedRand struct{}
 
-// Uint64 implements rand.Source.
+// Uint64 implements rand.Source: it always returns 1.
 func (FixedRand) Uint64() uint64 { return 1 }
 
 var (
@@ -201,7 +208,8 @@ var (
 	currencies = psp.CommonCurrencies()
 )
 
-// incarnate connects a new process to its dependencies. A bearer token is simply the caller's name.
+// incarnate builds the simulated dependencies of a new process p. Its authenticator accepts any
+// non-empty bearer token as the caller's name.
 func (w *World) incarnate(p *Process) *Incarnation {
 	conn := w.Connect(p, w.home)
 	conn.audit = w.audit.committed
@@ -239,8 +247,9 @@ func roleOf(name string) string {
 	return "worker"
 }
 
-// Boot starts nodes in a Region, numbered from 0. Each name starts with the node's role, or with "w"
-// for a worker: "api-1", "w2". If loops is false, the caller drives them with [Node.Step].
+// Boot starts nodes in a Region, numbered from 0. Each name starts with the node's role, or with
+// "w" for a worker: "api-1", "w2". If loops is true, the nodes run their background loops;
+// otherwise the caller drives them with [Node.Step].
 func (w *World) Boot(region int, loops bool, names ...string) error {
 	for _, name := range names {
 		n := &Node{Role: roleOf(name), Name: name, region: region, loops: loops}

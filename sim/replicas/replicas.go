@@ -26,11 +26,12 @@ type Database struct {
 	lag      time.Duration
 	now      func() time.Duration
 	replicas []*Replica
-	writes   int // number of commits
+	writes   int // number of commits so far, in all replicas
 }
 
-// New returns an empty database with n replicas. now returns the virtual time. id must return
-// equivalent sources on each call, so that the replicas share an installation ID.
+// New returns an empty database with n replicas and the given replication lag. now returns the
+// virtual time. id returns the random source of a replica's installation ID; each source must
+// produce the same values, so that the replicas share one ID.
 func New(n int, lag time.Duration, now func() time.Duration, id func() rand.Source) *Database {
 	d := &Database{lag: lag, now: now}
 	for i := range n {
@@ -53,13 +54,15 @@ type Replica struct {
 	of     *Database
 	region int
 	failed bool
-	// newest holds the stamp of the latest write applied to each row.
+	// newest holds the commit time of the latest write applied to each row, so that an older
+	// replicated write does not overwrite it.
 	newest map[store.Key]stamp
 	// pending holds the other replicas' unapplied transactions, oldest first.
 	pending []change
 }
 
-// stamp orders writes by time, with the commit number n breaking ties.
+// stamp is the position of a commit in last-writer-wins order: its time, with the commit number n
+// breaking ties.
 type stamp struct {
 	at time.Duration
 	n  int
@@ -75,9 +78,9 @@ type change struct {
 	rows   []store.Row
 }
 
-var errFailed = errors.New("replicas: the Region has failed")
+var errFailed = errors.New("replicas: this replica is unavailable because its Region has failed")
 
-// Sync applies all pending transactions without waiting for the lag.
+// Sync applies all pending transactions to every replica without waiting for the replication lag.
 func (d *Database) Sync(ctx context.Context) error {
 	for _, c := range d.replicas {
 		if err := c.applyUntil(ctx, d.now()); err != nil {
@@ -87,7 +90,7 @@ func (d *Database) Sync(ctx context.Context) error {
 	return nil
 }
 
-// catchUp applies the transactions whose lag has elapsed.
+// catchUp applies the other replicas' transactions that are at least as old as the replication lag.
 func (c *Replica) catchUp(ctx context.Context) error { return c.applyUntil(ctx, c.of.now()-c.of.lag) }
 
 // applyUntil applies the other replicas' transactions that committed up to the given time.
@@ -112,7 +115,7 @@ func (c *Replica) applyUntil(ctx context.Context, by time.Duration) error {
 	return nil
 }
 
-// Update implements store.DB.
+// Update implements store.DB: it commits op on this replica and queues its writes for the others.
 func (c *Replica) Update(ctx context.Context, op store.Op) error {
 	if err := c.catchUp(ctx); err != nil {
 		return err
@@ -122,7 +125,8 @@ func (c *Replica) Update(ctx context.Context, op store.Op) error {
 	})
 }
 
-// Read implements store.DB.
+// Read implements store.DB: it reads this replica's rows, which may lack recent writes from other
+// Regions.
 func (c *Replica) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	if err := c.catchUp(ctx); err != nil {
 		return nil, err
@@ -130,7 +134,8 @@ func (c *Replica) Read(ctx context.Context, keys ...store.Key) ([]store.Row, err
 	return c.Store.Read(ctx, keys...)
 }
 
-// List implements store.DB.
+// List implements store.DB: it lists this replica's rows, which may lack recent writes from other
+// Regions.
 func (c *Replica) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	if err := c.catchUp(ctx); err != nil {
 		return nil, err
@@ -148,7 +153,7 @@ func (c *Replica) Fail() {
 	c.failed = true
 }
 
-// session queues each commit for the other replicas.
+// session is a store.Session that also queues each commit for replication to the other replicas.
 type session struct {
 	store.Session
 	c *Replica

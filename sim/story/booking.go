@@ -24,10 +24,11 @@ var bookingID = retryproof.DeriveScoped("book",
 // flight is a booking saga that reserves a seat and charges a card.
 type flight struct {
 	st *stage
-	// seat is FREE, HELD or SOLD. barriers are the airline's deduplication records.
+	// seat is the state of the airline's one seat: FREE, HELD or SOLD. barriers are the records
+	// with which the airline rejects duplicate and already cancelled calls.
 	seat     string
 	barriers saga.Barriers
-	// delayHold delays the first reservation call until late_at.
+	// delayHold makes the first seat reservation call reach the airline only at Params.LateAt.
 	delayHold bool
 	// cancelled makes the airline reject the ticket sale.
 	cancelled bool
@@ -38,7 +39,7 @@ func newFlight(st *stage) *flight {
 	return &flight{st: st, seat: "FREE", barriers: saga.In(st.store)}
 }
 
-// runner starts a process that advances bookings.
+// runner creates a simulated server process and the saga runner that executes bookings in it.
 func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner) {
 	st := f.st
 	p, d := st.w.AddProcess(name)
@@ -230,8 +231,8 @@ func (f *flight) refund(ctx context.Context, d payments.Deps, c saga.Call) ([]by
 	return nil, err
 }
 
-// book sends the booking to a server, which starts or resumes the saga and advances it as
-// far as possible.
+// book sends the phone's booking request to a server, which starts or resumes the booking saga and
+// runs it as far as possible.
 func (f *flight) book(tag, server string) {
 	st, sent := f.st, f.st.w.Now()
 	st.addLine("phone", tag, "tap",

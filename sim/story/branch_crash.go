@@ -8,7 +8,8 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// deliverySteps publishes and consumes the payment's event once, without faults.
+// deliverySteps returns the steps in which the relay publishes the payment's event and a worker
+// consumes it, once and without faults.
 func deliverySteps(p Params, settled time.Duration) []step {
 	relay := max(p.RelayAt, settled+stepGap)
 	return []step{
@@ -17,13 +18,13 @@ func deliverySteps(p Params, settled time.Duration) []step {
 	}
 }
 
-// retryConstraints ensure that the phone retries after the lease and its margin have
-// expired.
+// retryConstraints require parameters under which the phone retries only after the first attempt's
+// lease and the clock skew margin have expired.
 func retryConstraints(p Params) []constraint {
 	return []constraint{
 		{
 			p.ClientTimeout > p.Deadline+p.Margin,
-			"deadline + margin < client_timeout: the retry must be allowed to take over",
+			"deadline + margin < client_timeout: the first attempt's lease must expire before the retry",
 		},
 		{2*p.PSPLatency < p.Deadline, "2·psp_latency < deadline"},
 		{
@@ -33,7 +34,8 @@ func retryConstraints(p Params) []constraint {
 	}
 }
 
-// sweepConstraints ensure that the resolver runs before the phone retries.
+// sweepConstraints require parameters under which recovery (the resolver) runs after the first
+// attempt's lease has expired and before the phone retries.
 func sweepConstraints(p Params) []constraint {
 	return append(retryConstraints(p),
 		constraint{p.SweepAt > p.Network+p.Deadline+p.Margin, "network + deadline + margin < sweep_at"},
@@ -54,10 +56,12 @@ func wakeConstraints(p Params) []constraint {
 	})
 }
 
-// takeoverDoneAt returns when A2, having taken over, receives the provider's response.
+// takeoverDoneAt returns when the phone's retry (A2), which takes over the first attempt's expired
+// lease, receives the payment provider's response.
 func takeoverDoneAt(p Params) time.Duration { return p.ClientTimeout + p.Network + 2*p.PSPLatency }
 
-// crashSteps returns a faulty first request, the given steps and the event's delivery.
+// crashSteps returns the steps of a crash or pause scenario: the first payment request with the
+// faults in first, then the steps in more, then the delivery of the payment's event.
 func crashSteps(p Params, first step, more ...step) []step {
 	first.do, first.node, first.tag, first.amount = doPay, "api-1", "A1", p.Amount
 	return append(append([]step{first}, more...), deliverySteps(p, takeoverDoneAt(p))...)
@@ -67,12 +71,14 @@ func retryStep(p Params) step {
 	return step{at: p.ClientTimeout, do: doPay, node: "api-2", tag: "A2", amount: p.Amount}
 }
 
-// resumedSnapshot takes a snapshot after the paused server has resumed.
+// resumedSnapshot returns a step that takes a snapshot after a paused server has resumed at
+// Params.WakeAt.
 func resumedSnapshot(p Params) step {
 	return step{at: p.WakeAt + 2*p.PSPLatency, do: doSnapshot, tag: "woken", shown: p.WakeAt}
 }
 
-// pauseAt pauses api-1 before its nth call of op until wake_at.
+// pauseAt returns a request step in which server api-1 pauses before its nth call of op and resumes
+// at Params.WakeAt.
 func pauseAt(p Params, op string, nth int) step {
 	return step{
 		held: true,
@@ -82,7 +88,7 @@ func pauseAt(p Params, op string, nth int) step {
 	}
 }
 
-// crashBranches covers a server that crashes before calling the provider.
+// crashBranches returns the scenario in which a server crashes before calling the payment provider.
 func crashBranches() []scenario {
 	return []scenario{{
 		id:    "3a",
@@ -119,7 +125,8 @@ func crashBranches() []scenario {
 	}}
 }
 
-// crashAfterCallBranches covers a server that crashes after calling the provider.
+// crashAfterCallBranches returns the scenarios in which a server crashes after calling the payment
+// provider.
 func crashAfterCallBranches() []scenario {
 	crashAfterCall := step{
 		faults: []sim.ScriptedFault{{Node: "api-1", Op: sim.OpPSPCharge, Do: sim.CrashAfter}},
@@ -168,7 +175,7 @@ func crashAfterCallBranches() []scenario {
 	}}
 }
 
-// pauseBranches covers servers that pause for longer than their lease.
+// pauseBranches returns the scenarios in which a server pauses for longer than its lease.
 func pauseBranches() []scenario {
 	return []scenario{{
 		id:          "3c",
@@ -193,10 +200,13 @@ func pauseBranches() []scenario {
 	}}
 }
 
-// expectation is either checks.given or checks.chosen.
+// expectation is a function that records an expected and an observed value: either [checks.given]
+// or [checks.chosen].
 type expectation func(what string, got, want any)
 
-// expectCharge checks one charge and its credit and notification.
+// expectCharge checks that there is exactly one charge, one merchant credit and one notification.
+// at is the time of the charge, and attempts the number of requests that the provider received for
+// it.
 func expectCharge(p Params, r *Result, c *checks, check expectation, at time.Duration, attempts int) {
 	check("charges", chargeList(r.Charges),
 		fmt.Sprintf("ch_1 (pay_7:charge) %s at %s", amount(p.Amount), Seconds(at)))
@@ -208,7 +218,8 @@ func expectCharge(p Params, r *Result, c *checks, check expectation, at time.Dur
 	c.chosen("notifications shown, alerts", fmt.Sprint(r.Notifications), fmt.Sprint(Notifications{1, 1}))
 }
 
-// expectCrash is expectCharge plus a successful response to the phone's retry.
+// expectCrash makes the checks of expectCharge, and also checks that the phone's retry receives 201
+// SUCCEEDED.
 func expectCrash(p Params, r *Result, c *checks, check expectation, at time.Duration, attempts int) {
 	expectCharge(p, r, c, check, at, attempts)
 	check("A2, the phone's retry", r.response("A2"),
@@ -223,7 +234,9 @@ func expectTransitions(p Params, r *Result, check expectation, settled time.Dura
 		}))
 }
 
-// expectWake checks a server that resumed after losing its lease.
+// expectWake checks the outcome when a paused server resumes after losing its lease: its write is
+// rejected, and it responds with the stored result. requests is the expected number of charge
+// requests.
 func expectWake(p Params, r *Result, c *checks, requests int) {
 	expectCrash(p, r, c, c.given, takeoverDoneAt(p)-p.PSPLatency, requests)
 	expectTransitions(p, r, c.given, takeoverDoneAt(p), "A2")

@@ -14,14 +14,15 @@ import (
 	"github.com/retryproof/retryproof/sim/topic"
 )
 
-// design is an alternative way to handle a charge whose response is lost. handle returns its
-// request handler.
+// design is an alternative to retryproof for handling a charge whose response is lost, such as a
+// lock or two-phase commit. handle returns its request handler.
 type design struct {
 	approach, why string
 	noRetry       bool
 	handle        func(n *naive) func(server) error
-	// Expected outcome: double means a second charge, keyed means that the retry is
-	// deduplicated, and records is the length of the log.
+	// double, keyed and records are the expected outcome. double means a second charge, keyed means
+	// that the retry is deduplicated, and records is the number of records in the design's
+	// Kafka-like log, if it has one.
 	double, keyed bool
 	records       int
 }
@@ -70,7 +71,7 @@ func designs() []design {
 	}
 }
 
-// order creates the order if the charge succeeded, and returns err.
+// order marks the order as created if err, the result of the charge, is nil. It returns err.
 func (n *naive) order(err error) error {
 	if err == nil {
 		n.ordered = true
@@ -78,7 +79,8 @@ func (n *naive) order(err error) error {
 	return err
 }
 
-// lockAround holds a lock on the order during the call.
+// lockAround returns the handler of a design that locks the order while it calls the payment
+// provider, without an idempotency key.
 func lockAround(n *naive) func(server) error {
 	held := false
 	return func(s server) error {
@@ -91,8 +93,8 @@ func lockAround(n *naive) func(server) error {
 	}
 }
 
-// twoPhases coordinates the ledger, which can prepare and roll back, with the provider,
-// which cannot.
+// twoPhases returns the handler of a design that uses two-phase commit between the ledger, which
+// can prepare and roll back, and the payment provider, which cannot.
 func twoPhases(n *naive) func(server) error {
 	transactions := 0
 	return func(s server) error {
@@ -103,7 +105,8 @@ func twoPhases(n *naive) func(server) error {
 	}
 }
 
-// sagaWithKeys derives the saga ID and its step keys from the client's key.
+// sagaWithKeys returns the handler of a saga whose ID and step keys are derived from the client's
+// idempotency key, so that a retry resumes it.
 func sagaWithKeys(n *naive) func(server) error {
 	id := retryproof.DeriveScoped("saga", scopeK1)
 	return func(s server) error {
@@ -111,8 +114,8 @@ func sagaWithKeys(n *naive) func(server) error {
 	}
 }
 
-// sagaWithoutKeys uses random saga IDs, so a retry starts a new saga. It treats a timeout as
-// a failure and therefore refunds nothing.
+// sagaWithoutKeys returns the handler of a saga with a random ID, so that a retry starts a new
+// saga. It treats a timed-out charge as failed and therefore does not refund it.
 func sagaWithoutKeys(n *naive) func(server) error {
 	return func(s server) error {
 		id := retryproof.ID("saga-" + entropy.Token(s.d.Rand)[:8])
@@ -158,12 +161,13 @@ func (n *naive) saga(s server, id retryproof.ID, charge func(saga.Call) error) e
 	}
 
 	if err == nil && rec.State != saga.Completed {
-		err = fmt.Errorf("the saga is %s", rec.State)
+		err = fmt.Errorf("the order saga did not complete; its state is %s", rec.State)
 	}
 	return n.order(err)
 }
 
-// exactlyOnceLog publishes the payment to a log that deduplicates producer retries.
+// exactlyOnceLog returns the handler of a design that charges without an idempotency key and then
+// publishes the payment to a Kafka-like log that deduplicates producer retries.
 func exactlyOnceLog(n *naive) func(server) error {
 	log := topic.New(1, time.Minute)
 	session := log.Open("")
@@ -186,7 +190,8 @@ func exactlyOnceLog(n *naive) func(server) error {
 	}
 }
 
-// compareDesigns runs each design, and the main branch, in a separate simulation.
+// compareDesigns runs each alternative design and the real payment service in separate simulations,
+// and records one comparison row for each.
 func compareDesigns(st *stage) {
 	for _, w := range designs() {
 		s := scenario{id: "six-ways " + w.approach, program: func(sub *stage) { w.run(sub, st) }}
@@ -208,7 +213,8 @@ func compareDesigns(st *stage) {
 	st.baseline = &r
 }
 
-// run loses the first charge response under this design and adds the outcome to parent.
+// run simulates a payment under this design, in which the provider's first response is lost, and
+// adds the outcome to parent's comparison table.
 func (w design) run(st, parent *stage) {
 	n, p := newNaive(st), st.p
 	st.w.LoseReplies(sim.OpPSPCharge, 1)
@@ -246,7 +252,8 @@ func plainKey(key string) string {
 	return key
 }
 
-// expectSixWays checks the outcome of every design.
+// expectSixWays checks the charges and the last response of each of the six alternative designs and
+// of the real payment service.
 func expectSixWays(p Params, r *Result, c *checks) {
 	first := Seconds(p.Network + p.PSPLatency)
 	for _, w := range designs() {

@@ -10,13 +10,14 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// The device and the post that it likes.
+// The ID of the user's device, and the social media post that the user likes and then unlikes.
 const (
 	device = "D1"
 	post   = "post 7"
 )
 
-// newCounter returns a device counter on an empty journal. before is the last number used.
+// newCounter returns a counter that numbers the device's actions, stored in a new in-memory
+// journal. before is the last number already used.
 func (st *stage) newCounter(stream string, before int64) *sequence.Counter {
 	c, err := sequence.NewCounter(&sequence.MemoryJournal{},
 		sequence.CounterID{Stream: stream, Caller: buyer, Device: device})
@@ -35,14 +36,16 @@ func (st *stage) nextSequence() (int64, error) {
 	return st.counter.Next(background)
 }
 
-// reinstall discards the app's local state.
+// reinstall simulates reinstalling the phone app, which loses its idempotency key and its sequence
+// counter.
 func (st *stage) reinstall() {
 	st.counter, st.lastResponse = st.newCounter("payments", 0), "nothing"
 	st.addLine("phone", "reinstall", "forget",
 		"the app is reinstalled and loses its journal, key K1 and its counter")
 }
 
-// restoreDevice restores the app's state from the last-action response.
+// restoreDevice restores the reinstalled app's state, including its sequence counter, from the
+// server's response to GET /devices/{id}/last-action.
 func (st *stage) restoreDevice(a Response, body responseBody) {
 	if a.Status != http.StatusOK {
 		return
@@ -65,7 +68,8 @@ func (st *stage) restoreDevice(a Response, body responseBody) {
 // lastWriter is an unversioned store in which the last write to arrive wins.
 type lastWriter map[string]string
 
-// runLikes applies the same three messages to a versioned and an unversioned store.
+// runLikes applies a like, an unlike and a retry of the like to two stores: one that compares
+// sequence numbers and one in which the last write wins.
 func runLikes(st *stage) {
 	p, d := st.w.AddProcess("api-1")
 	naiveStore, counter := lastWriter{}, st.newCounter("likes", st.p.FirstNumber-1)
@@ -103,7 +107,8 @@ func runLikes(st *stage) {
 	st.setFinal(post+", without versions", naiveStore[post])
 }
 
-// react sends one action to the server, which applies it to both stores.
+// react sends one like or unlike, with sequence number n, to the server, which applies it to both
+// the versioned and the unversioned store.
 func (st *stage) react(
 	p *sim.Process, d payments.Deps, naiveStore lastWriter, tag, what string, n int64, value string, lost bool,
 ) {

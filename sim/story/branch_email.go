@@ -12,8 +12,8 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// mailProvider supports neither idempotency keys nor replace IDs. Its first call times out,
-// after accepting the email if acceptsFirst is set.
+// mailProvider is a simulated email provider, which can neither deduplicate nor replace an email.
+// Its first call times out, after accepting the email if acceptsFirst is set.
 type mailProvider struct {
 	st           *stage
 	p            *sim.Process
@@ -29,7 +29,8 @@ var errMailTimeout = &retryproof.Error{
 	Message: "the email provider timed out",
 }
 
-// Send implements delivery.Provider.
+// Send implements delivery.Provider: it counts the email as delivered. The first call times out,
+// and delivers the email only if acceptsFirst is set.
 func (b *mailProvider) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
 	return sim.Call(ctx, b.st.w, b.p, "mail", "send", n.ID, func() (push.Receipt, error) {
 		first := !b.called
@@ -46,13 +47,14 @@ func (b *mailProvider) Send(ctx context.Context, n push.Notification) (push.Rece
 	})
 }
 
-// Find implements delivery.Finder.
+// Find implements delivery.Finder: it reports whether the provider has accepted any email.
 func (b *mailProvider) Find(ctx context.Context, id string) (push.Receipt, bool, error) {
 	return push.Receipt{}, b.mails > 0, ctx.Err()
 }
 
-// mailRow is a delivery policy. Without a send record, every delivery sends an email. want
-// is the expected number of emails for each of mailCases.
+// mailRow is one email delivery policy to compare. If record is false, sends are not recorded, so
+// every redelivery of the message sends an email. want is the expected number of emails for each of
+// mailCases.
 type mailRow struct {
 	name   string
 	policy delivery.Policy
@@ -60,7 +62,7 @@ type mailRow struct {
 	want   [2]int
 }
 
-// deliveriesOfMail is how many times the queue delivers the message.
+// deliveriesOfMail is how many times the queue delivers the message that triggers the email.
 const deliveriesOfMail = 3
 
 var mailRows = []mailRow{
@@ -70,10 +72,11 @@ var mailRows = []mailRow{
 	{"look up", delivery.Lookup, true, [2]int{1, 1}},
 }
 
-// mailCases are the possible outcomes of the call that timed out.
+// mailCases are the two possible outcomes of an email provider call that timed out.
 var mailCases = [2]string{"accepted", "not accepted"}
 
-// runEmails delivers one message three times under each policy and case.
+// runEmails delivers a message that triggers an email three times, for each policy in mailRows and
+// each outcome in mailCases, and records how many emails arrive.
 func runEmails(st *stage) {
 	for _, row := range mailRows {
 		for i, first := range mailCases {

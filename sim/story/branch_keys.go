@@ -7,7 +7,7 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// stepGap separates a follow-up step from the event it follows.
+// stepGap is the delay between an event in a scenario and a step that must follow it.
 const stepGap = 450 * time.Millisecond
 
 func storeBranches() []scenario {
@@ -66,7 +66,8 @@ func storeBranches() []scenario {
 	}}
 }
 
-// webhookBranches covers a webhook that arrives before recovery.
+// webhookBranches returns the scenario in which the provider's webhook settles the payment before
+// recovery runs.
 func webhookBranches() []scenario {
 	return []scenario{{
 		id:    "W",
@@ -96,7 +97,8 @@ func webhookBranches() []scenario {
 	}}
 }
 
-// expectKeyReuse checks a key that is reused with a different fingerprint.
+// expectKeyReuse checks that reusing an idempotency key with a different amount is rejected, and
+// that reordering the JSON fields is not.
 func expectKeyReuse(p Params, r *Result, c *checks) {
 	q := predict(p, byID)
 	first, fingerprint := "422 key-reused", "H2"
@@ -123,7 +125,8 @@ func expectKeyReuse(p Params, r *Result, c *checks) {
 	c.chosen("invariant violation", r.Violation, "none")
 }
 
-// expectNoGuard checks a design that deduplicates only until the key record expires.
+// expectNoGuard checks a service that has no permanent record of an idempotency key: a retry after
+// the key record has expired charges again.
 func expectNoGuard(p Params, r *Result, c *checks) {
 	q := predict(p, byID)
 	arrival := p.RetryAt + p.Network

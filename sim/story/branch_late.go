@@ -7,9 +7,9 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// lateSteps is the naive branch with idempotency keys. A1 waits in api-1's queue until the
-// phone times out and runs statusCheck. If that finds no payment, the buyer pays again with
-// a new key.
+// lateSteps returns the steps in which the first request (A1) waits in a server's queue until the
+// phone has timed out and checked the payment's status with statusCheck. If that finds no payment,
+// the buyer pays again with a new idempotency key.
 func lateSteps(p Params, statusCheck action) []step {
 	b1 := step{do: doPay, node: "api-2", tag: "B1", amount: p.Amount, key: keyK2}
 	done := max(p.QueuedUntil+p.HandOver, p.ClientTimeout+p.Network) + 2*p.PSPLatency
@@ -37,12 +37,13 @@ func lateSteps(p Params, statusCheck action) []step {
 	return append(steps, deliverySteps(p, done)...)
 }
 
-// lateConstraints keep A1 queued until the phone has timed out.
+// lateConstraints require parameters under which the first request (A1) is still queued when the
+// phone times out.
 func lateConstraints(p Params) []constraint {
 	return []constraint{
 		{
 			p.QueuedUntil > p.ClientTimeout,
-			"client_timeout < queued_until: the phone must time out while A1 is queued",
+			"client_timeout < queued_until: the phone must time out while its first request is queued",
 		},
 		{
 			p.QueuedUntil+p.HandOver != p.ClientTimeout+p.Network,
@@ -60,16 +61,17 @@ func lateConstraints(p Params) []constraint {
 	}
 }
 
-// stampConstraints ensure that A1 is either rejected as too late or finishes in time.
+// stampConstraints extend lateConstraints: the queued first request (A1) must either be rejected as
+// past its deadline or finish within it.
 func stampConstraints(p Params) []constraint {
 	return append(lateConstraints(p), constraint{tooLate(p) ||
 		p.QueuedUntil+p.HandOver+2*p.PSPLatency < p.Network+p.Deadline,
 		"network + deadline < queued_until, or queued_until + hand_over + 2·psp_latency < " +
-			"network + deadline: A1 must be rejected or finish in time"})
+			"network + deadline: the first request must be rejected or finish in time"})
 }
 
-// tooLate reports whether A1 has waited longer than its deadline, counted from the
-// load balancer's stamp.
+// tooLate reports whether the first request (A1) leaves the queue after its deadline, which counts
+// from its arrival at the load balancer.
 func tooLate(p Params) bool { return p.QueuedUntil > p.Network+p.Deadline }
 
 func lateBranches() []scenario {
@@ -130,7 +132,8 @@ func lateBranches() []scenario {
 	}}
 }
 
-// lateCharges returns the expected charges: B1's, and A1's if it runs.
+// lateCharges returns the expected charges: one for the buyer's second attempt with a new key (B1)
+// and, if runs is true, one for the delayed first request (A1).
 func lateCharges(p Params, runs bool) []Charge {
 	out := []Charge{
 		{Key: "pay_9:charge", At: Seconds(p.ClientTimeout + p.Network + p.PSPLatency), Amount: p.Amount},
@@ -145,7 +148,8 @@ func lateCharges(p Params, runs bool) []Charge {
 	return sortCharges(out)
 }
 
-// expectOriginal checks the totals. runs is whether the delayed A1 is expected to execute.
+// expectOriginal checks the charges and the merchant's balance after a delayed first request (A1).
+// runs reports whether that request is expected to execute.
 func expectOriginal(p Params, r *Result, c *checks, runs bool) {
 	charges := lateCharges(p, runs)
 	n := int64(len(charges))
@@ -159,7 +163,7 @@ func expectOriginal(p Params, r *Result, c *checks, runs bool) {
 		choose(runs, "double-charge", "none"))
 }
 
-// lateSuccess returns the expected response to A1 if it executes.
+// lateSuccess returns the expected response to the delayed first request (A1) if it executes.
 func lateSuccess(p Params) string {
 	return "201 SUCCEEDED at " + Seconds(p.QueuedUntil+p.HandOver+2*p.PSPLatency).String()
 }
@@ -200,7 +204,8 @@ func expectVoid(p Params, r *Result, c *checks) {
 	expectOriginal(p, r, c, false)
 }
 
-// raceTimes returns when A1 claims its key, inserts its row and settles.
+// raceTimes returns when the delayed first request (A1) claims its idempotency key, inserts its
+// payment row and records the charge's result.
 func raceTimes(p Params) (claim, row, settled time.Duration) {
 	row = p.QueuedUntil + p.RowAfter
 	return p.QueuedUntil, row, row + 2*p.PSPLatency
@@ -258,7 +263,8 @@ func raceConstraints(p Params) []constraint {
 	}
 }
 
-// expectRace checks the outcome according to which request inserts the unique row first.
+// expectRace checks the outcome of a race between a delayed payment request and a status check that
+// voids its key. The first to insert the payment's unique row wins.
 func expectRace(p Params, r *Result, c *checks) {
 	claim, row, settled := raceTimes(p)
 	ask := Seconds(p.StatusCheckAt)

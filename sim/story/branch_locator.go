@@ -13,7 +13,8 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// The email in branch M, its folders and the number of deliveries of its parse job.
+// The ID of the email in the mailbox scenario ("M"), its two folders, and how many times the job
+// that parses it is delivered.
 const (
 	mail        = "m9"
 	inboxFolder = "Inbox"
@@ -23,8 +24,8 @@ const (
 
 var mailName = locator.Name{Kind: "mail", Owner: buyer, ID: mail}
 
-// folders is the naive design, which inserts an email if it is absent from the target
-// folder.
+// folders is the naive mailbox design: the set of folders that contain the email. It inserts the
+// email whenever the target folder lacks it, even after a move or deletion.
 type folders map[string]bool
 
 func (f folders) put(folder string) bool {
@@ -47,14 +48,16 @@ func (f folders) where() string {
 	return strings.Join(in, " and ")
 }
 
-// mailbox holds the state of branch M.
+// mailbox holds the state of the mailbox scenario ("M"), in which a job that parses an email is
+// redelivered.
 type mailbox struct {
 	st         *stage
 	queue      queue.Queue
 	naiveStore folders
 }
 
-// runMailbox redelivers a parse job after its email is moved, and again after it is deleted.
+// runMailbox delivers the job that parses an email into the inbox three times: by default once at
+// the start, again after the user moves the email, and again after the user deletes it.
 func runMailbox(st *stage) {
 	p, d := st.w.AddProcess("w1")
 	_, broker := st.w.AddProcess("queue") // the queue must survive worker crashes
@@ -90,14 +93,15 @@ func runMailbox(st *stage) {
 	st.setFinal("condition on the locator", b.located())
 }
 
-// mailTimes returns the times of all steps in chronological order.
+// mailTimes returns the times at which the email is parsed, moved and deleted, in chronological
+// order.
 func mailTimes(p Params) []time.Duration {
 	out := append(parseTimes(p), p.MoveAt, p.DeleteAt)
 	slices.Sort(out)
 	return out
 }
 
-// parseTimes returns the delivery times of the parse job.
+// parseTimes returns the times at which the queue delivers the job that parses the email.
 func parseTimes(p Params) []time.Duration {
 	var out []time.Duration
 	for i := range parses {
@@ -106,8 +110,8 @@ func parseTimes(p Params) []time.Duration {
 	return out
 }
 
-// parse handles the nth delivery. Except on the last, the worker crashes before
-// acknowledging.
+// parse handles the nth delivery of the job that parses the email. On every delivery but the last,
+// the worker crashes before acknowledging it.
 func (b *mailbox) parse(p *sim.Process, c clock.Clock, n int) {
 	st, tag := b.st, fmt.Sprintf("parse %d", n)
 	st.tags["w1"] = tag

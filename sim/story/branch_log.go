@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/sim/topic"
 )
 
-// transactionalID is the relay's transactional.id.
+// transactionalID is the Kafka transactional.id of the outbox relay's producer.
 const transactionalID = "relay-1"
 
 // levels maps isolation levels to their names in Kafka's configuration.
@@ -19,7 +19,8 @@ var levels = map[topic.Isolation]string{
 	topic.ReadCommitted:   "read_committed",
 }
 
-// logSteps runs the main branch until the payment settles, then crashes the relay once.
+// logSteps returns the main scenario's steps until the payment settles, followed by three runs of
+// the outbox relay. The fault crashes is injected into the first run.
 func logSteps(p Params, crashes sim.ScriptedFault) []step {
 	return append(lostResponseSteps(p), []step{
 		{at: p.ResolveAt, do: doResolve, node: "resolver", tag: "resolve"},
@@ -78,7 +79,7 @@ func logBranches() []scenario {
 	}}
 }
 
-// readLog records what a new consumer reads at each isolation level.
+// readLog records what a new consumer of the Kafka-like log reads at each isolation level.
 func (st *stage) readLog() {
 	for _, level := range []topic.Isolation{topic.ReadUncommitted, topic.ReadCommitted} {
 		var sessions []topic.Session
@@ -98,9 +99,9 @@ func (st *stage) readLog() {
 	}
 }
 
-// expectLog checks a relay that crashes on its first run, if it has an event to send, and
-// resends after its lease expires. by labels the producer. open means that the first
-// transaction never commits.
+// expectLog checks the Kafka-like log after the relay has crashed on its first run and resent the
+// event once its lease expired. by is the producer's name in the output. open means that the crash
+// left the first log transaction uncommitted.
 func expectLog(p Params, r *Result, c *checks, by string, open bool) {
 	settled := predict(p, byID).settledAt
 	sends := []time.Duration{p.RelayAt}

@@ -8,15 +8,16 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// Faults injected in the main branch.
+// The faults injected in the main scenario: a lost charge response, a relay crash after a send, and
+// a worker crash after a push.
 var (
 	loseReply   = sim.ScriptedFault{Node: "api-1", Op: sim.OpPSPCharge, Do: sim.LoseResponse}
 	relayCrash  = sim.ScriptedFault{Node: "relay", Op: sim.OpQueueSend, Do: sim.CrashAfter}
 	workerCrash = sim.ScriptedFault{Node: "w1", Op: sim.OpPushSend, Do: sim.CrashAfter}
 )
 
-// lostResponseSteps are timeline events 1 to 9: the provider charges the card and its
-// response is lost.
+// lostResponseSteps returns the first part of the main scenario (timeline events 1 to 9): the
+// provider charges the card, its response is lost, and the phone retries.
 func lostResponseSteps(p Params) []step {
 	return []step{
 		{
@@ -35,7 +36,8 @@ func lostResponseSteps(p Params) []step {
 	}
 }
 
-// recoverySteps are timeline events 10 to 19: from recovery to the relay's third send.
+// recoverySteps returns the second part of the main scenario (timeline events 10 to 19): recovery
+// settles the payment, the relay sends its event three times, and workers consume it.
 func recoverySteps(p Params) []step {
 	return []step{
 		{at: p.ResolveAt, do: doResolve, node: "resolver", tag: "resolve"},
@@ -63,7 +65,7 @@ func recoverySteps(p Params) []step {
 	}
 }
 
-// mainSteps returns all steps of the main branch.
+// mainSteps returns all steps of the main scenario, in which one payment is retried at every hop.
 func mainSteps(p Params) []step {
 	return append(append(lostResponseSteps(p), recoverySteps(p)...), []step{
 		{at: p.RetryAt, do: doPay, node: "api-1", tag: "A3", amount: p.Amount},
@@ -71,7 +73,7 @@ func mainSteps(p Params) []step {
 	}...)
 }
 
-// mainNumbers groups the main branch's timeline into 20 events.
+// mainNumbers groups the lines of the main scenario's timeline into 20 numbered events.
 var mainNumbers = []eventRule{
 	{n: 1, tag: "A1", ops: []string{"tap"}},
 	{n: 2, tag: "A1", ops: []string{"claim"}, where: "api-1"},
@@ -97,7 +99,8 @@ var mainNumbers = []eventRule{
 	{n: 20, tag: "A3", where: "api-1"},
 }
 
-// mainConstraints keep the main branch's steps in the order that the prediction assumes.
+// mainConstraints require parameters that keep the main scenario's steps in the order that
+// [predict] assumes.
 func mainConstraints(p Params) []constraint {
 	return []constraint{
 		{p.CopyAt > p.Network, "network < copy_at: a duplicate cannot arrive before its original"},
@@ -132,7 +135,8 @@ func mainConstraints(p Params) []constraint {
 	}
 }
 
-// notAtSettlement rules out a request that arrives exactly when the payment settles.
+// notAtSettlement requires that a request sent at the given time does not arrive exactly when the
+// payment becomes SUCCEEDED, because their order would be undefined.
 func notAtSettlement(p Params, sent time.Duration, what string) constraint {
 	return constraint{
 		sent+p.Network != predict(p, byID).settledAt,
@@ -196,7 +200,8 @@ func expectSettlement(p Params, r *Result, c *checks, q prediction) {
 	c.chosen("invariant violation", r.Violation, "none")
 }
 
-// expectedTransitions returns PENDING, UNKNOWN if the deadline passes first, then SUCCEEDED.
+// expectedTransitions formats the payment's expected state changes: PENDING, then UNKNOWN if the
+// request's deadline passes before the payment settles, then SUCCEEDED.
 func expectedTransitions(q prediction) string {
 	transitions := []Transition{{At: Seconds(q.arrived), To: "PENDING", By: "A1"}}
 	if q.leaseEnd < q.settledAt {
@@ -206,7 +211,8 @@ func expectedTransitions(q prediction) string {
 		Transition{At: Seconds(q.settledAt), To: "SUCCEEDED", By: q.settledBy}))
 }
 
-// expectKeys checks the key record.
+// expectKeys checks the idempotency key's record while the first request is in progress and after
+// the phone's retry.
 func expectKeys(p Params, r *Result, c *checks, q prediction) {
 	if p.CopyAt < q.leaseEnd {
 		c.given("P1: the key record", r.snapshot("P1").KeyRecord,
@@ -256,14 +262,15 @@ func expectDelivery(p Params, r *Result, c *checks, q prediction) {
 	expectEnd(p, r, c)
 }
 
-// expectEnd checks for exactly one credit and one notification.
+// expectEnd checks that a scenario ends with exactly one merchant credit and one notification.
 func expectEnd(p Params, r *Result, c *checks) {
 	c.given("credits", creditList(r.Credits), fmt.Sprintf("%s to m1 for ev_7", amount(p.Amount)))
 	c.given("final balance of m1", r.Balances[merchant], p.Opening+p.Amount)
 	c.given("notifications on the screen", r.Notifications.Shown, 1)
 }
 
-// outboxRows returns the expected number of outbox rows at a time before the third send.
+// outboxRows returns the expected number of outbox rows at the given time, which must precede the
+// relay's third send, when the row is deleted.
 func outboxRows(q prediction, at time.Duration) int {
 	if q.settledAt <= at {
 		return 1
@@ -278,7 +285,8 @@ func credits(q prediction, at time.Duration) int64 {
 	return 0
 }
 
-// expectLate checks the buyer's late retry, A3.
+// expectLate checks that the retry that the buyer sends hours later (A3) gets the payment's result
+// without a new charge.
 func expectLate(p Params, r *Result, c *checks, q prediction) {
 	arrival := p.RetryAt + p.Network
 	c.given("A3, hours later", r.response("A3"),

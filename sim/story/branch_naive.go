@@ -12,23 +12,26 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// errPSPTimeout is returned when a naive server's deadline expires during a charge.
+// errPSPTimeout is returned when a server of an alternative design gets no response from the
+// payment provider before its deadline.
 var errPSPTimeout = errors.New("the payment provider timed out")
 
-// server is an API server that calls the provider directly.
+// server is an API server of an alternative design. It calls the payment provider directly, without
+// the payment service.
 type server struct {
 	name string
 	p    *sim.Process
 	d    payments.Deps
 }
 
-// naive is the harness for alternative designs: two servers, the provider and a phone.
+// naive is the harness for designs that do not use the payment service: two servers, the payment
+// provider and a phone.
 type naive struct {
 	st      *stage
 	servers []server
 	// ordered reports whether an order was created.
 	ordered bool
-	// records is how many records the exactly-once log holds.
+	// records is the number of records in the Kafka-like log of the "exactly-once broker" design.
 	records int
 }
 
@@ -50,7 +53,7 @@ func (n *naive) charge(s server, key string) error {
 	return n.chargeAs(s, key, "order-"+order+"-"+entropy.Token(s.d.Rand)[:8])
 }
 
-// chargeAs is like charge with an explicit payment reference.
+// chargeAs is like [naive.charge], but sends the given payment reference instead of a random one.
 func (n *naive) chargeAs(s server, key, reference string) error {
 	ctx, cancel := s.d.Clock.WithTimeout(context.Background(), n.st.p.Deadline)
 	defer cancel()
@@ -66,7 +69,7 @@ func (n *naive) chargeAs(s server, key, reference string) error {
 	}
 
 	if c.State != psp.Succeeded {
-		return fmt.Errorf("charge ended in state %s", c.State)
+		return fmt.Errorf("the charge did not succeed; the provider reports state %s", c.State)
 	}
 	return nil
 }
@@ -104,7 +107,8 @@ func (n *naive) finish() {
 		n.st.p.Deadline + 5*time.Second)
 }
 
-// runNaive pays without idempotency keys. The original is delayed until after its retry.
+// runNaive simulates a payment without idempotency keys. The first request is delayed until after
+// the buyer has paid again, so the card is charged twice.
 func runNaive(st *stage) {
 	n, p := newNaive(st), st.p
 	pay := func(s server) error { return n.order(n.charge(s, "")) }
@@ -133,7 +137,7 @@ func runNaive(st *stage) {
 	n.finish()
 }
 
-// naiveConstraints ensure that the server times out before the phone does.
+// naiveConstraints require parameters under which the server times out before the phone does.
 func naiveConstraints(p Params) []constraint {
 	return []constraint{
 		{p.QueuedUntil > p.Network, "network < queued_until"},

@@ -9,7 +9,8 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// hopSteps is the main branch without the late retry, and with the given fault for w1.
+// hopSteps returns the main scenario's steps without the buyer's last retry, with fault injected
+// into the first worker (w1).
 func hopSteps(p Params, fault sim.ScriptedFault) []step {
 	steps := append(lostResponseSteps(p), recoverySteps(p)...)
 	for i := range steps {
@@ -49,7 +50,8 @@ func queueBranches() []scenario {
 	}}
 }
 
-// expectDuplicates checks a queue that detects no duplicates.
+// expectDuplicates checks the outcome when the queue detects no duplicates: it stores every send,
+// but the merchant is credited only once.
 func expectDuplicates(p Params, r *Result, c *checks, d dedup) {
 	q := predict(p, d)
 	c.given("duplicates dropped by the queue", r.Queue.Dropped, 0)
@@ -122,7 +124,8 @@ func notificationBranches() []scenario {
 	}}
 }
 
-// expectPushes checks a worker that pushes on every delivery.
+// expectPushes checks the outcome when a worker sends a push notification for every delivery of the
+// event. shown returns how many notifications should be on the screen after a number of deliveries.
 func expectPushes(p Params, r *Result, c *checks, shown func(deliveries int64) int64) {
 	q := predict(p, byID)
 	show := func(n Notifications) string { return fmt.Sprintf("%d shown, %d alerts", n.Shown, n.Alerts) }
@@ -137,8 +140,9 @@ func expectPushes(p Params, r *Result, c *checks, shown func(deliveries int64) i
 	c.chosen("credits", creditList(r.Credits), fmt.Sprintf("%s to m1 for ev_7", amount(p.Amount)))
 }
 
-// expectNotified checks a worker that crashes before its push. If rule is true, the
-// safeguard is enabled and the redelivery sends the notification.
+// expectNotified checks the outcome when a worker crashes before sending its push notification. If
+// rule is true, the "finish-unfinished" safeguard is enabled and the redelivery sends the
+// notification; otherwise it is never sent.
 func expectNotified(p Params, r *Result, c *checks, rule bool) {
 	q := predict(p, byID)
 	var alerts []time.Duration

@@ -13,7 +13,8 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// The service's default recovery timeout and backoff, and the largest retry_budget allowed.
+// The payment service's default recovery timeout and backoff, and the largest value allowed for the
+// retry_budget parameter.
 const (
 	recoveryTimeout = 15 * time.Second
 	minBackoff      = 2 * time.Second
@@ -88,7 +89,8 @@ func (st *stage) reconcile(ctx context.Context, n *sim.Node) (int, error) {
 	return got.Refunds.Settled + got.Payments.Settled, err
 }
 
-// recoveryTimes returns when the resolver runs: until the alert, and once more.
+// recoveryTimes returns the times at which recovery retries the refund: Params.RetryBudget
+// attempts, after which it alerts an operator, and one more.
 func recoveryTimes(p Params) []time.Duration {
 	var out []time.Duration
 	for i := range p.RetryBudget + 1 {

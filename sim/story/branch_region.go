@@ -17,14 +17,14 @@ func twoRegions(mutants ...sim.Mutant) func(Params) environment {
 	}
 }
 
-// failConstraints ensure that R1 fails after sending the event and that R2 takes over after
-// R1's leases have expired.
+// failConstraints require parameters under which the first Region (R1) fails after sending the
+// payment's event, and the second (R2) takes over after R1's leases have expired.
 func failConstraints(p Params) []constraint {
 	settled := predict(p, byID).settledAt
 	return append(mainConstraints(p),
 		constraint{
 			p.ResolveAt < p.WebhookAt && p.ResolveAt > p.Network+p.Deadline,
-			"network + deadline < resolve_at < webhook_at: R1's resolver settles",
+			"network + deadline < resolve_at < webhook_at: recovery in R1 must settle the payment",
 		},
 		constraint{
 			settled < p.RelayAt && p.RelayAt < p.FailAt && p.FailAt < p.WorkAt,
@@ -49,7 +49,8 @@ func failConstraints(p Params) []constraint {
 		constraint{p.RetryAt > p.BackAt, "back_at < retry_at"})
 }
 
-// failSteps runs the main branch until the first send, then fails over to R2.
+// failSteps returns the main scenario's steps until the relay first sends the event, followed by a
+// failover to the second Region.
 func failSteps(p Params) []step {
 	over := p.TakeoverAt + 2*p.PSPLatency
 	return append(lostResponseSteps(p), []step{
@@ -93,8 +94,8 @@ func failoverBranches() []scenario {
 	}}
 }
 
-// expectFailure checks the outcome of a failover. charges and credits are the expected
-// counts if the settlement was not replicated in time.
+// expectFailure checks the outcome of a Region failover. charges and credits are the expected
+// counts if the payment's SUCCEEDED state was not replicated before the failure.
 func expectFailure(p Params, r *Result, c *checks, charges, credits int) {
 	// Whether the settlement and the deletion of the outbox row reached R2.
 	settled, deleted := predict(p, byID).settledAt+p.Lag < p.FailAt, p.RelayAt+p.Lag < p.FailAt
@@ -133,13 +134,14 @@ func expectFailure(p Params, r *Result, c *checks, charges, credits int) {
 	c.chosen("invariant violation", r.Violation, violation)
 }
 
-// claimConstraints ensure that the duplicate reaches R2 while A1 is running in R1.
+// claimConstraints require parameters under which a duplicate request reaches the second Region
+// while the original is still running in the first.
 func claimConstraints(p Params) []constraint {
 	return []constraint{
 		{2*p.PSPLatency < p.Deadline, "2·psp_latency < deadline: the PSP must respond in time"},
 		{
 			p.CopyAt > p.Network+pollDelay && p.CopyAt < 2*p.PSPLatency,
-			"network + 0.05 < copy_at < 2·psp_latency: A1 is in progress",
+			"network + 0.05 < copy_at < 2·psp_latency: the first request must still be running",
 		},
 		{
 			p.CopyAt != p.Network+p.Lag && p.CopyAt+p.Lag != p.Network+2*p.PSPLatency,
@@ -149,7 +151,8 @@ func claimConstraints(p Params) []constraint {
 	}
 }
 
-// claimSteps sends A1 to R1 and its duplicate to R2. Relays and workers run without delay.
+// claimSteps returns the steps that send a payment request to the first Region and its duplicate to
+// the second. Each Region's relay and worker then run promptly.
 func claimSteps(p Params) []step {
 	first, second := p.Network+2*p.PSPLatency, p.CopyAt+2*p.PSPLatency
 	return []step{
@@ -231,7 +234,8 @@ func doubleClaimBranches() []scenario {
 	}}
 }
 
-// expectClaims checks a request sent to two Regions. both is whether both claims succeed.
+// expectClaims checks the outcome of a request that reaches two Regions. both reports whether both
+// Regions are expected to succeed in claiming its idempotency key.
 func expectClaims(p Params, r *Result, c *checks, both bool) {
 	calls, credits, response, violation, balance := 1, 1, "409 in-progress", "none", p.Opening+
 		p.Amount+p.OtherAmount
@@ -259,7 +263,8 @@ func expectClaims(p Params, r *Result, c *checks, both bool) {
 	c.chosen("invariant violation", r.Violation, violation)
 }
 
-// windowConstraints ensure that the credit is replicated before R1 fails.
+// windowConstraints require parameters under which the merchant's credit is replicated before the
+// first Region fails.
 func windowConstraints(p Params) []constraint {
 	return append(mainConstraints(p),
 		constraint{

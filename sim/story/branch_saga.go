@@ -8,7 +8,8 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// chargeStepTimes returns when A1's charge is sent and when the provider executes it.
+// chargeStepTimes returns when the booking saga sends its first charge request and when the payment
+// provider executes it.
 func chargeStepTimes(p Params) (leaves, charged time.Duration) {
 	leaves = 3 * p.Network // phone to server, then a round trip to the airline
 	return leaves, leaves + p.PSPLatency
@@ -23,7 +24,7 @@ func sagaConstraints(p Params) []constraint {
 		},
 		{
 			leaves+p.Deadline+2*p.Network < p.ClientTimeout,
-			"5·network + deadline < client_timeout: A1 must finish before the retry",
+			"5·network + deadline < client_timeout: the first request must finish before the retry",
 		},
 		{
 			leaves+2*p.PSPLatency+3*p.Network < p.ClientTimeout,
@@ -124,7 +125,8 @@ func sagaBranches() []scenario {
 	}}
 }
 
-// sagaFaultBranches covers lost responses, crashes and delayed calls.
+// sagaFaultBranches returns the booking saga scenarios with a lost response, a crash and a delayed
+// call.
 func sagaFaultBranches() []scenario {
 	return []scenario{{
 		id:    "saga-lost",
@@ -188,7 +190,7 @@ func expectLateOriginal(p Params, r *Result, c *checks) {
 		"book_7:seat UNKNOWN, book_7:cancel:release DONE")
 }
 
-// expectFlight checks the final state of the booking.
+// expectFlight checks the booking saga's final state, its seat, its log and its charges.
 func expectFlight(
 	p Params, r *Result, c *checks, state, seat string, charged []time.Duration, attempts int, log string,
 ) {

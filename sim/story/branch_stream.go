@@ -9,7 +9,8 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// jobStep returns a step that calls do for each stream job.
+// jobStep returns a step that calls do for the correct stream job and, if the scenario has one, for
+// its deliberately broken copy.
 func jobStep(at time.Duration, tag string, do func(*totals)) step {
 	return step{
 		at:  at,
@@ -42,7 +43,8 @@ func duplicateStep(at time.Duration) step {
 	return jobStep(at, "copy", func(t *totals) { t.copies = append(t.copies, t.st.changes[1]) })
 }
 
-// readAt is when the stream job reads pay_7's change.
+// readAt returns when the stream job reads the successful payment (pay_7) from the ledger's change
+// stream.
 func readAt(p Params) time.Duration { return predict(p, byID).settledAt + p.StreamDelay }
 
 // declinedReadAt returns when the stream job reads the declined payment.
@@ -50,15 +52,16 @@ func declinedReadAt(p Params) time.Duration {
 	return p.DeclineAt + p.Network + 2*p.PSPLatency + p.StreamDelay
 }
 
-// paidSteps runs the main branch until the payment settles and the stream job has read it.
+// paidSteps returns the main scenario's steps until the payment settles and the stream job has read
+// it.
 func paidSteps(p Params) []step {
 	return append(lostResponseSteps(p),
 		step{at: p.ResolveAt, do: doResolve, node: "resolver", tag: "resolve"},
 		startStep(p.CheckpointAt, "c"), pollStep(readAt(p), "S1"))
 }
 
-// restoreSteps makes version 1 count a declined payment and crash. Version 2 then restores
-// the checkpoint and replays.
+// restoreSteps returns the steps in which version 1 of the stream job counts a declined payment by
+// mistake and crashes. Version 2 then restores the last checkpoint and replays the changes since.
 func restoreSteps(p Params) []step {
 	return append(paidSteps(p), []step{
 		{
@@ -93,7 +96,7 @@ func streamConstraints(p Params) []constraint {
 	return append(mainConstraints(p),
 		constraint{
 			p.StreamDelay <= p.CheckpointAt && p.CheckpointAt < readAt(p),
-			"stream_delay ≤ checkpoint_at < the time pay_7 is read: checkpoint c must hold " +
+			"stream_delay ≤ checkpoint_at < the time pay_7 is read: the first checkpoint must hold " +
 				"only the opening balance",
 		},
 		constraint{p.CheckpointEvery > 0 && p.Horizon > 0, "checkpoint_every and horizon > 0"})
@@ -112,12 +115,13 @@ func restoreConstraints(p Params) []constraint {
 		},
 		constraint{
 			p.RestoreAt+2*pollDelay < p.CheckpointAt+p.CheckpointEvery,
-			"restore_at + 0.10 < checkpoint_at + checkpoint_every: c is the last checkpoint",
+			"restore_at + 0.10 < checkpoint_at + checkpoint_every: no second checkpoint may precede the restore",
 		},
-		constraint{p.Horizon > p.RestoreAt, "restore_at < horizon: nothing is late"})
+		constraint{p.Horizon > p.RestoreAt, "restore_at < horizon: no event may be rejected as too old"})
 }
 
-// copySteps delivers a late duplicate just after the job is restored.
+// copySteps returns the steps that deliver a late duplicate of the payment's change just after the
+// stream job has restarted from a checkpoint.
 func copySteps(p Params) []step {
 	return append(paidSteps(p), pollStep(p.LateCopyAt-time.Second, "before"),
 		startStep(p.LateCopyAt-pollDelay, "restored"), duplicateStep(p.LateCopyAt),
@@ -140,7 +144,8 @@ func copyConstraints(p Params) []constraint {
 		})
 }
 
-// isLate reports whether the duplicate is older than the acceptance horizon.
+// isLate reports whether the duplicate change that arrives at Params.LateCopyAt is older than
+// Params.Horizon, the maximum event age that the stream job accepts.
 func isLate(p Params) bool {
 	return predict(p, byID).settledAt+p.Horizon <= p.LateCopyAt-time.Second-p.StreamDelay
 }
@@ -150,7 +155,8 @@ func streamBranches() []scenario {
 		[]scenario{outageBranch(), transactionalSinkBranch()})
 }
 
-// withStreamMutant adds a second stream job that lacks the named safeguard.
+// withStreamMutant returns an environment that runs, next to the correct stream job, a second one
+// with the named safeguard disabled.
 func withStreamMutant(rule string) func(Params) environment {
 	return func(Params) environment { return environment{streamMutant: rule} }
 }
@@ -233,8 +239,9 @@ func horizonBranches() []scenario {
 	}}
 }
 
-// expectRestore checks the sink at each step. If rule names a disabled safeguard, it checks
-// only the final contents, which must be naive for the mutant.
+// expectRestore checks the stream job's output totals at each step of a crash and restore. If rule
+// names a disabled safeguard, it checks only the final totals: those of the job without the
+// safeguard must equal the naive argument.
 func expectRestore(p Params, r *Result, c *checks, rule, naive string) {
 	before, right := "m1 "+amount(p.Opening), "m1 "+amount(p.Opening+p.Amount)
 	if rule != "" {
@@ -265,7 +272,8 @@ func expectHorizon(p Params, r *Result, c *checks) {
 	c.given("m1 after the duplicate", r.final("after the duplicate"), "m1 "+amount(p.Opening+p.Amount))
 }
 
-// outageBranch stops the job for hours and then redelivers old changes.
+// outageBranch returns the scenario in which the stream job is down for hours and then receives old
+// changes again.
 func outageBranch() scenario {
 	saved := func(p Params) time.Duration { return max(readAt(p), p.CheckpointAt+p.CheckpointEvery) }
 	return scenario{
@@ -304,7 +312,8 @@ func outageBranch() scenario {
 	}
 }
 
-// transactionalSinkBranch uses a sink that exposes only checkpointed totals.
+// transactionalSinkBranch returns the scenario in which readers see the stream job's totals only as
+// of its last checkpoint.
 func transactionalSinkBranch() scenario {
 	next := func(p Params) time.Duration { return p.CheckpointAt + p.CheckpointEvery }
 	return scenario{

@@ -12,10 +12,10 @@ import (
 // deadlinePolicy is a way to limit how late a request may start.
 type deadlinePolicy struct {
 	approach string
-	// wait returns the longest possible delay before the deadline starts counting.
+	// wait returns the longest time that a request can wait before its deadline starts counting.
 	wait  func(Params) time.Duration
 	world environment
-	// stopped reports whether the policy rejects A1.
+	// stopped reports whether the policy rejects the delayed first request (A1).
 	stopped func(Params) bool
 }
 
@@ -34,8 +34,9 @@ func deadlinePolicies() []deadlinePolicy {
 	}
 }
 
-// timeoutInequality formats "deadline + wait < client timeout". It finds the left side by
-// searching for the threshold of the library's check, so the output tests that check.
+// timeoutInequality formats "deadline + wait < client timeout" with its values and whether it
+// holds. Instead of adding, it finds the left side by searching for the largest timeout that
+// deadline.CheckTimeouts rejects, so the output also tests that function.
 func timeoutInequality(p Params, wait time.Duration) string {
 	fails := func(timeout time.Duration) bool {
 		return deadline.CheckTimeouts(p.Deadline, wait, 0, timeout) != nil
@@ -52,7 +53,8 @@ func inequality(left, relation, right string, holds bool) string {
 		choose(holds, "holds", "fails"))
 }
 
-// runVariant runs a scenario and adds it as a row of the comparison.
+// runVariant runs scenario s in a separate simulation and adds its outcome as a row of the
+// comparison table.
 func (st *stage) runVariant(s scenario, approach, why string) Result {
 	r, err := s.run(st.p)
 	st.recordErr(err)
@@ -74,7 +76,8 @@ func (st *stage) runVariant(s scenario, approach, why string) Result {
 	return r
 }
 
-// compareDeadlines runs the delayed-original scenario under each deadline policy.
+// compareDeadlines runs the scenario in which the first request waits in a queue, once under each
+// of deadlinePolicies.
 func compareDeadlines(st *stage) {
 	for i, w := range deadlinePolicies() {
 		r := st.runVariant(scenario{
@@ -89,13 +92,15 @@ func compareDeadlines(st *stage) {
 	}
 }
 
-// guard describes which record deduplicates a key in a branch, and its retention.
+// guard describes which record deduplicates an idempotency key in the scenario named id. memory is
+// how long that record is kept.
 type guard struct {
 	id, approach string
 	memory       time.Duration
 }
 
-// guardsOf returns the two guards to compare.
+// guardsOf returns the two ways of deduplicating an idempotency key that are compared: the
+// permanent payment row and the expiring key record.
 func guardsOf(p Params) []guard {
 	return []guard{
 		{"main", "the durable row is the guard", deadline.Forever},
@@ -103,8 +108,9 @@ func guardsOf(p Params) []guard {
 	}
 }
 
-// retentionInequality formats "retention ≥ retry horizon", finding the left side in the same
-// way as timeoutInequality.
+// retentionInequality formats "retention ≥ retry horizon" with its values and whether it holds. It
+// finds the left side by searching for the longest horizon that deadline.CheckRetention accepts, so
+// the output also tests that function.
 func retentionInequality(memory, horizon time.Duration) string {
 	left := "forever"
 	if memory != deadline.Forever {
@@ -149,8 +155,8 @@ func formulaBranches() []scenario {
 	}}
 }
 
-// guarantee formats the expected outcome: one charge if the inequality holds, otherwise the
-// given number.
+// guarantee formats the expected outcome of a design whose timing inequality holds or fails. If it
+// holds there must be one charge; otherwise the given number.
 func guarantee(holds bool, charges int) string {
 	if holds {
 		return "holds; charges: 1"
@@ -158,7 +164,8 @@ func guarantee(holds bool, charges int) string {
 	return fmt.Sprintf("fails; charges: %d", charges)
 }
 
-// observedGuarantee formats the observed outcome in the same way as guarantee.
+// observedGuarantee formats whether the design's timing inequality held and how many charges it
+// made, for comparison with the result of [guarantee].
 func (w Variant) observedGuarantee() string {
 	word := choose(strings.HasSuffix(w.Why, " holds"), "holds", "fails")
 	return fmt.Sprintf("%s; charges: %d", word, len(w.Charges))

@@ -22,7 +22,7 @@ const capLength = 7 * 24 * time.Hour
 // unreachableDB is a database whose every call fails.
 type unreachableDB struct{ store.DB }
 
-var errUnreachable = retryproof.Reject(retryproof.CodeUnavailable, "the store is unreachable", nil)
+var errUnreachable = retryproof.Reject(retryproof.CodeUnavailable, "the simulated database is unreachable", nil)
 
 func (unreachableDB) Update(context.Context, store.Op) error { return errUnreachable }
 
@@ -34,8 +34,8 @@ func (unreachableDB) List(context.Context, store.List) ([]store.Row, error) {
 	return nil, errUnreachable
 }
 
-// runReminders requests the same reminder twice, first with a working cache and then with an
-// unreachable one. Frequency caps are kept in a separate database.
+// runReminders requests the same reminder twice with a working deduplication cache, and then twice
+// with an unreachable one. The recipient's frequency cap is kept in a separate database.
 func runReminders(st *stage) {
 	for _, name := range []string{"cache up", "cache down"} {
 		var cache store.DB = memory.NewFrom(sim.FixedRand{})

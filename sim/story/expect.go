@@ -16,13 +16,16 @@ func (c *checks) add(given bool, what string, got, want any) {
 	*c = append(*c, Check{What: what, Given: given, Got: g, Want: w, OK: g == w})
 }
 
-// given adds an expectation that the reference scenario prescribes, shown as [G].
+// given adds an expectation that the project's acceptance specification (the reference scenario)
+// prescribes. The report marks it [G].
 func (c *checks) given(what string, got, want any) { c.add(true, what, got, want) }
 
-// chosen adds an expectation that the reference scenario leaves open.
+// chosen adds an expectation about behavior that the project's acceptance specification (the
+// reference scenario) leaves open.
 func (c *checks) chosen(what string, got, want any) { c.add(false, what, got, want) }
 
-// response returns the response to the labelled request, or the zero value.
+// response returns the response to the request with the given label, such as "A1", or the zero
+// value.
 func (r *Result) response(request string) Response {
 	return first(r.Responses, func(a Response) bool { return a.Request == request })
 }
@@ -40,7 +43,7 @@ func (r *Result) snapshot(name string) Snapshot {
 	return Snapshot{Balances: map[string]int64{}}
 }
 
-// final returns the named final value, or "nothing" if it was not recorded.
+// final returns the value of the named entry of r.Finals, or "nothing" if there is none.
 func (r *Result) final(of string) string {
 	for _, e := range r.Finals {
 		if e.Name == of {
@@ -50,17 +53,18 @@ func (r *Result) final(of string) string {
 	return "nothing"
 }
 
-// id returns the real ID for a display name.
+// id returns the real ID for a display name such as pay_7, or "none".
 func (r *Result) id(name string) string {
 	return cmp.Or(first(r.IDs, func(n Name) bool { return n.Name == name }).ID, "none")
 }
 
-// times returns the times of all timeline lines of one kind.
+// times returns the times of all timeline lines whose Op is op.
 func (r *Result) times(op string) []time.Duration {
 	return r.timesInStep("", op)
 }
 
-// timesInStep is like times, restricted to the step tag unless tag is empty.
+// timesInStep returns the times of the timeline lines with the given Op and Tag. An empty tag
+// matches every line.
 func (r *Result) timesInStep(tag, op string) []time.Duration {
 	var out []time.Duration
 	for _, l := range r.lines {
@@ -92,7 +96,7 @@ func sortCharges(list []Charge) []Charge {
 	return list
 }
 
-// variant returns the row for an approach, or the zero value.
+// variant returns the comparison table's row for the named design, or the zero value.
 func (r *Result) variant(approach string) Variant {
 	return first(r.Variants, func(w Variant) bool { return w.Approach == approach })
 }

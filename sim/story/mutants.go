@@ -11,7 +11,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// sendMutant rewrites the relay's messages. n counts sends across restarts, from 1.
+// sendMutant returns a mutant that passes every message that the relay sends through change. n
+// numbers the sends from 1, across restarts.
 func sendMutant(change func(m queue.Message, n int) queue.Message) sim.Mutant {
 	n := 0
 	return sim.Mutant{Deps: func(l *sim.Incarnation) { l.Queue = changedSends{l.Queue, change, &n} }}
@@ -32,7 +33,8 @@ func (c changedSends) sendOne(ctx context.Context, m queue.Message) error {
 	return c.Queue.Send(ctx, c.change(m, *c.n))
 }
 
-// countedBody adds the attempt number to the event body.
+// countedBody returns a mutant that adds the attempt number to each event's body, which defeats
+// content-based deduplication.
 func countedBody() sim.Mutant {
 	return sendMutant(func(m queue.Message, n int) queue.Message {
 		m.Body = fmt.Appendf(nil, `{"attempt":%d,%s`, n, m.Body[1:]) // the body is a JSON object
@@ -40,7 +42,8 @@ func countedBody() sim.Mutant {
 	})
 }
 
-// changedGroup sends every duplicate to a different message group.
+// changedGroup returns a mutant that sends each resend of an event to a new message group, which
+// defeats per-group deduplication.
 func changedGroup() sim.Mutant {
 	return sendMutant(func(m queue.Message, n int) queue.Message {
 		if n > 1 {

@@ -13,9 +13,9 @@ type names struct {
 	known    []Name
 	payments int
 	charges  int
-	events   int // events with random IDs
+	events   int // number of random event IDs registered so far
 	refunds  int
-	// second reports whether the branch also uses key K2.
+	// second reports whether the scenario also uses a second idempotency key, displayed as K2.
 	second       bool
 	fingerprints []string
 }
@@ -36,8 +36,8 @@ func (n *names) payment(id string) string {
 	return name
 }
 
-// event registers a random event ID as ev_7a, ev_7b and so on. Derived event IDs are
-// registered by payment.
+// event gives a random event ID the display name ev_7a, ev_7b and so on. Event IDs that are derived
+// from a payment ID are named by [names.payment] instead.
 func (n *names) event(id string) {
 	if derived, _, random := strings.Cut(id, ":SUCCEEDED:"); random && n.find(id) == "" {
 		n.events++
@@ -46,7 +46,8 @@ func (n *names) event(id string) {
 	}
 }
 
-// charge and refund return display names for provider objects: ch_1, re_1.
+// charge and refund return the display name for the ID of a provider's charge or refund, such as
+// ch_1 or re_1.
 func (n *names) charge(id string) string { return n.numbered("ch", &n.charges, id) }
 func (n *names) refund(id string) string { return n.numbered("re", &n.refunds, id) }
 
@@ -58,10 +59,11 @@ func (n *names) numbered(prefix string, count *int, id string) string {
 	return n.find(id)
 }
 
-// register assigns a display name to any other ID.
+// register assigns the given display name to id.
 func (n *names) register(name, id string) { n.known = append(n.known, Name{name, id}) }
 
-// fingerprint returns the display name of a request fingerprint: H1, H2.
+// fingerprint returns the display name of a request fingerprint: H1 for the first distinct one, H2
+// for the second, and so on.
 func (n *names) fingerprint(f string) string {
 	if !slices.Contains(n.fingerprints, f) {
 		n.fingerprints = append(n.fingerprints, f)

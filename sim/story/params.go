@@ -42,13 +42,14 @@ type Params struct {
 
 // Parameter describes one field of [Params].
 type Parameter struct {
-	// Name is the name used with --set.
+	// Name is the parameter's name, as in "retryproof story run --set name=value".
 	Name string `json:"name"`
 	// Unit is "s", "minor units" or "number".
 	Unit string `json:"unit"`
 	// Default is the default value, in the syntax of --set.
 	Default string `json:"default"`
-	// Given reports whether the reference scenario prescribes the default.
+	// Given reports whether the project's acceptance specification (the reference scenario)
+	// prescribes the default.
 	Given bool `json:"given"`
 	// About is a one-line description.
 	About string `json:"about"`
@@ -62,7 +63,8 @@ type field struct {
 	about string
 }
 
-// value points to either a duration or an integer with a lower bound.
+// value points to the field of [Params] that a parameter sets: either a duration, or an integer
+// with a lower bound.
 type value struct {
 	seconds *time.Duration
 	number  *int64
@@ -86,7 +88,8 @@ func (p *Params) fields() []field {
 	return append(p.commonFields(), p.branchFields()...)
 }
 
-// Values of field.given.
+// given and chosen are the values of field.given: whether the project's acceptance specification
+// prescribes a parameter's default or leaves it open.
 const given, chosen = true, false
 
 func (p *Params) commonFields() []field {
@@ -94,38 +97,47 @@ func (p *Params) commonFields() []field {
 		{"amount", "3000", given, money(&p.Amount, minCharge), "payment amount"},
 		{"balance", "12000", given, money(&p.Opening, 0), "opening balance of merchant m1"},
 		{"other_amount", "3500", given, money(&p.OtherAmount, minCharge),
-			"amount sent with the reused key in 3d, and of the balance correction in F2"},
+			"amount sent with a reused key (branch 3d), and of a manual balance correction (branch F2)"},
 		{"network", "0.02", given, seconds(&p.Network), "one-way latency from phone to load balancer"},
 		{"psp_latency", "0.26", chosen, seconds(&p.PSPLatency),
 			"one-way latency from API to payment provider (PSP)"},
 		{"client_timeout", "10", given, seconds(&p.ClientTimeout),
 			"time the phone waits before retrying"},
 		{"deadline", "5", given, seconds(&p.Deadline), "request timeout, measured from arrival"},
-		{"margin", "1", given, seconds(&p.Margin), "clock skew allowance before a lease is taken over"},
-		{"key_window", "3600", given, seconds(&p.KeyWindow), "retention of a completed key record"},
-		{"key_memory", "86400", given, seconds(&p.KeyMemory), "the PSP's idempotency window"},
+		{"margin", "1", given, seconds(&p.Margin),
+			"extra wait, to allow for clock skew, before an expired lease is taken over"},
+		{"key_window", "3600", given, seconds(&p.KeyWindow),
+			"how long the service keeps the response for an idempotency key"},
+		{"key_memory", "86400", given, seconds(&p.KeyMemory),
+			"how long the payment provider keeps an idempotency key"},
 		{"queue_window", "300", given, seconds(&p.QueueWindow), "the queue's deduplication window"},
 		{"visibility", "30", given, seconds(&p.Visibility), "the queue's visibility timeout"},
-		{"copy_at", "0.45", given, seconds(&p.CopyAt), "when the network duplicate of A1 arrives"},
-		{"resolve_at", "11", given, seconds(&p.ResolveAt), "when the resolver runs"},
-		{"sweep_at", "8", chosen, seconds(&p.SweepAt), "when the resolver runs in 3b and 3b-sweep"},
-		{"relay_at", "12", chosen, seconds(&p.RelayAt), "when the relay first sends the event"},
+		{"copy_at", "0.45", given, seconds(&p.CopyAt),
+			"when a network duplicate of the first request (A1) arrives"},
+		{"resolve_at", "11", given, seconds(&p.ResolveAt),
+			"when recovery of unknown outcomes (the resolver) runs"},
+		{"sweep_at", "8", chosen, seconds(&p.SweepAt),
+			"when recovery runs after a server crash (branches 3b and 3b-sweep)"},
+		{"relay_at", "12", chosen, seconds(&p.RelayAt),
+			"when the outbox relay first sends the payment's event"},
 		{"relay_again_at", "14", given, seconds(&p.RelayAgainAt),
-			"when the restarted relay sends it again"},
+			"when the restarted outbox relay sends the payment's event again"},
 		{"relay_last_at", "400", chosen, seconds(&p.RelayLastAt),
-			"when the relay sends it a third time and a worker receives it"},
+			"when the outbox relay sends the payment's event a third time and a worker receives it"},
 		{"relay_lease", "1.5", chosen, seconds(&p.RelayLease),
-			"the relay's lease on a claimed outbox row"},
-		{"webhook_at", "12.5", chosen, seconds(&p.WebhookAt), "when webhook evt_1 arrives (10.5 in W)"},
-		{"webhook_again_at", "10.9", given, seconds(&p.WebhookAgainAt), "when evt_1 is redelivered in W"},
+			"how long the relay's lease on a claimed outbox row lasts"},
+		{"webhook_at", "12.5", chosen, seconds(&p.WebhookAt),
+			"when the payment provider's webhook arrives (10.5 in branch W)"},
+		{"webhook_again_at", "10.9", given, seconds(&p.WebhookAgainAt),
+			"when the payment provider's webhook is redelivered (branch W)"},
 		{"work_at", "14.5", given, seconds(&p.WorkAt),
-			"when w1 receives the event; w2 follows one visibility timeout later"},
+			"when the first worker receives the payment's event; the second follows after the visibility timeout"},
 		{"queued_until", "12", given, seconds(&p.QueuedUntil),
-			"when A1 leaves api-1's queue in naive and in the D branches"},
+			"when the delayed first request leaves the server's queue (branches naive and D-*)"},
 		{"hand_over", "0.02", chosen, seconds(&p.HandOver),
-			"delay between leaving the server's queue and running"},
-		{"retry_at", "7200", given, seconds(&p.RetryAt), "when the buyer sends the late retry A3"},
-		{"wake_at", "12", chosen, seconds(&p.WakeAt), "when the paused server resumes in 3c"},
+			"delay between a request leaving the server's queue and running"},
+		{"retry_at", "7200", given, seconds(&p.RetryAt), "when the buyer sends the last retry (A3)"},
+		{"wake_at", "12", chosen, seconds(&p.WakeAt), "when the paused server resumes (branch 3c)"},
 		{"lag", "1", given, seconds(&p.Lag), "replication lag between Regions"},
 		{"stream_delay", "4", given, seconds(&p.StreamDelay),
 			"delay from a commit until the stream job reads it"},
@@ -136,54 +148,59 @@ func (p *Params) commonFields() []field {
 func (p *Params) branchFields() []field {
 	return []field{
 		{"shed_after", "2", given, seconds(&p.ShedAfter),
-			"maximum queue wait before a request is shed in formula-2"},
+			"longest queue wait before load shedding rejects a request (branch formula-2)"},
 		{"ask_at", "10", chosen, seconds(&p.StatusCheckAt),
-			"when the phone checks the status in D-race (other D branches use client_timeout)"},
+			"when the phone checks the payment's status (branch D-race; other D branches use client_timeout)"},
 		{"row_after", "0.02", chosen, seconds(&p.RowAfter),
-			"delay between A1's claim and its ledger row in D-race"},
-		{"cancel_at", "20", chosen, seconds(&p.CancelAt), "when the buyer cancels in refund"},
+			"delay between the first request claiming its key and inserting its payment row (branch D-race)"},
+		{"cancel_at", "20", chosen, seconds(&p.CancelAt),
+			"when the buyer cancels the payment (branch refund)"},
 		{"ask_every", "60", chosen, seconds(&p.RecoveryInterval),
-			"interval between resolver runs in refund"},
+			"interval between recovery attempts (branch refund)"},
 		{"retry_budget", "3", chosen, count(&p.RetryBudget, 1),
-			"failed recovery attempts before an operator is alerted in refund"},
+			"failed recovery attempts before an operator is alerted (branch refund)"},
 		{"reconcile_at", "86400", chosen, seconds(&p.ReconcileAt),
-			"when the nightly reconciliation runs in refund"},
+			"when the nightly reconciliation runs (branch refund)"},
 		{"first_number", "41", given, count(&p.FirstNumber, 1),
-			"the device's first sequence number in V and reinstall"},
-		{"unlike_at", "3", chosen, seconds(&p.UnlikeAt), "when the user unlikes in V"},
+			"the device's first sequence number (branches V and reinstall)"},
+		{"unlike_at", "3", chosen, seconds(&p.UnlikeAt), "when the user unlikes the post (branch V)"},
 		{"reinstall_at", "8", chosen, seconds(&p.ReinstallAt),
-			"when the app is reinstalled in reinstall"},
+			"when the app is reinstalled (branch reinstall)"},
 		{"parse_at", "1", chosen, seconds(&p.ParseAt),
-			"when the parse job is first delivered in M; it is redelivered twice"},
-		{"move_at", "10", chosen, seconds(&p.MoveAt), "when the user moves the message in M"},
-		{"delete_at", "40", chosen, seconds(&p.DeleteAt), "when the user deletes the message in M"},
+			"when the job that parses an email is first delivered; it is redelivered twice (branch M)"},
+		{"move_at", "10", chosen, seconds(&p.MoveAt), "when the user moves the email (branch M)"},
+		{"delete_at", "40", chosen, seconds(&p.DeleteAt), "when the user deletes the email (branch M)"},
 		{"resume_at", "12", chosen, seconds(&p.ResumeAt),
-			"when the second server resumes the saga in saga-crash"},
+			"when a second server resumes the crashed booking saga (branch saga-crash)"},
 		{"late_at", "60", chosen, seconds(&p.LateAt),
-			"when the delayed reservation call arrives in saga-late"},
+			"when the delayed seat reservation reaches the airline (branch saga-late)"},
 		{"remind_again_at", "21600", chosen, seconds(&p.RemindAgainAt),
-			"when billing requests the same reminder again in window"},
+			"when billing requests the same reminder again (branch window)"},
 		{"remind_window", "86400", chosen, seconds(&p.RemindWindow),
-			"deduplication window for reminders in window"},
+			"deduplication window for reminders (branch window)"},
 		{"fail_at", "12.1", chosen, seconds(&p.FailAt),
-			"when Region R1 fails in the F branches and in windows"},
-		{"takeover_at", "30", chosen, seconds(&p.TakeoverAt), "when R2 takes over"},
-		{"back_at", "60", chosen, seconds(&p.BackAt), "when R1's queue is reachable again"},
+			"when the first Region fails (branches F, F-* and windows)"},
+		{"takeover_at", "30", chosen, seconds(&p.TakeoverAt),
+			"when the second Region takes over from the failed one"},
+		{"back_at", "60", chosen, seconds(&p.BackAt), "when the failed Region's queue is reachable again"},
 		{"declined_amount", "500", given, money(&p.DeclinedAmount, minCharge),
 			"amount of the declined payment that stream job v1 counts by mistake"},
-		{"decline_at", "13", chosen, seconds(&p.DeclineAt), "when the declined payment is sent"},
+		{"decline_at", "13", chosen, seconds(&p.DeclineAt),
+			"when the buyer sends a payment that is declined (stream branches)"},
 		{"checkpoint_at", "10", chosen, seconds(&p.CheckpointAt),
-			"when the stream job starts and writes checkpoint c"},
-		{"checkpoint_every", "60", chosen, seconds(&p.CheckpointEvery), "checkpoint interval"},
+			"when the stream job starts and writes its first checkpoint"},
+		{"checkpoint_every", "60", chosen, seconds(&p.CheckpointEvery),
+			"interval between the stream job's checkpoints"},
 		{"crash_at", "20", chosen, seconds(&p.CrashAt), "when the stream job crashes"},
-		{"restore_at", "21", chosen, seconds(&p.RestoreAt), "when stream job v2 starts"},
+		{"restore_at", "21", chosen, seconds(&p.RestoreAt),
+			"when version 2 of the stream job starts from the last checkpoint"},
 		{"late_copy_at", "7300", chosen, seconds(&p.LateCopyAt),
-			"when a duplicate of pay_7's change arrives in horizon and no-floor"},
+			"when the stream job receives a duplicate of the payment (branches horizon and no-floor)"},
 		{"seed", "1", chosen, count(&p.Seed, 0), "random seed for choices that the scenario leaves open"},
 	}
 }
 
-// Defaults returns the parameters of the main branch.
+// Defaults returns the default parameters, which are those of the scenario "main".
 func Defaults() Params {
 	var p Params
 	for _, f := range p.fields() {
@@ -194,11 +211,11 @@ func Defaults() Params {
 	return p
 }
 
-// Parameters lists every parameter with its default in the main branch.
+// Parameters lists every parameter with its default in the scenario "main".
 func Parameters() []Parameter { return Defaults().list() }
 
-// ParametersOf lists every parameter with its default in the given branch. It returns a
-// [*MisuseError] if the branch does not exist.
+// ParametersOf lists every parameter with its default in the scenario with the given ID. It returns
+// a [*MisuseError] if there is no such scenario.
 func ParametersOf(id string) ([]Parameter, error) {
 	s, err := find(id)
 	if err != nil {
@@ -262,8 +279,8 @@ func (f field) set(text string) error {
 	return nil
 }
 
-// maxNumber prevents sums from overflowing. maxSeconds bounds the real running time of
-// branches that poll.
+// maxNumber limits integer parameters, so that sums cannot overflow. maxSeconds limits duration
+// parameters, because scenarios that poll take real time in proportion to them.
 const (
 	maxNumber  = 99_999_999
 	maxSeconds = 1_000_000
@@ -283,7 +300,7 @@ func parseSeconds(text string) (time.Duration, error) {
 	suffix := text[len(number):]
 	unit, ok := units[suffix]
 	if !ok {
-		return 0, fmt.Errorf("unknown unit %q; valid units: ms, s, min, h", suffix)
+		return 0, fmt.Errorf("unknown duration unit %q; valid units: ms, s, min, h", suffix)
 	}
 
 	n, err := strconv.ParseFloat(number, 64)
@@ -295,7 +312,7 @@ func parseSeconds(text string) (time.Duration, error) {
 	return time.Duration(n * float64(unit)).Round(time.Microsecond), nil
 }
 
-// MisuseError reports an unknown branch or parameter, or an invalid value.
+// MisuseError reports an unknown scenario ID or parameter name, or an invalid parameter value.
 type MisuseError struct{ What string }
 
 // Error returns one line that describes the problem and the valid alternatives.
@@ -303,9 +320,9 @@ func (e *MisuseError) Error() string { return e.What }
 
 func misuse(format string, args ...any) error { return &MisuseError{fmt.Sprintf(format, args...)} }
 
-// Longest returns the name and value of the longest duration among the "name=value"
-// overrides. Servers use it to bound a run, because some branches take real time in
-// proportion to it. It returns a [*MisuseError] for an invalid override.
+// Longest returns the name and value of the longest duration among the "name=value" overrides. A
+// server can use it to reject expensive runs, because some scenarios take real time in proportion
+// to that duration. It returns a [*MisuseError] for an invalid override.
 func Longest(set ...string) (name string, longest time.Duration, err error) {
 	for _, assignment := range set {
 		var p Params

@@ -5,19 +5,22 @@ import (
 	"time"
 )
 
-// prediction is the expected course of the main branch, computed from the parameters alone.
+// prediction is the expected sequence of events in the main scenario, computed from the parameters
+// alone.
 type prediction struct {
-	arrived   time.Duration // when A1 reaches the load balancer
+	arrived   time.Duration // when the first request (A1) reaches the load balancer
 	leaseEnd  time.Duration
 	chargedAt time.Duration
-	// settledAt and settledBy are the time and the actor of the transition to SUCCEEDED.
+	// settledAt is when the payment becomes SUCCEEDED, and settledBy the cause: "webhook" or
+	// "resolver" (recovery).
 	settledAt time.Duration
 	settledBy string
-	// expires is when A1's key record expires.
+	// expires is when the record of the payment's idempotency key expires.
 	expires time.Duration
 	// pspRequests counts the provider requests with the charge's key.
 	pspRequests int
-	// sends are the times of the relay's sends, and stored those that were not deduplicated.
+	// sends are the times at which the relay sends the payment's event. stored are those of the
+	// sends that the queue does not drop as duplicates.
 	sends, stored []time.Duration
 	credited      time.Duration
 	// deliveries and alerts are the times of queue deliveries and push notifications.
@@ -28,12 +31,13 @@ type prediction struct {
 type dedup int
 
 const (
-	byID     dedup = iota // deduplicated by event ID
-	never                 // enqueued behind the original, in the same group
-	newGroup              // enqueued in a separate group
+	byID     dedup = iota // the queue drops a duplicate with the same event ID
+	never                 // the queue stores a duplicate behind the original, in its group
+	newGroup              // the queue stores a duplicate in a separate message group
 )
 
-// predict computes the expected course of the main branch.
+// predict computes the expected sequence of events in the main scenario. d is how the queue treats
+// duplicates.
 func predict(p Params, d dedup) prediction {
 	q := prediction{
 		arrived:     p.Network,
@@ -71,8 +75,9 @@ func (q *prediction) predictRelay(p Params, d dedup) {
 	}
 }
 
-// predictWorkers models the consumers. w1 crashes after its push, and its message is
-// redelivered after the visibility timeout. w2 drains the queue.
+// predictWorkers predicts the queue deliveries and push notifications. The first worker crashes
+// after its push, so its message is redelivered after the visibility timeout. The second worker
+// drains the queue.
 func (q *prediction) predictWorkers(p Params, d dedup) {
 	type message struct {
 		sent, until time.Duration
@@ -132,7 +137,8 @@ func countUntil(times []time.Duration, at time.Duration) int64 {
 	return n
 }
 
-// duplicateResponse returns the expected response to the network duplicate A1′.
+// duplicateResponse returns the expected response to the network's duplicate of the first request
+// (A1′).
 func (q prediction) duplicateResponse(p Params) string {
 	if p.CopyAt < q.leaseEnd {
 		return "409 in-progress"
@@ -140,7 +146,8 @@ func (q prediction) duplicateResponse(p Params) string {
 	return "202 PROCESSING"
 }
 
-// retryResponse returns the expected response to A2.
+// retryResponse returns the expected response to the retry that the phone sends after its timeout
+// (A2).
 func (q prediction) retryResponse(p Params) string {
 	return q.responseAt(p.ClientTimeout + p.Network)
 }
@@ -156,11 +163,13 @@ func (q prediction) responseAt(at time.Duration) string {
 	return "409 in-progress"
 }
 
-// keyRetained reports whether A1's key record is still valid. The expiry time is inclusive.
+// keyRetained reports whether the record of the payment's idempotency key is still valid at the
+// given time. The expiry time is inclusive.
 func (q prediction) keyRetained(at time.Duration) bool { return q.expires >= at }
 
-// lateRetrySource returns the expected source of A3's response: the key record while it
-// holds the final response, otherwise the ledger row.
+// lateRetrySource returns which record should supply the response to the buyer's last retry (A3):
+// the idempotency key's record while it holds the final response, otherwise the payment's ledger
+// row.
 func (q prediction) lateRetrySource(p Params) string {
 	at := p.RetryAt + p.Network
 	if q.settledBy == "resolver" && q.keyRetained(at) && at >= q.settledAt {

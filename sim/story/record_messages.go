@@ -11,9 +11,9 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// instrument applies the branch's environment to a process and adds its queue and push calls to
-// the timeline. Sends are detected from the receivers' counters, because a process that crashes
-// during a call never sees its result.
+// instrument applies the scenario's environment to a process and adds its queue and push calls to
+// the timeline. It detects sends from the counters of the queue and the push provider, because a
+// process that crashes during a call never sees its result.
 func (st *stage) instrument(l *sim.Incarnation) {
 	p := l.Process()
 	l.Queue = recordedQueue{l.Queue, st, p}

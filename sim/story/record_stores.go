@@ -12,9 +12,9 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// The store calls that appear in the timeline.
+// The names of the database calls that appear in the timeline.
 const (
-	opClaim            = "claim.begin" // only with a separate key store
+	opClaim            = "claim.begin" // occurs only if key records are in a separate database
 	opCompleteClaim    = "claim.complete"
 	opBegin            = "operation.begin"
 	opTakeover         = "operation.takeover"
@@ -27,8 +27,8 @@ const (
 	opReadNotification = "read " + notificationsTable
 )
 
-// observe records a store call. The simulator reports every committed call, including those whose
-// caller crashes before it sees the result.
+// observe adds a database call to the timeline. The simulator reports every committed call,
+// including those whose caller crashes before it sees the result.
 func (st *stage) observe(call sim.StoreCall) {
 	switch call.Name {
 	case opClaim:
@@ -52,8 +52,8 @@ func (st *stage) observe(call sim.StoreCall) {
 	}
 }
 
-// tag returns the step that the running task belongs to. A paused request keeps its tag even if
-// its server has received other requests since.
+// tag returns the label of the scenario step that the running task belongs to, such as "A1". A
+// paused request keeps its label even if its server has received other requests since.
 func (st *stage) tag() string {
 	task := st.w.RunningTask()
 	tag, known := st.tasks[task]
@@ -64,7 +64,8 @@ func (st *stage) tag() string {
 	return tag
 }
 
-// tagOf returns a process's current step. For an API server that is the latest request.
+// tagOf returns the label of the scenario step that a process is executing. For an API server, that
+// is the label of its latest request.
 func (st *stage) tagOf(process string) string {
 	for _, e := range slices.Backward(st.w.Trace().Events) {
 		if e.Process == process && e.Outcome == sim.OutcomeArrived {
@@ -74,8 +75,8 @@ func (st *stage) tagOf(process string) string {
 	return st.tags[process]
 }
 
-// actor returns the display name for a lease token: its request, or the token's prefix, such as
-// "resolver" or "webhook".
+// actor returns the display name for the owner of a lease token: the label of the request that
+// acquired it, or else the token's prefix, such as "resolver" or "webhook".
 func (st *stage) actor(token string) string {
 	prefix, _, _ := strings.Cut(token, "-")
 	return cmp.Or(st.owners[token], prefix)
@@ -130,7 +131,8 @@ func (st *stage) recordCompletion(claim access) {
 	}
 }
 
-// recordBegin records the transaction that inserts or finds an operation's durable row.
+// recordBegin adds to the timeline the transaction that begins a payment or refund, which inserts
+// its permanent operation row or finds that it exists.
 func (st *stage) recordBegin(call sim.StoreCall) {
 	tag := st.tag()
 	switch {
@@ -162,7 +164,8 @@ func (st *stage) recordBegin(call sim.StoreCall) {
 	}
 }
 
-// addOperation starts the history of a payment or refund, unless another Region already has.
+// addOperation starts the list of state changes of a payment or refund, unless a request in another
+// Region has already started it. by labels the request that created the row.
 func (st *stage) addOperation(op row, by string) {
 	if len(st.transitions[op.id()]) > 0 {
 		return
@@ -233,7 +236,8 @@ func (st *stage) recordTransition(call sim.StoreCall) {
 	}
 }
 
-// recordStateChange records a transition and the rows that committed with it.
+// recordStateChange adds to the timeline an operation's state change and the ledger, outbox and
+// evidence rows that committed with it.
 func (st *stage) recordStateChange(call sim.StoreCall, op access) {
 	name, by := st.operationName(op.row), st.actor(op.text("changed_by"))
 	st.from[by] = choose(op.state().Final(), fromCharge, fromLedgerRow)
@@ -269,7 +273,8 @@ func (st *stage) recordStateChange(call sim.StoreCall, op access) {
 	st.addLine("ledger", by, "settle", what)
 }
 
-// recordSource records which of the rows that a request has read will supply its response.
+// recordSource notes whether a request's response will come from the idempotency key's record or
+// from the ledger row, judging by the rows that the request has read.
 func (st *stage) recordSource(call sim.StoreCall) {
 	switch tag := st.tag(); {
 	case st.decodeClaim(accessTo(call, claimsTable).row).final():

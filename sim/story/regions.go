@@ -15,7 +15,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// region2 is the name suffix of every actor in the second Region.
+// region2 is the suffix of the names of all processes and timeline columns in the second Region.
 const region2 = " R2"
 
 var nodesOfRegion2 = []string{"api R2", "resolver R2", "relay R2", "w R2"}
@@ -28,7 +28,8 @@ func (st *stage) activeRegion() int {
 	return 0
 }
 
-// laneFor maps the second Region's databases and queue to separate timeline columns.
+// laneFor returns the timeline column for the actor where. It appends " R2" to a database or queue
+// that belongs to the second Region.
 func (st *stage) laneFor(where string) string {
 	if st.env.regions == nil {
 		return where
@@ -41,7 +42,8 @@ func (st *stage) laneFor(where string) string {
 	return where
 }
 
-// openRegion2 starts the second Region and replicates the opening balance to it.
+// openRegion2 starts the second Region, if the scenario has one, and replicates the merchant's
+// opening balance to it.
 func (st *stage) openRegion2() error {
 	if st.env.regions == nil {
 		return nil
@@ -63,7 +65,8 @@ func (st *stage) failHome() {
 	}
 }
 
-// postCorrection adds a manual correction to m1's balance in the home Region.
+// postCorrection simulates an operator who adds Params.OtherAmount to the merchant's balance in the
+// first Region.
 func (st *stage) postCorrection() {
 	p := st.w.NewProcess("operator")
 	st.w.Go(p, 0, func() {
@@ -74,7 +77,8 @@ func (st *stage) postCorrection() {
 	})
 }
 
-// creditMerchant posts n minor units from an account to m1, bypassing the payment service.
+// creditMerchant posts n minor units from the account from to the scenario's merchant, bypassing
+// the payment service.
 func (st *stage) creditMerchant(db store.DB, from, ref string, n int64) {
 	now := sim.Epoch.Add(st.w.Now())
 	postings := []ledger.Posting{
@@ -89,8 +93,8 @@ func (st *stage) creditMerchant(db store.DB, from, ref string, n int64) {
 	}))
 }
 
-// recordReplicas waits for replication, then records m1's balance in both Regions and the
-// location of K1's record.
+// recordReplicas waits for replication, then records the merchant's balance in both Regions and
+// which database holds the record of the payment's idempotency key.
 func (st *stage) recordReplicas() {
 	st.runAt(st.w.Now()+st.p.Lag, func() {})
 	if !st.w.HomeFailed() {
@@ -104,16 +108,16 @@ func (st *stage) recordReplicas() {
 	}
 }
 
-// localWindows is a Region's unreplicated deduplication state: a cache and a log producer
-// session.
+// localWindows is the deduplication state that a Region does not replicate: a cache, and a producer
+// session of a Kafka-like log.
 type localWindows struct {
 	cache   store.DB
 	log     *topic.Topic
 	session topic.Session
 }
 
-// offerReminder returns a step that submits the same reminder to the cache and the log of
-// node's Region, and records whether each detects a duplicate.
+// offerReminder returns a step function that submits a fixed reminder to the deduplication cache
+// and the Kafka-like log of node's Region, and records whether each detects it as a duplicate.
 func offerReminder(node, tag string) func(*stage) {
 	return func(st *stage) {
 		place := "R1"

@@ -62,8 +62,8 @@ func (st *stage) message(s step) (sim.Message, string) {
 	return m, what
 }
 
-// send delivers the step's request to n. Status checks and network duplicates have no
-// latency.
+// send delivers the step's HTTP request to node n. Status checks and network duplicates arrive
+// without network latency.
 func (st *stage) send(s step, n *sim.Node) {
 	m, what := st.message(s)
 	travel := st.p.Network
@@ -94,7 +94,8 @@ func (st *stage) send(s step, n *sim.Node) {
 	})
 }
 
-// gate makes n shed requests that have waited longer than shed_after.
+// gate adds load shedding to node n: it rejects requests that have waited longer than
+// Params.ShedAfter.
 func (st *stage) gate(n *sim.Node) error {
 	arrived, err := st.w.Arrivals(n.Process())
 	if err != nil {
@@ -128,8 +129,8 @@ func amountOf(body []byte) int64 {
 // responseBody holds the response fields that the scenarios use.
 type responseBody struct {
 	Code, State string
-	// Action and Payment describe a device's last action. Counter is its highest sequence
-	// number.
+	// Action and Payment are the sequence number and the payment of a device's last action. Counter
+	// is the highest sequence number that the device has used.
 	Action  int64
 	Counter int64
 	Payment struct{ ID, State string }
@@ -191,7 +192,8 @@ func (st *stage) recordResponse(where string, s step, a Response, why string) {
 	st.addLine(where, a.Request, "answer", what)
 }
 
-// followUp schedules the phone's reaction to a status check.
+// followUp schedules the phone's next request after a status check: s.ifUnused if the key was
+// unused or is void, or s.ifPending if the payment is still in progress.
 func (st *stage) followUp(s step, a Response, body responseBody) {
 	next := s.ifPending
 	switch {

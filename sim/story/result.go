@@ -46,14 +46,14 @@ func thousands(digits string) string {
 	return sign + digits
 }
 
-// amount formats minor units: 15,000.
+// amount formats an amount in minor units with thousands separators, as in 15,000.
 func amount(n int64) string { return thousands(strconv.FormatInt(n, 10)) }
 
-// dollars formats cents: $150.00.
+// dollars formats an amount in cents as dollars, as in $150.00.
 func dollars(n int64) string { return fmt.Sprintf("$%s.%02d", amount(n/100), n%100) }
 
-// Result is the outcome of one branch. Amounts are in minor units, and times are offsets
-// from the first request.
+// Result is the outcome of one scenario. Amounts are in minor units, and times are offsets from the
+// first request.
 type Result struct {
 	ID     string `json:"id"`
 	Title  string `json:"title"`
@@ -64,8 +64,8 @@ type Result struct {
 	ChargedTotal int64            `json:"charged_total"`
 	Credits      []Credit         `json:"credits"`
 	Balances     map[string]int64 `json:"balances"`
-	// Sink holds the stream job's final totals by merchant. If the branch runs a mutant job
-	// next to the correct one, these are the mutant's totals.
+	// Sink holds the stream job's final totals by merchant. If the scenario runs a deliberately
+	// broken job next to the correct one, these are the broken job's totals.
 	Sink          map[string]int64 `json:"sink,omitempty"`
 	Notifications Notifications    `json:"notifications"`
 	Screen        []Shown          `json:"screen"`
@@ -73,7 +73,8 @@ type Result struct {
 	Payments      []Payment        `json:"payments"`
 	// Refunds lists the refunds in the ledger.
 	Refunds []Refund `json:"refunds,omitempty"`
-	// Finals lists branch-specific outcomes other than payments.
+	// Finals lists the scenario's named outcomes other than payments, such as the final state of a
+	// booked seat.
 	Finals []Final `json:"ends,omitempty"`
 	Queue  Queue   `json:"queue"`
 	Sends  []Send  `json:"sends"`
@@ -82,9 +83,9 @@ type Result struct {
 	Webhooks  []Webhook            `json:"webhooks"`
 	Events    []Event              `json:"events"`
 	Snapshots map[string]*Snapshot `json:"snapshots"`
-	// Variants has one row per design in branches that compare several.
+	// Variants has one row per design if the scenario compares several designs.
 	Variants []Variant `json:"ways,omitempty"`
-	// IDs maps display names to real IDs.
+	// IDs maps the short display names in the result, such as pay_7, to the real IDs.
 	IDs []Name `json:"ids"`
 	// Violation is the first invariant violation that the simulator detected, or "none".
 	Violation string  `json:"harm"`
@@ -103,11 +104,12 @@ type Charge struct {
 	Key    string  `json:"key"`
 	At     Seconds `json:"at"`
 	Amount int64   `json:"amount"`
-	// Requests counts the requests with the charge's key, replays included.
+	// Requests counts the requests that the provider received with the charge's idempotency key,
+	// including retries.
 	Requests int `json:"requests"`
 }
 
-// Credit is a posting to a merchant.
+// Credit is a ledger posting to a merchant's account. Amount is negative for a refund.
 type Credit struct {
 	Merchant string  `json:"merchant"`
 	Amount   int64   `json:"amount"`
@@ -136,12 +138,14 @@ type Response struct {
 	Status    int     `json:"status"`
 	Code      string  `json:"code"`
 	BodyState string  `json:"body_state"`
-	// From is the source of the response: "charge", "key record" or "ledger row". It is
-	// empty for errors, except the rejection of a voided key.
+	// From is the source of the response: "charge" if the request made the charge itself, or
+	// "key record" or "ledger row" if it read a stored result. It is empty for errors, except the
+	// rejection of a voided key.
 	From string `json:"from"`
 	// Lost reports that the phone did not receive the response.
 	Lost bool `json:"lost"`
-	// Fingerprint is the display name of the request's fingerprint: H1, H2.
+	// Fingerprint is the display name of the request's fingerprint: H1 for the first distinct one,
+	// H2 for the second.
 	Fingerprint string `json:"fingerprint"`
 }
 
@@ -165,8 +169,8 @@ type Refund struct {
 	ID          string       `json:"id"`
 	State       string       `json:"state"`
 	Transitions []Transition `json:"moves"`
-	// The remaining fields come from the provider and are zero if it made no refund.
-	// Requests counts the requests with Key, including replays.
+	// PSPID, Key, Amount, At and Requests come from the payment provider, and are zero if it made
+	// no refund. Requests counts the requests with Key, including retries.
 	PSPID    string  `json:"psp_id"`
 	Key      string  `json:"key"`
 	Amount   int64   `json:"amount"`
@@ -174,13 +178,13 @@ type Refund struct {
 	Requests int     `json:"requests"`
 }
 
-// Final is a named outcome of a branch, such as "seat 12A": "FREE".
+// Final is a named value at the end of a scenario, such as "seat 12A": "FREE".
 type Final struct {
 	Name  string `json:"of"`
 	Value string `json:"is"`
 }
 
-// Send is a send by the relay that the queue accepted.
+// Send is one message that the outbox relay sent and the queue accepted.
 type Send struct {
 	At    Seconds `json:"at"`
 	Event string  `json:"event"`
@@ -204,7 +208,8 @@ type Webhook struct {
 
 // Queue holds the queue's counters.
 type Queue struct {
-	// Sends counts accepted sends. Each was either Stored or Dropped as a duplicate.
+	// Sends counts the sends that the queue accepted. Each was either stored (Stored) or dropped as
+	// a duplicate (Dropped).
 	Sends     int64 `json:"sends"`
 	Stored    int64 `json:"stored"`
 	Dropped   int64 `json:"dropped"`
@@ -212,7 +217,7 @@ type Queue struct {
 	Waiting   int   `json:"waiting"`
 }
 
-// Event is a group of related timeline lines, numbered from 1.
+// Event is a group of related timeline lines. Events are numbered from 1.
 type Event struct {
 	N     int     `json:"n"`
 	At    Seconds `json:"at"`
@@ -244,7 +249,8 @@ type KeyRecord struct {
 	// "unreachable" if the key store is down.
 	State string `json:"state"`
 	Owner string `json:"owner,omitempty"`
-	// Until is when the owner's lease expires, and ExpiresAt when the record does.
+	// Until is when the lease of the request that owns the key expires. ExpiresAt is when the
+	// record itself expires.
 	Until     Seconds `json:"in_progress_until,omitempty"`
 	ExpiresAt Seconds `json:"expires_at,omitempty"`
 	// Holds is set once the record is COMPLETE: "final response", or "pending response" if
@@ -268,7 +274,7 @@ func (k KeyRecord) String() string {
 	return k.State
 }
 
-// Variant is the outcome of one design in a branch that compares several.
+// Variant is the outcome of one design in a scenario that compares several.
 type Variant struct {
 	Approach     string   `json:"approach"`
 	Charges      []Charge `json:"charges"`
@@ -277,9 +283,9 @@ type Variant struct {
 	// exists.
 	LastResponse string `json:"told"`
 	Order        bool   `json:"order"`
-	// Records counts the records in the exactly-once log, if the design has one.
+	// Records counts the records in the design's Kafka-like log, if it has one.
 	Records int `json:"records,omitempty"`
-	// Why explains the outcome.
+	// Why explains why the design has this outcome.
 	Why string `json:"why"`
 }
 
@@ -292,7 +298,8 @@ type Name struct {
 // Check is one expectation. Want is computed from the parameters, and Got is observed.
 type Check struct {
 	What string `json:"what"`
-	// Given reports whether the reference scenario prescribes the value.
+	// Given reports whether the project's acceptance specification (the reference scenario)
+	// prescribes the expected value.
 	Given bool   `json:"given"`
 	Got   string `json:"got"`
 	Want  string `json:"want"`

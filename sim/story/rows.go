@@ -57,21 +57,24 @@ func (r row) column(name string) store.Value {
 func (r row) text(column string) string  { return r.column(column).Text }
 func (r row) time(column string) Seconds { return at(time.UnixMicro(r.column(column).Int)) }
 
-// These apply to rows of the operations table; key also applies to claims.
+// id, key, state and isRefund read the columns of a row of the operations table. key also works on
+// a row of the claims table.
 func (r row) id() retryproof.ID       { return retryproof.ID(r.text("id")) }
 func (r row) key() retryproof.Key     { return retryproof.Key(r.text("idempotency_key")) }
 func (r row) state() retryproof.State { return retryproof.State(r.text("state")) }
 func (r row) isRefund() bool          { return r.text("name") == "refund" }
 
-// access is a row that a store call read or wrote, as it was after the call.
+// access is a row that a database call read or wrote. The embedded row is its value after the call,
+// and before its earlier value.
 type access struct {
 	row
 	before  row
 	written bool
 }
 
-// inserted distinguishes a first delivery from a duplicate, which also writes its inbox row to
-// extend the retention.
+// inserted reports whether the call created the row. written alone cannot tell a message's first
+// delivery from a duplicate, because a duplicate also writes its inbox row, to extend the
+// retention.
 func (a access) inserted() bool { return a.written && !a.before.exists() }
 
 // accesses returns the rows of one table that a call read or wrote.

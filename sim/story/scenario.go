@@ -13,19 +13,22 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// scenario defines one branch.
+// scenario defines one acceptance scenario, which the command line calls a branch.
 type scenario struct {
-	// group is the heading under which the branch is listed.
+	// group is the heading under which "retryproof story list" shows the scenario.
 	group, id, title, lesson string
-	// defaults overrides parameter defaults for this branch. --set takes precedence.
+	// defaults overrides parameter defaults for this scenario. The --set flag takes precedence over
+	// it.
 	defaults func(*Params)
-	// constraints are the conditions under which the expectations are valid.
+	// constraints returns the conditions that the parameters must meet for the expected outcome to
+	// be valid.
 	constraints func(Params) []constraint
 	// world configures the simulated environment.
 	world func(Params) environment
 	// steps returns the timed actions to run against the payment service.
 	steps func(Params) []step
-	// program replaces steps in branches that do not run the payment service directly.
+	// program, if set, runs instead of steps, for scenarios that do not drive the payment service
+	// directly.
 	program func(*stage)
 	// numbers groups timeline lines into numbered events.
 	numbers []eventRule
@@ -33,13 +36,14 @@ type scenario struct {
 	expect func(Params, *Result, *checks)
 }
 
-// constraint is a condition on the parameters. formula is shown if it does not hold.
+// constraint is a condition that a scenario's parameters must meet. formula describes it in the
+// error message if it does not hold.
 type constraint struct {
 	holds   bool
 	formula string
 }
 
-// environment configures the infrastructure that a branch runs on.
+// environment configures the simulated infrastructure that a scenario runs on.
 type environment struct {
 	queue memory.Config
 	// log, if set, makes the relay publish to a Kafka-like log instead of the queue.
@@ -47,45 +51,47 @@ type environment struct {
 	config payments.Config
 	// perGroup limits the queue's deduplication to one message group.
 	perGroup bool
-	// separateKeys moves key records to a second database, which all Regions share. keysDown does
-	// the same with an unreachable database.
+	// separateKeys moves the idempotency key records to a second database, which all Regions share.
+	// keysDown does the same, but makes that database unreachable.
 	separateKeys, keysDown bool
-	// mutants disable safeguards.
+	// mutants are the deliberate defects to apply. Each disables one safeguard.
 	mutants []sim.Mutant
-	// twoKeys allows the phone to abandon K1 and retry with a new key, K2.
+	// twoKeys is set if the phone may abandon its first idempotency key (K1) and pay again with a
+	// second (K2).
 	twoKeys bool
 	// unstamped ignores the load balancer's arrival timestamp. sheds enables load shedding.
 	unstamped, sheds bool
-	// webhookTwice redelivers the charge webhook at webhook_again_at.
+	// webhookTwice redelivers the payment provider's charge webhook at Params.WebhookAgainAt.
 	webhookTwice bool
 	// devices adds device sequence numbers to the phone's requests.
 	devices bool
 	// regions adds a second Region. multiWriter lets each Region write to its local replica.
 	regions     *sim.Regions
 	multiWriter bool
-	// streamMutant names a safeguard to disable in a second stream job. transactionalSink
-	// exposes only checkpointed totals. rewindSource replays all changes after a restart.
+	// streamMutant names a safeguard to disable in a second copy of the stream job.
+	// transactionalSink shows readers only the job's checkpointed totals. rewindSource makes the
+	// job reread all changes after a restart.
 	streamMutant                    string
 	transactionalSink, rewindSource bool
 }
 
-// action is the kind of a step.
+// action is what a scenario step does, such as sending a payment request or running the relay.
 type action int
 
 const (
 	doPay        action = iota // the phone sends a payment request
 	doDuplicate                // the network delivers a duplicate of a request
 	doGet                      // the phone reads the payment's status
-	doVoid                     // the phone resolves its key, voiding it if unused
+	doVoid                     // the phone checks its key's status, voiding it if unused
 	doLastAction               // the phone looks up the device's last action
 	doCancel                   // the phone cancels the payment
 	doReconcile                // the ledger is reconciled with the provider's records
-	doResolve                  // the resolver runs once
+	doResolve                  // recovery of unknown outcomes runs once
 	doRelay                    // the relay publishes one batch
 	doWork                     // a worker handles one message
 	doDrain                    // a worker drains the queue
-	doSnapshot                 // a snapshot is taken
-	doRun                      // step.run is called
+	doSnapshot                 // the state of every component is recorded
+	doRun                      // the function in step.run is called
 )
 
 // step is one timed action of a scenario.
@@ -93,23 +99,25 @@ type step struct {
 	at   time.Duration
 	do   action
 	node string
-	// tag labels the step: "A1", "relay 1". shown is the time displayed for a snapshot.
+	// tag is the step's label in the timeline, such as "A1" or "relay 1". shown is the time to
+	// display for a snapshot step.
 	tag   string
 	shown time.Duration
-	// These apply to requests. lost drops the response, and held marks a request that is
-	// delayed on the server.
+	// amount, body, lost and held apply to steps that send a request. lost drops the response, and
+	// held marks a request that is delayed on the server.
 	amount int64
 	body   string
 	lost   bool
 	held   bool
-	// key is the request's key. Defaults to K1.
+	// key is the request's idempotency key. Defaults to keyK1.
 	key retryproof.Key
 	// queued is how long the request waits behind the load balancer.
 	queued time.Duration
-	// These follow a status check. ifUnused runs immediately if the key is unknown or void.
-	// ifPending runs at its own time if the payment is still in progress.
+	// ifUnused and ifPending are the steps that may follow a status check. ifUnused runs
+	// immediately if the key is unknown or void. ifPending runs at its own time if the payment is
+	// still in progress.
 	ifUnused, ifPending *step
-	// run implements a doRun step.
+	// run is the function that a step with the action doRun calls.
 	run func(*stage)
 	// faults are injected into the step's calls.
 	faults []sim.ScriptedFault
@@ -118,13 +126,14 @@ type step struct {
 // eventRule assigns event number n to matching timeline lines. The first matching rule wins.
 type eventRule struct {
 	n int
-	// An empty tag or ops matches every line. where overrides the event's actor.
+	// tag and ops select timeline lines by Line.Tag and Line.Op; if empty, they match every line.
+	// where, if set, overrides the actor shown for the event.
 	tag   string
 	ops   []string
 	where string
 }
 
-// scenarios returns all branches in display order.
+// scenarios returns all scenarios in display order.
 func scenarios() []scenario {
 	var all []scenario
 	group := func(heading string, lists ...[]scenario) {
@@ -146,24 +155,24 @@ func scenarios() []scenario {
 	return all
 }
 
-// Branch describes one scenario.
+// Branch identifies one acceptance scenario: the main one or a variation of it.
 type Branch struct {
 	ID    string `json:"id"`
 	Group string `json:"group"`
 	Title string `json:"title"`
-	// Why is the reason that [RunAll] skipped the branch, if it did.
+	// Why is the reason that [RunAll] skipped the scenario, if it did.
 	Why string `json:"why,omitempty"`
 }
 
-// List returns all branches in display order.
+// List returns the ID, group and title of every scenario, in display order.
 func List() []Branch {
 	return mapSlice(scenarios(), func(s scenario) Branch {
 		return Branch{ID: s.id, Group: s.group, Title: s.title}
 	})
 }
 
-// Run runs one branch with the given "name=value" overrides. It returns a [*MisuseError] if
-// the branch or an override is invalid, or if the parameters violate the branch's
+// Run runs the scenario with the given ID and "name=value" parameter overrides. It returns a
+// [*MisuseError] if the ID or an override is invalid, or if the parameters violate the scenario's
 // constraints. Failed expectations are reported in the result, not as an error.
 func Run(id string, set ...string) (Result, error) {
 	s, err := find(id)
@@ -185,8 +194,8 @@ func Run(id string, set ...string) (Result, error) {
 	return r, nil
 }
 
-// RunAll runs every branch in display order. Branches whose constraints the overrides
-// violate are skipped and returned in the second result.
+// RunAll runs every scenario in display order, with the given "name=value" parameter overrides.
+// Scenarios whose constraints the overrides violate are skipped and returned in the second result.
 func RunAll(set ...string) ([]Result, []Branch, error) {
 	if err := new(Params).set(set...); err != nil {
 		return nil, nil, err
@@ -223,7 +232,8 @@ func find(id string) (scenario, error) {
 	return scenario{}, misuse("unknown branch %q; valid branches: all, %s", id, strings.Join(ids, ", "))
 }
 
-// params applies the branch's defaults, then the overrides, and checks the constraints.
+// params returns the scenario's default parameters with the "name=value" overrides in set applied.
+// It returns an error if they violate the scenario's constraints.
 func (s scenario) params(set []string) (Params, error) {
 	p := Defaults()
 	if s.defaults != nil {
@@ -253,8 +263,9 @@ func (s scenario) params(set []string) (Params, error) {
 	return p, nil
 }
 
-// commonConstraints apply to every branch. The service replaces zero durations with its
-// defaults and rejects retention periods that are too short.
+// commonConstraints are the conditions on the parameters of every scenario. They are needed because
+// the payment service replaces zero durations with its defaults and rejects retention periods that
+// are too short.
 func commonConstraints(p Params) []constraint {
 	return []constraint{
 		{
@@ -270,7 +281,8 @@ func commonConstraints(p Params) []constraint {
 	}
 }
 
-// verify evaluates the branch's expectations and stores them in r.
+// verify evaluates the scenario's expectations against r and stores the results in r.Checks and
+// r.OK.
 func (s scenario) verify(p Params, r *Result) {
 	var c checks
 	s.expect(p, r, &c)

@@ -53,7 +53,7 @@ func (st *stage) database() store.DB { return st.w.Database(st.activeRegion()) }
 
 func (st *stage) reader() payments.Reader { return payments.NewReader(st.database()) }
 
-// keyRecord returns K1's current record.
+// keyRecord returns the current record of the phone's first idempotency key (K1).
 func (st *stage) keyRecord() KeyRecord {
 	if st.env.keysDown {
 		return KeyRecord{State: keyUnreachable}
@@ -70,7 +70,8 @@ func (st *stage) keyRecord() KeyRecord {
 	return st.decodeClaim(row{st.claimKey.Table, rows[0]})
 }
 
-// decodeClaim converts a row of the claims table. An expired claim is absent.
+// decodeClaim converts a row of the claims table to a [KeyRecord]. An expired claim is reported as
+// absent.
 func (st *stage) decodeClaim(claim row) KeyRecord {
 	state, owner := claim.text("state"), st.owners[claim.text("lease_owner")]
 	expires := claim.time("expires_at")

@@ -16,7 +16,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// Identifiers shared by all branches.
+// The buyer, merchant, order, currency, payment method and idempotency keys that all scenarios use.
 const (
 	buyer    = "u1"
 	merchant = "m1"
@@ -33,7 +33,7 @@ func scopeOf(k retryproof.Key) retryproof.Scope {
 	return retryproof.Scope{Endpoint: "payments", Caller: buyer, Key: k}
 }
 
-// keyName returns a key's display name.
+// keyName returns the display name of an idempotency key: "K1" or "K2".
 func keyName(k retryproof.Key) string {
 	if k == keyK2 {
 		return "K2"
@@ -50,42 +50,43 @@ type stage struct {
 	env   environment
 	w     *sim.World
 	store *memory.Store
-	// keyStore is nil if key records are in the main database. claimKey locates K1's record.
+	// keyStore is the separate database for idempotency key records, or nil if they are in the main
+	// database. claimKey is the row key of the first idempotency key's record.
 	keyStore store.DB
 	claimKey store.Key
 	names    *names
 	lines    []Line
 	// deps maps a process name to its current dependencies.
 	deps map[string]*payments.Deps
-	// tags maps a process name to its current step.
+	// tags maps a process name to the label of the step that it is executing.
 	tags        map[string]string
-	tasks       map[any]string    // task → step
-	owners      map[string]string // owner token → request
-	from        map[string]string // request → source of its response
+	tasks       map[any]string    // step label by simulated task
+	owners      map[string]string // request label by lease owner token
+	from        map[string]string // Response.From by request label
 	responses   []Response
 	credits     []Credit
 	transitions map[retryproof.ID][]Transition
-	ids         []retryproof.ID // payments in order of creation
+	ids         []retryproof.ID // IDs of the payments, in order of creation
 	snaps       map[string]*Snapshot
-	changes     []change // input of the stream job
+	changes     []change // ledger changes for the stream job to read
 	hooks       []Webhook
 	sends       []Send
-	// variants are the rows of a comparison, and baseline is the unmodified service's
-	// result.
+	// variants are the rows of the table in a scenario that compares designs. baseline is the
+	// result of the unmodified payment service in that comparison.
 	variants     []Variant
 	baseline     *Result
 	lastResponse string
-	refunds      []retryproof.ID // in order of creation
+	refunds      []retryproof.ID // IDs of the refunds, in order of creation
 	finals       []Final
 	// declineNext is set while the provider is due to decline the next charge.
 	declineNext bool
 	// declined counts the provider's decline responses.
 	declined     int
 	totals       []*totals
-	localWindows map[string]*localWindows // by Region name
+	localWindows map[string]*localWindows // deduplication state by Region name
 	// counter generates the device's sequence numbers.
 	counter *sequence.Counter
-	// collected is the number of trace events already converted to lines.
+	// collected is the number of trace events already converted to timeline lines.
 	collected int
 	err       error
 }
@@ -207,8 +208,9 @@ func (st *stage) build() error {
 	return st.openRegion2()
 }
 
-// scheduleWebhooks delays the charge webhook until webhook_at. If it is delivered
-// twice, the emulator measures the second delay from the response to the first delivery.
+// scheduleWebhooks makes the payment provider emulator deliver the charge webhook at
+// Params.WebhookAt and, if the scenario redelivers it, again at Params.WebhookAgainAt. The emulator
+// counts the second delay from the response to the first delivery.
 func (st *stage) scheduleWebhooks() error {
 	p := st.p
 	late := p.WebhookAt - p.Network - (p.Network + p.PSPLatency)
@@ -254,7 +256,7 @@ func (st *stage) runAt(t time.Duration, run func()) {
 
 func (st *stage) now() Seconds { return Seconds(st.w.Now()) }
 
-// setFinal records a named outcome of the branch.
+// setFinal adds a named outcome of the scenario to Result.Finals.
 func (st *stage) setFinal(name, value string) { st.finals = append(st.finals, Final{name, value}) }
 
 // runUntil advances the simulation to t.
@@ -263,7 +265,8 @@ func (st *stage) runUntil(t time.Duration) {
 	st.collect()
 }
 
-// begin starts one step.
+// begin starts one scenario step: it sends a request, runs a node's background work, takes a
+// snapshot or calls s.run.
 func (st *stage) begin(s step) {
 	switch s.do {
 	case doSnapshot:

@@ -49,26 +49,29 @@ func turnoversJob(version int) stream.Program[turnover, change] {
 	}
 }
 
-// totals is a stream job together with its source and sink.
+// totals is a stream job that sums payments by merchant, together with its input (source) and its
+// output table (sink).
 type totals struct {
 	st *stage
-	// rule is the disabled safeguard, or empty for the correct job.
+	// rule names the safeguard that is disabled in this job. It is empty for the correct job.
 	rule string
 	db   store.DB
 	job  *stream.Job[turnover, change]
-	// version counts from 1. next indexes the next change, and copies are pending
-	// duplicates.
+	// version is the job's version, counted from 1. next is the index of the next ledger change to
+	// read, and copies are duplicate changes waiting to be delivered.
 	version, next int
 	copies        []change
-	// ready is when the source resumes after a restart.
+	// ready is the time at which the job's input resumes delivering changes after a restart.
 	ready time.Duration
-	// seen, if non-nil, is an external deduplication cache that a restore does not rewind.
+	// seen, if not nil, is a deduplication cache outside the job's checkpoint, so restoring a
+	// checkpoint does not roll it back.
 	seen      map[string]bool
 	lastShown string
 	sink      map[string]int64
 }
 
-// newTotals creates the correct stream job and, if the branch has one, its mutant.
+// newTotals creates the correct stream job and, if the scenario disables a safeguard, a second job
+// without it.
 func (st *stage) newTotals() {
 	st.changes = append([]change{
 		{ID: "the opening balance", Merchant: merchant, Amount: st.p.Opening, Succeeded: true},
@@ -91,7 +94,7 @@ func (st *stage) newTotals() {
 	}
 }
 
-// start starts the next version of the job.
+// start starts the next version of the stream job, which resumes from the last checkpoint, if any.
 func (t *totals) start() {
 	t.version++
 	p, d := t.st.w.AddProcess("stream job")
@@ -108,7 +111,8 @@ func (t *totals) start() {
 	t.st.recordErr(err)
 }
 
-// addLine adds a timeline line. If the branch has a mutant job, only that job is narrated.
+// addLine adds a timeline line for this stream job. If the scenario also runs a deliberately broken
+// job, only that job's lines are added.
 func (t *totals) addLine(where, op, what string) {
 	if t == t.st.totals[len(t.st.totals)-1] {
 		t.st.addLine(where, op, op, what)
@@ -124,7 +128,8 @@ func (t *totals) observed(what, id string) {
 			}[what])
 }
 
-// poll runs the job once and records the contents of the sink under tag.
+// poll runs one iteration of the stream job and records its output totals in Result.Finals, under
+// the name tag.
 func (t *totals) poll(tag string) {
 	_, err := t.job.RunOnce(background)
 	t.st.recordErr(err)
@@ -139,7 +144,8 @@ func (t *totals) poll(tag string) {
 	t.st.setFinal(tag, now)
 }
 
-// shown formats the sink as readers see it. A transactional sink shows the last checkpoint.
+// shown formats the stream job's output totals as readers see them. With a transactional sink,
+// those are the totals at the last checkpoint.
 func (t *totals) shown() string {
 	var all []string
 	t.sink = map[string]int64{}
@@ -157,7 +163,8 @@ func (t *totals) shown() string {
 	return strings.Join(all, ", ")
 }
 
-// Seek implements stream.Source. After a restart, reading resumes one pollDelay later.
+// Seek implements stream.Source: it moves to position at in the list of ledger changes. After a
+// restart, reading resumes one pollDelay later.
 func (t *totals) Seek(_ context.Context, at stream.Position) error {
 	t.next, _ = strconv.Atoi(string(at)) // "" is the beginning
 	if t.version > 1 {
@@ -169,7 +176,8 @@ func (t *totals) Seek(_ context.Context, at stream.Position) error {
 	return nil
 }
 
-// Read implements stream.Source. It returns duplicates, new changes and a heartbeat.
+// Read implements stream.Source: it returns pending duplicates, the ledger changes that have become
+// readable, and a heartbeat that advances event time.
 func (t *totals) Read(_ context.Context, _ int) ([]stream.Event[change], stream.Position, error) {
 	now := t.st.w.Now()
 	if now < t.ready {
@@ -202,5 +210,6 @@ func (t *totals) Read(_ context.Context, _ int) ([]stream.Event[change], stream.
 	return out, stream.Position(strconv.Itoa(t.next)), nil
 }
 
-// Confirm implements stream.Source.
+// Confirm implements stream.Source. It does nothing, because the simulated source keeps every
+// change.
 func (*totals) Confirm(context.Context, stream.Position) error { return nil }

@@ -49,7 +49,8 @@ func (w *writer) line(format string, args ...any) {
 	_, _ = io.WriteString(w.out, strings.TrimRight(fmt.Sprintf(format, args...), " ")+"\n") // best effort
 }
 
-// timeline writes one column per actor. Headings are staggered to keep the columns narrow.
+// timeline writes the timeline with one column per actor. Each heading is on its own line, to keep
+// the columns narrow.
 func (r *Result) timeline(w *writer) {
 	if len(r.lines) == 0 {
 		return
@@ -206,7 +207,7 @@ func (r *Result) idTable(w *writer) {
 	}
 }
 
-// variants writes the comparison table.
+// variants writes the table that compares designs, if the scenario has one.
 func (r *Result) variants(w *writer) {
 	if len(r.Variants) == 0 {
 		return
@@ -219,7 +220,7 @@ func (r *Result) variants(w *writer) {
 	}
 }
 
-// changed lists the parameters that differ from the defaults of the main branch.
+// changed lists the parameters whose values differ from [Defaults].
 func (p Params) changed() string {
 	var out []string
 	for _, f := range p.fields() {
@@ -230,7 +231,7 @@ func (p Params) changed() string {
 	return strings.Join(out, ", ")
 }
 
-// Summary writes one line per branch, followed by the number of expectations checked.
+// Summary writes one line per scenario result, followed by the number of expectations checked.
 func Summary(out io.Writer, results []Result) {
 	w := &writer{out: out}
 	w.line("%-16s %-4s %-7s %-9s %-8s %-7s %-7s %s", "branch", "ok", "charges", "charged", "m1",

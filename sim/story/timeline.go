@@ -11,21 +11,23 @@ import (
 
 // Line is one line of the timeline. An [Event] consists of one or more lines.
 type Line struct {
-	// N is the number of the line's event.
+	// N is the number of the [Event] that the line belongs to.
 	N     int     `json:"n"`
 	At    Seconds `json:"at"`
 	Where string  `json:"where"`
-	// Tag is the step that the line belongs to, such as "A1" or "relay 1". It may be empty.
+	// Tag is the label of the scenario step that the line belongs to, such as "A1" (the first
+	// request) or "relay 1". It may be empty.
 	Tag string `json:"tag"`
 	// Op is the machine-readable kind of the line, such as "claim", "charge" or "lost".
 	Op   string `json:"op"`
 	What string `json:"what"`
-	// place is the position in the trace, which orders simultaneous lines.
+	// place is the line's position relative to the simulator's trace, used to order lines with the
+	// same time.
 	place int
 }
 
-// Timeline returns the actors in column order and the lines in chronological order. Both are
-// empty for a branch that compares several designs.
+// Timeline returns the actors in column order and the lines in chronological order. Both are empty
+// for a scenario that compares several designs.
 func (r *Result) Timeline() (actors []string, lines []Line) {
 	return append([]string{}, r.lanes...), append([]Line{}, r.lines...)
 }
@@ -69,8 +71,8 @@ func (st *stage) narrate(r *Result) {
 	}
 }
 
-// collect converts new trace events to lines. It must run before the next step begins, while
-// each process's tag is still current.
+// collect converts new trace events to timeline lines. It must run before the next step begins,
+// because it labels each line with its process's current step.
 func (st *stage) collect() {
 	events := st.w.Trace().Events
 	for _, e := range events[st.collected:] {
@@ -104,7 +106,8 @@ func (st *stage) fromTrace(e sim.Event) (Line, bool) {
 	return l, l.Op != ""
 }
 
-// describeSuccess fills in l for the successful calls that the timeline shows.
+// describeSuccess fills in the timeline line l for the successful call e. It leaves l.Op empty if
+// the timeline omits that kind of call.
 func (st *stage) describeSuccess(e sim.Event, l *Line) {
 	switch e.Op {
 	case sim.OpBoot:
@@ -161,8 +164,8 @@ func (st *stage) describeCharge(at time.Duration) (op, what string) {
 	return "replay", "duplicate key: replays its response, no new charge"
 }
 
-// number assigns event numbers to lines. A line that matches no rule joins the preceding
-// event. Without rules, every line is a separate event.
+// number assigns event numbers to the timeline's lines according to scenario.numbers. A line that
+// matches no rule joins the preceding event. Without rules, every line is a separate event.
 func (st *stage) number() {
 	current := 1
 	for i, l := range st.lines {
@@ -180,7 +183,7 @@ func (st *stage) number() {
 	}
 }
 
-// events merges lines that share an event number.
+// events returns the timeline's events, each made by merging the lines that share an event number.
 func (st *stage) events() []Event {
 	out := []Event{}
 	for _, l := range st.lines {

@@ -27,16 +27,17 @@ const (
 	ReadCommitted
 )
 
-// Broker errors. A call that returns one of them has written nothing.
+// The errors that the simulated broker returns. A call that returns one of them has written
+// nothing.
 var (
 	// ErrFenced means that a newer session uses the transactional ID, or that the
 	// transaction timed out (INVALID_PRODUCER_EPOCH).
 	ErrFenced = errors.New("topic: producer fenced by a newer epoch")
 	// ErrOutOfOrder means that an earlier batch is missing (OUT_OF_ORDER_SEQUENCE_NUMBER).
-	ErrOutOfOrder = errors.New("topic: sequence number out of order")
+	ErrOutOfOrder = errors.New("topic: sequence number out of order; an earlier batch is missing")
 	// ErrNoTransaction means that no transaction was started, or that it already ended with
 	// the opposite outcome (INVALID_TXN_STATE).
-	ErrNoTransaction = errors.New("topic: no open transaction")
+	ErrNoTransaction = errors.New("topic: the producer has no open transaction to commit or abort")
 )
 
 // Session identifies a producer between two restarts.
@@ -44,7 +45,8 @@ type Session struct {
 	// ProducerID is assigned by the broker. It survives restarts only for a producer with a
 	// transactional ID.
 	ProducerID int
-	// Epoch counts the sessions of a transactional ID, from 0.
+	// Epoch numbers the sessions that use one transactional ID, from 0. A higher epoch fences the
+	// lower ones.
 	Epoch int
 }
 
@@ -65,13 +67,13 @@ type Topic struct {
 
 type entry struct {
 	Record
-	in *transaction // nil outside of transactions
+	in *transaction // the transaction that wrote the record, or nil
 }
 
 type producer struct {
 	epoch         int
 	transactional bool
-	next          []int // sequence number by partition
+	next          []int // next expected sequence number for each partition
 	last          *transaction
 }
 
@@ -93,8 +95,8 @@ func New(partitions int, timeout time.Duration) *Topic {
 	return &Topic{timeout: timeout, partitions: make([][]entry, partitions), named: map[string]int{}}
 }
 
-// PartitionOf returns a message group's partition. Using one partition keeps the group in
-// order.
+// PartitionOf returns the partition of a message group. All messages of a group go to one
+// partition, which keeps them in order.
 func (t *Topic) PartitionOf(group string) int {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(group))
