@@ -8,17 +8,20 @@ type Features struct {
 	// DedupWindow is how long after accepting a message the broker drops its duplicates.
 	// Zero means no deduplication.
 	DedupWindow time.Duration
-	// DedupScope is the scope in which duplicates are detected.
+	// DedupScope is the scope in which the broker detects duplicates: one producer session, one
+	// message group or the whole queue.
 	DedupScope DedupScope
-	// DedupExtends reports that a duplicate restarts the window.
+	// DedupExtends reports that sending a duplicate restarts the message's DedupWindow.
 	DedupExtends bool
-	// DedupEndsAtAck reports that the window ends early when the message is acknowledged.
+	// DedupEndsAtAck reports that the broker stops dropping a message's duplicates once the message
+	// is acknowledged, even if DedupWindow has not passed.
 	DedupEndsAtAck bool
 
-	// Order is the ordering guarantee within a group.
+	// Order is the ordering guarantee for messages that have the same [Message.Group].
 	Order Order
 
-	// MaxNackDelay caps the delay of Nack. Zero means that redelivery cannot be delayed.
+	// MaxNackDelay is the longest redelivery delay that [Queue.Nack] can apply. Zero means that
+	// redelivery cannot be delayed.
 	MaxNackDelay time.Duration
 	// Visibility is the time after which an unacknowledged message is redelivered. Zero means that
 	// a delivery lasts until the receiver disconnects.
@@ -38,13 +41,15 @@ const (
 	// DedupPerProducer detects duplicates within one producer session, like Kafka's idempotent
 	// producer. It misses those from a restarted or different producer.
 	DedupPerProducer DedupScope = iota
-	// DedupPerGroup detects duplicates within a group, like SQS with DeduplicationScope=messageGroup.
+	// DedupPerGroup detects duplicates only among messages with the same [Message.Group], like SQS
+	// with DeduplicationScope=messageGroup.
 	DedupPerGroup
 	// DedupPerQueue detects duplicates across all producers and groups.
 	DedupPerQueue
 )
 
-// Order is the ordering guarantee within a group, from weakest to strongest.
+// Order is the ordering guarantee for messages that have the same [Message.Group]. Its values go
+// from weakest to strongest.
 type Order int
 
 const (

@@ -21,7 +21,7 @@ func CheckHeaders(headers map[string]string) error {
 		case name == "" || len(name) > 200 || strings.Trim(name, headerAlphabet) != "":
 			problem = "name must be 1 to 200 lowercase letters, digits, '-', '_' or '.'"
 		case reservedHeader(name):
-			problem = "name is reserved"
+			problem = "name is reserved for CloudEvents or the queue drivers; use another name"
 		case !utf8.ValidString(value) || strings.ContainsFunc(value, unicode.IsControl) || strings.TrimSpace(value) != value:
 			problem = "value must be UTF-8 without control characters or surrounding spaces"
 		default:

@@ -73,12 +73,14 @@ type Delivery struct {
 
 // Queue is a topic with named subscriptions. Implementations are safe for concurrent use.
 type Queue interface {
-	// Features describes the driver. The result is constant and requires no I/O.
+	// Features returns the driver's guarantees for deduplication, ordering and redelivery, and its
+	// size limit. The result is constant and requires no I/O.
 	Features() Features
 
 	// Send returns nil once the broker has stored every message or dropped it as a duplicate.
-	// Otherwise [ErrorAt] returns each message's result: nil, NotDone (with CodePermanent if a
-	// retry cannot succeed) or Unknown. Retry with the same identity.
+	// Otherwise [ErrorAt] returns each message's result: nil, an error with the outcome NotDone
+	// (not stored; with CodePermanent if a retry cannot succeed) or one with the outcome Unknown
+	// (possibly stored). A retry must keep the message's Source, Type and ID.
 	//
 	// A message is never stored unless those before it in the same group and call were. Other
 	// groups are not affected by a failure. If no subscription exists, Send either keeps the
@@ -94,13 +96,14 @@ type Queue interface {
 	// The result may contain several messages of one group, in order.
 	Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]Delivery, error)
 
-	// Ack removes messages from their subscription. It skips stale receipts, and reports whether
-	// there were none. A crash may lose the latest acknowledgements, which causes redeliveries.
+	// Ack removes delivered messages from their subscription. It skips deliveries whose
+	// [Delivery.Receipt] is stale, and returns true if it skipped none. A crash may lose the latest
+	// acknowledgements, which causes redeliveries.
 	Ack(ctx context.Context, deliveries ...Delivery) (bool, error)
 
-	// Nack schedules a redelivery after delay, which is capped at Features.MaxNackDelay. On a
-	// [FIFO] queue it also takes back the later deliveries of the group, which wait behind d.
-	// A stale receipt is ignored.
+	// Nack schedules a redelivery of d after delay, which is capped at Features.MaxNackDelay. On a
+	// [FIFO] queue it also cancels the later deliveries of d's group, which are then redelivered
+	// after d. Nack does nothing if d's receipt is stale.
 	Nack(ctx context.Context, d Delivery, delay time.Duration) error
 
 	// Extend restarts the visibility timeout of deliveries. It reports false if a receipt is

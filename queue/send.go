@@ -43,11 +43,12 @@ func ErrorAt(err error, i int) error {
 	return err
 }
 
-// ErrSkipped is the NotDone result of a message that was not sent because an earlier message of
-// its group failed.
+// ErrSkipped is the result of a message that Send left out to preserve order, because an earlier
+// message of its group failed. Its outcome is NotDone, so the message can be sent again.
 var ErrSkipped = core.Reject(core.CodeUnavailable, "not sent because an earlier message of the group failed", nil)
 
-// SendEach implements Queue.Send for a destination that accepts one message at a time.
+// SendEach helps to implement Queue.Send for a destination that accepts one message at a time. It
+// calls send for each message in order; after a failure, the rest of that group gets [ErrSkipped].
 func SendEach(messages []Message, send func(Message) error) error {
 	results := make(SendErrors, len(messages))
 	failed := map[string]bool{}

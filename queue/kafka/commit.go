@@ -13,11 +13,13 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// maxMetadata is the broker's default offset.metadata.max.bytes.
+// maxMetadata is the size limit of the checkpoint that is stored with a committed offset. It is the
+// broker's default offset.metadata.max.bytes.
 const maxMetadata = 4096
 
-// checkpointAt decodes a committed offset. It ignores metadata that belongs to a different offset,
-// so that an operator's offset reset takes effect.
+// checkpointAt returns the checkpoint stored in a committed offset's metadata. If the metadata
+// belongs to a different offset, only the offset is used, so that an operator's offset reset takes
+// effect.
 func checkpointAt(offset int64, metadata *string) broker.Checkpoint {
 	if metadata != nil {
 		if c := broker.ParseCheckpoint(*metadata); c.Floor() == offset {
@@ -27,7 +29,8 @@ func checkpointAt(offset int64, metadata *string) broker.Checkpoint {
 	return broker.Checkpoint{Next: max(offset, 0)}
 }
 
-// Save commits the checkpoints, waiting for a rebalance to finish if necessary.
+// Save commits the offset and checkpoint of each partition that this process owns. It retries while
+// the consumer group is rebalancing.
 func (m *member) Save(ctx context.Context) error {
 	for {
 		m.mu.Lock()
@@ -43,7 +46,8 @@ func (m *member) Save(ctx context.Context) error {
 	}
 }
 
-// commit sends the checkpoints that have changed.
+// commit commits to Kafka the offset of each partition whose checkpoint has changed, with the
+// encoded checkpoint as the offset's metadata.
 func (m *member) commit(ctx context.Context, client *kgo.Client, partitions map[int32]*partition) (err error) {
 	m.committing.Lock()
 	defer m.committing.Unlock()

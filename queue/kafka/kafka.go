@@ -1,8 +1,8 @@
 // Package kafka implements queue.Queue on one topic of Apache Kafka or a compatible broker.
 //
-// The group is the record key. Each subscription is a consumer group named TOPIC.SUBSCRIPTION. Its
-// committed offset never passes an unacknowledged message; later acknowledgements and delivery
-// counts are stored in the offset's metadata.
+// A message's Group is its record key. Each subscription is a consumer group named
+// TOPIC.SUBSCRIPTION. Its committed offset never passes an unacknowledged message; later
+// acknowledgements and delivery counts are stored in the offset's metadata.
 //
 // A process reads up to 32 MiB ahead per subscription. A failing group delays the others in its
 // partition only when its backlog fills that buffer. The partitions of a crashed process move after
@@ -39,7 +39,8 @@ type Config struct {
 	Topic string
 
 	// Partitions, if positive, creates a missing topic with that many partitions. It is the maximum
-	// number of processes that share a subscription. Adding partitions later reorders groups.
+	// number of processes that share a subscription. Adding partitions later moves message groups
+	// between partitions, which can reorder their messages.
 	Partitions int
 
 	// Replicas is the replication factor of a new topic and the minimum for an existing one. A new
@@ -47,8 +48,9 @@ type Config struct {
 	// Defaults to 3, or the number of brokers if that is lower.
 	Replicas int
 
-	// InboxRetention is how long subscribers keep message IDs. Open rejects a topic with longer
-	// retention, because a replay would apply old messages twice. Defaults to 30 days.
+	// InboxRetention is how long subscribers keep the IDs of handled messages for deduplication.
+	// Open rejects a topic with longer retention, because rereading the topic would apply old
+	// messages twice. Defaults to 30 days.
 	InboxRetention time.Duration
 
 	// Visibility is the time after which an unacknowledged message is redelivered. Defaults to 30 seconds.
@@ -80,7 +82,7 @@ func (c Config) validate() error {
 // Queue is a [queue.Queue] on one Kafka topic.
 type Queue struct {
 	cfg       Config
-	options   []kgo.Opt // shared by all clients
+	options   []kgo.Opt // connection options for the admin, producer and consumer clients
 	admin     *kadm.Client
 	largest   int // the size limit of a record batch
 	producers producerPool
@@ -126,7 +128,8 @@ func Open(ctx context.Context, url string, cfg Config, options ...kgo.Opt) (*Que
 	return q, nil
 }
 
-// Features implements [queue.Queue].
+// Features implements [queue.Queue]: FIFO order within a group, no deduplication window, and a size
+// limit derived from the topic's max.message.bytes.
 func (q *Queue) Features() queue.Features {
 	return queue.Features{
 		DedupScope:        queue.DedupPerProducer,
@@ -146,8 +149,8 @@ func (q *Queue) Close() error {
 	return nil
 }
 
-// Subscribe implements [queue.Queue]. It needs no request, because a new consumer group starts at
-// the oldest record.
+// Subscribe implements [queue.Queue]. It only validates the name and does not contact Kafka,
+// because a new consumer group starts at the oldest record whenever it first reads.
 func (q *Queue) Subscribe(_ context.Context, subscription string) error {
 	return broker.CheckSubscription(subscription)
 }
@@ -156,24 +159,28 @@ func (q *Queue) groupID(subscription string) string {
 	return q.cfg.Topic + "." + broker.SafeName(subscription, 200)
 }
 
-// Ack implements [queue.Queue]. Offsets are committed in the background after 200 ms.
+// Ack implements [queue.Queue]: it marks the messages as acknowledged in memory. Their offsets are
+// committed in the background after 200 ms.
 func (q *Queue) Ack(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
 	return q.receivers.Ack(deliveries)
 }
 
-// Nack implements [queue.Queue]. The delay ends early if the partition moves to another process.
+// Nack implements [queue.Queue]: this process keeps the message and redelivers it after delay. The
+// delay ends early if the partition moves to another process.
 func (q *Queue) Nack(_ context.Context, d queue.Delivery, delay time.Duration) error {
 	q.receivers.Nack(d, delay)
 	return nil
 }
 
-// Extend implements [queue.Queue].
+// Extend implements [queue.Queue]: it restarts the visibility timeout of the deliveries. The
+// timeout is kept in this process, so Kafka is not contacted.
 func (q *Queue) Extend(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
 	return q.receivers.Extend(deliveries), nil
 }
 
-// Receive implements [queue.Queue]. The first call starts acquiring partitions, which the process
-// keeps until Close.
+// Receive implements [queue.Queue]: it returns messages from this process's read-ahead buffer. The
+// first call joins the subscription's consumer group, and the process consumes its share of the
+// partitions until Close.
 func (q *Queue) Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	return q.receivers.Receive(ctx, subscription, limit, wait)
 }

@@ -7,7 +7,8 @@ import (
 	"github.com/twmb/franz-go/plugin/kslog"
 )
 
-// logTo forwards the client's warnings and errors. Its info level is too verbose for a service log.
+// logTo returns an option that sends the Kafka client's warnings and errors to logger. The client's
+// info level is too verbose for a service log.
 func logTo(logger *slog.Logger) kgo.Opt { return kgo.WithLogger(warnings{kslog.New(logger)}) }
 
 type warnings struct{ kgo.Logger }

@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// session is the time without heartbeats after which a process loses its partitions.
+	// session is the consumer group's session timeout: the time without heartbeats after which a
+	// process loses its partitions.
 	session = 10 * time.Second
 	// maxBatch limits the decompressed size of a record batch.
 	maxBatch = 64 << 20
@@ -30,7 +31,9 @@ type member struct {
 	client   *kgo.Client
 	cancel   context.CancelFunc // aborts the client's requests
 
-	committing sync.Mutex // keeps an older checkpoint from overwriting a newer one
+	// committing serializes offset commits, so that an older checkpoint cannot overwrite a newer
+	// one.
+	committing sync.Mutex
 
 	mu    sync.Mutex
 	owned map[int32]*partition
@@ -38,11 +41,15 @@ type member struct {
 
 type partition struct {
 	*broker.Partition
-	committed string // the checkpoint that the coordinator has; guarded by member.committing
+	// committed is the encoded checkpoint that was last committed to Kafka. It is guarded by
+	// member.committing.
+	committed string
 
-	// Only the fetch loop uses these fields.
-	read      int64 // the next offset expected; zero if the group has no position yet
-	inherited int64 // the end of the log at the first fetch
+	// read and inherited are used only by the goroutine that runs member.fetch, and need no lock.
+	read int64 // the next offset to fetch; zero if nothing has been committed or read
+	// inherited is the partition's end offset at the first fetch. Another process may already have
+	// delivered the records before it.
+	inherited int64
 }
 
 func (q *Queue) join(subscription string, r *broker.Receiver) (_ broker.Feed, err error) {
@@ -77,7 +84,8 @@ func (q *Queue) join(subscription string, r *broker.Receiver) (_ broker.Feed, er
 	return m, nil
 }
 
-// acquire restores the checkpoints of newly assigned partitions.
+// acquire runs when Kafka assigns partitions to this process. It restores the checkpoint of each
+// from its committed offset.
 func (m *member) acquire(_ context.Context, _ *kgo.Client, response *kmsg.OffsetFetchResponse) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -129,7 +137,8 @@ func (m *member) release(partitions map[string][]int32) map[int32]*partition {
 	return released
 }
 
-// Close leaves the group, which revokes and commits the partitions.
+// Close leaves the consumer group, which commits the offsets of this process's partitions and
+// releases them.
 func (m *member) Close() {
 	defer m.cancel()
 	defer time.AfterFunc(broker.RequestTimeout, m.cancel).Stop()
@@ -178,7 +187,7 @@ func (m *member) buffer(ctx context.Context, fetched kgo.FetchTopicPartition) {
 	}
 
 	if p.read > 0 && fetched.LogStartOffset > p.read {
-		m.q.cfg.Logger.Error("unacknowledged messages expired and are lost; increase "+retentionMillis,
+		m.q.cfg.Logger.Error("unacknowledged messages expired and are lost; increase the topic's "+retentionMillis,
 			"group", m.group, "partition", fetched.Partition, "messages", fetched.LogStartOffset-p.read)
 	}
 	p.read = records[len(records)-1].Offset + 1
@@ -206,7 +215,8 @@ func (m *member) buffer(ctx context.Context, fetched kgo.FetchTopicPartition) {
 	}
 }
 
-// handleError reports a fetch error. For an oversized batch it returns a placeholder record.
+// handleError logs a fetch error or passes it on to Receive. It skips a record batch that is too
+// large to decompress, and returns an empty record in its place for the inbox to dead-letter.
 func (m *member) handleError(fetched kgo.FetchTopicPartition) []*kgo.Record {
 	if large, ok := errors.AsType[*kgo.ErrDecompressTooLarge](fetched.Err); ok {
 		m.q.cfg.Logger.Error("skipping a record batch that decompresses to more than 64 MiB", "group", m.group, "error", large)
@@ -216,7 +226,7 @@ func (m *member) handleError(fetched kgo.FetchTopicPartition) []*kgo.Record {
 	}
 
 	if loss, ok := errors.AsType[*kgo.ErrDataLoss](fetched.Err); ok {
-		m.q.cfg.Logger.Error("partition was truncated; messages are lost", "group", m.group, "error", loss)
+		m.q.cfg.Logger.Error("Kafka truncated a partition's log; the removed messages are lost", "group", m.group, "error", loss)
 	} else if fetched.Err != nil {
 		m.receiver.Report(fetched.Err) // the client retries
 	}

@@ -16,13 +16,15 @@ import (
 
 var binding = broker.Binding{Prefix: "ce_"}
 
-// Upper bounds for the framing of a single-record batch and of one header.
+// Upper bounds, in bytes, for what Kafka's wire format adds to a batch of one record and to each
+// header. They are used to check a message against the topic's size limit.
 const (
 	recordOverhead = 100
 	headerOverhead = 6
 )
 
-// Send implements [queue.Queue]. The default timeout is 5 seconds.
+// Send implements [queue.Queue]: it produces one record per message and waits until the brokers
+// have acknowledged them. The timeout is 5 seconds if ctx has no deadline.
 func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
 	defer cancel()
@@ -45,8 +47,9 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	return batch.Results.Err()
 }
 
-// produce buffers all records before it sends any. When a record fails, the client fails every
-// buffered record of its partition, so no later message of the group is stored.
+// produce sends the batch's valid records, stores their results in batch, and reports whether all
+// succeeded. It buffers all records before it sends any: when one fails, the client then fails
+// every buffered record of that partition, so no later message of the same group is stored.
 func produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, records []*kgo.Record) (ok bool) {
 	// Unsent records expire early, which leaves time to report them as NotDone.
 	deadline, _ := ctx.Deadline()
@@ -63,7 +66,7 @@ func produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, recor
 	}
 	if len(results) > 0 {
 		// A metadata error failed some records. Flushing now could store later ones of their groups.
-		batch.Set(batch.Valid, broker.Unavailable("topic is unavailable", (<-results).err))
+		batch.Set(batch.Valid, broker.Unavailable("Kafka topic is unavailable", (<-results).err))
 		return false
 	}
 
@@ -76,9 +79,10 @@ func produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, recor
 	return err == nil
 }
 
-// sendError classifies a record's result. The idempotent producer expires a record only if no
-// broker can have stored it. A broker's rejection may follow an unconfirmed attempt, so it is
-// NotDone only if it applies to every attempt.
+// sendError converts a record's produce error to one with the outcome NotDone (not stored) or
+// Unknown. A timeout is NotDone, because the idempotent producer expires a record only if no broker
+// can have stored it. A broker's rejection may follow an unconfirmed attempt, so it is NotDone only
+// if its cause would have failed every attempt.
 func sendError(err error) error {
 	switch {
 	case err == nil:
@@ -87,9 +91,10 @@ func sendError(err error) error {
 		errors.Is(err, kgo.ErrRecordTimeout), errors.Is(err, kgo.ErrRecordRetries):
 		return broker.Unavailable("no Kafka broker accepted the message in time", err)
 	case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.UnknownTopicID):
-		return broker.Unavailable("topic does not exist", err)
+		return broker.Unavailable("Kafka topic does not exist", err)
 	case errors.Is(err, kerr.MessageTooLarge):
-		return broker.Unavailable("the topic's max.message.bytes was lowered; restore it or restart", err)
+		return broker.Unavailable(
+			"message exceeds the topic's max.message.bytes, which was lowered; restore it or restart this process", err)
 	}
 	return broker.Unknown("Kafka did not confirm the message", err)
 }
@@ -130,13 +135,14 @@ func (q *Queue) newProducer() (*kgo.Client, error) {
 	return kgo.NewClient(append(options, q.options...)...)
 }
 
-// maxProducers limits concurrent Sends.
+// maxProducers is the number of producer clients, and so of Send calls, that can be active
+// concurrently.
 const maxProducers = 16
 
 // producerPool lends each Send its own client, so that one call's flush or failure cannot affect
 // another's records.
 type producerPool struct {
-	busy chan struct{} // semaphore
+	busy chan struct{} // a semaphore with one element per client in use
 
 	mu     sync.Mutex
 	idle   []*kgo.Client
@@ -163,13 +169,13 @@ func (p *producerPool) get(ctx context.Context, create func() (*kgo.Client, erro
 
 	if err != nil {
 		<-p.busy
-		return nil, broker.Unavailable("create Kafka producer", err)
+		return nil, broker.Unavailable("cannot create Kafka producer", err)
 	}
 	return client, nil
 }
 
-// put returns a client. After a failure it discards the idle clients too, because they probably
-// have the same dead connections or stale metadata.
+// put returns a client to the pool. If healthy is false, it closes that client and all idle ones,
+// because they probably have the same dead connections or stale metadata.
 func (p *producerPool) put(client *kgo.Client, healthy bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

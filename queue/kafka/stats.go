@@ -11,14 +11,16 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// Lag implements [queue.Queue]. Transaction markers count as messages.
+// Lag implements [queue.Queue]: it counts the subscription's unacknowledged messages from its
+// committed offsets and the partitions' end offsets. Kafka's transaction markers occupy offsets, so
+// they are counted too.
 func (q *Queue) Lag(ctx context.Context, subscription string) (lag int64, err error) {
 	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
 	defer cancel()
 
 	committed, err := q.admin.FetchOffsets(ctx, q.groupID(subscription))
 	if err = cmp.Or(err, committed.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return 0, broker.Unavailable("queue/kafka: read committed offsets", err)
+		return 0, broker.Unavailable("queue/kafka: cannot read committed offsets", err)
 	}
 
 	err = q.eachPartition(ctx, func(id int32, start, end int64) {
@@ -32,7 +34,7 @@ func (q *Queue) Lag(ctx context.Context, subscription string) (lag int64, err er
 // Stats is the size of the topic, including acknowledged messages.
 type Stats struct {
 	Messages uint64
-	Bytes    uint64 // summed over all replicas
+	Bytes    uint64 // disk usage, summed over all replicas
 }
 
 // Stats queries the size of the topic.
@@ -51,7 +53,7 @@ func (q *Queue) Stats(ctx context.Context) (stats Stats, err error) {
 
 	dirs, err := q.admin.DescribeAllLogDirs(ctx, partitions)
 	if err != nil {
-		return Stats{}, broker.Unavailable("queue/kafka: read topic size", err)
+		return Stats{}, broker.Unavailable("queue/kafka: cannot read topic size", err)
 	}
 	dirs.Each(func(d kadm.DescribedLogDir) { stats.Bytes += uint64(max(d.Size(), 0)) })
 	return stats, nil
@@ -62,7 +64,7 @@ func (q *Queue) eachPartition(ctx context.Context, visit func(id int32, start, e
 	starts, startErr := q.admin.ListStartOffsets(ctx, q.cfg.Topic)
 	ends, endErr := q.admin.ListEndOffsets(ctx, q.cfg.Topic)
 	if err := cmp.Or(startErr, endErr, starts.Error(), ends.Error()); err != nil {
-		return broker.Unavailable("queue/kafka: read partition offsets", err)
+		return broker.Unavailable("queue/kafka: cannot read partition offsets", err)
 	}
 
 	for id, end := range ends[q.cfg.Topic] {

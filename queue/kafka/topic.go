@@ -40,7 +40,7 @@ func (q *Queue) findTopic(ctx context.Context) error {
 	t, settings, err := q.await(ctx, false)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
 		if q.cfg.Partitions == 0 {
-			return fmt.Errorf("topic %s does not exist: create it, or set Partitions", q.cfg.Topic)
+			return fmt.Errorf("topic %s does not exist: create it, or set Config.Partitions to create it automatically", q.cfg.Topic)
 		}
 		if err := q.createTopic(ctx); err != nil {
 			return fmt.Errorf("create topic %s: %w", q.cfg.Topic, err)
@@ -61,7 +61,8 @@ func (q *Queue) findTopic(ctx context.Context) error {
 	return nil
 }
 
-// await describes the topic, retrying while no broker is reachable or a new topic is propagating.
+// await returns the topic's partitions and settings. It retries while no broker is reachable and,
+// if the topic was just created, while the brokers do not know it yet.
 func (q *Queue) await(ctx context.Context, created bool) (t kadm.TopicDetail, settings map[string]string, err error) {
 	for {
 		t, settings, err = q.describe(ctx)
@@ -143,14 +144,14 @@ func (c Config) verify(t kadm.TopicDetail, settings map[string]string) error {
 	p.Check(number(settings, maxMessageBytes) >= 20_000,
 		"%s is %s; set at least 20000 to leave room for headers", maxMessageBytes, settings[maxMessageBytes])
 	p.Check(settings[cleanupPolicy] == "delete",
-		"%s is %q, which keeps only the last message of a group; set delete", cleanupPolicy, settings[cleanupPolicy])
+		"%s is %q, which keeps only the last message of a group; set it to delete", cleanupPolicy, settings[cleanupPolicy])
 	p.Check(number(settings, retentionBytes) == -1,
 		"%s is %s, which can delete unacknowledged messages; set -1", retentionBytes, settings[retentionBytes])
 	p.Check(kept == -1 || kept >= minRetention.Milliseconds(),
 		"%s is %d, which can delete messages during retries; set at least %d",
 		retentionMillis, kept, minRetention.Milliseconds())
 	p.Check(kept != -1 && kept <= c.InboxRetention.Milliseconds(),
-		"%s is %d, so a replay could outlast deduplication; set at most Config.InboxRetention (%d)",
+		"%s is %d, so a message could be read again after the inbox has deleted its ID; set at most Config.InboxRetention (%d)",
 		retentionMillis, kept, c.InboxRetention.Milliseconds())
 	return p.Err()
 }

@@ -68,7 +68,7 @@ type Transformer struct {
 	cfg       TransformerConfig
 	transform Transform
 	options   []kgo.Opt
-	session   *kgo.GroupTransactSession // created lazily, and again after a failure
+	session   *kgo.GroupTransactSession // created by the first RunOnce, and again after a failure
 	fenced    error
 }
 
@@ -145,20 +145,22 @@ func (t *Transformer) write(ctx context.Context, fetches kgo.Fetches) error {
 	for in := range fetches.RecordsAll() {
 		records, err := t.transform(ctx, in)
 		if err != nil {
-			return fmt.Errorf("queue/kafka: record %d of %s/%d: %w", in.Offset, in.Topic, in.Partition, err)
+			return fmt.Errorf("queue/kafka: transform record at offset %d of partition %s/%d: %w", in.Offset, in.Topic, in.Partition, err)
 		}
 		out = append(out, records...)
 	}
 	return t.session.ProduceSync(ctx, out...).FirstErr()
 }
 
-// failed discards the session after a fatal error.
+// failed closes the Kafka session after a transaction error, so that the next RunOnce opens a new
+// one, and returns err wrapped. If another instance has taken over the TransactionalID, every later
+// RunOnce returns that error too.
 func (t *Transformer) failed(err error) error {
 	t.session.Close()
 	t.session = nil
 	err = fmt.Errorf("queue/kafka: transaction failed: %w", err)
 	if errors.Is(err, kerr.ProducerFenced) || errors.Is(err, kerr.InvalidProducerEpoch) {
-		t.fenced = fmt.Errorf("fenced by another instance with TransactionalID %s: %w", t.cfg.TransactionalID, err)
+		t.fenced = fmt.Errorf("fenced: another instance has started with the same TransactionalID %s: %w", t.cfg.TransactionalID, err)
 		return t.fenced
 	}
 	return err

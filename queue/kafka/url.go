@@ -17,7 +17,7 @@ import (
 func ParseURL(raw string) (topic string, options []kgo.Opt, err error) {
 	u, err := url.Parse(raw)
 	if err != nil {
-		return "", nil, errors.New("malformed URL; percent-encode the password") // err would reveal it
+		return "", nil, errors.New("malformed URL; percent-encode any special characters in the password") // err would reveal it
 	}
 	if u.Scheme != "kafka" && u.Scheme != "kafka+ssl" || u.Host == "" {
 		return "", nil, errors.New("URL must be kafka://HOST:PORT/TOPIC or kafka+ssl://HOST:PORT/TOPIC")
@@ -57,6 +57,6 @@ func mechanism(u *url.URL) (sasl.Mechanism, error) {
 	case "SCRAM-SHA-512":
 		return secret.AsSha512Mechanism(), nil
 	default:
-		return nil, fmt.Errorf("sasl=%s is not PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512", name)
+		return nil, fmt.Errorf("unsupported sasl=%s in the URL; use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512", name)
 	}
 }

@@ -2,11 +2,11 @@ package memory
 
 import "time"
 
-// dedupKey identifies a message in the window. group is set only for queue.DedupPerGroup.
+// dedupKey identifies a message for deduplication. group is set only for queue.DedupPerGroup.
 type dedupKey struct{ group, source, kind, id string }
 
-// window holds recent message identities. All have the same lifetime, so they expire in insertion
-// order.
+// window holds the keys of the messages sent within the deduplication window. All keys have the
+// same lifetime, so they expire in insertion order.
 type window struct {
 	until map[dedupKey]time.Time
 	order []expiry

@@ -38,8 +38,8 @@ type Config struct {
 	// Features is the behaviour to model. Visibility must be positive. Defaults to [SQSFIFO].
 	Features *queue.Features
 
-	// ContentBasedDedup deduplicates by the SHA-256 of the body instead of by identity, like the
-	// SQS setting of that name.
+	// ContentBasedDedup deduplicates by the SHA-256 of the body instead of by Source, Type and ID,
+	// like SQS's ContentBasedDeduplication.
 	ContentBasedDedup bool
 }
 
@@ -62,7 +62,7 @@ type Stats struct {
 	Sent      int64 // messages stored
 	Dropped   int64 // duplicates dropped
 	Delivered int64 // deliveries, including redeliveries
-	Acked     int64 // acknowledgements
+	Acked     int64 // messages acknowledged
 }
 
 // Queue is an in-memory [queue.Queue].
@@ -71,10 +71,13 @@ type Queue struct {
 	features  queue.Features
 	byContent bool
 
-	mu   sync.Mutex
-	now  time.Time // never decreases, so a clock that steps back cannot undo an expiry
+	mu sync.Mutex
+	// now is the latest time read from the clock. It never decreases, so a clock that steps back
+	// cannot undo an expiry.
+	now  time.Time
 	seen window
-	// subscriptions starts with an unnamed one, which keeps messages for the first subscriber.
+	// subscriptions initially holds one unnamed subscription. It stores the messages that are sent
+	// before any Subscribe, and the first Subscribe takes it over.
 	subscriptions []*subscription
 	changed       broker.Signal
 	stats         Stats
@@ -105,10 +108,11 @@ func New(clk clock.Clock, cfg Config) (*Queue, error) {
 	}, nil
 }
 
-// Features implements [queue.Queue].
+// Features implements [queue.Queue]: it returns Config.Features, or [SQSFIFO] by default.
 func (q *Queue) Features() queue.Features { return q.features }
 
-// Send implements [queue.Queue].
+// Send implements [queue.Queue]: it adds a copy of each message to every subscription, unless the
+// message is a duplicate within the deduplication window.
 func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	q.lock()
 	defer q.mu.Unlock()
@@ -161,7 +165,8 @@ func (q *Queue) dedupKey(m queue.Message) dedupKey {
 	return key
 }
 
-// Subscribe implements [queue.Queue]. Only the first subscription receives earlier messages.
+// Subscribe implements [queue.Queue]: it creates the subscription unless it exists. Only the
+// queue's first subscription receives messages that were sent before it was created.
 func (q *Queue) Subscribe(_ context.Context, name string) error {
 	if err := broker.CheckSubscription(name); err != nil {
 		return err
@@ -178,7 +183,8 @@ func (q *Queue) Subscribe(_ context.Context, name string) error {
 	return nil
 }
 
-// find returns the subscription that has the name, or will have it once it subscribes, or nil.
+// find returns the named subscription, or nil. Before the first Subscribe it returns the initial
+// unnamed subscription, whatever the name.
 func (q *Queue) find(name string) *subscription {
 	for _, s := range q.subscriptions {
 		if s.name == name || s.name == "" {
@@ -221,7 +227,8 @@ func (q *Queue) Receive(ctx context.Context, name string, limit int, wait time.D
 	return nil, nil
 }
 
-// Ack implements [queue.Queue].
+// Ack implements [queue.Queue]: it removes the messages from their subscription, and returns false
+// if any receipt is stale.
 func (q *Queue) Ack(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
 	return q.each(deliveries, func(s *subscription, receipt string) bool {
 		e := s.Ack(receipt)
@@ -237,7 +244,8 @@ func (q *Queue) Ack(_ context.Context, deliveries ...queue.Delivery) (bool, erro
 	}), nil
 }
 
-// Nack implements [queue.Queue].
+// Nack implements [queue.Queue]: it makes the message deliverable again after delay, as measured by
+// the queue's clock.
 func (q *Queue) Nack(_ context.Context, d queue.Delivery, delay time.Duration) error {
 	q.each([]queue.Delivery{d}, func(s *subscription, receipt string) bool {
 		return s.Nack(receipt, min(delay, q.features.MaxNackDelay)) != nil
@@ -245,12 +253,14 @@ func (q *Queue) Nack(_ context.Context, d queue.Delivery, delay time.Duration) e
 	return nil
 }
 
-// Extend implements [queue.Queue].
+// Extend implements [queue.Queue]: it restarts the visibility timeout of the deliveries. It returns
+// false if a receipt is stale or Features.ExtendsVisibility is not set.
 func (q *Queue) Extend(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
 	return q.features.ExtendsVisibility && q.each(deliveries, (*subscription).Extend), nil
 }
 
-// each calls update for every delivery and reports whether all receipts were current.
+// each calls update with the subscription and receipt of every delivery, and reports whether all
+// calls returned true, meaning that no receipt was stale.
 func (q *Queue) each(deliveries []queue.Delivery, update func(s *subscription, receipt string) bool) bool {
 	q.lock()
 	defer q.mu.Unlock()
@@ -265,7 +275,8 @@ func (q *Queue) each(deliveries []queue.Delivery, update func(s *subscription, r
 	return current
 }
 
-// Lag implements [queue.Queue].
+// Lag implements [queue.Queue]: it returns the exact number of the subscription's unacknowledged
+// messages.
 func (q *Queue) Lag(_ context.Context, name string) (int64, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -302,7 +313,8 @@ func (q *Queue) NextDue() (next time.Time, found bool) {
 	return next, found
 }
 
-// lock acquires q.mu and expires everything that is due.
+// lock acquires q.mu, reads the clock, and expires the deduplication keys, visibility timeouts and
+// Nack delays that are due.
 func (q *Queue) lock() {
 	q.mu.Lock()
 	if now := q.clock.Now(); now.After(q.now) {

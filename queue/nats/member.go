@@ -14,25 +14,29 @@ import (
 )
 
 const (
-	// syncInterval is how often a member rereads the state and pings the other members. Pings use
-	// core NATS, so an idle subscription writes nothing to disk.
+	// syncInterval is how often a process rereads its subscription's state from the key-value
+	// bucket and pings the other processes that share the subscription. Pings use core NATS, so an
+	// idle subscription writes nothing to disk.
 	syncInterval = time.Second
-	// maxMissedPings is the number of consecutive timeouts after which a member is removed.
+	// maxMissedPings is the number of consecutive ping timeouts after which a process is removed
+	// from a subscription and its partitions are reassigned.
 	maxMissedPings = 5
-	// maxStateBytes is the space for the checkpoints of all partitions.
+	// maxStateBytes limits the total size of the partition checkpoints in a subscription's
+	// key-value entry.
 	maxStateBytes = 256 << 10
 )
 
-// member is this process's participation in one subscription.
+// member represents this process among those that share one subscription. It reads its share of the
+// partitions and saves their checkpoints.
 type member struct {
 	q        *Queue
 	key, id  string
 	receiver *broker.Receiver
-	done     chan struct{} // closed when run returns
+	done     chan struct{} // closed when the background goroutine (member.run) exits
 
 	mu         sync.Mutex
 	state      state
-	readers    map[int]*reader // by partition
+	readers    map[int]*reader // the reader of each partition that this process owns
 	reconnects uint64
 	left       bool
 }
@@ -55,7 +59,8 @@ func (q *Queue) join(subscription string, r *broker.Receiver) (broker.Feed, erro
 	return m, nil
 }
 
-// subject returns the subject on which a member responds to pings. The stream does not capture it.
+// subject returns the NATS subject on which the member with this ID responds to liveness pings. The
+// stream does not store messages on that subject.
 func (m *member) subject(id string) string { return m.q.cfg.Subject + ".members." + id }
 
 func (m *member) run(ctx context.Context) {
@@ -81,7 +86,8 @@ func (m *member) run(ctx context.Context) {
 	}
 }
 
-// ping returns the updated number of missed pings of each other member.
+// ping checks that the subscription's other processes are alive. Given the previous counts in
+// before, it returns the number of consecutive missed pings by member ID.
 func (m *member) ping(ctx context.Context, before map[string]int) map[string]int {
 	m.mu.Lock()
 	members := m.state.Members
@@ -115,12 +121,14 @@ func (m *member) Save(ctx context.Context) error { return m.sync(ctx, false, nil
 func (m *member) Close() {
 	<-m.done
 	if err := m.sync(context.Background(), true, []string{m.id}); err != nil {
-		m.q.cfg.Logger.Warn("could not save the checkpoint; recent messages will be redelivered",
+		m.q.cfg.Logger.Warn("could not save acknowledgements while closing; recent messages will be redelivered",
 			"subscription", m.key, "error", err)
 	}
 }
 
-// sync saves the checkpoints and rebalances, retrying when another member wrote first.
+// sync saves this process's checkpoints in the subscription's key-value entry, removes the members
+// in gone and rebalances the partitions. It rereads the entry first if reload is set, and retries
+// if another process wrote the entry concurrently.
 func (m *member) sync(ctx context.Context, reload bool, gone []string) error {
 	ctx, cancel := context.WithTimeout(ctx, broker.RequestTimeout)
 	defer cancel()
@@ -168,7 +176,8 @@ func (m *member) reload(ctx context.Context) error {
 	return nil
 }
 
-// update writes the next state, if it differs, and then starts reading newly acquired partitions.
+// update rebalances the partitions, writes the subscription's state with the current checkpoints if
+// it has changed, and then starts reading the partitions that this process has gained.
 func (m *member) update(ctx context.Context, gone []string) error {
 	next := m.state.rebalance(m.id, gone)
 	for i, r := range m.readers {
@@ -187,7 +196,7 @@ func (m *member) update(ctx context.Context, gone []string) error {
 		case isFull(err):
 			// Only consuming and trimming frees space, so continue with the state in memory.
 			if _, logged := m.q.unsaved.Swap(m.key, next); !logged {
-				m.q.cfg.Logger.Warn("JetStream storage is full; checkpoints are kept in memory", "subscription", m.key)
+				m.q.cfg.Logger.Warn("JetStream storage is full; the subscription's progress is kept only in memory", "subscription", m.key)
 			}
 		default:
 			return err

@@ -101,14 +101,17 @@ type Queue struct {
 	nc        *natsgo.Conn
 	js        jetstream.JetStream
 	states    jetstream.KeyValue
-	maxBytes  int // the limit for a message including headers
+	maxBytes  int // the size limit of a message, including headers
 	receivers broker.Receivers
 
-	created  atomic.Int64 // when the stream was created, in Unix nanoseconds
-	unsaved  sync.Map     // subscription key to the state that a full server rejected
+	created atomic.Int64 // when the stream was created, in Unix nanoseconds
+	// unsaved holds, by subscription key, the states that could not be saved because JetStream's
+	// storage was full.
+	unsaved  sync.Map
 	trimming sync.Once
-	life     context.Context // ends at Close
-	stop     context.CancelFunc
+	// life is the context of the background goroutines. Close cancels it.
+	life context.Context
+	stop context.CancelFunc
 }
 
 // Dial connects to url, a comma-separated list of nats://host:port. It creates the stream, or
@@ -148,7 +151,8 @@ func Dial(ctx context.Context, url string, cfg Config, options ...natsgo.Option)
 	return q, nil
 }
 
-// Features implements [queue.Queue].
+// Features implements [queue.Queue]: FIFO order within a group, and deduplication across all
+// producers for Config.DedupWindow.
 func (q *Queue) Features() queue.Features {
 	return queue.Features{
 		DedupWindow:       q.cfg.DedupWindow,
@@ -182,24 +186,28 @@ func request[T any](ctx context.Context, action string, call func(context.Contex
 	return result, err
 }
 
-// Ack implements [queue.Queue]. The checkpoint is saved in the background after 200 ms.
+// Ack implements [queue.Queue]: it marks the messages as acknowledged in memory. The
+// acknowledgements are saved to NATS in the background after 200 ms.
 func (q *Queue) Ack(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
 	return q.receivers.Ack(deliveries)
 }
 
-// Nack implements [queue.Queue]. The delay ends early if the partition moves to another process.
+// Nack implements [queue.Queue]: this process keeps the message and redelivers it after delay. The
+// delay ends early if the partition moves to another process.
 func (q *Queue) Nack(_ context.Context, d queue.Delivery, delay time.Duration) error {
 	q.receivers.Nack(d, delay)
 	return nil
 }
 
-// Extend implements [queue.Queue].
+// Extend implements [queue.Queue]: it restarts the visibility timeout of the deliveries. The
+// timeout is kept in this process, so NATS is not contacted.
 func (q *Queue) Extend(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
 	return q.receivers.Extend(deliveries), nil
 }
 
-// Receive implements [queue.Queue]. The first call starts acquiring partitions, which the process
-// keeps until Close.
+// Receive implements [queue.Queue]: it returns messages from this process's read-ahead buffer. The
+// first call joins the subscription, and the process consumes its share of the partitions until
+// Close.
 func (q *Queue) Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	return q.receivers.Receive(ctx, subscription, limit, wait)
 }

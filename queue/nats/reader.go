@@ -20,33 +20,42 @@ import (
 )
 
 const (
-	// readerPrefix starts the names of the driver's ephemeral consumers.
+	// readerPrefix is the name prefix of the ephemeral JetStream consumers through which the driver
+	// reads partitions.
 	readerPrefix = "retryproof-reader-"
 
 	pullMessages = 500
 	pullExpiry   = 5 * time.Second
 )
 
-// errOutOfSync means that the ephemeral consumer is gone or that a message was lost in transit.
-var errOutOfSync = errors.New("consumer is out of sync")
+// errOutOfSync means that a partition's ephemeral JetStream consumer is gone or that a message was
+// lost in transit. The reader recovers by creating a new consumer.
+var errOutOfSync = errors.New("JetStream consumer is gone or has skipped a message")
 
-// reader copies one partition into the receiver through an ephemeral consumer without
-// acknowledgements. After any error it creates a new consumer at the next unread sequence.
+// reader copies the messages of one partition into this process's buffer, through an ephemeral
+// JetStream consumer that uses no acknowledgements. After any error it creates a new consumer at
+// the next unread sequence.
 type reader struct {
 	*member
-	index       int
-	created     time.Time // identifies the stream
+	index int
+	// created is the stream's creation time, which shows whether the stream has been recreated.
+	created     time.Time
 	partition   *broker.Partition
 	cancel      context.CancelFunc
 	interrupted chan struct{}
-	stopped     bool // guarded by member.mu
+	// stopped is set once the partition has been released. It is guarded by member.mu.
+	stopped bool
 
-	progress sync.Mutex // keeps lastRead consistent with the partition's checkpoint
+	// progress guards lastRead and keeps it consistent with the partition's checkpoint.
+	progress sync.Mutex
 	lastRead landmark
 
-	next      uint64 // the stream sequence to resume from
-	delivered uint64 // the consumer sequence of the last message
-	inherited int64  // unread messages that predate this reader; -1 until known
+	next uint64 // the stream sequence to resume from
+	// delivered is the consumer sequence number of the last message received, for detecting gaps.
+	delivered uint64
+	// inherited counts the unread messages that were stored before this reader started, and that
+	// another process may therefore have delivered. It is -1 until known.
+	inherited int64
 }
 
 func (m *member) startReader(index int, saved partitionState) *reader {
@@ -83,7 +92,8 @@ func (r *reader) stop() {
 	r.partition.Release()
 }
 
-// interrupt abandons the current pull request, which does not survive a reconnect.
+// interrupt makes the reader abandon its pending JetStream pull request and start again. It is
+// called after a reconnect, which pull requests do not survive.
 func (r *reader) interrupt() {
 	select {
 	case r.interrupted <- struct{}{}:
@@ -91,7 +101,8 @@ func (r *reader) interrupt() {
 	}
 }
 
-// consume reads through a new consumer until an error occurs.
+// consume creates an ephemeral JetStream consumer at r.next and pulls the partition's messages into
+// the buffer until an error occurs.
 func (r *reader) consume(ctx context.Context) error {
 	name := fmt.Sprintf("%s%s-%d-%s", readerPrefix, r.key, r.index, rand.Text()[:8])
 	create, cancel := context.WithTimeout(ctx, broker.RequestTimeout)
@@ -136,7 +147,8 @@ func (r *reader) consume(ctx context.Context) error {
 	return err
 }
 
-// checkStream returns errOutOfSync if reading from r.next would skip messages.
+// checkStream returns errOutOfSync if the stream was recreated or truncated, so that reading from
+// r.next would skip messages. After a truncation it also rewinds the reader to the start.
 func (r *reader) checkStream(ctx context.Context) error {
 	stream, err := r.q.stream(ctx)
 	if err != nil || !stream.CachedInfo().Created.Equal(r.created) {
@@ -156,14 +168,16 @@ func (r *reader) checkStream(ctx context.Context) error {
 	return errOutOfSync
 }
 
-// checkpoint returns the reader's progress, with the checkpoint encoded in up to limit bytes.
+// checkpoint returns the partition's checkpoint, encoded in at most limit bytes, and the sequence
+// number and time of the last message read.
 func (r *reader) checkpoint(limit int) (string, landmark) {
 	r.progress.Lock()
 	defer r.progress.Unlock()
 	return r.partition.Checkpoint().Encode(limit), r.lastRead
 }
 
-// drain receives the responses to one pull request.
+// drain adds the messages that arrive for one JetStream pull request to the partition's buffer,
+// until that request is complete.
 func (r *reader) drain(ctx context.Context, inbox <-chan *natsgo.Msg, bytes int) error {
 	timeout := time.NewTimer(pullExpiry + 3*time.Second)
 	defer timeout.Stop()
@@ -207,7 +221,8 @@ func (r *reader) drain(ctx context.Context, inbox <-chan *natsgo.Msg, bytes int)
 	return nil
 }
 
-// entry decodes the consumer's next message and advances the reader.
+// entry converts a pulled message to a buffer entry and advances the read position. It returns
+// errOutOfSync if the message before it was lost in transit.
 func (r *reader) entry(msg *natsgo.Msg) (*broker.Entry, error) {
 	meta, err := msg.Metadata()
 	if err != nil {
@@ -231,7 +246,8 @@ func (r *reader) entry(msg *natsgo.Msg) (*broker.Entry, error) {
 	return e, nil
 }
 
-// decode falls back to Nats-Msg-Id for the ID and to the last subject token for the group.
+// decode converts a NATS message to a queue.Message. If the CloudEvents headers are missing, the ID
+// is the Nats-Msg-Id header and the group is the last token of the subject.
 func decode(msg *natsgo.Msg) queue.Message {
 	m := queue.Message{Body: msg.Data}
 	for name, values := range msg.Header {

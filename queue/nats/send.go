@@ -21,18 +21,21 @@ import (
 var binding = broker.Binding{Prefix: "ce-", Escaped: true}
 
 const (
-	// An atomic batch costs the server several fsyncs, so it pays off only from minAtomic messages.
+	// minAtomic and maxAtomic bound the number of messages in a JetStream atomic batch. A batch
+	// costs the server several fsyncs, so fewer than minAtomic messages are published individually.
 	// maxAtomic is the server's default limit.
 	minAtomic = 8
 	maxAtomic = 1000
 
-	// messageOverhead covers the batch headers and the server's record header.
+	// messageOverhead is the number of bytes added to a message's size before it is checked against
+	// the limit. It covers the atomic batch headers and the server's storage header.
 	messageOverhead = 192
 )
 
-// Send implements [queue.Queue]. It publishes atomic batches. If the server rejects one, for example
-// because it contains a duplicate, Send continues with one message per group and round trip.
-// The default timeout is 5 seconds.
+// Send implements [queue.Queue]: it publishes the messages to the stream, in atomic batches if
+// there are enough of them. If the server rejects a batch, for example because it contains a
+// duplicate, Send continues with one message per group in each round trip. The timeout is 5 seconds
+// if ctx has no deadline.
 func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
 	defer cancel()
@@ -101,7 +104,8 @@ func (q *Queue) publish(ctx context.Context, batch *broker.Batch, encoded []*nat
 	}
 }
 
-// publishAtomic stores all of the messages or none.
+// publishAtomic publishes the messages at indexes as one JetStream atomic batch, so that the server
+// stores all of them or none.
 // Source: https://github.com/nats-io/nats-architecture-and-design/blob/main/adr/ADR-50.md
 func (q *Queue) publishAtomic(ctx context.Context, encoded []*natsgo.Msg, indexes []int) error {
 	id := rand.Text()
@@ -115,7 +119,7 @@ func (q *Queue) publishAtomic(ctx context.Context, encoded []*natsgo.Msg, indexe
 
 	for n := range len(indexes) - 1 {
 		if err := q.nc.PublishMsg(member(n)); err != nil {
-			return broker.Unavailable("batch was not committed", err)
+			return broker.Unavailable("cannot publish the batch to NATS; no message was stored", err)
 		}
 	}
 	commit := member(len(indexes) - 1)
@@ -149,8 +153,9 @@ const (
 	codeHeaderTooLarge           = 10097
 )
 
-// sendError classifies the result of a publish. A failed write is Unknown, because the server may
-// have written the message before fsync failed.
+// sendError converts a publish error to one with the outcome NotDone (not stored) or Unknown. A
+// disk error on the server is Unknown, because the message may have been written before fsync
+// failed.
 func sendError(err error) error {
 	switch {
 	case err == nil:
@@ -158,7 +163,7 @@ func sendError(err error) error {
 	case errors.Is(err, natsgo.ErrMaxPayload):
 		return broker.Permanent("message exceeds the server's max_payload", err)
 	case errors.Is(err, jetstream.ErrNoStreamResponse), errors.Is(err, natsgo.ErrNoResponders):
-		return broker.Unavailable("stream is unavailable", err)
+		return broker.Unavailable("JetStream stream is unavailable", err)
 	case errors.Is(err, natsgo.ErrReconnectBufExceeded), errors.Is(err, jetstream.ErrTooManyStalledMsgs):
 		return broker.Unavailable("NATS connection is down or overloaded", err)
 	case isFull(err):

@@ -14,14 +14,15 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// state is a subscription's entry in the key-value bucket. It is updated by compare-and-swap.
+// state is a subscription's entry in the key-value bucket: the processes that share the
+// subscription, and each partition's owner and checkpoint. It is updated by compare-and-swap.
 type state struct {
 	// Stream is the creation time of the stream that the checkpoints refer to.
 	Stream     time.Time        `json:"stream_created"`
 	Members    []string         `json:"members"`
 	Partitions []partitionState `json:"partitions"`
 
-	revision uint64 // zero if the entry does not exist
+	revision uint64 // the key-value entry's revision; zero if the entry does not exist
 	reset    bool   // the stored checkpoints did not match the stream and were discarded
 }
 
@@ -31,14 +32,16 @@ type partitionState struct {
 	LastRead   landmark `json:"last_read,omitzero"`
 }
 
-// landmark identifies a message. A stream that has lost its tail reuses sequence numbers, so only the
-// time shows whether a checkpoint still refers to the same messages.
+// landmark identifies a stream message by its sequence number and timestamp. A stream that has lost
+// its newest messages reuses their sequence numbers, so only the timestamp shows whether a
+// checkpoint still refers to the same messages.
 type landmark struct {
 	Sequence uint64 `json:"sequence"`
 	UnixNano int64  `json:"time"`
 }
 
-// lostFrom reports whether the stream was truncated at or before the message.
+// lostFrom reports whether the stream has been truncated so that it lost the message that l
+// identifies. A message that was removed by normal trimming does not count as lost.
 func (l landmark) lostFrom(ctx context.Context, stream jetstream.Stream) (bool, error) {
 	if last := stream.CachedInfo().State.LastSeq; l.Sequence == 0 || l.Sequence > last {
 		return l.Sequence > last, nil
@@ -53,8 +56,9 @@ func (l landmark) lostFrom(ctx context.Context, stream jetstream.Stream) (bool, 
 
 func stateKey(subscription string) string { return broker.SafeName(subscription, 100) }
 
-// rebalance returns s with the changes that the member self may make: it joins, removes the members
-// in gone, releases partitions that are assigned to others and takes free ones assigned to it.
+// rebalance returns s after the changes that the process with ID self may make: it joins the
+// subscription, removes the members in gone, releases the partitions that round-robin assignment
+// gives to others, and takes the unowned ones that it gives to self.
 func (s state) rebalance(self string, gone []string) state {
 	s.Members, s.Partitions = slices.Clone(s.Members), slices.Clone(s.Partitions)
 	if !slices.Contains(s.Members, self) {
@@ -74,13 +78,14 @@ func (s state) rebalance(self string, gone []string) state {
 	return s
 }
 
-// load reads a subscription's state. A missing one starts at the beginning of the stream.
+// load reads a subscription's state from the key-value bucket. If there is none, or it does not
+// match the stream, load returns a state that starts at the beginning of the stream.
 func (q *Queue) load(ctx context.Context, key string) (s state, err error) {
 	switch entry, err := q.states.Get(ctx, key); {
 	case err == nil:
 		s.revision = entry.Revision()
 		if err := json.Unmarshal(entry.Value(), &s); err != nil {
-			return s, fmt.Errorf("key %s in bucket %s is corrupt; delete it: %w", key, q.cfg.bucket(), err)
+			return s, fmt.Errorf("subscription state at key %s in bucket %s is corrupt; delete the key: %w", key, q.cfg.bucket(), err)
 		}
 	case errors.Is(err, natsgo.ErrNoResponders):
 		_, cause := q.openBucket(ctx) // recreate a deleted bucket for the next call
@@ -104,7 +109,8 @@ func (q *Queue) load(ctx context.Context, key string) (s state, err error) {
 	return s, nil
 }
 
-// store writes s and returns its new revision. It fails if the entry has changed; see isConflict.
+// store writes a subscription's state to the key-value bucket and returns the new revision. If the
+// entry has changed since s was loaded, it returns an error for which isConflict is true.
 func (q *Queue) store(ctx context.Context, key string, s state) (uint64, error) {
 	data, err := json.Marshal(s)
 	if err != nil {
@@ -122,8 +128,8 @@ func isConflict(err error) bool {
 	return ok && (api.ErrorCode == jetstream.JSErrCodeStreamWrongLastSequence || api.ErrorCode == codeConcurrentWrite)
 }
 
-// Subscribe implements [queue.Queue]. The stream keeps messages for the subscription until its key
-// is deleted from the bucket.
+// Subscribe implements [queue.Queue]: it creates the subscription's entry in the key-value bucket
+// STREAM_subscriptions. The stream keeps messages for the subscription until that entry is deleted.
 func (q *Queue) Subscribe(ctx context.Context, subscription string) error {
 	if err := broker.CheckSubscription(subscription); err != nil {
 		return err

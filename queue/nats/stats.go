@@ -8,7 +8,8 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// Lag implements [queue.Queue].
+// Lag implements [queue.Queue]: it counts the stream's messages that are unacknowledged according
+// to the subscription's saved checkpoints.
 func (q *Queue) Lag(ctx context.Context, subscription string) (int64, error) {
 	return request(ctx, "read lag of "+subscription, func(ctx context.Context) (lag int64, err error) {
 		s, err := q.load(ctx, stateKey(subscription))
@@ -28,8 +29,8 @@ func (q *Queue) Lag(ctx context.Context, subscription string) (int64, error) {
 	})
 }
 
-// countFrom counts a partition's messages from a sequence on. A batched direct get reports that
-// number without creating a consumer.
+// countFrom returns the number of a partition's messages at or after a stream sequence number. It
+// uses JetStream's batched direct get, which reports that number without creating a consumer.
 func (q *Queue) countFrom(ctx context.Context, partition int, sequence int64) (int64, error) {
 	query := fmt.Appendf(nil, `{"seq":%d,"next_by_subj":%q,"batch":1}`, sequence, q.cfg.filter(partition))
 	reply, err := q.nc.RequestWithContext(ctx, q.cfg.apiPrefix()+"DIRECT.GET."+q.cfg.Stream, query)

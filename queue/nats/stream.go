@@ -12,7 +12,8 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// streamConfig lets the server compute the partition, so that all producers agree on it.
+// streamConfig returns the stream settings that the driver needs. A subject transform makes the
+// server compute each message's partition, so that all producers agree on it.
 func (c Config) streamConfig() jetstream.StreamConfig {
 	return jetstream.StreamConfig{
 		Name:        c.Stream,
@@ -34,7 +35,7 @@ func (c Config) streamConfig() jetstream.StreamConfig {
 
 func (c Config) bucket() string { return c.Stream + "_subscriptions" }
 
-// filter returns the subject that matches a partition.
+// filter returns the wildcard subject that matches all messages of a partition.
 func (c Config) filter(partition int) string { return fmt.Sprintf("%s.%d.*", c.Subject, partition) }
 
 func (c Config) apiPrefix() string {
@@ -102,25 +103,29 @@ func (q *Queue) openBucket(ctx context.Context) (jetstream.KeyValue, error) {
 	return bucket, nil
 }
 
-// verifyStream reports every setting that would break a guarantee.
+// verifyStream returns an error that lists each setting of an existing stream (got) that could lose
+// or duplicate messages or is incompatible with the driver's settings (want).
 func verifyStream(got, want jetstream.StreamConfig) error {
 	const loses = "which deletes unacknowledged messages"
 
 	var p broker.Problems
-	p.Check(got.Storage == jetstream.FileStorage, "storage is %v, which a restart erases; set file", got.Storage)
-	p.Check(got.PersistMode == jetstream.DefaultPersistMode, "persist_mode is async, which acknowledges before writing; set default")
+	p.Check(got.Storage == jetstream.FileStorage, "storage is %v, which a restart erases; set it to file", got.Storage)
+	p.Check(got.PersistMode == jetstream.DefaultPersistMode,
+		"persist_mode is async, which acknowledges before writing; set it to default")
 	p.Check(!got.NoAck, "no_ack is set, so sends are never confirmed; unset it")
-	p.Check(got.Retention == jetstream.LimitsPolicy, "retention is %v, %s; set limits", got.Retention, loses)
+	p.Check(got.Retention == jetstream.LimitsPolicy, "retention is %v, %s; set it to limits", got.Retention, loses)
 	p.Check(got.MaxAge == 0, "max_age is %v, %s; set 0", got.MaxAge, loses)
 	p.Check(got.MaxMsgsPerSubject <= 0, "max_msgs_per_subject is %d, %s; set -1", got.MaxMsgsPerSubject, loses)
-	p.Check(got.MaxMsgs <= 0 && got.MaxBytes <= 0 || got.Discard == jetstream.DiscardNew, "discard is old, %s; set new", loses)
+	p.Check(got.MaxMsgs <= 0 && got.MaxBytes <= 0 || got.Discard == jetstream.DiscardNew,
+		"the discard policy is old, %s; set it to new", loses)
 
 	p.Check(got.Duplicates >= want.Duplicates, "duplicate_window is %v, less than Config.DedupWindow (%v)", got.Duplicates, want.Duplicates)
 	p.Check(got.Replicas >= want.Replicas, "num_replicas is %d, less than Config.Replicas (%d)", got.Replicas, want.Replicas)
 	p.Check(!got.Sealed && !got.DenyPurge, "sealed or deny_purge prevents removing acknowledged messages; unset both")
-	p.Check(got.Mirror == nil && len(got.Sources) == 0, "mirror and sources are not supported")
+	p.Check(got.Mirror == nil && len(got.Sources) == 0, "streams with a mirror or sources setting are not supported")
 	p.Check(got.AllowDirect && got.AllowAtomicPublish, "allow_direct and allow_atomic must be set, which requires NATS 2.12")
-	p.Check(slices.Equal(got.Subjects, want.Subjects), "subjects is %q, want %q", got.Subjects, want.Subjects)
+	p.Check(slices.Equal(got.Subjects, want.Subjects),
+		"the subjects setting is %q, but Config.Subject requires %q", got.Subjects, want.Subjects)
 	p.Check(got.SubjectTransform != nil && *got.SubjectTransform == *want.SubjectTransform,
 		"subject_transform is %v, want %v; to change the number of partitions, drain and delete the stream",
 		got.SubjectTransform, want.SubjectTransform)

@@ -45,15 +45,17 @@ func VerifySync(ctx context.Context, system *natsgo.Conn) error {
 		errs = append(errs, unsafe)
 	}
 	if responses == 0 {
-		return errors.New("queue/nats: cannot read server settings; this requires the system account")
+		return errors.New("queue/nats: cannot read server settings; connect as a user of the NATS system account")
 	}
 	return errors.Join(errs...)
 }
 
-// VerifySync calls [VerifySync] with the queue's connection.
+// VerifySync returns an error if a NATS server acknowledges writes before fsync. It calls the
+// function [VerifySync] with the queue's connection, which must belong to the system account.
 func (q *Queue) VerifySync(ctx context.Context) error { return VerifySync(ctx, q.nc) }
 
-// unsyncedServer parses a VARZ response. unsafe is not nil if the server acknowledges before fsync.
+// unsyncedServer parses a NATS server's report of its settings (VARZ). unsafe is not nil if the
+// server acknowledges writes before fsync; err is a parse error.
 func unsyncedServer(response []byte) (unsafe, err error) {
 	var a struct {
 		Server struct {

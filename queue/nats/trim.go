@@ -12,9 +12,10 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// trimLoop removes messages that are no longer needed. The server's retention policies cannot do
-// this: interest retention would lose deduplication IDs at a restart, and max_age would delete
-// unacknowledged messages. Several processes may trim concurrently.
+// trimLoop periodically purges the messages that all consumers have acknowledged and that are older
+// than the deduplication window. The server's retention policies cannot do this: interest retention
+// would lose deduplication IDs at a restart, and max_age would delete unacknowledged messages.
+// Several processes may trim concurrently.
 func (q *Queue) trimLoop(ctx context.Context) {
 	for {
 		if err := q.trim(ctx); err != nil && ctx.Err() == nil {
@@ -89,8 +90,9 @@ func (q *Queue) windowStart(ctx context.Context, stream jetstream.Stream) (uint6
 	return low + 1, nil
 }
 
-// keepForConsumers lowers keep to the first sequence that another application's consumer needs. It
-// queries each consumer by name, because ListConsumers omits those that are offline.
+// keepForConsumers returns the first stream sequence that trimming must keep: keep, or a lower one
+// that another application's consumer still needs. It queries each consumer by name, because
+// ListConsumers omits those that are offline.
 func keepForConsumers(ctx context.Context, stream jetstream.Stream, keep uint64) (uint64, error) {
 	var names []string
 	lister := stream.ConsumerNames(ctx)
@@ -118,8 +120,9 @@ func keepForConsumers(ctx context.Context, stream jetstream.Stream, keep uint64)
 	return keep, lister.Err()
 }
 
-// keepForSubscriptions returns the first sequence to keep in each partition, at most keep. It
-// returns nil if nothing may be removed.
+// keepForSubscriptions returns, for each partition, the first stream sequence that trimming must
+// keep: keep, or a lower one that a subscription has not acknowledged. It returns nil if nothing
+// may be removed.
 func (q *Queue) keepForSubscriptions(ctx context.Context, created time.Time, keep uint64) ([]uint64, error) {
 	bucket, err := q.js.Stream(ctx, "KV_"+q.cfg.bucket())
 	if err != nil {

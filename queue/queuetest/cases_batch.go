@@ -9,13 +9,13 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// inOrder asserts that the IDs ascend within each group.
+// inOrder asserts that message IDs ascend within each group, unless the driver is unordered.
 func (r *run) inOrder(deliveries []queue.Delivery) {
 	r.Helper()
 	last := map[string]string{}
 	for _, d := range deliveries {
 		if r.f.Order != queue.Unordered && d.ID <= last[d.Group] {
-			r.Fatalf("group %q: got %q after %q", d.Group, d.ID, last[d.Group])
+			r.Fatalf("group %q is out of order: got message %q after %q", d.Group, d.ID, last[d.Group])
 		}
 		last[d.Group] = d.ID
 	}
@@ -54,7 +54,7 @@ func batchFailureStopsOnlyItsGroup(r *run) {
 			want, skipped = retryproof.CodeUnavailable, append(skipped, m)
 		}
 		if got := queue.ErrorAt(err, i); retryproof.CodeOf(got) != want || (got == nil) != (want == "") {
-			r.Fatalf("message %d: got %v, want code %q", i, got, want)
+			r.Fatalf("Send result of message %d: got %v, want error code %q", i, got, want)
 		}
 	}
 
@@ -63,7 +63,8 @@ func batchFailureStopsOnlyItsGroup(r *run) {
 	r.inOrder(r.drain(len(skipped)))
 }
 
-// groupBatch returns one Receive of at least three messages of a group, and the number left.
+// groupBatch sends 20 messages of one group and receives until a single Receive returns at least
+// three. It returns that batch, unacknowledged, and the number of messages not yet received.
 func (r *run) groupBatch() (batch []queue.Delivery, left int) {
 	r.Helper()
 	left = 20
@@ -106,11 +107,12 @@ func batchNackTakesBackRest(r *run) {
 	again := r.drain(left + len(batch) - 1)
 	r.inOrder(again)
 	if again[0].ID != batch[1].ID || again[0].Attempt != 2 {
-		r.Errorf("got %q, attempt %d, want %q, attempt 2", again[0].ID, again[0].Attempt, batch[1].ID)
+		r.Errorf("first delivery after the Nack: got %q, attempt %d, want %q, attempt 2", again[0].ID, again[0].Attempt, batch[1].ID)
 	}
 }
 
-// receiveBlocks expects one call to wait for a message and to return without filling its limit.
+// receiveBlocks tests that Receive on an empty queue blocks, and returns as soon as one message
+// arrives instead of waiting for a full batch.
 func receiveBlocks(r *run) {
 	r.open()
 	r.needs(r.d.Advance == nil, "real time")
@@ -130,6 +132,6 @@ func receiveBlocks(r *run) {
 	}
 	r.send(message("m2", "g"))
 	if got := <-received; len(got) != 1 || ctx.Err() != nil {
-		r.Errorf("blocked Receive: got %q and context error %v, want m2 immediately", ids(got), ctx.Err())
+		r.Errorf("blocked Receive: got %q and context error %v, want message m2 as soon as it is sent", ids(got), ctx.Err())
 	}
 }

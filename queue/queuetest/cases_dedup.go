@@ -26,7 +26,7 @@ func dedupDropsDuplicate(r *run) {
 func dedupOutlivesAck(r *run) {
 	r.open()
 	r.needs(r.f.DedupWindow > 0, "DedupWindow")
-	r.needs(!r.f.DedupEndsAtAck, "a window that outlives the ack")
+	r.needs(!r.f.DedupEndsAtAck, "deduplication that continues after the ack")
 	for i := range 5 {
 		m := message(fmt.Sprintf("m%d", i), "g")
 		r.send(m)
@@ -36,14 +36,14 @@ func dedupOutlivesAck(r *run) {
 	r.quiet()
 }
 
-// dedupWindowIsFixed expects duplicates to be dropped until just before the end of the window,
-// measured from the first send, and to be delivered after it.
+// dedupWindowIsFixed tests that duplicates are dropped until just before the end of the
+// deduplication window, measured from the first send, and are delivered after it.
 func dedupWindowIsFixed(r *run) {
 	r.openWith(Windows{DedupWindow: 3 * r.tr.short, Visibility: 30 * time.Second})
 	window := r.f.DedupWindow
 	r.needs(r.f.DedupWindow > 0, "DedupWindow")
-	r.needs(!r.f.DedupExtends && !r.f.DedupEndsAtAck, "a window of fixed length")
-	r.needs(r.canWait(window), "a window that a test can wait for")
+	r.needs(!r.f.DedupExtends && !r.f.DedupEndsAtAck, "a deduplication window of fixed length")
+	r.needs(r.canWait(window), "a deduplication window short enough to wait for")
 	const id = "m1"
 	m := message(id, "g")
 	first := r.elapsed()
@@ -56,8 +56,8 @@ func dedupWindowIsFixed(r *run) {
 		r.quietUntil(first + at)
 		r.send(m)
 		if r.elapsed()-first >= window {
-			r.startOver("the duplicate came after the window")
-			r.Fatal("the machine is too slow to send inside the window")
+			r.startOver("the duplicate was sent after the deduplication window had ended")
+			r.Fatal("the machine is too slow to send a duplicate inside the deduplication window")
 		}
 		r.quietWithin(first + window)
 	}
@@ -66,17 +66,18 @@ func dedupWindowIsFixed(r *run) {
 		sent := r.elapsed()
 		if ds := r.receive(1); len(ds) > 0 {
 			if sent-first < window-r.tr.Slack {
-				r.Fatalf("duplicate at %v was delivered, want it dropped inside the window of %v", sent-first, window)
+				r.Fatalf("duplicate at %v was delivered, want it dropped inside the deduplication window of %v", sent-first, window)
 			}
 			if d := ds[0]; d.ID != id || d.Attempt != 1 || !d.SentAt.After(sentAt) {
-				r.Errorf("after the window: got %q, attempt %d, sent at %v, want %q as a new message sent after %v", d.ID, d.Attempt, d.SentAt, id, sentAt)
+				r.Errorf("duplicate sent after the deduplication window: got %q, attempt %d, sent at %v, want %q as a new message sent after %v",
+					d.ID, d.Attempt, d.SentAt, id, sentAt)
 			}
 			r.ack(ds[0])
 			return
 		}
 		now := r.elapsed()
 		if now-accepted > window+window/1000+r.tr.Patience {
-			r.Fatalf("duplicate at %v was dropped, want it delivered after the window of %v", now-accepted, window)
+			r.Fatalf("duplicate at %v was dropped, want it delivered after the deduplication window of %v", now-accepted, window)
 		}
 		if last := first + window - clock.Precision; now < last {
 			r.pass(min(window/50, last-now))
@@ -89,7 +90,7 @@ func dedupWindowIsFixed(r *run) {
 func dedupWindowExtends(r *run) {
 	r.openWith(Windows{DedupWindow: 3 * r.tr.short, Visibility: 30 * time.Second})
 	r.needs(r.f.DedupWindow > 0 && r.f.DedupExtends && !r.f.DedupEndsAtAck, "DedupExtends")
-	r.needs(r.canWait(r.f.DedupWindow), "a window that a test can wait for")
+	r.needs(r.canWait(r.f.DedupWindow), "a deduplication window short enough to wait for")
 	m := message("m1", "g")
 	r.send(m)
 	r.ack(r.next("m1"))
@@ -100,7 +101,8 @@ func dedupWindowExtends(r *run) {
 	r.quiet()
 }
 
-// quietWithin asserts that nothing is deliverable, unless until has already passed.
+// quietWithin calls Receive once and asserts that it returns nothing. The assertion is skipped if
+// the call began after the elapsed time until.
 func (r *run) quietWithin(until time.Duration) {
 	r.Helper()
 	if ds := r.receive(10); len(ds) > 0 && r.polledAt < until {
@@ -129,14 +131,14 @@ func dedupIgnoresBody(r *run) {
 func dedupScope(r *run) {
 	r.open()
 	r.needs(r.f.DedupWindow > 0, "DedupWindow")
-	r.needs(r.f.DedupScope != queue.DedupPerProducer, "a scope beyond the producer's session")
+	r.needs(r.f.DedupScope != queue.DedupPerProducer, "deduplication across producer sessions")
 	r.send(message("m1", "g1"), message("m1", "g2"))
 	if r.f.DedupScope == queue.DedupPerGroup {
 		r.drain(2)
 		return
 	}
 	if d := r.drain(1)[0]; d.Group != "g1" {
-		r.Errorf("group of the message that was kept: got %q, want %q", d.Group, "g1")
+		r.Errorf("same ID sent to two groups: got the message of group %q, want that of %q", d.Group, "g1")
 	}
 }
 
@@ -161,6 +163,6 @@ func dedupConcurrentSends(r *run) {
 		seen[d.ID]++
 	}
 	if len(seen) != messages {
-		r.Errorf("got %d different messages, want %d", len(seen), messages)
+		r.Errorf("after concurrent duplicate sends: got %d distinct message IDs, want %d", len(seen), messages)
 	}
 }

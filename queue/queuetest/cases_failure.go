@@ -7,7 +7,8 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// expire ends the deliveries of a previous client on a virtual clock.
+// expire advances a virtual clock by the visibility timeout, so that messages held by a closed or
+// crashed client are redelivered. In real time it does nothing.
 func (r *run) expire() {
 	if r.d.Advance != nil {
 		r.pass(r.f.Visibility)
@@ -40,8 +41,9 @@ func restartKeepsAcksBehindFailure(r *run) {
 	r.quiet()
 }
 
-// crashKeepsAttempts models a message that kills its process. Its count must grow, or it would
-// never be dead-lettered, and that of the message behind it must not.
+// crashKeepsAttempts simulates a message that crashes its receiver on every delivery. Its Attempt
+// must keep growing, or it would never be dead-lettered. The Attempt of the next message in its
+// group must not grow.
 func crashKeepsAttempts(r *run) {
 	r.openShort()
 	r.needs(r.d.Crash != nil && r.f.Order == queue.FIFO, "Driver.Crash and FIFO")
@@ -65,8 +67,9 @@ func crashKeepsAttempts(r *run) {
 	}
 }
 
-// networkReplacesSilentConnection makes its calls without a deadline, so it also tests the
-// driver's default timeouts.
+// networkReplacesSilentConnection tests that the driver reconnects when its connections stop
+// carrying traffic. It makes its calls without a deadline, so it also tests the driver's default
+// timeouts.
 func networkReplacesSilentConnection(r *run) {
 	r.open()
 	r.needs(r.d.Silence != nil, "Driver.Silence")
@@ -89,5 +92,5 @@ func networkReplacesSilentConnection(r *run) {
 			return
 		}
 	}
-	r.Errorf("no delivery within %v of the connections going silent (sent: %v)", limit, sent)
+	r.Errorf("no delivery within %v of the connections going silent (a Send succeeded: %v)", limit, sent)
 }

@@ -86,7 +86,8 @@ func nackDelaysNoOtherGroup(r *run) {
 	r.othersProceed()
 }
 
-// blocked leaves one message in flight. It returns that delivery and the number queued behind it.
+// blocked blocks a message group by receiving its first message without acknowledging it. It
+// returns that delivery and the number of messages queued behind it.
 func (r *run) blocked() (queue.Delivery, int) {
 	r.Helper()
 	r.send(message("first", "blocked"))
@@ -97,7 +98,8 @@ func (r *run) blocked() (queue.Delivery, int) {
 	return r.next("first"), 1
 }
 
-// othersProceed asserts that other groups are delivered while one is blocked.
+// othersProceed sends messages to other groups and asserts that they are delivered while the group
+// named "blocked" is not.
 func (r *run) othersProceed() {
 	r.Helper()
 	const n = 40
@@ -120,7 +122,8 @@ type orderChecker struct {
 	total    int
 }
 
-// begin records a delivery and describes the violation, if any.
+// begin records that a receiver has started to handle d. It returns a description of how d violates
+// FIFO order, or "" if it does not.
 func (c *orderChecker) begin(d queue.Delivery) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -132,7 +135,7 @@ func (c *orderChecker) begin(d queue.Delivery) string {
 	}
 	c.busy[d.Group] = true
 	if want := fmt.Sprintf("%s/%d", d.Group, c.finished[d.Group]); d.ID != want {
-		return fmt.Sprintf("group %q: got %q, want %q", d.Group, d.ID, want)
+		return fmt.Sprintf("group %q is out of order: got message %q, want %q", d.Group, d.ID, want)
 	}
 	return ""
 }
@@ -185,7 +188,8 @@ func groupConcurrentReceivers(r *run) {
 	r.quiet()
 }
 
-// workOnce receives and acks; every fourth message is tried a second time.
+// workOnce receives one batch, checks its order with c and acknowledges it. About one message in
+// four is nacked on its first attempt, to cause redeliveries.
 func (r *run) workOnce(ctx context.Context, c *orderChecker) {
 	ds, err := r.q.Receive(ctx, r.subscription, 3, poll)
 	if err != nil {
@@ -213,7 +217,7 @@ func (r *run) workOnce(ctx context.Context, c *orderChecker) {
 			_, err = r.q.Ack(ctx, d)
 		}
 		if err != nil {
-			r.Errorf("settling %q: got error %v, want nil", d.ID, err)
+			r.Errorf("Ack or Nack of %q: got error %v, want nil", d.ID, err)
 		}
 	}
 }

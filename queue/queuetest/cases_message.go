@@ -21,7 +21,7 @@ func sendDelivers(r *run) {
 		r.Errorf("Attempt of the first delivery: got %d, want 1", got.Attempt)
 	}
 	if got.Receipt == "" {
-		r.Error("Receipt: got none, want one")
+		r.Error("Delivery.Receipt is empty, want a receipt for Ack and Nack")
 	}
 	if got.SentAt.IsZero() {
 		r.Error("SentAt: got none, want the time of the Send")
@@ -32,10 +32,10 @@ func sendDelivers(r *run) {
 func (r *run) same(d queue.Delivery, want queue.Message) {
 	r.Helper()
 	if d.ID != want.ID || d.Group != want.Group || d.Type != want.Type {
-		r.Errorf("got id %q, group %q, type %q, want %q, %q, %q", d.ID, d.Group, d.Type, want.ID, want.Group, want.Type)
+		r.Errorf("delivered message: got id %q, group %q, type %q, want %q, %q, %q", d.ID, d.Group, d.Type, want.ID, want.Group, want.Type)
 	}
 	if d.Source != want.Source || !maps.Equal(d.Headers, want.Headers) {
-		r.Errorf("%q: got source %q and headers %q, want %q and %q", want.ID, d.Source, d.Headers, want.Source, want.Headers)
+		r.Errorf("message %q: got source %q and headers %q, want %q and %q", want.ID, d.Source, d.Headers, want.Source, want.Headers)
 	}
 	if !bytes.Equal(d.Body, want.Body) {
 		r.Errorf("body of %q: got %d bytes %.40q, want %d bytes %.40q", want.ID, len(d.Body), d.Body, len(want.Body), want.Body)
@@ -67,7 +67,7 @@ func receiveRespectsLimit(r *run) {
 	for range 10 {
 		ds := r.receive(3)
 		if len(ds) > 3 {
-			r.Fatalf("Receive with limit 3: got %d deliveries", len(ds))
+			r.Fatalf("Receive with limit 3: got %d deliveries, want at most 3", len(ds))
 		}
 		for _, d := range ds {
 			r.ack(d)
@@ -165,10 +165,10 @@ func (r *run) rejectsPermanently(m queue.Message) {
 		r.Fatalf("Send(id %q, group %q, %d bytes): got nil, want an error", m.ID, m.Group, len(m.Body))
 	}
 	if got := retryproof.OutcomeOf(err); got != retryproof.NotDone {
-		r.Errorf("outcome of %v: got %v, want %v", err, got, retryproof.NotDone)
+		r.Errorf("outcome of Send error %v: got %v, want %v", err, got, retryproof.NotDone)
 	}
 	if got := retryproof.CodeOf(err); got != retryproof.CodePermanent {
-		r.Errorf("code of %v: got %q, want %q", err, got, retryproof.CodePermanent)
+		r.Errorf("code of Send error %v: got %q, want %q", err, got, retryproof.CodePermanent)
 	}
 }
 

@@ -8,7 +8,8 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// batchOf returns n messages that alternate between groups.
+// batchOf returns n messages with ascending IDs, assigned round-robin to the given number of
+// groups.
 func batchOf(prefix string, n, groups int) []queue.Message {
 	messages := make([]queue.Message, n)
 	for i := range messages {
@@ -79,7 +80,7 @@ func subscriptionReplicasShare(r *run) {
 			return
 		}
 	}
-	r.Errorf("two replicas never shared the messages of one subscription")
+	r.Errorf("two clients of one subscription never split a batch of messages without duplicates")
 }
 
 func subscriptionNoneLosesNothing(r *run) {
@@ -110,7 +111,7 @@ func lagCountsUnacknowledged(r *run) {
 	r.lag(0)
 }
 
-// lag waits until Lag returns want.
+// lag polls Queue.Lag until it returns want, and fails the test case after Traits.Patience.
 func (r *run) lag(want int64) {
 	r.Helper()
 	for until := r.elapsed() + r.tr.Patience; ; r.pause() {
@@ -124,7 +125,7 @@ func (r *run) lag(want int64) {
 	}
 }
 
-// pause separates the attempts of a polling loop.
+// pause lets 50 ms of real or virtual time pass, between the attempts of a polling loop.
 func (r *run) pause() {
 	for until := r.elapsed() + 50*time.Millisecond; r.elapsed() < until; {
 		r.pass(50 * time.Millisecond)

@@ -6,7 +6,8 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// needs skips a case about a feature that the driver does not declare.
+// needs skips the test case unless declared is true. feature names, for the skip message, the
+// driver feature that the case requires.
 func (r *run) needs(declared bool, feature string) {
 	r.Helper()
 	if !declared {
@@ -28,7 +29,8 @@ func visibilityRedelivers(r *run) {
 	}
 }
 
-// timesOut reports whether the case can wait for the visibility timeout.
+// timesOut reports whether the driver has a visibility timeout that is short enough for a test to
+// wait for, or that runs on a virtual clock.
 func (r *run) timesOut() bool { return r.f.Visibility > 0 && r.canWait(r.f.Visibility) }
 
 func extendKeepsDelivery(r *run) {
@@ -42,7 +44,7 @@ func extendKeepsDelivery(r *run) {
 		r.quietUntil(at + r.f.Visibility*2/3)
 		at = r.elapsed()
 		if kept, err := r.q.Extend(r.Context(), d); !kept || err != nil {
-			r.Fatalf("Extend(%q): got %v and error %v, want it kept", d.ID, kept, err)
+			r.Fatalf("Extend(%q): got %v and error %v, want true", d.ID, kept, err)
 		}
 	}
 	again := r.nextAt(at+r.f.Visibility, "m1") // simulate a crashed receiver
@@ -60,7 +62,7 @@ func attemptCountsDeliveries(r *run) {
 	check := func(want int) {
 		r.Helper()
 		if d.Attempt != want {
-			r.Errorf("Attempt: got %d, want %d", d.Attempt, want)
+			r.Errorf("Delivery.Attempt: got %d, want %d", d.Attempt, want)
 		}
 		if !d.SentAt.Equal(sentAt) {
 			r.Errorf("SentAt of delivery %d: got %v, want %v", want, d.SentAt, sentAt)
@@ -85,7 +87,8 @@ func attemptCountsDeliveries(r *run) {
 	}
 }
 
-// receiptStaleIsIgnored uses a receipt after its message was redelivered.
+// receiptStaleIsIgnored tests that Ack and Nack have no effect with the receipt of a delivery that
+// has timed out and been redelivered.
 func receiptStaleIsIgnored(r *run) {
 	r.openShort()
 	r.needs(r.timesOut(), "a visibility timeout that a test can wait for")
@@ -98,7 +101,7 @@ func receiptStaleIsIgnored(r *run) {
 	r.nack(stale, time.Hour)
 	d := r.nextAt(second+r.f.Visibility, "m1")
 	if d.Attempt != 3 {
-		r.Errorf("Attempt: got %d, want 3", d.Attempt)
+		r.Errorf("Attempt after two visibility timeouts: got %d, want 3", d.Attempt)
 	}
 	r.ack(d)
 	r.quiet()
@@ -151,7 +154,7 @@ func nackWithoutDelay(r *run) {
 func (r *run) reopen() {
 	r.Helper()
 	if r.d.Reopen == nil {
-		r.Skip("the driver is not persistent")
+		r.Skip("Driver.Reopen is nil, so restarts cannot be tested")
 	}
 	r.q = r.d.Reopen(r.TB)
 }
@@ -177,7 +180,7 @@ func restartKeepsMessages(r *run) {
 		r.same(d, message(d.ID, d.Group))
 	}
 	if !seen["i1"] || !seen["n1"] || !seen["m2"] || !seen["m3"] || r.f.Order != queue.Unordered && order[0] != "m2" {
-		r.Errorf("after the restart: got %q of group g and %v, want m2, m3, n1 and i1, which was in flight", order, seen)
+		r.Errorf("after the restart: got order %q in group g and IDs %v, want m2 before m3, plus n1 and the unacknowledged i1", order, seen)
 	}
 
 	r.reopen()
@@ -187,7 +190,7 @@ func restartKeepsMessages(r *run) {
 
 func restartKeepsDedupWindow(r *run) {
 	r.openShort()
-	r.needs(r.f.DedupWindow > 0 && r.f.DedupScope != queue.DedupPerProducer, "a window beyond the producer's session")
+	r.needs(r.f.DedupWindow > 0 && r.f.DedupScope != queue.DedupPerProducer, "deduplication across producer sessions")
 	acked, waiting := message("m1", "g"), message("m2", "g")
 	r.send(acked)
 	r.ack(r.next("m1"))

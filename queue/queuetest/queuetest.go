@@ -13,15 +13,15 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// Windows holds the timeouts that a test case requests. A driver that cannot configure them
-// ignores them and declares its actual values in its features.
+// Windows holds the deduplication window and visibility timeout that a test case requests. A driver
+// that cannot configure them ignores them and declares its actual values in its features.
 type Windows struct {
 	DedupWindow time.Duration
 	Visibility  time.Duration
 }
 
-// Driver is an empty queue for the exclusive use of one test case. Cases that need a function which
-// is nil are skipped.
+// Driver is an empty queue for the exclusive use of one test case, with optional hooks to control
+// time and inject faults. Cases that need a nil hook are skipped.
 type Driver struct {
 	// Queue is the queue under test.
 	Queue queue.Queue
@@ -32,16 +32,19 @@ type Driver struct {
 	// Reopen closes the queue and opens it again.
 	Reopen func(t testing.TB) queue.Queue
 
-	// Crash is like Reopen, but the old client gets no chance to contact the broker.
+	// Crash simulates a process crash: it abandons the queue's client without letting it contact
+	// the broker, and returns a new client of the same queue.
 	Crash func(t testing.TB) queue.Queue
 
 	// Replica opens another client of the same queue.
 	Replica func(t testing.TB) queue.Queue
 
-	// Silence drops all traffic on the open connections without closing them. New ones work.
+	// Silence drops all traffic on the queue's open broker connections without closing them.
+	// Connections that are opened later must work normally.
 	Silence func()
 
-	// Inject publishes m's headers and body with a plain client, in one ordering group. It puts
+	// Inject publishes m's headers and body as another application would, with the broker's own
+	// client instead of the driver. All injected messages belong to one ordering group. It puts
 	// m.ID, unless it is empty, in the broker's standard message ID.
 	Inject func(t testing.TB, m queue.Message)
 }
@@ -49,9 +52,11 @@ type Driver struct {
 // Open returns a new Driver and registers its cleanup with t.
 type Open func(t testing.TB, w Windows) Driver
 
-// Traits holds the suite's tolerances. The zero value suits a driver with a virtual clock.
+// Traits holds the conformance suite's timing and size tolerances for a driver. The zero value
+// suits a driver with a virtual clock.
 type Traits struct {
-	// Slack is the resolution of the driver's timers.
+	// Slack is the resolution of the driver's timers: a delivery may arrive this much earlier than
+	// it is due.
 	Slack time.Duration
 
 	// Patience is how long the suite waits for an overdue delivery.
@@ -63,10 +68,11 @@ type Traits struct {
 	// SizeSlack is the number of bytes by which an accepted body may exceed MaxMessageBytes.
 	SizeSlack int
 
-	// SingleSubscription requires a second subscription name to be rejected.
+	// SingleSubscription declares that the queue supports only one subscription. The suite then
+	// expects Subscribe to reject a second name.
 	SingleSubscription bool
 
-	// short is the visibility timeout of the cases that wait for it to expire.
+	// short is the visibility timeout that test cases request when they wait for it to expire.
 	short time.Duration
 }
 
@@ -101,7 +107,8 @@ func (c testCase) test(t testing.TB, tr Traits, open Open) {
 	}
 }
 
-// finishes runs the case once and reports whether the result was conclusive.
+// finishes runs the test case once. It returns false if the machine was too slow or a call timed
+// out, in which case the caller repeats it.
 func (c testCase) finishes(r *run) bool {
 	defer func() {
 		if p := recover(); p != nil && p != (tooSlow{}) {

@@ -13,41 +13,51 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// run is the state of one test case.
+// run is the state of one execution of a conformance test case, including the queue under test.
 type run struct {
 	testing.TB
 	tr         Traits
 	openDriver Open
 
-	subscription string // the one that the helpers receive from
+	subscription string // the subscription that run.receive reads from
 	q            queue.Queue
 	f            queue.Features
 	d            Driver
 	began        time.Time
 	virtual      time.Duration
-	polledAt     time.Duration // when the last Receive began
+	polledAt     time.Duration // the elapsed time when the last Receive began
 
-	short  bool          // the case depends on short timeouts
-	looked time.Duration // when elapsed was last called
-	stall  time.Duration // the longest gap between calls of elapsed
-	last   bool          // no repetitions are left
+	// short is set if the test case uses short timeouts, which a slow machine can miss.
+	short bool
+	// looked is the time that run.elapsed last returned, for measuring stall.
+	looked time.Duration
+	// stall is the longest gap between two calls of run.elapsed. A long gap indicates a slow
+	// machine.
+	stall time.Duration
+	// last is set on the test case's final repetition, when a failure can no longer restart it.
+	last bool
 
-	receiveTimeout error       // of the last Receive that exceeded the driver's deadline
-	inconclusive   atomic.Bool // the case failed because a call timed out
+	// receiveTimeout is the error of the last Receive that exceeded the driver's deadline.
+	receiveTimeout error
+	// inconclusive is set if a call timed out, so that the test case must be repeated.
+	inconclusive atomic.Bool
 }
 
-// tooSlow is the panic value that restarts a case.
+// tooSlow is the panic value that aborts a test case on a slow machine, so that it is repeated with
+// longer timeouts.
 type tooSlow struct{}
 
-// startOver restarts the case, unless this is its last repetition.
+// startOver logs why and aborts the test case so that it is repeated with longer timeouts. On the
+// last repetition it does nothing.
 func (r *run) startOver(why string) {
 	if !r.last {
-		r.Logf("starting over, since one step took %v: %s", r.stall, why)
+		r.Logf("restarting the test case because the machine stalled for %v: %s", r.stall, why)
 		panic(tooSlow{})
 	}
 }
 
-// Errorf fails the case, or restarts it if a stall may have caused the failure.
+// Errorf fails the test case, or has it repeated if a slow machine or a timed-out call may have
+// caused the failure.
 func (r *run) Errorf(format string, args ...any) {
 	r.Helper()
 	if r.short {
@@ -59,7 +69,7 @@ func (r *run) Errorf(format string, args ...any) {
 
 	// A call that timed out has an unknown outcome, so the rest of the case proves nothing.
 	if !r.last && slices.ContainsFunc(args, isTimeout) {
-		r.Logf("starting over, since a call timed out: "+format, args...)
+		r.Logf("restarting the test case because a call timed out: "+format, args...)
 		r.inconclusive.Store(true)
 		return
 	}
@@ -81,8 +91,8 @@ func (r *run) Fatalf(format string, args ...any) {
 	r.FailNow()
 }
 
-// missing fails the case because a delivery did not arrive. A Receive that timed out may have leased
-// it, and explains this failure but no other.
+// missing fails the test case because an expected delivery did not arrive. If an earlier Receive
+// timed out, it may have taken that message, so the case is repeated instead if possible.
 func (r *run) missing(format string, args ...any) {
 	r.Helper()
 	if r.receiveTimeout != nil {
@@ -91,7 +101,8 @@ func (r *run) missing(format string, args ...any) {
 	r.Fatalf(format, args...)
 }
 
-// long holds timeouts that do not expire during a case.
+// long is a deduplication window and a visibility timeout that are too long to expire during a test
+// case.
 var long = Windows{DedupWindow: 5 * time.Minute, Visibility: 10 * time.Minute}
 
 func (r *run) open() { r.openWith(long) }
@@ -101,7 +112,7 @@ func (r *run) openShort() {
 	r.openWith(Windows{DedupWindow: 5 * time.Minute, Visibility: r.tr.short})
 }
 
-// poll is the wait of each Receive.
+// poll is how long each of the suite's Receive calls blocks for a message.
 const poll = 20 * time.Millisecond
 
 func (r *run) openWith(w Windows) {
@@ -111,7 +122,7 @@ func (r *run) openWith(w Windows) {
 	r.began = clock.System().Now()
 }
 
-// subscribe creates a subscription and makes it the current one.
+// subscribe creates a subscription and makes it the one that run.receive reads from.
 func (r *run) subscribe(name string) {
 	r.Helper()
 	r.subscription = name
@@ -129,7 +140,8 @@ func (r *run) connect(w Windows) {
 	r.began = clock.System().Now()
 }
 
-// elapsed is the time since the driver was opened, virtual if the driver is.
+// elapsed returns the time since the driver was opened, on the driver's virtual clock if it has
+// one.
 func (r *run) elapsed() time.Duration {
 	if r.d.Advance != nil {
 		return r.virtual
@@ -139,7 +151,8 @@ func (r *run) elapsed() time.Duration {
 	return now
 }
 
-// pass advances a virtual clock by d. In real time it pauses briefly, and the caller polls.
+// pass advances the driver's virtual clock by d. Without a virtual clock it sleeps for only 2 ms,
+// so callers must loop until enough time has elapsed.
 func (r *run) pass(d time.Duration) {
 	if r.d.Advance != nil {
 		r.virtual += d
@@ -161,7 +174,8 @@ func message(id, group string) queue.Message {
 	}
 }
 
-// trySend allows more time than the drivers' default, for busy machines.
+// trySend sends ms and returns the error. Its one-minute timeout is longer than the drivers'
+// default, to allow for busy machines.
 func (r *run) trySend(ms ...queue.Message) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -193,11 +207,11 @@ func (r *run) receive(limit int) []queue.Delivery {
 func (r *run) ack(d queue.Delivery) {
 	r.Helper()
 	if deleted, err := r.q.Ack(context.Background(), d); !deleted || err != nil {
-		r.Fatalf("Ack(%q): got %v and error %v, want it deleted", d.ID, deleted, err)
+		r.Fatalf("Ack(%q): got %v and error %v, want true", d.ID, deleted, err)
 	}
 }
 
-// ackStale asserts that d's receipt is stale.
+// ackStale acknowledges d and asserts that Ack returns false, as it must for a stale receipt.
 func (r *run) ackStale(d queue.Delivery) {
 	r.Helper()
 	if deleted, err := r.q.Ack(context.Background(), d); deleted || err != nil {
@@ -218,29 +232,31 @@ func (r *run) next(id string) queue.Delivery {
 	return r.nextAt(0, id)
 }
 
-// nextAt is like next, and also asserts that the delivery does not arrive before due.
+// nextAt returns the next delivery. It asserts that the delivery has the given ID and does not
+// arrive before the elapsed time due.
 func (r *run) nextAt(due time.Duration, id string) queue.Delivery {
 	r.Helper()
 	until := max(due, r.elapsed()) + r.tr.Patience + r.tr.Slack
 	for {
 		if ds := r.receive(1); len(ds) > 0 {
 			if ds[0].ID != id {
-				r.Fatalf("delivered at %v: got %q, want %q", r.elapsed(), ds[0].ID, id)
+				r.Fatalf("delivery at %v: got message %q, want %q", r.elapsed(), ds[0].ID, id)
 			}
 			if at := r.elapsed(); at < due-r.tr.Slack {
-				r.Fatalf("delivered %q too early: got %v, want %v", id, at, due)
+				r.Fatalf("message %q was delivered too early: at %v, want %v", id, at, due)
 			}
 			return ds[0]
 		}
 		now := r.elapsed()
 		if now > until || (r.d.Advance != nil && now >= due) {
-			r.missing("not delivered: got nothing up to %v, want %q at %v", now, id, due)
+			r.missing("no delivery up to %v, want message %q at %v", now, id, due)
 		}
 		r.pass(r.step(due))
 	}
 }
 
-// step returns a clock increment that stops both just before due and at due.
+// step returns how far to advance the virtual clock towards due. Successive steps land one tick
+// before due and then on due, so that a test can detect an early delivery.
 func (r *run) step(due time.Duration) time.Duration {
 	now := r.elapsed()
 	if last := due - clock.Precision; now < last {
@@ -254,7 +270,7 @@ func (r *run) quietUntil(until time.Duration) {
 	r.Helper()
 	for {
 		if ds := r.receive(10); len(ds) > 0 {
-			r.Fatalf("delivered at %v: got %q, want nothing", r.elapsed(), ds[0].ID)
+			r.Fatalf("unexpected delivery at %v: got message %q, want none", r.elapsed(), ds[0].ID)
 		}
 		now := r.elapsed()
 		if now >= until {
@@ -264,13 +280,14 @@ func (r *run) quietUntil(until time.Duration) {
 	}
 }
 
-// quiet asserts that nothing is deliverable.
+// quiet asserts that Receive returns no message for the duration of Traits.Settle.
 func (r *run) quiet() {
 	r.Helper()
 	r.quietUntil(r.elapsed() + r.tr.Settle)
 }
 
-// drain receives, acknowledges and returns all messages, and asserts their number.
+// drain receives and acknowledges messages until no more arrive, asserts that there were exactly
+// want, and returns them.
 func (r *run) drain(want int) (out []queue.Delivery) {
 	r.Helper()
 	for {

@@ -13,20 +13,23 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// progress maps the identity digests of unacknowledged messages to their delivery counts. The
-// server's x-delivery-count is unsuitable: a crash raises it for every prefetched message, so one
-// poison message would get hundreds of healthy ones dead-lettered.
+// progress holds the delivery counts of a partition's unacknowledged messages, keyed by a hash of
+// source, type and ID. The server's x-delivery-count is unsuitable: a crash raises it for every
+// prefetched message, so one poison message would get hundreds of healthy ones dead-lettered.
 type progress map[string]int
 
-// consumer reads one partition on its own channel.
+// consumer reads the queue of one partition on its own AMQP channel, and tracks the delivery counts
+// of its messages.
 type consumer struct {
 	ch        *amqp.Channel
 	partition *broker.Partition
 	saved     progress
 
-	mu       sync.Mutex
-	restored progress          // counts of the previous owner whose messages have not arrived yet
-	unacked  map[int64]tracked // by delivery tag
+	mu sync.Mutex
+	// restored holds the delivery counts saved by the partition's previous consumer, for messages
+	// that have not been redelivered yet.
+	restored progress
+	unacked  map[int64]tracked // unacknowledged messages by AMQP delivery tag
 }
 
 type tracked struct {
@@ -36,8 +39,9 @@ type tracked struct {
 
 var errTaken = errors.New("partition is owned by another process")
 
-// claim holds an exclusive queue as a lock until ch closes. Without it, two processes could pick the
-// same partition, and the one on standby would leave another partition without a consumer.
+// claim locks a partition by declaring the exclusive queue name, which it holds until ch closes. It
+// returns errTaken if another process has the lock. Without it, two processes could pick the same
+// partition, and the one on standby would leave another partition without a consumer.
 func claim(ch *amqp.Channel, name string) error {
 	_, err := ch.QueueDeclare(name, false, true, true, false, nil)
 	if err == nil {
@@ -116,8 +120,9 @@ func (c *consumer) add(d amqp.Delivery) {
 	c.partition.Add(e) // the prefetch limit bounds the buffer
 }
 
-// save publishes the delivery counts if they have changed. First deliveries of new messages are
-// left out, so a healthy subscription publishes nothing.
+// save publishes the partition's delivery counts to the queue destination if they have changed, so
+// that they survive a crash. First deliveries of new messages are left out, so a healthy
+// subscription publishes nothing.
 func (c *consumer) save(ctx context.Context, q *Queue, destination string) error {
 	counts := progress{}
 	c.mu.Lock()
@@ -148,7 +153,7 @@ func (c *consumer) save(ctx context.Context, q *Queue, destination string) error
 		return err
 	}
 	if acked, err := confirm.WaitContext(ctx); !acked {
-		return cmp.Or(err, errors.New("RabbitMQ did not confirm the delivery counts"))
+		return cmp.Or(err, errors.New("RabbitMQ did not confirm that it stored the delivery counts"))
 	}
 	c.saved = counts
 	return nil

@@ -16,17 +16,21 @@ const (
 	// heartbeat is the AMQP heartbeat timeout. The client disconnects after 1.5 times as long, and
 	// the server releases the connection's partitions after up to 3 times as long.
 	heartbeat = 6 * time.Second
-	// setupTimeout limits declarations, which wait for a Raft election for each new queue.
+	// setupTimeout limits the time to declare exchanges and queues. Each new quorum queue must wait
+	// for a Raft election.
 	setupTimeout = 30 * time.Second
 )
 
-// link is a connection that is established on demand.
+// link is an AMQP connection that is opened on first use and reopened after a failure.
 type link struct {
-	url     string
-	dialing chan struct{} // a lock that callers can stop waiting for
+	url string
+	// dialing is a lock that serializes connection attempts. It is a channel so that a waiting
+	// caller can give up when its context ends.
+	dialing chan struct{}
 	conn    atomic.Pointer[amqp.Connection]
 	closed  atomic.Bool
-	blocked atomic.Bool // the server is low on memory or disk
+	// blocked is set while the server blocks publishers because it is low on memory or disk.
+	blocked atomic.Bool
 }
 
 func newLink(url string) *link { return &link{url: url, dialing: make(chan struct{}, 1)} }
@@ -107,7 +111,7 @@ func (l *link) open(ctx context.Context, setup func(*amqp.Channel) error) (*amqp
 	}
 }
 
-// do runs use on a temporary channel.
+// do opens an AMQP channel, calls use with it and closes it.
 func (l *link) do(ctx context.Context, use func(*amqp.Channel) error) error {
 	ch, err := l.open(ctx, use)
 	if err == nil {

@@ -13,11 +13,12 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// balanceInterval is how often a process compares its partitions with its fair share.
+// balanceInterval is the average time between a process's checks that it consumes its fair share of
+// a subscription's partitions.
 const balanceInterval = 2 * time.Second
 
-// member is this process's participation in one subscription. The server guarantees one active
-// consumer per partition, but would give all partitions to the first process, so each member
+// member represents this process among those that share one subscription. The server guarantees one
+// active consumer per partition, but would give all partitions to the first process, so each member
 // consumes only its share.
 type member struct {
 	q        *Queue
@@ -25,11 +26,15 @@ type member struct {
 	receiver *broker.Receiver
 	cancel   context.CancelFunc
 	done     chan struct{}
-	presence *amqp.Channel // consumes the members queue
+	// presence consumes the subscription's empty ".members" queue, so that the queue's consumer
+	// count includes this process.
+	presence *amqp.Channel
 	declared bool
 
-	mu        sync.Mutex
-	consumers map[int]*consumer // by partition; only run writes it
+	mu sync.Mutex
+	// consumers holds the consumer of each partition that this process owns. Only the goroutine in
+	// member.run modifies it.
+	consumers map[int]*consumer
 }
 
 func (q *Queue) join(subscription string, r *broker.Receiver) (broker.Feed, error) {
@@ -67,7 +72,8 @@ func (m *member) logLoss(detail string) {
 	m.q.cfg.Logger.Error("queue was deleted, so its messages are lost; recreating it", "subscription", m.topology, "detail", detail)
 }
 
-// register declares the subscription if necessary and counts this process as a member.
+// register declares the subscription's exchanges and queues if necessary. It then consumes the
+// ".members" queue, whose consumer count is the number of processes that share the subscription.
 func (m *member) register(ctx context.Context) (err error) {
 	if m.presence != nil {
 		if m.declared && !m.presence.IsClosed() {
@@ -90,7 +96,8 @@ func (m *member) register(ctx context.Context) (err error) {
 	return err
 }
 
-// census returns the number of consumers of each partition, followed by the number of members.
+// census returns the number of consumers of each partition's queue. An extra last element is the
+// number of processes that share the subscription.
 func (m *member) census(ctx context.Context) ([]int, error) {
 	ch := m.presence
 	counts, err := broker.Await(ctx, func() (counts []int, err error) {

@@ -80,7 +80,7 @@ type Queue struct {
 	// Publishing and consuming use separate connections, because a server that is low on memory or
 	// disk stops reading from publishers and must still receive acknowledgements.
 	out, in    *link
-	publishers chan *publisher // idle channels
+	publishers chan *publisher // idle AMQP channels that Send can reuse
 	receivers  broker.Receivers
 }
 
@@ -106,7 +106,7 @@ func Dial(ctx context.Context, url string, cfg Config) (*Queue, error) {
 	return q, nil
 }
 
-// Features implements [queue.Queue].
+// Features implements [queue.Queue]: FIFO order within a group, and no deduplication.
 func (q *Queue) Features() queue.Features {
 	return queue.Features{
 		Order:             queue.FIFO,
@@ -125,24 +125,27 @@ func (q *Queue) Close() error {
 	return nil
 }
 
-// Ack implements [queue.Queue]. AMQP does not confirm acknowledgements.
+// Ack implements [queue.Queue]: it sends an AMQP acknowledgement for each delivery. The server does
+// not confirm these, so a connection failure can still cause a redelivery.
 func (q *Queue) Ack(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
 	return q.receivers.Ack(deliveries)
 }
 
-// Nack implements [queue.Queue]. The delay ends early if the partition moves to another process.
+// Nack implements [queue.Queue]: this process keeps the message and redelivers it after delay. The
+// delay ends early if the partition moves to another process.
 func (q *Queue) Nack(_ context.Context, d queue.Delivery, delay time.Duration) error {
 	q.receivers.Nack(d, delay)
 	return nil
 }
 
-// Extend implements [queue.Queue].
+// Extend implements [queue.Queue]: it restarts the visibility timeout of the deliveries. The
+// timeout is kept in this process, so RabbitMQ is not contacted.
 func (q *Queue) Extend(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
 	return q.receivers.Extend(deliveries), nil
 }
 
-// Receive implements [queue.Queue]. The first call starts acquiring partitions, which the process
-// keeps until Close.
+// Receive implements [queue.Queue]: it returns messages that this process has prefetched. The first
+// call joins the subscription, and the process consumes its share of the partitions until Close.
 func (q *Queue) Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	return q.receivers.Receive(ctx, subscription, limit, wait)
 }

@@ -19,15 +19,17 @@ import (
 var binding = broker.Binding{Prefix: "cloudEvents_"}
 
 const (
-	// maxHeaderBytes keeps the headers within one frame. A larger frame closes the connection.
+	// maxHeaderBytes limits a message's headers so that they fit in one AMQP frame. An oversized
+	// frame would close the connection.
 	maxHeaderBytes = 64 << 10
 	// maxUnconfirmed is the number of messages that are published before waiting for confirms.
 	maxUnconfirmed = 256
 )
 
-// Send implements [queue.Queue]. Groups are pipelined, but each message waits for the confirm of its
-// predecessor in the group, because RabbitMQ may reject one message and accept the next. The
-// default timeout is 5 seconds.
+// Send implements [queue.Queue]: it publishes to the exchange and waits for publisher confirms.
+// Messages of different groups are pipelined, but each waits for the confirm of its predecessor in
+// the group, because RabbitMQ may reject one message and accept the next. The timeout is 5 seconds
+// if ctx has no deadline.
 func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
 	defer cancel()
@@ -47,7 +49,8 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	})
 }
 
-// publish sends messages of distinct groups and records their confirms.
+// publish sends the messages at indexes, which must all belong to different groups. It waits for
+// their publisher confirms and stores the results in batch.
 func (q *Queue) publish(ctx context.Context, batch *broker.Batch, encoded []amqp.Publishing, indexes []int) {
 	p, err := q.publisher(ctx)
 	if err != nil {
@@ -78,7 +81,8 @@ func (q *Queue) publish(ctx context.Context, batch *broker.Batch, encoded []amqp
 	// The server returns an unroutable message before it confirms it.
 	for len(p.returned) > 0 {
 		group, _ := (<-p.returned).Headers[binding.Prefix+"partitionkey"].(string)
-		batch.Results[byGroup[group]] = broker.Unavailable("exchange "+q.cfg.Exchange+" has no subscription", nil)
+		batch.Results[byGroup[group]] = broker.Unavailable(
+			"exchange "+q.cfg.Exchange+" has no subscription to store the message; start a subscriber", nil)
 	}
 
 	if reusable {
@@ -95,8 +99,9 @@ type publisher struct {
 	closed   chan *amqp.Error
 }
 
-// unconfirmed classifies a missing confirm. A channel error can be attributed to a message only if
-// it was the only one in flight.
+// unconfirmed returns the error for a message that RabbitMQ did not confirm. Its outcome is
+// Unknown, unless the server closed the channel with a rejection and the message was the only one
+// in flight (only is true): the rejection then applies to it, and is permanent.
 func (p *publisher) unconfirmed(cause error, only bool) error {
 	if len(p.closed) > 0 {
 		reason := <-p.closed
@@ -143,7 +148,8 @@ func (q *Queue) recycle(p *publisher) {
 	}
 }
 
-// encode also sets the standard AMQP properties, for consumers that do not read CloudEvents.
+// encode converts m to an AMQP message with CloudEvents headers. It also sets the standard AMQP
+// properties, for consumers that do not read CloudEvents.
 func encode(m queue.Message) (amqp.Publishing, error) {
 	property := func(s string) string {
 		if len(s) > 255 {
@@ -168,12 +174,13 @@ func encode(m queue.Message) (amqp.Publishing, error) {
 		size += len(name) + len(value) + 6 // with length prefixes and type tag
 	})
 	if size > maxHeaderBytes {
-		return p, broker.Permanent(fmt.Sprintf("attributes and headers are %d bytes, the limit is %d", size, maxHeaderBytes), nil)
+		return p, broker.Permanent(fmt.Sprintf("message attributes and headers are %d bytes, the limit is %d", size, maxHeaderBytes), nil)
 	}
 	return p, nil
 }
 
-// decode prefers CloudEvents attributes to the standard AMQP properties.
+// decode converts an AMQP delivery to a queue.Message. CloudEvents headers take precedence over the
+// standard AMQP properties.
 func decode(d amqp.Delivery) queue.Message {
 	m := queue.Message{Source: d.AppId, ID: d.MessageId, Type: cmp.Or(d.Type, d.RoutingKey), Body: d.Body}
 	properties := map[string]string{"content-type": d.ContentType, "content-encoding": d.ContentEncoding, "correlation-id": d.CorrelationId}

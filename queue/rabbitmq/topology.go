@@ -13,8 +13,9 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// A producer hashes the group to a slot, and each subscription maps slots to its partitions.
-// Producers therefore need not know the number of partitions.
+// A producer hashes a message's group to one of 32 buckets, called slots, and puts the slot number
+// in the header headerSlot. Each subscription routes slots to its partitions, so producers need not
+// know the number of partitions.
 const (
 	slots      = 32
 	headerSlot = "retryproof-slot"
@@ -31,13 +32,16 @@ func (q *Queue) topology(subscription string) topology {
 
 func (t topology) partition(i int) string { return fmt.Sprintf("%s.%d", t, i) }
 
-// progress names the queue whose only message is a partition's latest progress record.
+// progress returns the name of the queue that stores the delivery counts of partition i. That queue
+// keeps only its latest message.
 func (t topology) progress(i int) string { return t.partition(i) + ".progress" }
 
-// members names an empty queue whose consumer count is the number of running processes.
+// members returns the name of an empty queue that every process of the subscription consumes, so
+// that its consumer count is the number of those processes.
 func (t topology) members() string { return string(t) + ".members" }
 
-// Subscribe implements [queue.Queue]. The default timeout is 30 seconds.
+// Subscribe implements [queue.Queue]: it declares the subscription's exchanges, queues and
+// bindings. The timeout is 30 seconds if ctx has no deadline.
 func (q *Queue) Subscribe(ctx context.Context, subscription string) error {
 	if err := broker.CheckSubscription(subscription); err != nil {
 		return err
@@ -47,7 +51,8 @@ func (q *Queue) Subscribe(ctx context.Context, subscription string) error {
 	return q.in.do(ctx, func(ch *amqp.Channel) error { return q.declare(ch, q.topology(subscription)) })
 }
 
-// declare creates a subscription. An error closes the channel, so the calls after it do nothing.
+// declare creates a subscription's exchanges, queues and bindings, and returns the first error. An
+// error closes the AMQP channel, so the declarations after it have no effect.
 func (q *Queue) declare(ch *amqp.Channel, t topology) error {
 	// Messages without a slot go to the alternate exchange. Its name contains the partition count,
 	// so the server rejects a process that is configured with a different count.
@@ -93,8 +98,9 @@ func inspect(ch *amqp.Channel, name string) (amqp.Queue, error) {
 	return ch.QueueDeclarePassive(name, true, false, false, false, nil)
 }
 
-// Lag implements [queue.Queue]. AMQP does not report prefetched messages, so the result omits those
-// that other processes hold: at most Config.Prefetch per partition.
+// Lag implements [queue.Queue]: it adds the messages waiting in the subscription's queues to those
+// that this process holds. AMQP does not report prefetched messages, so the result omits those that
+// other processes hold: at most Config.Prefetch per partition.
 func (q *Queue) Lag(ctx context.Context, subscription string) (int64, error) {
 	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
 	defer cancel()

@@ -21,13 +21,18 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// CloudEvents has no SQS binding, so attributes follow the HTTP binding.
+// binding encodes CloudEvents attributes as SQS message attributes. CloudEvents defines no mapping
+// for SQS, so it follows the one for HTTP headers.
 var binding = broker.Binding{Prefix: "ce-", Escaped: true}
 
 const (
-	attributeEncoding = "retryproof-encoding" // "base64" or "empty"
-	attributeHeaders  = "retryproof-headers"  // a JSON object of the headers that are not attributes
-	stringType        = "String"
+	// attributeEncoding names the message attribute that marks a body SQS cannot carry unchanged.
+	// Its value is "base64" or "empty".
+	attributeEncoding = "retryproof-encoding"
+	// attributeHeaders names the message attribute that holds, as a JSON object, the headers that
+	// could not be sent as separate attributes.
+	attributeHeaders = "retryproof-headers"
+	stringType       = "String"
 )
 
 // envelope is a message in the form that SQS and SNS accept.
@@ -79,7 +84,8 @@ func isText(body []byte) bool {
 	})
 }
 
-// size returns the number of bytes that count towards the service limits.
+// size returns the number of bytes of body and attributes that count towards the SQS and SNS size
+// limits.
 func (e envelope) size() int {
 	n := len(e.body)
 	for name, value := range e.attributes {

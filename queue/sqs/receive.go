@@ -17,15 +17,17 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// lease is a current receipt. The driver tracks them because SQS may accept stale ones.
+// lease is the receipt of a delivery in flight, with the time at which its visibility timeout ends.
+// The driver tracks this itself because SQS may accept a stale receipt.
 type lease struct {
 	receipt, url string
 	until        time.Time
-	next         *lease // the group's next message in the same batch
+	// next is the lease of the following message of the same group from the same Receive, or nil.
+	next *lease
 }
 
-// Receive implements [queue.Queue]. It returns at most 10 messages. wait is rounded down to whole
-// seconds and capped at 20.
+// Receive implements [queue.Queue]: it long-polls the subscription's SQS queue for at most 10
+// messages. wait is rounded down to whole seconds and capped at 20.
 func (q *Queue) Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	if limit <= 0 {
 		return nil, nil
@@ -61,7 +63,7 @@ func (q *Queue) receive(ctx context.Context, subscription string, limit int, wai
 		q.cfg.Logger.Error("queue was deleted, so its messages are lost; recreating it", "queue", url)
 	}
 	if err != nil {
-		return nil, broker.Unavailable("receive from queue "+url, err)
+		return nil, broker.Unavailable("cannot receive from queue "+url, err)
 	}
 
 	now := time.Now()
@@ -84,7 +86,8 @@ func (q *Queue) receive(ctx context.Context, subscription string, limit int, wai
 	return out, nil
 }
 
-// Ack implements [queue.Queue].
+// Ack implements [queue.Queue]: it deletes the messages from SQS with DeleteMessageBatch, and
+// returns false if any receipt is stale.
 func (q *Queue) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
 	leases := q.current(deliveries)
 	q.setExpiry(leases, time.Time{})
@@ -103,7 +106,8 @@ func (q *Queue) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, er
 	return ok && len(leases) == len(deliveries), err
 }
 
-// Nack implements [queue.Queue]. The delay is rounded up to whole seconds.
+// Nack implements [queue.Queue]: it sets the SQS visibility timeout of d, and of the later messages
+// of its group from the same Receive, to delay. The delay is rounded up to whole seconds.
 func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
 	leases := q.current([]queue.Delivery{d})
 	if len(leases) == 0 {
@@ -121,7 +125,8 @@ func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration)
 	return err
 }
 
-// Extend implements [queue.Queue].
+// Extend implements [queue.Queue]: it resets the SQS visibility timeout of the deliveries to
+// Config.Visibility, and returns false if any receipt is stale.
 func (q *Queue) Extend(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
 	leases, until := q.current(deliveries), time.Now().Add(q.cfg.Visibility)
 	ok, err := q.changeVisibility(ctx, leases, q.cfg.Visibility)
@@ -131,7 +136,8 @@ func (q *Queue) Extend(ctx context.Context, deliveries ...queue.Delivery) (bool,
 	return ok && len(leases) == len(deliveries), err
 }
 
-// Lag implements [queue.Queue].
+// Lag implements [queue.Queue]: it returns SQS's approximate number of waiting and in-flight
+// messages in the subscription's queue.
 func (q *Queue) Lag(ctx context.Context, subscription string) (int64, error) {
 	ctx, cancel := broker.Bounded(ctx, requestTimeout)
 	defer cancel()
@@ -157,7 +163,8 @@ func (q *Queue) current(deliveries []queue.Delivery) (leases []*lease) {
 	return leases
 }
 
-// setExpiry moves the end of leases. The zero time ends them permanently.
+// setExpiry sets the time at which the receipts in leases become stale. The zero time invalidates
+// them immediately and stops tracking them.
 func (q *Queue) setExpiry(leases []*lease, until time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -188,8 +195,9 @@ func (q *Queue) changeVisibility(ctx context.Context, leases []*lease, timeout t
 
 type failures = []types.BatchResultErrorEntry
 
-// inBatches makes one request per queue and ten leases, and reports whether SQS accepted every
-// receipt. Errors are Unknown, because an earlier request or SDK attempt may have succeeded.
+// inBatches calls request for each batch of up to ten leases from one SQS queue, and reports
+// whether SQS accepted every receipt. An error has the outcome Unknown, because an earlier batch or
+// SDK attempt may have succeeded.
 func inBatches(ctx context.Context, leases []*lease, request func(context.Context, []*lease) (failures, error)) (bool, error) {
 	ctx, cancel := broker.Bounded(ctx, requestTimeout)
 	defer cancel()

@@ -62,7 +62,8 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	return batch.Results.Err()
 }
 
-// fill returns the leading messages that fit in one request.
+// fill returns as many of the messages at indexes, from the first on, as fit in one SQS or SNS
+// batch request.
 func (q *Queue) fill(encoded []envelope, indexes []int) (entries []envelope) {
 	size := 0
 	for _, i := range indexes {
@@ -138,7 +139,8 @@ func (q *Queue) sendToTopic(ctx context.Context, envelopes []envelope) error {
 	return results.inOrder(len(envelopes))
 }
 
-// requireSubscription fails if SNS would discard messages. A success is cached for a minute.
+// requireSubscription returns an error if the SNS topic has no subscription, because SNS would then
+// discard published messages. A successful check is cached for a minute.
 func (q *Queue) requireSubscription(ctx context.Context) error {
 	now := time.Now().Unix()
 	if now-q.subscribedAt.Load() < 60 {
@@ -147,10 +149,10 @@ func (q *Queue) requireSubscription(ctx context.Context) error {
 
 	out, err := q.sns.ListSubscriptionsByTopic(ctx, &sns.ListSubscriptionsByTopicInput{TopicArn: &q.target})
 	if err != nil {
-		return broker.Unavailable("list subscriptions of topic "+q.cfg.Name, err)
+		return broker.Unavailable("cannot list subscriptions of topic "+q.cfg.Name, err)
 	}
 	if len(out.Subscriptions) == 0 {
-		return broker.Unavailable("topic "+q.cfg.Name+" has no subscription", nil)
+		return broker.Unavailable("topic "+q.cfg.Name+" has no subscription to store the message; start a subscriber", nil)
 	}
 	q.subscribedAt.Store(now)
 	return nil

@@ -19,15 +19,17 @@ import (
 )
 
 const (
-	day = 24 * 60 * 60 // seconds
+	day = 24 * 60 * 60 // in seconds, the unit of MessageRetentionPeriod
 
-	// minReceives is the lowest maxReceiveCount that leaves dead-lettering to the inbox.
+	// minReceives is the lowest maxReceiveCount accepted in a queue's redrive policy. With a lower
+	// one, SQS could remove a failing message before retryproof's inbox dead-letters it.
 	minReceives = 100
 
-	// ownerTag records which subscription consumes a queue.
+	// ownerTag is the key of the SQS queue tag that records which subscription consumes the queue.
 	ownerTag = "retryproof-subscription"
 
-	// queuePolicy allows one topic to send to one queue.
+	// queuePolicy is the IAM policy that allows one SNS topic to send to one SQS queue. Its format
+	// arguments are the ARNs of the queue and the topic.
 	queuePolicy = `{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":{"Service":"sns.amazonaws.com"},` +
 		`"Action":"sqs:SendMessage","Resource":%q,"Condition":{"ArnEquals":{"aws:SourceArn":%q}}}]}`
 )
@@ -38,13 +40,13 @@ func (q *Queue) openTopic(ctx context.Context) error {
 		Attributes: map[string]string{"FifoTopic": "true"},
 	})
 	if err != nil {
-		return broker.Unavailable("create topic "+q.cfg.Name, err)
+		return broker.Unavailable("cannot create topic "+q.cfg.Name, err)
 	}
 	q.target, q.maxBytes = aws.ToString(topic.TopicArn), maxPublished
 
 	settings, err := q.sns.GetTopicAttributes(ctx, &sns.GetTopicAttributesInput{TopicArn: &q.target})
 	if err != nil {
-		return broker.Unavailable("read settings of topic "+q.cfg.Name, err)
+		return broker.Unavailable("cannot read settings of topic "+q.cfg.Name, err)
 	}
 	if settings.Attributes["FifoThroughputScope"] == "MessageGroup" {
 		q.dedupScope = queue.DedupPerGroup
@@ -80,11 +82,11 @@ func (q *Queue) openQueue(ctx context.Context, name string) (url string, setting
 			Attributes: map[string]string{"FifoQueue": "true", "MessageRetentionPeriod": strconv.Itoa(14 * day)},
 		})
 		if err != nil {
-			return "", nil, broker.Unavailable("create queue "+name, err)
+			return "", nil, broker.Unavailable("cannot create queue "+name, err)
 		}
 		url = aws.ToString(created.QueueUrl)
 	default:
-		return "", nil, broker.Unavailable("look up queue "+name, err)
+		return "", nil, broker.Unavailable("cannot look up queue "+name, err)
 	}
 
 	if settings, err = q.attributes(ctx, url); err != nil {
@@ -104,14 +106,15 @@ func (q *Queue) attributes(ctx context.Context, url string) (map[string]string, 
 		AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameAll},
 	})
 	if err != nil {
-		return nil, broker.Unavailable("read attributes of queue "+url, err)
+		return nil, broker.Unavailable("cannot read attributes of queue "+url, err)
 	}
 	return out.Attributes, nil
 }
 
 var maxReceiveCount = regexp.MustCompile(`"maxReceiveCount"\s*:\s*"?(\d+)`)
 
-// verify reports every queue setting that would break a guarantee.
+// verify returns an error that lists each SQS queue attribute that could lose, delay or reorder
+// messages or is inconsistent with another.
 func verify(settings map[string]string) error {
 	var p broker.Problems
 	p.Check(settings["FifoQueue"] == "true", "FifoQueue must be true")
@@ -121,24 +124,27 @@ func verify(settings map[string]string) error {
 		"MessageRetentionPeriod is %d, which can delete messages during retries; set at least %d", retention, 4*day)
 
 	delay, _ := strconv.Atoi(settings["DelaySeconds"])
-	p.Check(delay == 0, "DelaySeconds is %d; set 0", delay)
+	p.Check(delay == 0, "DelaySeconds is %d, which delays every message; set it to 0", delay)
 	p.Check(settings["FifoThroughputLimit"] != "perMessageGroupId" || settings["DeduplicationScope"] == "messageGroup",
 		"FifoThroughputLimit=perMessageGroupId requires DeduplicationScope=messageGroup")
 
 	if match := maxReceiveCount.FindStringSubmatch(settings["RedrivePolicy"]); match != nil {
 		n, _ := strconv.Atoi(match[1])
-		p.Check(n >= minReceives, "RedrivePolicy removes a message after %d receives; set at least %d", n, minReceives)
+		p.Check(n >= minReceives,
+			"RedrivePolicy removes a message after %d receives; set its maxReceiveCount to at least %d", n, minReceives)
 	}
 	return p.Err()
 }
 
-// Subscribe implements [queue.Queue]. On a single queue, a second name fails with CodeInvalid.
+// Subscribe implements [queue.Queue]. With an sns:// URL it creates the subscription's SQS queue
+// and subscribes it to the topic. With an sqs:// URL there is only one queue, so a second
+// subscription name fails with CodeInvalid.
 func (q *Queue) Subscribe(ctx context.Context, subscription string) error {
 	_, err := q.queueURL(ctx, subscription)
 	return err
 }
 
-// queueURL returns a subscription's queue, setting it up on first use.
+// queueURL returns the URL of a subscription's SQS queue, setting the queue up on first use.
 func (q *Queue) queueURL(ctx context.Context, subscription string) (string, error) {
 	if url, ok := q.urls.Load(subscription); ok {
 		return url.(string), nil
@@ -170,7 +176,8 @@ func (q *Queue) queueURL(ctx context.Context, subscription string) (string, erro
 	return url, nil
 }
 
-// attach subscribes a queue to the topic.
+// attach subscribes an SQS queue to the SNS topic. If the queue has no access policy, it first sets
+// one that lets the topic send to it.
 func (q *Queue) attach(ctx context.Context, url string, settings map[string]string) error {
 	arn := settings["QueueArn"]
 	if policy := settings["Policy"]; policy == "" {
@@ -179,10 +186,10 @@ func (q *Queue) attach(ctx context.Context, url string, settings map[string]stri
 			Attributes: map[string]string{"Policy": fmt.Sprintf(queuePolicy, arn, q.target)},
 		})
 		if err != nil {
-			return broker.Unavailable("set policy of queue "+url, err)
+			return broker.Unavailable("cannot set policy of queue "+url, err)
 		}
 	} else if !strings.Contains(policy, q.target) {
-		q.cfg.Logger.Warn("queue policy does not name the topic; messages are lost unless it lets SNS send",
+		q.cfg.Logger.Warn("the SQS queue's policy does not name the SNS topic; messages are lost unless it lets the topic send",
 			"queue", url, "topic", q.target)
 	}
 
@@ -193,19 +200,20 @@ func (q *Queue) attach(ctx context.Context, url string, settings map[string]stri
 		Attributes: map[string]string{"RawMessageDelivery": "true"},
 	})
 	if err != nil {
-		return broker.Unavailable("subscribe queue "+url, err)
+		return broker.Unavailable("cannot create the SNS subscription for queue "+url, err)
 	}
 	return nil
 }
 
-// claim prevents two subscriptions from silently splitting the messages of a single queue.
+// claim tags the SQS queue with the subscription's name, and fails if it is tagged with another.
+// This prevents two subscriptions from silently splitting the messages of one queue.
 func (q *Queue) claim(ctx context.Context, url, subscription string) error {
 	q.claiming.Lock()
 	defer q.claiming.Unlock()
 
 	tags, err := q.sqs.ListQueueTags(ctx, &sqs.ListQueueTagsInput{QueueUrl: &url})
 	if err != nil {
-		return broker.Unavailable("read tags of queue "+url, err)
+		return broker.Unavailable("cannot read tags of queue "+url, err)
 	}
 
 	switch owner := tags.Tags[ownerTag]; owner {
@@ -213,7 +221,7 @@ func (q *Queue) claim(ctx context.Context, url, subscription string) error {
 	case "":
 		_, err := q.sqs.TagQueue(ctx, &sqs.TagQueueInput{QueueUrl: &url, Tags: map[string]string{ownerTag: subscription}})
 		if err != nil {
-			return broker.Unavailable("tag queue "+url, err)
+			return broker.Unavailable("cannot tag queue "+url, err)
 		}
 	default:
 		message := fmt.Sprintf("queue %s belongs to subscription %s; use an sns:// URL for several subscriptions", url, owner)

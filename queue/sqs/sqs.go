@@ -41,10 +41,11 @@ var _ queue.Queue = (*Queue)(nil)
 
 // Service limits. Source: Amazon SQS Developer Guide, "Quotas".
 const (
-	maxEntries    = 10 // per batch request
+	maxEntries    = 10 // messages per batch request
 	maxAttributes = 10
 	maxWait       = 20 * time.Second
-	// maxDelay stays below the 12-hour limit, which counts from the receive.
+	// maxDelay caps Nack delays and the visibility timeout. It stays well below SQS's limit of 12
+	// hours, which is counted from when the message was received.
 	maxDelay = 6 * time.Hour
 	// maxPublished is the size limit of an SNS message or batch.
 	maxPublished = 256 << 10
@@ -91,9 +92,9 @@ func (c Config) validate() error {
 type Queue struct {
 	cfg        Config
 	sqs        *sqs.Client
-	sns        *sns.Client // nil for a single queue
-	target     string      // the topic's ARN or the single queue's URL
-	maxBytes   int         // the limit for a message or batch, including attributes
+	sns        *sns.Client // nil with an sqs:// URL, which uses no SNS topic
+	target     string      // where Send publishes: the SNS topic's ARN or the SQS queue's URL
+	maxBytes   int         // the size limit of a message or batch, including attributes
 	dedupScope queue.DedupScope
 	closeIdle  func()
 
@@ -102,7 +103,7 @@ type Queue struct {
 	subscribedAt atomic.Int64 // when the topic was last seen to have a subscription, in Unix seconds
 
 	mu     sync.Mutex
-	leases map[string]*lease // by receipt
+	leases map[string]*lease // the deliveries in flight, by receipt
 }
 
 // Open opens sns://REGION/TOPIC or sqs://REGION/QUEUE, creating it if it is missing. The parameter
@@ -124,7 +125,7 @@ func Open(ctx context.Context, url string, cfg Config) (*Queue, error) {
 	if cfg.AWS != nil {
 		settings = cfg.AWS.Copy()
 	} else if settings, err = awsconfig.LoadDefaultConfig(ctx, awsconfig.WithRegion(address.Region)); err != nil {
-		return nil, broker.Unavailable("queue/sqs: load AWS configuration", err)
+		return nil, broker.Unavailable("queue/sqs: cannot load AWS configuration", err)
 	}
 	settings.Region = cmp.Or(address.Region, settings.Region)
 	if address.Endpoint != "" {
@@ -146,7 +147,7 @@ func Open(ctx context.Context, url string, cfg Config) (*Queue, error) {
 	return q, nil
 }
 
-// Features implements [queue.Queue].
+// Features implements [queue.Queue]: FIFO order within a group, and deduplication for 5 minutes.
 func (q *Queue) Features() queue.Features {
 	return queue.Features{
 		DedupWindow:       5 * time.Minute,

@@ -11,12 +11,14 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// Unavailable returns a NotDone error for a call that may succeed if retried.
+// Unavailable returns an error for a call that had no effect (outcome NotDone) and may succeed if
+// retried.
 func Unavailable(message string, cause error) error {
 	return retryproof.Reject(retryproof.CodeUnavailable, message, cause)
 }
 
-// Permanent returns a NotDone error for a message that the broker will never accept.
+// Permanent returns an error for a message that was not stored (outcome NotDone) and that the
+// broker will never accept.
 func Permanent(message string, cause error) error {
 	return retryproof.Reject(retryproof.CodePermanent, message, cause)
 }
@@ -26,7 +28,8 @@ func Unknown(message string, cause error) error {
 	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: message, Err: cause}
 }
 
-// Sendable returns a NotDone error if m is invalid or ctx has ended.
+// Sendable returns nil if m can be sent. It returns an error with the outcome NotDone if m lacks an
+// ID or group, has an invalid header, or ctx has ended.
 func Sendable(ctx context.Context, m queue.Message) error {
 	switch {
 	case m.ID == "":

@@ -21,7 +21,8 @@ type Checkpoint struct {
 	Attempts map[int64]int
 }
 
-// Floor returns the offset from which a new owner must read.
+// Floor returns the lowest unacknowledged offset. A process that takes over the partition must
+// start reading there.
 func (c Checkpoint) Floor() int64 {
 	if len(c.Pending) > 0 {
 		return c.Pending[0]
@@ -39,8 +40,9 @@ const checkpointPrefix = "rp1:"
 // Encode returns c as text of at most limit (100 or more) bytes. If c does not fit, Encode omits
 // the lowest delivery counts and the latest acknowledgements. That causes redeliveries, never loss.
 //
-// The format is base64 of varints: the floor; pairs of count and distance from the floor, ended by
-// a zero; and the gaps between consecutive elements of Pending and Next.
+// The format is base64 of varints: [Checkpoint.Floor]; pairs of a delivery count and its offset's
+// distance from Floor, ended by a zero; and the gaps between consecutive elements of Pending and
+// Next.
 func (c Checkpoint) Encode(limit int) string {
 	room := base64.RawStdEncoding.DecodedLen(limit-len(checkpointPrefix)) - binary.MaxVarintLen64
 	floor := c.Floor()

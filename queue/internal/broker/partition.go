@@ -5,30 +5,35 @@ import (
 	"slices"
 )
 
-// A subscription reads ahead, so that other groups can pass one that is failing. Once it buffers
-// bufferBytes, only partitions with less than partitionBytes are read.
+// Limits of a subscription's read-ahead buffer, which lets other message groups proceed while one
+// is failing. Once the buffer holds bufferBytes in total, reading continues only for partitions
+// that hold less than partitionBytes.
 const (
 	bufferBytes    = 32 << 20
 	partitionBytes = 256 << 10
 	entryOverhead  = 600 // approximate memory per message besides its content
 )
 
-// Partition is an ordered part of a subscription that this process currently owns. Its methods are
-// safe for concurrent use.
+// Partition buffers the messages and tracks the progress of one broker partition (an ordered log)
+// that this process currently consumes for a subscription. Its methods are safe for concurrent use.
 type Partition struct {
-	r        *Receiver
-	restored Checkpoint // the previous owner's progress
-	entries  []*Entry   // in offset order; acknowledged ones are removed lazily
+	r *Receiver
+	// restored is the checkpoint saved by the process that last consumed the partition.
+	restored Checkpoint
+	// entries holds the buffered messages by offset. Acknowledged ones are removed lazily.
+	entries  []*Entry
 	unacked  int
 	added    int
 	bytes    int
-	read     int64 // the offset after the last one that was added
-	next     int64 // the offset after the highest one that was delivered
+	read     int64 // the offset after the last message passed to Add
+	next     int64 // the offset after the highest delivered message
 	released bool
-	room     chan struct{} // closed when reading can resume; nil while it is not paused
+	// room is closed when the buffer has space again. It is nil unless reading is paused.
+	room chan struct{}
 }
 
-// Acquire adds a partition that resumes from a checkpoint.
+// Acquire returns the buffer for a partition that this process has just taken over. Delivery
+// resumes from the checkpoint from.
 func (r *Receiver) Acquire(from Checkpoint) *Partition {
 	return &Partition{r: r, restored: from, read: from.Floor(), next: from.Next}
 }
@@ -71,8 +76,9 @@ func (p *Partition) buffer(e *Entry) {
 	p.r.scheduler.Add(e, e.Group)
 }
 
-// truncate handles a log that has lost its messages from the given offset on, and reuses their
-// offsets. Earlier messages are not read again, so they stay in the buffer.
+// truncate discards the buffered messages from offset on. It is called when the broker's log has
+// lost those messages and reuses their offsets. Earlier messages are not read again, so they stay
+// in the buffer.
 func (p *Partition) truncate(offset int64) {
 	intact := slices.DeleteFunc(slices.Clone(p.entries), func(e *Entry) bool { return e.acked || e.Offset >= offset })
 	p.clear()
@@ -83,7 +89,8 @@ func (p *Partition) truncate(offset int64) {
 	}
 }
 
-// Reset discards all progress. The caller must then read the log from its start.
+// Reset discards the partition's buffered messages and its checkpoint. The caller must then read
+// the broker's log from its start.
 func (p *Partition) Reset() {
 	p.r.mu.Lock()
 	defer p.r.mu.Unlock()
@@ -106,7 +113,8 @@ func (p *Partition) Wait(ctx context.Context) {
 	}
 }
 
-// Checkpoint returns the current progress, or the final progress after Release.
+// Checkpoint returns which of the partition's messages are acknowledged, and the delivery counts of
+// the others. After Release it returns the state at the time of the release.
 func (p *Partition) Checkpoint() Checkpoint {
 	p.r.mu.Lock()
 	defer p.r.mu.Unlock()
@@ -139,7 +147,8 @@ func (p *Partition) checkpoint() Checkpoint {
 	return c
 }
 
-// Release discards the buffered messages and invalidates their receipts.
+// Release gives up the partition: it discards the buffered messages and invalidates the receipts of
+// their deliveries.
 func (p *Partition) Release() {
 	p.r.mu.Lock()
 	defer p.r.mu.Unlock()
@@ -169,7 +178,8 @@ func (p *Partition) grow(bytes int) {
 	p.r.bytes += bytes
 }
 
-// resume wakes the paused partitions that have room again. r.mu must be held.
+// resume lets reading continue for the partitions that were paused by a full buffer and have room
+// again. r.mu must be held.
 func (r *Receiver) resume() {
 	r.paused = slices.DeleteFunc(r.paused, func(p *Partition) bool {
 		if p.bytes > partitionBytes/2 && r.bytes > bufferBytes*3/4 {

@@ -11,15 +11,18 @@ import (
 // RequestTimeout limits a request to a broker if the context has no deadline.
 const RequestTimeout = 5 * time.Second
 
-// saveDelay is how long acknowledgements accumulate before they are saved.
+// saveDelay is how long acknowledgements accumulate in memory before the checkpoints that record
+// them are saved to the broker.
 const saveDelay = 200 * time.Millisecond
 
-// Feed connects a [Receiver] to a broker. It acquires partitions and adds their messages.
+// Feed is the driver-specific source of a [Receiver]'s messages. It takes ownership of broker
+// partitions for this process and adds their messages to the Receiver.
 //
 // Exclusive ownership of a partition only avoids duplicate work. If two processes own one for a
 // moment, each delivers every group in order and saves only progress that was really made.
 type Feed interface {
-	// Save stores the checkpoints of the owned partitions. Calls do not overlap.
+	// Save stores at the broker the [Checkpoint] of each partition that this process owns. Calls do
+	// not overlap.
 	Save(ctx context.Context) error
 	// Close saves the checkpoints and releases all partitions.
 	Close()
@@ -30,20 +33,23 @@ type Receiver struct {
 	name   string
 	feed   Feed
 	saving chan struct{} // a lock that guards saved and serializes Feed.Save
-	saved  uint64        // the version that the broker has
+	// saved is the value of version at the last successful Feed.Save.
+	saved uint64
 
 	mu        sync.Mutex
 	scheduler *Scheduler
 	bytes     int
 	paused    []*Partition
-	version   uint64 // counts changes to the checkpoints
+	// version increases with each delivery or acknowledgement, to detect unsaved checkpoints.
+	version   uint64
 	saveTimer *time.Timer
 	changed   Signal
 	err       error
 	closed    bool
 }
 
-// Report makes the next Receive that finds no message return err. A nil err clears it.
+// Report passes a background error of the driver to the application: the next Receive that finds no
+// message returns err. A nil err clears a pending error.
 func (r *Receiver) Report(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -73,7 +79,7 @@ func (r *Receiver) receive(ctx context.Context, limit int, wait time.Duration) (
 		r.mu.Unlock()
 
 		if err != nil {
-			return nil, Unavailable("receive from subscription "+r.name, err)
+			return nil, Unavailable("cannot receive from subscription "+r.name, err)
 		}
 		if closed || !now.Before(deadline) {
 			break
@@ -83,9 +89,10 @@ func (r *Receiver) receive(ctx context.Context, limit int, wait time.Duration) (
 	return nil, nil
 }
 
-// take starts deliveries and reports whether their counts must be saved first, in case one of them
-// crashes the process. That round trip is skipped for the first delivery of a new message: after a
-// crash the next owner inherits the message and starts counting.
+// take starts up to limit deliveries. mustSave is true if their delivery counts must be stored at
+// the broker before they are handled, so that a message that crashes the process is still counted.
+// A new message's first delivery skips that round trip: after a crash, the process that takes over
+// the partition starts counting.
 func (r *Receiver) take(limit int) (out []queue.Delivery, mustSave bool) {
 	out = r.scheduler.Take(limit)
 	for _, d := range out {
@@ -97,7 +104,8 @@ func (r *Receiver) take(limit int) (out []queue.Delivery, mustSave bool) {
 	return out, mustSave
 }
 
-// saveCounts returns out once its delivery counts are stored, and takes it back otherwise.
+// saveCounts stores the delivery counts of out at the broker and then returns the deliveries that
+// are still valid. If the save fails, it requeues them without counting the attempt.
 func (r *Receiver) saveCounts(ctx context.Context, out []queue.Delivery) ([]queue.Delivery, error) {
 	err := r.save(ctx)
 
@@ -123,10 +131,11 @@ func (r *Receiver) saveCounts(ctx context.Context, out []queue.Delivery) ([]queu
 	if ctx.Err() != nil {
 		return nil, nil
 	}
-	return nil, Unavailable("save delivery counts of subscription "+r.name, err)
+	return nil, Unavailable("cannot save delivery counts of subscription "+r.name, err)
 }
 
-// save returns once all earlier changes are stored. Concurrent callers share one request.
+// save stores the partitions' checkpoints at the broker, and returns once they include every change
+// made before the call. Concurrent callers share one request.
 func (r *Receiver) save(ctx context.Context) error {
 	want := r.currentVersion()
 	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
@@ -162,7 +171,8 @@ func (r *Receiver) currentVersion() uint64 {
 	return r.version
 }
 
-// saveSoon schedules a background save, which repeats until it succeeds. r.mu must be held.
+// saveSoon schedules a background save of the checkpoints, which repeats until it succeeds. r.mu
+// must be held.
 func (r *Receiver) saveSoon() {
 	if r.saveTimer != nil || r.closed {
 		return
@@ -213,7 +223,8 @@ func (r *Receiver) close() {
 	r.feed.Close()
 }
 
-// lock acquires r.mu and brings the scheduler up to date.
+// lock acquires r.mu, expires the visibility timeouts and Nack delays that are due, and returns the
+// current time.
 func (r *Receiver) lock() time.Time {
 	r.mu.Lock()
 	now := time.Now()
@@ -227,7 +238,8 @@ func (r *Receiver) wakeIfReady() {
 	}
 }
 
-// Signal wakes all waiting goroutines. The caller must guard it with a mutex.
+// Signal is a broadcast notification: Notify wakes every goroutine that waits on a channel from
+// Next. The caller must guard it with a mutex.
 type Signal struct{ next chan struct{} }
 
 // Next returns a channel that the next Notify closes.

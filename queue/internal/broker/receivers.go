@@ -18,8 +18,8 @@ type Receivers struct {
 	Visibility   time.Duration
 	MaxNackDelay time.Duration
 
-	// Start returns the feed of a subscription. It must not block. It is called by the first
-	// Receive, so that a process that only sends owns no partitions.
+	// Start creates the [Feed] that supplies r with a subscription's messages. It must not block.
+	// It is called by the first Receive, so that a process that only sends owns no partitions.
 	Start func(subscription string, r *Receiver) (Feed, error)
 
 	mu     sync.Mutex
@@ -27,7 +27,8 @@ type Receivers struct {
 	closed bool
 }
 
-// Receive implements queue.Queue.
+// Receive implements queue.Queue: it returns up to limit buffered messages of the named
+// subscription, blocking for at most wait. The first call starts the subscription's [Feed].
 func (rs *Receivers) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	if limit <= 0 || ctx.Err() != nil {
 		return nil, nil //nolint:nilerr // required by queue.Queue
@@ -59,7 +60,7 @@ func (rs *Receivers) start(name string) (*Receiver, error) {
 		scheduler: NewScheduler(rs.Visibility, rand.Text()[:10]+"-"),
 	}
 	if r.feed, err = rs.Start(name, r); err != nil {
-		return nil, Unavailable("start subscription "+name, err)
+		return nil, Unavailable("cannot start subscription "+name, err)
 	}
 
 	if rs.byName == nil {
@@ -75,7 +76,8 @@ func (rs *Receivers) find(name string) *Receiver {
 	return rs.byName[name]
 }
 
-// Ack implements queue.Queue.
+// Ack implements queue.Queue: it removes the messages from the buffer and schedules a save of the
+// checkpoints. current is false if a receipt was stale or an acknowledgement failed.
 func (rs *Receivers) Ack(deliveries []queue.Delivery) (current bool, err error) {
 	current = true
 	for _, d := range deliveries {
@@ -95,7 +97,8 @@ func (rs *Receivers) Ack(deliveries []queue.Delivery) (current bool, err error) 
 	return current, err
 }
 
-// Nack implements queue.Queue.
+// Nack implements queue.Queue: it keeps the message in this process's buffer and redelivers it
+// after delay, which is capped at MaxNackDelay.
 func (rs *Receivers) Nack(d queue.Delivery, delay time.Duration) {
 	if r := rs.find(d.Subscription); r != nil {
 		r.lock()
@@ -105,7 +108,8 @@ func (rs *Receivers) Nack(d queue.Delivery, delay time.Duration) {
 	}
 }
 
-// Extend implements queue.Queue.
+// Extend implements queue.Queue: it restarts the in-process visibility timeout of each delivery,
+// and returns false if any receipt is stale.
 func (rs *Receivers) Extend(deliveries []queue.Delivery) bool {
 	extended := 0
 	for _, d := range deliveries {

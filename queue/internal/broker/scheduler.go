@@ -25,10 +25,12 @@ type Entry struct {
 
 	group     *group
 	partition *Partition
-	index     int       // position in the partition, without gaps
-	due       time.Time // when the delay of the last Nack ends
-	acked     bool
-	nacked    bool // its last delivery ended with a Nack
+	// index is the message's position among those buffered for the partition. Unlike Offset, it has
+	// no gaps.
+	index  int
+	due    time.Time // when the delay of the last Nack ends
+	acked  bool
+	nacked bool // the message's last delivery ended with a Nack
 }
 
 // Clone returns a deep copy of m.
@@ -40,12 +42,15 @@ func Clone(m queue.Message) queue.Message {
 // group is the backlog of one ordering key. It is either in Scheduler.ready or in
 // Scheduler.blocked, and is removed when it becomes empty.
 type group struct {
-	key      groupKey
-	entries  []*Entry
-	inFlight int       // the number of leading entries that are delivered
-	until    time.Time // when the visibility timeout or the delay ends
-	turn     uint64    // breaks ties of until
-	at       int       // index in Scheduler.blocked
+	key     groupKey
+	entries []*Entry
+	// inFlight is the number of entries, from the front, that are delivered and await an Ack.
+	inFlight int
+	until    time.Time // when the visibility timeout or the Nack delay ends
+	// turn orders groups that have the same until: the one that was blocked first is released
+	// first.
+	turn uint64
+	at   int // position in the Scheduler.blocked heap
 }
 
 type groupKey struct {
@@ -53,15 +58,16 @@ type groupKey struct {
 	name      string
 }
 
-// maxReach limits how far one group's batch reaches ahead in its partition. Every message that it
-// passes must be listed in the checkpoint.
+// maxReach limits how far apart in their partition the messages of one group's batch may be. The
+// checkpoint must list every unacknowledged message between them, so this bounds its size.
 const maxReach = 1000
 
 // Scheduler decides which messages of a subscription to deliver next, with the semantics of
 // queue.FIFO. It is deterministic, does no I/O and is not safe for concurrent use.
 type Scheduler struct {
 	visibility time.Duration
-	prefix     string // distinguishes this scheduler's receipts
+	// prefix starts every receipt, so that receipts from another scheduler never match.
+	prefix     string
 	now        time.Time
 	groups     map[groupKey]*group
 	ready      []*group
@@ -91,7 +97,8 @@ func (s *Scheduler) Advance(now time.Time) {
 	}
 }
 
-// Add appends e to the named group. With an empty name, e is not ordered.
+// Add queues e for delivery behind the other messages of the group called name. With an empty name,
+// e is delivered independently of all other messages.
 func (s *Scheduler) Add(e *Entry, name string) {
 	key := groupKey{e.partition, name}
 	g := s.groups[key]
@@ -107,8 +114,9 @@ func (s *Scheduler) Add(e *Entry, name string) {
 }
 
 // Take delivers up to limit messages. A redelivery is returned alone, so that a message that
-// crashes its receiver does not raise the delivery counts of others. After a Nack, which rules out
-// a crash, the rest of its group comes with it: the inbox tries those to detect a poison message.
+// crashes its receiver does not raise the delivery counts of others. The exception is a redelivery
+// after a Nack, which rules out a crash: it comes with the later messages of its group, which the
+// inbox tries in order to tell whether only the first one fails.
 func (s *Scheduler) Take(limit int) []queue.Delivery {
 	var out []queue.Delivery
 	for len(s.ready) > 0 && len(out) < limit {
@@ -149,7 +157,8 @@ func (s *Scheduler) deliver(e *Entry) queue.Delivery {
 	return d
 }
 
-// Ack removes and returns a message. It returns nil if the receipt is stale.
+// Ack removes the message that was delivered with receipt, and returns it. It returns nil if the
+// receipt is stale.
 func (s *Scheduler) Ack(receipt string) *Entry {
 	e := s.receipts[receipt]
 	if e == nil {
@@ -168,8 +177,9 @@ func (s *Scheduler) Ack(receipt string) *Entry {
 	return e
 }
 
-// Nack ends a delivery and the later ones of its group, which do not count as attempts. It returns
-// nil if the receipt is stale.
+// Nack schedules the message with this receipt for redelivery after delay, and returns it. Later
+// deliveries of its group are cancelled and do not count as attempts. Nack returns nil if the
+// receipt is stale.
 func (s *Scheduler) Nack(receipt string, delay time.Duration) *Entry {
 	e := s.receipts[receipt]
 	if e == nil {
@@ -190,7 +200,8 @@ func (s *Scheduler) Nack(receipt string, delay time.Duration) *Entry {
 	return e
 }
 
-// Extend restarts the visibility timeout of the delivery's group, unless the receipt is stale.
+// Extend restarts the visibility timeout of the delivery's group. It returns false and does nothing
+// if the receipt is stale.
 func (s *Scheduler) Extend(receipt string) bool {
 	e := s.receipts[receipt]
 	if e != nil {
@@ -211,7 +222,7 @@ func (s *Scheduler) NextDue() (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// InFlight returns the number of current receipts.
+// InFlight returns the number of deliveries that have not been acknowledged, nacked or timed out.
 func (s *Scheduler) InFlight() int { return len(s.receipts) }
 
 // drop removes the messages of a partition and invalidates their receipts.
@@ -240,7 +251,8 @@ func (s *Scheduler) block(g *group, d time.Duration) {
 	heap.Push(&s.blocked, g)
 }
 
-// unblock reschedules a group that has nothing in flight.
+// unblock takes a group with no deliveries in flight out of s.blocked. The group becomes ready, is
+// blocked again until its Nack delay ends, or is deleted if it is empty.
 func (s *Scheduler) unblock(g *group) {
 	heap.Remove(&s.blocked, g.at)
 	switch {
@@ -253,7 +265,8 @@ func (s *Scheduler) unblock(g *group) {
 	}
 }
 
-// timers is a min-heap of blocked groups.
+// timers is a min-heap of the message groups that are in flight or delayed, ordered by when their
+// timeout or delay ends.
 type timers []*group
 
 func (h timers) Len() int { return len(h) }

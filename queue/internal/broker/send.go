@@ -9,7 +9,7 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// Batch tracks the results of one Send.
+// Batch holds the messages of one Queue.Send call and the result of each.
 type Batch struct {
 	Messages []queue.Message
 	Results  queue.SendErrors
@@ -41,16 +41,16 @@ func NewBatch(ctx context.Context, messages []queue.Message, prepare func(i int)
 	return b
 }
 
-// Set gives several messages the same result.
+// Set records err as the result of the messages at indexes.
 func (b *Batch) Set(indexes []int, err error) {
 	for _, i := range indexes {
 		b.Results[i] = err
 	}
 }
 
-// InRounds publishes to a broker that may reject one pipelined message and accept the next. Each
-// round has at most one message per group, so a failure cannot reorder a group. publish stores the
-// round's results in b.Results.
+// InRounds calls publish repeatedly, each time with the next message of every group in indexes, and
+// skips the rest of a group after a failure. This keeps each group in order on a broker that may
+// reject one pipelined message and accept the next. publish must store its results in b.Results.
 func (b *Batch) InRounds(ctx context.Context, indexes []int, publish func(round []int)) {
 	var groups [][]int
 	position := map[string]int{}
@@ -116,8 +116,9 @@ func Await[T any](ctx context.Context, call func() (T, error)) (T, error) {
 	}
 }
 
-// Run calls publish, which fills in b.Results, and returns the error for Send. If publish is stuck
-// in a socket write after ctx has ended, Run leaves it behind and reports the messages as Unknown.
+// Run calls publish, which fills in b.Results, and returns the error for Send. If publish is still
+// stuck in a socket write after ctx has ended, Run stops waiting for it and reports the outcome of
+// the messages as Unknown.
 func (b *Batch) Run(ctx context.Context, publish func()) error {
 	if len(b.Valid) == 0 {
 		return b.Results.Err()

@@ -10,11 +10,13 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// HeaderRoom is the encoded size of the 3,000 bytes of attributes and headers that
-// Features.MaxMessageBytes allows for.
+// HeaderRoom is the number of bytes that a driver reserves in each message for metadata. It fits
+// the encoded form of the 3,000 bytes of attributes and headers that Features.MaxMessageBytes
+// promises room for.
 const HeaderRoom = 10_000
 
-// Binding is a CloudEvents protocol binding in binary content mode.
+// Binding maps a message's CloudEvents attributes to broker headers and back (a CloudEvents
+// protocol binding in binary content mode).
 // Source: https://github.com/cloudevents/spec/tree/main/cloudevents/bindings
 type Binding struct {
 	// Prefix precedes attribute names, such as "ce_".
@@ -51,8 +53,9 @@ func (b Binding) Encode(m queue.Message, set func(name, value string)) {
 	}
 }
 
-// Decode adds one received header to m. It accepts the prefix of any binding, because bridges
-// between brokers often copy headers unchanged.
+// Decode stores one received broker header in m, as a CloudEvents attribute or in m.Headers. It
+// accepts the attribute prefix of any broker, such as "ce_" or "ce-", because bridges between
+// brokers often copy headers unchanged.
 func (b Binding) Decode(m *queue.Message, name, value string) {
 	name = strings.ToLower(name)
 	for _, prefix := range []string{"ce_", "cloudevents_", "cloudevents:"} {

@@ -16,12 +16,13 @@ import (
 	"github.com/retryproof/retryproof/queue/queuetest"
 )
 
-// Subscription is the subscription that the helpers receive from.
+// Subscription is the name of the subscription that Next, Benchmark and Interop receive from.
 const Subscription = "test"
 
 const patience = 90 * time.Second
 
-// Traits returns the tolerances for a real broker on a busy machine.
+// Traits returns the timing and size tolerances with which the queuetest conformance suite runs
+// against a real broker on a busy machine.
 func Traits() queuetest.Traits {
 	return queuetest.Traits{
 		Slack:     100 * time.Millisecond,
@@ -31,13 +32,15 @@ func Traits() queuetest.Traits {
 	}
 }
 
-// Client is a queue that can be closed more than once.
+// Client is a queue under test with its own broker connection. Its Close must be safe to call more
+// than once.
 type Client interface {
 	queue.Queue
 	io.Closer
 }
 
-// Driver returns a suite driver in which each client has its own Network.
+// Driver adapts a queue driver to the queuetest conformance suite. Each client that connect opens
+// gets its own [Network], so that the suite can cut or silence that client's connections.
 func Driver(t testing.TB, connect func(*Network) Client) queuetest.Driver {
 	var network *Network
 	var client Client
@@ -79,7 +82,8 @@ func Message(id, group string) queue.Message {
 	return queue.Message{ID: id, Group: group, Type: "test.happened", Body: []byte(id)}
 }
 
-// Messages returns n messages with ascending IDs that alternate between groups.
+// Messages returns n messages with ascending IDs, assigned round-robin to the given number of
+// groups.
 func Messages(prefix string, n, groups int) []queue.Message {
 	messages := make([]queue.Message, n)
 	for i := range messages {
@@ -88,7 +92,7 @@ func Messages(prefix string, n, groups int) []queue.Message {
 	return messages
 }
 
-// Send sends one batch.
+// Send sends messages in one call to q.Send, and stops the test if that fails.
 func Send(t testing.TB, q queue.Queue, messages ...queue.Message) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -126,7 +130,7 @@ func Next(t testing.TB, q queue.Queue) queue.Delivery {
 	return receive(t, q, Subscription, 1)[0]
 }
 
-// Ack asserts the result of acknowledging d.
+// Ack acknowledges d, and stops the test unless q.Ack returns want and no error.
 func Ack(t testing.TB, q queue.Queue, d queue.Delivery, want bool) {
 	t.Helper()
 	if got, err := q.Ack(t.Context(), d); got != want || err != nil {
@@ -143,7 +147,7 @@ func Drain(t testing.TB, q queue.Queue, subscription string, n int) {
 		batch := receive(t, q, subscription, 100)
 		for _, d := range batch {
 			if !seen[d.ID] && d.ID < last[d.Group] {
-				t.Fatalf("group %q: got %q after %q", d.Group, d.ID, last[d.Group])
+				t.Fatalf("group %q is out of order: got message %q after %q", d.Group, d.ID, last[d.Group])
 			}
 			seen[d.ID], last[d.Group] = true, max(d.ID, last[d.Group])
 		}
@@ -151,16 +155,17 @@ func Drain(t testing.TB, q queue.Queue, subscription string, n int) {
 	}
 }
 
-// Log counts the records at error level.
+// Log is a log destination that counts the error-level records captured by [DefaultLog].
 type Log struct{ Errors atomic.Int64 }
 
-// Write counts one record.
+// Write adds one to l.Errors and discards the log record.
 func (l *Log) Write(record []byte) (int, error) {
 	l.Errors.Add(1)
 	return len(record), nil
 }
 
-// DefaultLog captures slog.Default until the test ends. The test must not be parallel.
+// DefaultLog redirects slog.Default until the test ends, and returns a Log that counts its errors.
+// The test must not be parallel.
 func DefaultLog(t testing.TB) *Log {
 	previous, output, flags := slog.Default(), log.Writer(), log.Flags()
 	t.Cleanup(func() {

@@ -10,8 +10,8 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// NodeLoss publishes to two subscriptions and calls kill halfway through. Both must receive every
-// message in order.
+// NodeLoss tests that a cluster survives the loss of one broker node. It publishes to two
+// subscriptions and calls kill halfway through. Both must receive every message in order.
 func NodeLoss(t *testing.T, q queue.Queue, kill func()) {
 	t.Helper()
 	messages := Messages("m", 4000, 20)

@@ -18,7 +18,8 @@ import (
 var interopScript string
 
 // Interop exchanges events with a Python program that uses only the broker's usual client library,
-// which pip installs from requirement. The program checks our event and replies with its own.
+// which pip installs from requirement. The program checks the event sent through q and replies with
+// its own.
 func Interop(t *testing.T, q queue.Queue, requirement, broker, url, topic string) {
 	t.Helper()
 	testservice.Interop(t)
@@ -61,6 +62,6 @@ func Interop(t *testing.T, q queue.Queue, requirement, broker, url, topic string
 		Ack(t, q, d, true)
 	}
 	if event.Source = "/python"; !reflect.DeepEqual(got[event.Source], event) {
-		t.Errorf("got %+v, want %+v among them", got, event)
+		t.Errorf("received events %+v, want the Python program's event %+v among them", got, event)
 	}
 }

@@ -32,7 +32,7 @@ func NewNetwork(t testing.TB) *Network {
 	return n
 }
 
-// URL returns raw with its host replaced by a proxy.
+// URL returns the broker URL raw with its host replaced by the address of a proxy to that broker.
 func (n *Network) URL(raw string) string {
 	u, err := url.Parse(raw)
 	if err == nil {
@@ -92,7 +92,8 @@ func (n *Network) connect(client net.Conn, address string) {
 	go forward(p.client, p.server, &p.dropResponses)
 }
 
-// forward copies until drop is set. It then stops reading, so the sender's buffers fill up.
+// forward copies bytes from one connection to the other until drop is set. It then stops reading
+// without closing them, so the sender's buffers fill up.
 func forward(to, from net.Conn, drop *atomic.Bool) {
 	buffer := make([]byte, 32<<10)
 	for {
@@ -113,7 +114,8 @@ func (n *Network) Silence() {
 	n.apply(false, func(p *pipe) { p.dropRequests.Store(true) })
 }
 
-// DropResponses drops the brokers' traffic on the open connections.
+// DropResponses drops what the brokers send to the client on the open connections. Requests still
+// reach the brokers.
 func (n *Network) DropResponses() { n.apply(false, func(p *pipe) { p.dropResponses.Store(true) }) }
 
 // Down closes the open connections and rejects new ones.

@@ -41,8 +41,8 @@ type Config struct {
 	// Token authenticates clients and is sent in clear text. Required with Listen.
 	Token string
 
-	// SyncInterval, if positive, syncs periodically instead of before every acknowledgement.
-	// A power failure then loses the messages of the last interval.
+	// SyncInterval, if positive, makes the server fsync at this interval instead of before every
+	// acknowledgement. A power failure then loses the messages of the last interval.
 	SyncInterval time.Duration
 
 	// MaxStoreBytes limits disk usage. At the limit, Send fails with a retryable error.
@@ -130,7 +130,7 @@ func (s *Server) start() error {
 	srv.Start()
 	if !srv.JetStreamEnabled() || !srv.ReadyForConnections(30*time.Second) {
 		shutDown(srv)
-		return fmt.Errorf("server did not start; check the log and that %s is writable", s.options.StoreDir)
+		return fmt.Errorf("NATS server did not start; check the log, and that the directory %s is writable", s.options.StoreDir)
 	}
 	s.current.Store(srv)
 	return nil
@@ -144,7 +144,8 @@ func shutDown(srv *server.Server) {
 // InProcessConn returns an in-memory connection, for natsgo.InProcessServer.
 func (s *Server) InProcessConn() (net.Conn, error) { return s.current.Load().InProcessConn() }
 
-// URL returns the address for other processes, or "" without Config.Listen.
+// URL returns the nats:// URL at which other processes can connect, or "" if Config.Listen is
+// empty.
 func (s *Server) URL() string { return s.url }
 
 // Open opens a queue over an in-process connection.

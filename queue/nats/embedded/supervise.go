@@ -16,7 +16,8 @@ import (
 
 const (
 	checkInterval = time.Second
-	// minFreeBytes must be writable before a restart, so that recovery does not fail halfway.
+	// minFreeBytes is the size of a test file that must be written successfully before the server
+	// restarts after a storage failure, so that JetStream's recovery does not fail halfway.
 	minFreeBytes = 1 << 20
 )
 
