@@ -44,8 +44,8 @@ type auditReport struct {
 	NotificationsSent     int64 `json:"notifications_sent"`
 	NotificationsRejected int64 `json:"notifications_rejected"`
 	ClaimsInProgress      int64 `json:"claims_in_progress"`
-	// Outstanding counts the credits and debits not yet posted for SUCCEEDED payments and refunds.
-	// The cause is either work in flight or a lost event.
+	// Outstanding counts the ledger credits and debits not yet posted for SUCCEEDED payments and
+	// refunds. The event that posts each one is either still on its way or was lost.
 	Outstanding struct {
 		Credits int64 `json:"credits"`
 		Debits  int64 `json:"debits"`
@@ -53,7 +53,8 @@ type auditReport struct {
 	Disagreements []string `json:"disagreements"`
 }
 
-// Run prints the counts. It fails on any mismatch that work in flight cannot explain.
+// Run prints the counts and sums of payments, refunds, ledger entries and notifications. It fails
+// on any mismatch between them that events still being processed cannot explain.
 func (c *auditCommand) Run(ctx context.Context, out cli.Output) error {
 	if c.Store == "memory" {
 		return cli.Misusef("--store memory is not persistent, so there is nothing to audit")
@@ -122,21 +123,21 @@ func report(a payments.Audit) auditReport {
 		}
 	}
 
-	disagree(a.Unbalanced > 0, "%d entries do not sum to 0", a.Unbalanced)
-	disagree(a.WrongBalance > 0, "%d balances differ from the sum of their postings", a.WrongBalance)
-	disagree(a.Credits > r.Payments.Succeeded, "%d credits for %d succeeded payments",
+	disagree(a.Unbalanced > 0, "%d ledger entries do not sum to 0", a.Unbalanced)
+	disagree(a.WrongBalance > 0, "%d account balances differ from the sum of their postings", a.WrongBalance)
+	disagree(a.Credits > r.Payments.Succeeded, "the ledger has %d credits for %d succeeded payments; expected at most one each",
 		a.Credits, r.Payments.Succeeded)
 
 	quiet := a.OutboxWaiting == 0 && a.OutboxDeadLetters == 0 && a.InboxDeadLetters == 0 &&
 		a.NotificationsPending == 0
-	disagree(quiet && a.CreditSum > a.SucceededSum, "%d credited, %d charged", a.CreditSum, a.SucceededSum)
+	disagree(quiet && a.CreditSum > a.SucceededSum, "merchants were credited more than buyers paid: %d credited, %d charged", a.CreditSum, a.SucceededSum)
 	disagree(a.WrongRefunded > 0, "%d payments whose refunded amount is not the sum of their refunds",
 		a.WrongRefunded)
 
-	disagree(a.Debits > r.Refunds, "%d debits for %d succeeded refunds", a.Debits, r.Refunds)
-	disagree(quiet && a.DebitSum > a.RefundedSum, "%d debited, %d refunded", a.DebitSum, a.RefundedSum)
+	disagree(a.Debits > r.Refunds, "the ledger has %d debits for %d succeeded refunds; expected at most one each", a.Debits, r.Refunds)
+	disagree(quiet && a.DebitSum > a.RefundedSum, "merchants were debited more than buyers got back: %d debited, %d refunded", a.DebitSum, a.RefundedSum)
 	intents := a.NotificationsPending + a.NotificationsSent + a.NotificationsRejected
-	disagree(intents != a.Credits+a.Debits, "%d notifications for %d credits and %d debits",
+	disagree(intents != a.Credits+a.Debits, "%d notifications for %d credits and %d debits in the ledger; expected one for each",
 		intents, a.Credits, a.Debits)
 
 	return r
@@ -183,7 +184,8 @@ func (r auditReport) print(out cli.Output) {
 	}
 }
 
-// outstanding describes where the events of n missing credits or debits may be.
+// outstanding returns the report line for n credits or debits (name says which) that are missing
+// from the ledger. It lists where the events that would post them may be. It is "" if n is 0.
 func (r auditReport) outstanding(name string, n int64) string {
 	if n == 0 {
 		return ""

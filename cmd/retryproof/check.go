@@ -62,7 +62,8 @@ func (c *checkConfigCommand) Run(out cli.Output) error {
 		fmt.Errorf("check: %s: %d failed: %s", c.File, len(failed), strings.Join(codes, ", ")))
 }
 
-// read returns up to MaxFile+1 bytes, so that Parse can detect an oversized file.
+// read returns the contents of FILE, or of from if FILE is "-". It reads up to one byte more than
+// checkconfig.MaxFile, so that checkconfig.Parse can detect an oversized file.
 func (c *checkConfigCommand) read(from io.Reader) ([]byte, error) {
 	if c.File != "-" {
 		f, err := os.Open(c.File)

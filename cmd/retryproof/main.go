@@ -60,13 +60,13 @@ type commandLine struct {
 	Migrate  migrateCommand   `cmd:"" help:"Create, drop or inspect database tables."`
 	Bench    bench.Command    `cmd:"" help:"Measure throughput and CPU cost on this machine."`
 	Audit    auditCommand     `cmd:"" help:"Check that payments, ledger entries and notifications are consistent."`
-	Explore  explore.Command  `cmd:"" help:"Simulate random faults and verify the guarantees."`
+	Explore  explore.Command  `cmd:"" help:"Simulate crashes, lost responses and other random faults, and check that nothing is lost or takes effect twice."`
 	Story    storyCommand     `cmd:"" help:"Simulate one payment under scripted failures and compare alternative designs."`
 	Admin    admin.Command    `cmd:"" help:"Inspect and repair any service that uses the library or the proxy, through its database."`
 	Operator operator.Command `cmd:"" help:"Inspect, resolve and reconcile payments on a running server."`
-	Regions  regions.Command  `cmd:"" help:"List, add and remove the payment service's Regions, and move merchants between them."`
+	Regions  regions.Command  `cmd:"" help:"List, add and remove Regions (deployments of the payment service that share one database), and move merchants between them."`
 	Check    checkCommand     `cmd:"" help:"Check a configuration or a running API for retry safety."`
-	Proxy    proxy.Command    `cmd:"" help:"Add idempotency keys to an existing HTTP service."`
+	Proxy    proxy.Command    `cmd:"" help:"Run a reverse proxy that adds idempotency keys to an existing HTTP service."`
 	Health   healthCommand    `cmd:"" help:"Check whether a running server is ready to accept payments."`
 	Version  versionCommand   `cmd:"" help:"Print the version, revision and Go version."`
 
@@ -80,7 +80,8 @@ func main() {
 	os.Exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr))
 }
 
-// helpShown is the panic value that stops the parser after --help without calling os.Exit.
+// helpShown is the panic value that stops the command-line parser after --help. The parser would
+// otherwise call os.Exit; run recovers the panic and returns code instead.
 type helpShown struct{ code int }
 
 // run executes one command line and returns its exit code.

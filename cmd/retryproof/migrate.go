@@ -20,7 +20,7 @@ import (
 // migrateCommand manages the database schema of the payment service and the proxy.
 type migrateCommand struct {
 	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file." placeholder:"URL"`
-	Action string `arg:"" enum:"up,down,status,sql,generate" help:"up creates missing tables, columns and indexes; sql prints those statements without running them; status lists them; down drops all tables and their data; generate writes a migration for your own tool and needs no database."`
+	Action string `arg:"" enum:"up,down,status,sql,generate" help:"up creates missing tables, columns and indexes; sql prints those statements without running them; status lists which are applied or missing; down drops all tables and their data; generate writes a migration file for goose or golang-migrate and needs no database."`
 
 	Generate generateFlags `embed:"" group:"Flags for generate"`
 }
@@ -34,8 +34,8 @@ type migratable interface {
 	Close() error
 }
 
-// Run applies the action, then prints the status of each table, column and index. For the sql
-// action it prints the pending statements instead.
+// Run performs the migrate action, such as up or down, then prints the status of each table, column
+// and index. For the sql action it prints the pending statements instead.
 func (c *migrateCommand) Run(ctx context.Context, out cli.Output) (err error) {
 	switch {
 	case c.Action == "generate":

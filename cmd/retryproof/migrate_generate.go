@@ -16,10 +16,10 @@ import (
 type generateFlags struct {
 	Dialect   string          `help:"SQL dialect: postgres, mysql or sqlite. Required." placeholder:"NAME"`
 	Format    string          `help:"Migration tool: goose (default) or golang-migrate." placeholder:"TOOL"`
-	Features  []store.Feature `help:"Features to create tables for: keys, operations, outbox, inbox. Default: all." placeholder:"NAME"`
-	Payments  bool            `help:"Include every table that serve needs."`
-	Namespace string          `help:"PostgreSQL schema or table prefix, if the store does not use the default." placeholder:"NAME"`
-	Dir       string          `help:"Migration directory to add the next numbered migration to. Default: print the first migration." placeholder:"DIR"`
+	Features  []store.Feature `help:"Library features to create tables for: keys (idempotency keys), operations (external calls), outbox (publishing events), inbox (subscribing). Default: all." placeholder:"NAME"`
+	Payments  bool            `help:"Include every table that the payment service (retryproof serve) needs."`
+	Namespace string          `help:"PostgreSQL schema, or table name prefix for MySQL and SQLite. Set it if your store's configuration overrides the default." placeholder:"NAME"`
+	Dir       string          `help:"Your migration directory. A file with the next number is added for whatever its migrations lack. Default: print the initial migration to standard output." placeholder:"DIR"`
 }
 
 func (g generateFlags) run(out cli.Output) error {
@@ -64,7 +64,8 @@ func (g generateFlags) run(out cli.Output) error {
 	return nil
 }
 
-// upSection omits goose's down section, which would drop the tables if piped to an SQL client.
+// upSection returns a migration script without goose's down section, which would drop the tables if
+// the output were piped to an SQL client.
 func upSection(script string) string {
 	up, _, _ := strings.Cut(script, "\n-- +goose Down")
 	return up

@@ -10,18 +10,19 @@ import (
 	"github.com/retryproof/retryproof/sim/story"
 )
 
-// storyCommand simulates one payment in virtual time. Each branch is a failure scenario.
+// storyCommand simulates one payment in virtual time under scripted failure scenarios, which are
+// called branches.
 type storyCommand struct {
 	List storyListCommand `cmd:"" help:"List the branches (scenarios) and their parameters."`
-	Run  storyRunCommand  `cmd:"" help:"Run one branch or all of them. Exits 1 if an expectation fails."`
+	Run  storyRunCommand  `cmd:"" help:"Simulate one failure scenario (branch), or all of them. Exits 1 if a result differs from what its scenario predicts."`
 }
 
-// storyListCommand lists branches and parameters.
+// storyListCommand lists the failure scenarios (branches) and the parameters that --set accepts.
 type storyListCommand struct {
 	cli.FormatFlag
 }
 
-// Run prints the branches and the parameters.
+// Run prints the failure scenarios (branches) by group, and then the simulation parameters.
 func (c *storyListCommand) Run(out cli.Output) error {
 	if c.Format == "json" {
 		return out.JSON(map[string]any{"branches": story.List(), "parameters": story.Parameters()})
@@ -45,15 +46,16 @@ func (c *storyListCommand) Run(out cli.Output) error {
 	return nil
 }
 
-// storyRunCommand runs one or all branches.
+// storyRunCommand simulates one failure scenario (branch), or all of them.
 type storyRunCommand struct {
-	Branch string   `arg:"" name:"ID" help:"Branch ID from story list, or all."`
-	Set    []string `help:"Override a parameter. Repeatable." placeholder:"NAME=VALUE" sep:"none"`
-	Brief  bool     `help:"Print only the summary table."`
+	Branch string   `arg:"" name:"ID" help:"Scenario to simulate: an ID printed by 'story list', or 'all'."`
+	Set    []string `help:"Override a simulation parameter; 'story list' prints their names and defaults. Repeatable." placeholder:"NAME=VALUE" sep:"none"`
+	Brief  bool     `help:"Print only the summary table, without the details of each scenario."`
 	cli.FormatFlag
 }
 
-// Run prints the results. JSON output has one line per branch.
+// Run simulates the selected scenarios and prints their results. JSON output has one line per
+// scenario.
 func (c *storyRunCommand) Run(out cli.Output) error {
 	if c.Brief && c.Format == "json" {
 		return cli.Misusef("--brief requires --format text")
@@ -75,7 +77,8 @@ func (c *storyRunCommand) Run(out cli.Output) error {
 	return c.print(out, results)
 }
 
-// print writes the results and returns an error if any expectation failed.
+// print writes the scenarios' results. It returns an error if any differs from what its scenario
+// predicts.
 func (c *storyRunCommand) print(out cli.Output, results []story.Result) error {
 	var err error
 	var failed []string
@@ -121,7 +124,7 @@ func (c *storyRunCommand) play() ([]story.Result, []story.Branch, error) {
 	return []story.Result{r}, nil, err
 }
 
-// suggest adds the closest branch ID to the error for an unknown branch.
+// suggest adds "did you mean" and the closest scenario ID to the error for an unknown ID.
 func (c *storyRunCommand) suggest(wrong *story.MisuseError) error {
 	nearest, least := "", 1+len(c.Branch)/3
 	for _, b := range append(story.List(), story.Branch{ID: "all"}) {

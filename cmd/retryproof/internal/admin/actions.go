@@ -15,9 +15,10 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 )
 
-// actionCommand implements every subcommand that is named after an admin.Kind.
+// actionCommand implements the subcommands that submit an operator action: retry, dismiss, redrive,
+// discard and erase. The subcommand's name is used as the action's admin.Kind.
 type actionCommand struct {
-	Targets []string      `arg:"" name:"target" sep:"none" help:"IDs from the first column of a list, or callers for erase."`
+	Targets []string      `arg:"" name:"target" sep:"none" help:"What to act on: IDs from the first column of 'admin unknown', 'admin conflicts' or 'admin dead-letters'. For erase: callers (user or tenant IDs)."`
 	Reason  string        `required:"" help:"Why you are doing this, for the audit log."`
 	By      string        `required:"" env:"USER" help:"Your name, for the audit log."`
 	Wait    time.Duration `default:"30s" help:"How long to wait for the running service to carry out the action."`
@@ -29,15 +30,16 @@ func (x *actionCommand) Run(ctx context.Context, c *Command, parsed *kong.Contex
 
 type resolveCommand struct {
 	actionCommand
-	State string `required:"" enum:"SUCCEEDED,FAILED,VOID" help:"SUCCEEDED, FAILED, or VOID if the call never reached the provider and never will."`
-	Reply string `placeholder:"JSON" help:"What the operation's Call would have returned. Required for SUCCEEDED."`
+	State string `required:"" enum:"SUCCEEDED,FAILED,VOID" help:"Outcome to record: SUCCEEDED, FAILED, or VOID if the call never reached the provider and never will."`
+	Reply string `placeholder:"JSON" help:"The provider's result as JSON, in the form that the service's Operation.Call function returns. Required with --state SUCCEEDED."`
 }
 
 func (x *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	return x.submit(ctx, c, out, admin.Command{Kind: admin.Resolve, Outcome: retryproof.State(x.State), Reply: []byte(x.Reply)})
 }
 
-// submit returns nil only if every action is done.
+// submit submits command as one action per target, waits up to --wait for the results and prints
+// them. It returns an error if any action failed, is unconfirmed or is still queued.
 func (x *actionCommand) submit(ctx context.Context, c *Command, out cli.Output, command admin.Command) error {
 	command.Targets, command.Actor, command.Reason = x.Targets, x.By, x.Reason
 
@@ -52,7 +54,8 @@ func (x *actionCommand) submit(ctx context.Context, c *Command, out cli.Output, 
 	})
 }
 
-// await updates the list until no action is queued or --wait has passed.
+// await polls the database and updates each action in list, until none is queued or --wait has
+// passed.
 func (x *actionCommand) await(ctx context.Context, a *admin.Admin, list []admin.Action) {
 	ctx, cancel := context.WithTimeout(ctx, x.Wait)
 	defer cancel()
@@ -76,10 +79,10 @@ func unfinished(list []admin.Action) (err error) {
 	}
 
 	if n := count[admin.Failed] + count[admin.Unconfirmed]; n > 0 {
-		err = fmt.Errorf("%d of %d actions failed or are unconfirmed", n, len(list))
+		err = fmt.Errorf("%d of %d actions failed or are unconfirmed (interrupted, and may have taken effect); see retryproof admin log", n, len(list))
 	}
 	if n := count[admin.Queued]; n > 0 {
-		const hint = "they take effect when the service's Client.Run picks them up; check with admin log"
+		const hint = "queued actions take effect when the running service's Client.Run picks them up; check with admin log"
 		err = errors.Join(err, fmt.Errorf("%d of %d actions are still queued (%s)", n, len(list), hint))
 	}
 	return err

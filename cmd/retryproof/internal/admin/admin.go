@@ -1,4 +1,5 @@
-// Package admin implements the admin command, which operates any service through its database.
+// Package admin implements "retryproof admin", which inspects and repairs any service that uses the
+// library or the proxy by connecting directly to the service's database.
 package admin
 
 import (
@@ -14,29 +15,30 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
-// Command groups the subcommands.
+// Command holds the subcommands of "retryproof admin" and the flags that they share.
 type Command struct {
 	Store   string `type:"address" env:"RETRYPROOF_STORE" required:"" placeholder:"URL" help:"The service's database, such as postgres://… or sqlite:PATH. Use file:PATH to read the URL from a file."`
-	Service string `help:"The service's Config.Service. Required if several share the database."`
+	Service string `help:"Name of the service, as set in its retryproof.Config.Service. Required if several services share the database."`
 	cli.FormatFlag
 
-	Status      statusCommand      `cmd:"" help:"Count unknown outcomes, conflicts, dead letters and unsent events."`
-	Unknown     unknownCommand     `cmd:"" help:"List operations with an unknown outcome."`
-	Conflicts   conflictsCommand   `cmd:"" help:"List conflicts with a provider's records."`
+	Status      statusCommand      `cmd:"" help:"Count what may need attention: calls with an unknown outcome, conflicts with a provider's records, dead letters and unsent events."`
+	Unknown     unknownCommand     `cmd:"" help:"List operations (calls to external services) that may or may not have taken effect."`
+	Conflicts   conflictsCommand   `cmd:"" help:"List conflicts: operations whose stored record contradicts what the provider reported."`
 	DeadLetters deadLettersCommand `cmd:"" help:"List messages that could not be sent or handled."`
 	Log         logCommand         `cmd:"" help:"List operator actions and their results, newest first."`
 	Find        findCommand        `cmd:"" help:"Find requests by key, ID or caller."`
 	Show        showCommand        `cmd:"" help:"Print a request with its input, last error and history as JSON."`
-	Retry       actionCommand      `cmd:"" help:"Attempt to recover unknown outcomes now."`
-	Resolve     resolveCommand     `cmd:"" help:"Record the outcome of unknown operations."`
-	Dismiss     actionCommand      `cmd:"" help:"Close conflicts after correcting them."`
-	Redrive     actionCommand      `cmd:"" help:"Retry dead letters after fixing their cause."`
-	Discard     actionCommand      `cmd:"" help:"Permanently delete dead letters."`
-	Erase       actionCommand      `cmd:"" help:"Delete the stored inputs and responses of callers. Their retries are still deduplicated."`
+	Retry       actionCommand      `cmd:"" help:"Make the service try now to recover operations with an unknown outcome, instead of at its next scheduled attempt."`
+	Resolve     resolveCommand     `cmd:"" help:"Manually record the outcome of operations listed by 'admin unknown', after checking with the provider."`
+	Dismiss     actionCommand      `cmd:"" help:"Close conflicts listed by 'admin conflicts', after you have corrected the mismatch with the provider's records."`
+	Redrive     actionCommand      `cmd:"" help:"Retry dead letters (messages that could not be sent or handled) after fixing their cause."`
+	Discard     actionCommand      `cmd:"" help:"Permanently delete dead letters (messages that could not be sent or handled)."`
+	Erase       actionCommand      `cmd:"" help:"Delete the stored inputs and responses of the given callers (users or tenants). Their retries are still deduplicated."`
 	Console     consoleCommand     `cmd:"" help:"Serve the web console on a loopback address."`
 }
 
-// with opens the database for the duration of fn. It never creates or migrates one.
+// with opens the --store database, calls fn with an Admin for --service, and closes the database.
+// It never creates or migrates a database.
 func (c *Command) with(ctx context.Context, fn func(*admin.Admin) error) error {
 	if err := open.CheckSQLiteFile(c.Store); err != nil {
 		return err
@@ -60,7 +62,8 @@ func (c *Command) with(ctx context.Context, fn func(*admin.Admin) error) error {
 	return err
 }
 
-// printJSON escapes terminal control characters in stored text.
+// printJSON prints v as indented JSON. It escapes terminal control characters, which stored text
+// may contain.
 func printJSON(out cli.Output, v any) error {
 	text, err := json.MarshalIndent(v, "", "  ")
 	if err == nil {
@@ -69,7 +72,7 @@ func printJSON(out cli.Output, v any) error {
 	return err
 }
 
-// table describes how to print a list.
+// table describes how to print a list of T as text: the column headers and the cells of each row.
 type table[T any] struct {
 	header []any
 	row    func(T) []any

@@ -18,8 +18,9 @@ type consoleCommand struct {
 	Listen string `default:"127.0.0.1:8089" help:"Loopback address to listen on."`
 }
 
-// Run serves the console with a random password, because other local users and DNS rebinding can
-// also reach a loopback port.
+// Run serves the web console on a loopback address and prints a random password for it. The
+// password is needed because other local users, and websites through DNS rebinding, can reach a
+// loopback port.
 func (x *consoleCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	if host, _, _ := net.SplitHostPort(x.Listen); !cli.Loopback(host) {
 		return cli.Misusef("--listen %s: use a loopback address such as 127.0.0.1:8089, because the console has no TLS", x.Listen)

@@ -37,9 +37,9 @@ var (
 )
 
 type filterFlags struct {
-	Name     string `help:"Only this operation or subscription."`
-	Contains string `help:"Only items that contain this text."`
-	After    string `help:"Cursor printed by the previous page."`
+	Name     string `help:"List only items of the operation or subscription with this name."`
+	Contains string `help:"List only items whose ID, caller, type, reason or error contains this text, ignoring case."`
+	After    string `help:"Continue a list from this cursor, which is printed after each page that has a next one."`
 	Limit    int    `help:"Items per page, at most 500." default:"50"`
 }
 
@@ -79,13 +79,14 @@ func (f *logCommand) Run(ctx context.Context, c *Command, out cli.Output) error 
 }
 
 type findCommand struct {
-	Key      string `arg:"" optional:"" help:"Idempotency key or request ID. The key of a transactional route also needs --caller and --endpoint."`
-	Caller   string `help:"The authenticated user or tenant."`
-	Endpoint string `help:"The endpoint, such as 'POST /orders'."`
-	After    string `help:"Cursor printed by the previous page."`
+	Key      string `arg:"" optional:"" help:"Idempotency key or request ID. To find a key used with retryproof.Once or a transactional HTTP handler, also set --caller and --endpoint: only a hash of the three is stored."`
+	Caller   string `help:"Find requests made by this authenticated user or tenant."`
+	Endpoint string `help:"Find requests to this endpoint, such as 'POST /orders'."`
+	After    string `help:"Continue a list from this cursor, which is printed after each page that has a next one."`
 }
 
-// Run continues the scan until it has a match, so that an empty result is conclusive.
+// Run prints the first page of matching requests. One search call scans a limited number of rows,
+// so Run repeats it until there is a match or no rows are left; empty output means that none match.
 func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	return c.with(ctx, func(a *admin.Admin) error {
 		for search := admin.Search(*f); ; {

@@ -1,4 +1,5 @@
-// Package bench implements the bench command.
+// Package bench implements "retryproof bench", which measures the throughput, latency and CPU cost
+// of the library, the payment service and the proxy.
 package bench
 
 import (
@@ -18,19 +19,20 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-// Command runs one benchmark together with a baseline of single-row commits on the same database,
-// so that the ratio is comparable across machines.
+// Command runs one benchmark. Most benchmarks also measure a baseline of single-row commits on the
+// same database and report the ratio of the two, which is comparable across machines.
 type Command struct {
 	What     string        `arg:"" enum:"e2e,payments,once,operations,duplicates,replays,relay,inbox,dedup,workers,stream,proxy,sim" help:"Benchmark to run: e2e (serve over HTTP, from request to notification), payments (POST /payments), once (retryproof.Once), operations (Runner.Do without HTTP), duplicates (operations, with every fifth call a duplicate on a second client), replays (stored responses), relay (outbox to queue), inbox (a subscriber that posts to the ledger), dedup (a subscriber that writes nothing), workers (queue to merchant credit), stream (daily totals, one core), proxy (compared with a plain reverse proxy) or sim (simulated payments, one core)."`
-	Store    string        `type:"address" help:"Empty database: postgres://…, sqlite:PATH or memory. Default: a temporary SQLite file (memory for stream)." placeholder:"URL"`
-	Queue    string        `type:"address" help:"Empty queue for e2e, relay and workers, in the same format as serve --queue. Default: memory (embedded NATS for e2e)." placeholder:"URL"`
+	Store    string        `type:"address" help:"URL of an empty database to benchmark on: postgres://…, sqlite:PATH or memory. Default: a temporary SQLite file, or memory for the stream and sim benchmarks." placeholder:"URL"`
+	Queue    string        `type:"address" help:"URL of an empty queue for the e2e, relay and workers benchmarks, in the same format as serve --queue. Default: memory (embedded NATS for e2e)." placeholder:"URL"`
 	Clients  int           `help:"Number of concurrent clients." default:"64"`
 	Duration time.Duration `help:"Duration of each measurement." default:"10s"`
 	e2eFlags
 	cli.FormatFlag
 }
 
-// systemResult is the output of one benchmark and its baseline.
+// systemResult is the output of a library or payment service benchmark, together with the baseline
+// of single-row commits that it is compared with.
 type systemResult struct {
 	What    string `json:"what"`
 	Store   string `json:"store"`
@@ -38,10 +40,11 @@ type systemResult struct {
 	Done    int    `json:"done"`
 	speed
 	// RawPerSecond is the baseline rate: single-row INSERTs, one per transaction, with the same
-	// database and client count. It is 0 for the memory store.
+	// database and client count. It is 0 for stores other than SQLite and PostgreSQL.
 	RawPerSecond float64 `json:"raw_commits_per_second"`
 	RawCPU       float64 `json:"raw_cpu_us"`
-	// Ratio is PerSecond / RawPerSecond, CPURatio is CPU / RawCPU.
+	// Ratio and CPURatio compare the benchmark with the baseline of single-row commits: Ratio is
+	// PerSecond / RawPerSecond, and CPURatio is CPU / RawCPU.
 	Ratio    float64 `json:"ratio"`
 	CPURatio float64 `json:"cpu_ratio"`
 }
@@ -150,7 +153,7 @@ func (c *Command) print(out cli.Output, kind string, raw, run speed) error {
 		return out.JSON(r)
 	}
 
-	beside := "no commit baseline for this store"
+	beside := "no commit baseline for this store (single-row commits are measured only on SQLite and PostgreSQL)"
 	if r.RawPerSecond > 0 {
 		beside = fmt.Sprintf("one-row commits: %.0f/s, %.0f µs of CPU; ratio %.2f, CPU ratio %.2f",
 			r.RawPerSecond, r.RawCPU, r.Ratio, r.CPURatio)

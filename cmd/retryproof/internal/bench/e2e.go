@@ -22,9 +22,9 @@ import (
 )
 
 type e2eFlags struct {
-	Merchants   int           `help:"For e2e: number of merchants." default:"1000"`
-	PushLatency time.Duration `name:"push-latency" help:"For e2e: response time of the push provider." default:"0s"`
-	Rate        int           `help:"For e2e: payments per second. Default: as fast as the service responds."`
+	Merchants   int           `help:"For the e2e benchmark: number of merchants that the payments are spread over." default:"1000"`
+	PushLatency time.Duration `name:"push-latency" help:"For the e2e benchmark: simulated response time of the push provider." default:"0s"`
+	Rate        int           `help:"For the e2e benchmark: payments to send per second. Default: as fast as the service responds."`
 }
 
 // e2eResult measures payments from request to notification. Its CPU time covers the serve process
@@ -32,16 +32,18 @@ type e2eFlags struct {
 type e2eResult struct {
 	speed
 	Done     int     `json:"done"`
-	Rejected int64   `json:"rejected"` // 429 and 503 responses, which were retried
+	Rejected int64   `json:"rejected"` // number of 429 and 503 responses; those requests were retried
 	RawCPU   float64 `json:"raw_cpu_us"`
 	CPURatio float64 `json:"cpu_ratio"`
 
-	// Backlog and MemoryMB are sampled after each quarter of the load.
+	// Backlog is the number of payments still waiting for their notification, and MemoryMB is the
+	// serve process's resident memory. Both are sampled after each quarter of --duration.
 	Backlog  []int `json:"backlog"`
 	MemoryMB []int `json:"memory_mb"`
 }
 
-// e2e runs serve as a child process and drives it over HTTP.
+// e2e runs the end-to-end benchmark: it starts "retryproof serve" as a child process, sends it
+// payments over HTTP and measures the time until each notification arrives.
 func (c *Command) e2e(ctx context.Context, out cli.Output, store open.OpenedStore) error {
 	if c.Merchants < 1 || c.Rate < 0 || c.PushLatency < 0 {
 		return cli.Misusef("--merchants must be positive, and --rate and --push-latency must not be negative")
@@ -83,7 +85,8 @@ func (c *Command) e2e(ctx context.Context, out cli.Output, store open.OpenedStor
 	return err
 }
 
-// baseline measures one-row commits for up to 3 seconds, after the connections have been opened.
+// baseline measures one-row commits for up to 3 seconds, after a warm-up that opens the
+// connections. It returns zero for stores other than SQLite and PostgreSQL.
 func (c *Command) baseline(ctx context.Context, cpu cpuClock, kind string) (speed, error) {
 	table, err := openRaw(ctx, kind, c.Store, c.Clients)
 	if err != nil {
@@ -102,7 +105,8 @@ func (c *Command) baseline(ctx context.Context, cpu cpuClock, kind string) (spee
 
 var readyURL = regexp.MustCompile(`http://\S+`)
 
-// startServe starts the service and sets load.service to its URL.
+// startServe starts "retryproof serve" as a child process, waits until it is ready, and sets
+// load.service to its URL.
 func (c *Command) startServe(ctx context.Context, dir string, load *traffic, log io.Writer) (*exec.Cmd, error) {
 	names := map[string]string{}
 	for i := range e2eBuyers {
@@ -153,7 +157,8 @@ func kill(server *exec.Cmd) {
 	_ = server.Wait()
 }
 
-// drive sends one payment as a warm-up, then the load. The time includes draining the backlog.
+// drive sends one payment as a warm-up, then sends payments for --duration and measures them. The
+// measured time includes waiting for the last notifications.
 func (c *Command) drive(ctx context.Context, cpu cpuClock, load *traffic) (r e2eResult, err error) {
 	if _, err := load.run(ctx, 1, 0); err != nil {
 		return r, err

@@ -16,7 +16,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-const amount = 3000 // cents
+const amount = 3000 // of every benchmark payment, in cents
 
 func merchantID(client int) string { return "m" + strconv.Itoa(client) }
 
@@ -49,7 +49,7 @@ func transfer(tx *store.Tx, ref, from, to string) error {
 	return ledger.Post(tx, postings, time.Now())
 }
 
-// recordOrder writes what a payment does: two postings and one event.
+// recordOrder makes the same writes as a real payment: two ledger postings and one outbox event.
 func recordOrder(ctx context.Context, c *libraryClient, tx *store.Tx, o order) (receipt, error) {
 	if err := transfer(tx, o.ID, "psp:clearing", "payments:transit"); err != nil {
 		return receipt{}, err
@@ -72,8 +72,9 @@ func (r *rig) once() (operation, error) {
 	}), err
 }
 
-// operations measures Runner.Do: two transactions per call. With duplicates, every fifth call
-// repeats the previous one on the second client.
+// operations measures Runner.Do: two transactions per call. If duplicates is true, every fifth call
+// repeats the previous request through a second retryproof.Client, as a retry to another server
+// would.
 func (r *rig) operations(duplicates bool) (operation, error) {
 	first, err := defineCharge(r.db)
 	if err != nil {
@@ -139,10 +140,11 @@ func (r *rig) subscriber(handle func(context.Context, *store.Tx, retryproof.Mess
 		}
 	}
 
-	return nil, errors.New("bench: the subscription has no task")
+	return nil, errors.New("bench: Client.Tasks returned no consumer task for the subscription")
 }
 
-// creditMerchant writes what the payment service's subscriber does: two postings and a notification.
+// creditMerchant makes the same writes as the payment service's subscriber: two ledger postings and
+// a pending notification.
 func creditMerchant(_ context.Context, tx *store.Tx, m retryproof.Message) error {
 	now := time.Now()
 	notify.Add(tx, now, notify.Record{

@@ -20,13 +20,14 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
 )
 
-// operation performs one benchmark step and returns the number of units processed. It returns
-// errNoWork to end the measurement early without failing it.
+// operation performs step n of one benchmark client and returns the number of units processed, such
+// as payments or messages. It returns errNoWork to end that client's measurement early without
+// failing it.
 type operation func(ctx context.Context, client, n int) (int, error)
 
 var errNoWork = errors.New("bench: no work left")
 
-// one adapts a function that processes exactly one unit.
+// one turns f into an [operation] that counts each call as one unit of work.
 func one(f func(ctx context.Context, client, n int) error) operation {
 	return func(ctx context.Context, client, n int) (int, error) { return 1, f(ctx, client, n) }
 }
@@ -36,7 +37,8 @@ type speed struct {
 	PerSecond float64 `json:"per_second"`
 	P50ms     float64 `json:"p50_ms"`
 	P99ms     float64 `json:"p99_ms"`
-	// CPU is the CPU time per unit in µs. It includes the database server if that runs locally.
+	// CPU is the CPU time in µs per unit of work, such as a payment or message. It includes the
+	// time of a local PostgreSQL server.
 	CPU float64 `json:"cpu_us"`
 
 	done int
@@ -99,9 +101,9 @@ func heap() float64 {
 // cpuClock reads the CPU time of this process and of a local PostgreSQL server. CPU time is much
 // less sensitive to other load on the machine than throughput is.
 type cpuClock struct {
-	// server is the postmaster's PID, or 0 if it is unknown.
+	// server is the PID of PostgreSQL's main process (the postmaster), or 0 if it is unknown.
 	server int
-	// process is the PID to measure instead of this process.
+	// process is the PID whose CPU time is read. If it is empty, that of the current process is.
 	process string
 }
 
@@ -131,7 +133,8 @@ func openCPUClock(ctx context.Context, url string) cpuClock {
 	return cpuClock{server: pid}
 }
 
-// now returns the CPU time used so far, including the server's if its PID is known.
+// now returns the CPU time that the measured process has used so far, plus that of the PostgreSQL
+// server if its PID is known.
 func (c cpuClock) now() time.Duration {
 	total := processTime(cmp.Or(c.process, "self"), -1)
 	if c.server == 0 {

@@ -18,18 +18,20 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// rig builds the benchmarks. Providers are replaced by functions that return immediately.
+// rig holds the database and queue that the benchmarks share, and builds the function that each one
+// measures. The card processor and push provider are stubs that return immediately.
 type rig struct {
 	db      store.DB
-	second  store.DB    // the same database, as a second process would open it
+	second  store.DB    // on PostgreSQL, a separate handle to db that models a second process
 	queue   queue.Queue // nil unless --queue is set
 	clients int
-	runID   string // keeps keys unique across runs
+	runID   string // random prefix that keeps idempotency keys unique across benchmark runs
 }
 
 func (r *rig) key(client, n int) string { return fmt.Sprintf("%s-%d-%d", r.runID, client, n) }
 
-// prepare returns the named benchmark. Those that drain a backlog spend fill on creating it.
+// prepare returns the operation that the named benchmark measures. The relay and workers benchmarks
+// consume a backlog of events, which prepare creates by sending payments for the duration fill.
 func (r *rig) prepare(ctx context.Context, name string, fill time.Duration) (operation, error) {
 	switch name {
 	case "once":
@@ -120,7 +122,8 @@ func (r *rig) pay(ctx context.Context, system *payments.System, client, n int) e
 	return nil
 }
 
-// untilEmpty ends a client's measurement when step finds no work.
+// untilEmpty turns step into an [operation] that ends a client's measurement, with errNoWork, as
+// soon as step processes nothing.
 func untilEmpty(step func(ctx context.Context, client int) (int, error)) operation {
 	return func(ctx context.Context, client, _ int) (int, error) {
 		done, err := step(ctx, client)
@@ -131,7 +134,8 @@ func untilEmpty(step func(ctx context.Context, client int) (int, error)) operati
 	}
 }
 
-// instantPSP approves every charge. No benchmark calls its other methods.
+// instantPSP is a stub card processor that immediately approves every charge. No benchmark calls
+// its other methods.
 type instantPSP struct{ payments.PSP }
 
 func (instantPSP) Charge(_ context.Context, r psp.ChargeRequest) (psp.Charge, error) {

@@ -25,16 +25,18 @@ type proxyResult struct {
 	Store   string `json:"store"`
 	Clients int    `json:"clients"`
 
-	Direct    speed `json:"direct"`    // no proxy
-	Reference speed `json:"reference"` // httputil.ReverseProxy
-	Plain     speed `json:"plain"`     // an unprotected route
-	Keyed     speed `json:"keyed"`     // a protected route
+	Direct    speed `json:"direct"`    // requests straight to the upstream, without a proxy
+	Reference speed `json:"reference"` // requests through a standard httputil.ReverseProxy
+	Plain     speed `json:"plain"`     // requests that retryproof proxy only passes through
+	Keyed     speed `json:"keyed"`     // requests that retryproof proxy deduplicates by key
 
-	// CPURatio is Plain.CPU / Reference.CPU, after subtracting Direct.CPU from both.
+	// CPURatio is the CPU time that retryproof proxy adds to a pass-through request, divided by
+	// what httputil.ReverseProxy adds: (Plain.CPU - Direct.CPU) / (Reference.CPU - Direct.CPU).
 	CPURatio float64 `json:"cpu_ratio"`
 }
 
-// proxyRounds is how often the measurements alternate, so that other load affects all of them alike.
+// proxyRounds is the number of rounds in the proxy benchmark. Each round briefly measures every
+// setup in turn, so that other load on the machine affects all of them alike.
 const proxyRounds = 10
 
 func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedStore) error {
@@ -88,7 +90,8 @@ func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedSt
 	return err
 }
 
-// alternate measures the URLs in turn, and stores the mean of all rounds for each.
+// alternate measures POST requests to each URL in turn, for proxyRounds rounds. It stores the mean
+// for urls[i] in results[i].
 func (c *Command) alternate(ctx context.Context, urls []string, results []*speed) error {
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: c.Clients}}
 	cpu := openCPUClock(ctx, c.Store)

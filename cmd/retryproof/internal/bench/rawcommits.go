@@ -10,8 +10,8 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// rawTable provides the baseline: single-row INSERTs through the same driver and database, one per
-// transaction, without group commit.
+// rawTable is a scratch table for the baseline that benchmarks are compared with: single-row
+// INSERTs through the same driver and database, one per transaction, without group commit.
 type rawTable struct {
 	insert operation
 	close  func(ctx context.Context) error
@@ -22,7 +22,8 @@ const (
 	dropRaw   = "DROP TABLE IF EXISTS retryproof_bench"
 )
 
-// openRaw creates the baseline table. It returns nil for stores other than SQLite and PostgreSQL.
+// openRaw creates the scratch table on which single-row commits are measured as a baseline. It
+// returns nil for stores other than SQLite and PostgreSQL.
 func openRaw(ctx context.Context, kind, place string, clients int) (*rawTable, error) {
 	switch kind {
 	case "sqlite":
@@ -33,7 +34,8 @@ func openRaw(ctx context.Context, kind, place string, clients int) (*rawTable, e
 	return nil, nil
 }
 
-// openRawPostgres uses one connection per client.
+// openRawPostgres creates the PostgreSQL table for the baseline of single-row commits, and opens
+// one connection per client.
 func openRawPostgres(ctx context.Context, url string, clients int) (*rawTable, error) {
 	config, err := pgxpool.ParseConfig(url)
 	if err != nil {
@@ -66,8 +68,8 @@ func openRawPostgres(ctx context.Context, url string, clients int) (*rawTable, e
 	}, nil
 }
 
-// openRawSQLite shares one connection between all clients. SQLite allows a single writer, so more
-// connections would only sleep on the lock.
+// openRawSQLite creates the SQLite table for the baseline of single-row commits. All clients share
+// one connection: SQLite allows a single writer, so more would only sleep on the lock.
 func openRawSQLite(ctx context.Context, path string) (*rawTable, error) {
 	db, err := sql.Open("sqlite", sqlite.Config{Path: path}.DSN())
 	if err != nil {

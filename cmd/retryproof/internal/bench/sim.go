@@ -22,15 +22,16 @@ type simResult struct {
 	// Calls and Steps are the simulated I/O calls and task switches per payment.
 	Calls float64 `json:"calls_per_payment"`
 	Steps float64 `json:"steps_per_payment"`
-	// SwitchesPerSecond is the scheduler's baseline, measured with a task that only yields. Ratio
-	// is the workload's switch rate divided by it.
+	// SwitchesPerSecond is the simulator's rate of task switches with a task that only yields, as a
+	// baseline. Ratio is the rate while simulating payments, divided by that baseline.
 	SwitchesPerSecond float64 `json:"bare_switches_per_second"`
 	Ratio             float64 `json:"ratio"`
-	// HeapMiB is the live heap after the run.
+	// HeapMiB is the size of the live Go heap after the last simulation.
 	HeapMiB float64 `json:"heap_mib"`
 }
 
-// sim runs the fault explorer on one core for the configured duration.
+// sim measures the speed of "retryproof explore": it runs random fault simulations on one core for
+// --duration.
 func (c *Command) sim(ctx context.Context, out cli.Output) error {
 	store := cmp.Or(c.Store, "memory")
 	w, err := explore.OpenWorlds(ctx, store)

@@ -22,14 +22,16 @@ type streamResult struct {
 	PerSecond float64 `json:"events_per_cpu_second"`
 	OpenIDs   int     `json:"open_ids"`
 	BytesOfID float64 `json:"bytes_per_id"`
-	// LoadMS is the startup time with OpenIDs deduplication IDs in the checkpoint.
+	// LoadMS is the time in milliseconds that the daily totals job takes to start from a checkpoint
+	// that holds OpenIDs event IDs for deduplication.
 	LoadMS   float64         `json:"start_with_ids_ms"`
 	Restores []restoreResult `json:"restores"`
 }
 
-// restoreResult is the time taken to restart after a crash.
+// restoreResult is the time that the daily totals job takes to restart after a crash.
 type restoreResult struct {
-	// Total is the total number of results. Since counts those written after the checkpoint.
+	// Total is the number of stored results (daily totals). Since is how many of them were written
+	// after the last checkpoint.
 	Total int     `json:"results"`
 	Since int     `json:"written_since_checkpoint"`
 	MS    float64 `json:"ms"`
@@ -39,7 +41,7 @@ type restoreResult struct {
 type syntheticSource struct {
 	n, limit, merchants int
 	start               time.Time
-	// interval is the interval between event timestamps.
+	// interval is the time between the timestamps of consecutive generated events.
 	interval time.Duration
 }
 
@@ -128,7 +130,8 @@ func (c *Command) stream(ctx context.Context, out cli.Output, opened open.Opened
 	return nil
 }
 
-// openIDs is the number of events within the deduplication horizon.
+// openIDs is the number of event IDs that the daily totals job must remember for deduplication
+// during the benchmark. That many events fall within the job's two-hour deduplication window.
 const openIDs = 1_000_000
 
 func (c *Command) streamSpeed(ctx context.Context, db store.DB, r *streamResult) error {
@@ -174,8 +177,8 @@ func (c *Command) streamSpeed(ctx context.Context, db store.DB, r *streamResult)
 	return err
 }
 
-// restoreTime returns the startup time in milliseconds when results were written after the last
-// checkpoint.
+// restoreTime returns the milliseconds that the daily totals job takes to restart after a crash.
+// The job has total results stored, of which since were updated after its last checkpoint.
 func restoreTime(ctx context.Context, db store.DB, total, since int) (float64, error) {
 	name, horizon := fmt.Sprintf("restore-%d-%d", total, since), time.Second // loading IDs is measured separately
 	// Keep all events on one day, so that the later ones update checkpointed results.
@@ -220,7 +223,8 @@ func restoreTime(ctx context.Context, db store.DB, total, since int) (float64, e
 	return startTime(ctx, db, source, name, horizon)
 }
 
-// startTime returns the fastest of ten starts from one checkpoint, to filter out machine noise.
+// startTime returns the milliseconds that the daily totals job takes to start from its checkpoint.
+// It takes the fastest of ten starts, to filter out machine noise.
 func startTime(ctx context.Context, db store.DB, source *syntheticSource, name string, horizon time.Duration) (float64, error) {
 	best := time.Hour
 	for range 10 {

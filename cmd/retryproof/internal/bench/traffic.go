@@ -23,12 +23,14 @@ import (
 const (
 	e2eBuyers = 1000
 
-	// e2ePatience is how long a request is retried, and how long the backlog may stay the same.
+	// e2ePatience is how long the e2e benchmark retries a request, and how long it waits for the
+	// next outstanding notification, before it fails.
 	e2ePatience = 2 * time.Minute
 )
 
-// traffic plays the buyers, the card processor and the push provider. The providers keep no journal,
-// unlike the emulators, so that they leave the CPU and the disk to the service.
+// traffic generates the load of the e2e benchmark, and stubs the card processor and push provider.
+// Unlike the emulators, the stubs write nothing to disk, which leaves the CPU and the disk to the
+// service being measured.
 type traffic struct {
 	e2eFlags
 	service   string
@@ -36,10 +38,10 @@ type traffic struct {
 	providers *httptest.Server
 	client    *http.Client
 	rejected  atomic.Int64
-	webhooks  chan string // bodies that the processor has yet to deliver
+	webhooks  chan string // webhook bodies that the stub card processor has yet to send
 
 	mu         sync.Mutex
-	waiting    map[string]time.Time // start times of the orders without a notification
+	waiting    map[string]time.Time // payment start time by order ID, until its notification arrives
 	latencies  []time.Duration
 	unexpected int
 }
@@ -67,7 +69,8 @@ func (t *traffic) token(i int) string { return fmt.Sprintf("%s-%d", t.secret, i%
 
 func sleep(ctx context.Context, d time.Duration) error { return clock.System().Sleep(ctx, d) }
 
-// run pays for duration d, at least once, and returns the time to each payment's notification.
+// run sends payments from concurrent clients for duration d, at least one in total. It returns each
+// payment's latency from request to notification.
 func (t *traffic) run(ctx context.Context, clients int, d time.Duration) ([]time.Duration, error) {
 	var next atomic.Int64
 	began := time.Now()
@@ -196,7 +199,8 @@ func (t *traffic) post(ctx context.Context, path string, header http.Header, bod
 	}
 }
 
-// charge approves every charge. The ID derives from the idempotency key, so retries get the same one.
+// charge is the stub card processor's handler: it approves every charge and queues its webhook. The
+// charge ID derives from the idempotency key, so retries get the same one.
 func (t *traffic) charge(w http.ResponseWriter, r *http.Request) {
 	if err := r.ParseForm(); err != nil {
 		http.Error(w, "malformed form", http.StatusBadRequest)
@@ -224,7 +228,8 @@ func (t *traffic) charge(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(intent)
 }
 
-// push records the arrival of a notification, whose text ends with the order ID.
+// push is the stub push provider's handler. It records the latency of the payment whose order ID
+// ends the notification's text.
 func (t *traffic) push(w http.ResponseWriter, r *http.Request) {
 	var n struct{ Body string }
 	_ = json.NewDecoder(r.Body).Decode(&n) // a malformed one counts as unexpected

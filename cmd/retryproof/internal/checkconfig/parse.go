@@ -54,7 +54,8 @@ func Parse(file []byte) (check.Config, error) {
 	return config, nil
 }
 
-// bind validates node and stores it in the field at path. enum lists a string's allowed values.
+// bind validates a YAML node, stores its value in field and returns every problem found. path names
+// the setting in errors. For a string, enum lists the allowed values, separated by commas.
 func bind(node *yaml.Node, path, enum string, field reflect.Value) []error {
 	if node.Alias != nil {
 		node = node.Alias

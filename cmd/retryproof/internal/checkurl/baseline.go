@@ -13,21 +13,26 @@ import (
 )
 
 const (
-	// samples is the number of ordinary requests in the baseline.
+	// samples is the number of ordinary requests that are sent before the experiments, to learn how
+	// the server behaves.
 	samples = 3
-	// startupWait is how long a server that has never responded gets to start.
+	// startupWait is how long the first request or counter read is retried, in case the server
+	// under test is still starting.
 	startupWait = 5 * time.Second
 )
 
-// sample is an ordinary request and what it caused.
+// sample is one ordinary request sent before the experiments, with its response and its effect on
+// the count of side effects.
 type sample struct {
 	request request
 	got     response
-	step    float64 // the change in the counter
+	step    float64 // how much the request changed the count of side effects
 }
 
-// baseline sends ordinary requests, each once, to learn the server's conventions and to verify
-// that the counter counts each of them equally. Its only finding is that they were not executed.
+// baseline sends a few ordinary requests before the experiments. It learns the server's response
+// time, ID field and response to duplicates, and verifies that each request changes the side effect
+// counter equally. The only server defect that it reports is a request with a new key that was not
+// executed.
 func (p *prober) baseline(ctx context.Context) error {
 	switch {
 	case strings.Contains(p.Count+p.Select+p.CountBy, uniqueMark):
@@ -74,7 +79,8 @@ func (p *prober) takeSample(ctx context.Context) (s sample, err error) {
 		}
 	}
 	if p.counter.kind == byFilter && before.total != 0 {
-		return s, fatalf("the counter returned %g for an unused {unique} value, so its filter has no effect",
+		return s, fatalf(
+			"the record counter returned %g for a {unique} value that was never sent, so its {unique} filter has no effect",
 			before.total)
 	}
 
@@ -92,7 +98,9 @@ func (p *prober) takeSample(ctx context.Context) (s sample, err error) {
 	return s, err
 }
 
-// sendSample sends an ordinary request, which must succeed.
+// sendSample sends one ordinary request of the baseline, and returns a fatal error unless it
+// succeeds. If the server rejects the first request as malformed, it tries again with a quoted
+// idempotency key and keeps that form if it works.
 func (p *prober) sendSample(ctx context.Context, r *request) (response, error) {
 	first := p.latency == 0
 	patience := p.wait()
@@ -129,7 +137,7 @@ func untrusted(got response) bool {
 	return errors.As(got.cause, &invalid)
 }
 
-// hint returns the next step after an ordinary request has failed.
+// hint returns advice for the user on what to check after an ordinary request failed with got.
 func (p *prober) hint(got response) string {
 	switch {
 	case untrusted(got):
@@ -141,7 +149,7 @@ func (p *prober) hint(got response) string {
 	case got.status == http.StatusTooManyRequests:
 		return "raise the server's rate limit for this run"
 	case got.status/100 == 3:
-		return "use the final URL"
+		return "test the URL that the server redirects to"
 	case got.status >= 500:
 		return "check the server's log"
 	case p.latency > 0 && !p.contains(uniqueMark):
@@ -149,10 +157,11 @@ func (p *prober) hint(got response) string {
 	case p.latency > 0 && got.status >= 400:
 		return "check whether stock, funds or a quota ran out"
 	}
-	return "correct the request, or describe this response with --success"
+	return "correct the request, or pass --success if this response means success"
 }
 
-// measureStep waits for a request's side effects and returns the change in the counter.
+// measureStep waits for the side effects of the request in s, and returns how much the side effect
+// counter has changed since the reading before.
 func (p *prober) measureStep(ctx context.Context, s sample, before reading) (float64, error) {
 	unique := s.request.unique
 	patience := p.shortWait()
@@ -182,13 +191,14 @@ func (p *prober) measureStep(ctx context.Context, s sample, before reading) (flo
 	return after.total - before.total, err
 }
 
-// checkSample verifies that s was counted like the first sample.
+// checkSample verifies that the ordinary request s changed the side effect counter by the same
+// nonzero amount as the first one did.
 func (p *prober) checkSample(first, s sample) error {
 	switch {
 	case p.counter.kind == noCounter:
 		return nil
 	case first.step == 0:
-		return fatalf("the counter did not change after a request that returned %s: "+
+		return fatalf("the record counter did not change after a request that returned %s: "+
 			"check --count and --select, or raise --wait; %s", s.got, counterHint)
 	case math.Abs(s.step/first.step-1) < tolerance:
 		return nil
@@ -201,12 +211,12 @@ func (p *prober) checkSample(first, s sample) error {
 			"a request with a new key returned the previous request's record and had no side effect: %s", s.got)
 	}
 
-	return fatalf("the counter changed by %g for one ordinary request and by %g for another: %s",
+	return fatalf("the record counter changed by %g for one ordinary request and by %g for another: %s",
 		first.step, s.step, counterHint)
 }
 
-// learnID finds the part of a response that identifies its record: one that differs between the
-// samples and that the server chose.
+// learnID finds the response field or Location header that holds the ID of the created record. The
+// value must differ between the sampled responses and must not be an echo of the request.
 func (p *prober) learnID(taken []sample) error {
 	distinct := func() bool {
 		seen := map[string]bool{"": true}
@@ -251,7 +261,8 @@ func (p *prober) learnID(taken []sample) error {
 	return nil
 }
 
-// idRank prefers shallow fields, and among those the one named id.
+// idRank ranks a response field as a candidate for the record ID; lower is better. It prefers
+// shallow fields, and among those the one named id.
 func idRank(f field) int {
 	rank := 2 * strings.Count(f.path, ".")
 	if snakeCase(f.name) != "id" {
@@ -260,8 +271,9 @@ func idRank(f field) int {
 	return rank
 }
 
-// learnDuplicates retries a finished request. A response that is not a success but identifies the
-// original record is the server's convention for duplicates.
+// learnDuplicates retries a finished request to learn how the server responds to duplicates. If the
+// response is not a success but identifies the original record, such as a 409 with its ID, later
+// responses of that form count as replays.
 func (p *prober) learnDuplicates(ctx context.Context, s sample) error {
 	p.interpret(&s.got)
 	got, err := p.retry(ctx, s.request, p.shortWait())
@@ -282,16 +294,17 @@ func (p *prober) learnDuplicates(ctx context.Context, s sample) error {
 	return nil
 }
 
-// summary describes what the baseline learned, so that the user can spot a wrong guess.
+// summary returns the report's "baseline" line: the status and latency of an ordinary request,
+// where its record ID is, and how it changes the counter. It lets the user spot a wrong guess.
 func (p *prober) summary() string {
 	parts := []string{fmt.Sprintf("%d in %v", p.sample.status, round(p.latency))}
 	switch {
 	case p.idPath != nil:
-		parts = append(parts, "ID in "+p.ID)
+		parts = append(parts, "record ID in "+p.ID)
 	case p.idField != "":
-		parts = append(parts, "ID in $."+p.idField)
+		parts = append(parts, "record ID in $."+p.idField)
 	case p.idInLocation:
-		parts = append(parts, "ID in Location")
+		parts = append(parts, "record ID in the Location header")
 	default:
 		parts = append(parts, "no ID")
 	}
@@ -300,7 +313,7 @@ func (p *prober) summary() string {
 		parts = append(parts, fmt.Sprintf("counter %+g per request", p.counter.step))
 	}
 	if p.counter.lag > 0 {
-		parts = append(parts, fmt.Sprintf("up to %v late", round(p.counter.lag)))
+		parts = append(parts, fmt.Sprintf("records appear up to %v late", round(p.counter.lag)))
 	}
 
 	return strings.Join(parts, ", ")

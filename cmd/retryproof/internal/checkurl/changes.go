@@ -12,22 +12,24 @@ import (
 )
 
 // This file has the experiments that send different requests with one key, or one request with
-// different keys. Each first sends the changed request as a control, because a rejection says
+// different keys. Each first sends the changed request as a control, because a rejection proves
 // nothing about keys if that request is invalid anyway.
 
-// maxVariants bounds the number of fields that are changed.
+// maxVariants is the maximum number of request fields that the other-body experiment changes.
 const maxVariants = 40
 
-// variant is a change to one part of the request.
+// variant is a way to change one part of the request, such as one body field, to test how the
+// server treats a different request with the same idempotency key.
 type variant struct {
 	name   string
 	apply  func(request) request
 	field  field
-	query  bool // the field is in the URL
-	unique bool // the change is a new {unique} value
+	query  bool // the changed field is a query parameter, not part of the body
+	unique bool // the variant gives the {unique} placeholder a new value
 }
 
-// variants returns a change for each field of the body and the query, except for the key.
+// variants returns one way to change the request for each body field and query parameter, and one
+// for --other-body. It leaves out ignored fields and the one that holds the idempotency key.
 func (r *recipe) variants() []variant {
 	var all []variant
 	if r.OtherBody != "" {
@@ -63,7 +65,8 @@ func (r *recipe) variants() []variant {
 	return all
 }
 
-// valid reports whether the server accepts a variant with a new key. The caller must reset t.
+// valid reports whether the server accepts the changed request when it has a new idempotency key.
+// That request may have a side effect, so the caller must call t.reset afterwards.
 func (t *trial) valid(ctx context.Context, v variant) (bool, error) {
 	if v.unique {
 		return true, nil
@@ -76,7 +79,7 @@ func (t *trial) valid(ctx context.Context, v variant) (bool, error) {
 func otherBody(ctx context.Context, t *trial) error {
 	variants := t.variants()
 	if len(variants) > maxVariants {
-		what := fmt.Sprintf("only %d of %d fields were changed", maxVariants, len(variants))
+		what := fmt.Sprintf("only %d of the request's %d fields were tested with a changed value", maxVariants, len(variants))
 		t.gaps = append(t.gaps, gap{What: what, Flag: "--other-body"})
 		variants = variants[:maxVariants]
 	}
@@ -110,7 +113,7 @@ func otherBody(ctx context.Context, t *trial) error {
 	}
 
 	if len(invalid) > 0 {
-		what := "no valid alternative was found for " + strings.Join(invalid, ", ")
+		what := "the server rejected the changed value even with a new key for " + strings.Join(invalid, ", ")
 		t.gaps = append(t.gaps, gap{What: what, Flag: "--other-body"})
 	}
 	if len(ignored) > 0 {
@@ -124,8 +127,9 @@ func otherBody(ctx context.Context, t *trial) error {
 	return reuseKeyConcurrently(ctx, t, detected[0])
 }
 
-// reuseKey sends a request, a variant with the same key, and the original again. It reports
-// whether the server accepted a significant change without executing it.
+// reuseKey sends a request and then a changed one (v) with the same idempotency key, whose response
+// it returns. If that is rejected, it retries the original. unnoticed is true if the server
+// reported success for a significant change without executing it.
 func reuseKey(ctx context.Context, t *trial, v variant) (got response, unnoticed bool, err error) {
 	when := "a used key with a changed " + v.name
 	r := t.request()
@@ -159,9 +163,9 @@ func reuseKey(ctx context.Context, t *trial, v variant) (got response, unnoticed
 	case !executed:
 		return got, t.significant(v, first, got), nil
 	case v.query:
-		t.note("keys are scoped to the query parameter %s", v.name)
+		t.note("the same key counts as a new request when the query parameter %s differs", v.name)
 	case v.unique && ignoresKey(ctx, t, r, first):
-		t.warn(paidTwice, "%s was executed (if that field is the key, write {key} in it)", when)
+		t.warn(paidTwice, "%s was executed as a second request (if that field is the idempotency key, put {key} in it)", when)
 	default:
 		return got, false, violation(paidTwice, "%s was executed as a second request: %s", when, got)
 	}
@@ -169,20 +173,23 @@ func reuseKey(ctx context.Context, t *trial, v variant) (got response, unnoticed
 	return got, false, t.reset(ctx)
 }
 
-// ignoresKey reports whether a new key makes no difference to a finished request, so that its
-// {unique} value may be what identifies it.
+// ignoresKey resends the finished request r with a new idempotency key, and reports whether it
+// succeeds without evidently creating another record. If so, the server may deduplicate by the
+// field that holds {unique} instead of by the key.
 func ignoresKey(ctx context.Context, t *trial, r request, first response) bool {
 	got, err := t.attempt(ctx, r.withKey(uuid.NewString()), "the same body with a new key")
 	same, known := t.sameRecord(ctx, first, got)
 	return err == nil && got.ok() && (same || !known)
 }
 
-// significant reports whether a change that returned the first record was wrongly ignored.
+// significant reports whether it is an error that the server ignored the change v and replayed the
+// first result. For changes that may be harmless, such as a new timestamp, it records a note or a
+// warning and returns false.
 func (t *trial) significant(v variant, first, got response) bool {
 	echoed := slices.ContainsFunc(first.fields, func(f field) bool { return f.name == v.field.name })
 	switch {
 	case v.field.perAttempt() && !v.unique:
-		t.note("%s is not fingerprinted; its name suggests that it describes the attempt", v.name)
+		t.note("a retry may change %s without being rejected; the name suggests that it varies between attempts", v.name)
 	case t.Method == http.MethodPut && !slices.Equal(first.body, got.body):
 		t.note("a PUT with a used key updates the record")
 	case v.query && !echoed && presentationParameter.MatchString(snakeCase(v.field.name)):
@@ -194,7 +201,8 @@ func (t *trial) significant(v variant, first, got response) bool {
 	return false
 }
 
-// reuseKeyConcurrently catches a server that compares fingerprints only with finished requests.
+// reuseKeyConcurrently sends two different requests with one idempotency key at the same time. It
+// catches a server that detects a reused key only after the first request has finished.
 func reuseKeyConcurrently(ctx context.Context, t *trial, v variant) error {
 	for range 3 { // a busy server may not overlap them every time
 		r := t.request()
@@ -213,8 +221,9 @@ func reuseKeyConcurrently(ctx context.Context, t *trial, v variant) error {
 	return t.reset(ctx)
 }
 
-// overlap sends a request together with a changed one that must not share its result. It catches a
-// server that merges running requests by less than it stores them by.
+// overlap sends a request at the same time as a changed copy, which must not share its result. It
+// catches a server that stores results correctly but merges concurrent requests by too little, for
+// example by body alone. If counted is set, both requests must show in the counter.
 func overlap(ctx context.Context, t *trial, change func(request) request, counted bool, what string) error {
 	when := what + ", sent while the first request was running"
 
@@ -281,9 +290,9 @@ func newKey(ctx context.Context, t *trial) error {
 	case err != nil:
 		return err
 	case business && got.accepted():
-		t.warn("", "%s returned the first record; the {unique} field appears to act as the key", when)
+		t.warn("", "%s returned the first record; the server appears to deduplicate by the field that holds {unique}", when)
 	case business:
-		t.note("%s is rejected, because the {unique} field must be unique", when)
+		t.note("%s is rejected, because the server requires the field that holds {unique} to be unique", when)
 	case got.accepted():
 		return violation("", "%s returned the first record: %s (if that is intended, use --skip new-key)", when, got)
 	default:
@@ -293,8 +302,9 @@ func newKey(ctx context.Context, t *trial) error {
 	return t.reset(ctx)
 }
 
-// hasBusinessKey reports whether the server rejects a different order with the {unique} value of
-// r. That value then identifies the order, like an invoice number.
+// hasBusinessKey reports whether the server rejects a different request that has a new idempotency
+// key but reuses r's value for the {unique} placeholder. That value then identifies the order, like
+// an invoice number.
 func hasBusinessKey(ctx context.Context, t *trial, r request) (bool, error) {
 	for _, v := range t.variants() {
 		if v.unique || v.field.perAttempt() || !t.contains(uniqueMark) {
@@ -314,7 +324,8 @@ func hasBusinessKey(ctx context.Context, t *trial, r request) (bool, error) {
 	return false, t.reset(ctx)
 }
 
-// invalidBodies returns one body that a parser rejects, and one that only validation rejects.
+// invalidBodies returns up to two invalid versions of the request body: one cut in half, which a
+// parser rejects, and one with a number set to -1, which only validation rejects.
 func (p *prober) invalidBodies() []string {
 	var bodies []string
 	if !strings.Contains(p.Body, keyMark) {
@@ -356,7 +367,7 @@ func corrected(ctx context.Context, t *trial) error {
 			return err
 		}
 		if got.accepted() {
-			return violation(notExecuted, "the retry of an invalid request returned %s, after %s", got, first)
+			return violation(notExecuted, "the retry of an invalid request returned %s, but its first attempt returned %s", got, first)
 		}
 
 		if got, err = t.attempt(ctx, r, when); err != nil {
@@ -380,7 +391,7 @@ func corrected(ctx context.Context, t *trial) error {
 	}
 
 	if !tested {
-		t.gaps = append(t.gaps, gap{What: "the server rejected none of the invalid bodies"})
+		t.gaps = append(t.gaps, gap{What: "the server rejected none of the deliberately invalid bodies, so there was nothing to correct"})
 	}
 
 	return nil

@@ -1,10 +1,11 @@
 // Package checkurl implements the check url command, which tests a running API for idempotency.
 //
-// A run has three stages. The recipe is validated before anything is sent. The baseline then
-// learns the server's conventions from ordinary requests, and verifies the side effect counter.
-// Finally each experiment tests that a request takes effect once, that a success is backed by a
-// side effect, and that a retry returns the original result. An observation that the counter or
-// an unhealthy server could explain is inconclusive, never a finding.
+// A run has three stages. First the settings (the recipe) are validated, before anything is sent.
+// Then a few ordinary requests (the baseline) reveal the server's conventions and verify the
+// counter, which is the user's URL or command that counts side effects. Finally each experiment
+// tests that a request takes effect once, that a success is backed by a side effect, and that a
+// retry returns the original result. An observation that a faulty counter or an unhealthy server
+// could explain is reported as inconclusive, never as a defect.
 package checkurl
 
 import (
@@ -29,43 +30,44 @@ type Command struct {
 	Headers []string `name:"header" short:"H" sep:"none" help:"Request header, as 'Name: value'. Repeatable."`
 	Body    []string `name:"data" short:"d" sep:"none" aliases:"body,data-raw,data-binary,json" help:"Request body, or @FILE. Here and in the URL and headers, {unique} is replaced with a new value for each order, and {key} with the idempotency key."`
 	Form    []string `short:"F" sep:"none" help:"Multipart field, as name=value or name=@FILE. Repeatable."`
-	Recipe  string   `help:"YAML file with these settings, or a built-in recipe: retryproof, stripe or plain. Flags override it."`
+	Recipe  string   `help:"YAML file with these settings, or a built-in recipe: retryproof, stripe or plain. Flags override its values."`
 
-	Count   string `help:"Path or URL that lists or counts the created records, such as /orders. Without a counter, only responses are compared, which can miss duplicates."`
+	Count   string `help:"Path or URL that lists or counts the created records, such as /orders. Without this or --count-command, only responses are compared, which can miss duplicates."`
 	Select  string `help:"JSONPath of the records in the --count response ($.orders[*]), or of a number ($.total)."`
 	CountBy string `name:"count-command" help:"Shell command that prints the number of created records, such as a psql query."`
 
-	KeyHeader    string        `help:"Name of the idempotency key header. Default: Idempotency-Key, unless the request contains {key}."`
-	ID           string        `name:"id" help:"JSONPath of the record ID in a response. Default: detected."`
-	Success      []string      `sep:"none" placeholder:"RULE" help:"Responses that report success, such as '200,201' or '200 $.ok == true'. A rule for 2xx replaces the default. Repeatable."`
-	InProgress   []string      `sep:"none" placeholder:"RULE" help:"Responses that ask for a retry, in addition to 409, 423, 425 and 429. Repeatable."`
-	Rejected     []string      `sep:"none" placeholder:"RULE" help:"Responses that are final rejections, in addition to other 4xx. Repeatable."`
-	IgnoreFields []string      `name:"ignore-field" placeholder:"NAME" help:"Request or response field that may differ between attempts. Repeatable."`
-	Wait         time.Duration `help:"How long a key may stay in progress, and a record may take to appear. Default: 30s, and 2m after --restart."`
+	KeyHeader    string        `help:"Name of the idempotency key header. Default: Idempotency-Key, unless the {key} placeholder already puts the key elsewhere in the request."`
+	ID           string        `name:"id" help:"JSONPath of the created record's ID in a response, such as $.order.id. Default: detected from the first responses."`
+	Success      []string      `sep:"none" placeholder:"RULE" help:"Responses to treat as success, by status and an optional body condition, such as '200,201' or '200 $.ok == true'. If a rule covers a 2xx status, other 2xx responses no longer count as success. Repeatable."`
+	InProgress   []string      `sep:"none" placeholder:"RULE" help:"Responses to treat as 'still running, retry later', in addition to 409, 423, 425 and 429. Same syntax as --success. Repeatable."`
+	Rejected     []string      `sep:"none" placeholder:"RULE" help:"Responses to treat as final rejections without a side effect, in addition to 4xx statuses that are not retried. Same syntax as --success. Repeatable."`
+	IgnoreFields []string      `name:"ignore-field" placeholder:"NAME" help:"Request or response field that may differ between a request and its retry, and is therefore neither changed nor compared. Repeatable."`
+	Wait         time.Duration `help:"How long to keep retrying a request that is still in progress, and to wait for its record to appear. Default: 30s, and 2m after --restart."`
 
-	OtherBody   string        `help:"Body of a different valid request, tested in addition to a change of each field."`
-	OtherURL    string        `name:"other-url" help:"Path of another resource that accepts the same body. Enables the other-url experiment."`
-	OtherCaller []string      `sep:"none" help:"Header that authenticates a second caller, such as 'Authorization: Bearer …'. Enables the other-caller experiment."`
-	SameCaller  []string      `sep:"none" help:"Header with a second credential of the first caller, such as a refreshed token. Enables the same-caller experiment."`
-	Outage      string        `help:"Shell command that makes the server return 5xx, for example by stopping its database. Enables the server-error experiment."`
-	Repair      string        `help:"Shell command that reverses --outage."`
-	Restart     string        `help:"Shell command that kills and restarts the server. Enables the server-killed experiment."`
+	OtherBody   string        `help:"Body of a different valid request. It is sent with an already used idempotency key, in addition to the automatic tests that change one field at a time."`
+	OtherURL    string        `name:"other-url" help:"Path of another resource that accepts the same body. Enables the other-url experiment, which tests that a key reused there does not replay the first response."`
+	OtherCaller []string      `sep:"none" help:"Header that authenticates a second caller, such as 'Authorization: Bearer …'. Enables the other-caller experiment, which tests that callers cannot get each other's responses by reusing a key."`
+	SameCaller  []string      `sep:"none" help:"Header with a second credential of the first caller, such as a refreshed token. Enables the same-caller experiment, which tests that a retry with it is still deduplicated."`
+	Outage      string        `help:"Shell command that makes the server return 5xx, for example by stopping its database. Enables the server-error experiment, which retries requests that failed during the outage. Requires --repair."`
+	Repair      string        `help:"Shell command that ends the failure caused by --outage, for example by starting the database again."`
+	Restart     string        `help:"Shell command that kills and restarts the server. Enables the server-killed experiment, which runs it during a request and then retries that request."`
 	Lifetime    time.Duration `help:"How long the server stores responses. The checker waits this long, then verifies that a retry is still deduplicated."`
 
-	Only        []string `help:"Run only these experiments."`
-	Skip        []string `help:"Do not run these experiments."`
-	Strict      bool     `help:"Fail on warnings too."`
-	List        bool     `help:"List the experiments."`
+	Only        []string `help:"Run only the experiments (idempotency tests) with these names; see --list."`
+	Skip        []string `help:"Do not run the experiments (idempotency tests) with these names; see --list."`
+	Strict      bool     `help:"Exit with status 1 for warnings as well as errors."`
+	List        bool     `help:"List the experiments (idempotency tests) and the requests that each sends, then exit."`
 	DryRun      bool     `help:"Validate the settings, and print the request and the experiments without sending anything."`
 	IOwnThis    string   `name:"i-own-this" help:"Origin of a remote target, such as https://api.example.com. Required outside loopback, because the requests have real side effects." placeholder:"URL"`
-	MaxRequests int      `help:"Maximum number of requests to send, not including reads of the counter." default:"1000"`
+	MaxRequests int      `help:"Maximum number of requests to send, not including those that read --count." default:"1000"`
 	Format      string   `help:"Output format: text, json or junit." enum:"text,json,junit" default:"text"`
 
 	curlFlags
 }
 
-// Run executes the selected experiments and prints a report. It returns nil for a pass, and a
-// [cli.InconclusiveError] if there is neither an error finding nor enough evidence for a pass.
+// Run executes the selected experiments and prints a report. It returns nil if the API passes, an
+// error if it fails, and a [cli.InconclusiveError] if no defect was found but the evidence is too
+// incomplete for a pass.
 func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	if c.List {
 		for _, e := range experiments {
@@ -87,7 +89,8 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	return errors.Join(r.print(out, c.Format), r.err())
 }
 
-// prober validates the settings. It sends nothing.
+// prober validates the command's settings and returns the prober that runs the experiments with
+// them. It sends no requests.
 func (c *Command) prober(out cli.Output) (*prober, error) {
 	r, err := c.read()
 	if err != nil {
@@ -128,7 +131,8 @@ func (c *Command) checkOwnership(u *url.URL) error {
 
 func origin(u *url.URL) string { return u.Scheme + "://" + u.Host }
 
-// run measures the baseline and runs the experiments.
+// run sends a few ordinary requests to learn the server's behaviour, then runs the selected
+// experiments and returns the report.
 func (p *prober) run(ctx context.Context) *report {
 	r := &report{URL: p.displayURL(), CountedBy: p.countedBy(), NotTested: []gap{}}
 	p.reportedParts = map[string]bool{}
@@ -136,7 +140,7 @@ func (p *prober) run(ctx context.Context) *report {
 	stopped := p.baseline(ctx)
 	var collapsed *finding
 	if errors.As(stopped, &collapsed) {
-		stopped = errors.New("requests with new keys are not executed: check that {unique} is in the body")
+		stopped = errors.New("the server treats requests with new keys as duplicates: put {unique} in the body so that each one differs")
 	}
 
 	for _, e := range experiments {

@@ -16,7 +16,8 @@ import (
 
 var word = regexp.MustCompile(`[\w-]+`)
 
-// locates reports whether the Location header of got refers to the record of first.
+// locates reports whether the Location header of the response got points to the record that the
+// response first describes.
 func locates(got, first response) bool {
 	at := got.location()
 	if at == "" {
@@ -34,8 +35,8 @@ func locates(got, first response) bool {
 		strings.HasSuffix("/"+at, "/"+strings.TrimPrefix(first.id, "/")))
 }
 
-// sameRecord reports whether two successes describe one record. If known is false, the responses
-// do not show it.
+// sameRecord reports whether two successful responses describe the same record. known is false if
+// the responses do not contain enough information to decide.
 func (p *prober) sameRecord(ctx context.Context, first, got response) (same, known bool) {
 	switch {
 	case first.id == "":
@@ -66,12 +67,13 @@ func (p *prober) sameRecord(ctx context.Context, first, got response) (same, kno
 	return false, false
 }
 
-// compare verifies that a replay reports the same result as the first response. It need not be a
-// copy: servers may use another status, redirect to the record, or return its current state.
+// compare verifies that got, the response to a retry, reports the same result as the first
+// response. It need not be a copy: servers may use another status, redirect to the record, or
+// return its current state.
 func (t *trial) compare(ctx context.Context, first, got response, when string) error {
 	same, known := t.sameRecord(ctx, first, got)
 	if known && !same {
-		return violation(wrongResult, "%s returned a different record: %s, after %s%s",
+		return violation(wrongResult, "%s returned a different record: %s; the first response was %s%s",
 			when, got, first, t.idHint())
 	}
 	if got.status != first.status && !got.duplicate {
@@ -161,8 +163,9 @@ func (t *trial) compareHeaders(first, got response, when string) error {
 	return nil
 }
 
-// compareText compares bodies that are not both JSON. Pages often embed a time or a CSRF token, so
-// only the loss of every number is an error.
+// compareText compares a retry's body with the first response's when they are not both JSON. Pages
+// often embed a time or a CSRF token, so a difference is at most a warning, unless the retry has
+// lost every number or is no longer JSON.
 func (t *trial) compareText(first, got response, when string) error {
 	if len(first.body) == 0 || bytes.Equal(bytes.TrimSpace(first.body), bytes.TrimSpace(got.body)) {
 		return nil
@@ -177,7 +180,7 @@ func (t *trial) compareText(first, got response, when string) error {
 
 	switch {
 	case first.fields != nil && len(got.body) > 0, len(numbers) > 0 && !kept && got.id == "":
-		return violation(wrongResult, "%s returned %s, after %s", when, got, first)
+		return violation(wrongResult, "%s returned %s, but the first response was %s", when, got, first)
 	case len(numbers) > 0:
 		t.warnAltered("body", "%s returned a different body: %s, after %s", when, got, first)
 	}
@@ -186,11 +189,14 @@ func (t *trial) compareText(first, got response, when string) error {
 }
 
 var (
-	// progressField matches fields that change as a record is processed.
+	// progressField matches the names of response fields, such as status, that may change as a
+	// record is processed.
 	progressField = regexp.MustCompile(`(^|_)(status|state|stage|progress|message|msg|detail|result|version|etag)$`)
-	// unfinished matches states that a completed record should not return to.
+	// unfinished matches status values, such as "pending", that a retry should not report once the
+	// first response has reported completion.
 	unfinished = regexp.MustCompile(`(?i)^(pending|processing|in.progress|started|failed|error)$`)
-	// essentialField matches fields that a client stores or shows to the customer.
+	// essentialField matches the names of response fields, such as amount, that a client stores or
+	// shows to the customer, and that a retry must therefore not change.
 	essentialField = regexp.MustCompile(`(^|_)(amount|total|price|cents|currency|fee|tax|code|token|secret)$`)
 	// secretField matches fields that an API usually returns only when it creates the record.
 	secretField = regexp.MustCompile(`(^|_)(token|secret|password)$`)
@@ -233,8 +239,9 @@ func (t *trial) compareFields(first, got response, when string) error {
 	return nil
 }
 
-// equalValues ignores the differences that a round trip through a database introduces: trailing
-// zeros in decimals, and the precision and zone of times.
+// equalValues reports whether two fields have the same value. It ignores the differences that a
+// round trip through a database introduces: trailing zeros in decimals, and the precision and zone
+// of times.
 func equalValues(a, b field) bool {
 	if a.value == b.value {
 		return true
@@ -265,8 +272,9 @@ func trimZeros(number string) string {
 	return strings.TrimSuffix(strings.TrimRight(number, "0"), ".")
 }
 
-// executed reports whether an accepted request ran, instead of receiving the first one's result.
-// All earlier side effects must have been verified.
+// executed reports whether the server executed the request that returned got, instead of replaying
+// the response first. It compares record IDs, or else looks for an extra side effect, so the caller
+// must have verified all earlier side effects.
 func (t *trial) executed(ctx context.Context, first, got response) (bool, error) {
 	if same, known := t.sameRecord(ctx, first, got); known {
 		return !same, nil

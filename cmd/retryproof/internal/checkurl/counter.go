@@ -21,31 +21,39 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 )
 
-// counterKind is how side effects are attributed to requests.
+// counterKind is the method by which the checker uses the --count URL or --count-command to
+// attribute side effects to its requests.
 type counterKind int
 
 const (
 	noCounter counterKind = iota
-	// byTotal compares a total before and after, so other traffic disturbs it.
+	// byTotal compares the total number of records before and after a request, so traffic from
+	// other clients disturbs it.
 	byTotal
-	// byRecord counts the listed records that contain a request's {unique} value.
+	// byRecord counts the listed records that contain the value that a request sent for the
+	// {unique} placeholder.
 	byRecord
-	// byFilter reads a count that the user has restricted to a request's {unique} value.
+	// byFilter reads a count that the user's URL, selector or command filters by the value that a
+	// request sent for the {unique} placeholder.
 	byFilter
 )
 
-// counter is what the baseline learns about the user's side effect counter.
+// counter describes how the user's side effect counter (--count or --count-command) responds to
+// requests, as measured during the run.
 type counter struct {
 	kind counterKind
-	step float64       // the change that one request causes, such as 2 for double-entry rows
-	idle time.Duration // the longest period in which it was watched for other traffic
+	// step is how much one request changes the count, such as 2 for double-entry rows.
+	step float64
+	// idle is the longest time for which the count has been watched, with no requests sent, to
+	// detect traffic from other clients.
+	idle time.Duration
 	lag  time.Duration // the longest delay seen between a response and its side effect
 }
 
-// reading is one value of the counter.
+// reading is the result of one query of the side effect counter (--count or --count-command).
 type reading struct {
 	total   float64
-	records []string // as JSON, if the counter is a list
+	records []string // each listed record as JSON, if --count returns a list
 }
 
 func (r reading) containing(unique string) (n float64) {
@@ -67,14 +75,17 @@ func (p *prober) countedBy() string {
 	return "response IDs"
 }
 
-// counterHint is the next step for a counter that does not reflect the requests.
-const counterHint = "if the list is paginated, cached or shared, select a total (--select '$.total'), " +
+// counterHint is the advice appended to errors when the count of records does not match the
+// requests that were sent.
+const counterHint = "if the --count list is paginated, cached or shared, select a total (--select '$.total'), " +
 	"filter it (--count '/orders?item={unique}') or use --count-command"
 
-// errUnavailable marks a failure to read the counter that may be temporary.
-var errUnavailable = errors.New("the counter is unavailable")
+// errUnavailable marks a failure of --count or --count-command that may be temporary, and is
+// therefore retried.
+var errUnavailable = errors.New("cannot read the record counter")
 
-// read returns the counter's value. It waits for a server that is restarting or rate limiting.
+// read queries the side effect counter (--count or --count-command), with unique substituted for
+// {unique}. It retries while the server is restarting or rate limiting.
 func (p *prober) read(ctx context.Context, unique string) (reading, error) {
 	patience := p.wait()
 	if p.counter.step == 0 { // it has never worked
@@ -115,7 +126,7 @@ func (p *prober) readOnce(ctx context.Context, unique string) (reading, error) {
 	return reading{total: total}, nil
 }
 
-// maxPages bounds the pages that one reading follows.
+// maxPages is the maximum number of pages fetched from a paginated --count URL for one count.
 const maxPages = 100
 
 func (p *prober) readPages(ctx context.Context, rawURL, selector string) (reading, error) {
@@ -163,7 +174,9 @@ func (p *prober) readPages(ctx context.Context, rawURL, selector string) (readin
 	return all, nil
 }
 
-// selectRecords applies --select. A single number is a total, and a single array holds the records.
+// selectRecords applies the --select JSONPath to the decoded --count response. If it selects a
+// single number, that is the total; otherwise the selected values or array elements are the
+// records.
 func selectRecords(body any, selector string) (reading, error) {
 	if object, ok := body.(map[string]any); ok && selector == "" {
 		if body, ok = countable(object); !ok {
@@ -202,7 +215,9 @@ func selectRecords(body any, selector string) (reading, error) {
 	return r, nil
 }
 
-// countable returns an object's total, or else its only array or only member.
+// countable picks what to count in a --count response when --select is not set: a numeric member
+// such as "total", or else the object's only array or only member. It returns false if there is
+// none.
 func countable(object map[string]any) (any, bool) {
 	for _, name := range []string{"total", "total_count", "totalCount", "count"} {
 		if total, ok := object[name].(float64); ok {
@@ -253,13 +268,14 @@ func nextPage(at *url.URL, got response) *url.URL {
 	return next
 }
 
-// settled returns a reading once the total has stopped changing.
+// settled reads the side effect counter repeatedly until two consecutive totals are equal, and
+// returns the last reading.
 func (p *prober) settled(ctx context.Context, unique string) (reading, error) {
 	began := now()
 	last, err := p.read(ctx, unique)
 	for changes := 0; err == nil; changes++ {
 		if changes > 3 && since(began) > p.wait() {
-			return last, fatalf("the counter keeps changing while the checker is idle: %s", counterHint)
+			return last, fatalf("the record counter keeps changing while no test requests are being sent: %s", counterHint)
 		}
 		if err := sleep(ctx, p.quiet()); err != nil {
 			return last, err
@@ -274,7 +290,8 @@ func (p *prober) settled(ctx context.Context, unique string) (reading, error) {
 	return last, err
 }
 
-// await polls until done returns true or patience has passed, and records the counter's lag.
+// await polls until done returns true or patience has passed; a timeout is not an error. It records
+// in p.counter.lag the longest time that a side effect has taken to appear.
 func (p *prober) await(ctx context.Context, patience time.Duration, done func() (bool, error)) error {
 	began := now()
 	for polls, pause := 0, 10*time.Millisecond; ; polls, pause = polls+1, min(pause*3/2, time.Second) {

@@ -19,7 +19,7 @@ import (
 type curlFlags struct {
 	CACert     string   `name:"cacert" placeholder:"FILE" help:"PEM file with the certificate authorities to trust."`
 	Cert       string   `short:"E" placeholder:"FILE" help:"PEM file with a client certificate."`
-	CertKey    string   `name:"key" placeholder:"FILE" help:"PEM file with the private key of --cert."`
+	CertKey    string   `name:"key" placeholder:"FILE" help:"PEM file with the private key of the client certificate in --cert."`
 	Insecure   bool     `short:"k" help:"Do not verify the server's certificate."`
 	Target     string   `name:"url" hidden:""`
 	User       string   `short:"u" hidden:""`
@@ -30,7 +30,8 @@ type curlFlags struct {
 	Encoded    []string `name:"data-urlencode" sep:"none" hidden:""`
 	FormString []string `sep:"none" hidden:""`
 
-	// These affect only curl's output or transport, and are ignored.
+	// Include and the flags below it affect only curl's output or transport. They are accepted, so
+	// that a pasted curl command parses, and ignored.
 	Include    bool   `short:"i" hidden:""`
 	Silent     bool   `short:"s" aliases:"no-progress-meter" hidden:""`
 	ShowError  bool   `short:"S" hidden:""`
@@ -100,7 +101,8 @@ func (f curlFlags) tlsConfig() (*tls.Config, error) {
 	return config, nil
 }
 
-// body joins the parts of a body as curl does.
+// body returns the request body: the --data and --data-urlencode values joined with "&", as curl
+// does.
 func (c *Command) body() (string, error) {
 	var parts []string
 	for _, part := range c.Body {
@@ -122,7 +124,7 @@ func (c *Command) body() (string, error) {
 	return strings.Join(parts, "&"), nil
 }
 
-// escapeForm percent-encodes a value, except for its placeholders.
+// escapeForm percent-encodes a form value, but leaves the placeholders {unique} and {key} intact.
 func escapeForm(value string) string {
 	restore := strings.NewReplacer(
 		url.QueryEscape(uniqueMark), uniqueMark,
@@ -146,7 +148,8 @@ func fileOr(text, dir string) (string, error) {
 	return string(file), err
 }
 
-// boundary is constant so that a retry has the same bytes as the first attempt.
+// boundary separates the parts of a multipart body. It is constant so that a retry has the same
+// bytes as the first attempt.
 const boundary = "retryproof-7d1c0b5e9a3f4862"
 
 // multipartBody encodes fields in the syntax of curl's -F, followed by literal name=value fields.
@@ -179,7 +182,8 @@ func multipartBody(fields, literals []string, dir string) (string, error) {
 	return b.String() + "--" + boundary + "--\r\n", nil
 }
 
-// formValue parses TEXT, @FILE or <FILE, with optional ;type= and ;filename= parameters.
+// formValue parses the value of a curl -F field: TEXT, @FILE or <FILE, with optional ;type= and
+// ;filename= parameters.
 func formValue(spec, dir string) (value, filename, contentType string, err error) {
 	var kept []string
 	for _, part := range strings.Split(spec, ";") {

@@ -9,11 +9,13 @@ import (
 
 // This file decides whether an observation is the server's fault.
 
-// maxRuns is how often an experiment runs to reproduce a miscount.
+// maxRuns is the maximum number of times that an experiment runs while trying to reproduce a wrong
+// number of side effects.
 const maxRuns = 4
 
-// try runs an experiment. Before it blames the server for a miscount, it verifies the counter,
-// and reproduces the miscount if other traffic or a delay could explain it.
+// try runs an experiment. Before it reports a wrong number of side effects as a server defect, it
+// verifies that the counter is reliable, and repeats the experiment if other traffic or a delay
+// could explain the number.
 func (p *prober) try(ctx context.Context, e experiment) (*trial, error) {
 	var suspects []*miscount
 	var suspected time.Time // when the first run with a miscount began
@@ -48,13 +50,15 @@ func (p *prober) try(ctx context.Context, e experiment) (*trial, error) {
 		}
 
 		if run == maxRuns || since(began) > 10*time.Minute {
-			return t, fmt.Errorf("%s, but this was not reproduced: %s", suspects[0].Error(), counterHint)
+			return t, fmt.Errorf("%s, but this wrong count was not reproduced by repeating the experiment: %s",
+				suspects[0].Error(), counterHint)
 		}
 	}
 }
 
-// reproduces reports whether m repeats earlier miscounts. Other traffic strikes at random steps, so
-// it takes one at the same step, or two at any.
+// reproduces reports whether earlier runs of the experiment confirm the wrong count m. They must be
+// wrong in the same direction. Traffic from other clients disturbs random steps, so confirmation
+// takes one earlier wrong count at the same step, or two at any steps.
 func (m *miscount) reproduces(earlier []*miscount) bool {
 	alike := 0
 	for _, e := range earlier {
@@ -85,8 +89,9 @@ func (t *trial) run(ctx context.Context, e experiment) error {
 	return t.finish(ctx)
 }
 
-// confirm checks a finding that is based on responses. A failed retry proves nothing if ordinary
-// requests fail too, for example because a token has expired.
+// confirm double-checks err if it is a defect inferred from responses, and returns the error to
+// report. It adds any extra side effects to the description. A failed retry is not reported as a
+// defect if an ordinary request fails too, for example because a token has expired.
 func (t *trial) confirm(ctx context.Context, err error) error {
 	var f *finding
 	if !errors.As(err, &f) {
@@ -114,11 +119,12 @@ func (t *trial) confirm(ctx context.Context, err error) error {
 	return f
 }
 
-// checkCounter verifies that the counter is idle without requests, and counts an ordinary one.
-// recurrence is the time within which other traffic would show again, if it caused m.
+// checkCounter returns an error if an unreliable side effect counter could explain the wrong count
+// m. The counter must stay constant while nothing is sent, and must count one ordinary request
+// correctly. recurrence is the time within which other traffic would show again, if it caused m.
 func (p *prober) checkCounter(ctx context.Context, m *miscount, recurrence time.Duration) error {
 	unreliable := func(problem string) error {
-		return fatalf("%s, but the counter %s: %s", m.Error(), problem, counterHint)
+		return fatalf("%s, but the record counter %s: %s", m.Error(), problem, counterHint)
 	}
 
 	t := &trial{prober: p}
@@ -137,7 +143,7 @@ func (p *prober) checkCounter(ctx context.Context, m *miscount, recurrence time.
 			return err
 		}
 		if err := t.verify(ctx, ""); errors.As(err, new(*miscount)) {
-			return unreliable("also changes while the checker is idle")
+			return unreliable("also changes while no test requests are being sent")
 		}
 	}
 
@@ -164,8 +170,8 @@ func (p *prober) checkCounter(ctx context.Context, m *miscount, recurrence time.
 	return err
 }
 
-// listsNewest reports whether this trial's record is at either end of a page that is long enough
-// for an experiment's recent records.
+// listsNewest reports whether a page of the --count list shows the newest records, and enough of
+// them for one experiment: it has at least ten, and this trial created the first or the last.
 func (t *trial) listsNewest(records []string) bool {
 	const minPage = 10
 	if len(records) < minPage {

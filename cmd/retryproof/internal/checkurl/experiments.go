@@ -12,13 +12,15 @@ import (
 type experiment struct {
 	Code string `json:"code"`
 	Sent string `json:"sent"`
-	// Impact is the effect on a customer, Fix the remedy, and Source the reference for the rule.
+	// Impact is what a failure of this experiment means for a customer, Fix is how to correct the
+	// server, and Source is the URL of the specification or article that requires the behaviour.
 	Impact string `json:"harm"`
 	Fix    string `json:"mend"`
 	Source string `json:"source"`
 
 	run func(context.Context, *trial) error
-	// needs returns what the recipe lacks for this experiment, or nil. It may itself be nil.
+	// needs returns the reason why the user's settings do not allow this experiment to run, or nil
+	// if they do. The field is nil for an experiment that can always run.
 	needs func(*recipe) *gap
 }
 
@@ -48,7 +50,7 @@ var experiments = []experiment{
 	},
 	{
 		Code:   "lost-response",
-		Sent:   "requests that disconnect at points across the response time, then retries",
+		Sent:   "requests that disconnect at various points before the response, then retries",
 		Impact: paidTwice,
 		Fix:    insertKeyFirst + "; keep processing and keep the key when the client disconnects",
 		Source: stripeDoc,
@@ -56,7 +58,7 @@ var experiments = []experiment{
 	},
 	{
 		Code:   "other-body",
-		Sent:   "a used key with each field changed in turn",
+		Sent:   "an already used key, with each request field changed in turn",
 		Impact: "the customer sees success for a request that was not executed",
 		Fix:    "store a fingerprint of the request with the key and return 422 on a mismatch",
 		Source: draft + "#section-2.7",
@@ -85,7 +87,7 @@ var experiments = []experiment{
 		Code:   "other-headers",
 		Sent:   "a retry with new tracing and User-Agent headers",
 		Impact: paidTwice,
-		Fix:    "leave headers that describe the attempt out of the key and the fingerprint",
+		Fix:    "exclude headers that vary between retries from the stored key and the request fingerprint",
 		Source: draft + "#section-2.4",
 		run:    otherHeaders,
 	},
@@ -93,7 +95,7 @@ var experiments = []experiment{
 		Code:   "other-url",
 		Sent:   "a used key and the same body on another URL",
 		Impact: notExecuted,
-		Fix:    "include the method and path in the key or the fingerprint",
+		Fix:    "include the method and path in the stored key or the request fingerprint",
 		Source: draft + "#section-2.4",
 		run:    otherURL,
 		needs:  needsOtherURL,
@@ -101,8 +103,8 @@ var experiments = []experiment{
 	{
 		Code:   "other-caller",
 		Sent:   "one key from two different callers",
-		Impact: "one customer sees another's order and gets none",
-		Fix:    "scope keys to the caller",
+		Impact: "one customer sees another's order, and their own order is not placed",
+		Fix:    "store and look up idempotency keys per authenticated caller",
 		Source: draft,
 		run:    otherCaller,
 		needs:  needsOtherCaller,
@@ -128,7 +130,7 @@ var experiments = []experiment{
 	{
 		Code:   "corrected",
 		Sent:   "an invalid request, then a valid one with the same key",
-		Impact: "the corrected order is never accepted",
+		Impact: "a customer who corrects an invalid order cannot submit it with the same key",
 		Fix:    "release the key when a request is rejected before any side effect",
 		Source: stripeDoc,
 		run:    corrected,
@@ -170,7 +172,7 @@ var experiments = []experiment{
 	{
 		Code:   "key-doubled",
 		Sent:   "a request with two key headers",
-		Impact: "the effective key depends on intermediate proxies",
+		Impact: "proxies may change which of the two keys the server uses",
 		Fix:    "return 400 for multiple key headers",
 		Source: draft + "#section-2.1",
 		run:    keyDoubled,
@@ -178,7 +180,7 @@ var experiments = []experiment{
 	},
 	{
 		Code:   "late-retry",
-		Sent:   "a retry of the run's first request",
+		Sent:   "a retry of the checker's first request, after the traffic of the earlier experiments",
 		Impact: paidTwice,
 		Fix:    "store keys durably, and never evict them to make room",
 		Source: draft + "#section-2.3",
@@ -195,7 +197,7 @@ var experiments = []experiment{
 	},
 	{
 		Code:   "server-killed",
-		Sent:   "requests interrupted by --restart at points across the response time, then retries",
+		Sent:   "requests interrupted by --restart at various points before the response, then retries",
 		Impact: paidTwice,
 		Fix:    insertKeyFirst + ", committing the key in the same transaction as the side effect",
 		Source: "https://brandur.org/idempotency-keys",
@@ -213,7 +215,8 @@ var experiments = []experiment{
 	},
 }
 
-// unless returns a gap if ok is false. The flag is empty if the experiment does not apply.
+// unless returns nil if ok is true, and otherwise a reason to skip an experiment: what is missing,
+// and the flag that would supply it. flag is empty if the experiment does not apply to this API.
 func unless(ok bool, what, flag string) *gap {
 	if ok {
 		return nil
@@ -228,7 +231,7 @@ func needsFields(r *recipe) *gap {
 func needsCreation(r *recipe) *gap {
 	naturallyIdempotent := r.Method == http.MethodPut || r.Method == http.MethodDelete
 	return unless(!naturallyIdempotent || strings.Contains(r.URL, keyMark),
-		"repeating a "+r.Method+" need not have a second effect", "")
+		"a "+r.Method+" is idempotent by definition, so a new key need not cause a second effect", "")
 }
 
 func needsEncoding(r *recipe) *gap {
@@ -238,20 +241,24 @@ func needsEncoding(r *recipe) *gap {
 
 func needsBody(r *recipe) *gap { return unless(r.Body != "", "the request has no body", "") }
 
-func needsKeyHeader(r *recipe) *gap { return unless(r.KeyHeader != "", "the key is not a header", "") }
+func needsKeyHeader(r *recipe) *gap {
+	return unless(r.KeyHeader != "", "the idempotency key is in the URL or body, not only in a header", "")
+}
 
 func needsCredentials(r *recipe) *gap {
 	return unless(len(r.credentials()) > 0, "the request has no credentials", "--header")
 }
 
-func needsOtherURL(r *recipe) *gap { return unless(r.OtherURL != "", "no second URL", "--other-url") }
+func needsOtherURL(r *recipe) *gap {
+	return unless(r.OtherURL != "", "no second URL was given", "--other-url")
+}
 
 func needsOtherCaller(r *recipe) *gap {
-	return unless(len(r.OtherCaller) > 0, "no second caller", "--other-caller")
+	return unless(len(r.OtherCaller) > 0, "no credentials of a second caller were given", "--other-caller")
 }
 
 func needsSameCaller(r *recipe) *gap {
-	return unless(len(r.SameCaller) > 0, "no second credential", "--same-caller")
+	return unless(len(r.SameCaller) > 0, "no second credential of the same caller was given", "--same-caller")
 }
 
 func needsOutage(r *recipe) *gap {
@@ -263,5 +270,5 @@ func needsRestart(r *recipe) *gap {
 }
 
 func needsLifetime(r *recipe) *gap {
-	return unless(r.Lifetime > 0, "the lifetime of keys is unknown", "--lifetime")
+	return unless(r.Lifetime > 0, "it is not known how long the server stores responses", "--lifetime")
 }

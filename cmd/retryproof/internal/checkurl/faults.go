@@ -19,7 +19,8 @@ func (p *prober) command(ctx context.Context, flag, command string) error {
 	return nil
 }
 
-// duringOutage sends each request once between --outage and --repair.
+// duringOutage runs the --outage command, sends each request once, and then always runs the
+// --repair command. It returns the responses.
 func duringOutage(ctx context.Context, t *trial, requests ...request) (responses []response, err error) {
 	defer func() { // also after Ctrl-C, or an --outage that failed halfway
 		err = errors.Join(err, t.command(context.WithoutCancel(ctx), "--repair", t.Repair))
@@ -82,13 +83,13 @@ func serverError(ctx context.Context, t *trial) error {
 		if made, more, err := t.excess(ctx); err != nil || more {
 			return cmp.Or(err, error(&miscount{when: when, made: made, want: t.want}))
 		}
-		t.warn("", "the retry still returned %s %v after --repair", last, t.wait())
+		t.warn("", "the retry still returned %s, %v after --repair had ended the outage", last, t.wait())
 		return t.reset(ctx)
 	}
 
-	patience := time.Duration(0) // the key has already had its time
+	patience := time.Duration(0) // the retry above has already waited for t.wait()
 	if !last.ok() && t.Wait == 0 {
-		patience = defaultCrashWait - defaultWait // the outage may have prevented its release
+		patience = defaultCrashWait - defaultWait // the outage may have left the key locked
 	}
 	if err := t.agree(ctx, r, slices.Concat(during[:2], after), when, max(patience, t.quiet())); err != nil {
 		return err
@@ -101,8 +102,9 @@ func serverError(ctx context.Context, t *trial) error {
 	return nil
 }
 
-// isExcess reports whether err is a miscount with too many side effects. While another request's
-// outcome is unknown, that is not yet evidence.
+// isExcess reports whether err means that more side effects were counted than expected. Callers
+// ignore such an error while another request, whose outcome is unknown, could account for the
+// extra.
 func isExcess(err error) bool {
 	var m *miscount
 	return errors.As(err, &m) && m.excess()
@@ -150,14 +152,14 @@ func serverKilled(ctx context.Context, t *trial) error {
 	}
 
 	if !interrupted {
-		t.gaps = append(t.gaps, gap{What: "no restart interrupted a request", Flag: "--restart with kill -9"})
+		t.gaps = append(t.gaps, gap{What: "the --restart command never interrupted a running request", Flag: "--restart with kill -9"})
 	}
 
 	return nil
 }
 
-// restartUnderLoad sends new requests one after another while --restart runs, until one fails. It
-// returns the last one.
+// restartUnderLoad sends new requests one after another while the --restart command runs, until one
+// fails. It returns the last request and its response.
 func restartUnderLoad(ctx context.Context, t *trial) (r request, last response, err error) {
 	const maxSeries = 100
 
@@ -178,7 +180,8 @@ func restartUnderLoad(ctx context.Context, t *trial) (r request, last response, 
 	}
 }
 
-// retryAfterRestart verifies that a request takes effect once, whatever its first attempt returned.
+// retryAfterRestart retries r after a server restart and verifies that it succeeds and takes effect
+// exactly once, whatever its first attempt returned.
 func retryAfterRestart(ctx context.Context, t *trial, r request, first response, when string) error {
 	patience := cmp.Or(t.Wait, defaultCrashWait)
 	got, err := t.retry(ctx, r, patience)
@@ -187,10 +190,10 @@ func retryAfterRestart(ctx context.Context, t *trial, r request, first response,
 		return err
 	case got.outcome == failed && !first.ok():
 		return fmt.Errorf("%v after %s, the retry still returned %s: "+
-			"if the server needs longer, raise --wait; if it needs an operator, use --skip server-killed",
+			"if the server needs longer, raise --wait; if only an operator can recover it, use --skip server-killed",
 			patience, when, got)
 	case !got.ok():
-		return violation(neverLearns, "after %s, the retry returned %s (if a lease exceeds %v, raise --wait)",
+		return violation(neverLearns, "after %s, the retry returned %s (if the server locks keys for longer than %v, raise --wait)",
 			when, got, patience)
 	}
 

@@ -12,12 +12,13 @@ import (
 
 // field is a scalar value in a body or a query string, and its position in that text.
 type field struct {
-	path       string // such as items[0].sku
+	path       string // where the value is in the document, such as items[0].sku
 	name       string // the last member name in path
-	value      string // decoded
-	literal    bool   // a JSON number, boolean or null
+	value      string // the value with JSON or URL escaping removed
+	literal    bool   // the value is a JSON number, boolean or null, not a string
 	start, end int
-	encode     func(string) string // nil if values need no encoding
+	// encode escapes a replacement value for JSON or a form. It is nil if no escaping is needed.
+	encode func(string) string
 }
 
 // set returns text with the field's value replaced.
@@ -92,7 +93,8 @@ func quoteJSON(s string) string {
 	return string(text)
 }
 
-// formFields returns the name=value pairs in text from an offset on.
+// formFields parses the URL-encoded name=value pairs in text[offset:]. The fields' positions are
+// relative to the whole text.
 func formFields(text string, offset int) []field {
 	var fields []field
 	for pair := range strings.SplitSeq(text[offset:], "&") {
@@ -154,7 +156,8 @@ func xmlFields(body string) []field {
 	return fields
 }
 
-// alternatives has replacements for values that would become invalid if one character changed.
+// alternatives maps values such as currency codes to different valid ones. field.changed uses it
+// where changing a single character would make the request invalid.
 var alternatives = map[string]string{
 	"true": "false", "false": "true",
 	"USD": "EUR", "EUR": "USD", "GBP": "USD", "JPY": "USD", "CAD": "USD", "AUD": "USD", "INR": "USD",
@@ -163,8 +166,9 @@ var alternatives = map[string]string{
 	"": "x",
 }
 
-// changed returns a different value that is likely to be valid too. It changes as little as
-// possible, which also exposes fingerprints of a length, a prefix or a rounded number.
+// changed returns a value that differs from f's and is likely to be valid too. It changes as little
+// as possible, which also exposes servers that compare requests only by a length, a prefix or a
+// rounded number.
 func (f field) changed() string {
 	if other, ok := alternatives[f.value]; ok {
 		return other
@@ -201,10 +205,12 @@ func snakeCase(name string) string {
 	return strings.Trim(nonWord.ReplaceAllString(name, "_"), "_")
 }
 
-// Behaviour alone cannot show whether a field describes the order or one attempt to place it, so
-// these conventional names decide. --ignore-field covers the rest.
+// A server's behaviour cannot show whether a field describes the order or only one attempt to place
+// it, so the checker decides by these conventional field names. Users can add other per-attempt
+// fields with --ignore-field.
 var (
-	// perAttempt matches fields that describe one attempt or one response.
+	// perAttempt matches the names of fields, such as request_id or timestamp, that may differ
+	// between a request and its retry, or between their responses.
 	perAttempt = regexp.MustCompile(`(^|_)(` +
 		`(request|req|response|trace|span|correlation|debug|log)_?id|trace(parent)?|` +
 		`(sent|requested|served|generated|responded|replayed|retrieved|updated|modified)_at|` +
@@ -236,7 +242,7 @@ func (r *recipe) ignores(f field) bool {
 	})
 }
 
-// fieldAt returns the field with a path.
+// fieldAt returns the field whose path equals path, or false if there is none.
 func fieldAt(fields []field, path string) (field, bool) {
 	if i := slices.IndexFunc(fields, func(f field) bool { return f.path == path }); i >= 0 {
 		return fields[i], true

@@ -17,8 +17,8 @@ var (
 	formKey = regexp.MustCompile(`[\w.%\[\]-]+=[\w-]*\{key\}[\w-]*&?`)
 )
 
-// withoutKey removes the header, JSON member or parameter that has the key. Elsewhere the key
-// becomes empty.
+// withoutKey returns r without the header, JSON member or parameter that holds the idempotency key.
+// Anywhere else, such as in the URL path, the key is replaced with an empty string.
 func (r request) withoutKey() request {
 	remove := map[string]string{}
 	for name := range r.header { // order: independent
@@ -32,8 +32,9 @@ func (r request) withoutKey() request {
 	return r.withHeaders(remove).withKey("")
 }
 
-// collide sends two new requests whose keys a server might confuse. If the first is accepted and
-// the second is not executed, it describes the second response.
+// collide sends two different requests, a and b, whose idempotency keys a server might confuse.
+// accepted reports whether a was accepted. If b was then not executed, collision describes its
+// response.
 func collide(
 	ctx context.Context, t *trial, a, b request, when string,
 ) (accepted bool, collision string, err error) {
@@ -69,7 +70,7 @@ func keyMissing(ctx context.Context, t *trial) error {
 		"two requests without a key")
 	if err == nil && collision == "" {
 		if accepted {
-			t.warn("", "a request without a key was accepted")
+			t.warn("", "a request without an idempotency key was accepted")
 		}
 		_, collision, err = collide(ctx, t, t.request().withKey(""), t.request().withKey(""),
 			"two requests with an empty key")
@@ -179,7 +180,7 @@ func keyDoubled(ctx context.Context, t *trial) error {
 	got, err := t.attempt(ctx, r, "two key headers")
 	if err == nil && got.accepted() {
 		t.expect(r)
-		t.warn("", "two key headers were accepted with status %d", got.status)
+		t.warn("", "a request with two idempotency key headers was accepted with status %d", got.status)
 	}
 
 	return err

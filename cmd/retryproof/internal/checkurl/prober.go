@@ -19,20 +19,21 @@ import (
 	retryclient "github.com/retryproof/retryproof/idempotency/client"
 )
 
-// Defaults of --wait. After a crash, a correct server may have to wait for a lease to expire.
+// Defaults of --wait, the time for which an unfinished request is retried. The default after a
+// crash is longer, because a correct server may have to wait for its lease on the key to expire.
 const (
 	defaultWait      = 30 * time.Second
 	defaultCrashWait = 2 * time.Minute
 )
 
-// prober sends requests to the target and counts their side effects.
+// prober sends requests to the API under test and counts their side effects.
 type prober struct {
 	*recipe
 	out         cli.Output
 	transport   transport
 	shell       func(ctx context.Context, command string, stdout io.Writer) error
 	maxRequests int64
-	strict      bool // warnings fail the run
+	strict      bool // warnings fail the check too (--strict)
 	progress    bool // print each result as soon as it is known
 
 	sent atomic.Int64
@@ -44,19 +45,21 @@ type prober struct {
 	reportedParts map[string]bool
 }
 
-// fatalError ends the run, because no further experiment could be conclusive.
+// fatalError is an error that stops the whole check, because no further experiment could be
+// conclusive.
 type fatalError struct{ error }
 
 func fatalf(format string, args ...any) error { return fatalError{fmt.Errorf(format, args...)} }
 
-// request is a logical request. Its URL, headers and body still contain the placeholders.
+// request is a request to the API under test, which may be sent several times. Its URL, headers and
+// body still contain the placeholders {unique} and {key}; unique and key are their values.
 type request struct {
 	url, body   string
 	header      http.Header
 	unique, key string
 }
 
-// request returns a new request with a new key.
+// request returns the configured request with a new idempotency key and a new {unique} value.
 func (p *prober) request() request {
 	r := request{
 		url:    p.URL,
@@ -116,7 +119,8 @@ func isCredential(name, value string) bool {
 	return credentialName.MatchString(name) && !strings.Contains(value, keyMark)
 }
 
-// send makes one attempt. A lost response has status 0; an error ends the run.
+// send sends r once, without retries. If no response arrives, the result has status 0. An error,
+// such as reaching --max-requests, means that the whole check must stop.
 func (p *prober) send(ctx context.Context, r request, how delivery) (response, error) {
 	if p.sent.Add(1) > p.maxRequests {
 		p.sent.Add(-1)
@@ -133,8 +137,9 @@ func (p *prober) send(ctx context.Context, r request, how delivery) (response, e
 	return got, ctx.Err()
 }
 
-// retry sends a request until its response is final or patience has passed, and returns the last
-// response. Rate limiting does not use up the patience.
+// retry sends a request until it succeeds, is rejected, or the duration patience has passed, and
+// returns the last response. While the server responds with 429, it keeps trying for at least
+// p.wait().
 func (p *prober) retry(ctx context.Context, r request, patience time.Duration) (response, error) {
 	return p.retryWhile(ctx, r, patience, func(got response) bool {
 		return got.outcome == inProgress || got.outcome == failed
@@ -181,17 +186,20 @@ func (r response) retryAfter() time.Duration {
 // wait is how long a request with an unknown outcome is retried.
 func (p *prober) wait() time.Duration { return cmp.Or(p.Wait, defaultWait) }
 
-// shortWait is how long a server gets to finish what it has already reported as done.
+// shortWait returns how long to wait for the side effect or the replay of a request that has
+// already succeeded. It is --wait if that is set, and is otherwise derived from measured delays.
 func (p *prober) shortWait() time.Duration {
 	return cmp.Or(p.Wait, min(defaultWait, 5*time.Second+10*(p.latency+p.counter.lag)))
 }
 
-// quiet is how long the side effects of a request can take to appear after it was sent.
+// quiet returns how long after a request its side effects may still appear, based on the measured
+// response time and the delay of the side effect counter.
 func (p *prober) quiet() time.Duration {
 	return 50*time.Millisecond + 2*(p.latency+p.counter.lag)
 }
 
-// get fetches a URL and follows redirects. Only the target's origin receives the headers.
+// get fetches a URL and follows redirects. It sends the configured headers, which may hold
+// credentials, only to the origin of the API under test.
 func (p *prober) get(ctx context.Context, at *url.URL) response {
 	var got response
 	for range 5 {

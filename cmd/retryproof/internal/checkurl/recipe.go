@@ -13,7 +13,8 @@ import (
 	"github.com/theory/jsonpath"
 )
 
-// Placeholders in the request.
+// Placeholders that the user can put in the request. {unique} is replaced with a new value for each
+// logical request, and {key} with its idempotency key.
 const (
 	uniqueMark = "{unique}"
 	keyMark    = "{key}"
@@ -25,7 +26,8 @@ type recipe struct {
 	URL, Method, Body string
 	Headers           map[string]string
 	Form              []string
-	// KeyHeader is empty after validation if the key is not only in a header.
+	// KeyHeader is the name of the idempotency key header. Validation clears it if the key also
+	// appears in the URL or the body.
 	KeyHeader string
 
 	Count, Select, CountBy string
@@ -41,9 +43,11 @@ type recipe struct {
 	Lifetime                time.Duration
 	Only, Skip              []string
 
-	sources map[string]source // by field name in a recipe file
+	// sources records where each setting was given, keyed by its name in a recipe file.
+	sources map[string]source
 
-	// Set by validate.
+	// target and the fields below it are the parsed forms of URL, ID and the response rules. They
+	// are set by validate.
 	target                        *url.URL
 	idPath                        *jsonpath.Path
 	success, inProgress, rejected rules
@@ -51,16 +55,18 @@ type recipe struct {
 
 // source records where a setting was given, for error messages.
 type source struct {
-	label string   // a flag, or FILE:LINE:COLUMN and the field
-	items []string // the labels of a list's items
-	dir   string   // the base of relative file names
+	// label prefixes errors about the setting: a flag name, or FILE:LINE:COLUMN and the field name.
+	label string
+	// items holds the error prefix of each item, if the setting is a list in a recipe file.
+	items []string
+	dir   string // the directory against which relative file names are resolved
 }
 
 func (r *recipe) errorf(field, format string, args ...any) error {
 	return fmt.Errorf("%s: %w", r.sources[field].label, fmt.Errorf(format, args...))
 }
 
-// itemError reports a problem with item i of a list.
+// itemError returns err prefixed with the place where item i of the list setting field was given.
 func (r *recipe) itemError(field string, i int, err error) error {
 	if items := r.sources[field].items; i < len(items) {
 		return fmt.Errorf("%s: %w", items[i], err)
@@ -68,7 +74,8 @@ func (r *recipe) itemError(field string, i int, err error) error {
 	return r.errorf(field, "%w", err)
 }
 
-// read loads the recipe, applies the flags and validates the result.
+// read loads the settings from --recipe, if given, overrides them with the other flags and
+// validates the result.
 func (c *Command) read() (*recipe, error) {
 	r := &recipe{sources: map[string]source{}}
 	if c.Recipe != "" {
@@ -81,7 +88,7 @@ func (c *Command) read() (*recipe, error) {
 		return nil, err
 	}
 	if r.URL == "" && c.Recipe != "" {
-		return nil, fmt.Errorf("%s:1:1: url is required, here or as an argument", c.Recipe)
+		return nil, fmt.Errorf("%s:1:1: url is required, in the recipe file or as a command-line argument", c.Recipe)
 	}
 	if r.URL == "" {
 		return nil, errors.New("a URL or a curl command is required")
@@ -170,7 +177,7 @@ func assign(target, value any) (given bool, err error) {
 		for _, line := range value.([]string) {
 			name, text, ok := strings.Cut(line, ":")
 			if !ok {
-				return false, errors.New("expected 'Name: value'")
+				return false, errors.New("expected a header in the form 'Name: value'")
 			}
 
 			name, text = strings.TrimSpace(name), strings.TrimSpace(text)
@@ -192,14 +199,15 @@ func checkHeader(name, value string) error {
 		return fmt.Errorf("%q is not a valid header name", name)
 	}
 	if strings.ContainsAny(value, "\r\n\x00") {
-		return fmt.Errorf("the value of %s contains a line break", name)
+		return fmt.Errorf("the value of header %s contains a line break", name)
 	}
 	return checkPlaceholders(value)
 }
 
 var placeholder = regexp.MustCompile(`\{+[A-Za-z]{3,8}\}`)
 
-// checkPlaceholders rejects misspelled placeholders. Other text in braces is sent as it is.
+// checkPlaceholders returns an error if text contains a misspelling of {unique} or {key}. Other
+// text in braces is allowed, and is sent as it is.
 func checkPlaceholders(text string) error {
 	for _, found := range placeholder.FindAllString(text, -1) {
 		lower := strings.ToLower(found)

@@ -21,7 +21,8 @@ import (
 //go:embed recipes/*.yaml
 var recipes embed.FS
 
-// settings maps the field names of a recipe file to their destinations.
+// settings maps each field name of a YAML recipe file to a pointer to the field of r that stores
+// it.
 func (r *recipe) settings() map[string]any {
 	return map[string]any{
 		"url":           &r.URL,
@@ -52,7 +53,8 @@ func (r *recipe) settings() map[string]any {
 	}
 }
 
-// load reads a built-in recipe or a file.
+// load fills r from the built-in recipe called name or, if there is none, from the YAML file at
+// that path.
 func (r *recipe) load(name string) error {
 	text, err := recipes.ReadFile("recipes/" + name + ".yaml")
 	if err != nil {
@@ -65,7 +67,8 @@ func (r *recipe) load(name string) error {
 
 var yamlPosition = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 
-// parse decodes a recipe and records the position of each value. Errors start with a position.
+// parse fills r from the YAML text of a recipe file, and records the line and column of each value
+// for error messages. Its own errors also start with the file position.
 func (r *recipe) parse(file string, text []byte) error {
 	var document yaml.Node
 	if err := yaml.Unmarshal(text, &document); err != nil {
@@ -79,7 +82,7 @@ func (r *recipe) parse(file string, text []byte) error {
 		return fmt.Errorf("%s:%s: invalid YAML: %s", file, line, problem)
 	}
 	if len(document.Content) == 0 || document.Content[0].Kind != yaml.MappingNode {
-		return fmt.Errorf("%s:1:1: expected fields such as url and body", file)
+		return fmt.Errorf("%s:1:1: expected a YAML mapping with fields such as url and body", file)
 	}
 
 	settings := r.settings()
@@ -157,7 +160,7 @@ func decode(n *yaml.Node, target any) (*yaml.Node, error) {
 
 func decodeHeaders(n *yaml.Node, target *map[string]string) (*yaml.Node, error) {
 	if n.Kind != yaml.MappingNode {
-		return n, errors.New("expected indented 'Name: value' lines")
+		return n, errors.New("expected one indented 'Name: value' line per header")
 	}
 
 	*target = map[string]string{}
@@ -175,7 +178,8 @@ func decodeHeaders(n *yaml.Node, target *map[string]string) (*yaml.Node, error) 
 	return n, nil
 }
 
-// suggest returns a hint with the candidate that word probably misspells, or with all of them.
+// suggest returns text to append to an "unknown field" error: the candidate that word probably
+// misspells, or else the list of all candidates.
 func suggest(word string, candidates []string) string {
 	best := slices.MinFunc(candidates, func(a, b string) int {
 		return editDistance(word, a) - editDistance(word, b)

@@ -13,7 +13,8 @@ import (
 	"github.com/retryproof/retryproof/patterns/check"
 )
 
-// Outcomes of a run. An experiment can also have the outcomes warn and skipped.
+// Outcomes of the whole check: pass, fail or inconclusive. A single experiment can also have the
+// outcomes warn and skipped.
 const (
 	outcomePass         = "pass"
 	outcomeFail         = "fail"
@@ -22,17 +23,20 @@ const (
 	outcomeSkipped      = "skipped"
 )
 
-// errNotRun is the result of the experiments after the run has stopped.
+// errNotRun is the result of each remaining experiment after a fatal error has stopped the check.
 var errNotRun = errors.New("not run")
 
-// notSelected is the reason for experiments that --only or --skip excludes.
+// notSelected is the reason that the report gives for not running an experiment that --only or
+// --skip excludes.
 const notSelected = "not selected"
 
-// gap is something that was not tested.
+// gap is an entry in the report's "not tested" section: an experiment, or part of one, that did not
+// run, and why.
 type gap struct {
 	Code string `json:"code,omitempty"`
 	What string `json:"reason"`
-	// Flag would test it. It is empty if the experiment does not apply to this API.
+	// Flag is the command-line flag that would enable the missing test. It is empty if the
+	// experiment does not apply to this API.
 	Flag string `json:"flag,omitempty"`
 }
 
@@ -47,9 +51,10 @@ func (g gap) String() string {
 type result struct {
 	experiment
 	Outcome string `json:"outcome"`
-	// Page is the URL of the finding's documentation.
+	// Page is the URL of the documentation that explains this experiment's failure and its fix.
 	Page string `json:"page"`
-	// Severity is empty unless there is a finding.
+	// Severity is the severity (error or warning) of the defect that the experiment found. It is
+	// empty if there was none.
 	Severity check.Severity `json:"severity,omitempty"`
 	// Observed describes the incorrect behaviour that was seen.
 	Observed string `json:"came,omitempty"`
@@ -86,7 +91,8 @@ func newResult(e experiment, t *trial, err error) result {
 	return r
 }
 
-// report is the outcome of a run.
+// report is the result of one "check url" command: the overall outcome, each experiment's result,
+// and what was not tested.
 type report struct {
 	URL     string `json:"url"`
 	Outcome string `json:"outcome"`
@@ -98,8 +104,8 @@ type report struct {
 	Results   []result `json:"results"`
 	NotTested []gap    `json:"not_tested"`
 
-	failed  []string // the experiments that fail the run
-	printed int      // the number of results that printNew has handled
+	failed  []string // the names of the experiments that make the check fail
+	printed int      // how many of Results printNew has already processed
 }
 
 func (r *report) add(res result) {
@@ -110,7 +116,8 @@ func (r *report) add(res result) {
 	}
 }
 
-// skip records an experiment that did not run. Only selected experiments have a result.
+// skip lists an experiment as not tested. If --only and --skip selected it, it also gets a result
+// with the outcome "skipped".
 func (r *report) skip(e experiment, why gap, selected bool) {
 	why.Code = e.Code
 	r.NotTested = append(r.NotTested, why)
@@ -119,7 +126,7 @@ func (r *report) skip(e experiment, why gap, selected bool) {
 	}
 }
 
-// codes returns the experiments with an outcome.
+// codes returns the names of the experiments that ended with the given outcome.
 func (r *report) codes(outcome string) (codes []string) {
 	for _, res := range r.Results {
 		if res.Outcome == outcome {
@@ -129,7 +136,8 @@ func (r *report) codes(outcome string) (codes []string) {
 	return codes
 }
 
-// finish decides the outcome. stopped is the error that ended the run early, if any.
+// finish completes the report and sets its overall outcome: pass, fail or inconclusive. stopped is
+// the error that ended the check early, if any.
 func (r *report) finish(p *prober, stopped error) {
 	r.Requests = p.sent.Load()
 	if p.sample.status != 0 {
@@ -137,7 +145,7 @@ func (r *report) finish(p *prober, stopped error) {
 	}
 	if p.counter.kind == noCounter {
 		r.NotTested = append(r.NotTested, gap{
-			What: "side effects that no response reveals",
+			What: "duplicate side effects that do not show in the responses",
 			Flag: "--count or --count-command",
 		})
 	}
@@ -146,7 +154,7 @@ func (r *report) finish(p *prober, stopped error) {
 	case stopped != nil:
 		r.Reason = stopped.Error()
 	case len(undecided) > 0:
-		r.Reason = "no result for " + strings.Join(undecided, ", ")
+		r.Reason = "these experiments neither passed nor failed: " + strings.Join(undecided, ", ")
 	case len(r.codes(outcomeSkipped)) == len(r.Results):
 		r.Reason = "none of the selected experiments could run"
 	}
@@ -166,7 +174,8 @@ func (r *report) finish(p *prober, stopped error) {
 	}
 }
 
-// err returns the error that sets the exit code.
+// err returns the error that determines the command's exit code: nil for a pass, and otherwise a
+// failure or an inconclusive error.
 func (r *report) err() error {
 	switch r.Outcome {
 	case outcomeFail:

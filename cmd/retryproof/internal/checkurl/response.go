@@ -11,13 +11,14 @@ import (
 	"time"
 )
 
-// outcome is what a response means to the client.
+// outcome classifies an HTTP response as a client would: failed, in progress, rejected or
+// succeeded.
 type outcome int
 
 const (
-	failed     outcome = iota // unknown: a 5xx, or no response
+	failed     outcome = iota // a 5xx or no response: the request may or may not have taken effect
 	inProgress                // the client should retry later
-	rejected                  // final, without a side effect
+	rejected                  // the request was permanently rejected and had no side effect
 	succeeded
 )
 
@@ -30,11 +31,12 @@ type response struct {
 	latency time.Duration
 
 	outcome  outcome
-	fields   []field // of a JSON body
-	id       string  // the record's ID, if the response has one
+	fields   []field // the scalar values in the body, if it is JSON
+	id       string  // the ID of the created record, if the response has one
 	attempts int
-	// duplicate marks a response in the server's own convention for duplicates. It counts as a
-	// success for a retry, because it identifies the original record.
+	// duplicate marks a response that has the form this server uses for duplicates, such as a 409
+	// with the original record's ID. It counts as a success for a retry, because it identifies that
+	// record.
 	duplicate bool
 }
 
@@ -65,14 +67,16 @@ func (r response) redirect() bool {
 
 func (r response) html() bool { return strings.HasPrefix(r.header.Get("Content-Type"), "text/html") }
 
-// loginPage matches "authorize" only with OAuth's client_id, because payments are authorized too.
+// loginPage matches a redirect URL that leads to a login page. It matches "authorize" only together
+// with OAuth's client_id, because payment URLs use that word too.
 var loginPage = regexp.MustCompile(`(?i)\b(log[-_]?in|sign[-_]?in|sso|oauth2?|authorize\b.*\bclient_id)\b`)
 
 func (r response) unauthenticated() bool {
 	return r.status == http.StatusUnauthorized || r.redirect() && loginPage.MatchString(r.location())
 }
 
-// reportsError recognizes errors in a 2xx body, as GraphQL and JSON-RPC send them.
+// reportsError reports whether the JSON body signals an error, as GraphQL and JSON-RPC do with a
+// 2xx status.
 func (r response) reportsError() bool {
 	return slices.ContainsFunc(r.fields, func(f field) bool {
 		top := f.path[:strings.IndexAny(f.path+".", ".[")]
@@ -83,30 +87,37 @@ func (r response) reportsError() bool {
 	})
 }
 
-// conventions is what the baseline learns about the server.
+// conventions describes how the server under test normally responds, as learned from the ordinary
+// requests that precede the experiments.
 type conventions struct {
-	// sample is the first ordinary request, and its response.
+	// sample is the first ordinary request that was sent, with its response and time. Later
+	// responses are compared with it.
 	sample struct {
 		request
 		response
 		at time.Time
 	}
-	latency time.Duration // the fastest ordinary response
+	latency time.Duration // the shortest response time of an ordinary request
 
-	// Where a response has its record's ID, unless --id is set. Both are zero if it has none.
+	// idField is the path of the response field that holds the record ID, and idInLocation is set
+	// if the ID is in the Location header instead. Both are zero if --id is set or no ID was found.
 	idField      string
 	idInLocation bool
 
-	// A retry of a finished request may get a status such as 409 with the record's ID. The ID is
-	// in duplicateField, or in the Location header if that is empty.
+	// duplicateStatus is the status, such as 409, that this server returns together with the
+	// record's ID when a finished request is retried; it is zero if the server does not do that.
+	// The ID is in the body at duplicateField, or in the Location header if duplicateField is
+	// empty.
 	duplicateStatus int
 	duplicateField  string
 }
 
-// identifiable reports whether responses identify their records.
+// identifiable reports whether the server's responses contain the ID of the created record, at a
+// place given by --id or detected.
 func (p *prober) identifiable() bool { return p.idPath != nil || p.idField != "" || p.idInLocation }
 
-// interpret sets a response's fields, ID and outcome.
+// interpret parses got's JSON fields and record ID, and classifies its outcome by the user's rules
+// (--success, --in-progress, --rejected) or else by the defaults.
 func (p *prober) interpret(got *response) {
 	if got.status == 0 {
 		return

@@ -33,7 +33,7 @@ func sameKey(ctx context.Context, t *trial) error {
 	}
 
 	if t.duplicateStatus >= 400 {
-		t.warn("a stock client reports a failure for an order that exists",
+		t.warn("a standard HTTP client reports a failure for an order that exists",
 			"a retry returns %d with the original record's ID (if clients expect that, describe it with --success)",
 			t.duplicateStatus)
 	}
@@ -66,14 +66,14 @@ func (t *trial) together(ctx context.Context, requests []request) ([]response, e
 	}
 
 	ready.Wait()
-	_ = sleep(gate, 10*time.Millisecond) // lets the server accept them; ends early with the gate
+	_ = sleep(gate, 10*time.Millisecond) // lets the server accept the connections; ends early on a timeout
 	open()
 
 	return responses, all.Wait()
 }
 
-// staggered sends a request, and copies of it at even intervals between two fractions of the
-// response time.
+// staggered sends r and then 12 copies of it at even intervals. The copies are spread between from
+// and to, which are fractions of the server's measured response time.
 func (t *trial) staggered(ctx context.Context, r request, from, to float64) ([]response, error) {
 	const copies = 12
 
@@ -94,11 +94,12 @@ func (t *trial) staggered(ctx context.Context, r request, from, to float64) ([]r
 	return responses, all.Wait()
 }
 
-// fraction returns a part of the measured response time.
+// fraction returns f times the server's measured response time.
 func (p *prober) fraction(f float64) time.Duration { return time.Duration(f * float64(p.latency)) }
 
-// agree retries a request that has been sent several times, and verifies that every success
-// reported the same result and that it had one side effect.
+// agree retries r, which has already received the responses in earlier, until it succeeds. It
+// verifies that all successful responses report the same result and that r had exactly one side
+// effect.
 func (t *trial) agree(
 	ctx context.Context, r request, earlier []response, when string, patience time.Duration,
 ) error {
@@ -163,10 +164,10 @@ func concurrent(ctx context.Context, t *trial) error {
 		var when string
 		var err error
 		switch round {
-		case bursts: // a lock that expires, or that a rejected duplicate releases
+		case bursts: // catches a lock that expires, or that a rejected duplicate releases
 			when = "copies sent while the request was running"
 			responses, err = t.staggered(ctx, r, 0, 1)
-		case bursts + 1: // a gap between releasing the lock and storing the result
+		case bursts + 1: // catches a gap between releasing the lock and storing the result
 			when = "copies sent as the request finished"
 			responses, err = t.staggered(ctx, r, 0.75, 1.15)
 		default:
@@ -185,7 +186,7 @@ func concurrent(ctx context.Context, t *trial) error {
 			if got.outcome == rejected {
 				t.warnTemporary(got, "a concurrent copy")
 			} else if got.status == http.StatusInternalServerError && got.outcome == failed {
-				t.note("a concurrent copy can return 500; retrying it was safe")
+				t.note("a concurrent duplicate request can get a 500; retrying it was safe")
 			}
 		}
 	}
@@ -193,7 +194,8 @@ func concurrent(ctx context.Context, t *trial) error {
 	return concurrentKeys(ctx, t)
 }
 
-// concurrentKeys sends different requests together, which exposes state shared between them.
+// concurrentKeys sends four requests with different idempotency keys at the same time, and verifies
+// that each gets its own record. It catches a server that shares state between requests.
 func concurrentKeys(ctx context.Context, t *trial) error {
 	const when = "one of four different simultaneous requests"
 
@@ -229,12 +231,14 @@ func concurrentKeys(ctx context.Context, t *trial) error {
 // moment is a point in the life of a request at which a fault is injected.
 type moment struct {
 	name string
-	// reached returns at that point, or when its context ends because the response has arrived.
+	// reached blocks until the request gets to this moment, or until its context ends because the
+	// response has arrived.
 	reached func(context.Context)
 }
 
-// moments returns points at fractions of the response time, then the point when the side effect
-// becomes visible, and finally the arrival of the response.
+// moments returns the points in a request at which to inject a fault: the given fractions of the
+// response time, when the side effect becomes visible (if it can be counted), and when the response
+// arrives.
 func (t *trial) moments(fractions ...float64) []moment {
 	var all []moment
 	for _, f := range fractions {
@@ -259,7 +263,7 @@ func (t *trial) moments(fractions ...float64) []moment {
 
 func lostResponse(ctx context.Context, t *trial) error {
 	if t.counter.kind == noCounter {
-		t.gaps = append(t.gaps, gap{What: "duplicates after a disconnect are invisible", Flag: "--count"})
+		t.gaps = append(t.gaps, gap{What: "duplicates after a disconnect cannot be detected without counting records", Flag: "--count"})
 	}
 
 	if t.Body != "" {
@@ -282,7 +286,9 @@ func lostResponse(ctx context.Context, t *trial) error {
 	return nil
 }
 
-// interrupt sends a request without reading its response, and then retries it twice.
+// interrupt sends a request and disconnects without reading the response. It then retries the
+// request twice and verifies that it took effect once. If later is set, the retries wait until the
+// first attempt should have finished.
 func interrupt(ctx context.Context, t *trial, how delivery, when string, later bool) error {
 	r := t.request()
 	t.expect(r)
@@ -305,8 +311,9 @@ func interrupt(ctx context.Context, t *trial, how delivery, when string, later b
 	return t.agree(ctx, r, []response{got}, when, t.wait())
 }
 
-// equivalent retries a request in a form that differs in nothing the customer chose. A rejection is
-// an error if severe is set, and otherwise a warning.
+// equivalent sends a request and retries it with a change that should not matter, such as new
+// tracing headers. The retry must return the same record. Its rejection is an error if severe is
+// set, and otherwise a warning.
 func equivalent(ctx context.Context, t *trial, change func(request) request, when string, severe bool) error {
 	r := t.request()
 	first, err := t.create(ctx, r)
@@ -320,7 +327,7 @@ func equivalent(ctx context.Context, t *trial, change func(request) request, whe
 		return err
 	case got.ok():
 		if same, known := t.sameRecord(ctx, first, got); known && !same {
-			return violation(wrongResult, "%s returned a different record: %s, after %s", when, got, first)
+			return violation(wrongResult, "%s returned a different record: %s; the first response was %s", when, got, first)
 		}
 	case severe:
 		return violation(neverLearns, "%s returned %s although the request had succeeded", when, got)
@@ -383,11 +390,12 @@ func sameCaller(ctx context.Context, t *trial) error {
 	return equivalent(ctx, t, refreshed, "a retry with the caller's other credential", true)
 }
 
-// lateRetry retries the first request of the baseline, after all the traffic since then.
+// lateRetry retries the very first request of the check, to test that the server still has its
+// idempotency key after all the traffic since then.
 func lateRetry(ctx context.Context, t *trial) error {
 	age := since(t.sample.at)
 	if t.Lifetime > 0 && age > t.Lifetime/2 {
-		t.gaps = append(t.gaps, gap{What: "the run took longer than keys are stored", Flag: "--lifetime"})
+		t.gaps = append(t.gaps, gap{What: "the first request's key may have expired during this long check", Flag: "--lifetime"})
 		return nil
 	}
 
@@ -406,7 +414,9 @@ func lateRetry(ctx context.Context, t *trial) error {
 	return t.retryLater(ctx, r, t.sample.response, when)
 }
 
-// retryLater retries a request whose record may have changed, or whose response may have expired.
+// retryLater retries r long after its first response, and verifies that it is not executed again.
+// It compares only record IDs, and only warns if the retry fails, because the record may have
+// changed or the stored response may have expired.
 func (t *trial) retryLater(ctx context.Context, r request, first response, when string) error {
 	got, err := t.attempt(ctx, r, when)
 	if err != nil {
@@ -419,7 +429,7 @@ func (t *trial) retryLater(ctx context.Context, r request, first response, when 
 	case !got.ok():
 		t.warn(neverLearns, "%s returned %s", when, got)
 	case known && !same:
-		return violation(wrongResult, "%s returned a different record: %s, after %s", when, got, first)
+		return violation(wrongResult, "%s returned a different record: %s; the first response was %s", when, got, first)
 	}
 
 	return t.verify(ctx, when)

@@ -12,15 +12,17 @@ import (
 	"github.com/theory/jsonpath"
 )
 
-// A rule matches responses. Its text is a list of statuses, a condition on the body, or both:
+// A rule is a parsed value of --success, --in-progress or --rejected, and matches responses. Its
+// text is a list of statuses, a condition on the body, or both:
 //
 //	200,201
 //	4xx $.error.code == 'locked'
 //	200 contains Thank you
 type rule struct {
-	statuses []string       // such as 201 or 2xx; empty matches any
-	filter   *jsonpath.Path // selects something if the condition holds
-	text     string         // must occur in the body
+	statuses []string // HTTP statuses, such as 201 or 2xx; empty matches any
+	// filter is the rule's JSONPath condition, or nil. The body matches if it selects any value.
+	filter *jsonpath.Path
+	text   string // a substring that the response body must contain
 }
 
 type rules []rule

@@ -8,15 +8,16 @@ import (
 
 // This file has the experiments that use one key as another caller or on another URL.
 
-// control sends a changed request with a new key, which must succeed. It reports whether the
-// counter includes such requests, since a list may show only one caller's records.
+// control verifies that the request is still valid after change, such as another caller's
+// credentials, by sending it with a new idempotency key. counted reports whether its side effect
+// shows in the counter, which may list only one caller's records.
 func (t *trial) control(ctx context.Context, change func(request) request, flag string) (counted bool, err error) {
 	got, err := t.attempt(ctx, change(t.request()), "a request with "+flag)
 	if err != nil {
 		return false, err
 	}
 	if !got.accepted() {
-		return false, fmt.Errorf("an ordinary request with %s returned %s: correct that flag", flag, got)
+		return false, fmt.Errorf("an ordinary request with %s returned %s: correct that flag's value", flag, got)
 	}
 
 	if _, counted, err = t.excess(ctx); err != nil {
@@ -26,15 +27,19 @@ func (t *trial) control(ctx context.Context, change func(request) request, flag 
 	return counted, t.reset(ctx)
 }
 
-// scope is a way to send a request that must not share its key with the original.
+// scope describes a request from another caller or to another URL, for which the server must keep
+// idempotency keys separate from those of the original request.
 type scope struct {
 	change     func(request) request
 	flag, when string
-	stranger   bool // the sender may not see the original's record
+	// stranger is set if the request comes from another caller, who must not see the original
+	// request's record.
+	stranger bool
 }
 
-// separate verifies that a request with a used key from another scope does not receive the first
-// one's result. It may be executed or rejected.
+// separate sends a request, then reuses its idempotency key as another caller or on another URL,
+// and verifies that the second request does not receive the first one's result. The server may
+// execute or reject it.
 func (s scope) separate(ctx context.Context, t *trial) error {
 	change, when := s.change, s.when
 	counted, err := t.control(ctx, change, s.flag)
@@ -66,8 +71,8 @@ func (s scope) separate(ctx context.Context, t *trial) error {
 	case counted:
 		t.expect(r)
 	case !known:
-		return fmt.Errorf("neither the counter nor the response shows whether %s was executed: "+
-			"set --id, or use a counter that includes it", when)
+		return fmt.Errorf("neither the record counter nor the response shows whether %s was executed: "+
+			"set --id, or use a --count or --count-command that includes that request's records", when)
 	}
 
 	// The second scope must not have replaced the first one's stored result.
@@ -88,8 +93,9 @@ func (s scope) separate(ctx context.Context, t *trial) error {
 	return overlap(ctx, t, change, counted, when)
 }
 
-// checkDisclosure verifies that a rejection does not reveal the record of the key's owner. The
-// {unique} value alone proves nothing, because the rejected request contains it too.
+// checkDisclosure verifies that got, the rejection of a stranger who reused r's idempotency key,
+// does not reveal the record that r created. It looks for the record's ID; an echo of the {unique}
+// value alone proves nothing, because the rejected request contains that too.
 func (t *trial) checkDisclosure(r request, first, got response, when string) error {
 	const impact = "anyone who learns a key can read another customer's order"
 
@@ -123,7 +129,8 @@ func otherURL(ctx context.Context, t *trial) error {
 	return scope{change: change, flag: "--other-url", when: "a used key on another URL"}.separate(ctx, t)
 }
 
-// credentials returns the names of the headers that authenticate the request, with empty values.
+// credentials returns a map from the name of each header that authenticates the request to "".
+// Passing it to withHeaders removes those headers.
 func (r *recipe) credentials() map[string]string {
 	found := map[string]string{}
 	for name, value := range r.Headers { // order: independent

@@ -20,7 +20,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// maxResponse is the number of response bytes read.
+// maxResponse is the maximum number of bytes read from a response body.
 const maxResponse = 32 << 20
 
 // transport sends each request over a new HTTP/1.1 connection. Unlike http.Transport, it never
@@ -28,7 +28,7 @@ const maxResponse = 32 << 20
 type transport struct {
 	dial    func(ctx context.Context, network, address string) (net.Conn, error)
 	tls     *tls.Config
-	timeout time.Duration // for one exchange
+	timeout time.Duration // the limit for one request and its response
 }
 
 func newTransport(config *tls.Config, timeout time.Duration) transport {
@@ -48,9 +48,10 @@ type delivery struct {
 	reset bool
 }
 
-var errDisconnected = errors.New("disconnected on purpose")
+var errDisconnected = errors.New("the checker closed the connection to simulate a lost response")
 
-// exchange sends a request and reads its response. Failures are reported as status 0.
+// exchange sends a request and reads its response. After a network error or timeout it returns a
+// response with status 0 and the error in cause.
 func (t transport) exchange(ctx context.Context, r *http.Request, how delivery) response {
 	ctx, cancel := context.WithTimeout(ctx, t.timeout)
 	defer cancel()
@@ -153,10 +154,11 @@ func uncompressed(header http.Header, body []byte) []byte {
 	return plain
 }
 
-// shellTimeout bounds a user's command.
+// shellTimeout limits the run time of a shell command given in a flag such as --restart.
 const shellTimeout = 5 * time.Minute
 
-// runShell runs a user's command. It captures standard output only if stdout is not nil.
+// runShell runs a command from a flag such as --restart with sh -c. Its standard output goes to
+// stdout, or to this process's standard error if stdout is nil.
 func runShell(ctx context.Context, command string, stdout io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, shellTimeout)
 	defer cancel()

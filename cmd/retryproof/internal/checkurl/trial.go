@@ -10,7 +10,8 @@ import (
 	"github.com/retryproof/retryproof/patterns/check"
 )
 
-// Impacts that several experiments share.
+// Descriptions of what a server defect means for a customer, for the report's "impact" line.
+// Several experiments share them.
 const (
 	paidTwice   = "the customer pays twice"
 	notExecuted = "the customer sees success for a request that was not executed"
@@ -18,8 +19,9 @@ const (
 	wrongResult = "a client that lost the first response acts on a wrong or incomplete result"
 )
 
-// finding is incorrect behaviour of the server. An experiment ends by returning nil, a *finding,
-// a *miscount, or any other error if it is inconclusive.
+// finding is a defect that an experiment observed in the server. An experiment returns nil if it
+// passed, a *finding, a *miscount for a wrong number of side effects, or any other error if it is
+// inconclusive.
 type finding struct {
 	severity check.Severity
 	observed string
@@ -36,7 +38,8 @@ func violation(impact, format string, args ...any) error {
 	return &finding{severity: check.Error, observed: fmt.Sprintf(format, args...), impact: impact}
 }
 
-// miscount is a wrong number of side effects. It is not a finding until the counter is verified.
+// miscount is the error for a wrong number of side effects. It is reported as a server defect only
+// after the counter that measured it has been verified.
 type miscount struct {
 	when string
 	made float64
@@ -49,19 +52,30 @@ func (m *miscount) Error() string {
 
 func (m *miscount) excess() bool { return m.made > float64(m.want) }
 
-// tolerance absorbs rounding in counters that are sums of money.
+// tolerance is the margin for comparing counts of side effects. It absorbs floating-point rounding
+// when the counter is a sum of money.
 const tolerance = 1e-3
 
 // trial is one run of an experiment. It tracks the side effects that its requests should have.
 type trial struct {
 	*prober
-	patient bool // a first run missed a side effect, so this one waits longer
+	// patient is set when the experiment is repeated after a wrong count of side effects. It makes
+	// verify wait longer for them.
+	patient bool
 
-	base    float64            // the total at the start, for byTotal
-	seen    map[string]float64 // side effects by {unique} value, for byRecord and byFilter
-	unread  []string           // {unique} values used since the last verification
-	want    int
-	records map[string]bool // the IDs returned for new requests
+	// base is the counter's total at the last reset. It is used only if the counter's kind is
+	// byTotal.
+	base float64
+	// seen holds the side effects counted for each request, keyed by its {unique} value. The counts
+	// are used only if the counter's kind is byRecord or byFilter.
+	seen map[string]float64
+	// unread holds the {unique} values of the requests sent since the last successful verify, whose
+	// side effects must be counted again.
+	unread []string
+	want   int
+	// records holds the record IDs that new requests have returned, to detect one that is returned
+	// twice.
+	records map[string]bool
 
 	warnings []*finding
 	notes    []string
@@ -73,14 +87,15 @@ func (t *trial) warn(impact, format string, args ...any) {
 	t.warnings = append(t.warnings, f)
 }
 
-// note records behaviour that is unusual but correct.
+// note adds a remark to the experiment's result about server behaviour that is unusual but correct.
 func (t *trial) note(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(t.notes, text) {
 		t.notes = append(t.notes, text)
 	}
 }
 
-// reset stops tracking the requests so far. Call it after requests with uncertain side effects.
+// reset restarts the count of expected and observed side effects from zero. Call it after requests
+// that may or may not have had a side effect.
 func (t *trial) reset(ctx context.Context) error {
 	t.seen, t.unread, t.want, t.records = map[string]float64{}, nil, 0, map[string]bool{}
 	if t.counter.kind != byTotal {
@@ -92,7 +107,8 @@ func (t *trial) reset(ctx context.Context) error {
 	return err
 }
 
-// watch attributes side effects with the request's {unique} value to this trial.
+// watch includes r's side effects, identified by its {unique} value, in this trial's count, without
+// expecting any.
 func (t *trial) watch(r request) {
 	t.seen[r.unique] += 0
 	if !slices.Contains(t.unread, r.unique) {
@@ -106,7 +122,8 @@ func (t *trial) expect(r request) {
 	t.want++
 }
 
-// made returns the number of side effects since the last reset, in requests.
+// made returns the number of side effects since the last reset. The unit is the amount by which one
+// request changes the counter, so one execution counts as 1.
 func (t *trial) made(ctx context.Context) (float64, error) {
 	switch t.counter.kind {
 	case noCounter:
@@ -166,7 +183,8 @@ func (t *trial) verify(ctx context.Context, when string) error {
 	return nil
 }
 
-// excess waits for late side effects, and reports whether there are more than expected.
+// excess waits briefly for delayed side effects. It returns the number counted since the last
+// reset, and whether that is more than the trial expects.
 func (t *trial) excess(ctx context.Context) (made float64, more bool, err error) {
 	if t.counter.kind == noCounter {
 		return 0, false, nil
@@ -207,7 +225,8 @@ func (t *trial) checkNew(r request, got response, when string) error {
 	return t.checkOwner(r, got, when)
 }
 
-// checkOwner verifies that a response does not describe another request of this trial.
+// checkOwner returns a finding if got, the response to r, contains the {unique} value of another
+// request of this trial instead of r's.
 func (t *trial) checkOwner(r request, got response, when string) error {
 	if !t.sample.mentions(t.sample.unique) || got.mentions(r.unique) {
 		return nil
@@ -265,23 +284,25 @@ func (t *trial) resolve(
 	case got.ok():
 		return got, t.checkOwner(r, got, when)
 	case got.retryAfter() > 5*time.Second && t.Wait == 0:
-		return got, fmt.Errorf("%s still returned %s with Retry-After %v: raise --wait", when, got, got.retryAfter())
+		return got, fmt.Errorf("%s still returned %s with Retry-After %v: raise --wait to keep retrying for longer",
+			when, got, got.retryAfter())
 	case got.outcome == rejected:
 		return got, violation(neverLearns, "%s returned %s%s", when, got, conventionHint(got))
 	}
 
-	return got, violation(neverLearns, "%s still returned %s after %v (if a lease lasts longer, raise --wait)",
+	return got, violation(neverLearns, "%s still returned %s after %v (if the server locks keys for longer, raise --wait)",
 		when, got, patience)
 }
 
 func (t *trial) warnTemporary(got response, when string) {
 	t.warn("a client stops retrying a request that then succeeds",
-		"%s returned %s, which looks final, while the request was running "+
+		"%s returned %s, which looks like a final rejection, while the first attempt was still running "+
 			"(if clients retry it, describe it with --in-progress)", when, got)
 }
 
-// finish ends a trial with an ordinary request. That shows that the counter still works, and
-// flushes duplicates that are waiting in a queue.
+// finish ends a trial by sending one more ordinary request and verifying the count of side effects.
+// That shows that the counter still works, and exposes duplicates that were still waiting in the
+// server's job queue.
 func (t *trial) finish(ctx context.Context) error {
 	if t.counter.kind == noCounter {
 		return nil

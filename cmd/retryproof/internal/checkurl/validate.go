@@ -71,7 +71,7 @@ func (r *recipe) validateRequest() error {
 func (r *recipe) validateBody(literalFields []string) (err error) {
 	if len(r.Form)+len(literalFields) > 0 {
 		if r.Body != "" {
-			return r.errorf("form", "cannot be combined with a body")
+			return r.errorf("form", "cannot be combined with a request body (--data); use one of them")
 		}
 		if r.Body, err = multipartBody(r.Form, literalFields, r.sources["form"].dir); err != nil {
 			return r.errorf("form", "%w", err)
@@ -92,7 +92,7 @@ func (r *recipe) validateBody(literalFields []string) (err error) {
 	}
 
 	if r.OtherBody != "" && r.OtherBody == r.Body {
-		return r.errorf("other_body", "must differ from the body")
+		return r.errorf("other_body", "must differ from the main request body (--data)")
 	}
 
 	switch {
@@ -122,11 +122,13 @@ func checkBody(body, contentType string) error {
 	return nil
 }
 
-// keyName matches the names that are reserved for idempotency keys in practice.
+// keyName matches the header, field and parameter names that APIs commonly use for an idempotency
+// key, such as X-Idempotency-Key.
 var keyName = regexp.MustCompile(`(?i)^(x-)?idempoten(cy|ce|t)[-_]?(key|token|id)$`)
 
-// placeKey ensures that the request contains {key}. A pasted command has a constant key, which
-// is replaced.
+// placeKey ensures that the request contains the {key} placeholder, so that each request can get
+// its own idempotency key. It replaces the constant key of a pasted curl command, or else adds an
+// Idempotency-Key header.
 func (r *recipe) placeKey() error {
 	if r.KeyHeader != "" {
 		if !httpToken.MatchString(r.KeyHeader) {
@@ -145,7 +147,7 @@ func (r *recipe) placeKey() error {
 	}
 
 	if r.OtherBody != "" && strings.Contains(r.Body, keyMark) && !strings.Contains(r.OtherBody, keyMark) {
-		return r.errorf("other_body", "must contain %s, because the body has the key", keyMark)
+		return r.errorf("other_body", "must contain %s, because the main request body carries the idempotency key", keyMark)
 	}
 
 	r.KeyHeader = ""
@@ -182,7 +184,8 @@ func (r *recipe) replaceConstantKeys() {
 	}
 }
 
-// contains reports whether the URL, the body or a header contains a placeholder.
+// contains reports whether the request's URL, body or a header contains mark, a placeholder such as
+// {key}.
 func (r *recipe) contains(mark string) bool {
 	parts := slices.AppendSeq([]string{r.URL, r.Body}, maps.Values(r.Headers))
 	return strings.Contains(strings.Join(parts, " "), mark)
@@ -195,10 +198,10 @@ func (r *recipe) validateCounter() error {
 	}
 
 	if r.Count != "" && r.CountBy != "" {
-		return r.errorf("count_command", "cannot be combined with count")
+		return r.errorf("count_command", "cannot be combined with --count; use one way to count records")
 	}
 	if r.Select != "" && r.Count == "" {
-		return r.errorf("select", "requires count, the URL to select from")
+		return r.errorf("select", "requires count (--count), the URL whose response it selects from")
 	}
 	if _, err := jsonpath.Parse(cmp.Or(r.Select, "$")); err != nil {
 		return r.errorf("select", "%w (expected a JSONPath such as $.orders[*])", err)
@@ -217,7 +220,7 @@ func (r *recipe) validateCounter() error {
 			return r.errorf(f[0], "a count by %s can hide duplicates; filter by %s", keyMark, uniqueMark)
 		}
 		if strings.Contains(f[1], uniqueMark) && !r.contains(uniqueMark) {
-			return r.errorf(f[0], "uses %s, but the request does not", uniqueMark)
+			return r.errorf(f[0], "uses %s, but the request does not; put it in a field that the server stores", uniqueMark)
 		}
 	}
 
@@ -244,7 +247,7 @@ func (r *recipe) validateResponses() (err error) {
 		for i, text := range list.texts {
 			parsed, err := parseRule(text)
 			if other := definedIn[text]; other != "" && other != list.field {
-				err = fmt.Errorf("%q is also listed under %s; add a condition on the body", text, other)
+				err = fmt.Errorf("%q is also listed under %s; add a condition on the response body to distinguish them", text, other)
 			}
 			if err != nil {
 				return r.itemError(list.field, i, err)
@@ -269,9 +272,9 @@ func (r *recipe) validateExperiments() error {
 	case r.Lifetime < 0:
 		return r.errorf("lifetime", "must not be negative")
 	case r.repeatsHeaders(r.OtherCaller):
-		return r.errorf("other_caller", "must differ from the request's headers")
+		return r.errorf("other_caller", "must differ from the main request's headers (-H); pass a different credential")
 	case r.repeatsHeaders(r.SameCaller):
-		return r.errorf("same_caller", "must differ from the request's headers")
+		return r.errorf("same_caller", "must differ from the main request's headers (-H); pass a different credential")
 	}
 
 	if r.OtherURL != "" {
@@ -279,7 +282,7 @@ func (r *recipe) validateExperiments() error {
 			r.OtherURL = origin(r.target) + r.OtherURL
 		}
 		if u, err := url.Parse(r.OtherURL); err != nil || origin(u) != origin(r.target) || r.OtherURL == r.URL {
-			return r.errorf("other_url", "expected a different path on %s", origin(r.target))
+			return r.errorf("other_url", "expected a different path from that of the tested URL, on the same origin %s", origin(r.target))
 		}
 	}
 
@@ -297,7 +300,8 @@ func (r *recipe) validateExperiments() error {
 	return errors.Join(r.checkCodes("only", r.Only), r.checkCodes("skip", r.Skip))
 }
 
-// repeatsHeaders reports whether headers is not empty and changes nothing in the request.
+// repeatsHeaders reports whether headers is not empty and the request already has all of them with
+// the same values.
 func (r *recipe) repeatsHeaders(headers map[string]string) bool {
 	merged := maps.Clone(r.Headers)
 	maps.Copy(merged, headers)

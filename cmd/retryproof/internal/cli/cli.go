@@ -136,8 +136,9 @@ func Listen(flag, address string) (net.Listener, error) {
 	return listener, nil
 }
 
-// Background calls run in a goroutine until stop is called; stop waits for it and returns its
-// error. Cancelling ctx does not stop it, so background work continues while requests drain.
+// Background calls run in a goroutine until stop is called; stop waits for run and returns its
+// error. Cancelling ctx does not stop run, so background work continues while in-flight requests
+// finish during shutdown.
 func Background(ctx context.Context, run func(context.Context) error) (stop func() error) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	done := make(chan error, 1)

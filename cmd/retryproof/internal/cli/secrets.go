@@ -7,7 +7,9 @@ import (
 
 const fingerprintSecrets = "RETRYPROOF_FINGERPRINT_SECRETS"
 
-// FingerprintSecrets returns the value of retryproof.Config.FingerprintSecrets from the environment.
+// FingerprintSecrets returns the secrets for retryproof.Config.FingerprintSecrets. It reads them,
+// separated by commas, from RETRYPROOF_FINGERPRINT_SECRETS or from the file that
+// RETRYPROOF_FINGERPRINT_SECRETS_FILE names.
 func FingerprintSecrets() ([]string, error) {
 	text := os.Getenv(fingerprintSecrets)
 	if path := os.Getenv(fingerprintSecrets + "_FILE"); path != "" {

@@ -1,5 +1,5 @@
-// Package explore implements "retryproof explore", which runs random simulations and minimizes the
-// violations that it finds.
+// Package explore implements "retryproof explore", which simulates a service under random faults.
+// If a simulation violates a guarantee, it reduces the faults to a minimal set that still does.
 package explore
 
 import (
@@ -23,19 +23,19 @@ import (
 
 // Command holds the flags of the explore command.
 type Command struct {
-	Workload   string   `help:"Service to simulate: payments, or orders, which uses every feature of the library." enum:"payments,orders" default:"payments"`
+	Workload   string   `help:"Service to simulate: payments (the payment service) or orders (an order service that uses every feature of the library)." enum:"payments,orders" default:"payments"`
 	Seeds      *int     `help:"Number of simulations to run (default 1000)." placeholder:"1000"`
-	From       uint64   `help:"First seed." default:"1"`
-	KeepGoing  bool     `name:"keep-going" help:"Continue after a violation."`
-	Store      string   `type:"address" help:"Database: memory, sqlite, or the postgres:// URL of an empty database." default:"memory"`
-	Without    []string `help:"Disable a safeguard to see the violation that it prevents. Repeatable." placeholder:"SAFEGUARD"`
-	Exhaustive bool     `help:"Inject each fault at every call of fixed scenarios, instead of random faults. Cannot be combined with --seeds, --twice or --store."`
-	Twice      bool     `help:"Run every seed twice and check that the traces are identical."`
+	From       uint64   `help:"Random seed of the first simulation. Each further simulation uses the next number, and a seed always gives the same result." default:"1"`
+	KeepGoing  bool     `name:"keep-going" help:"Run the remaining simulations after one violates a guarantee, instead of stopping."`
+	Store      string   `type:"address" help:"Database for the simulations: memory, sqlite, or the postgres:// URL of an empty database." default:"memory"`
+	Without    []string `help:"Disable one of the service's safeguards, such as inbox, to see the failure that it prevents. An unknown name lists the valid ones. Repeatable." placeholder:"SAFEGUARD"`
+	Exhaustive bool     `help:"Instead of random faults, try each kind of fault at every I/O call of a fixed payment, refund and failover scenario. Cannot be combined with --seeds, --twice or --store."`
+	Twice      bool     `help:"Run every simulation twice and fail if its events differ, to check that simulations are deterministic."`
 	Workers    int      `help:"Number of concurrent simulations. Always 1 on PostgreSQL." default:"2"`
 	cli.FormatFlag
 }
 
-// Report is the output of --format json.
+// Report summarizes all simulations of one explore command. --format json prints it.
 type Report struct {
 	Seeds      int             `json:"seeds"`
 	Steps      uint64          `json:"steps"`
@@ -45,7 +45,8 @@ type Report struct {
 	Seconds    float64         `json:"seconds"`
 	Store      string          `json:"store"`
 	Without    []string        `json:"without"`
-	// Hash is a hash over the traces of all seeds, in order.
+	// Hash combines the hashes of all simulations' event traces, in seed order. Equal hashes show
+	// that two invocations behaved identically.
 	Hash string `json:"hash"`
 }
 
@@ -83,8 +84,8 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 
 // Help returns the long description for --help.
 func (c *Command) Help() string {
-	return "Exits with 1 if a violation is found, even if --without has disabled a safeguard. " +
-		"Also exits with 1 if 1000 or more payment seeds with all safeguards enabled never exercise some kind of fault."
+	return "Exits with 1 if a simulation violates a guarantee, even if --without has disabled a safeguard. " +
+		"Also exits with 1 if 1000 or more payment simulations with all safeguards enabled never exercise some kind of fault."
 }
 
 // check rejects invalid values and flags that would be ignored.
@@ -122,7 +123,8 @@ func (c *Command) seeds() int {
 	return *c.Seeds
 }
 
-// cleanSummary returns the last line of a report without violations.
+// cleanSummary returns the last line of a report without violations. With --without a violation was
+// expected, so the line says so and includes tried, which describes what was simulated.
 func (c *Command) cleanSummary(tried string) string {
 	if len(c.Without) == 0 {
 		return "no violations found"
@@ -178,7 +180,8 @@ func (c *Command) explore(ctx context.Context, out cli.Output, mutants []sim.Mut
 	return results, err
 }
 
-// runSeed runs one seed. With --twice, it also checks determinism.
+// runSeed runs the simulation for one random seed. With --twice, it runs it again and returns an
+// error if the two event traces differ.
 func (c *Command) runSeed(ctx context.Context, w Worlds, seed uint64, mutants []sim.Mutant) (sim.Result, error) {
 	r, err := w.runPlan(ctx, c.plan(seed, mutants))
 	if err != nil || !c.Twice {
@@ -235,7 +238,9 @@ func (c *Command) print(out cli.Output, r Report) error {
 	return err
 }
 
-// conclude explains any violations and returns an error for them or for a gap in coverage.
+// conclude prints an explanation of each violation and returns an error if there was any. It also
+// fails if 1000 or more payment simulations with all safeguards on never exercised some kind of
+// fault.
 func (c *Command) conclude(out cli.Output, results []sim.Result, mutants []sim.Mutant, r Report) error {
 	if len(r.Violations) == 0 {
 		if missing := r.Counts.Missing(); len(missing) > 0 && r.Seeds >= 1000 && len(mutants) == 0 && !c.orders() {
@@ -273,7 +278,8 @@ func (c *Command) command(seed uint64) string {
 	return s
 }
 
-// explain minimizes a failing run and prints its faults and timeline.
+// explain reduces a failing simulation to the faults that its violation needs, and prints those
+// faults and a timeline of events.
 func (c *Command) explain(out cli.Output, r sim.Result, mutants []sim.Mutant) error {
 	s := sim.Shrink(c.plan(r.Seed, mutants), r, 400)
 	faults, err := s.Faults()
@@ -307,7 +313,8 @@ func (c *Command) explain(out cli.Output, r sim.Result, mutants []sim.Mutant) er
 	return err
 }
 
-// exhaust runs the exhaustive mode.
+// exhaust implements --exhaustive: it injects each kind of fault at every call of fixed scenarios,
+// and prints the result.
 func (c *Command) exhaust(ctx context.Context, out cli.Output, mutants []sim.Mutant) error {
 	began := time.Now()
 	e, err := sim.Exhaust(c.From, mutants, func(e sim.ExhaustiveResult) bool {

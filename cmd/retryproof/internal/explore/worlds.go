@@ -17,8 +17,8 @@ import (
 
 // Worlds runs simulations in sequence, each on an empty database.
 type Worlds struct {
-	// db is emptied and reused, because opening a database costs as much as a small simulation. It is
-	// nil for the in-memory store.
+	// db is emptied after each simulation and reused, because opening a database takes as long as a
+	// small simulation. It is nil for the in-memory store.
 	db interface {
 		store.DB
 		io.Closer

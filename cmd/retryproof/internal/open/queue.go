@@ -31,8 +31,9 @@ type OpenedQueue struct {
 // QueueSize is the amount of data stored in a queue.
 type QueueSize struct{ Messages, Bytes uint64 }
 
-// Queue connects to url, or starts an embedded NATS server in dir if url is empty. The topic,
-// subjects or queue are named after stream, which separates installations on a shared broker.
+// Queue connects to the broker at url, or starts an embedded NATS server in dir if url is empty.
+// The broker's topic, subjects or queue are named after stream, so that installations with
+// different stream names can share a broker.
 func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q OpenedQueue, err error) {
 	url, size, err := cutSizing(url)
 	if err != nil {
@@ -80,7 +81,8 @@ func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q Op
 // sizing holds the URL parameters "partitions" and "replicas". Zero selects the default.
 type sizing struct{ partitions, replicas int }
 
-// cutSizing removes the sizing parameters from url. It rejects those that the broker does not have.
+// cutSizing removes the "partitions" and "replicas" parameters from url and returns their values.
+// It returns an error for one that the URL's broker does not support.
 func cutSizing(url string) (rest string, size sizing, err error) {
 	base, query, _ := strings.Cut(url, "?")
 	fields := map[string]*int{"partitions": nil, "replicas": nil}

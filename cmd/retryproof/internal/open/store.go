@@ -33,11 +33,11 @@ type OpenedStore struct {
 type SchemaMode int
 
 const (
-	// RequireSchema returns an error.
+	// RequireSchema makes [Store] return an error if a table is missing.
 	RequireSchema SchemaMode = iota
-	// MigrateSchema creates them.
+	// MigrateSchema makes [Store] create missing tables.
 	MigrateSchema
-	// SkipSchema skips the schema check.
+	// SkipSchema makes [Store] open the database without checking or creating its tables.
 	SkipSchema
 )
 
@@ -46,7 +46,8 @@ func IsPostgres(url string) bool {
 	return strings.HasPrefix(url, "postgres://") || strings.HasPrefix(url, "postgresql://")
 }
 
-// Store opens the database at url with the given tables.
+// Store opens the database at url with the driver that the URL's scheme selects. how decides what
+// happens if any of the given tables is missing.
 func Store(ctx context.Context, url string, tables []*store.Schema, how SchemaMode) (OpenedStore, error) {
 	migrate, unchecked := how == MigrateSchema, how == SkipSchema
 	var db interface {
@@ -128,8 +129,8 @@ func CheckSQLiteFile(store string) error {
 	return nil
 }
 
-// StoreError prefixes err with the flag name and shortens a PostgreSQL connection error to one
-// line. The driver repeats it for every address and TLS mode.
+// StoreError prefixes err with "--store". It also shortens a PostgreSQL connection error to one
+// line, because the driver repeats that error for every address and TLS mode that it tried.
 func StoreError(err error) error {
 	var connect *pgconn.ConnectError
 	if !errors.As(err, &connect) {

@@ -18,7 +18,8 @@ type recheckCommand struct {
 	Refund string `help:"Look up this refund instead of the payment." placeholder:"ID"`
 }
 
-// Run schedules the lookup.
+// Run makes the server query the payment provider for the outcome of the payment or refund. It does
+// not wait for the result.
 func (a *recheckCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	_, err := c.call(ctx, http.MethodPost, a.path(a.Refund)+"/recheck", nil)
 	if err == nil {
@@ -28,16 +29,16 @@ func (a *recheckCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 	return err
 }
 
-// resolveCommand records a manual resolution.
+// resolveCommand records the outcome of an UNKNOWN payment or refund, as verified by an operator.
 type resolveCommand struct {
 	paymentArg
 	Refund    string `help:"Resolve this refund instead of the payment." placeholder:"ID"`
-	State     string `help:"Final state: SUCCEEDED, FAILED, or VOID if it never ran and never will." required:"" enum:"SUCCEEDED,FAILED,VOID"`
+	State     string `help:"Final state to record: SUCCEEDED, FAILED, or VOID if the provider never ran the payment or refund and never will." required:"" enum:"SUCCEEDED,FAILED,VOID"`
 	Reference string `help:"The provider's charge or refund ID (Stripe: pi_… or re_…). Required for SUCCEEDED." placeholder:"ID"`
 	Reason    string `help:"How you verified the outcome. Stored as evidence with your name." required:""`
 }
 
-// Run records the resolution and prints the updated payment.
+// Run sends the outcome that the operator verified to the server, and prints the updated payment.
 func (v *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	if strings.TrimSpace(v.Reason) == "" {
 		return cli.Misusef("--reason is empty: describe how you verified the outcome; it is stored as evidence")
@@ -58,13 +59,14 @@ func (v *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 	return indented(out, text)
 }
 
-// redriveCommand retries a dead letter or dismisses a conflict.
+// redriveCommand retries a dead letter (an event, message or webhook that kept failing), or
+// dismisses a conflict with the provider's records.
 type redriveCommand struct {
-	Hop string `arg:"" name:"HOP" help:"Source of the entry: outbox, inbox, webhook, processor or conflict." enum:"outbox,inbox,webhook,processor,conflict"`
-	ID  string `arg:"" name:"ID" help:"ID shown by operator dead-letters."`
+	Hop string `arg:"" name:"HOP" help:"Kind of entry, from the hop column of 'operator dead-letters'. Retried: outbox (unsent event), inbox (unapplied message), webhook (to a merchant). Dismissed: processor (a charge or refund that only the provider has), conflict." enum:"outbox,inbox,webhook,processor,conflict"`
+	ID  string `arg:"" name:"ID" help:"ID of the dead letter or conflict, as listed by 'operator dead-letters'."`
 }
 
-// Run redrives the entry.
+// Run makes the server retry the dead letter, or dismiss the conflict, that has the given ID.
 func (r *redriveCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	if r.ID == "" {
 		return cli.Misusef("ID is empty: use an ID from operator dead-letters")

@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 )
 
-// listCommand implements operator list.
+// listCommand implements "operator list", which lists unresolved payments and refunds.
 type listCommand struct {
 	cli.FormatFlag
 }
@@ -63,7 +63,8 @@ func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 	return t.Flush()
 }
 
-// deadLettersCommand implements operator dead-letters.
+// deadLettersCommand implements "operator dead-letters", which lists failed events, messages and
+// webhooks, and conflicts with the provider's records.
 type deadLettersCommand struct {
 	cli.FormatFlag
 }
@@ -102,9 +103,9 @@ func (p *deadLettersCommand) Run(ctx context.Context, c *Command, out cli.Output
 	return t.Flush()
 }
 
-// findCommand implements operator find.
+// findCommand implements "operator find", which searches payments by ID, order, key or buyer.
 type findCommand struct {
-	Name string `arg:"" name:"QUERY" help:"Payment, refund, charge or order ID, MERCHANT/ORDER, idempotency key or buyer."`
+	Name string `arg:"" name:"QUERY" help:"What to search for: a payment, refund, charge or order ID, MERCHANT/ORDER, an idempotency key or a buyer's name."`
 	cli.FormatFlag
 }
 
@@ -149,7 +150,7 @@ func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 	return t.Flush()
 }
 
-// statusCommand implements operator status.
+// statusCommand implements "operator status", which prints the backlog of events and messages.
 type statusCommand struct{}
 
 // Run prints the server's backlog status as JSON.

@@ -22,16 +22,16 @@ import (
 
 // Command groups the subcommands for inspection and manual intervention.
 type Command struct {
-	API         string             `name:"api" help:"Base URL of the server. The bearer token is read from RETRYPROOF_OPERATOR_TOKEN." default:"http://127.0.0.1:8080"`
+	API         string             `name:"api" help:"Base URL of the payment service. The operator's bearer token is read from RETRYPROOF_OPERATOR_TOKEN." default:"http://127.0.0.1:8080"`
 	List        listCommand        `cmd:"" help:"List unresolved payments and refunds."`
 	Find        findCommand        `cmd:"" help:"Find payments by order, payment, key, charge or buyer."`
-	Show        showCommand        `cmd:"" help:"Show a payment with its refunds and evidence."`
+	Show        showCommand        `cmd:"" help:"Show a payment, its refunds, and the provider responses, webhooks and operator decisions behind their states."`
 	Recheck     recheckCommand     `cmd:"" help:"Query the provider now for the outcome of an UNKNOWN payment or refund."`
-	Resolve     resolveCommand     `cmd:"" help:"Record the outcome of an UNKNOWN payment or refund."`
-	Reconcile   reconcileCommand   `cmd:"" help:"Compare a day or period with the provider's records."`
-	Replay      replayCommand      `cmd:"" help:"Apply missing events for a day or period after the queue lost data."`
-	DeadLetters deadLettersCommand `cmd:"" help:"List dead letters and conflicts with their causes."`
-	Redrive     redriveCommand     `cmd:"" help:"Retry a dead letter after fixing its cause, or dismiss a conflict."`
+	Resolve     resolveCommand     `cmd:"" help:"Manually record the outcome of an UNKNOWN payment or refund, after checking with the provider."`
+	Reconcile   reconcileCommand   `cmd:"" help:"Compare the payments and refunds of a day or period with the provider's records. Exits 1 if differences remain."`
+	Replay      replayCommand      `cmd:"" help:"After the queue has lost data, rebuild the events of a day or period from the payment records and apply those that are missing."`
+	DeadLetters deadLettersCommand `cmd:"" help:"List dead letters (failed events, messages and webhooks) and conflicts with the provider's records, each with its cause."`
+	Redrive     redriveCommand     `cmd:"" help:"Retry a failed event, message or webhook after fixing its cause, or dismiss a conflict. 'operator dead-letters' lists both."`
 	Status      statusCommand      `cmd:"" help:"Show the event and message backlog."`
 }
 
@@ -116,7 +116,8 @@ func (c *Command) callJSON(ctx context.Context, method, path string, body, into 
 	return text, nil
 }
 
-// currencies fetches the provider's minor-unit conventions for formatting amounts.
+// currencies fetches from the server how many decimal places the payment provider uses for each
+// currency, which is needed to format amounts.
 func (c *Command) currencies(ctx context.Context) (psp.Currencies, error) {
 	var known struct{ Currencies psp.Currencies }
 	_, err := c.callJSON(ctx, http.MethodGet, "/currencies", nil, &known)
@@ -128,7 +129,8 @@ type paymentArg struct {
 	ID string `arg:"" name:"PAYMENT" help:"Payment ID."`
 }
 
-// AfterApply is a parser hook that rejects an empty ID, which would address a different endpoint.
+// AfterApply is called by the command-line parser. It rejects an empty payment ID, which would
+// change the request's URL path to that of a different endpoint.
 func (p *paymentArg) AfterApply() error {
 	if p.ID == "" {
 		return errors.New("PAYMENT is empty: use an ID from operator list or operator find")

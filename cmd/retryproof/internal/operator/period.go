@@ -18,15 +18,15 @@ import (
 
 // periodFlags select payments by creation time.
 type periodFlags struct {
-	Day  string `help:"Calendar day in UTC." placeholder:"YYYY-MM-DD" xor:"period"`
+	Day  string `help:"Cover the payments created on this calendar day in UTC. Alternative to --from and --to." placeholder:"YYYY-MM-DD" xor:"period"`
 	From string `help:"Start of the period (inclusive). Requires --to." placeholder:"RFC3339" xor:"period"`
 	To   string `help:"End of the period (exclusive)." placeholder:"RFC3339"`
 }
 
-// reconcileCommand compares a period with the provider's records.
+// reconcileCommand compares the payments and refunds of a period with the provider's records.
 type reconcileCommand struct {
 	periodFlags
-	Settle bool `help:"Resolve UNKNOWN payments and refunds that are final at the provider."`
+	Settle bool `help:"Also resolve UNKNOWN payments and refunds for which the provider has a final outcome, by recording that outcome."`
 	cli.FormatFlag
 }
 
@@ -55,7 +55,8 @@ func (r *periodFlags) period() (from, to time.Time, err error) {
 	return from, to, err
 }
 
-// Run prints the report and fails if any difference remains unresolved.
+// Run makes the server compare the period with the provider's records, and prints the differences.
+// It fails if any remains unresolved.
 func (r *reconcileCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	from, to, err := r.period()
 	if err != nil {
@@ -77,16 +78,16 @@ func (r *reconcileCommand) Run(ctx context.Context, c *Command, out cli.Output) 
 	}
 
 	if err == nil && (report.Payments.Open() || report.Refunds.Open() || report.Adjustments.Missing > 0) {
-		err = errors.New("reconcile: some differences require manual resolution")
+		err = errors.New("reconcile: some differences require manual resolution; the report lists where the database and the provider's records differ")
 	}
 
 	return err
 }
 
-// replayCommand applies a period's missing events.
+// replayCommand applies the payment and refund events of a period that the queue has lost.
 type replayCommand struct{ periodFlags }
 
-// Run prints how many events were missing.
+// Run makes the server apply the period's lost events, and prints how many it checked and applied.
 func (r *replayCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	from, to, err := r.period()
 	if err != nil {
@@ -101,7 +102,8 @@ func (r *replayCommand) Run(ctx context.Context, c *Command, out cli.Output) err
 	return nil
 }
 
-// ones matches plural nouns after a count of 1.
+// ones matches "1 local records" and "1 differences" in a reconciliation summary, so that they can
+// be changed to the singular.
 var ones = regexp.MustCompile(`(: |, )1 (local record|difference)s`)
 
 // writeReconciled writes a summary line followed by a table of differences.
@@ -115,7 +117,9 @@ func writeReconciled(w io.Writer, what string, r reconcile.Report) error {
 	return err
 }
 
-// writeAdjustments writes a summary line and the missing adjustments, if the period has any.
+// writeAdjustments writes the part of a reconciliation report that covers adjustments, such as
+// disputes and refunds made at the provider: the counts, then each one missing from the database.
+// It writes nothing if the period has no adjustments.
 func writeAdjustments(w io.Writer, r payments.AdjustmentReport) error {
 	if r.Matched+r.Booked+r.Missing == 0 {
 		return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// showCommand implements operator show.
+// showCommand implements "operator show", which prints one payment with its refunds and history.
 type showCommand struct {
 	paymentArg
 	cli.FormatFlag
@@ -66,7 +66,8 @@ type evidenceView struct {
 	Kind, By, Detail string
 }
 
-// print writes the payment and its refunds, each with its evidence, and then its adjustments.
+// print writes the payment and its refunds, each with the evidence for its outcome (such as
+// provider responses and webhooks). Disputes and other adjustments made at the provider follow.
 func (p paymentView) print(w io.Writer, currencies psp.Currencies) error {
 	t := cli.NewTable(w)
 	for _, row := range [][2]string{

@@ -20,11 +20,13 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// attempt is one run of a protected request, while it holds the key's lease.
+// attempt is one try at forwarding a request on a deduplicated route, made while this process holds
+// the lease on the request's idempotency key.
 //
-// Neither a response nor a closed connection proves that the upstream has stopped working. Only its
-// deadline does, so each request that is sent has a durable busyUntil, before which nothing is sent
-// again. For the first attempt it follows from the time of the claim. A rerun stores it as a mark.
+// Neither a response nor a closed connection proves that the upstream has stopped working on the
+// request; only the end of upstream.deadline does. busyUntil is that time, and no instance sends
+// the request again before it. For the first attempt, it is computed from when the key was first
+// stored. A later attempt (a rerun) writes it to the database as markBusyUntil.
 type attempt struct {
 	*exchange
 	claim  *idempotency.Attempt
@@ -33,11 +35,12 @@ type attempt struct {
 	busyUntil time.Time
 	sentAt    time.Time
 	graphQL   bool
-	found     *idempotency.Response // by the lookup, after an inconclusive response
-	connected atomic.Bool           // the request may have reached the upstream
+	found     *idempotency.Response // result that the route's lookup found after a failed forward
+	connected atomic.Bool           // true once the request may have reached the upstream
 }
 
-// serveAttempt is the handler inside the idempotency middleware.
+// serveAttempt is the handler that the idempotency middleware calls when it has no response to
+// replay. It forwards a new request, and resends one with an unknown outcome only if that is safe.
 func serveAttempt(w http.ResponseWriter, r *http.Request) {
 	x := exchangeOf(r)
 	current, _ := retryproof.AttemptFromContext(r.Context())
@@ -51,8 +54,9 @@ func serveAttempt(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// recover handles the retry of an unknown outcome. It reports true if the request may be sent again,
-// and otherwise responds.
+// recover handles a client's retry of a request whose earlier outcome is unknown. It reports true
+// if the request may be sent to the upstream again. Otherwise it has responded, with the result
+// that the route's lookup found or with 503.
 func (a *attempt) recover(w http.ResponseWriter, r *http.Request) bool {
 	ctx, p := r.Context(), a.proxy
 	began := time.Now() // an empty result says nothing about work that ends after the lookup began
@@ -94,10 +98,10 @@ func (a *attempt) recover(w http.ResponseWriter, r *http.Request) bool {
 	return true
 }
 
-var errSendWindow = errors.New("the database or the connection to the upstream took too long")
+var errSendWindow = errors.New("the request was not sent, because recording it in the database and connecting to the upstream took too long")
 
-// send forwards the request once, on a new connection. An idle one could be closed by the upstream
-// at that moment, which is indistinguishable from a crash after the request arrived.
+// send forwards the request once, on a new connection. The upstream could close a reused idle
+// connection just as the request is sent, which would look the same as a crash after it arrived.
 func (a *attempt) send(w http.ResponseWriter, r *http.Request) {
 	a.sentAt = time.Now()
 	remaining := a.busyUntil.Sub(a.sentAt) - a.proxy.config.Upstream.Deadline
@@ -109,7 +113,8 @@ func (a *attempt) send(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	defer cancel(nil)
 
-	// Exactly one of the two happens, so a request that is too late is known to be unsent.
+	// Either the timer fires first or the connection is established first. decide picks one, so a
+	// request that is too late is known to be unsent.
 	var decide sync.Once
 	tooLate := time.AfterFunc(remaining, func() { decide.Do(func() { cancel(errSendWindow) }) })
 	defer tooLate.Stop()
@@ -136,10 +141,12 @@ func (a *attempt) send(w http.ResponseWriter, r *http.Request) {
 	forwarder.ServeHTTP(struct{ http.ResponseWriter }{w}, out)
 }
 
-// headerDeadline carries busyUntil in Unix milliseconds, for an upstream that can check it.
+// headerDeadline is the request header that gives the upstream the time, in Unix milliseconds, by
+// which it must finish the request. After that time the proxy may send the request again.
 const headerDeadline = "Idempotency-Deadline"
 
-// rewrite replaces the client's key with the derived key, which is unique across callers.
+// rewrite builds the request for the upstream. It adds the deadline header, and replaces the
+// client's idempotency key with a derived key that is unique across callers.
 func (a *attempt) rewrite(r *httputil.ProxyRequest) {
 	h := r.Out.Header
 	for _, name := range [...]string{idempotency.HeaderKey, "Connection", "Expect", "Upgrade"} {
@@ -156,8 +163,9 @@ func (a *attempt) rewrite(r *httputil.ProxyRequest) {
 
 var errInconclusive = errors.New("the upstream's response does not show whether the request took effect")
 
-// inspect reads the upstream's response and reports its outcome. After an error, handleError
-// responds instead.
+// inspect is the ReverseProxy.ModifyResponse hook. It classifies the upstream's response and
+// reports the outcome to the idempotency middleware. If it returns an error, that response is
+// discarded and [attempt.handleError] responds to the client.
 func (a *attempt) inspect(resp *http.Response) error {
 	body, err := io.ReadAll(io.LimitReader(resp.Body, int64(a.proxy.config.Limits.ResponseBytes)+1))
 	if err != nil {
@@ -180,11 +188,12 @@ func (a *attempt) inspect(resp *http.Response) error {
 	result := classify(a.rules, received)
 
 	if result == succeeded && isAmbiguousLogin(a.rules, received) {
-		a.proxy.warn("a redirect to a login page was stored as a success; add an outcomes rule for it, "+
-			"with rejected if it means that the session has expired", "route", a.text, "location", received.location.Path)
+		a.proxy.warn("a redirect to a login page was stored as a success; add a rule for it to the route's outcomes, "+
+			"with outcome: rejected if the redirect means that the session has expired", "route", a.text, "location", received.location.Path)
 	}
 
-	// A rerun cannot release its key. Here the lookup has shown that nothing happened before.
+	// A resent request cannot release its key, so a 400 is stored as a final failure. That is safe
+	// because the lookup has shown that the earlier attempts had no effect.
 	if result == byStatus && a.claim.Rerun && a.lookup != nil && resp.StatusCode == http.StatusBadRequest {
 		result = failed
 	}
@@ -198,7 +207,7 @@ func (a *attempt) inspect(resp *http.Response) error {
 		}
 		a.proxy.count(metricRecoveries, "route", a.text, "result", "inconclusive")
 
-		// With a new session, the retry would come from another caller and run at once.
+		// With a new session cookie, the retry would count as another caller's and run immediately.
 		if a.proxy.config.Caller.Cookie != "" || a.caller == anonymousCaller {
 			resp.Header.Del("Set-Cookie")
 		}
@@ -213,7 +222,9 @@ func (a *attempt) inspect(resp *http.Response) error {
 	return nil
 }
 
-// relay prepares a response of the upstream for the client and the store.
+// relay prepares the upstream's response to be stored and sent to the client: it saves the list of
+// CORS-exposed headers for replays, and warns if the response changes the cookie that identifies
+// the caller.
 func (a *attempt) relay(resp *http.Response) {
 	a.relayedStatus = resp.StatusCode
 	if exposed := resp.Header.Values(exposeHeaders); len(exposed) > 0 {
@@ -224,13 +235,14 @@ func (a *attempt) relay(resp *http.Response) {
 	old := cookieValues(a.request, name)
 	for _, c := range resp.Cookies() {
 		if c.Name == name && c.Value != "" && (len(old) == 0 || strings.Trim(old[0], `"`) != c.Value) {
-			a.proxy.warn("the upstream changed the caller's cookie, so a retry with the new value would run again; "+
-				"use caller.forward_auth", "route", a.text)
+			a.proxy.warn("the upstream changed the caller's cookie, so a retry with the new value would count as another caller's and run again; "+
+				"identify callers with caller.forward_auth instead", "route", a.text)
 		}
 	}
 }
 
-// overduePeriods is how many more deadlines pass before the rerun of a request that timed out.
+// overduePeriods is how long, in multiples of upstream.deadline, a request that timed out must wait
+// before it may be sent again. The upstream may still be working on it.
 const overduePeriods = 10
 
 // handleError responds when the upstream's response is missing or cannot be relayed.
@@ -270,8 +282,9 @@ func (a *attempt) handleError(w http.ResponseWriter, r *http.Request, cause erro
 	a.writeUnknown(w, "inconclusive", cause)
 }
 
-// await polls the lookup for a short time, which spares the client a retry if the upstream finishes
-// its work after an error. It returns nil if the outcome is still unknown.
+// await polls the route's lookup (the upstream query for a request's result) for a short time after
+// an error. That spares the client a retry if the upstream finishes the request anyway. It returns
+// nil if the route has no lookup or the outcome is still unknown.
 func (a *attempt) await(ctx context.Context) *idempotency.Response {
 	if a.lookup == nil {
 		return nil
@@ -293,10 +306,12 @@ func (a *attempt) writeFound(w http.ResponseWriter, found *idempotency.Response)
 	_, _ = w.Write(found.Body)
 }
 
-// writeUnknown responds with 503, which stock clients retry and never take for a success.
+// writeUnknown records that the request may have taken effect and responds with 503, a status that
+// standard HTTP clients retry and never mistake for a success. reason labels the metric and the
+// log.
 func (a *attempt) writeUnknown(w http.ResponseWriter, reason string, cause error) {
 	a.proxy.count(metricRecoveries, "route", a.text, "result", reason)
-	a.proxy.warn("outcome of a request is unknown", "id", a.claim.ID, "reason", reason, "error", cause)
+	a.proxy.warn("outcome of a request is unknown: the upstream may have executed it; responding with 503", "id", a.claim.ID, "reason", reason, "error", cause)
 	a.claim.Report(reports[unknown])
 
 	// Clients have few retries, so the delay grows with the time that remains.

@@ -22,11 +22,13 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// An identifier returns the caller of a request, or "" if the request has no credentials. Invalid
-// credentials are an error: as an anonymous caller, a retry with an expired token would run again.
+// An identifier returns the ID of the caller that sent a request, or "" if the request has no
+// credentials. Invalid credentials are an error. Treating them as anonymous would make a retry with
+// an expired token look like another caller's request, which would run again.
 type identifier func(*http.Request) (string, error)
 
-// Callers have a prefix for their kind, so that no user ID can equal another kind of caller.
+// Caller IDs start with their kind (a user ID, or the hash of a cookie or API key), so that no user
+// ID can collide with such a hash or with the anonymous caller.
 const (
 	userPrefix      = "user:"
 	secretPrefix    = "secret:"
@@ -37,9 +39,10 @@ func unauthorized(message string, cause error) error {
 	return retryproof.Reject(retryproof.CodeUnauthorized, message, cause)
 }
 
-// cannotIdentify reports an outage. A 401 would make clients discard valid credentials.
+// cannotIdentify returns the 503 error for credentials that cannot be checked because of an outage.
+// It is not a 401, which would make clients discard valid credentials.
 func cannotIdentify(cause error) error {
-	return retryproof.Reject(retryproof.CodeUnavailable, "the caller cannot be verified now; the request was not sent", cause)
+	return retryproof.Reject(retryproof.CodeUnavailable, "the caller cannot be verified now; the request was not sent and can be retried", cause)
 }
 
 func (p *Proxy) newIdentifier(ctx context.Context) (identifier, error) {
@@ -64,9 +67,9 @@ func (p *Proxy) byHeader(r *http.Request) (string, error) {
 	case len(values) == 0 || len(values) == 1 && values[0] == "":
 		return "", nil
 	case !trusted:
-		return "", unauthorized("the caller's header did not come from a trusted proxy", nil)
+		return "", unauthorized("the header that identifies the caller did not come from a trusted proxy", nil)
 	case len(values) > 1:
-		return "", unauthorized("the request names more than one caller", nil)
+		return "", unauthorized("the header that identifies the caller appears more than once", nil)
 	}
 	return userPrefix + values[0], nil
 }
@@ -75,8 +78,9 @@ func (p *Proxy) byCookie(r *http.Request) (string, error) {
 	return p.digest(cookieValues(r, p.config.Caller.Cookie)), nil
 }
 
-// cookieValues returns every value of a cookie, because frameworks disagree on which one counts.
-// Request.CookiesNamed would skip values that other parsers accept, such as JSON.
+// cookieValues returns every value of the named cookie, because web frameworks disagree on which
+// one to use when it is repeated. It parses the header itself: Request.CookiesNamed would skip
+// values that other parsers accept, such as JSON.
 func cookieValues(r *http.Request, name string) (values []string) {
 	for _, line := range r.Header.Values("Cookie") {
 		for pair := range strings.SplitSeq(line, ";") {
@@ -93,14 +97,15 @@ var looksLikeJWT = regexp.MustCompile(`(^| )eyJ[\w-]+\.eyJ[\w-]+\.`)
 func (p *Proxy) byAPIKey(r *http.Request) (string, error) {
 	values := r.Header.Values(p.config.Caller.APIKey)
 	if len(values) > 0 && looksLikeJWT.MatchString(values[0]) {
-		p.warn("rejected a JWT as an API key, because a retry with a refreshed token would run again; use caller.jwt")
+		p.warn("rejected a JWT as an API key, because a retry with a refreshed token would count as another caller's and run again; use caller.jwt instead of caller.api_key")
 		return "", unauthorized("expected an API key, not a JWT", nil)
 	}
 	return p.digest(values), nil
 }
 
-// digest turns an unverified credential into a caller. The salt keeps the stored value from being
-// looked up in a precomputed table, or matched with that of another installation or upstream.
+// digest hashes a credential that the proxy cannot verify (a cookie or API key) into a caller ID,
+// or returns "" if it is empty. The hash is salted, so that a stored ID cannot be looked up in a
+// precomputed table or matched across installations or upstreams.
 func (p *Proxy) digest(values []string) string {
 	if strings.Join(values, "") == "" {
 		return ""
@@ -111,7 +116,8 @@ func (p *Proxy) digest(values []string) string {
 	return fmt.Sprintf("%s%x", secretPrefix, mac.Sum(nil)[:20])
 }
 
-// byForwardAuth sends the request's headers to an endpoint that returns the user's ID.
+// byForwardAuth returns an identifier that sends each request's headers to the configured
+// authentication endpoint, and reads the user's ID from the response.
 func (p *Proxy) byForwardAuth(s forwardAuthSettings) identifier {
 	find := p.config.source.jsonPath("caller.forward_auth.select", s.Select)
 
@@ -172,7 +178,8 @@ func idOf(value any) string {
 	return ""
 }
 
-// byJWT verifies a token and identifies the caller by its claims, which survive a refresh.
+// byJWT returns an identifier that verifies each request's JWT and identifies the caller by its
+// claims (by default "sub"), which stay the same when the token is refreshed.
 func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
 	methods := []string{"HS256", "HS384", "HS512"}
 	key := jwt.Keyfunc(func(*jwt.Token) (any, error) { return []byte(s.Secret), nil })
@@ -241,8 +248,9 @@ func callerOfClaims(claims jwt.MapClaims, names []string) (string, error) {
 
 var errNoKeySet = errors.New("the key set at caller.jwt.jwks_url has not been loaded")
 
-// newKeySet loads a JWK Set (RFC 7517) and refreshes it until ctx ends. It does not fail if the URL
-// is unreachable, because the upstream may be serving it and start later.
+// newKeySet loads the JWT verification keys (a JWK Set, RFC 7517) at address and refreshes them
+// until ctx ends. An unreachable address is not an error, because the keys may be served by the
+// upstream, which can start after the proxy.
 func (p *Proxy) newKeySet(ctx context.Context, address string) (jwt.Keyfunc, error) {
 	// Loads are rare, and a pooled connection that has gone silent would fail each of them.
 	transport := http.DefaultTransport.(*http.Transport).Clone()

@@ -26,16 +26,16 @@ import (
 type Command struct {
 	Config string `help:"YAML configuration file; see docs/reference/proxy.md." placeholder:"FILE"`
 	Check  bool   `help:"Validate the configuration and exit, without opening the store or a port."`
-	Listen string `help:"Address to listen on. Overrides the file. Default: 127.0.0.1:8088." placeholder:"HOST:PORT"`
-	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database for keys and responses, shared by all instances: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Overrides the file. Default without --config: sqlite:retryproof-proxy.db." placeholder:"URL"`
+	Listen string `help:"Address to listen on. Overrides the --config file. Default: 127.0.0.1:8088." placeholder:"HOST:PORT"`
+	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database for keys and responses, shared by all instances: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Overrides the --config file. Default without --config: sqlite:retryproof-proxy.db." placeholder:"URL"`
 
-	Upstream  string   `group:"To try it without --config" help:"URL of the service, such as http://127.0.0.1:3000." placeholder:"URL"`
+	Upstream  string   `group:"To try it without --config" help:"URL of the service to forward requests to, such as http://127.0.0.1:3000." placeholder:"URL"`
 	Route     []string `group:"To try it without --config" sep:"none" help:"Method and path to deduplicate, such as 'POST /orders/{id}/pay'. Repeatable." placeholder:"ROUTE"`
-	Caller    string   `group:"To try it without --config" help:"What identifies a caller: cookie:NAME, api-key:HEADER, or header:NAME from a gateway on this host." placeholder:"KIND:NAME"`
-	Anonymous bool     `group:"To try it without --config" help:"Accept requests without a caller."`
+	Caller    string   `group:"To try it without --config" help:"How to tell users apart, so that each has separate idempotency keys: cookie:NAME (a session cookie), api-key:HEADER, or header:NAME (a user ID set by a gateway on this host)." placeholder:"KIND:NAME"`
+	Anonymous bool     `group:"To try it without --config" help:"Also deduplicate requests without credentials, instead of rejecting them with 401. Such clients share one set of idempotency keys."`
 }
 
-// Run serves until ctx is cancelled, then drains.
+// Run runs the proxy until ctx is cancelled, then waits for in-flight requests to finish.
 func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	config, err := c.load()
 	if err != nil {
@@ -157,7 +157,8 @@ func (c *Config) newLogger(w io.Writer) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, options))
 }
 
-// NewServer returns the server for [Proxy.Handler].
+// NewServer returns the HTTP server that serves [Proxy.Handler], with the TLS, connection limit,
+// timeout and access log settings of c.
 func (c *Config) NewServer(log *slog.Logger) (*server.Server, error) {
 	front, err := server.New(server.Config{
 		CertFile:       c.TLS.CertFile,
@@ -173,7 +174,7 @@ func (c *Config) NewServer(log *slog.Logger) (*server.Server, error) {
 	return front, nil
 }
 
-// Handler returns p with request metrics.
+// Handler returns p wrapped in middleware that records each request's duration as a metric.
 func (p *Proxy) Handler() http.Handler { return p.metrics.Measure(p) }
 
 // service holds the components of one proxy process.
@@ -234,7 +235,7 @@ func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(c.lease(), 20*time.Second))
 	defer cancel()
 	if s.front.Shutdown(drain) != nil {
-		s.log.Warn("some requests did not finish; protected ones are recovered as after a crash")
+		s.log.Warn("some requests did not finish; those on deduplicated routes are recovered as after a crash")
 	}
 	return nil
 }
@@ -247,7 +248,8 @@ func (s *service) listen(setting, address string) (net.Listener, error) {
 	return listener, nil
 }
 
-// serveAdmin starts the private listener. Every path on the public one belongs to the upstream.
+// serveAdmin serves the operator console, metrics and health checks on admin.listen. They need a
+// separate listener, because every path on the public one is forwarded to the upstream.
 func (s *service) serveAdmin(p *Proxy) (address string, stop func() error, err error) {
 	ops := admin.New(p.client)
 	console, err := server.Console(ops, s.operators, p.metrics)

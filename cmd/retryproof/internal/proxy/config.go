@@ -22,7 +22,7 @@ type Config struct {
 	upstream *url.URL
 	trusted  []netip.Prefix
 	routes   []*route
-	secrets  []string // for fingerprints, from the environment
+	secrets  []string // keys for hashing request fingerprints; see cli.FingerprintSecrets
 }
 
 // settings is the structure of the YAML file.
@@ -156,11 +156,11 @@ func ParseConfig(name string, text []byte) (*Config, error) {
 
 var (
 	serviceName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,58}$`)
-	headerName  = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]+$") // also a cookie name
+	headerName  = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]+$") // a valid header or cookie name
 	secretName  = regexp.MustCompile(`(?i)^authorization$|cookie|token|api-?key|secret|jwt`)
 )
 
-// validate records the first problem in c.source.
+// validate checks all settings and builds the routes. It records the first problem in c.source.err.
 func (c *Config) validate() {
 	c.validateUpstream()
 	c.validateServer()
@@ -185,7 +185,7 @@ func (c *Config) validateUpstream() {
 		"must have no path or query, because those of each request are forwarded unchanged")
 
 	require(serviceName.MatchString(u.Name), "upstream.name",
-		"expected 1 to 58 letters, digits, '.', '_' or '-'; it names the key space, so it must never change")
+		"expected 1 to 58 letters, digits, '.', '_' or '-'; stored idempotency keys are looked up under this name, so it must never change")
 	require(u.Deadline >= 100*time.Millisecond && u.Deadline <= time.Hour, "upstream.deadline", "must be 100ms to 1h")
 	require(headerName.MatchString(u.KeyHeader), "upstream.key_header", "%q is not a header name", u.KeyHeader)
 	require(!strings.ContainsAny(u.Host, "/ \t\r\n"), "upstream.host", "expected a host name, got %q", u.Host)
@@ -238,17 +238,21 @@ func (c *Config) validateLimits() {
 	require(l.PassThrough > 0, "limits.pass_through", "must be positive")
 }
 
-// maxWait limits how long a request waits for another one with its key.
+// maxWait is the longest that a duplicate request may wait for the in-progress request with the
+// same idempotency key.
 const maxWait = 30 * time.Second
 
-// sendWindow is the time within which a request is sent after it was recorded, or not at all. It
-// lets any instance compute when the upstream's deadline for that request ends.
+// sendWindow is how long the proxy has to send a request after recording it in the database. Once
+// it has passed, the request is not sent. Any instance can therefore compute, from the stored time,
+// when the upstream's deadline for that request ends.
 const sendWindow = 2 * time.Second
 
-// lease is the longest time from recording a request to the end of the upstream's work on it.
+// lease returns how long one attempt owns an idempotency key: the longest time from recording a
+// request in the database to the end of the upstream's work on it.
 func (c *Config) lease() time.Duration { return sendWindow + c.Upstream.Deadline }
 
-// service is the library's name for the key space.
+// service returns the retryproof.Config.Service name under which this upstream's idempotency keys
+// are stored.
 func (c *Config) service() string { return "proxy." + c.Upstream.Name }
 
 // callerMethods counts the configured ways to identify a caller.

@@ -23,27 +23,31 @@ const (
 	requestMethod    = "Access-Control-Request-Method"
 	requestHeaders   = "Access-Control-Request-Headers"
 
-	// storedExpose carries exposeHeaders in a stored response, from which CORS headers are removed.
-	// A preflight cannot supply it: many servers send it only with the actual response.
+	// storedExpose is a private header that preserves Access-Control-Expose-Headers for replays,
+	// because CORS headers are removed from stored responses. A preflight request cannot recover
+	// the value: many servers send it only with the actual response.
 	storedExpose = "Retryproof-Expose-Headers"
 
 	protocolHeaders = idempotency.HeaderReplayed + ", " + idempotency.HeaderExpires + ", " +
 		idempotency.HeaderBody + ", Retry-After"
 )
 
-// grant is the upstream's decision about one origin. It denies access if origin is empty.
+// grant holds the CORS headers with which the upstream allowed or denied one browser origin. An
+// empty origin field means that access is denied.
 type grant struct {
 	origin, credentials string
 	learned             time.Time
 }
 
-// grantKey has a nil route for requests that pass through.
+// grantKey is the cache key of a CORS decision: the request's origin, host and route. route is nil
+// for requests that the proxy passes through without deduplication.
 type grantKey struct {
 	origin, host string
 	route        *route
 }
 
-// grants caches decisions. An old one is still used while the upstream is unreachable.
+// grants caches the upstream's CORS decisions, for responses that the proxy produces itself. An
+// expired entry is still used while the upstream is unreachable.
 type grants struct {
 	mu    sync.Mutex
 	cache map[grantKey]grant
@@ -65,7 +69,8 @@ func (g *grants) get(key grantKey) grant {
 	return g.cache[key]
 }
 
-// learn records the decision in a response of the upstream.
+// learn reads the CORS decision from the headers of an upstream response, caches it under key and
+// returns it.
 func (g *grants) learn(key grantKey, response http.Header) grant {
 	learned := grant{response.Get(allowOrigin), response.Get(allowCredentials), time.Now()}
 	if key.origin == "" || len(key.origin)+len(key.host) > maxGrantBytes {
@@ -104,7 +109,8 @@ func isCrossOrigin(r *http.Request) bool {
 	return r.Header.Get("Origin") != "" && r.Header.Get("Sec-Fetch-Site") != "same-origin"
 }
 
-// grantFor returns the upstream's decision about r, sending it a preflight request if necessary.
+// grantFor returns the upstream's CORS decision for the origin of r. Unless a recent one is cached,
+// it sends the upstream a preflight request.
 func (p *Proxy) grantFor(r *http.Request, route *route) grant {
 	key := keyOf(r, route)
 	cached := p.grants.get(key)
@@ -126,8 +132,9 @@ func (p *Proxy) grantFor(r *http.Request, route *route) grant {
 	return p.grants.learn(key, header)
 }
 
-// servePreflight forwards the preflight request for a protected route. The upstream has no reason to
-// allow the Idempotency-Key header, so the proxy allows it for the origins that the upstream accepts.
+// servePreflight forwards the CORS preflight request for a deduplicated route. The upstream may not
+// know the Idempotency-Key header, so the proxy adds it to the allowed headers for the origins that
+// the upstream accepts.
 func (p *Proxy) servePreflight(w http.ResponseWriter, r *http.Request, route *route) {
 	requested := strings.FieldsFunc(strings.Join(r.Header.Values(requestHeaders), ","),
 		func(r rune) bool { return r == ',' || r == ' ' })
@@ -156,8 +163,9 @@ func (p *Proxy) servePreflight(w http.ResponseWriter, r *http.Request, route *ro
 	forwarder.ServeHTTP(w, r)
 }
 
-// addCORS completes the CORS headers of a response on a protected route. relayed reports that the
-// upstream has just produced it.
+// addCORS adds the missing CORS headers to h, the headers of a response on a deduplicated route.
+// relayed is true if the response comes directly from the upstream, and false for a replay or an
+// error from the proxy.
 func (p *Proxy) addCORS(h http.Header, r *http.Request, route *route, relayed bool) {
 	exposed := h.Get(storedExpose)
 	h.Del(storedExpose)

@@ -12,25 +12,26 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// exchange is one request on a protected route. It is also the writer of its response.
+// exchange holds the state of one client request on a deduplicated route. It also wraps the
+// ResponseWriter, to add CORS headers and set the status for concurrent duplicates.
 type exchange struct {
 	http.ResponseWriter
 	match
 	proxy   *Proxy
-	request *http.Request // as the client sent it
+	request *http.Request // the request as the client sent it, before the proxy added headers
 	caller  string
 
-	relayedStatus int  // of the upstream's response to this request, if there was one
-	addedWait     bool // the proxy, not the client, set "Prefer: wait"
-	inProgress    bool // the body is the middleware's "in-progress" problem, which is replaced
+	relayedStatus int  // status of the upstream's response to this request, or 0 if there is none
+	addedWait     bool // true if the proxy, not the client, set the "Prefer: wait" header
+	inProgress    bool // the response is a 409 for a concurrent duplicate; Write applies duplicates.status
 }
 
 type exchangeKey struct{}
 
 func exchangeOf(r *http.Request) *exchange { return r.Context().Value(exchangeKey{}).(*exchange) }
 
-// minAnonymousKey is the shortest key of an anonymous caller. All of them share one key space, so
-// only the key protects a response from other clients.
+// minAnonymousKey is the minimum length of an idempotency key from a caller without credentials.
+// All such callers share one set of keys, so a client that guesses a key gets its stored response.
 const minAnonymousKey = 16
 
 func (x *exchange) serve() {
@@ -58,7 +59,7 @@ func (x *exchange) authenticate() (err error) {
 
 	x.caller = anonymousCaller
 	if key := x.request.Header.Get(idempotency.HeaderKey); key != "" && len(key) < minAnonymousKey {
-		message := fmt.Sprintf("an anonymous caller's key must have at least %d characters; send a UUID", minAnonymousKey)
+		message := fmt.Sprintf("an anonymous caller's Idempotency-Key must have at least %d characters; send a UUID", minAnonymousKey)
 		return retryproof.Reject(retryproof.CodeKeyMalformed, message, nil)
 	}
 	return nil
@@ -69,10 +70,10 @@ func (x *exchange) reject(err error) {
 
 	switch problem.Code {
 	case retryproof.CodeUnavailable:
-		p.warn("cannot verify callers", "route", x.text, "error", err)
+		p.warn("cannot verify callers' credentials; their requests get 503", "route", x.text, "error", err)
 	case retryproof.CodeUnauthorized:
 		p.count(metricUnauthorized)
-		p.log.Debug("rejected a caller", "route", x.text, "error", err)
+		p.log.Debug("rejected a request with missing or invalid credentials", "route", x.text, "error", err)
 		if p.config.Caller.JWT != nil {
 			x.Header().Set("WWW-Authenticate", "Bearer")
 		}
@@ -80,7 +81,8 @@ func (x *exchange) reject(err error) {
 	problem.Write(x)
 }
 
-// endpoint returns the endpoint in the request's scope.
+// endpoint returns the method and path that, together with the caller and the idempotency key,
+// identify the request. With upstream.keys_per_host, it also includes the host.
 func (x *exchange) endpoint() string {
 	if !x.proxy.config.Upstream.KeysPerHost {
 		return x.method + " " + x.path
@@ -97,14 +99,16 @@ func (x *exchange) endpoint() string {
 	return x.method + " " + host + x.path
 }
 
-// forwardedMark precedes the forwarded host in an endpoint. hostName escapes it.
+// forwardedMark separates the Host from the X-Forwarded-Host in a stored endpoint, as in "POST
+// a.example|b.example/orders". It cannot occur in either name, because hostName escapes it.
 const forwardedMark = "|"
 
 func hostName(host string) string {
 	return url.PathEscape(strings.ToLower((&url.URL{Host: host}).Hostname()))
 }
 
-// WriteHeader implements http.ResponseWriter.
+// WriteHeader implements http.ResponseWriter: it adds CORS headers and sends the status. It holds
+// back the 409 for a concurrent duplicate, which Write sends with the configured status instead.
 func (x *exchange) WriteHeader(status int) {
 	if status < http.StatusOK {
 		x.ResponseWriter.WriteHeader(status)
@@ -126,8 +130,9 @@ func (x *exchange) WriteHeader(status int) {
 	}
 }
 
-// Write implements http.ResponseWriter. The middleware always calls WriteHeader first, and writes a
-// problem in one piece.
+// Write implements http.ResponseWriter. It rewrites the error for a concurrent duplicate to use
+// duplicates.status, and passes other bodies through. It relies on the idempotency middleware
+// calling WriteHeader first and writing an error body in one call.
 func (x *exchange) Write(body []byte) (int, error) {
 	if !x.inProgress {
 		return x.ResponseWriter.Write(body)

@@ -25,16 +25,17 @@ import (
 
 // lookup is the upstream query that finds the outcome of a request whose response was lost.
 //
-// It is needed only after a failure, when a mistake in it would create a duplicate or return another
-// order. Neither of its results is therefore taken on trust. A record counts only if a key that was
-// never sent finds nothing. No record counts only if the lookup has found normal successes.
+// Its result is used only after a failure, when a misconfigured lookup would cause a duplicate or
+// return another request's record. Both possible results are therefore verified. A record is
+// trusted only if the same query finds nothing for a key that was never sent. An empty result is
+// trusted only if the lookup has found requests that are known to have succeeded.
 type lookup struct {
 	lookupSettings
-	id   string // changes with the settings, which must then be verified again
+	id   string // hash of the settings, so that a changed lookup is verified again
 	find *jsonpath.Path
 
 	verifying atomic.Bool
-	nextCheck atomic.Int64 // Unix nanoseconds
+	nextCheck atomic.Int64 // earliest time to verify the lookup again, in Unix nanoseconds
 }
 
 var placeholder = regexp.MustCompile(`\{[^{}]*\}`)
@@ -54,7 +55,7 @@ func (c *Config) newLookup(at string, p pattern, s lookupSettings) *lookup {
 
 	s.Status = cmp.Or(s.Status, http.StatusOK)
 	require(s.Status >= 200 && s.Status <= 202, at+".status", "must be 200, 201 or 202")
-	require(!strings.Contains(s.Select, "{key}"), at+".select", "cannot contain {key}; the upstream must filter by it")
+	require(!strings.Contains(s.Select, "{key}"), at+".select", "cannot contain {key}; put {key} in the lookup's path, so that the upstream filters by it")
 	for name, value := range s.Headers {
 		require(headerName.MatchString(name) && !strings.ContainsAny(value, "\r\n"), at+".headers."+name,
 			"is not a valid header")
@@ -68,7 +69,8 @@ func (c *Config) newLookup(at string, p pattern, s lookupSettings) *lookup {
 	}
 }
 
-// target fills in the placeholders.
+// target returns the lookup's path and query, with {key} replaced by key and each of the route's
+// wildcards by its entry in values.
 func (l *lookup) target(key string, values map[string][]string) string {
 	fill := func(template string, escape func([]string) string) string {
 		return placeholder.ReplaceAllStringFunc(template, func(name string) string {
@@ -86,16 +88,19 @@ func (l *lookup) target(key string, values map[string][]string) string {
 	return path + "?" + fill(query, func(parts []string) string { return url.QueryEscape(strings.Join(parts, "/")) })
 }
 
-// container matches the first name of a JSONPath that continues, such as "orders" in $.orders[0].
+// container captures the top-level member that a JSONPath descends into, such as "orders" in
+// $.orders[0].
 var container = regexp.MustCompile(`^\$\.(\w+)[.\[]`)
 
-// record extracts the record from a decoded response body. It returns nil for an empty result.
+// record returns, as JSON, the upstream's record of a request (such as an order) from the decoded
+// body of a lookup response. It applies the select setting and takes the first element of a list.
+// It returns nil for an empty result.
 func (l *lookup) record(value any) ([]byte, error) {
 	// Otherwise a body such as {"error": "timeout"} would pass for an empty list.
 	if m := container.FindStringSubmatch(l.Select); m != nil {
 		object, _ := value.(map[string]any)
 		if _, ok := object[m[1]]; !ok {
-			return nil, fmt.Errorf("the lookup's response has no member %q", m[1])
+			return nil, fmt.Errorf("the lookup's response has no member %q, which lookup.select refers to", m[1])
 		}
 	}
 
@@ -119,8 +124,8 @@ func (l *lookup) record(value any) ([]byte, error) {
 	return text.Bytes(), err
 }
 
-// reportsError recognizes a body such as {"error": "timeout"}. A record may have such a member too,
-// but it also has an ID.
+// reportsError reports whether a JSON value is an error body such as {"error": "timeout"}. An
+// object with an "id" is not one, because a real record may have an "error" member too.
 func reportsError(value any) bool {
 	object, _ := value.(map[string]any)
 	failed := present(object["error"]) || present(object["errors"]) ||
@@ -128,9 +133,10 @@ func reportsError(value any) bool {
 	return failed && !present(object["id"])
 }
 
-// absence is the form in which a lookup reports that it has no record, such as "404 text/html".
-// Each form is verified separately: the 404 of a router without backends, or of an old version
-// without the endpoint, says nothing about a lookup that normally returns an empty list.
+// absence is the status and media type of a lookup response that means "no record", such as "404
+// text/html". Each kind must be verified separately before it is trusted. If a lookup normally
+// returns an empty list, a 404 may come from a router without backends or from an old version
+// without the endpoint, and proves nothing.
 type absence string
 
 func absenceOf(status int, header http.Header) absence {
@@ -138,18 +144,21 @@ func absenceOf(status int, header http.Header) absence {
 	return absence(fmt.Sprintf("%d %.64s", status, mediaType))
 }
 
-// subject returns the subject of the mark that records a passed check.
+// subject returns the database key under which markLookupPassed records that this lookup, with none
+// as its kind of empty response, has passed verification.
 func (l *lookup) subject(none absence) string { return l.id + " " + string(none) }
 
-// search is the lookup for one request.
+// search runs a route's [lookup] for one request: it queries the upstream for the record that has
+// the request's derived idempotency key.
 type search struct {
 	proxy *Proxy
 	match
-	from *http.Request // supplies the host and the caller's credentials
+	from *http.Request // client request whose host and credentials the query reuses
 	key  string
 }
 
-// query returns the upstream's record for a key, or else how it reported that it has none.
+// query sends the lookup request for key and returns the upstream's record as JSON. If there is
+// none, the record is nil and the [absence] identifies the kind of empty response.
 func (s search) query(ctx context.Context, key string) ([]byte, absence, error) {
 	r, err := s.proxy.newSubrequest(ctx, s.from, s.lookup.target(key, s.values))
 	if err != nil {
@@ -168,7 +177,7 @@ func (s search) query(ctx context.Context, key string) ([]byte, absence, error) 
 	case status == http.StatusNotFound || status == http.StatusNoContent:
 		return nil, none, nil
 	case status != http.StatusOK:
-		return nil, "", fmt.Errorf("the lookup returned %d", status)
+		return nil, "", fmt.Errorf("the lookup returned %d; expected HTTP status 200, 204 or 404", status)
 	}
 
 	value, err := decodeJSON(body)
@@ -185,20 +194,21 @@ func (s search) query(ctx context.Context, key string) ([]byte, absence, error) 
 
 var (
 	errIgnoresKey = errors.New("the lookup finds a record for a key that was never sent; " +
-		"check that the upstream filters by the whole key, and that select picks one record")
+		"check that the upstream filters by the whole key, and that lookup.select picks one record")
 	errMissesSuccess = errors.New("the lookup does not find a request that succeeded; " +
-		"check its path and select, and that the upstream stores the key header")
+		"check lookup.path and lookup.select, and that the upstream stores the idempotency key that it receives")
 )
 
-// run returns the response for the request's record, or nil if the upstream has none. The absence is
-// that of the request's key, or of the decoy if there is a record.
+// run looks up the request at the upstream and returns a response built from its record, or nil if
+// there is none. After finding a record, it also queries a key that was never sent, and fails if
+// that finds one too. The [absence] describes the empty response to whichever query found nothing.
 func (s search) run(ctx context.Context) (*idempotency.Response, absence, error) {
 	record, none, err := s.query(ctx, s.key)
 	if record == nil {
 		return nil, none, err
 	}
 
-	// This comes second, so a filter that is ignored has at least the first record to return.
+	// Query the unused key second: an upstream that ignores the key then has a record to return.
 	other, none, err := s.query(ctx, decoy(s.key))
 	if err != nil {
 		return nil, "", err
@@ -212,8 +222,9 @@ func (s search) run(ctx context.Context) (*idempotency.Response, absence, error)
 	return &idempotency.Response{Status: s.lookup.Status, Header: header, Body: record}, none, nil
 }
 
-// decoy returns a key that was never sent. It differs from key only at the end of the request's ID,
-// so it also exposes an upstream that compares a prefix.
+// decoy returns a key that was never sent, to test that a lookup really filters by key. It replaces
+// only the last characters of the request ID within key, so it also exposes an upstream that
+// compares only a prefix.
 func decoy(key string) string {
 	var noise [6]byte
 	_, _ = rand.Read(noise[:]) // never fails
@@ -222,7 +233,8 @@ func decoy(key string) string {
 	return key[:max(end-2*len(noise), 0)] + hex.EncodeToString(noise[:]) + key[end:]
 }
 
-// poll repeats the lookup for as long as it finds nothing, and once more at the given time.
+// poll repeats the lookup with backoff until it finds the request's record. The last try is made at
+// the time until.
 func (s search) poll(ctx context.Context, until time.Time) (*idempotency.Response, absence, error) {
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
 		remaining := time.Until(until)
@@ -240,17 +252,20 @@ func (s search) poll(ctx context.Context, until time.Time) (*idempotency.Respons
 }
 
 const (
-	// verifyInterval is how often each instance checks a lookup against a successful request. A
-	// deployment of the upstream can break a lookup that worked.
+	// verifyInterval is how often each instance tests that a route's lookup finds a request known
+	// to have succeeded. The test is repeated because a new release of the upstream can break the
+	// lookup.
 	verifyInterval = 5 * time.Second
 
-	// distrustPeriod is how long a lookup must go without a failed check. One that works only
-	// sometimes, as on a lagging replica, thus stays unverified.
+	// distrustPeriod is how long after a failed verification a lookup must pass again before its
+	// empty results are trusted. A lookup that works only sometimes, as on a lagging replica, thus
+	// stays untrusted.
 	distrustPeriod = 10 * time.Minute
 )
 
 // verifyLater checks in the background that the lookup finds a request that has just succeeded. The
-// record must appear by busyUntil, because a rerun would take its absence then as proof.
+// record must appear by busyUntil, the upstream's deadline: after that, the proxy would take an
+// empty result as proof that the request had no effect, and send it again.
 func (s search) verifyLater(busyUntil time.Time) {
 	p, l := s.proxy, s.lookup
 	if time.Now().UnixNano() < l.nextCheck.Load() || !l.verifying.CompareAndSwap(false, true) {
@@ -271,7 +286,7 @@ func (s search) verifyLater(busyUntil time.Time) {
 
 		if err != nil && !errors.Is(err, errIgnoresKey) && ctx.Err() == nil {
 			p.count(metricLookupChecks, "route", s.text, "result", "error")
-			p.warn("cannot verify the lookup", "route", s.text, "error", err)
+			p.warn("cannot verify the lookup: the test of whether it finds a successful request ended in an error", "route", s.text, "error", err)
 			return
 		}
 		l.nextCheck.Store(time.Now().Add(verifyInterval).UnixNano())
@@ -281,7 +296,8 @@ func (s search) verifyLater(busyUntil time.Time) {
 	})
 }
 
-// distrust records a failed check, which stops reruns on every instance.
+// distrust records in the database that the lookup failed verification. No instance then resends
+// requests on this route until the lookup passes again, at least distrustPeriod later.
 func (s search) distrust(ctx context.Context, cause error) {
 	p := s.proxy
 	if err := p.state.advance(ctx, markLookupFailed, s.lookup.id, time.Now()); err != nil {
@@ -289,10 +305,12 @@ func (s search) distrust(ctx context.Context, cause error) {
 	}
 
 	p.count(metricLookupChecks, "route", s.text, "result", "failed")
-	p.log.Error("lookup failed verification; requests on this route are not rerun", "route", s.text, "error", cause)
+	p.log.Error("lookup failed verification; requests on this route are not rerun after an unknown outcome until the lookup is fixed", "route", s.text, "error", cause)
 }
 
-// verified reports whether an empty result of the lookup is evidence.
+// verified reports whether an empty lookup result of the kind none can be trusted to mean that the
+// upstream has no record. The lookup must have passed verification with that kind of result, more
+// than distrustPeriod after its last failure.
 func (s search) verified(ctx context.Context, none absence) (bool, error) {
 	passedAt, err := s.proxy.state.get(ctx, markLookupPassed, s.lookup.subject(none))
 	if err != nil {
@@ -303,11 +321,12 @@ func (s search) verified(ctx context.Context, none absence) (bool, error) {
 	return err == nil && passedAt.After(failedAt.Add(distrustPeriod)), err
 }
 
-var errNeedsCaller = errors.New("the outcome is found only when the client retries, or by an operator; " +
-	"a route is recovered in the background if it has lookup.headers")
+var errNeedsCaller = errors.New("this request's outcome stays unknown until the client retries or an operator resolves it; " +
+	"to recover it in the background, give the route a lookup with credentials in lookup.headers")
 
-// recoverInBackground implements idempotency.External.Lookup, for clients that never retry. The
-// caller's credentials are not stored, so the lookup needs separate ones.
+// recoverInBackground implements idempotency.External.Lookup: it runs the route's lookup to resolve
+// an unknown outcome whose client never retries. Callers' credentials are not stored, so if callers
+// are authenticated, the lookup needs its own in lookup.headers.
 func (p *Proxy) recoverInBackground(ctx context.Context, key, endpoint string) (*idempotency.Response, error) {
 	method, target, _ := strings.Cut(endpoint, " ")
 	slash := max(strings.IndexByte(target, '/'), 0)

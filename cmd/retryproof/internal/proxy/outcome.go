@@ -16,23 +16,25 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// outcome is what a response from the upstream means for its key.
+// outcome classifies a response from the upstream. It decides whether the response is stored for
+// replay, the idempotency key is released for a retry, or the result remains unknown.
 type outcome string
 
 const (
-	byStatus  outcome = ""          // idempotency.Middleware infers it
-	succeeded outcome = "succeeded" // the response is stored
-	failed    outcome = "failed"    // the response is stored as a final failure
-	rejected  outcome = "rejected"  // nothing happened; the key is released
-	unknown   outcome = "unknown"   // it may have taken effect
+	byStatus  outcome = ""          // idempotency.Middleware infers the outcome from the HTTP status
+	succeeded outcome = "succeeded" // the request took effect; its response is stored for replay
+	failed    outcome = "failed"    // the request failed for good; its response is stored for replay
+	rejected  outcome = "rejected"  // the request had no effect; its key is released for a retry
+	unknown   outcome = "unknown"   // the request may or may not have taken effect
 )
 
-// reports holds the argument of idempotency.Attempt.Report for each outcome.
+// reports maps each outcome to the error value that signals it to the idempotency middleware,
+// through idempotency.Attempt.Report.
 var reports = map[outcome]error{
 	succeeded: nil,
 	failed:    &retryproof.Failure{},
-	rejected:  retryproof.Reject(retryproof.CodeUnavailable, "the upstream did nothing", nil),
-	unknown:   errors.New("the upstream's response is inconclusive"),
+	rejected:  retryproof.Reject(retryproof.CodeUnavailable, "the upstream did not execute the request", nil),
+	unknown:   errors.New("the upstream's response is inconclusive: the request may have taken effect"),
 }
 
 // rule assigns an outcome to the responses that meet all of its conditions.
@@ -55,12 +57,13 @@ func (c *Config) newRule(at string, s ruleSettings) rule {
 	return r
 }
 
-// upstreamResult is the part of an exchange with the upstream that decides its outcome.
+// upstreamResult holds the parts of a request and of the upstream's response that are needed to
+// decide whether the request took effect.
 type upstreamResult struct {
-	path     string // of the request
+	path     string // URL path of the request
 	graphQL  bool   // the request was a GraphQL operation
 	status   int
-	location *url.URL // nil if there is none
+	location *url.URL // the response's Location header, or nil if it has none
 	body     []byte
 	opaque   bool // the body is cut off, or in an encoding that the proxy cannot read
 }
@@ -79,7 +82,9 @@ func (r rule) matches(result upstreamResult) bool {
 	return err == nil && slices.ContainsFunc(r.find.Select(value), present)
 }
 
-// classify applies the route's rules, and then the defaults for responses whose status misleads.
+// classify returns the outcome of an upstream response. The first matching rule of the route
+// decides. Otherwise defaults cover the responses whose status can mislead, such as redirects,
+// timeouts and GraphQL errors with status 200.
 func classify(rules []rule, result upstreamResult) outcome {
 	for _, r := range rules {
 		switch {
@@ -106,7 +111,9 @@ func classify(rules []rule, result upstreamResult) outcome {
 	return byStatus
 }
 
-// classifyRedirect treats a redirect as the result of a form, unless it leads back to the request.
+// classifyRedirect returns the outcome of a redirect. It is normally succeeded, as after a form
+// submission. A 301 to the request's own path, or a redirect to a login page that links back to it,
+// means that the handler never ran, and is rejected.
 func classifyRedirect(result upstreamResult) outcome {
 	if result.location == nil {
 		return unknown
@@ -131,8 +138,9 @@ func classifyRedirect(result upstreamResult) outcome {
 	return succeeded
 }
 
-// isAmbiguousLogin reports whether a response redirects to a login page and matches no rule. A sign-up
-// form does that after it has succeeded, and Rails' Devise does it instead of running the handler.
+// isAmbiguousLogin reports whether a response redirects to a login page and matches no rule. Its
+// outcome is unclear: a sign-up form redirects there after it has succeeded, but Rails' Devise does
+// so instead of running the handler.
 func isAmbiguousLogin(rules []rule, result upstreamResult) bool {
 	redirect := result.status >= http.StatusMultipleChoices && result.location != nil
 	return redirect && isLoginPage(result.location.Path) &&
@@ -144,8 +152,10 @@ func isLoginPage(path string) bool {
 	return strings.Contains(path, "login") || strings.Contains(path, "signin")
 }
 
-// classifyErrors recognizes the error format of GraphQL, which uses the status 200. Its specification
-// omits "data" only if execution never began; a mutation that is null may have failed halfway.
+// classifyErrors returns the outcome of a 200 response, which is succeeded unless the body is a
+// GraphQL error. GraphQL omits "data" only if execution never began, so that case is rejected. If
+// "data" or all its fields are null, a mutation may have failed halfway, and the outcome is
+// unknown.
 func classifyErrors(result upstreamResult) outcome {
 	if !bytes.Contains(result.body, []byte(`"errors"`)) {
 		return succeeded
@@ -191,8 +201,8 @@ func isGraphQL(body []byte) bool {
 		(strings.Contains(request.Query, "{") || present(request.Extensions["persistedQuery"]))
 }
 
-// uncompressed returns the content of a body. It reports false unless that is complete and has at most
-// limit bytes.
+// uncompressed returns body, decompressed if it is gzipped. It reports false if the encoding is
+// unsupported, the gzip data is truncated or invalid, or the content exceeds limit bytes.
 func uncompressed(header http.Header, body []byte, limit int) ([]byte, bool) {
 	switch strings.ToLower(header.Get("Content-Encoding")) {
 	case "", "identity":

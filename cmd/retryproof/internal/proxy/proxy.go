@@ -1,8 +1,9 @@
 // Package proxy implements the proxy command, a reverse proxy that adds idempotency keys to an
 // existing HTTP service.
 //
-// A request that matches no route passes through. For the others, an exchange identifies the caller
-// and enters idempotency.Middleware, which replays a stored response or starts an attempt.
+// A request that matches no configured route is forwarded unchanged. On a configured ("protected")
+// route, the proxy identifies the caller and passes the request to idempotency.Middleware, which
+// either replays a stored response or lets the proxy forward the request.
 package proxy
 
 import (
@@ -32,22 +33,23 @@ type Proxy struct {
 	state   state
 
 	transport *http.Transport
-	singleUse *http.Transport // opens a connection for each request
+	singleUse *http.Transport // transport for deduplicated requests; never reuses a connection
 	plain     *httputil.ReverseProxy
 	protected http.Handler
 	identify  identifier
 	grants    grants
 
-	warnings sync.Map // a *rate.Limiter for each message
+	warnings sync.Map // maps each warning's text to the *rate.Limiter that throttles its logging
 
-	mu         sync.Mutex // orders spawn and Close
+	mu         sync.Mutex // keeps spawn from starting a goroutine once Close has begun
 	lifetime   context.Context
 	stop       context.CancelFunc
 	background sync.WaitGroup
 }
 
-// operationName is part of every stored key and must not change. All routes share one operation, so
-// that editing a route does not discard its keys.
+// operationName is the library operation under which the proxy records forwarded requests. It is
+// part of every stored key and must not change. All routes share it, so that editing a route does
+// not discard that route's keys.
 const operationName = "forward"
 
 const (
@@ -59,8 +61,8 @@ const (
 
 var metricHelp = map[string]string{
 	metricUnmatchedKeys: "Requests with an idempotency key that matched no route and were not deduplicated.",
-	metricLookupChecks:  "Verifications of a route's lookup, by result.",
-	metricRecoveries:    "Attempts with an unknown outcome, by how they ended.",
+	metricLookupChecks:  "Tests of whether a route's lookup (the upstream query for a request's outcome) returns correct records, by result.",
+	metricRecoveries:    "Attempts to handle a request with an unknown outcome, by result: found at the upstream, rerun, or the reason it is still unknown.",
 	metricUnauthorized:  "Requests rejected because their caller or operator could not be identified.",
 }
 
@@ -101,7 +103,7 @@ func New(config *Config, db store.DB, log *slog.Logger) (_ *Proxy, err error) {
 		return nil, err
 	}
 
-	// increase() misses a series that first appears at 1.
+	// Start the counters at 0: Prometheus's increase() misses a series that first appears at 1.
 	p.metrics.Add(metricUnmatchedKeys, 0)
 	for _, r := range config.routes {
 		if r.lookup != nil {
@@ -112,7 +114,8 @@ func New(config *Config, db store.DB, log *slog.Logger) (_ *Proxy, err error) {
 	return p, nil
 }
 
-// protect builds the idempotency middleware.
+// protect creates the library client, and the idempotency middleware that handles the deduplicated
+// routes.
 func (p *Proxy) protect() (err error) {
 	c := p.config
 	p.client, err = retryproof.New(store.Portable(p.state.db), retryproof.Config{
@@ -150,7 +153,8 @@ func (p *Proxy) protect() (err error) {
 	return server.Instrument(p.metrics, p.client)
 }
 
-// ServeHTTP implements http.Handler. It sets r.Pattern to the matching route.
+// ServeHTTP deduplicates a request that matches a configured route, and forwards any other to the
+// upstream. It sets r.Pattern to the matching route, which labels the request's metrics.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header()["Content-Type"] = nil // net/http must not add one that the upstream did not send
 
@@ -195,7 +199,8 @@ func (p *Proxy) passThrough(w http.ResponseWriter, r *http.Request) {
 	p.plain.ServeHTTP(w, r)
 }
 
-// observe notes the CORS decision in a response that passes through.
+// observe caches the CORS headers of an upstream response to a request that is not deduplicated, so
+// that the proxy's own error responses can carry them if the upstream later fails.
 func (p *Proxy) observe(resp *http.Response) error {
 	if resp.Header[allowOrigin] != nil {
 		p.grants.learn(keyOf(resp.Request, nil), resp.Header)
@@ -203,7 +208,8 @@ func (p *Proxy) observe(resp *http.Response) error {
 	return nil
 }
 
-// handleError responds to a request that passes through, when the upstream did not.
+// handleError responds with 502 or 504 when the upstream fails to respond to a request that is not
+// deduplicated.
 func (p *Proxy) handleError(w http.ResponseWriter, r *http.Request, err error) {
 	if r.Context().Err() == nil {
 		p.warn("upstream request failed", "method", r.Method, "error", err)
@@ -227,8 +233,8 @@ func (p *Proxy) handleError(w http.ResponseWriter, r *http.Request, err error) {
 
 func (p *Proxy) count(metric string, labels ...string) { p.metrics.Add(metric, 1, labels...) }
 
-// warn logs a problem that clients can cause at any rate. After a burst, each message is logged once
-// per second.
+// warn logs a warning with a rate limit, for problems that clients can trigger arbitrarily often.
+// After a burst of 50, each message is logged at most once per second.
 func (p *Proxy) warn(message string, args ...any) {
 	limiter, _ := p.warnings.LoadOrStore(message, rate.NewLimiter(rate.Every(time.Second), 50))
 	if limiter.(*rate.Limiter).Allow() {
@@ -246,7 +252,8 @@ func (p *Proxy) spawn(f func(context.Context)) {
 	}
 }
 
-// Close stops the verification of lookups and the refresh of the key set.
+// Close stops the proxy's background work (verifying lookups and refreshing JWT keys), and closes
+// idle connections to the upstream.
 func (p *Proxy) Close() {
 	p.mu.Lock()
 	p.stop()

@@ -12,13 +12,13 @@ import (
 	"strings"
 )
 
-// route is a protected method and path.
+// route is a method and path pattern whose requests the proxy deduplicates, with its settings.
 type route struct {
 	pattern
 	anonymous   bool
 	optionalKey bool
 	rerun       bool
-	lookup      *lookup // nil if the route has none
+	lookup      *lookup // upstream query that resolves unknown outcomes; nil if not configured
 	rules       []rule
 }
 
@@ -35,8 +35,8 @@ func (c *Config) addRoute(at string, s routeSettings) {
 	}
 
 	require(s.Anonymous || c.callerMethods() > 0, at,
-		"no caller is configured; set caller, or anonymous: true if the route has no users")
-	require(!s.Rerun || s.Lookup == nil, at+".rerun", "cannot be combined with lookup, which reruns when it is safe")
+		"no caller is configured; set caller to define how users are identified, or set anonymous: true if the route has no users")
+	require(!s.Rerun || s.Lookup == nil, at+".rerun", "cannot be combined with lookup, which already resends a request once it shows that the request had no effect")
 
 	r := &route{pattern: p, anonymous: s.Anonymous, optionalKey: s.OptionalKey, rerun: s.Rerun}
 	if s.Lookup != nil {
@@ -48,16 +48,17 @@ func (c *Config) addRoute(at string, s routeSettings) {
 	c.routes = append(c.routes, r)
 }
 
-// pattern is a parsed "POST /orders/{id}/pay".
+// pattern is a route's parsed method and path, such as "POST /orders/{id}/pay".
 //
-// It is more lenient than http.ServeMux, because a spelling that the upstream accepts must not
-// bypass the proxy. Express, for one, ignores case and a trailing slash.
+// It matches more leniently than http.ServeMux, because a variant of the path that the upstream
+// accepts must not bypass deduplication. Express, for one, ignores case and a trailing slash.
 type pattern struct {
 	text, method string
 	segments     []segment
 }
 
-// segment is a literal, or a wildcard for one segment or for the rest of the path.
+// segment is one slash-separated part of a route's path: literal text, a wildcard for one segment
+// ({id}), or a wildcard for the rest of the path ({rest...}).
 type segment struct {
 	literal, wildcard string
 	rest              bool
@@ -77,7 +78,7 @@ func parsePattern(text string) (pattern, error) {
 
 	switch {
 	case isSafe(p.method):
-		return p, fmt.Errorf("%s is a safe method and is never deduplicated", p.method)
+		return p, fmt.Errorf("%s is a safe method (read-only) and is never deduplicated; use POST, PUT, PATCH or DELETE", p.method)
 	case !slices.Contains([]string{"POST", "PUT", "PATCH", "DELETE"}, p.method):
 		return p, fmt.Errorf("expected POST, PUT, PATCH or DELETE, got %s", p.method)
 	}
@@ -143,14 +144,15 @@ func splitPath(escaped string) []string {
 	return parts
 }
 
-// match is a route with the values of its wildcards.
+// match is the route that a request matched, with the values that its wildcards took.
 type match struct {
 	*route
-	path   string              // the same for all spellings of the request's path
-	values map[string][]string // decoded segments by wildcard
+	path   string              // request path, normalized so that equivalent spellings are equal
+	values map[string][]string // maps each wildcard's name to the decoded segments it matched
 }
 
-// findRoute returns the first route that matches. Some upstreams treat "post" as POST.
+// findRoute returns the first route that matches the method and path. It ignores the method's case,
+// because some upstreams treat "post" as POST.
 func findRoute(routes []*route, method, escapedPath string) (match, bool) {
 	parts := splitPath(escapedPath)
 	for _, r := range routes {
@@ -192,7 +194,7 @@ func (r *route) bind(parts []string) (match, bool) {
 	return match{route: r, path: "/" + joinPath(canonical), values: values}, true
 }
 
-// joinPath reverses splitPath.
+// joinPath escapes path segments and joins them with slashes, as the inverse of splitPath.
 func joinPath(parts []string) string {
 	escaped := make([]string, len(parts))
 	for i, part := range parts {

@@ -23,8 +23,8 @@ import (
 // discard. A setting is named by its path, such as "routes[0].lookup.path".
 type source struct {
 	name   string
-	places map[string]string // "NAME:LINE:COLUMN", or a flag
-	err    error             // the first problem
+	places map[string]string // where each setting was given: "FILE:LINE:COLUMN", or a flag
+	err    error             // the first decoding or validation error
 }
 
 func newSource(name string) *source { return &source{name: name, places: map[string]string{}} }
@@ -33,7 +33,9 @@ func index(path string, i int) string { return fmt.Sprintf("%s[%d]", path, i) }
 
 func (s *source) has(path string) bool { return s.places[path] != "" }
 
-// locate prefixes a setting with its position, or that of its nearest parent if it is missing.
+// locate returns a setting's path prefixed with its position in the file, for error messages. A
+// setting that is not in the file gets its nearest parent's position. For one set by a flag, it
+// returns the flag.
 func (s *source) locate(path string) string {
 	for at := path; at != ""; at = at[:max(strings.LastIndexAny(at, ".["), 0)] {
 		switch place := s.places[at]; {
@@ -98,7 +100,8 @@ func (s *source) mark(path string, node *yaml.Node) {
 	s.places[path] = fmt.Sprintf("%s:%d:%d", s.name, node.Line, node.Column)
 }
 
-// maxSettings stops a small file from expanding to a huge one through aliases.
+// maxSettings limits the number of decoded settings, so that a small file cannot expand to a huge
+// one through YAML aliases.
 const maxSettings = 100_000
 
 func (s *source) decodeNode(path string, node *yaml.Node, into reflect.Value) {

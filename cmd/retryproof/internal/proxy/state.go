@@ -7,17 +7,18 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// mark is a time that all instances must agree on. Marks only move forward.
+// mark is a timestamp stored in the database so that all proxy instances share it, such as the time
+// until which the upstream may be working on a request. It only moves forward.
 type mark struct {
 	service, kind, subject string
 	at                     time.Time
 }
 
-// The kinds of marks.
+// The kinds of timestamps ([mark]) that the proxy instances share through the database.
 const (
-	markBusyUntil    = "busy_until"    // of a request: until then, the upstream may be working on it
-	markLookupPassed = "lookup_passed" // of a lookup and an absence: it last passed verification
-	markLookupFailed = "lookup_failed" // of a lookup: it last failed verification
+	markBusyUntil    = "busy_until"    // until when the upstream may be working on a request
+	markLookupPassed = "lookup_passed" // when a lookup last passed verification, per kind of empty response
+	markLookupFailed = "lookup_failed" // when a route's lookup last failed verification
 )
 
 var marks = store.NewTable("proxy_marks", func(m *mark, c *store.Columns) {
@@ -32,7 +33,8 @@ var marks = store.NewTable("proxy_marks", func(m *mark, c *store.Columns) {
 // Tables returns the tables that the proxy needs besides the library's.
 func Tables() []*store.Schema { return []*store.Schema{marks.Schema} }
 
-// state reads and writes the marks of one upstream.
+// state reads and writes the timestamps ([mark]) that the proxy instances of one upstream share
+// through the database.
 type state struct {
 	db      store.DB
 	service string
@@ -40,7 +42,7 @@ type state struct {
 
 const stateTimeout = 5 * time.Second
 
-// get returns the zero time if there is no mark.
+// get returns the stored timestamp for kind and subject, or the zero time if there is none.
 func (s state) get(ctx context.Context, kind, subject string) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
@@ -52,13 +54,15 @@ func (s state) get(ctx context.Context, kind, subject string) (time.Time, error)
 	return m.at, nil
 }
 
-// advance moves a mark to at. It is not canceled with ctx, whose lease may have just ended.
+// advance sets the stored timestamp for kind and subject to at, unless it is already later. It
+// ignores the cancellation of ctx, because it is also called just after a request has timed out.
 func (s state) advance(ctx context.Context, kind, subject string, at time.Time) error {
 	_, err := s.advanceFrom(ctx, kind, subject, at, at)
 	return err
 }
 
-// advanceFrom moves a mark to at and reports true, unless the mark is later than limit.
+// advanceFrom atomically sets the stored timestamp for kind and subject to at, and reports true. If
+// the timestamp is later than limit, it changes nothing and reports false.
 func (s state) advanceFrom(ctx context.Context, kind, subject string, limit, at time.Time) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stateTimeout)
 	defer cancel()

@@ -23,7 +23,8 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// newTransport returns a transport that changes neither requests nor responses.
+// newTransport returns the HTTP transport for the upstream. Automatic compression is off, so that
+// requests and responses pass through unchanged.
 func (c *Config) newTransport() (*http.Transport, error) {
 	secure := &tls.Config{MinVersion: tls.VersionTLS12, ClientSessionCache: tls.NewLRUClientSessionCache(0)}
 	if c.Upstream.CAFile != "" {
@@ -53,11 +54,13 @@ func (c *Config) newTransport() (*http.Transport, error) {
 	}, nil
 }
 
-// httpUpgrade matches the upgrades after which a connection still carries HTTP requests. Those would
-// bypass the routes and the header filter.
+// httpUpgrade matches Upgrade header values, such as h2c, after which a connection still carries
+// HTTP requests. The proxy removes such upgrades, because those requests would bypass deduplication
+// and the removal of untrusted headers.
 var httpUpgrade = regexp.MustCompile(`(?i)\b(h2|http|tls|spdy)`)
 
-// rewrite builds the request for the upstream. It restores what ReverseProxy would normalize.
+// rewrite builds the request for the upstream. It keeps the client's raw path and query, which
+// httputil.ReverseProxy would normalize, and its Host header unless upstream.host is set.
 func (p *Proxy) rewrite(r *httputil.ProxyRequest) {
 	in, out := r.In, r.Out
 	out.URL.Scheme, out.URL.Host = p.config.upstream.Scheme, p.config.upstream.Host
@@ -84,8 +87,9 @@ func (p *Proxy) rewrite(r *httputil.ProxyRequest) {
 	}
 }
 
-// setForwarded sets the headers that describe the client. Those of a trusted proxy are kept without
-// adding a hop, so an application that counts hops sees the same client as before.
+// setForwarded sets the X-Forwarded-* headers that describe the client. If the request came from a
+// trusted proxy, its headers are kept without appending that proxy's address, so an application
+// that counts proxies in X-Forwarded-For still finds the same client.
 func (p *Proxy) setForwarded(in *http.Request, out http.Header) {
 	peer, trusted := p.peer(in)
 	if own := in.RemoteAddr == ""; trusted || own {
@@ -109,8 +113,9 @@ func (p *Proxy) setForwarded(in *http.Request, out http.Header) {
 	}
 }
 
-// dropForwarded removes the headers that only a trusted proxy may set. The upstream trusts this
-// proxy's address, so it would believe them. CGI and WSGI treat '_' in a name as '-'.
+// dropForwarded removes the headers that only a trusted proxy may set, such as X-Forwarded-For. The
+// upstream trusts this proxy's address, so it would accept forged values. Names with '_' in place
+// of '-' are removed too, because CGI and WSGI treat them as the same.
 func (p *Proxy) dropForwarded(in *http.Request, out http.Header) {
 	dropped := ""
 	for name := range in.Header {
@@ -123,7 +128,7 @@ func (p *Proxy) dropForwarded(in *http.Request, out http.Header) {
 	}
 
 	if dropped != "" {
-		p.warn("removed a header from an untrusted address; if it is your load balancer, add it to trusted_proxies",
+		p.warn("removed a header from an untrusted address, because only trusted proxies may set it; if the address is your load balancer's, add it to trusted_proxies",
 			"header", dropped, "remote", in.RemoteAddr)
 	}
 }
@@ -135,7 +140,8 @@ func (p *Proxy) peer(r *http.Request) (netip.Addr, bool) {
 	return addr, slices.ContainsFunc(p.config.trusted, func(n netip.Prefix) bool { return n.Contains(addr) })
 }
 
-// notInherited lists the headers that describe one request rather than its sender.
+// notInherited lists the client's headers that are not copied to the proxy's own requests, such as
+// lookups, because they describe one request rather than its sender.
 var notInherited = []string{
 	"Accept-Encoding", "Connection", "Content-Digest", "Content-Encoding", "Content-Length",
 	"Content-Md5", "Content-Type", "Digest", "Expect", idempotency.HeaderKey, "If-Match",
@@ -170,10 +176,12 @@ func (p *Proxy) newSubrequest(ctx context.Context, from *http.Request, target st
 	return r, nil
 }
 
-// subrequestTimeout limits a lookup, a forward-auth request and a request for the key set.
+// subrequestTimeout limits each request that the proxy makes on its own behalf, such as an outcome
+// lookup, a forward-auth check or a download of JWT keys.
 const subrequestTimeout = 5 * time.Second
 
-// fetch sends a subrequest, without following redirects, and reads its body.
+// fetch sends a request that the proxy makes on its own behalf, such as a lookup, and reads the
+// whole response. It does not follow redirects.
 func (p *Proxy) fetch(r *http.Request) (status int, header http.Header, body []byte, err error) {
 	ctx, cancel := context.WithTimeout(r.Context(), subrequestTimeout)
 	defer cancel()
@@ -192,7 +200,8 @@ func (p *Proxy) fetch(r *http.Request) (status int, header http.Header, body []b
 	return resp.StatusCode, resp.Header, body, err
 }
 
-// locationOf returns nil if resp has no valid Location header.
+// locationOf returns the Location header of resp, resolved against the request's URL, or nil if it
+// is missing or invalid.
 func locationOf(resp *http.Response, request *url.URL) *url.URL {
 	text := resp.Header.Get("Location")
 	if location, err := request.Parse(text); text != "" && err == nil {
@@ -206,7 +215,7 @@ type bufferPool struct{ pool sync.Pool }
 
 type buffer = [32 << 10]byte
 
-// Get implements httputil.BufferPool.
+// Get implements httputil.BufferPool: it returns a 32 KiB buffer, reused if possible.
 func (b *bufferPool) Get() []byte {
 	if reused, ok := b.pool.Get().(*buffer); ok {
 		return reused[:]
@@ -214,5 +223,5 @@ func (b *bufferPool) Get() []byte {
 	return new(buffer)[:]
 }
 
-// Put implements httputil.BufferPool.
+// Put implements httputil.BufferPool: it makes a buffer from Get available for reuse.
 func (b *bufferPool) Put(used []byte) { b.pool.Put((*buffer)(used)) }

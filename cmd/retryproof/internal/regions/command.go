@@ -1,5 +1,7 @@
-// Package regions implements the regions command, and the checks that keep the Regions of serve in
-// agreement. All Regions share one database, which holds their list and the merchants' homes.
+// Package regions implements "retryproof regions", and the checks that keep the configuration of
+// all Regions in agreement. A Region is one deployment of the payment service. All Regions share
+// one database, which lists them and records each merchant's home, the Region that handles its
+// payments.
 package regions
 
 import (
@@ -18,18 +20,19 @@ import (
 	"github.com/retryproof/retryproof/patterns/region"
 )
 
-// Command groups the subcommands.
+// Command holds the subcommands of "retryproof regions" and their shared --store flag.
 type Command struct {
 	Store string `type:"address" env:"RETRYPROOF_STORE" required:"" placeholder:"URL" help:"The database that all Regions share, such as postgres://…. Use file:PATH to read the URL from a file."`
 
-	List   listCommand   `cmd:"" help:"List the Regions and how many merchants each is home to."`
-	Add    addCommand    `cmd:"" help:"Add a Region, or change its URL. No merchant moves."`
-	Move   moveCommand   `cmd:"" help:"Move merchants to another Region. It is safe to interrupt and to repeat."`
-	Remove removeCommand `cmd:"" help:"Remove a stopped Region that is no merchant's home."`
+	List   listCommand   `cmd:"" help:"List the Regions, whether each is running, and how many merchants' payments it handles."`
+	Add    addCommand    `cmd:"" help:"Add a Region, or change its URL. Existing merchants stay in their current Regions."`
+	Move   moveCommand   `cmd:"" help:"Make another Region handle the payments of the selected merchants. The command is safe to interrupt and to repeat."`
+	Remove removeCommand `cmd:"" help:"Remove a Region. It must be stopped, and its merchants must have been moved to other Regions."`
 }
 
-// withDirectory opens the database for the duration of fn. It never creates or migrates one, so a
-// mistyped URL cannot start a second installation.
+// withDirectory opens the database at url, calls fn with its directory of Regions and merchants,
+// and closes it. It never creates or migrates a database, so a mistyped URL cannot start a second
+// installation.
 func withDirectory(ctx context.Context, url string, fn func(region.Directory) error) error {
 	if url == "" || url == "memory" {
 		return cli.Misusef("Regions require --store with the URL of the database that they all share")
@@ -65,11 +68,11 @@ const stoppedAfter = 15 * time.Second
 func running(m region.Member) bool { return clock.System().Now().Sub(m.SeenAt) < stoppedAfter }
 
 type listCommand struct {
-	Merchants bool `help:"List each merchant and its home instead."`
+	Merchants bool `help:"Instead of the Regions, list each merchant and its home, the Region that handles its payments."`
 	cli.FormatFlag
 }
 
-// listed is one line of the list.
+// listed is one Region in the output of "regions list".
 type listed struct {
 	region.Member
 	Running   bool `json:"running"`
@@ -116,7 +119,8 @@ func (c *listCommand) printRegions(ctx context.Context, d region.Directory, out 
 	return table.Flush()
 }
 
-// printHomes prints one line per merchant, so that a long list is never held in memory.
+// printHomes prints each merchant and its home Region. It prints them as it reads them, one per
+// line, so that a long list is never held in memory.
 func (c *listCommand) printHomes(ctx context.Context, d region.Directory, out cli.Output) error {
 	return d.EachCaller(ctx, func(merchant, home string) error {
 		if c.Format == "json" {
@@ -129,7 +133,7 @@ func (c *listCommand) printHomes(ctx context.Context, d region.Directory, out cl
 
 type addCommand struct {
 	Name string `arg:"" help:"The Region's name, as in serve --region."`
-	URL  string `arg:"" help:"The https URL at which other Regions and clients reach it."`
+	URL  string `arg:"" help:"The https URL at which other Regions and clients reach this Region."`
 }
 
 func (c *addCommand) Run(ctx context.Context, parent *Command, out cli.Output) error {
@@ -169,9 +173,9 @@ func (c *removeCommand) Run(ctx context.Context, parent *Command, out cli.Output
 
 type moveCommand struct {
 	Merchant []string `xor:"who" required:"" placeholder:"ID" sep:"none" help:"A merchant to move; repeat the flag for more. It need not have had a payment yet."`
-	From     string   `xor:"who" required:"" placeholder:"REGION" help:"Move every merchant of this Region, which need not be reachable."`
-	To       string   `required:"" placeholder:"REGION" help:"The new home."`
-	Force    bool     `help:"Move even if the new home is not running. Its merchants get 503 until it is."`
+	From     string   `xor:"who" required:"" placeholder:"REGION" help:"Move every merchant out of this Region. It works even if the Region is down."`
+	To       string   `required:"" placeholder:"REGION" help:"The Region that will handle the merchants' payments (their new home)."`
+	Force    bool     `help:"Move the merchants even if the --to Region is not running. Their payments get 503 until it starts."`
 }
 
 func (c *moveCommand) Run(ctx context.Context, parent *Command, out cli.Output) error {
@@ -207,7 +211,8 @@ func (c *moveCommand) Run(ctx context.Context, parent *Command, out cli.Output) 
 	})
 }
 
-// checkRegions rejects unknown names, and a destination that could not serve its merchants.
+// checkRegions returns an error if --from or --to is not a listed Region. Without --force, it also
+// does if the --to Region is not running, or if its URL leads to another Region or installation.
 func (c *moveCommand) checkRegions(ctx context.Context, d region.Directory) error {
 	members, err := d.Members(ctx)
 	if err != nil {
@@ -252,7 +257,8 @@ func (c *moveCommand) each(ctx context.Context, d region.Directory, f func(merch
 	})
 }
 
-// move retries, because the merchant's payments compete for the same row.
+// move makes the Region named to the merchant's home. It retries with backoff, because the
+// merchant's concurrent payments compete for the database row that records the home.
 func move(ctx context.Context, d region.Directory, merchant, to string) error {
 	const retries, timeout = 20, 30 * time.Second
 

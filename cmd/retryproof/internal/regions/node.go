@@ -33,14 +33,16 @@ type Config struct {
 
 // Node is one serve process in a Region.
 //
-// A disagreement between Regions prevents a node from starting, but never stops a running one.
-// Otherwise one misconfigured process could take down all Regions.
+// If a node finds that another Region has different settings or uses another database, it fails to
+// start. A node that is already running only logs the difference, so that one misconfigured process
+// cannot take down all Regions.
 type Node struct {
 	config    Config
 	directory region.Directory
 	transport http.RoundTripper
 
-	// checkAccount returns an error if this node uses the wrong processor account.
+	// checkAccount returns an error if this process uses a different card processor account than
+	// the one that made the installation's recent charges.
 	checkAccount func(context.Context) error
 
 	members       atomic.Pointer[[]region.Member]
@@ -50,7 +52,8 @@ type Node struct {
 	disagreements atomic.Int64
 }
 
-// heartbeat is a committed SeenAt and the local time of that commit.
+// heartbeat is this node's latest sign of life: the timestamp that it wrote to its Region's SeenAt
+// in the database, and the local time at which that write committed.
 type heartbeat struct{ value, at time.Time }
 
 // Admit returns an error unless a process with this configuration may join the Regions that the
@@ -70,8 +73,8 @@ func Admit(ctx context.Context, url string, c Config) error {
 	})
 }
 
-// RequireNone returns an error if Regions have run on db. A process without a Region would ignore
-// the merchants' homes.
+// RequireNone returns an error if any Region has ever run on db. It guards the start of a process
+// without --region, which would handle payments regardless of each merchant's home Region.
 func RequireNone(ctx context.Context, db store.DB) error {
 	members, err := region.Directory{DB: db}.Members(ctx)
 	for _, m := range members {
@@ -82,8 +85,9 @@ func RequireNone(ctx context.Context, db store.DB) error {
 	return err
 }
 
-// NewNode returns a node of a Region that db lists. checkAccount returns an error only if it has
-// evidence that the process uses another processor account than the installation.
+// NewNode returns the Node for this process, or an error if db does not list the Region c.Name.
+// checkAccount must return an error only on evidence that this process uses a different card
+// processor account than the rest of the installation.
 func NewNode(ctx context.Context, db store.DB, c Config, checkAccount func(context.Context) error) (*Node, error) {
 	n := &Node{
 		config:       c,
@@ -112,13 +116,16 @@ func (n *Node) reload(ctx context.Context) ([]region.Member, error) {
 	return members, nil
 }
 
-// Address returns a Region's URL as of the latest heartbeat, or "".
+// Address returns the URL of the named Region, or "" if it is not listed. The list of Regions is
+// cached, and reloaded with every heartbeat.
 func (n *Node) Address(name string) string { return find(*n.members.Load(), name).URL }
 
-// Disagreements returns how many the latest check found.
+// Disagreements returns the number of configuration mismatches that the latest check found between
+// this node and the other Regions or the card processor account.
 func (n *Node) Disagreements() int64 { return n.disagreements.Load() }
 
-// ServeHTTP serves the Region's description.
+// ServeHTTP responds with this Region's name, installation ID, settings and latest heartbeat as
+// JSON, for other Regions to compare with their own.
 func (n *Node) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	d := description{
 		Region:       n.config.Name,
@@ -136,8 +143,9 @@ func (n *Node) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	_ = json.NewEncoder(w).Encode(d) // fails only if the client has disconnected
 }
 
-// Join checks the other Regions again and starts the heartbeats. Call it once the description is
-// being served: of two Regions that start together, at least one then sees the other.
+// Join repeats the comparison with the other Regions that [Admit] made, and starts the heartbeats.
+// Call it once [Node.ServeHTTP] is reachable: of two Regions that start together, at least one then
+// sees the other.
 func (n *Node) Join(ctx context.Context) error {
 	n.serving.Store(true)
 
@@ -153,7 +161,8 @@ func (n *Node) Join(ctx context.Context) error {
 	return nil
 }
 
-// Tasks returns the node's background work.
+// Tasks returns the node's background tasks: writing heartbeats, and periodically comparing its
+// configuration with that of the other Regions.
 func (n *Node) Tasks() []retryproof.Task {
 	return []retryproof.Task{
 		{Name: "region:heartbeat", RunOnce: n.beat, Interval: heartbeatInterval, Timeout: stepTimeout},
@@ -190,15 +199,18 @@ func (n *Node) recheck(ctx context.Context) (int, error) {
 	return 0, err
 }
 
-// disagreement is a difference between this node and another Region, or the processor.
+// disagreement is a configuration mismatch between this node and another Region, or between its
+// card processor account and the installation's.
 type disagreement struct {
 	error
-	// foreign reports that a listed URL does not lead to that Region of this installation.
+	// foreign is true if the server at a Region's listed URL turned out to be a different Region,
+	// or part of a different installation.
 	foreign bool
 }
 
-// check compares this node with every Region that responds. One that is down is skipped, and makes
-// the comparison itself when it starts.
+// check compares this node's database and settings with those of every Region that responds,
+// verifies the card processor account, and returns the mismatches. A Region that is down is
+// skipped; it makes the same comparison when it starts.
 func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 	before := *n.members.Load()
 	peers := make([]*description, len(before))
@@ -212,7 +224,7 @@ func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 			if peer, err := fetch(ctx, n.transport, m); err == nil {
 				peers[i] = &peer
 			} else {
-				n.config.Logger.Debug("Region not compared", "region", m.Name, "error", err)
+				n.config.Logger.Debug("cannot fetch a Region's settings; skipping the configuration check against it", "region", m.Name, "error", err)
 			}
 		})
 	}
@@ -241,8 +253,9 @@ func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 	return found, nil
 }
 
-// cannotStart returns an error for the disagreements that prevent a start. A foreign server stops
-// only a Region's first start, so that a mistyped URL in the list cannot keep the others down.
+// cannotStart returns an error if any of the mismatches in found must keep this node from starting.
+// A listed URL that leads to the wrong server does so only on this Region's first start, so that
+// one mistyped URL cannot keep existing Regions from restarting.
 func (n *Node) cannotStart(found []disagreement) error {
 	isNew := find(*n.members.Load(), n.config.Name).SeenAt.IsZero()
 	for _, d := range found {

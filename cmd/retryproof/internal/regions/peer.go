@@ -16,22 +16,27 @@ import (
 	"github.com/retryproof/retryproof/patterns/region"
 )
 
-// Path is where a Region serves its description.
+// Path is the URL path at which a Region reports its name, installation ID and settings to the
+// other Regions.
 const Path = "/region"
 
-// Settings holds the choices on which all Regions must agree, by name. They are not secret.
+// Settings maps the name of each setting that must be the same in all Regions to its value. The
+// values are served without authentication, so they must not be secret.
 type Settings map[string]string
 
-// description is what a Region reports about itself.
+// description is the JSON that a Region serves at [Path], so that other Regions can check that it
+// uses the same database and settings.
 type description struct {
 	Region       string                    `json:"region"`
 	Installation retryproof.InstallationID `json:"installation"`
 	Settings     Settings                  `json:"settings"`
-	// Heartbeat is a SeenAt that the Region committed moments ago. A database without it is a copy.
+	// Heartbeat is the timestamp that the Region wrote to its database (as SeenAt) moments ago. If
+	// another Region reads an older one, the two use separate copies of the database.
 	Heartbeat time.Time `json:"heartbeat,omitzero"`
 }
 
-// fetchTimeout is short, because a Region that is down must not delay the start of another.
+// fetchTimeout limits connecting to another Region and fetching its settings. It is short, because
+// a Region that is down must not delay the start of another.
 const fetchTimeout = 3 * time.Second
 
 // NewTransport returns a transport for requests to other Regions. It drops connections that have
@@ -54,7 +59,7 @@ func NewTransport() http.RoundTripper {
 	})
 }
 
-// fetch returns the description that is served at a Region's URL.
+// fetch requests the name, installation ID and settings of the server at Region m's URL.
 func fetch(ctx context.Context, transport http.RoundTripper, m region.Member) (d description, err error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -73,7 +78,7 @@ func fetch(ctx context.Context, transport http.RoundTripper, m region.Member) (d
 
 	err = json.NewDecoder(io.LimitReader(response.Body, 16<<10)).Decode(&d)
 	if response.StatusCode != http.StatusOK || err != nil || d.Installation == "" {
-		return d, fmt.Errorf("GET %s returned %s without a description", Path, response.Status)
+		return d, fmt.Errorf("GET %s returned %s without a description of the Region (its name, installation ID and settings)", Path, response.Status)
 	}
 	return d, nil
 }
@@ -82,28 +87,29 @@ func fetch(ctx context.Context, transport http.RoundTripper, m region.Member) (d
 func (d description) is(m region.Member, id retryproof.InstallationID) error {
 	switch {
 	case d.Installation != id:
-		return fmt.Errorf("%s at %s belongs to installation %s, but this database to %s, so a retry would be "+
+		return fmt.Errorf("the Region %s at %s belongs to installation %s, but this database belongs to %s, so a retry would be "+
 			"charged twice: give all Regions the same --store, or correct the URL with retryproof regions add",
 			m.Name, m.URL, d.Installation, id)
 	case d.Region != m.Name:
-		return fmt.Errorf("the URL of %s, %s, leads to %s: correct it with retryproof regions add",
+		return fmt.Errorf("the URL listed for Region %s (%s) leads to Region %s instead: correct it with retryproof regions add",
 			m.Name, m.URL, d.Region)
 	}
 	return nil
 }
 
-// agrees returns an error unless the Region m, which d describes, has these settings and writes to
-// this database. m must have been read after d was fetched.
+// agrees returns an error unless the Region m, which d describes, has the given settings and writes
+// to the same database as this process. m must have been read from that database after d was
+// fetched, so that it includes the heartbeat in d.
 func (d description) agrees(m region.Member, settings Settings) error {
 	if m.SeenAt.Before(d.Heartbeat) {
-		return fmt.Errorf("this database lacks the latest commits of %s, so one of the two is a copy: "+
+		return fmt.Errorf("this database lacks the latest commits of Region %s, so one of the two Regions' databases is a copy: "+
 			"give all Regions the same --store", m.Name)
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		// A setting that the peer does not report was added in a later release.
 		if theirs, ok := d.Settings[name]; ok && theirs != settings[name] {
-			return fmt.Errorf("%s: %s here, but %s in %s: use the same in all Regions, and stop them all to change it",
+			return fmt.Errorf("%s: %s here, but %s in %s: this setting must be the same in all Regions; to change it, stop them all first",
 				name, settings[name], theirs, m.Name)
 		}
 	}

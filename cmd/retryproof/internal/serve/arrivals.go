@@ -11,14 +11,17 @@ import (
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
-// arrivalFlags configure arrival timestamps set by a load balancer.
+// arrivalFlags configure the use of arrival timestamps: headers in which a load balancer records
+// when it received a request, so that time spent waiting there counts toward the request's
+// deadline.
 type arrivalFlags struct {
-	TrustedProxies []string      `name:"trusted-proxies" help:"Proxies whose arrival timestamps are trusted, such as 10.0.0.0/8. By default a request's deadline starts when this server accepts it." placeholder:"CIDR"`
-	ArrivalHeader  string        `name:"arrival-header" help:"Header that carries the arrival timestamp: X-Request-Start (nginx: t=$${msec}), X-Amzn-Trace-Id (AWS), or another with the same format." placeholder:"NAME"`
-	MaxWait        time.Duration `name:"max-wait" help:"Reject requests whose arrival timestamp is older than this. With 0, only --deadline applies." default:"0"`
+	TrustedProxies []string      `name:"trusted-proxies" help:"Load balancers, such as 10.0.0.0/8, that are trusted to report in --arrival-header when they received a request. Its --deadline then counts from that time, instead of from when this server accepts it." placeholder:"CIDR"`
+	ArrivalHeader  string        `name:"arrival-header" help:"Header in which a trusted load balancer reports when it received the request: X-Request-Start (nginx: t=$${msec}), X-Amzn-Trace-Id (AWS), or another with the same format." placeholder:"NAME"`
+	MaxWait        time.Duration `name:"max-wait" help:"Reject requests that a load balancer received longer ago than this, according to --arrival-header. With 0, only --deadline applies." default:"0"`
 }
 
-// openArrivals enables arrival timestamps if trusted proxies are configured.
+// openArrivals makes each request's deadline start when a load balancer received it, if
+// --trusted-proxies and --arrival-header are set.
 func (s *service) openArrivals(context.Context) error {
 	f := s.flags
 	if len(f.TrustedProxies) == 0 && f.ArrivalHeader == "" {
@@ -56,7 +59,8 @@ func (s *service) countArrival(o deadline.Observation) {
 	s.metrics.Add("retryproof_arrivals_total", 1, "result", o.What)
 }
 
-// shed wraps next with middleware that reads arrival timestamps and rejects stale requests.
+// shed wraps next with middleware that reads when a load balancer received each request, and
+// rejects those that have waited longer than --max-wait. Without --trusted-proxies it returns next.
 func (s *service) shed(next http.Handler) (http.Handler, error) {
 	if s.arrivals == nil {
 		return next, nil

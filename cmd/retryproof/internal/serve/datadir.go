@@ -16,12 +16,14 @@ import (
 	"time"
 )
 
-// integrityTimeout limits the scan for damaged pages, so that a large database still starts quickly.
+// integrityTimeout limits the startup scan for damaged SQLite pages, so that serve starts quickly
+// even with a large database.
 const integrityTimeout = 3 * time.Second
 
 // checkDatabaseFile rejects an SQLite database that is missing, empty or damaged although the data
-// directory has been used. A new database would get a new installation ID, and with it new provider
-// keys, so every retry would be charged again. The check does not write to the database.
+// directory has been used before. A new database would get a new installation ID, from which the
+// idempotency keys sent to the card processor are derived, so every retry would be charged again.
+// The check does not write to the database.
 func checkDatabaseFile(ctx context.Context, data, store string) error {
 	path, ok := databasePath(data, store)
 	if !ok || store != "" && !exists(path) && lastDatabase(data) != path {
@@ -53,8 +55,9 @@ func databasePath(data, store string) (string, bool) {
 	return path, err == nil
 }
 
-// startedMarker is a file in the data directory with the path of the SQLite database that was last
-// opened. With an external queue and real providers, nothing else there would show that one was.
+// startedMarker names a file in the data directory that holds the path of the SQLite database last
+// opened. With an external queue and real providers, it is the only sign there that a database
+// existed.
 const startedMarker = "initialized"
 
 func lastDatabase(data string) string {
@@ -146,7 +149,7 @@ func inspectLog(path string) error {
 
 	stored := binary.BigEndian.Uint32
 	if stored(head)&^1 != 0x377f0682 || stored(head[24:]) != s0 || stored(head[28:]) != s1 {
-		return errors.New("its -wal file is damaged")
+		return errors.New("its -wal file is damaged (the SQLite write-ahead log has an invalid header)")
 	}
 	return nil
 }

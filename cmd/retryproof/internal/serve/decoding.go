@@ -16,8 +16,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// slot returns the replication slot's configuration. The name includes the installation ID because
-// slot names are global to a PostgreSQL server.
+// slot returns the configuration of the PostgreSQL replication slot for --totals decoding. Its name
+// includes the installation ID, because slot names are global to a PostgreSQL server.
 func (s *service) slot() pglog.Config {
 	return pglog.Config{
 		URL:  cmp.Or(s.flags.DecodingURL, s.flags.Store),
@@ -25,8 +25,9 @@ func (s *service) slot() pglog.Config {
 	}
 }
 
-// openDecoding feeds the daily totals from logical decoding. Every process monitors the slot,
-// whether or not it holds the job's lease.
+// openDecoding makes the merchants' daily totals read ledger postings through PostgreSQL logical
+// decoding. Every process monitors the replication slot, even one that is not currently running the
+// totals job.
 func (s *service) openDecoding(ctx context.Context) error {
 	slot := s.slot()
 	source, err := pglog.NewSource(slot)
@@ -56,7 +57,8 @@ func (s *service) openDecoding(ctx context.Context) error {
 	return nil
 }
 
-// sameDatabase rejects a slot on another database, whose postings would corrupt these totals.
+// sameDatabase returns an error unless --decoding-url (slot) and --store lead to the same database.
+// Another database's ledger postings would corrupt the daily totals.
 func sameDatabase(ctx context.Context, slot, store pglog.Config) error {
 	got, err := slot.Database(ctx)
 	want, storeErr := store.Database(ctx)
@@ -76,32 +78,37 @@ func (s *service) warnUnusedSlot(ctx context.Context) {
 	}
 }
 
-// ledgerSchema is the PostgreSQL schema that holds the tables.
+// ledgerSchema is the PostgreSQL schema that holds the payment service's tables.
 const ledgerSchema = "retryproof"
 
-// staleAfter is the age beyond which a decoded commit is ignored and the changes table is read
-// instead. An idle slot can return postings that a recount has already included, and a recount
-// leaves no IDs to deduplicate against.
+// staleAfter is the age beyond which a commit read from the WAL is ignored, and the ledger's table
+// of uncounted postings is scanned instead. A replication slot that was idle can return postings
+// that a recount of the daily totals has already included. A recount does not record their IDs, so
+// they would be counted twice.
 const staleAfter = time.Minute
 
-// walSource is a stream source that reads inserts into the ledger's changes table from the WAL.
+// walSource feeds the daily totals job with ledger postings. It reads inserts into the ledger's
+// changes table from PostgreSQL's write-ahead log (WAL).
 //
-// Checkpointed rows are deleted from the table, as they are without decoding, so it always holds
-// the postings missing from the totals. It is scanned at each start to cover postings made while no
-// slot existed. Postings that arrive both ways are deduplicated by reference.
+// A row is deleted from that table once a checkpoint of the totals includes it, so the table always
+// holds the postings that are not yet counted. It is scanned at each start, to cover postings made
+// while no replication slot existed. A posting read from both the table and the WAL is deduplicated
+// by its Ref.
 type walSource struct {
 	source *pglog.Source
 	list   *ledger.Feed
 	log    *slog.Logger
 	clock  clock.Clock
-	// at is the WAL position read so far. lost is a position from a previous slot, possibly on
-	// another server.
+	// at is the WAL position read so far. lost is the checkpointed position in a replication slot
+	// that had to be recreated. It may come from another server, so it is never confirmed to the
+	// new slot.
 	at, lost stream.Position
-	// listing is true while the changes table is scanned instead of the WAL.
+	// listing is true while Read takes postings from the ledger's changes table instead of the WAL.
 	listing bool
 }
 
-// Seek implements stream.Source.
+// Seek implements stream.Source: it resumes at a WAL position and starts a scan of the ledger's
+// changes table. If the replication slot no longer has that position, Seek recreates the slot.
 func (d *walSource) Seek(ctx context.Context, at stream.Position) error {
 	d.at = at
 	d.rescan()
@@ -124,7 +131,8 @@ func (d *walSource) rescan() {
 	d.listing = true
 }
 
-// Read implements stream.Source.
+// Read implements stream.Source: it returns up to limit ledger postings, from the changes table
+// while a scan of it is in progress, and otherwise from the WAL.
 func (d *walSource) Read(ctx context.Context, limit int) (out []stream.Event[payments.Movement], _ stream.Position, _ error) {
 	add := func(c *ledger.Change) {
 		out = append(out, stream.Event[payments.Movement]{
@@ -161,7 +169,8 @@ func (d *walSource) Read(ctx context.Context, limit int) (out []stream.Event[pay
 	return out, at, err
 }
 
-// Confirm implements stream.Source.
+// Confirm implements stream.Source: it deletes the checkpointed postings from the ledger's changes
+// table, and lets PostgreSQL discard the WAL up to at.
 func (d *walSource) Confirm(ctx context.Context, at stream.Position) error {
 	if err := d.list.Confirm(ctx); err != nil || at == d.lost {
 		return err
@@ -169,6 +178,8 @@ func (d *walSource) Confirm(ctx context.Context, at stream.Position) error {
 	return d.source.Confirm(ctx, at)
 }
 
-// SetFence is called by the payment service. After a failover the slot is gone, and the feed is the
-// only record of the postings that the lost checkpoint had counted.
+// SetFence sets a check that must pass before counted postings are deleted from the ledger's
+// changes table. The payment service uses it to confirm that the checkpoint that counted them still
+// exists. A failover can lose both that checkpoint and the replication slot, which leaves the table
+// as the only source of those postings.
 func (d *walSource) SetFence(fence func(*store.Tx) error) { d.list.SetFence(fence) }

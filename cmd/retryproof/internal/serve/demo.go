@@ -72,7 +72,8 @@ func isCrossSite(r *http.Request) bool {
 	return err != nil || u.Host != r.Host
 }
 
-// ownScreen restricts buyers to their own emulated phone, selected by the "to" query parameter.
+// ownScreen lets a buyer read only the notifications on their own emulated phone in the demo. The
+// "to" query parameter selects the phone.
 func (t *tokens) ownScreen(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		who, known := t.Bearer(r)
@@ -81,7 +82,7 @@ func (t *tokens) ownScreen(next http.Handler) http.Handler {
 			w.Header().Set("WWW-Authenticate", "Bearer")
 			cli.Reject(w, retryproof.CodeUnauthorized, "a valid bearer token is required")
 		case to != who.Name && to != "": // next reports a missing parameter
-			cli.Reject(w, retryproof.CodeForbidden, "this phone belongs to another buyer")
+			cli.Reject(w, retryproof.CodeForbidden, "this phone belongs to another buyer; the \"to\" parameter must name the bearer token's buyer")
 		default:
 			next.ServeHTTP(w, r)
 		}
@@ -90,13 +91,15 @@ func (t *tokens) ownScreen(next http.Handler) http.Handler {
 
 // phoneFaults are the payment provider faults that the demo page can toggle.
 type phoneFaults struct {
-	// LosePSPReply drops the connection after every charge.
+	// LosePSPReply makes the emulated card processor drop the connection after every charge, so
+	// that its response is lost.
 	LosePSPReply bool `json:"lose_psp_reply"`
 	// Slow makes every charge take longer than the server's deadline.
 	Slow bool `json:"slow"`
 }
 
-// serveFaults returns the active faults and, on POST, replaces them first.
+// serveFaults returns the handler for /phone/faults. It responds with the faults that are active in
+// the payment emulator; a POST replaces them first.
 func (s *service) serveFaults(core *pspemulator.Core) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {

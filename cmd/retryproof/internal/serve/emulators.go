@@ -13,19 +13,22 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// emulators holds the embedded payment and push provider emulators. Each has a separate journal and
-// is called over HTTP, so its state survives a crash of this process as a real provider's would.
+// emulators holds the embedded payment and push provider emulators. Each stores its state in a
+// separate SQLite file (its journal) and is called over HTTP, so that state survives a crash of
+// this process as a real provider's would.
 type emulators struct {
 	// webhooks is the URL that receives the payment emulator's webhooks.
 	webhooks     string
 	wakeWebhooks worker.Signal
-	// core, pspControl and pspAPI are nil with a real provider. pspControl allows fault injection
-	// without an API key; pspAPI always requires one. sharedKey is true if the key came from the
-	// environment, so other processes can use it.
+	// core is the payment emulator, and pspControl and pspAPI are its HTTP handlers; all are nil
+	// with a real provider. pspControl allows fault injection without an API key; pspAPI always
+	// requires one. sharedKey is true if that key came from STRIPE_API_KEY, so other processes can
+	// use it.
 	core               *loader[*pspemulator.Core]
 	pspControl, pspAPI http.Handler
 	sharedKey          bool
-	// phones is nil unless the push emulator runs. webPushKey is empty unless Web Push is enabled.
+	// phones is the push emulator, or nil if it is not in use. webPushKey is the public VAPID key,
+	// or empty unless Web Push is enabled.
 	phones     *loader[*pushemulator.Emulator]
 	webPushKey string
 }
@@ -49,7 +52,7 @@ func (o *emulators) wait(ctx context.Context) error {
 	return o.phones.wait(ctx)
 }
 
-// loader is an emulator that loads its journal in the background.
+// loader holds a provider emulator that is being restored in the background from its saved state.
 type loader[T any] struct {
 	ready  chan struct{} // closed once value or err is set
 	cancel context.CancelFunc
@@ -85,7 +88,8 @@ func (c *loader[T]) loaded() bool {
 	}
 }
 
-// wait returns the load error. It returns nil if c is nil or ctx is done first.
+// wait blocks until the emulator has loaded, and returns any error from loading it. It returns nil
+// if c is nil or ctx is done first.
 func (c *loader[T]) wait(ctx context.Context) error {
 	if c == nil {
 		return nil
@@ -110,7 +114,8 @@ func (c *loader[T]) handler(newHandler func(T) http.Handler, fallback http.Handl
 	})
 }
 
-// stillLoading responds with a retryable problem+json error.
+// stillLoading responds with a retryable problem+json error, in place of an emulator that has not
+// finished loading its saved state.
 func stillLoading(w http.ResponseWriter, _ *http.Request) {
 	idempotency.ProblemOf(&retryproof.Error{
 		Outcome:    retryproof.NotDone,
@@ -120,8 +125,8 @@ func stillLoading(w http.ResponseWriter, _ *http.Request) {
 	}).Write(w)
 }
 
-// stillLoadingStripe responds with Stripe's rate limit error, which guarantees that the request was
-// not executed.
+// stillLoadingStripe responds in place of the payment emulator while it loads. It uses Stripe's
+// rate limit error, which guarantees to a Stripe client that the request was not executed.
 func stillLoadingStripe(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Retry-After", "1")

@@ -23,14 +23,15 @@ func warnReadable(log *slog.Logger, paths ...string) {
 	}
 }
 
-// private reports whether mode keeps other users out. A file owned by another user may be
-// group-readable, because that is how root and Kubernetes share secrets with a service.
+// private reports whether a file's mode keeps other users out; own is true if this process's user
+// owns the file. A file owned by another user may be group-readable, because that is how root and
+// Kubernetes share secrets with a service.
 func private(mode os.FileMode, own bool) bool {
 	return mode&0o077 == 0 || !own && mode&0o027 == 0
 }
 
-// lockDir locks the data directory until the returned function is called or the process exits.
-// The emulator journals allow one writer: two would not see each other's charges.
+// lockDir locks the data directory until the returned function is called or the process exits. The
+// emulators' files in it allow only one writer: two processes would not see each other's charges.
 func lockDir(dir string) (func() error, error) {
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {

@@ -27,7 +27,8 @@ func gauge[T any](m *promMetrics, name string, read func(context.Context) (T, er
 	})
 }
 
-// watchStore registers the library's metrics and the gauges of the background jobs.
+// watchStore registers the library's metrics, and gauges for how far the daily totals and the
+// comparisons with the provider's records are behind.
 func watchStore(m *promMetrics, client *retryproof.Client[*store.Tx], db store.DB) error {
 	age := func(at time.Time) float64 {
 		if at.IsZero() {

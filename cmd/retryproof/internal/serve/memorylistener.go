@@ -32,7 +32,8 @@ func (s *service) serveInProcess(h http.Handler) *http.Client {
 	return l.client()
 }
 
-// Accept implements net.Listener.
+// Accept implements net.Listener: it waits for the in-process client to dial, and returns the
+// server's end of the pipe.
 func (l *memoryListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.calls:
@@ -48,7 +49,7 @@ func (l *memoryListener) Close() error {
 	return nil
 }
 
-// Addr implements net.Listener.
+// Addr implements net.Listener. It returns a placeholder, because there is no network address.
 func (l *memoryListener) Addr() net.Addr { return &net.UnixAddr{Name: "inside", Net: "inside"} }
 
 // client returns an HTTP client that dials this listener for every host.

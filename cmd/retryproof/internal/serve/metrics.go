@@ -2,7 +2,8 @@ package serve
 
 import "github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 
-// promMetrics implements payments.Metrics.
+// promMetrics is the Prometheus registry behind /metrics. It implements payments.Metrics, through
+// which the payment service increments its counters.
 type promMetrics = server.Metrics
 
 func newPromMetrics() *promMetrics {
@@ -13,7 +14,8 @@ func newPromMetrics() *promMetrics {
 	return m
 }
 
-// fromZero lists the unlabelled counters whose first increment must be visible to alerts.
+// fromZero lists the unlabelled counters that are exported as 0 from startup. Otherwise Prometheus
+// alerts would miss their first increment.
 var fromZero = []string{
 	"retryproof_unknown_alerts_total", "retryproof_psp_conflicts_total",
 	"retryproof_duplicate_orders_total", "retryproof_unauthorized_total",
@@ -22,41 +24,41 @@ var fromZero = []string{
 
 // metricHelp holds each metric's help text. A test keeps it in sync with the metrics in use.
 var metricHelp = map[string]string{
-	"retryproof_arrivals_total":                  "Arrival timestamps, by whether they were used or why they were ignored.",
-	"retryproof_comparison_age_seconds":          "Age of the last complete check for payments and refunds that only the provider has.",
-	"retryproof_reconciliation_age_seconds":      "Age of the first day that has not been reconciled. It normally peaks at 25 hours.",
+	"retryproof_arrivals_total":                  "Load balancer timestamps of when a request arrived (--arrival-header), by whether they were used or why they were ignored.",
+	"retryproof_comparison_age_seconds":          "Age of the last complete scan of the provider's records for charges and refunds that are missing from the database.",
+	"retryproof_reconciliation_age_seconds":      "Time since the start of the oldest day not yet reconciled with the provider's records. It normally peaks at 25 hours.",
 	"retryproof_consumer_lag_seconds":            "Longest time that a message received in the last 30 seconds waited in the queue.",
-	"retryproof_overload_checks_total":           "Backlog checks, about one per second, at which new payments were being rejected.",
-	"retryproof_region_disagreements":            "Differences between this Region and the others, or the processor account, at the latest check.",
+	"retryproof_overload_checks_total":           "Backlog checks (about one per second) that found the service overloaded and rejecting new payments.",
+	"retryproof_region_disagreements":            "Configuration mismatches at the latest check: other Regions with a different database or settings, or a wrong card processor account.",
 	"retryproof_duplicate_orders_total":          "Orders paid twice with different idempotency keys. Each needs operator review.",
-	"retryproof_payments_total":                  "Payment operation events by result, such as first attempt, replay, takeover or unknown outcome.",
+	"retryproof_payments_total":                  "Steps in processing payments, by result, such as first attempt, replayed response, takeover of an expired attempt or unknown outcome.",
 	"retryproof_inbox_messages_total":            "Messages handled by consumers, by result.",
 	"retryproof_notifications_total":             "Notification attempts by result. Skipped means already sent or not yet due.",
 	"retryproof_order_window_total":              "Duplicate-order checks by result. failed_open means the check was unavailable and the payment proceeded.",
 	"retryproof_outbox_events_total":             "Outbox events handled by relays, by result.",
 	"retryproof_psp_conflicts_total":             "Provider charges that do not match their payment. Each needs operator review.",
 	"retryproof_psp_errors_total":                "Error responses of the card processor, other than declines, by code.",
-	"retryproof_adjustments_total":               "Disputes, external refunds and their reversals that were booked, by type.",
+	"retryproof_adjustments_total":               "Disputes, refunds made directly at the provider, and reversals that were posted to the ledger, by type.",
 	"retryproof_queue_bytes":                     "Bytes stored in the queue.",
 	"retryproof_queue_messages":                  "Messages stored in the queue: unacknowledged, or acknowledged but within the deduplication window.",
 	"retryproof_rebuilt_total":                   "Payments and refunds that the database had lost and that were rebuilt from the provider's records.",
-	"retryproof_rate_limited_total":              "Requests rejected by a per-caller limit, by limit.",
+	"retryproof_rate_limited_total":              "Requests rejected because the caller exceeded a limit such as --max-declines, by limit.",
 	"retryproof_shop_webhooks_total":             "Attempts to deliver a webhook to a merchant, by result.",
 	"retryproof_shop_webhook_dead_letters":       "Webhooks to merchants that are no longer retried until an operator redrives them.",
 	"retryproof_shop_webhook_oldest_age_seconds": "Age of the oldest webhook that its merchant has not acknowledged; 0 if there is none.",
-	"retryproof_redrives_total":                  "Dead letters redriven by operators.",
+	"retryproof_redrives_total":                  "Dead letters retried and conflicts dismissed by operators, by kind (hop).",
 	"retryproof_replayed_events_total":           "Events lost by the queue and later applied from the payment records.",
 	"retryproof_refund_recovery_total":           "Recovery steps for refunds with an unknown outcome, by result.",
-	"retryproof_refunds_total":                   "Refund operation events by result, such as first attempt, replay, takeover or unknown outcome.",
+	"retryproof_refunds_total":                   "Steps in processing refunds, by result, such as first attempt, replayed response, takeover of an expired attempt or unknown outcome.",
 	"retryproof_payment_recovery_total":          "Recovery steps for payments with an unknown outcome, by result.",
 	"retryproof_totals_checkpoint_age_seconds":   "Age of the last daily totals checkpoint. It also grows when there are no payments.",
 	"retryproof_totals_differences_total":        "Daily totals that differed from the ledger. They are corrected.",
-	"retryproof_totals_events_total":             "Postings that the daily totals dropped as duplicates or deferred to the recount, by reason.",
-	"retryproof_totals_lag_seconds":              "Age of the oldest posting not yet in a daily totals checkpoint; 0 if there is none.",
+	"retryproof_totals_events_total":             "Ledger postings that the daily totals job dropped as duplicates or left for a later recount from the ledger, by reason.",
+	"retryproof_totals_lag_seconds":              "Age of the oldest ledger posting that the daily totals job has not yet checkpointed; 0 if there is none.",
 	"retryproof_totals_slot_bytes":               "Bytes of WAL that PostgreSQL retains for --totals decoding.",
 	"retryproof_unauthorized_total":              "Requests with a missing or unknown token, or a token for the wrong role.",
 	"retryproof_unknown_alerts_total":            "Payments and refunds that stayed UNKNOWN long enough to need manual resolution.",
 	"retryproof_valkey_errors_total":             "Failed calls to the Valkey server of --keys or --window. Payments continue without it.",
-	"retryproof_manual_resolutions_total":        "Manual resolutions by final state.",
-	"retryproof_webhooks_total":                  "Provider webhooks by result.",
+	"retryproof_manual_resolutions_total":        "UNKNOWN payments and refunds whose outcome an operator recorded, by final state.",
+	"retryproof_webhooks_total":                  "Webhooks received from the payment provider, by result.",
 }

@@ -94,12 +94,14 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 	return nil
 }
 
-// webhookDelay is the time from a request to the delivery of its webhooks, so that the response usually
-// arrives first. It is also the interval of checks while a webhook is waiting.
+// webhookDelay is how long the payment emulator waits after a request before it delivers the
+// resulting webhooks, so that the response usually arrives first. It is also the polling interval
+// while a webhook is pending.
 const webhookDelay = 50 * time.Millisecond
 
-// deliverWebhooks sends the payment emulator's webhooks until ctx is cancelled. It is not a task
-// of the client, because it must stop before the listener that receives them closes.
+// deliverWebhooks sends the payment emulator's webhooks until ctx is cancelled. It runs separately
+// from the retryproof.Client's background tasks, because at shutdown it must stop before the
+// listener that receives the webhooks closes.
 func (s *service) deliverWebhooks(ctx context.Context) error {
 	core := s.emulators.core
 	if core == nil {
@@ -125,9 +127,10 @@ func (s *service) deliverWebhooks(ctx context.Context) error {
 	return nil
 }
 
-// checkEmulatorAccount rejects a database whose payments were charged by a different emulator. An emulator
-// that lost its journal has no idempotency keys, so recovery would charge cards again. The account
-// ID is stored in the journal itself so that it is lost along with the keys.
+// checkEmulatorAccount rejects a database whose payments were charged by a different emulator. An
+// emulator that lost its saved state (psp.db) has no idempotency keys, so recovery would charge
+// cards again. The check compares a random account ID, which is stored in psp.db so that it is lost
+// along with the keys.
 func checkEmulatorAccount(ctx context.Context, db store.DB, core *pspemulator.Core, dir string) error {
 	if core.Account() == "" {
 		if err := core.OpenAccount(ctx, entropy.Token(entropy.System())); err != nil {

@@ -64,7 +64,8 @@ var pushProviders = map[string]func(o *emulators, s *secrets) (delivery.Channel,
 	},
 }
 
-// secrets reads each setting from the variable NAME, or from the file named by NAME_FILE.
+// secrets reads a notification provider's settings, each from the environment variable NAME or from
+// the file named by NAME_FILE. It collects the errors in errs.
 type secrets struct{ errs []error }
 
 func (s *secrets) get(name string) string {
@@ -139,7 +140,8 @@ func checkPolicies(policies map[string]string, providers []string) error {
 	return errors.Join(errs...)
 }
 
-// withPolicies applies --push-policy to a provider's channel.
+// withPolicies returns channel with the --push-policy entries for the named provider. They decide
+// whether a notification that may already have been sent is sent again.
 func withPolicies(channel delivery.Channel, name string, policies map[string]string) delivery.Channel {
 	channel.PolicyByType = map[string]delivery.Policy{}
 	for target, policy := range policies {
@@ -207,7 +209,8 @@ func (s *service) openPush(ctx context.Context) error {
 	return err
 }
 
-// userProvider adapts a sender that addresses users to the per-device provider interface.
+// userProvider adapts a notify.Sender, which sends to a user ID as the push emulator does, to the
+// provider interface that a delivery.Channel requires.
 type userProvider struct{ notify.Sender }
 
 func (p userProvider) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {

@@ -17,13 +17,14 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-// regionFlags configure multiple Regions.
+// regionFlags configure this server as one of several Regions: deployments that share a database.
 type regionFlags struct {
-	Region  string `help:"This server's Region, as added with the regions command. All Regions must use the same --store." placeholder:"NAME"`
-	Routing string `help:"How to handle a payment or refund outside its merchant's home Region: forward, redirect (307), reject (409 with the home URL), or local (merchants have no home)." enum:"forward,redirect,reject,local" name:"cross-region" default:"forward"`
+	Region  string `help:"Name of the Region (one of several deployments of the service) that this server belongs to, as added with 'regions add'. All Regions must use the same --store." placeholder:"NAME"`
+	Routing string `help:"What to do with a payment or refund whose merchant is assigned to another Region: forward it there, redirect (307), reject (409 with that Region's URL), or local (merchants are not assigned; any Region serves them)." enum:"forward,redirect,reject,local" name:"cross-region" default:"forward"`
 }
 
-// routings maps the --cross-region values that give merchants a home.
+// routings maps each --cross-region value to the handling of requests that arrive outside the
+// merchant's home Region. "local" is absent, because with it any Region serves any merchant.
 var routings = map[string]region.Routing{
 	"forward":  region.Forward,
 	"redirect": region.Redirect,
@@ -47,7 +48,8 @@ func (c *Command) regionConfig(log *slog.Logger) regions.Config {
 	}
 }
 
-// admitRegion rejects a Region that disagrees with the others, before anything is written.
+// admitRegion returns an error if this server's database or settings differ from those of the other
+// Regions. It runs at startup, before anything is written.
 func (c *Command) admitRegion(ctx context.Context, log *slog.Logger) error {
 	switch {
 	case c.Region != "":
@@ -66,7 +68,8 @@ func (s *service) requireRegion(ctx context.Context) error {
 	return regions.RequireNone(ctx, s.store.DB)
 }
 
-// openRegion sets up --region. It needs the store and the processor.
+// openRegion sets up heartbeats, configuration checks and request routing for --region. It must run
+// after openStore and openProcessor.
 func (s *service) openRegion(ctx context.Context) (err error) {
 	c := s.flags
 	if c.Region == "" {
@@ -96,9 +99,10 @@ func (s *service) openRegion(ctx context.Context) (err error) {
 	return nil
 }
 
-// checkAccount returns an error if the processor does not know a charge that this installation made
-// in the last 24 hours. Idempotency keys are scoped to an account, so a retry in a Region with
-// another account would be charged again. An outage is not evidence and returns nil.
+// checkAccount detects a wrong card processor account: it returns an error if the processor finds
+// none of a sample of this installation's charges from the last 24 hours. Idempotency keys are
+// scoped to an account, so a retry in a Region with another account would be charged again. If the
+// processor is unreachable, it returns nil.
 func (s *service) checkAccount(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
@@ -125,7 +129,8 @@ func (s *service) checkAccount(ctx context.Context) error {
 		"set --psp and STRIPE_API_KEY to the same processor account in all Regions", missing)
 }
 
-// inRegion names this Region in every response and serves its description to the others.
+// inRegion wraps next to add this Region's name to every response as a header, and to serve GET
+// /region, from which other Regions read its settings. Without --region it returns next.
 func (s *service) inRegion(next http.Handler) http.Handler {
 	if s.region == nil {
 		return next
@@ -141,7 +146,8 @@ func (s *service) inRegion(next http.Handler) http.Handler {
 	})
 }
 
-// joinRegions completes the start of a Region. The listener must be serving.
+// joinRegions compares this server with the other Regions once more and starts its heartbeats. The
+// listener must already be serving, so that the others can query this Region.
 func (s *service) joinRegions(ctx context.Context) error {
 	if s.region == nil {
 		return nil

@@ -34,7 +34,8 @@ func (s *service) routes() (_ http.Handler, err error) {
 	return s.shed(public)
 }
 
-// guarded adds the request checks that apply to every listener.
+// guarded wraps h with the checks that apply to every listener: it rejects paths that are not
+// canonical and, in the demo, cross-site requests.
 func (s *service) guarded(h http.Handler) http.Handler {
 	if s.tokens.demo { // loopback only, checked at start
 		return requireSameOrigin(onlyCleanPaths(h))
@@ -57,7 +58,8 @@ func (s *service) admin(api http.Handler) http.Handler {
 	return mux
 }
 
-// public combines the API, the web pages and, in demo mode, the emulators.
+// public returns the handler for --listen, which combines the API, the web pages and, in demo mode,
+// the emulators.
 func (s *service) public(api http.Handler) http.Handler {
 	mux, rest := http.NewServeMux(), http.NewServeMux()
 	for _, pattern := range []string{
@@ -126,7 +128,8 @@ func withProblemErrors(next http.Handler) http.Handler {
 	})
 }
 
-// problemWriter is the ResponseWriter of withProblemErrors. It passes other responses through.
+// problemWriter is a ResponseWriter that replaces redirects and plain-text 404 and 405 responses
+// with problem+json errors. It passes other responses through.
 type problemWriter struct {
 	http.ResponseWriter
 	begun, replaced bool
@@ -135,7 +138,8 @@ type problemWriter struct {
 // Unwrap supports http.ResponseController.
 func (p *problemWriter) Unwrap() http.ResponseWriter { return p.ResponseWriter }
 
-// WriteHeader implements http.ResponseWriter.
+// WriteHeader implements http.ResponseWriter. For a redirect or a plain-text 404 or 405, it writes
+// a problem+json error instead.
 func (p *problemWriter) WriteHeader(status int) {
 	if p.begun || status < 200 {
 		p.ResponseWriter.WriteHeader(status)
@@ -167,7 +171,8 @@ func (p *problemWriter) WriteHeader(status int) {
 	}
 }
 
-// Write implements http.ResponseWriter. It discards the body of a replaced response.
+// Write implements http.ResponseWriter. It discards the body if WriteHeader has replaced the
+// response with a problem+json error.
 func (p *problemWriter) Write(b []byte) (int, error) {
 	if p.replaced {
 		return len(b), nil

@@ -27,44 +27,44 @@ import (
 // Command runs the payment service.
 type Command struct {
 	Listen       string            `help:"Address to listen on, host:port." default:"127.0.0.1:8080"`
-	Data         string            `help:"Directory for the embedded database, queue and emulator journals." default:".retryproof" type:"path"`
+	Data         string            `help:"Directory for the embedded database, the embedded queue and the saved state of the provider emulators." default:".retryproof" type:"path"`
 	Store        string            `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Default: embedded SQLite." placeholder:"URL"`
 	Queue        string            `type:"address" env:"RETRYPROOF_QUEUE" help:"Queue URL: nats://…, kafka://HOST:PORT/TOPIC, amqp://… (RabbitMQ), sns://REGION/TOPIC, sqs://REGION/QUEUE or memory. Accepts file:PATH. Default: embedded NATS JetStream." placeholder:"URL"`
-	Stream       string            `help:"Name of the JetStream stream, RabbitMQ or SQS queue, or Kafka topic and consumer group. Default: derived from the installation ID." placeholder:"NAME"`
-	Window       string            `type:"address" env:"RETRYPROOF_WINDOW" help:"Valkey or Redis URL (valkey://…, redis://…) used to decline an order that is paid again with a different key within 10 minutes. Accepts file:PATH. Default: disabled." placeholder:"URL"`
-	Keys         string            `type:"address" env:"RETRYPROOF_KEYS" help:"Separate store for idempotency keys and responses. valkey://… or redis://… is only a cache, and --store still detects duplicates. With etcd://HOST:PORT,…, etcd detects them for all regions. Accepts file:PATH. Default: --store." placeholder:"URL"`
+	Stream       string            `help:"Name of the JetStream stream, RabbitMQ or SQS queue, or Kafka topic and consumer group. Default: derived from the database's random installation ID." placeholder:"NAME"`
+	Window       string            `type:"address" env:"RETRYPROOF_WINDOW" help:"Valkey or Redis URL (valkey://…, redis://…) used to decline an order that is paid again with a different idempotency key within 10 minutes. Accepts file:PATH. Default: disabled." placeholder:"URL"`
+	Keys         string            `type:"address" env:"RETRYPROOF_KEYS" help:"Separate store for idempotency keys and responses. valkey://… or redis://… is only a cache, and --store still detects duplicates. With etcd://HOST:PORT,…, etcd itself detects duplicates, across all Regions. Accepts file:PATH. Default: --store." placeholder:"URL"`
 	PSP          string            `name:"psp" help:"Payment provider: https://api.stripe.com, a compatible URL, or emulator (charges no cards; the demo default). Credentials are read from STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET." placeholder:"URL"`
 	Push         []string          `help:"Notification providers: apns, fcm, webpush, smtp, gateway, emulator (the demo default), none (the default without --tokens), or another server's /outside/push URL. Credentials are read from the environment." placeholder:"NAME,…"`
-	PushPolicy   map[string]string `name:"push-policy" help:"What to do if a notification may have been sent, by provider and optionally by type: smtp/refund.succeeded=at-most-once. The policies are at-least-once, at-most-once and lookup. Default: lookup for gateway, otherwise at-least-once." mapsep:"," placeholder:"PROVIDER[/TYPE]=POLICY"`
+	PushPolicy   map[string]string `name:"push-policy" help:"What to do when it is unknown whether a notification was sent: at-least-once (send again), at-most-once (do not) or lookup (query the provider first). Set per provider and optionally per event type, as in smtp/refund.succeeded=at-most-once. Default: lookup for gateway, otherwise at-least-once." mapsep:"," placeholder:"PROVIDER[/TYPE]=POLICY"`
 	TLSCert      string            `name:"tls-cert" help:"PEM certificate chain. With it, --listen serves HTTPS, and so does --admin-listen unless it is on loopback. Reloaded on change." placeholder:"FILE"`
 	TLSKey       string            `name:"tls-key" help:"PEM private key for --tls-cert." placeholder:"FILE"`
 	AdminListen  string            `name:"admin-listen" help:"Private address for /metrics, the operator API and console, and health checks. With it, --listen rejects operators' tokens. Default: served on --listen." placeholder:"HOST:PORT"`
-	Tokens       string            `help:"JSON file that maps bearer tokens to buyer names; reloaded on change. Only for apps that pay without a shop's backend." placeholder:"FILE"`
+	Tokens       string            `help:"JSON file that maps bearer tokens to buyer names; reloaded on change. Needed only if buyers' apps call this service directly, rather than through a merchant's backend." placeholder:"FILE"`
 	Merchants    string            `help:"JSON file that maps bearer tokens to merchant IDs; reloaded on change. Without it or --tokens, serve runs the loopback-only demo with the tokens demo-m1, demo-m2, demo-u1 and demo-u2." placeholder:"FILE"`
 	Webhooks     string            `help:"JSON file that maps merchant IDs to webhook endpoints, each with a url and a list of secrets; reloaded on change." placeholder:"FILE"`
 	Operators    string            `help:"JSON file that maps bearer tokens to operator names; reloaded on change. Demo token: demo-operator." placeholder:"FILE"`
-	BuyerRefunds time.Duration     `name:"buyer-refunds" help:"How long after paying a buyer may refund without the merchant. Default: disabled (24h in the demo)." placeholder:"TIME"`
+	BuyerRefunds time.Duration     `name:"buyer-refunds" help:"Period after a payment during which the buyer can refund it without the merchant's involvement. Default: disabled (24h in the demo)." placeholder:"TIME"`
 	limitFlags
 	totalsFlags
 	arrivalFlags
 	regionFlags
 	Deadline       time.Duration `help:"Time limit for processing a request. All durations accept ms, s, m, h or d." default:"5s"`
-	Margin         time.Duration `help:"Maximum clock skew between servers. An expired lease is taken over only after this extra delay." default:"1s"`
+	Margin         time.Duration `help:"Maximum clock skew between servers. A server waits this much longer before it takes over work that another server did not finish in time." default:"1s"`
 	ResponseTTL    time.Duration `name:"response-ttl" help:"How long responses are stored for replay, such as 30d. Later retries get a response rebuilt from the payment." default:"24h"`
-	Workers        int           `help:"Number of messages processed concurrently." default:"16"`
-	Relays         int           `help:"Number of concurrent outbox relays." default:"2"`
+	Workers        int           `help:"Number of queue messages processed concurrently." default:"16"`
+	Relays         int           `help:"Number of concurrent outbox relays, the background tasks that send committed events from the database to the queue." default:"2"`
 	MaxBacklog     int           `name:"max-backlog" help:"Reject new payments with 503 while this many events wait in the outbox and the queue." default:"100000"`
 	MaxLag         time.Duration `name:"max-lag" help:"Reject new payments with 429 or 503 while messages wait longer than this in the queue." default:"30s"`
-	MaxConnections int           `name:"max-connections" help:"Maximum open connections. Unauthenticated clients may use 25% of them. At the limit, the caller with the most loses one." default:"2000"`
+	MaxConnections int           `name:"max-connections" help:"Maximum open connections. Unauthenticated clients may use 25% of them. At the limit, the server closes one connection of the caller that has the most." default:"2000"`
 	AccessLog      bool          `name:"access-log" help:"Log every request on --listen, without its query, headers or body."`
 	LogLevel       string        `name:"log-level" help:"Log level: debug, info, warn or error." enum:"debug,info,warn,error" default:"info"`
 }
 
-// limitFlags are the per-caller limits.
+// limitFlags limit how many declined payments and voided idempotency keys each caller may have.
 type limitFlags struct {
-	MaxDeclines         int `name:"max-declines" help:"Declined payments per buyer in 10 minutes, after which new ones get 429. 0 means no limit, here and in the next two flags." default:"10"`
-	MaxMerchantDeclines int `name:"max-merchant-declines" help:"The same for all payments that a merchant creates. Each success offsets one decline." default:"50"`
-	MaxVoids            int `name:"max-voids" help:"Unused idempotency keys that a caller may void in 10 minutes." default:"100"`
+	MaxDeclines         int `name:"max-declines" help:"Declined payments allowed per buyer in 10 minutes; beyond that, the buyer's new payments get 429. 0 means no limit." default:"10"`
+	MaxMerchantDeclines int `name:"max-merchant-declines" help:"Declines allowed in 10 minutes among the payments that one merchant creates; beyond that, its new payments get 429. Each success offsets one decline. 0 means no limit." default:"50"`
+	MaxVoids            int `name:"max-voids" help:"Number of unused idempotency keys that a caller may void (block from ever running) in 10 minutes. Each is stored forever. 0 means no limit." default:"100"`
 }
 
 func (f limitFlags) apply(config *payments.Config) {
@@ -74,15 +74,16 @@ func (f limitFlags) apply(config *payments.Config) {
 	config.MaxVoids = cmp.Or(f.MaxVoids, unlimited)
 }
 
-// maxLoops limits --workers and --relays. More only add contention, and a typo should not exhaust
-// memory.
+// maxLoops is the maximum of --workers and --relays. Higher values only add contention, and a typo
+// should not exhaust memory.
 const maxLoops = 1000
 
 // minDuration is the minimum for duration flags. Below it even a healthy database would time out and
 // every payment would be rejected.
 const minDuration = 100 * time.Millisecond
 
-// Run serves until ctx is cancelled, then drains for at most 25 seconds.
+// Run runs the payment service until ctx is cancelled, then waits up to 25 seconds for in-flight
+// requests and background tasks to finish.
 func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	return server.LimitShutdown(ctx, func() error { return c.serve(ctx, out) })
 }
@@ -242,8 +243,9 @@ func (c *Command) check() error {
 // emulated is the --psp and --push value that selects the embedded emulator.
 const emulated = "emulator"
 
-// checkProviders rejects an implicit emulator with real buyers, and a live API key with the demo's
-// public tokens.
+// checkProviders validates --psp and --push. Outside the demo --psp must be set, and so must --push
+// with --tokens, so that nothing is emulated or skipped by accident. The demo must not use a live
+// Stripe key, because its tokens are public.
 func (c *Command) checkProviders() error {
 	var errs []error
 	demo := c.Tokens == "" && c.Merchants == ""

@@ -35,18 +35,20 @@ type service struct {
 	tokens  *tokens
 	metrics *promMetrics
 	server  *server.Server
-	// region, traces and arrivals are nil unless enabled.
+	// region is nil without --region, traces without an OTLP endpoint, and arrivals without
+	// --trusted-proxies.
 	region    *regions.Node
 	traces    *traces
 	arrivals  *deadline.Arrivals
 	store     open.OpenedStore
 	emulators emulators
-	// The open methods fill in deps and config, which are then passed to payments.New.
+	// deps and config are the arguments of payments.New. openStore, openQueue and the other open
+	// methods fill them in.
 	deps    payments.Deps
 	config  payments.Config
 	system  *payments.System
 	console http.Handler
-	tasks   []retryproof.Task // added to the system's client
+	tasks   []retryproof.Task // extra background tasks for the payment system's retryproof.Client
 	closers []func() error
 }
 
@@ -121,7 +123,8 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 	return nil
 }
 
-// openStore opens --store.
+// openStore opens the --store database, by default an SQLite file in --data, and creates any
+// missing tables.
 func (s *service) openStore(ctx context.Context) (err error) {
 	if err := checkDatabaseFile(ctx, s.flags.Data, s.flags.Store); err != nil {
 		return err
@@ -145,7 +148,8 @@ func (s *service) openStore(ctx context.Context) (err error) {
 	return markStarted(s.flags.Data, s.flags.Store)
 }
 
-// openQueue opens --queue. The default stream name separates installations on a shared broker.
+// openQueue connects to the --queue broker, or starts the embedded one. The default stream name
+// contains the installation ID, so that several installations can share a broker.
 func (s *service) openQueue(ctx context.Context) error {
 	stream := cmp.Or(s.flags.Stream, "RETRYPROOF_"+string(s.store.DB.ID()))
 	q, err := open.Queue(ctx, s.flags.Queue, stream, filepath.Join(s.flags.Data, "queue"), s.log)
@@ -158,7 +162,8 @@ func (s *service) openQueue(ctx context.Context) error {
 	return nil
 }
 
-// openWindow opens --window.
+// openWindow connects to the Valkey server in --window, if set. It is used to decline an order that
+// is paid again with a different idempotency key.
 func (s *service) openWindow(ctx context.Context) (err error) {
 	if s.flags.Window != "" {
 		s.deps.Window, err = s.openValkey(ctx, "window", s.flags.Window)
@@ -166,8 +171,8 @@ func (s *service) openWindow(ctx context.Context) (err error) {
 	return err
 }
 
-// openKeys opens --keys for payments and refunds. With Valkey the database stays authoritative;
-// etcd is authoritative itself.
+// openKeys connects to the separate idempotency key store in --keys, if set. Valkey is only a
+// cache, and the database still detects duplicates. With etcd, etcd itself detects them.
 func (s *service) openKeys(ctx context.Context) (err error) {
 	switch url := s.flags.Keys; {
 	case s.flags.strongClaims():
@@ -179,7 +184,8 @@ func (s *service) openKeys(ctx context.Context) (err error) {
 	return err
 }
 
-// prefix returns the key prefix that separates installations on a shared server.
+// prefix returns the prefix of this installation's keys in Valkey or etcd, so that several
+// installations can share a server.
 func (s *service) prefix() string { return "retryproof:" + string(s.store.DB.ID()) + ":" }
 
 func (s *service) openEtcd(ctx context.Context, flag, url string) (store.DB, error) {
@@ -248,8 +254,8 @@ func (s *service) run(ctx context.Context, listener net.Listener, handler http.H
 	return errors.Join(err, s.server.Shutdown(drain), stopTasks())
 }
 
-// serveUntilClosed runs srv until close is called, so it stays up while the public server
-// drains.
+// serveUntilClosed runs srv in the background until [service.close] is called, so it stays up while
+// the public server finishes its requests during shutdown.
 func (s *service) serveUntilClosed(listener net.Listener, srv *http.Server) {
 	go func() { _ = srv.Serve(listener) }()
 	s.closers = append(s.closers, srv.Close)

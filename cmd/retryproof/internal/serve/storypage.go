@@ -15,12 +15,15 @@ import (
 )
 
 const (
-	// maxStoryQuery is the query length limit in bytes. It fits all parameters.
+	// maxStoryQuery limits the query string of GET /story/run, in bytes. It is long enough to set
+	// every simulation parameter.
 	maxStoryQuery = 2048
-	// maxStoryTime limits simulated durations. Some designs poll, so simulating months would take
-	// minutes of CPU. Just over a day covers every retention window.
+	// maxStoryTime limits the duration parameters of a simulation on the /story page. Some
+	// scenarios poll, so simulating months would take minutes of CPU. Just over a day is longer
+	// than every retention period in the scenarios.
 	maxStoryTime = 100_000 * time.Second
-	// storyQueueTimeout is how long a run waits for the previous one to finish.
+	// storyQueueTimeout is how long a /story/run request waits for another request's simulation to
+	// finish before it is rejected.
 	storyQueueTimeout = 5 * time.Second
 )
 
@@ -35,33 +38,37 @@ func newStoryView() *storyView {
 	return &storyView{turn: make(chan struct{}, 1), timeout: storyQueueTimeout}
 }
 
-// storyBranch is an entry in the page's list of branches.
+// storyBranch is one failure scenario (branch) in the list that the /story page shows.
 type storyBranch struct {
 	story.Branch
-	// Defaults holds the parameters whose defaults differ from the main branch.
+	// Defaults holds the parameters whose default in this scenario differs from that in the main
+	// one.
 	Defaults map[string]string `json:"defaults,omitempty"`
 }
 
-// storyRun is a result with its timeline, which the page draws.
+// storyRun is the response of GET /story/run: a simulation's result and its timeline, which the
+// /story page draws.
 type storyRun struct {
 	*story.Result
 	Actors []string     `json:"actors"`
 	Lines  []story.Line `json:"lines"`
 }
 
-// storyProblem is an error response that lists the valid branches and parameters.
+// storyProblem is an error response of GET /story/run. It lists the valid scenarios (branches) and
+// parameters.
 type storyProblem struct {
 	idempotency.Problem
 	Branches   []string `json:"branches,omitempty"`
 	Parameters []string `json:"parameters,omitempty"`
 }
 
-// listStory handles GET /story/branches.
+// listStory handles GET /story/branches: it lists the failure scenarios and their parameters.
 func listStory(w http.ResponseWriter, _ *http.Request) {
 	sendJSON(w, http.StatusOK, map[string]any{"branches": storyBranches(), "parameters": story.Parameters()})
 }
 
-// run handles GET /story/run?id=main&amount=4200 by simulating one branch.
+// run handles GET /story/run?id=main&amount=4200: it simulates the failure scenario named by id
+// with the given parameters, and responds with the result and its timeline.
 func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 	if len(r.URL.RawQuery) > maxStoryQuery {
 		writeStoryError(w, http.StatusRequestURITooLong, "the query is longer than 2048 bytes")
@@ -100,12 +107,12 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// storySettings parses a query into a branch ID (default "main") and name=value overrides. problem
-// is empty if the query is valid.
+// storySettings parses a URL query into a scenario ID (default "main") and name=value parameter
+// overrides. problem describes what is wrong with the query, and is empty if it is valid.
 func storySettings(query string) (id string, settings []string, problem string) {
 	values, err := url.ParseQuery(query)
 	if err != nil {
-		return "", nil, "malformed query: expected a branch and parameters, such as id=main&amount=4200"
+		return "", nil, "malformed query: expected a scenario ID and parameters, such as id=main&amount=4200"
 	}
 
 	id = "main"
@@ -147,7 +154,7 @@ func storyBranches() []storyBranch {
 	return out
 }
 
-// writeStoryError writes an error that lists the valid branches and parameters.
+// writeStoryError writes a problem+json error that lists the valid scenarios and parameters.
 func writeStoryError(w http.ResponseWriter, status int, detail string) {
 	code := retryproof.CodeInvalid
 	if status >= http.StatusInternalServerError {

@@ -61,8 +61,8 @@ func (s *service) withoutOperators(next http.Handler) http.Handler {
 	})
 }
 
-// checkListen validates a listen address. The demo's tokens are public, so it is limited to
-// loopback.
+// checkListen validates a listen address. The demo may listen only on loopback, because its bearer
+// tokens are public.
 func (t *tokens) checkListen(flag, address string) error {
 	if err := server.CheckAddress(address); err != nil {
 		return cli.Misusef("--%s %w", flag, err)

@@ -15,15 +15,16 @@ import (
 
 // totalsFlags configure merchants' daily totals.
 type totalsFlags struct {
-	Totals      string            `help:"How daily totals are computed: serve (poll the database), decoding (PostgreSQL logical decoding; requires wal_level = logical and a REPLICATION role) or external (a separate job, such as Apache Flink)." enum:"serve,decoding,external" default:"serve"`
+	Totals      string            `help:"How each merchant's daily payment totals are computed: serve (poll the database), decoding (PostgreSQL logical decoding; requires wal_level = logical and a REPLICATION role) or external (a separate job, such as Apache Flink)." enum:"serve,decoding,external" default:"serve"`
 	DecodingURL string            `name:"decoding-url" type:"address" env:"RETRYPROOF_DECODING_URL" help:"PostgreSQL URL for logical decoding when --totals=decoding. Set it to use another role or bypass a connection pooler. Must be the same database as --store. Accepts file:PATH. Default: --store." placeholder:"URL"`
 	TimeZones   map[string]string `name:"time-zones" help:"Time zone of each merchant's daily totals; * matches all others. Default: UTC." placeholder:"m1=Europe/Berlin;*=UTC"`
 }
 
-// allMerchants is the --time-zones wildcard.
+// allMerchants is the --time-zones key that applies to every merchant without its own entry.
 const allMerchants = "*"
 
-// readZones parses --time-zones.
+// readZones parses --time-zones into a function that returns a merchant's time zone, by default
+// UTC.
 func readZones(names map[string]string) (func(merchant string) *time.Location, error) {
 	zones := map[string]*time.Location{allMerchants: time.UTC}
 	var errs []error

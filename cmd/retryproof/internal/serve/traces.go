@@ -56,7 +56,8 @@ func (t *traces) close() error {
 	return t.provider.Shutdown(ctx)
 }
 
-// Start implements payments.Tracer.
+// Start implements payments.Tracer: it starts a span and returns the function that ends it. If ctx
+// has no span, the new one continues the trace in parent, a W3C traceparent value.
 func (t *traces) Start(ctx context.Context, name, parent string) (context.Context, func(error)) {
 	if !trace.SpanContextFromContext(ctx).IsValid() && parent != "" {
 		ctx = t.context.Extract(ctx, propagation.MapCarrier{"traceparent": parent})
@@ -78,7 +79,8 @@ func (t *traces) Start(ctx context.Context, name, parent string) (context.Contex
 	}
 }
 
-// Parent implements payments.Tracer.
+// Parent implements payments.Tracer: it returns the W3C traceparent value of the span in ctx, or
+// "".
 func (t *traces) Parent(ctx context.Context) string {
 	carrier := propagation.MapCarrier{}
 	t.context.Inject(ctx, carrier)

@@ -16,14 +16,15 @@ import (
 	"github.com/retryproof/retryproof/patterns/webhook"
 )
 
-// webhookFile holds the merchants' endpoints from --webhooks.
+// webhookFile holds the merchants' webhook endpoints, loaded from the --webhooks file.
 type webhookFile struct {
 	path      string
-	text      []byte // as last loaded
+	text      []byte // file contents at the last successful load, to detect changes
 	endpoints atomic.Pointer[map[string]webhook.Endpoint]
 }
 
-// openWebhooks opens --webhooks.
+// openWebhooks loads the merchants' webhook endpoints from the --webhooks file, if set, and adds a
+// task that reloads it.
 func (s *service) openWebhooks(context.Context) error {
 	if s.flags.Webhooks == "" {
 		return nil
@@ -53,8 +54,9 @@ func (f *webhookFile) endpoint(merchant string) (webhook.Endpoint, bool) {
 	return endpoint, ok
 }
 
-// reload keeps the previous endpoints after an error. Unlike a token, an endpoint must not fail closed:
-// a merchant without one misses its events.
+// reload reads the --webhooks file and applies any change. After an error it keeps the previous
+// endpoints, whereas a broken token file revokes its tokens: a merchant without an endpoint would
+// miss its events.
 func (f *webhookFile) reload(context.Context) (int, error) {
 	text, err := os.ReadFile(f.path)
 	if err != nil {
@@ -73,7 +75,8 @@ func (f *webhookFile) reload(context.Context) (int, error) {
 	return 0, nil
 }
 
-// parseWebhooks never includes a URL or a secret in its errors.
+// parseWebhooks parses the --webhooks file into endpoints by merchant ID. Its errors never include
+// a URL or a secret.
 func parseWebhooks(text []byte) (map[string]webhook.Endpoint, error) {
 	const shape = `{"url": "https://…", "secrets": ["whsec_…"]}`
 

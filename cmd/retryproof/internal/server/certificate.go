@@ -7,13 +7,14 @@ import (
 	"sync"
 )
 
-// certificate is a TLS certificate that follows its files, so that a renewal needs no restart.
+// certificate is a TLS certificate that is reloaded when its files change, so that a renewal needs
+// no restart.
 type certificate struct {
 	certFile, keyFile string
 	log               *slog.Logger
 
 	mu      sync.Mutex
-	state   string // of the files, when they were last read
+	state   string // sizes and modification times of the files when they were last read
 	current *tls.Certificate
 }
 
@@ -40,8 +41,9 @@ func (c *certificate) reload() error {
 	return err
 }
 
-// get implements tls.Config.GetCertificate. The two files are not replaced atomically, so a pair
-// that does not load leaves the previous one in use.
+// get implements tls.Config.GetCertificate: it returns the certificate, reloaded if its files have
+// changed. The certificate and key files are not replaced together, so if they fail to load, the
+// previous certificate stays in use.
 func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 const (
 	anonymousReadTimeout  = 15 * time.Second
 	anonymousWriteTimeout = 30 * time.Second
-	// anonymousShare limits them to 1/anonymousShare of all connections.
+	// anonymousShare limits unauthenticated connections to 1/anonymousShare of the maximum.
 	anonymousShare = 4
 )
 
@@ -30,7 +30,8 @@ type connLimiter struct {
 	anonymousCount, seen int
 }
 
-// holder is an address, or the identity that last authenticated on a connection.
+// holder is the caller that a connection counts against: the remote address or, once a request has
+// authenticated on the connection, the identity of the latest token.
 type holder struct {
 	host string
 	who  Identity
@@ -43,11 +44,13 @@ type connInfo struct {
 	idle bool
 	// anonymous is true while the connection is open and unauthenticated.
 	anonymous bool
-	// held counts the requests that protect the connection from eviction.
+	// held counts the connection's fully received requests that are still being handled. While it
+	// is positive, the limiter does not close the connection to make room for another.
 	held int
 }
 
-// evictsBefore returns a positive number if c should be closed rather than other.
+// evictsBefore returns a positive number if c should be closed rather than other when the
+// connection limit is reached. Idle connections go first, then older ones.
 func (c *connInfo) evictsBefore(other *connInfo) int {
 	switch {
 	case c.idle == other.idle:
@@ -79,8 +82,9 @@ func (l *connLimiter) accept(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, info)
 }
 
-// evict closes one connection of the holder that has the most, preferring an idle one and then the
-// oldest. The one just accepted always qualifies.
+// evict makes room by closing one connection of the caller that has the most, preferring an idle
+// one and then the oldest. There is always a candidate, because the connection just accepted is
+// one.
 func (l *connLimiter) evict() {
 	onlyAnonymous := l.anonymousCount > l.maxAnonymous
 	counts := map[holder]int{}
@@ -125,7 +129,8 @@ func (l *connLimiter) changed(c net.Conn, state http.ConnState) {
 	}
 }
 
-// markAuthenticated assigns a connection to a caller.
+// markAuthenticated counts a connection against the identity who, instead of against its remote
+// address and the limit for unauthenticated connections.
 func (l *connLimiter) markAuthenticated(info *connInfo, who Identity) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -136,7 +141,8 @@ func (l *connLimiter) markAuthenticated(info *connInfo, who Identity) {
 	}
 }
 
-// hold adds n to the number of requests that protect the connection of r.
+// hold adds n (1 or -1) to the count of requests being handled on r's connection. While the count
+// is positive, the limiter does not close that connection to make room for another.
 func (l *connLimiter) hold(r *http.Request, n int) {
 	if info, ok := r.Context().Value(connKey{}).(*connInfo); ok {
 		l.mu.Lock()
@@ -145,7 +151,9 @@ func (l *connLimiter) hold(r *http.Request, n int) {
 	}
 }
 
-// authenticate marks connections with a valid token as authenticated and extends their deadlines.
+// authenticate wraps next so that a request with a valid bearer token marks its connection as
+// authenticated. It also extends the read and write deadlines: by buyers for a buyer's token, and
+// by others for any other role.
 func (l *connLimiter) authenticate(tokens *Tokens, buyers, others time.Duration, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		who, known := tokens.Bearer(r)

@@ -7,8 +7,8 @@ import (
 	"github.com/retryproof/retryproof/admin"
 )
 
-// Console returns the library's console. It accepts an operator's token as a bearer token or, for
-// browsers, as a password.
+// Console returns the handler of the admin web console. It accepts an operator's token as a bearer
+// token or, for browsers, as the Basic authentication password.
 func Console(ops *admin.Admin, tokens *Tokens, metrics *Metrics) (http.Handler, error) {
 	authorize := func(r *http.Request) (string, error) {
 		who, known := tokens.Bearer(r)
@@ -19,7 +19,7 @@ func Console(ops *admin.Admin, tokens *Tokens, metrics *Metrics) (http.Handler, 
 
 		if !ok {
 			metrics.Add("retryproof_unauthorized_total", 1)
-			return "", errors.New("not an operator's token")
+			return "", errors.New("the bearer token or password is missing or is not an operator's token")
 		}
 		return "operator " + name, nil
 	}

@@ -10,8 +10,9 @@ import (
 // reservedFiles is the number of file descriptors reserved for uses other than client connections.
 const reservedFiles = 100
 
-// connectionLimit lowers the connection limit to fit RLIMIT_NOFILE. Running out of descriptors would block
-// authenticated clients too.
+// connectionLimit returns maxConns, lowered if necessary to fit the open file limit
+// (RLIMIT_NOFILE). Otherwise unauthenticated connections could use up all descriptors and block
+// authenticated clients.
 func connectionLimit(maxConns int, log *slog.Logger) int {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil ||

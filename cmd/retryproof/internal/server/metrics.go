@@ -96,7 +96,8 @@ func (m *Metrics) Measure(next http.Handler) http.Handler {
 	})
 }
 
-// methodLabel keeps clients from creating series.
+// methodLabel returns the metric label for an HTTP method. Uncommon methods become "_OTHER", so
+// that clients cannot create unlimited time series by inventing methods.
 func methodLabel(method string) string {
 	switch method {
 	case http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch,
@@ -106,7 +107,7 @@ func methodLabel(method string) string {
 	return "_OTHER"
 }
 
-// Instrument registers the library's metrics for a client. It adds no spans.
+// Instrument exports the metrics of a retryproof.Client through m. It does not enable tracing.
 func Instrument[Tx any](m *Metrics, client *retryproof.Client[Tx]) error {
 	exporter, err := otelprometheus.New(otelprometheus.WithRegisterer(m.registry),
 		otelprometheus.WithoutScopeInfo(), otelprometheus.WithoutTargetInfo())

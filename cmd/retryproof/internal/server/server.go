@@ -30,13 +30,14 @@ type Config struct {
 	// AccessLog logs every request on the public listener.
 	AccessLog bool
 
-	// Tokens is for a server that authenticates its clients. Those without a token get short
-	// timeouts and a quarter of the connections. A buyer's request may take BuyerTimeout.
+	// Tokens holds the valid bearer tokens, for a server that authenticates its clients. Clients
+	// without one get short timeouts and at most a quarter of the connections. BuyerTimeout limits
+	// reading and responding to a request with a buyer's token.
 	Tokens       *Tokens
 	BuyerTimeout time.Duration
 
-	// StallTimeout is for a server that forwards uploads and streams of any length. It limits each
-	// read of a request body and each write of a response.
+	// StallTimeout limits each read of a request body and each write of a response, rather than the
+	// whole request. It is for a server that forwards uploads and streams of any length.
 	StallTimeout time.Duration
 
 	// Log receives the access log and connection errors. Required.
@@ -113,8 +114,9 @@ func (s *Server) Serve(listener net.Listener, handler http.Handler) error {
 // Shutdown closes the public listener and waits for its requests until ctx ends.
 func (s *Server) Shutdown(ctx context.Context) error { return s.public.Shutdown(ctx) }
 
-// ServePrivate serves health checks, metrics and the console until stop is called, so they stay up
-// while the public listener drains. It uses TLS, if configured, unless the address is loopback.
+// ServePrivate serves handler (such as health checks, metrics and the console) on a separate
+// listener until stop is called, so it stays up while [Server.Shutdown] waits for public requests.
+// It uses TLS, if configured, unless the address is loopback.
 func (s *Server) ServePrivate(listener net.Listener, handler http.Handler) (stop func() error) {
 	private := s.newHTTPServer()
 	private.Handler = handler

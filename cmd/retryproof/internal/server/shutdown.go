@@ -6,14 +6,16 @@ import (
 	"time"
 )
 
-// shutdownTimeout is less than the 30 seconds after which Kubernetes sends SIGKILL.
+// shutdownTimeout limits a graceful shutdown. It is less than the 30 seconds after which Kubernetes
+// sends SIGKILL.
 const shutdownTimeout = 25 * time.Second
 
 var errShutdownTimeout = fmt.Errorf("shutdown did not finish within %v; unfinished work is recovered as after a crash",
 	shutdownTimeout)
 
-// LimitShutdown returns the result of run, but waits at most shutdownTimeout after ctx is canceled.
-// The steps of a shutdown have their own timeouts, which add up if several dependencies are silent.
+// LimitShutdown calls run and returns its result, or an error if run is still going shutdownTimeout
+// after ctx is canceled. Each shutdown step has its own timeout, but those add up if several
+// dependencies are unresponsive.
 func LimitShutdown(ctx context.Context, run func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- run() }()

@@ -10,8 +10,9 @@ import (
 
 // limitStalls ends a request whose client stops sending or receiving for longer than timeout.
 //
-// Once a request has arrived in full, its connection cannot be evicted until the response is
-// complete. A flood of idle connections or unfinished bodies thus displaces only its own kind.
+// Once a request has arrived in full, the limiter does not close its connection to make room until
+// the response is complete. A flood of idle connections or unfinished uploads can thus displace
+// only other such connections.
 func limitStalls(limiter *connLimiter, timeout time.Duration, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		g := &stallGuard{
@@ -36,8 +37,9 @@ func limitStalls(limiter *connLimiter, timeout time.Duration, next http.Handler)
 	})
 }
 
-// stallGuard is a ResponseWriter that moves the deadlines of its request. Setting a deadline fails
-// only on a closed connection, which the next read or write reports.
+// stallGuard is a ResponseWriter that renews the connection's deadline before each read of the
+// request body and each write of the response. It ignores errors from setting a deadline: they
+// occur only on a closed connection, which the next read or write reports.
 type stallGuard struct {
 	http.ResponseWriter
 	controller http.ResponseController
@@ -45,7 +47,8 @@ type stallGuard struct {
 	limiter    *connLimiter
 	timeout    time.Duration
 
-	// An http.Transport may read the body from another goroutine, even after the handler returns.
+	// mu guards received and finished, because an http.Transport may read the request body from
+	// another goroutine, even after the handler returns.
 	mu                 sync.Mutex
 	received, finished bool
 }
@@ -93,14 +96,15 @@ func (g *stallGuard) afterWrite() {
 	}
 }
 
-// Write implements http.ResponseWriter.
+// Write implements http.ResponseWriter: it renews the write deadline, then writes p.
 func (g *stallGuard) Write(p []byte) (int, error) {
 	g.beforeWrite()
 	defer g.afterWrite()
 	return g.ResponseWriter.Write(p)
 }
 
-// FlushError supports http.ResponseController.
+// FlushError renews the write deadline, then flushes the response. http.ResponseController calls
+// it.
 func (g *stallGuard) FlushError() error {
 	g.beforeWrite()
 	defer g.afterWrite()
@@ -115,7 +119,7 @@ type guardedBody struct {
 	guard *stallGuard
 }
 
-// Read implements io.Reader.
+// Read implements io.Reader: it renews the read deadline, then reads from the request body.
 func (b guardedBody) Read(p []byte) (int, error) {
 	b.guard.beforeRead()
 	n, err := b.ReadCloser.Read(p)

@@ -23,14 +23,15 @@ import (
 // Role is the access level that a token grants.
 type Role int
 
-// The roles. The proxy has only operators.
+// The roles that a bearer token can grant. The payment service uses all three, and the proxy only
+// Operator.
 const (
 	Buyer Role = iota
 	Merchant
 	Operator
 )
 
-// Identity is the identity that a token authenticates.
+// Identity is the role and name of a bearer token's owner.
 type Identity struct {
 	Role Role
 	Name string
@@ -43,15 +44,17 @@ type tokenList map[[sha256.Size]byte]Identity
 // TokenFile is the token file for one role.
 type TokenFile struct {
 	Setting string // the flag or configuration key that names the file
-	Path    string // empty if the role has no tokens
+	Path    string // path of the JSON file; empty if the role has no tokens
 	Role    Role
-	Names   string // the noun for the file's values in error messages
+	Names   string // what error messages call a token's owner, such as "merchant"
 
-	// Live rejects a file that contains a sample token from the deployment files, which are public.
+	// Live is true if the service moves real money. The file is then rejected if it contains one of
+	// the public sample tokens from the repository's deployment files.
 	Live bool
 }
 
-// sampleSuffix ends every sample token.
+// sampleSuffix ends every public sample token in the repository's deployment files, so that those
+// tokens can be recognized and rejected in production.
 const sampleSuffix = "-has-this-token"
 
 // Tokens holds the currently valid tokens, reloaded when their files change.
@@ -60,8 +63,8 @@ type Tokens struct {
 	now   atomic.Pointer[tokenList]
 	// known holds the identities that have a token.
 	known atomic.Pointer[map[Identity]bool]
-	// read is the file state at the last successful load; failed identifies the last logged
-	// failure.
+	// read holds the files' sizes and modification times at the last successful load. failed
+	// identifies the last load error that was logged, so that it is logged only once.
 	read, failed string
 }
 
@@ -76,7 +79,8 @@ func FixedTokens(identities map[string]Identity) *Tokens {
 	return t
 }
 
-// LoadTokens reads the token files. Add [Tokens.ReloadTask] to a client to follow their changes.
+// LoadTokens reads the token files. To reload them when they change, add [Tokens.ReloadTask] to a
+// retryproof.Client.
 func LoadTokens(files ...TokenFile) (*Tokens, error) {
 	t := &Tokens{}
 	for _, f := range files {
@@ -153,8 +157,9 @@ func (f TokenFile) read() (tokenList, error) {
 	return list, nil
 }
 
-// reloader returns a step that reloads changed files. A failed load is retried on every step,
-// because fixing a file's owner or mode changes neither its size nor its modification time.
+// reloader returns the function that the reload task calls periodically to load changed token
+// files. After a failure it retries on every call, even if the files look unchanged, because fixing
+// a file's owner or mode changes neither its size nor its modification time.
 func (t *Tokens) reloader(log *slog.Logger) func(context.Context) (int, error) {
 	return func(context.Context) (int, error) {
 		now := t.state()
@@ -175,7 +180,8 @@ func (t *Tokens) reloader(log *slog.Logger) func(context.Context) (int, error) {
 	}
 }
 
-// Length limits in bytes. Buyer names are also push addresses, so they share that limit.
+// Length limits of a token and of its owner's name, in bytes. A buyer's name is also the recipient
+// address of push notifications, so names have the push emulator's limit for addresses.
 const (
 	minToken = 16
 	maxName  = pushemulator.MaxToBytes
