@@ -31,9 +31,9 @@ func (d Doubling) Drawn(failures int, r entropy.Source) time.Duration {
 	return half + time.Duration(entropy.Fraction(r)*float64(half))
 }
 
-// AtLeast returns a lower bound of the time between the first and last of the given attempts. Each
-// delay counts as half, for jitter, and as at most limit, because the lease of a crashed worker
-// may expire sooner.
+// AtLeast returns a lower bound on the time between the first and the last of tries attempts. It
+// halves each delay to allow for jitter. It also caps each delay at limit, because after a crash
+// the next attempt follows when the lease expires, which may be sooner.
 func (d Doubling) AtLeast(tries int, limit time.Duration) time.Duration {
 	total := time.Duration(0)
 	for n := 1; n < tries; n++ {

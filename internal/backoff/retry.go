@@ -33,7 +33,7 @@ func Retry(ctx context.Context, c clock.Clock, r entropy.Source, retries int, at
 		} else if unknown != nil {
 			err = &core.Error{
 				Code:    core.CodeUnknown,
-				Message: "an earlier attempt may have committed",
+				Message: "the database write failed, but an earlier attempt may have committed",
 				Hint:    "retry with the same key",
 				Err:     fmt.Errorf("%w; then: %s", unknown, err.Error()),
 			}

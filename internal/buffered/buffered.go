@@ -1,4 +1,5 @@
-// Package buffered implements application transactions for databases without interactive ones.
+// Package buffered emulates transactions on databases that cannot keep one open across calls, such
+// as DynamoDB. It buffers writes in memory and commits them only if the rows read are unchanged.
 package buffered
 
 import (
@@ -12,14 +13,15 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// transaction takes no locks. It buffers writes and records reads for validation at commit.
+// transaction is an optimistic transaction. It takes no locks, buffers its writes, and records its
+// reads so that they can be validated at commit.
 type transaction struct {
 	db       store.DB
 	instance *store.Instance
 
 	mu    sync.Mutex
 	ended bool
-	read  map[store.Key]store.Row // rows as fetched
+	read  map[store.Key]store.Row // each row as first read from the database, for validation at commit
 	rows  map[store.Key]store.Row // buffered writes
 	sums  map[store.Key]store.Row // buffered counter increments
 }
@@ -27,8 +29,9 @@ type transaction struct {
 // Commit applies writes atomically, or returns store.ErrRaced if a row in read has changed.
 type Commit func(read map[store.Key]store.Row, writes []store.Write) error
 
-// Transact runs fn and, if it returns nil, calls commit. A lost race is reported as CodeConflict.
-// The DB passed to fn is safe for concurrent use.
+// Transact runs fn with a DB that buffers its writes and, if fn returns nil, passes them to commit.
+// If a row that fn read has changed meanwhile, the error has CodeConflict. The DB passed to fn is
+// safe for concurrent use.
 func Transact(db store.DB, instance *store.Instance, fn func(tx store.DB) error, commit Commit) error {
 	t := &transaction{
 		db:       db,
@@ -179,7 +182,7 @@ func (p session) Write(ctx context.Context, writes []store.Write) error {
 			continue
 		}
 		if _, dropped := p.t.rows[w.Key]; dropped {
-			return store.Invalid("store: a sum cannot be dropped and added to in one transaction")
+			return store.Invalid("store: a counter row cannot be deleted and then incremented in the same transaction")
 		}
 		sum, err := w.Apply(p.t.sums[w.Key])
 		if err != nil {

@@ -23,7 +23,8 @@ func Text(s string, limit int) string {
 	return s
 }
 
-// Name is like [Text], but appends a digest if s was changed, so that distinct names stay distinct.
+// Name sanitizes and truncates s like [Text], but appends a digest if s was changed, so that
+// distinct names stay distinct.
 func Name(s string, limit int) string {
 	if Text(s, limit) == s {
 		return s
@@ -55,7 +56,8 @@ func Row(cells ...any) string {
 	return strings.Join(lines, "\t")
 }
 
-// JSON escapes the characters that [Line] would remove. The values and indentation are unchanged.
+// JSON rewrites the control and format characters in JSON text as \u escapes, so that it is safe to
+// display. The decoded values and the indentation are unchanged.
 func JSON(text []byte) []byte {
 	var out []byte
 	for _, r := range string(text) {

@@ -45,10 +45,10 @@ func checkValue(v reflect.Value) (err error) {
 	return err
 }
 
-// shape is what a type reveals about its encoding.
+// shape is the cached result of checking whether a type's values can be encoded without loss.
 type shape struct {
 	err     error
-	untyped bool // it contains the type any
+	untyped bool // the type contains an any, so its values must be checked as well
 }
 
 var shapes sync.Map //nolint:forbidigo // reflect.Type to shape; never iterated
@@ -121,9 +121,9 @@ func storedFields(t reflect.Type) (fields []reflect.StructField) {
 	return fields
 }
 
-// checkEmbedded rejects a struct that inherits its marshal method from one of several fields, as
-// one that embeds time.Time does. Reflection cannot tell an inherited method from a declared one, so
-// this compares the encodings of the zero values.
+// checkEmbedded rejects a struct with several fields that inherits its marshal method from an
+// embedded one, such as time.Time, because the other fields would be lost. Reflection cannot tell
+// an inherited method from a declared one, so it compares the encodings of the zero values.
 func checkEmbedded[M any](t reflect.Type, marshal func(M) ([]byte, error)) error {
 	if t.Kind() != reflect.Struct || len(storedFields(t)) < 2 {
 		return nil

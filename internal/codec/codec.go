@@ -16,7 +16,8 @@ type binary interface {
 	encoding.BinaryUnmarshaler
 }
 
-// Encode returns the stored form of v. It is never nil on success, because nil means absent.
+// Encode returns the bytes to store for v. They are never nil on success, because a stored nil
+// means that there is no value.
 func Encode[T any](v T) (data []byte, err error) {
 	switch p := any(&v).(type) {
 	case binary:
@@ -45,7 +46,8 @@ func Decode[T any](data []byte) (v T, err error) {
 	return v, err
 }
 
-// unmarshal decodes untyped numbers as json.Number, because a float64 would round large integers.
+// unmarshal decodes JSON into v. If untyped is set, numbers in fields of type any become
+// json.Number, because a float64 would round large integers.
 func unmarshal(data []byte, v any, untyped bool) error {
 	if !untyped {
 		return json.Unmarshal(data, v)

@@ -6,8 +6,9 @@ import (
 	"unicode/utf8"
 )
 
-// Redact returns the stored form that replaces v when it is erased, or nil if nothing remains. A
-// result that can represent a failure needs one, since a missing result is reported as a success.
+// Redact returns the bytes that replace the stored result v when it is erased: the output of its
+// MarshalRedacted method, or nil if it has none. A result type that can represent a failure needs
+// that method, because a missing result is reported as a success.
 func Redact[T any](v T) []byte {
 	if r, ok := any(v).(interface{ MarshalRedacted() []byte }); ok {
 		return r.MarshalRedacted()
@@ -17,8 +18,8 @@ func Redact[T any](v T) []byte {
 
 var formats []func([]byte) []byte
 
-// RegisterFormat teaches [Display] a binary encoding. toText returns nil for other encodings. It
-// must be called from an init function.
+// RegisterFormat registers a function that [Display] uses to convert one binary encoding to text.
+// toText must return nil for data in any other encoding. Call RegisterFormat from an init function.
 func RegisterFormat(toText func([]byte) []byte) { formats = append(formats, toText) }
 
 // maxDisplayed is the number of bytes that Display shows.

@@ -10,7 +10,7 @@ import (
 // leave zero values in v.
 func DecodeStrict(data []byte, v any) error {
 	if !json.Valid(data) || string(bytes.TrimSpace(data)) == "null" {
-		return errors.New("expected one JSON value other than null")
+		return errors.New("the input is null or not valid JSON; provide exactly one non-null JSON value")
 	}
 
 	decoder := json.NewDecoder(bytes.NewReader(data))

@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// The kinds of actions. Package admin documents them.
+// The kinds of operator action, stored in Action.Kind. Package admin describes each one.
 const (
 	Retry   = "retry"
 	Resolve = "resolve"
@@ -22,7 +22,7 @@ const (
 	Erase   = "erase"
 )
 
-// The statuses of an action. Package admin documents them.
+// The statuses of an operator action, stored in Action.Status. Package admin describes each one.
 const (
 	Queued      = "queued"
 	Done        = "done"
@@ -32,10 +32,10 @@ const (
 
 // Action is an operator's command for one target, and its permanent audit record.
 type Action struct {
-	ID        string // sorts newest first
+	ID        string // generated so that newer actions sort first
 	Kind      string
-	Name      string // of the operation or subscription
-	Target    string // operation ID, percent-encoded dead letter ID, or caller
+	Name      string // name of the operation or subscription that the action concerns
+	Target    string // an operation ID, a percent-encoded dead letter ID, or the caller to erase
 	Outcome   engine.State
 	Actor     string
 	Reason    string
@@ -43,16 +43,29 @@ type Action struct {
 
 	Status string
 	Detail string
-	Reply  []byte // JSON; cleared when the action ends
+	Reply  []byte // the provider's reply for a Resolve action, as JSON; cleared when the action ends
 
-	service   string
-	seenTries int       // Guard.Tries at submission
-	runs      int       // fences the result of a run
-	unsure    bool      // a run is in progress, or ended without a known outcome
-	queue     []byte    // the service; NULL unless queued
-	due       time.Time // the next run, or the end of the current one's lease
+	service string
 
-	// The progress of an erasure.
+	// seenTries is the operation's Guard.Tries when the action was submitted. A change means that the
+	// provider may have been called again since the operator's decision.
+	seenTries int
+
+	// runs counts the executions that have started. Only the latest one may store its result.
+	runs int
+
+	// unsure is set while the action is executing, and after an execution with an unknown outcome.
+	unsure bool
+
+	// queue is the service name while the action is queued, and NULL afterwards, so that only queued
+	// actions are indexed.
+	queue []byte
+
+	// due is when the action may next execute. During an execution, it is the end of the lease.
+	due time.Time
+
+	// cursor is where an Erase action resumes its scan. erased and kept count the matching records
+	// that it has erased and left unchanged so far.
 	cursor       string
 	erased, kept int
 }
@@ -84,8 +97,8 @@ var Actions = store.NewTable("operator_actions", func(a *Action, c *store.Column
 	store.Int(c, "kept", &a.kept)
 }, store.Index{Name: "due", By: []string{"action_queue", "due_at"}})
 
-// end gives the action a final status. A failure proves nothing about an earlier run whose outcome
-// is unknown, so it is then recorded as Unconfirmed.
+// end gives the action a final status. Failed is recorded as Unconfirmed if an earlier execution
+// had an unknown outcome, because that one may have taken effect.
 func (a *Action) end(status, detail string) {
 	if status == Failed && a.unsure {
 		status = Unconfirmed
@@ -94,7 +107,7 @@ func (a *Action) end(status, detail string) {
 	a.Reply, a.queue, a.due = nil, nil, time.Time{}
 }
 
-// Size limits of audit text, in bytes.
+// Size limits, in bytes, of the operator's name and reason in an audit record.
 const (
 	maxActor  = 200
 	maxReason = 1000

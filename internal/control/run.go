@@ -21,14 +21,16 @@ const (
 	lease        = time.Minute
 	retryDelay   = 2 * time.Second
 
-	// maxAge keeps a forgotten decision from taking effect much later. Erasures do not expire.
+	// maxAge is how long an action may stay queued before it fails, so that an operator's decision
+	// cannot take effect much later. Erase actions do not expire.
 	maxAge = time.Hour
 
-	maxScanned = 5000 // queued actions examined per step
-	erasePages = 20   // pages scanned per run
+	maxScanned = 5000 // most queued actions that one RunOnce call examines
+	erasePages = 20   // most pages of records that one execution of an Erase action scans
 )
 
-// Submit stores a validated action. One for a missing operation is stored as Failed.
+// Submit assigns an ID to an action that the caller has validated, and stores it as Queued. An
+// action whose target operation does not exist is stored as Failed.
 func (s *Service) Submit(ctx context.Context, a *Action) error {
 	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -57,7 +59,8 @@ func (s *Service) Submit(ctx context.Context, a *Action) error {
 	return err
 }
 
-// save writes a unless the stored action has ended or is at another run, and reports whether it did.
+// save writes the action a and reports whether it was written. It is not if the stored action has
+// ended or its execution count differs from runs, which means that another process has taken over.
 func (s *Service) save(ctx context.Context, a Action, runs int) (bool, error) {
 	ctx, cancel := s.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
@@ -72,7 +75,8 @@ func (s *Service) save(ctx context.Context, a Action, runs int) (bool, error) {
 	}, key)
 }
 
-// RunOnce runs the action that has been due the longest among those that this process can run.
+// RunOnce executes the longest-due queued action that this process is able to run. It returns 1 if
+// it stored a result, and otherwise 0.
 func (s *Service) RunOnce(ctx context.Context) (int, error) {
 	a, err := s.nextDue(ctx)
 	if a == nil || err != nil {
@@ -128,8 +132,8 @@ func (s *Service) canRun(a *Action) bool {
 	return a.Kind == Dismiss || a.Kind == Discard
 }
 
-// Run runs a queued action once if this process can, and reports whether it stored a result. Only
-// then does it update *a.
+// Run executes a queued action once, if this process is able to. It reports whether it stored the
+// result, and updates *a only in that case.
 func (s *Service) Run(ctx context.Context, a *Action) (bool, error) {
 	if a.Status != Queued || !s.canRun(a) {
 		return false, nil
@@ -155,12 +159,13 @@ func (s *Service) Run(ctx context.Context, a *Action) (bool, error) {
 	return true, nil
 }
 
-// settle records the result of one run.
+// settle updates the action with err, the result of one execution: it ends the action or schedules
+// another execution.
 func (a *Action) settle(err error, now time.Time) {
 	if err == nil {
 		a.Detail, a.due = "", now
 		if a.Kind == Erase {
-			a.Detail = fmt.Sprintf("%d erased, %d kept (unresolved or KeepForever)", a.erased, a.kept)
+			a.Detail = fmt.Sprintf("%d erased, %d kept (operations that are unresolved or use KeepForever)", a.erased, a.kept)
 		}
 		if a.cursor == "" {
 			a.end(Done, a.Detail)
@@ -225,8 +230,9 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 	return s.Redrive(ctx, a.Name, letter)
 }
 
-// resolve rejects FAILED and VOID if the call may have been repeated while the action was queued:
-// the operator's evidence does not cover that call.
+// resolve executes a manual resolution. It rejects the outcomes FAILED and VOID if the external
+// call may have been repeated while the action was queued, because the operator's decision did not
+// take that call into account.
 func (s *Service) resolve(ctx context.Context, a *Action) error {
 	op := s.Operation(a.Name)
 	g, err := engine.FindGuard(ctx, s.DB, s.Name, core.ID(a.Target))
@@ -237,18 +243,20 @@ func (s *Service) resolve(ctx context.Context, a *Action) error {
 	if g != nil && !g.State.Final() && a.Outcome != engine.Succeeded {
 		repeatable := op.RetryFor > 0 && a.CreatedAt.Before(g.CreatedAt.Add(op.RetryFor+lease))
 		if repeatable && (g.Tries != a.seenTries || inFlight(g, a, s.Clock.Now())) {
-			return errors.New("the provider may have been called again since this decision; check again and resubmit")
+			return errors.New("the provider may have been called again since this resolution was submitted; check the outcome at the provider and resubmit")
 		}
 	}
 	return op.Resolve(ctx, a)
 }
 
-// inFlight reports whether an attempt other than the action's own holds the operation's lease.
+// inFlight reports whether a request, a recovery attempt or another operator holds the lease on the
+// operation g, rather than the operator who submitted the action.
 func inFlight(g *engine.Guard, a *Action, now time.Time) bool {
 	return g.Owner != a.Actor && g.Until.After(now)
 }
 
-// erase continues an erasure for a bounded number of pages. It is complete when the cursor is empty.
+// erase continues an Erase action for up to erasePages pages of records. The action is complete
+// when a.cursor is empty afterwards.
 func (s *Service) erase(ctx context.Context, a *Action) error {
 	for range erasePages {
 		page := *a // a page that fails is repeated, and must not be counted twice

@@ -21,19 +21,22 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Of returns the Service of a *retryproof.Client. The root package sets it.
+// Of returns the Service of a *retryproof.Client. The root package assigns this function, since
+// package control cannot import it.
 var Of func(client any) *Service
 
-// Service is the part of a client that operators act on.
+// Service executes operator actions for one retryproof.Client, with that client's database,
+// operations and subscriptions.
 type Service struct {
 	Name     string
 	DB       store.DB
-	KeyStore store.DB // optional
+	KeyStore store.DB // the client's separate key store, if it has one
 	Clock    clock.Clock
 	Rand     rand.Source
 	Logger   *slog.Logger
 
-	// Detached marks a tool that has only the database, and so cannot know about a key store.
+	// Detached is set in an admin tool that connects to the database without the application's
+	// client. It cannot know whether there is a separate key store, so it does not run Erase actions.
 	Detached bool
 
 	Subscribed       func(subscription string) bool
@@ -44,16 +47,17 @@ type Service struct {
 	operations map[string]*Operation
 }
 
-// Operation is a retryproof.Runner without its type parameters.
+// Operation exposes what operator actions need from a retryproof.Runner, without its type
+// parameters.
 type Operation struct {
 	RetryFor      time.Duration
 	ID            func(core.Scope) core.ID
 	Retry         func(ctx context.Context, id core.ID, actor string) error
 	Resolve       func(context.Context, *Action) error
-	ReplyTemplate func() string // the zero reply as JSON
+	ReplyTemplate func() string // returns the zero value of the reply type as JSON, for an operator to fill in
 }
 
-// Register adds an operation.
+// Register makes op available to operator actions under the given name.
 func (s *Service) Register(name string, op *Operation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,7 +68,7 @@ func (s *Service) Register(name string, op *Operation) {
 	s.operations[name] = op
 }
 
-// Operation returns nil if this process has not defined the operation.
+// Operation returns the operation registered under name, or nil if this process has not defined it.
 func (s *Service) Operation(name string) *Operation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -93,7 +97,8 @@ var services = store.NewTable("services", func(r *serviceRow, c *store.Columns) 
 	c.Time("seen_at", &r.seenAt)
 })
 
-// Announce records that the service uses the database, which also proves that it is writable.
+// Announce records the service's name in the database, for [ServiceNames]. Success also shows that
+// the database is writable.
 func (s *Service) Announce(ctx context.Context) error {
 	row := &serviceRow{s.Name, s.Clock.Now()}
 	err := s.DB.Update(ctx, store.Op{
@@ -115,7 +120,7 @@ func (s *Service) Announce(ctx context.Context) error {
 	return err
 }
 
-// ServiceNames returns the services that have announced themselves.
+// ServiceNames returns the names of the services that have called [Service.Announce] on db.
 func ServiceNames(ctx context.Context, db store.DB) (names []string, err error) {
 	rows, err := services.Rows(ctx, db, store.List{Limit: 1000})
 	for _, row := range rows {

@@ -4,7 +4,8 @@ import "time"
 
 // Event is a message for the transactional outbox.
 type Event struct {
-	// ID is the same for every send. Queues and inboxes deduplicate by it and the installation ID.
+	// ID identifies the event and is the same each time it is sent. Queues and inboxes deduplicate by
+	// this ID combined with the installation ID.
 	ID string
 	// Type names what happened, for example "payment.succeeded".
 	Type string
@@ -14,9 +15,9 @@ type Event struct {
 	Body []byte
 	// Headers holds metadata for the broker and subscribers. Optional.
 	Headers map[string]string
-	// At is when it happened.
+	// At is when the event happened.
 	At time.Time
-	// Trace is the W3C traceparent of the request that caused it. Optional.
+	// Trace is the W3C traceparent of the request that caused the event. Optional.
 	Trace string
 }
 
@@ -28,12 +29,13 @@ type InboxEntry struct {
 	Type     string
 	EventID  string
 
-	// ExpiresAt is stored, because any service on the database may prune the entry.
+	// ExpiresAt is when the entry may be pruned. It is stored with the entry, because the service
+	// that prunes it may be another one, with a different retention period.
 	ExpiresAt time.Time
 }
 
-// Check returns [CodeInvalid] for an event that could never be sent, so that its publisher gets the
-// error instead of a dead letter. Type may be empty.
+// Check returns a [CodeInvalid] error for an event that could never be sent, so that publishing it
+// fails instead of producing a dead letter later. Type may be empty.
 func (e Event) Check() error {
 	if e.ID == "" || e.Group == "" {
 		return Reject(CodeInvalid, "outbox: Event.ID and Event.Group are required", nil)
@@ -41,16 +43,16 @@ func (e Event) Check() error {
 	return CheckIDs("an event's ID, Type, Group or Trace", e.ID, e.Type, e.Group, e.Trace)
 }
 
-// Check returns [CodeInvalid] for an incomplete key, which would match unrelated messages, or a
-// zero time, which would be pruned immediately.
+// Check returns a [CodeInvalid] error if EventID or Consumer is empty, since the entry would match
+// unrelated messages, or if ExpiresAt is zero, since it would be pruned immediately.
 func (k InboxEntry) Check() error {
 	switch {
 	case k.EventID == "":
-		return Reject(CodeInvalid, "the inbox key has no event id", nil)
+		return Reject(CodeInvalid, "inbox: the message has no event ID, which is required to detect duplicates", nil)
 	case k.Consumer == "":
-		return Reject(CodeInvalid, "the inbox key has no consumer", nil)
+		return Reject(CodeInvalid, "inbox: the consumer name is required to record a message", nil)
 	case k.ExpiresAt.IsZero():
-		return Reject(CodeInvalid, "inbox: the expiry time is required", nil)
+		return Reject(CodeInvalid, "inbox: an expiry time is required to record a message", nil)
 	}
-	return CheckIDs("a part of the inbox key", k.EventID, k.Source, k.Type, k.Consumer)
+	return CheckIDs("an inbox entry's event ID, source, type or consumer", k.EventID, k.Source, k.Type, k.Consumer)
 }

@@ -21,15 +21,17 @@ func Int(name string, value int64) Field {
 	return Field{name: name, kind: "i", value: strconv.FormatInt(value, 10), since: 1}
 }
 
-// Since marks a field that was added in the given version (2 or more). Older requests are compared
-// without it, so that retries survive a rolling deployment or a rollback.
+// Since returns f marked as added in the given fingerprint version (2 or more). Fingerprints from
+// releases without that version are compared without the field, so that retries still match during
+// a rolling deployment or after a rollback.
 func (f Field) Since(version int) Field {
 	f.since = version
 	return f
 }
 
-// Only restricts a field to one version. This lets a body be fingerprinted in several forms, such
-// as raw bytes and parsed JSON; requests are compared by the highest version that both have.
+// Only returns f restricted to one fingerprint version. This lets a body be hashed in several
+// forms, such as raw bytes and parsed JSON. Two requests are compared by the highest version that
+// both have.
 func (f Field) Only(version int) Field {
 	f.since, f.only = version, true
 	return f
@@ -39,8 +41,8 @@ func (f Field) Only(version int) Field {
 // first ("2=…,1=…"), so that different releases can compare fingerprints.
 type Fingerprint string
 
-// FingerprintOf hashes the fields in the order given, once per version that a field
-// names.
+// FingerprintOf hashes the fields in the order given. It computes one hash for each version that
+// the fields use; see [Field.Since].
 func FingerprintOf(fields ...Field) Fingerprint {
 	newest := 1
 	for _, f := range fields {
@@ -99,8 +101,7 @@ func (f Fingerprint) sameForm(other Fingerprint) bool {
 	return same
 }
 
-// Version is the newest version of the field list that the fingerprint carries,
-// 0 for an empty or broken one.
+// Version returns the newest version for which f holds a hash, or 0 if f is empty or malformed.
 func (f Fingerprint) Version() int {
 	f = StoredForm(f)
 	if only, ok := parseVersion(string(f)); ok {
@@ -133,7 +134,7 @@ func (f Fingerprint) versions() []versionedHash {
 	return out
 }
 
-// parseVersion reads the hash of one version.
+// parseVersion parses one "version=hash" element of a fingerprint, and reports whether it is valid.
 func parseVersion(part string) (versionedHash, bool) {
 	v, hash, ok := strings.Cut(part, "=")
 	n, err := strconv.Atoi(v)

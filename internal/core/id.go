@@ -16,9 +16,9 @@ const idDigits = "0123456789abcdefghjkmnpqrstvwxyz"
 
 var idEncoding = base32.NewEncoding(idDigits).WithPadding(base32.NoPadding)
 
-// digest hashes the length-prefixed parts, so that ("a:b", "c") and
-// ("a", "b:c") differ: joining with a separator is not injective. 160 bits of
-// SHA-256 in Crockford's base32, 32 characters.
+// digest returns the first 160 bits of the SHA-256 hash of kind and parts, as 32 characters of
+// Crockford's base32. Each part is prefixed with its length, so that ("a:b", "c") and ("a", "b:c")
+// have different digests.
 func digest(kind string, parts ...string) [32]byte {
 	text := make([]byte, 0, 512) // usually avoids a heap allocation
 	text = appendPart(text, kind)

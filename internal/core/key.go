@@ -12,7 +12,8 @@ import (
 // MaxKeyBytes is the longest idempotency key that is accepted.
 const MaxKeyBytes = 255
 
-// Size limits of a scope. Together with the key they fit a PostgreSQL index entry (about 2,700 bytes).
+// MaxEndpointBytes and MaxCallerBytes limit the fields of a [Scope], so that together with the
+// idempotency key they fit in a PostgreSQL index entry (about 2,700 bytes).
 const (
 	MaxEndpointBytes = 1536
 	MaxCallerBytes   = 512
@@ -37,8 +38,8 @@ func (k Key) String() string {
 // GoString keeps %#v from printing the key.
 func (k Key) GoString() string { return k.String() }
 
-// Format keeps every other verb of fmt from printing the key: %d and %t of a
-// string would. It writes what String returns.
+// Format writes the digest from [Key.String] for every fmt verb. Without it, a verb that does not
+// suit a string, such as %d, would reveal the key.
 func (k Key) Format(s fmt.State, _ rune) { _, _ = s.Write([]byte(k.String())) }
 
 // LogValue keeps slog from printing the key.
@@ -60,7 +61,7 @@ func ParseKey(s string) (Key, error) {
 		return "", keyError(CodeKeyMalformed, "the idempotency key contains whitespace, a control character or a non-ASCII byte", "use letters, digits, '-' and '_'")
 	}
 	if strings.Contains(s, "@") && emailAddress.MatchString(s) {
-		return "", keyError(CodeKeyMalformed, "the idempotency key contains what looks like an e-mail address", "keys are kept in tables and support tools: use a random id")
+		return "", keyError(CodeKeyMalformed, "the idempotency key contains what looks like an e-mail address", "use a random ID, because keys are stored and shown in support tools")
 	}
 	return Key(s), nil
 }
@@ -78,7 +79,7 @@ func KeyFromHeader(values []string) (Key, error) {
 		return "", keyError(CodeKeyMissing, "the Idempotency-Key header is missing", "send a unique key per operation and the same key on every retry")
 	}
 	if len(values) > 1 {
-		return "", keyError(CodeKeyMalformed, "there is more than one Idempotency-Key header", "send exactly one")
+		return "", keyError(CodeKeyMalformed, "there is more than one Idempotency-Key header", "send exactly one such header")
 	}
 	v := strings.Trim(values[0], " \t")
 	if len(v) > 2*MaxKeyBytes+2 { // too long even if it is quoted and every byte escaped
@@ -86,11 +87,11 @@ func KeyFromHeader(values []string) (Key, error) {
 	}
 	if strings.HasPrefix(v, `"`) {
 		if !quotedString.MatchString(v) {
-			return "", keyError(CodeKeyMalformed, "the quoted Idempotency-Key is not a Structured Fields string", `send "key" or key, without parameters`)
+			return "", keyError(CodeKeyMalformed, "the quoted Idempotency-Key is not a Structured Fields string", `send the key either bare or as one quoted string, with nothing after it`)
 		}
 		v = unescape.Replace(v[1 : len(v)-1])
 	} else if strings.Contains(v, ",") {
-		return "", keyError(CodeKeyMalformed, "the Idempotency-Key is a list", "send exactly one key; quote it if it contains a comma")
+		return "", keyError(CodeKeyMalformed, "the Idempotency-Key header is a comma-separated list", "send exactly one key; quote it if it contains a comma")
 	}
 	return ParseKey(v)
 }
@@ -103,7 +104,8 @@ func (k Key) Header() string {
 	return string(k)
 }
 
-// quotedString is exactly one string of RFC 8941, and unescape decodes what is between its quotes.
+// quotedString matches exactly one quoted string as defined in RFC 8941, and unescape decodes the
+// text between its quotes.
 var (
 	quotedString = regexp.MustCompile(`^"(?:[^"\\]|\\["\\])*"$`)
 	unescape     = strings.NewReplacer(`\"`, `"`, `\\`, `\`)
@@ -123,12 +125,12 @@ type Scope struct {
 	Endpoint string
 	// Caller is the authenticated user or tenant. Never take it from unverified input.
 	Caller string
-	// Key is the client's key.
+	// Key is the idempotency key that the client sent.
 	Key Key
 }
 
-// MarshalJSON redacts the key, because slog's JSON handler uses it for nested scopes. To persist a
-// scope, store its fields.
+// MarshalJSON encodes the scope with a digest in place of the key, because slog's JSON handler
+// calls this method for a scope nested in a logged value. To persist a scope, store its fields.
 func (s Scope) MarshalJSON() ([]byte, error) {
 	return json.Marshal(struct {
 		Endpoint string `json:"endpoint"`
@@ -152,18 +154,18 @@ func (s Scope) ID() ID {
 func (s Scope) Valid() error {
 	switch {
 	case s.Endpoint == "":
-		return &Error{Outcome: NotDone, Code: CodeInvalid, Message: "the scope has no endpoint"}
+		return &Error{Outcome: NotDone, Code: CodeInvalid, Message: "Scope.Endpoint is empty; set it to the name of the action"}
 	case s.Key == "":
-		return keyError(CodeKeyMissing, "the scope has no key", "")
+		return keyError(CodeKeyMissing, "Scope.Key is empty; set it to the request's idempotency key", "")
 	case len(s.Endpoint) > MaxEndpointBytes:
 		return keyError(CodeInvalid, fmt.Sprintf("the endpoint is longer than %d bytes", MaxEndpointBytes),
 			"use a shorter URL; by default the endpoint is the method, path and query")
 	case len(s.Caller) > MaxCallerBytes:
 		return &Error{Outcome: NotDone, Code: CodeInvalid, Message: fmt.Sprintf("the caller's name is longer than %d bytes", MaxCallerBytes)}
 	case len(s.Key) > MaxKeyBytes:
-		return keyError(CodeKeyMalformed, "the key of the scope is longer than 255 bytes", "send a UUID or a hash")
+		return keyError(CodeKeyMalformed, "the idempotency key in Scope.Key is longer than 255 bytes", "send a UUID or a hash")
 	case !IsText(string(s.Key)):
-		return keyError(CodeKeyMalformed, "the key of the scope is not valid text", "send a UUID or a hash")
+		return keyError(CodeKeyMalformed, "the idempotency key in Scope.Key contains invalid UTF-8 or a NUL byte", "send a UUID or a hash")
 	}
 	return CheckText("the endpoint or the caller", s.Endpoint, s.Caller)
 }

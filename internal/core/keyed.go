@@ -8,17 +8,18 @@ import (
 	"strings"
 )
 
-// A keyed fingerprint replaces each hash with "SECRET.MAC", where SECRET identifies the secret.
+// formSeparator separates the alternative forms of an incoming request's fingerprint: one keyed
+// form per configured secret, and the unkeyed one. The request can thus be compared with a record
+// written under any of them. Only the first form is stored.
 //
-// The fingerprint of a request in progress has several forms, separated by formSeparator: one per
-// secret, and the unkeyed one. It can then be compared with a record from any time, and only its
-// first form is stored.
+// A keyed form replaces each hash with "ID.MAC": the secret's ID and an HMAC of the hash.
 const formSeparator = "|"
 
-// secretIDLength is the length of a secret's ID: 40 bits.
+// secretIDLength is the number of base32 characters (40 bits) that identify a fingerprint secret.
 const secretIDLength = 8
 
-// Keyring turns fingerprints into keyed ones. The zero value leaves them unchanged.
+// Keyring replaces the plain hashes in a fingerprint with HMACs under secret keys. The zero value
+// leaves fingerprints unchanged.
 type Keyring struct{ secrets []keyringSecret }
 
 type keyringSecret struct {
@@ -26,8 +27,8 @@ type keyringSecret struct {
 	key []byte
 }
 
-// NewKeyring returns a keyring that stores fingerprints under the first secret. An empty secret
-// stands for the unkeyed form.
+// NewKeyring returns a keyring that uses the first secret for new records and the others only for
+// comparisons. An empty secret stands for plain hashes without an HMAC.
 func NewKeyring(secrets []string) Keyring {
 	var k Keyring
 	for _, secret := range secrets {
@@ -51,7 +52,8 @@ func (s keyringSecret) mac(text string) string {
 	return idEncoding.EncodeToString(h.Sum(nil)[:20])
 }
 
-// Forms returns every form of f. It leaves f unchanged if that is already keyed.
+// Forms returns a fingerprint that combines f's HMAC under each secret with its plain hash, so that
+// it matches a record stored with any of them. It returns f unchanged if f already contains HMACs.
 func (k Keyring) Forms(f Fingerprint) Fingerprint {
 	if len(k.secrets) == 0 || strings.ContainsAny(string(f), "."+formSeparator) {
 		return f
@@ -76,23 +78,25 @@ func (s keyringSecret) form(f Fingerprint) string {
 	return strings.Join(parts, ",")
 }
 
-// StoredForm returns the form of a request's fingerprint that may be stored or shown.
+// StoredForm returns the first of the alternatives that [Keyring.Forms] combined in f: the one for
+// the current secret. Only that one may be stored or shown.
 func StoredForm(f Fingerprint) Fingerprint {
 	first, _, _ := strings.Cut(string(f), formSeparator)
 	return Fingerprint(first)
 }
 
-// Comparable reports whether a request's fingerprint has a form under the secret of a stored one.
-// If not, that they differ does not show that the requests do.
+// Comparable reports whether the stored fingerprint is a plain hash or uses a secret that was also
+// applied to the request's fingerprint. Otherwise the two differ even for identical requests.
 func Comparable(stored, request Fingerprint) bool {
 	_, hash, _ := strings.Cut(string(stored), "=")
 	id, _, keyed := strings.Cut(hash, ".")
 	return !keyed || strings.Contains(string(request), "="+id+".")
 }
 
-// ErrSecretMissing is the error for a record that is not [Comparable]. Its outcome is Unknown.
+// ErrSecretMissing reports that a stored fingerprint was computed with a secret that this process
+// does not have, so a retry cannot be compared with it. Its outcome is Unknown.
 var ErrSecretMissing error = &Error{
 	Code:    CodeUnavailable,
 	Message: "the first request with this key was fingerprinted with a secret that this server does not have",
-	Hint:    "retry with the same key; an operator must restore the secret",
+	Hint:    "retry with the same key; an operator must restore the secret to Config.FingerprintSecrets",
 }

@@ -10,11 +10,11 @@ import (
 type Outcome int
 
 const (
-	// Unknown means that it may have taken effect, or still may. Retry with the same key.
+	// Unknown means that the request may have taken effect, or still may. Retry with the same key.
 	Unknown Outcome = iota
 	// NotDone means that this attempt did not take effect and never will.
 	NotDone
-	// Done means that it took effect.
+	// Done means that the request took effect.
 	Done
 )
 
@@ -33,7 +33,7 @@ func (o Outcome) String() string {
 // "code" member of the problem document and the end of its "type".
 type Code string
 
-// The error codes. The root package documents them.
+// The values of [Code]. Package retryproof re-exports them and describes each one.
 const (
 	CodeKeyMissing    Code = "key-missing"
 	CodeKeyMalformed  Code = "key-malformed"
@@ -61,7 +61,7 @@ const (
 
 // Error is an error that states whether the failed request took effect.
 type Error struct {
-	// Outcome defaults to Unknown.
+	// Outcome states whether the failed request took effect. It defaults to Unknown.
 	Outcome Outcome
 	// Code names the kind of error.
 	Code Code
@@ -93,8 +93,9 @@ func (e *Error) Error() string {
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// OutcomeOf returns Done for nil, the outcome of the outermost [*Error] in the chain, or Unknown.
-// Joined errors are Unknown unless they agree: a rejected write proves nothing about a timed-out call.
+// OutcomeOf returns Done for nil, the outcome of the outermost [*Error] in err's chain, or Unknown
+// if there is none. Joined errors are Unknown unless all have the same outcome, since one step that
+// had no effect does not show that the others had none.
 func OutcomeOf(err error) Outcome {
 	switch e := err.(type) { //nolint:errorlint // each layer is looked at by itself
 	case nil:
@@ -135,10 +136,11 @@ func CodeOf(err error) Code {
 	return ""
 }
 
-// Reject wraps cause as NotDone with the given code.
+// Reject returns an [*Error] with the outcome NotDone, meaning that the request had no effect.
 func Reject(code Code, message string, cause error) error {
 	return &Error{Outcome: NotDone, Code: code, Message: message, Err: cause}
 }
 
-// ErrEnded is documented in package store.
-var ErrEnded = errors.New("the function ended its own transaction")
+// ErrEnded reports that application code committed or rolled back a transaction that the library
+// manages, so part of it may have committed. It is exported as store.ErrEnded.
+var ErrEnded = errors.New("application code committed or rolled back a transaction that retryproof manages")

@@ -5,14 +5,15 @@ import (
 	"time"
 )
 
-// periodForms are the layouts of a month, a day and a minute, in the schedule's own time zone.
+// periodForms are the time layouts that [PeriodKey] accepts for the start of a period: a month, a
+// day or a minute, in the schedule's own time zone.
 var periodForms = []string{"2006-01", "2006-01-02", "2006-01-02T15:04"}
 
-// PeriodKey derives the key of a job that runs once per period; see retryproof.PeriodKey.
-// A golden test pins the result, which must never change.
+// PeriodKey derives the idempotency key of a job that runs once per period, from the job's name
+// (subject) and the period's start. A golden test pins the result, which must never change.
 func PeriodKey(subject, start string) (Key, error) {
 	if subject == "" {
-		return "", Reject(CodeInvalid, "the period has no subject", nil)
+		return "", Reject(CodeInvalid, "the subject passed to PeriodKey is empty; pass the name of the job", nil)
 	}
 	for _, form := range periodForms {
 		if t, err := time.Parse(form, start); err == nil && t.Format(form) == start {

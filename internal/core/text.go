@@ -19,7 +19,8 @@ func IsText(texts ...string) bool {
 	return !slices.ContainsFunc(texts, func(s string) bool { return !utf8.ValidString(s) || strings.IndexByte(s, 0) >= 0 })
 }
 
-// CheckText returns [CodeInvalid] unless [IsText] holds. what names the texts in the message.
+// CheckText returns a [CodeInvalid] error unless all texts are UTF-8 without NUL bytes. what
+// describes them in the error message.
 func CheckText(what string, texts ...string) error {
 	if IsText(texts...) {
 		return nil

@@ -2,7 +2,8 @@ package core
 
 import "time"
 
-// WaitError is documented as retryproof.WaitError.
+// WaitError reports that an operation's outcome is not expected before Until, because it waits for
+// something such as 3-D Secure. It is exported as retryproof.WaitError.
 type WaitError struct {
 	For   string
 	Until time.Time

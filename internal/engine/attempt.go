@@ -9,27 +9,27 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// attempt is one request's try to own and run an operation.
+// attempt is the in-memory state of one request that tries to own and run an operation.
 type attempt struct {
 	request Request
 	owner   string
-	until   time.Time // end of the lease
+	until   time.Time // when this attempt's lease on the operation ends
 
 	// unconfirmed is set when a write of this attempt was not acknowledged and may still commit.
 	unconfirmed bool
-	// inherited is set when an earlier owner may have made the call. The guard must then never be
-	// released.
+	// inherited is set when this attempt took over from an owner that may have made the external
+	// call. The operation's [Guard] must then never be deleted.
 	inherited bool
 }
 
 // Call makes the external call. repeat reports that an earlier attempt may already have made it.
 type Call func(ctx context.Context, g Guard, repeat bool) (Finding, error)
 
-// Do claims the operation, makes the call if this request owns it, and records the outcome.
-// Otherwise it returns the decision for a duplicate.
+// Do runs a request. If the request becomes the operation's owner, Do makes the external call and
+// records its outcome. Otherwise it returns a [Decision] on how to respond to the duplicate.
 //
-// If the first call fails with NotDone, the key is released and that error is returned. Any other
-// error, or a panic, leaves the operation UNKNOWN; the error is then Decision.Cause.
+// If the first call fails with NotDone, the idempotency key is released and that error is returned.
+// Any other error, or a panic, leaves the operation UNKNOWN; the error is then Decision.Cause.
 func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error) {
 	d, a, err := e.begin(ctx, r)
 	if err != nil || a == nil {
@@ -46,8 +46,8 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 	return d, err
 }
 
-// call runs until the lease ends, even if ctx is canceled: aborting would only turn a result into
-// an unknown outcome.
+// call makes the external call with the end of the lease as its deadline. It ignores the
+// cancellation of ctx, because aborting the call would only leave its outcome unknown.
 func (e *Engine) call(ctx context.Context, a *attempt, g Guard, call Call) (Finding, error) {
 	returned := false
 	defer func() {
@@ -69,9 +69,10 @@ func (e *Engine) call(ctx context.Context, a *attempt, g Guard, call Call) (Find
 	return f, err
 }
 
-var errLeaseExpired = errors.New("the lease expired before the call could start")
+var errLeaseExpired = errors.New("the operation's lease expired before the external call could start")
 
-// fail ends an attempt whose call returned no result.
+// fail ends an attempt whose external call returned an error. It releases the idempotency key if no
+// attempt can have taken effect, and otherwise marks the operation UNKNOWN.
 func (e *Engine) fail(ctx context.Context, a *attempt, cause error) (Decision, error) {
 	if core.OutcomeOf(cause) == core.NotDone && !a.inherited {
 		gone, err := e.release(ctx, a)
@@ -92,7 +93,8 @@ func (e *Engine) fail(ctx context.Context, a *attempt, cause error) (Decision, e
 	return d, err
 }
 
-// finish ends an attempt with the provider's result.
+// finish records f, the result of the attempt's external call. The operation becomes UNKNOWN if f
+// does not decide its outcome or the application's commit step fails.
 func (e *Engine) finish(ctx context.Context, a *attempt, f Finding) (Decision, error) {
 	unknown := e.unknown(a)
 	unknown.Note = f.conflict(a.owner, unknown.Now)
@@ -119,7 +121,7 @@ func (e *Engine) finish(ctx context.Context, a *attempt, f Finding) (Decision, e
 		return d, err
 	}
 
-	// A later owner also ended without a result. This one is late, but still evidence.
+	// A later owner also ended without a result. This attempt's result is late, but still evidence.
 	late := f.transition(s.ID, a.owner, e.config.Clock.Now())
 	late.From = []State{Unknown}
 	out, err := e.Transition(ctx, late)
@@ -149,8 +151,8 @@ func (e *Engine) unknown(a *attempt) TransitionParams {
 	}
 }
 
-// end applies an attempt's last transition. If the attempt was superseded, it decides from the
-// stored records instead.
+// end applies s, the state change that ends an attempt. If another owner has taken over or finished
+// the operation, the returned decision is based on the stored records instead.
 func (e *Engine) end(ctx context.Context, a *attempt, s TransitionParams) (Decision, error) {
 	out, err := e.Transition(ctx, s)
 	switch {
@@ -184,8 +186,9 @@ func (e *Engine) fromRecord(ctx context.Context, a *attempt) (Decision, error) {
 	return d, nil
 }
 
-// Transition applies s with retries. If a COMMIT is not acknowledged, the retry recognizes its own
-// write by Guard.ChangedBy and still reports Moved. Errors are Unknown.
+// Transition applies the state change s, retrying after conflicts and unacknowledged commits. A
+// retry that finds its own earlier write in Guard.ChangedBy still reports Moved. Every error has
+// the outcome Unknown.
 func (e *Engine) Transition(ctx context.Context, s TransitionParams) (TransitionResult, error) {
 	s.Keep = e.config.ResponseTTL
 
@@ -211,20 +214,21 @@ func (e *Engine) Transition(ctx context.Context, s TransitionParams) (Transition
 	return out, nil
 }
 
-// announce logs and counts evidence that needs an operator.
+// announce logs evidence that needs an operator (a conflict or an alert) and reports it to
+// Config.Observe.
 func (e *Engine) announce(id core.ID, note *Evidence) {
 	switch note.Kind {
 	case EvidenceConflict:
 		e.observe(ObservedConflict, id)
-		e.config.Logger.Error("provider's record conflicts with the operation; review it", "id", id, "detail", note.Detail)
+		e.config.Logger.Error("provider's record conflicts with the stored operation; review it in the admin console", "id", id, "detail", note.Detail)
 	case EvidenceAlert:
 		e.observe(ObservedStuck, id)
 		e.config.Logger.Error("outcome still unknown; manual resolution required", "id", id, "detail", note.Detail)
 	}
 }
 
-// lease marks a guard whose lease has expired UNKNOWN and leases it to owner. It returns the
-// current guard, which has another owner if the race was lost.
+// lease takes over an operation whose previous lease has expired: it marks g UNKNOWN and leases it
+// to owner for d. It returns the stored [Guard], whose Owner differs if the takeover failed.
 func (e *Engine) lease(ctx context.Context, g Guard, owner string, d time.Duration) (*Guard, error) {
 	var snapshot Snapshot
 	err := e.retry(ctx, g.ID, func(ctx context.Context) (err error) {
@@ -248,7 +252,8 @@ func (e *Engine) lease(ctx context.Context, g Guard, owner string, d time.Durati
 	return snapshot.Guard, err
 }
 
-// cacheResult copies the result of a final guard to its claim, unless a live owner will do so.
+// cacheResult copies the result of a finished operation from its [Guard] to its [Claim], where
+// retries look first. It skips a claim whose owner still holds a lease and will do so itself.
 func (e *Engine) cacheResult(ctx context.Context, g Guard) error {
 	ctx, cancel := e.writeContext(ctx)
 	defer cancel()
@@ -272,7 +277,8 @@ func (e *Engine) cacheResult(ctx context.Context, g Guard) error {
 	return err
 }
 
-// writeContext lets a store call outlive its caller, for a bounded time.
+// writeContext returns the context for a store call. It ignores the cancellation of ctx and expires
+// after Config.WriteTimeout.
 func (e *Engine) writeContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return e.config.Clock.WithTimeout(context.WithoutCancel(ctx), e.config.WriteTimeout)
 }

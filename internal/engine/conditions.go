@@ -8,7 +8,7 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// micro rounds a time to the precision of the stores.
+// micro truncates t to microseconds, the precision with which times are stored.
 func micro(t time.Time) time.Time {
 	if t.IsZero() {
 		return time.Time{}
@@ -39,8 +39,8 @@ func heldBy(c *Claim, owner string) bool {
 	return c != nil && c.State == InProgress && c.Owner == owner
 }
 
-// takeOverClaim reports whether the claim allows the takeover. next is the claim to write, or nil
-// if the new owner already holds it.
+// takeOverClaim reports whether a.Owner may take over the claim c. next is the claim to write, or
+// nil if a.Owner already holds it.
 func takeOverClaim(c *Claim, a TakeOverParams) (next *Claim, allowed bool) {
 	if c == nil || c.State == Released && c.Owner == a.ClaimFrom {
 		n := newClaim(a.BeginParams)
@@ -55,7 +55,8 @@ func takeOverClaim(c *Claim, a TakeOverParams) (next *Claim, allowed bool) {
 	return &n, true
 }
 
-// takeOverGuard is like takeOverClaim, for the guard.
+// takeOverGuard reports whether a.Owner may take over the guard g. next is the guard to write, or
+// nil if a.Owner already holds it.
 func takeOverGuard(g Guard, a TakeOverParams) (next *Guard, allowed bool) {
 	if g.State != Pending && g.State != Unknown {
 		return nil, false
@@ -75,7 +76,7 @@ func takeOverGuard(g Guard, a TakeOverParams) (next *Guard, allowed bool) {
 	return &g, true
 }
 
-// move applies the transition without checking its conditions.
+// move applies the state change s to g and ends g's lease. The caller must check s.Moves first.
 func (g *Guard) move(s TransitionParams) {
 	g.State, g.Owner, g.Until, g.ChangedBy = s.To, "", time.Time{}, s.By
 	g.UpdatedAt, g.NextAt = micro(s.Now), time.Time{}
@@ -93,8 +94,8 @@ func (g *Guard) move(s TransitionParams) {
 	}
 }
 
-// saveReply stores the transition's reply and reports whether it did. Only another success replaces
-// a success.
+// saveReply copies the provider's reply from s to g, so that recovery can repeat a failed commit
+// step, and reports whether g changed. A saved success is replaced only by another success.
 func (g *Guard) saveReply(s TransitionParams) bool {
 	if s.SavedState == "" || g.State.Final() || g.savedSuccessRefutes(s.SavedState) {
 		return false
@@ -103,7 +104,8 @@ func (g *Guard) saveReply(s TransitionParams) bool {
 	return true
 }
 
-// savedSuccessRefutes reports whether state contradicts a success that has yet to be committed.
+// savedSuccessRefutes reports whether state is FAILED or VOID although the provider has reported a
+// success, which is saved in g until the application's commit step succeeds.
 func (g *Guard) savedSuccessRefutes(state State) bool {
 	return g.SavedState == Succeeded && state.Final() && state != Succeeded
 }

@@ -11,11 +11,19 @@ import (
 
 // Config configures an [Engine]. The root package validates it and supplies every field.
 type Config struct {
-	Deadline     time.Duration // length of a lease, counted from the request's arrival
-	Margin       time.Duration // allowance for clock skew before an expired lease is taken over
-	ResponseTTL  time.Duration // lifetime of a completed claim
-	WriteTimeout time.Duration // bounds each store call, including its retries
-	Rerun        Rerun
+	// Deadline is the length of a request's lease on an operation, counted from its arrival.
+	Deadline time.Duration
+
+	// Margin allows for clock skew: a lease is taken over only this long after it has expired.
+	Margin time.Duration
+
+	// ResponseTTL is how long a completed [Claim] caches the operation's result for retries.
+	ResponseTTL time.Duration
+
+	// WriteTimeout limits each call to the [Store], including its retries.
+	WriteTimeout time.Duration
+
+	Rerun Rerun
 
 	Clock   clock.Clock
 	Rand    rand.Source
@@ -26,7 +34,8 @@ type Config struct {
 // storeRetries is how often a store call is retried after a conflict or an unacknowledged COMMIT.
 const storeRetries = 4
 
-// The events passed to Config.Observe. retryproof.Observation documents them.
+// The names of the events that the engine passes to Config.Observe for metrics and tracing.
+// retryproof.Observation describes each one.
 const (
 	ObservedFirst        = "first"
 	ObservedReplay       = "replay"

@@ -32,17 +32,26 @@ type Request struct {
 	GuardID     core.ID
 	Input       []byte
 
-	Prepare Hook // optional; runs when the guard is inserted
-	Abort   Hook // optional; runs when the guard is released
+	// Prepare, if set, runs in the transaction that inserts the operation's [Guard].
+	Prepare Hook
 
-	Arrived time.Time     // start of the lease; defaults to now, and is never later
-	Wait    time.Duration // how long to wait for another live owner before reporting Busy
+	// Abort, if set, runs in the transaction that deletes the [Guard] of an operation that had no
+	// effect.
+	Abort Hook
+
+	// Arrived is when the request was received, which starts its lease. A zero or future time is
+	// replaced with the current time.
+	Arrived time.Time
+
+	// Wait is how long to wait for a running request with the same key before reporting [Busy].
+	Wait time.Duration
 }
 
-// begin claims the operation. It returns an attempt only with the action Run.
+// begin tries to make the request the operation's owner. It returns an attempt only if the decision
+// is [Run].
 //
-// An error means that this request made no call. It is NotDone only if no other request with the
-// key can have made one either.
+// An error means that this request made no external call. Its outcome is NotDone only if no other
+// request with the same key can have made one either.
 func (e *Engine) begin(ctx context.Context, r Request) (Decision, *attempt, error) {
 	if now := e.config.Clock.Now(); r.Arrived.IsZero() || r.Arrived.After(now) {
 		r.Arrived = now
@@ -68,12 +77,14 @@ func (e *Engine) begin(ctx context.Context, r Request) (Decision, *attempt, erro
 const (
 	minPollInterval = 50 * time.Millisecond
 
-	// maxSteps bounds the writes of one decide. A takeover that loses a race reads the winner's
-	// records and stops, so only an inconsistent store reaches this limit.
+	// maxSteps limits how many takeovers and other writes [Engine.decide] tries for one request. A
+	// takeover that loses a race reads the winner's records and stops, so only an inconsistent store
+	// reaches this limit.
 	maxSteps = 12
 )
 
-// decide performs the actions that Next returns until the request may run or has its response.
+// decide repeatedly calls [Next] and performs the action that it returns, such as a takeover, until
+// the request may make the external call or has a response.
 func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Decision, error) {
 	began := e.config.Clock.Now()
 	start := ObservedFirst
@@ -107,7 +118,7 @@ func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Dec
 			step++
 			err = e.claim(ctx, a, &snapshot)
 		case d.Action == Broken:
-			err = errors.New("the claim refers to an operation record that is missing")
+			err = errors.New("the idempotency key refers to an operation whose record is missing from the database")
 		default:
 			return e.respond(ctx, a, d), nil
 		}
@@ -115,11 +126,12 @@ func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Dec
 			return Decision{}, e.giveUp(ctx, a, err)
 		}
 	}
-	return Decision{}, e.giveUp(ctx, a, errors.New("the operation's records kept changing"))
+	return Decision{}, e.giveUp(ctx, a, errors.New("cannot take over the operation, because its records kept changing concurrently"))
 }
 
-// recoveryWait is how long a retry that may repeat the call waits for a recovery attempt to end.
-// Such an attempt is usually brief, and the client should not fail merely for coinciding with it.
+// recoveryWait is how long a client's retry waits for a recovery attempt on the same operation to
+// end, under [RerunAlways]. Such an attempt is usually brief, and the retry should not fail merely
+// because the two overlap.
 const recoveryWait = 2 * time.Second
 
 // maxWait returns how long a request waits for another owner to release its lease.
@@ -133,7 +145,8 @@ func (e *Engine) maxWait(a *attempt, d Decision) time.Duration {
 	return 0
 }
 
-// expire ends a request that would run but has passed its deadline. A newer retry may run instead.
+// expire ends a request whose deadline passed before it could make the external call. A later retry
+// may make the call instead.
 func (e *Engine) expire(ctx context.Context, a *attempt, d Decision, now time.Time) (Decision, error) {
 	switch {
 	case d.Action == Run && !a.inherited:
@@ -175,7 +188,8 @@ func (e *Engine) beginParams(a *attempt) BeginParams {
 	}
 }
 
-// claim inserts the claim and guard if they are absent, provided that the deadline has not passed.
+// claim inserts the operation's [Claim] and [Guard] if they are absent, and sets *snapshot to the
+// stored records. It fails if the request's deadline has passed.
 func (e *Engine) claim(ctx context.Context, a *attempt, snapshot *Snapshot) error {
 	return e.retry(ctx, a.request.GuardID, func(ctx context.Context) (err error) {
 		params := e.beginParams(a)
@@ -189,7 +203,8 @@ func (e *Engine) claim(ctx context.Context, a *attempt, snapshot *Snapshot) erro
 	})
 }
 
-// takeOver acquires an expired lease or a released key, unless its owner has changed since d.
+// takeOver makes the attempt the owner of an operation whose lease has expired or whose key was
+// released. It has no effect if the owner has changed since the decision d was made.
 func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot *Snapshot) error {
 	params := TakeOverParams{Margin: e.config.Margin, To: Pending, Run: true, Insert: d.Guard == nil}
 	if c := snapshot.Key; c != nil {
@@ -211,8 +226,8 @@ func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot 
 	})
 }
 
-// abandon marks an operation UNKNOWN after its lease has expired. RanBy and the claim's owner are
-// unchanged, so an owner that was merely slow can still record its result.
+// abandon marks an operation UNKNOWN after its owner's lease has expired. It leaves Guard.RanBy and
+// Claim.Owner unchanged, so an owner that was merely slow can still record its result.
 func (e *Engine) abandon(ctx context.Context, a *attempt, d Decision, snapshot *Snapshot) (err error) {
 	snapshot.Guard, err = e.lease(ctx, *d.Guard, a.owner, 0)
 	if err != nil || snapshot.Guard == nil || snapshot.Guard.Owner != a.owner {
@@ -240,8 +255,9 @@ func (e *Engine) read(ctx context.Context, a *attempt, snapshot *Snapshot) error
 	})
 }
 
-// giveUp ends a request after a store error. If one of its writes may have committed, it tries to
-// undo it so that the retry is not blocked. The outcome stays Unknown: the write may still arrive.
+// giveUp ends a request after a store error. If one of the request's writes may have committed,
+// giveUp tries to undo it so that it does not block a retry. The returned error is still Unknown,
+// because a delayed write may commit after the undo.
 func (e *Engine) giveUp(ctx context.Context, a *attempt, err error) error {
 	if !a.unconfirmed {
 		return unavailable(err)
@@ -250,8 +266,8 @@ func (e *Engine) giveUp(ctx context.Context, a *attempt, err error) error {
 	return perhapsRecorded(err)
 }
 
-// undo releases whatever the attempt holds and reports whether the guard is gone. If it fails, the
-// lease simply expires.
+// undo releases the attempt's [Claim] and [Guard], unless an earlier owner may have made the
+// external call, and reports whether the guard is gone. If the release fails, the lease expires.
 func (e *Engine) undo(ctx context.Context, a *attempt) bool {
 	if a.inherited {
 		return false
@@ -286,7 +302,8 @@ var eventOfAction = map[Action]string{
 	Incomparable: ObservedIncomparable,
 }
 
-// respond ends a request that does not run.
+// respond returns d for a request that will not make the external call, after it has released or
+// completed any [Claim] that would block later retries.
 func (e *Engine) respond(ctx context.Context, a *attempt, d Decision) Decision {
 	// The request may have replaced an expired claim, which must not block later retries.
 	if (d.Action == Mismatch || d.Action == Incomparable || d.Action == Voided) && heldBy(d.Key, a.owner) {
@@ -297,8 +314,8 @@ func (e *Engine) respond(ctx context.Context, a *attempt, d Decision) Decision {
 	return d
 }
 
-// finishClaim completes a claim that no other request will complete. Errors are ignored, because
-// the guard is authoritative and the next retry tries again.
+// finishClaim completes or releases the operation's [Claim] if no other request will do so. Errors
+// are ignored, because the [Guard] is authoritative and the next retry tries again.
 func (e *Engine) finishClaim(ctx context.Context, a *attempt, d Decision) {
 	switch {
 	case !d.CompleteKey:

@@ -9,21 +9,24 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// ScanPage is the number of rows that a scan reads at a time. Rows include inputs and results.
+// ScanPage is the number of rows per page of [Scan] and [EachUnresolved]. It is small because the
+// rows include inputs and results.
 const ScanPage = 100
 
-// keysCursor is the prefix of a cursor that has passed all operations.
+// keysCursor is the prefix of a [Scan] cursor that has passed all operations and continues with the
+// [OnceKey] records.
 const keysCursor = "keys:"
 
 // Batch is one page of [Scan].
 type Batch struct {
 	Guards []*Guard
 	Keys   []*OnceKey
-	Next   string // empty after the last page
+	Next   string // the cursor for the next page; empty after the last page
 }
 
-// Scan reads one page of all requests, operations first, and returns those of the service. There is
-// no index by caller or key, because every request would pay for what operators rarely need.
+// Scan reads one page of all stored requests and returns those of the given service. It lists
+// operations first, then [OnceKey] records. Operators search by scanning because an index by caller
+// or key would slow down every request.
 func Scan(ctx context.Context, db store.DB, service, cursor string) (b Batch, err error) {
 	list := store.List{Limit: ScanPage}
 	if _, id, _ := strings.Cut(cursor, ":"); id != "" {
@@ -52,18 +55,23 @@ func Scan(ctx context.Context, db store.DB, service, cursor string) (b Batch, er
 	return b, err
 }
 
-// PastOperations reports whether only Once keys follow a cursor of [Scan].
+// PastOperations reports whether a [Scan] cursor has passed all operations, so that only [OnceKey]
+// records remain.
 func PastOperations(cursor string) bool { return strings.HasPrefix(cursor, keysCursor) }
 
-// Erase deletes the stored result. The key still deduplicates.
+// Erase replaces the stored result of a Once call with its redacted form, if any. The record
+// remains, so retries with the key are still deduplicated.
 func (r *OnceKey) Erase(ctx context.Context, db store.DB) error {
 	return modify(ctx, db, OnceKeys, string(r.ID), func(row *OnceKey) { row.Result = row.Redacted })
 }
 
-// Erasable reports false while recovery needs the input, and if the application keeps it forever.
+// Erasable reports whether the operation's input and result may be erased. They may not while the
+// operation is unfinished, since recovery needs the input, or if it is configured to keep them
+// forever.
 func (g Guard) Erasable() bool { return g.State.Final() && (!g.ExpiresAt.IsZero() || g.Input == nil) }
 
-// Erase deletes the input and every copy of the result of an erasable guard. keyStore may be nil.
+// Erase deletes the operation's input and every copy of its result, in db and in the optional
+// keyStore. The caller must check [Guard.Erasable] first.
 func (g Guard) Erase(ctx context.Context, db, keyStore store.DB) error {
 	// The guard comes first, because a retry copies its result to the claim.
 	if err := modify(ctx, db, guards, string(g.ID), (*guardRow).clear); err != nil {

@@ -23,9 +23,9 @@ type Evidence struct {
 
 // The kinds of evidence.
 const (
-	EvidenceResolution = "resolution" // it decided the outcome
-	EvidenceConflict   = "conflict"   // it contradicts the stored input or outcome
-	EvidenceAlert      = "alert"      // recovery reported that it needs an operator
+	EvidenceResolution = "resolution" // the entry decided the operation's outcome
+	EvidenceConflict   = "conflict"   // the entry contradicts the stored input or outcome
+	EvidenceAlert      = "alert"      // recovery found no outcome and alerted an operator
 	EvidenceAction     = "action"     // an operator acted without deciding the outcome
 )
 
@@ -35,8 +35,8 @@ const (
 	maxEvidenceDetail = 2 << 10
 )
 
-// NewEvidence returns an entry that every store can hold, whatever text a provider has sent.
-// name distinguishes entries of the same kind and may be empty.
+// NewEvidence returns an audit trail entry. Its text may come from a provider, so it is sanitized
+// and truncated to fit every store. name distinguishes entries of the same kind and may be empty.
 func NewEvidence(kind, name, actor, detail string, at time.Time) *Evidence {
 	if name != "" {
 		name = " " + name
@@ -50,12 +50,13 @@ func NewEvidence(kind, name, actor, detail string, at time.Time) *Evidence {
 	}
 }
 
-// NewAction returns the evidence of an operator's action.
+// NewAction returns the audit trail entry for an operator's action.
 func NewAction(actor, detail string, at time.Time) *Evidence {
 	return NewEvidence(EvidenceAction, at.UTC().Format(time.RFC3339Nano)+" "+actor, actor, detail, at)
 }
 
-// addEvidence stores e and reports whether it is new.
+// addEvidence adds e to the audit trail of the operation id. It reports false if e is nil or the
+// trail already has an entry with the same name.
 func addEvidence(tx *store.Tx, id core.ID, e *Evidence) bool {
 	if e == nil || evidences.GetFresh(tx, store.S(id), store.S(e.Name)) != nil {
 		return false
@@ -83,8 +84,8 @@ type Conflict struct {
 	Service   string
 	Operation string
 	ID        core.ID
-	Detail    string    // of the latest conflict
-	At        time.Time // of the first one
+	Detail    string    // describes the latest conflicting evidence
+	At        time.Time // when the operation's first unreviewed conflict was recorded
 }
 
 // ListConflicts returns up to limit open conflicts of a service with IDs greater than after.
@@ -96,8 +97,9 @@ func ListConflicts(ctx context.Context, db store.DB, service string, after core.
 	return conflicts.Rows(ctx, db, list)
 }
 
-// DismissConflict closes a conflict and adds action to the audit trail. If the action is already there,
-// it does nothing, because a conflict would then be a newer one.
+// DismissConflict closes an operation's open conflict and adds action to its audit trail. If the
+// trail already contains action, this call is a retry and does nothing: any conflict that is open
+// now was raised after the dismissal.
 func DismissConflict(ctx context.Context, db store.DB, service string, id core.ID, action *Evidence) error {
 	return db.Update(ctx, store.Op{
 		Name: "conflict.dismiss",

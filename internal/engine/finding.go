@@ -12,16 +12,20 @@ import (
 // Finding is a statement about an operation's outcome, from a call, a lookup, a webhook or an
 // operator.
 type Finding struct {
-	Source    string // where it came from, such as "lookup"
-	State     State  // Unknown if the provider has not decided yet
-	Reference string // the provider's ID, if known
-	Mismatch  string // how the provider's record differs from the input; such a finding decides nothing
+	Source    string // the origin of the finding, such as "lookup"
+	State     State  // the reported outcome; Unknown if the provider has not decided yet
+	Reference string // the provider's ID for the call, such as a charge ID, if known
+
+	// Mismatch, if set, describes how the provider's record differs from the operation's input. Such
+	// a finding is recorded as a conflict and does not decide the outcome.
+	Mismatch string
 
 	// Result is stored with the final state, unless Commit is set and computes it.
 	Result []byte
 	Commit func(ctx context.Context, g Guard) ([]byte, error)
 
-	// Save encodes the finding for Guard.SavedReply, or returns nil. It is required with Commit.
+	// Save encodes the provider's reply for Guard.SavedReply, so that a failed Commit can be repeated
+	// without the provider. It returns nil if it cannot, and is required if Commit is set.
 	Save func() []byte
 }
 
@@ -31,7 +35,8 @@ func (f Finding) String() string {
 	return fmt.Sprintf("%s reported %s as %s", f.Source, cmp.Or(f.Reference, "the call"), f.State)
 }
 
-// transition returns the unfenced transition that applies the finding or records it as a conflict.
+// transition returns the state change that applies the finding to an operation, or records a
+// conflict if the two disagree. It applies regardless of who holds the operation's lease.
 func (f Finding) transition(id core.ID, by string, now time.Time) TransitionParams {
 	s := TransitionParams{ID: id, By: by, Now: now, Note: f.conflict(by, now)}
 	if f.decisive() {
@@ -53,8 +58,9 @@ func (f Finding) conflict(by string, now time.Time) func(*Guard) *Evidence {
 	}
 }
 
-// contradiction describes how f disagrees with g, if it does. The name is the same whichever
-// source reports the disagreement, so that it is recorded once.
+// contradiction describes how the finding f disagrees with the stored operation g, or returns empty
+// strings. name does not depend on f.Source, so a disagreement is recorded once even if several
+// sources report it.
 func (f Finding) contradiction(g *Guard) (name, detail string) {
 	ours, theirs := g.State == Succeeded, f.State == Succeeded
 	switch {
@@ -70,8 +76,8 @@ func (f Finding) contradiction(g *Guard) (name, detail string) {
 	return "", ""
 }
 
-// Report applies a finding that the provider sent on its own initiative. If message is not nil, it
-// is recorded in the inbox in the same transaction, and a redelivery changes nothing.
+// Report applies a finding that the provider sent unprompted, such as a webhook. If message is not
+// nil, it is recorded in the inbox in the same transaction, so a redelivery changes nothing.
 func (e *Engine) Report(ctx context.Context, id core.ID, f Finding, by string, message *core.InboxEntry) (TransitionResult, error) {
 	s := f.transition(id, by, e.config.Clock.Now())
 	s.Inbox = message

@@ -9,7 +9,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// FindGuard returns a guard of any operation of the service, or nil.
+// FindGuard returns the [Guard] with the given ID, or nil if the service has no such operation.
 func FindGuard(ctx context.Context, db store.DB, service string, id core.ID) (*Guard, error) {
 	row, err := guards.Find(ctx, db, store.S(id))
 	if row == nil || row.guard.Service != service {
@@ -29,7 +29,7 @@ func EachGuard(ctx context.Context, db store.DB, service string, after core.ID, 
 	})
 }
 
-// CountClaims counts the claims that are in progress.
+// CountClaims returns the number of [Claim] records in the state IN_PROGRESS, across all services.
 func CountClaims(ctx context.Context, db store.DB) (n int64, err error) {
 	err = claims.Each(ctx, db, store.List{Index: "prune"}, func(row *claimRow) bool {
 		if row.claim.State == InProgress {
@@ -49,8 +49,9 @@ func CountConflicts(ctx context.Context, db store.DB, service string) (n int64, 
 	return n, err
 }
 
-// AddConflict opens a conflict and reports whether it is new. If the operation exists, e joins its
-// audit trail and deduplicates the conflict. Otherwise only an open conflict does.
+// AddConflict opens a conflict for an operator to review and reports whether it is new. If the
+// operation id exists, e is added to its audit trail, and the conflict is new unless e was already
+// there. Otherwise it is new unless a conflict with that ID is still open.
 func AddConflict(ctx context.Context, db store.DB, service string, id core.ID, e *Evidence) (bool, error) {
 	return store.UpdateResult(ctx, store.Named(db, "conflict.record"), e.At, func(tx *store.Tx) (bool, error) {
 		conflict := Conflict{Service: service, ID: id, Detail: e.Detail, At: e.At}
@@ -78,8 +79,9 @@ type Position struct {
 	ID   core.ID
 }
 
-// EachUnresolved calls f for the service's guards that are not final, ordered by operation and then by
-// the time at which recovery is due, until f returns false. A non-empty name selects one operation.
+// EachUnresolved calls f for the [Guard] of each unfinished operation of the service, until f
+// returns false. The order is by operation name and then by the time at which recovery is due. A
+// non-empty name selects only the operations with that name.
 func EachUnresolved(ctx context.Context, db store.DB, service, name string, after Position, f func(*Guard, Position) bool) error {
 	prefix := service + "/"
 	queue := func(name string) store.Value { return store.Value{Kind: store.Blob, Text: prefix + name} }

@@ -10,20 +10,30 @@ import (
 // Action is the next step for a request.
 type Action string
 
-// The actions. The last three are handled inside the engine, which then decides again.
+// The actions that [Next] can return. The engine performs the last three itself and then calls Next
+// again.
 const (
-	Run      Action = "run"       // the request owns the operation and may make the call
+	Run      Action = "run"       // the request owns the operation and may make the external call
 	Replay   Action = "replay"    // return the stored result
-	NotFinal Action = "not_final" // the outcome is unknown and the call must not be repeated
-	Busy     Action = "busy"      // another owner holds a live lease
-	Mismatch Action = "mismatch"  // the key belongs to a different request
-	Voided   Action = "voided"    // the key was voided
+	NotFinal Action = "not_final" // the outcome is unknown; the external call must not be repeated
+	Busy     Action = "busy"      // another request holds an unexpired lease on the operation
+	Mismatch Action = "mismatch"  // the idempotency key was used for a different request
+	Voided   Action = "voided"    // the idempotency key was voided, so the request must not run
 
-	Incomparable Action = "incomparable" // the secret of the stored fingerprint is missing
+	// Incomparable means that the stored fingerprint was computed with a secret that this process
+	// does not have, so a retry cannot be told from a different request.
+	Incomparable Action = "incomparable"
 
-	Takeover Action = "takeover" // the lease has expired or the key was released
-	Abandon  Action = "abandon"  // the lease has expired and no rerun is allowed: mark it UNKNOWN
-	Broken   Action = "broken"   // the guard is missing
+	// Takeover means that the request may become the operation's owner, because the previous owner's
+	// lease has expired or it has released the key.
+	Takeover Action = "takeover"
+
+	// Abandon means that the operation must be marked UNKNOWN, because its owner's lease has expired
+	// and the external call must not be repeated.
+	Abandon Action = "abandon"
+
+	// Broken means that the operation's [Guard] should exist but was not found.
+	Broken Action = "broken"
 )
 
 // Rerun controls whether a retry may repeat the call of an owner whose lease has expired.
@@ -31,9 +41,9 @@ type Rerun int
 
 // The rerun policies. All but RerunNever require a provider that deduplicates by key.
 const (
-	RerunNever   Rerun = iota // the operation becomes UNKNOWN
-	RerunPending              // a PENDING operation is rerun; an UNKNOWN one is left to recovery
-	RerunAlways               // both are rerun
+	RerunNever   Rerun = iota // a retry never repeats the external call, and marks the operation UNKNOWN
+	RerunPending              // a retry reruns a PENDING operation; an UNKNOWN one is left to recovery
+	RerunAlways               // a retry reruns both PENDING and UNKNOWN operations
 )
 
 // Policy holds the fields of [Config] that [Next] depends on.
@@ -43,27 +53,39 @@ type Policy struct {
 	Deadline time.Duration
 }
 
-// Decision is the result of [Next].
+// Decision is the result of [Next]: what a request must do, and the stored records that led to it.
 type Decision struct {
-	Action     Action
-	State      State         // empty for Mismatch, or if only an unfinished claim was read
-	RetryAfter time.Duration // set with Busy
+	Action Action
 
-	Guard    *Guard    // nil if absent or not read
-	Key      *Claim    // nil if absent, released, or left by a different request
-	Response *Response // the claim's response, with Replay
+	// State is the operation's state. It is empty for [Mismatch], or if only an unfinished [Claim]
+	// was read.
+	State State
 
-	// CompleteKey reports that no other request will finish the claim, because it belongs to this
-	// request or its lease has expired.
+	// RetryAfter is the suggested delay before a retry. It is set only if Action is [Busy].
+	RetryAfter time.Duration
+
+	// Guard is the operation's durable record, or nil if it is absent or was not read.
+	Guard *Guard
+
+	// Key is the claim on the idempotency key. It is nil if the claim is absent or released, or was
+	// left by a different request with the same key.
+	Key *Claim
+
+	// Response is the result cached in the claim, if any. It is set only if Action is [Replay].
+	Response *Response
+
+	// CompleteKey reports that this request should complete the [Claim] in Key. No other request
+	// will, because the claim belongs to this request or its lease has expired.
 	CompleteKey bool
 
-	// Ran reports that this request made the call, and Cause why it produced no result.
+	// Ran reports that this request made the external call. Cause is the error, if any, that kept the
+	// call from producing a result.
 	Ran   bool
 	Cause error
 }
 
-// Err returns nil for Run and Replay, and otherwise the error for the client. A replayed failure
-// is a result, not an error here.
+// Err returns nil for [Run] and [Replay], and otherwise the error for the client. It returns nil
+// even if the replayed result is a failure.
 func (d Decision) Err() error {
 	switch d.Action {
 	case Run, Replay:
@@ -85,10 +107,11 @@ func (d Decision) Err() error {
 	return retryable(core.CodeUnknown, "the outcome is not known yet", d.Cause)
 }
 
-// Next decides what the request with the given owner token and fingerprint must do. It is pure.
+// Next decides from an operation's stored records what the request with the given owner token and
+// fingerprint must do. It has no side effects.
 //
 // The order of the checks matters. A reused key is rejected before "in progress" is reported, and
-// the guard takes precedence over the claim.
+// the [Guard] takes precedence over the [Claim].
 func Next(snapshot Snapshot, owner string, fingerprint core.Fingerprint, now time.Time, p Policy) Decision {
 	d := Decision{Guard: snapshot.Guard, Key: snapshot.Key}
 	c, g := snapshot.Key, snapshot.Guard
@@ -145,8 +168,8 @@ func mismatchOf(stored, request core.Fingerprint) Action {
 	return Incomparable
 }
 
-// withoutGuard decides when the guard is absent. With a separate key store, the claim's owner may
-// be about to insert it or may have crashed.
+// withoutGuard is the part of [Next] for an operation that has no [Guard]. With a separate key
+// store, the owner of the [Claim] may be about to insert the guard or may have crashed.
 func withoutGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 	switch c := d.Key; {
 	case claimedByOther(c, owner, now, p), awaitsResult(c) && !clock.Stale(c.Until, now, p.Margin):
@@ -197,9 +220,9 @@ func claimedByOther(c *Claim, owner string, now time.Time, p Policy) bool {
 
 const minRetryDelay = 100 * time.Millisecond
 
-// retryDelay returns how long to wait for an owner whose lease ends at until: as long as it has
-// already worked, but no longer than until a takeover is possible. Fast calls are thus seen to
-// finish soon, and slow ones are polled less and less often.
+// retryDelay returns how long a duplicate request should wait for the operation's owner, whose
+// lease ends at until. The delay equals the time that the owner has already spent, so slow calls
+// are polled less and less often, but it ends as soon as a takeover is possible.
 func retryDelay(until, now time.Time, lease, margin time.Duration) time.Duration {
 	elapsed := now.Sub(until.Add(-lease))
 	remaining := until.Add(margin).Sub(now)

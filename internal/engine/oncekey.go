@@ -17,9 +17,13 @@ type OnceKey struct {
 	Caller      string
 	Fingerprint core.Fingerprint
 	State       State
-	ExpiresAt   time.Time // zero for VOID and UNKNOWN, which must never run
-	Redacted    []byte    // replaces Result on erasure; may be nil
-	Result      []byte
+
+	// ExpiresAt is when the key may be used again. It is zero, meaning never, in the states VOID and
+	// UNKNOWN, because a request with such a key must not run.
+	ExpiresAt time.Time
+
+	Redacted []byte // replaces Result when the caller's data is erased; may be nil
+	Result   []byte
 }
 
 // OnceKeys is the table of [OnceKey].
@@ -51,7 +55,8 @@ func (r *OnceKey) Expired(now time.Time) bool {
 	return !r.ExpiresAt.IsZero() && clock.Expired(r.ExpiresAt, now)
 }
 
-// onceIDLength keeps 130 bits of the digest. The ID is stored in the row and in two indexes.
+// onceIDLength is the length of a [OnceID]: a prefix and 130 bits of the digest. The digest is
+// truncated to save space, since the ID is stored in the row and in two indexes.
 const onceIDLength = len("key_") + 26
 
 // OnceID returns the ID of a service's Once call.

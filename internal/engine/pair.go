@@ -9,11 +9,12 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// pair is the claim and guard of one operation within a row transaction. Each is read on first use.
+// pair gives access to the [Claim] and [Guard] of one operation within a store.Tx. Each is read on
+// first use.
 type pair struct {
 	tx      *store.Tx
 	records Records
-	name    string // primary key of the claim
+	name    string // primary key of the operation's row in the claims table
 	id      core.ID
 	now     time.Time
 
@@ -22,7 +23,7 @@ type pair struct {
 	guard      *guardRow
 	guardKnown bool
 
-	hooked *Guard // the guard that this transaction inserted or deleted
+	hooked *Guard // the guard that this transaction inserted or deleted, to be passed to the [Hook]
 }
 
 func (p *pair) getRow() *claimRow {
@@ -47,7 +48,7 @@ func (p *pair) getGuard() *guardRow {
 	return p.guard
 }
 
-// claim returns nil if the claim is absent or expired.
+// claim returns the operation's [Claim], or nil if it is absent or expired.
 func (p *pair) claim() *Claim { return p.getRow().live(p.now) }
 
 func (r *claimRow) live(now time.Time) *Claim {
@@ -61,7 +62,8 @@ func (r *claimRow) live(now time.Time) *Claim {
 	return &c
 }
 
-// end removes the claim. The row itself remains if it links the scope to a guard.
+// end removes the [Claim] from r. If the request's scope has a [Guard], the emptied row remains as
+// the link to it; otherwise the row is deleted.
 func (r *claimRow) end(tx *store.Tx, t *store.Table[claimRow]) {
 	if !r.guarded {
 		t.Delete(tx, store.S(r.scope))
@@ -79,7 +81,8 @@ func (g *guardRow) out() *Guard {
 	return new(g.guard)
 }
 
-// snapshot returns both records, or only the claim if it holds the result of the same request.
+// snapshot returns the operation's [Claim] and [Guard]. It skips reading the guard if the claim
+// already holds the result for a request with this fingerprint.
 func (p *pair) snapshot(fingerprint core.Fingerprint) Snapshot {
 	c := p.claim()
 	if c != nil && c.Response != nil && c.GuardID == p.id && c.Fingerprint.Same(fingerprint) {
@@ -88,7 +91,8 @@ func (p *pair) snapshot(fingerprint core.Fingerprint) Snapshot {
 	return Snapshot{Key: c, Guard: p.getGuard().out()}
 }
 
-// putClaim writes a claim without a result, keeping the scope's link to its guard.
+// putClaim writes c, a claim without a result. If the row already refers to a [Guard], that
+// reference is kept. A claim in progress is pruned keep after its lease ends.
 func (p *pair) putClaim(c Claim, keep time.Duration) {
 	row := &claimRow{scope: p.name, claim: c, prune: c.ExpiresAt}
 	if c.State == InProgress {
@@ -106,7 +110,8 @@ var (
 	errIDTaken = store.Invalid("this ID belongs to another operation; Operation.ID must be unique in the database")
 )
 
-// ensureGuard inserts the guard unless it exists.
+// ensureGuard inserts the operation's [Guard] unless it exists. It fails if the ID belongs to
+// another operation, or if the idempotency key is recorded under another ID.
 func (p *pair) ensureGuard(b BeginParams) error {
 	if existing := p.getGuard(); existing != nil {
 		if !p.records.owns(existing) {
@@ -132,7 +137,8 @@ func (p *pair) ensureGuard(b BeginParams) error {
 	return nil
 }
 
-// putGuard writes a guard and maintains its position in the recovery queue.
+// putGuard writes a [Guard] and updates the index columns by which recovery finds it when it is
+// due.
 func (p *pair) putGuard(row *guardRow) {
 	row.queue, row.due = nil, time.Time{}
 	if g := &row.guard; !g.State.Final() {
@@ -145,7 +151,8 @@ func (p *pair) putGuard(row *guardRow) {
 	guards.Put(p.tx, row)
 }
 
-// takeOver applies the guard's part of a takeover.
+// takeOver transfers the operation's [Guard] to a.Owner, or inserts it if it is absent and a.Insert
+// is set. It reports whether the takeover was allowed, and does not transfer the [Claim].
 func (p *pair) takeOver(a TakeOverParams) (allowed bool, err error) {
 	row := p.getGuard()
 	if row == nil {
@@ -199,8 +206,9 @@ func (p *pair) transition(s TransitionParams) (out TransitionResult) {
 	return out
 }
 
-// note adds evidence to the guard and reports whether it is new. New conflict evidence opens a
-// conflict in the same transaction, so that a crash cannot hide it from operators.
+// note adds e to the operation's audit trail and reports whether it is new. New evidence of a
+// conflict also opens a [Conflict] in the same transaction, so a crash cannot hide it from
+// operators.
 func (p *pair) note(e *Evidence) bool {
 	if !addEvidence(p.tx, p.id, e) {
 		return false
@@ -219,7 +227,8 @@ func (p *pair) note(e *Evidence) bool {
 	return true
 }
 
-// complete applies c and reports whether the claim now reflects it.
+// complete marks the [Claim] of c.Owner COMPLETE and stores c.Response in it. It reports false if
+// the claim is missing, belongs to another owner or already holds a different result.
 func (p *pair) complete(c Completion) bool {
 	row := p.getRow()
 	if row == nil || row.claim.Owner != c.Owner || row.claim.State != InProgress && row.claim.State != Complete {
@@ -244,7 +253,8 @@ func (p *pair) complete(c Completion) bool {
 	return true
 }
 
-// releaseGuard deletes the guard if l.Owner holds it, and reports whether it is now absent.
+// releaseGuard deletes the [Guard] if it is PENDING, held by l.Owner and has no evidence. It
+// reports whether the guard is now absent.
 func (p *pair) releaseGuard(l ReleaseParams) bool {
 	g := p.getGuard()
 	if g == nil || g.guard.State != Pending || g.guard.Owner != l.Owner || g.noted {
@@ -265,8 +275,8 @@ func (p *pair) releaseGuard(l ReleaseParams) bool {
 	return true
 }
 
-// releaseClaim removes the claim if l.Owner holds it. If l.Until is set and no other request holds
-// the key, it leaves a RELEASED tombstone that fences the owner's delayed writes.
+// releaseClaim removes the [Claim] if l.Owner holds it. If l.Until is set and no other request
+// holds the key, it leaves a RELEASED tombstone, so that delayed writes of l.Owner have no effect.
 func (p *pair) releaseClaim(l ReleaseParams) {
 	row := p.getRow()
 	own := row != nil && heldBy(&row.claim, l.Owner)

@@ -11,27 +11,29 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Records stores the claims and guards of one operation. It implements [Store], [Keys] and [Guards].
+// Records stores the [Claim] and [Guard] records of all operations with one name in one database.
+// It implements [Store], [Keys] and [Guards].
 type Records struct {
 	DB      store.DB
 	Service string
 	Name    string
 
-	// Timeout is stored with each new guard.
+	// Timeout is the operation's configured timeout. It is stored in each new [Guard].
 	Timeout time.Duration
 
-	// Retention is how long a final guard keeps its input and result. Zero means forever.
+	// Retention is how long a finished operation keeps its input and result. Zero means forever.
 	Retention time.Duration
 
-	// Transact runs f in an application transaction, which f's context carries to the hooks. db is
-	// DB within that transaction. It is required only for updates that have a hook.
+	// Transact runs f in an application transaction. f receives a context that carries the
+	// transaction, and a db whose calls join it. It is needed only for updates that run a [Hook] or a
+	// commit step.
 	Transact func(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, db store.DB) error) error
 }
 
-// Hook is application code that runs in the transaction that inserts or deletes a guard.
+// Hook is application code that runs in the transaction that inserts or deletes a [Guard].
 type Hook func(ctx context.Context, g Guard) error
 
-// HookError wraps the error of a hook. Its transaction was rolled back.
+// HookError wraps the error of a [Hook] or commit step, whose transaction was rolled back.
 type HookError struct{ Err error }
 
 // Error returns the message of the hook's error.
@@ -47,13 +49,13 @@ func hookFailed(err error) error {
 	return core.Reject(core.CodeInvalid, "transaction rolled back", &HookError{err})
 }
 
-// target names an update and the records that it concerns.
+// target describes one database update: its name and the [Claim] and [Guard] that it accesses.
 type target struct {
 	op       string
-	claim    string // empty if the update does not use the claim
+	claim    string // primary key of the [Claim]; empty if the update does not use it
 	id       core.ID
 	now      time.Time
-	existing bool // the guard is expected to exist, so it is read up front
+	existing bool // the [Guard] is expected to exist, so it is read up front
 	hook     Hook
 }
 
@@ -68,12 +70,14 @@ func (t target) reads() []store.Key {
 	return keys
 }
 
-// claimID includes the service and operation, which may share the table with others.
+// claimID returns the primary key of the [Claim] for a request's scope. The key includes the
+// service and operation names, because all of them share one table.
 func (r Records) claimID(s core.Scope) string {
 	return string(core.Derive("scope", r.Service, r.Name, s.Endpoint, s.Caller, string(s.Key)))
 }
 
-// update runs decide in one transaction, followed by t.hook if a guard was inserted or deleted.
+// update runs decide in one transaction. If decide inserted or deleted a [Guard], t.hook then runs
+// in the same transaction.
 func update[T any](ctx context.Context, r Records, t target, decide func(*pair) (T, error)) (T, error) {
 	// Read only on success: after an error, decide may still be running in a group commit.
 	var result T
@@ -126,7 +130,8 @@ func (r Records) releaseTarget(l ReleaseParams) target {
 	return target{op: "operation.release", claim: r.claimID(l.Scope), id: l.GuardID, now: l.Now, existing: true, hook: l.Abort}
 }
 
-// Begin implements [Store].
+// Begin implements [Store]: it inserts the operation's [Claim] and [Guard], if they are absent, in
+// one transaction.
 func (r Records) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 	return update(ctx, r, r.beginTarget("operation.begin", b), func(p *pair) (Snapshot, error) {
 		claim := p.claim()
@@ -144,7 +149,8 @@ func (r Records) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 	})
 }
 
-// TakeOver implements [Store].
+// TakeOver implements [Store]: it transfers the operation's [Claim] and [Guard] to a new owner in
+// one transaction.
 func (r Records) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error) {
 	return update(ctx, r, r.takeOverTarget(a), func(p *pair) (Snapshot, error) {
 		var claim *Claim
@@ -166,10 +172,12 @@ func (r Records) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, erro
 	})
 }
 
-// errNotMoved rolls back a commit step whose transition then failed its condition.
+// errNotMoved rolls back the writes of the application's commit step when the operation turns out
+// to have changed concurrently, so that its new state cannot be stored.
 var errNotMoved = core.Reject(core.CodeStateChanged, "the operation changed concurrently", nil)
 
-// Transition implements [Store].
+// Transition implements [Store]: it changes the operation's state. If s.Commit is set, it runs in
+// the same transaction.
 func (r Records) Transition(ctx context.Context, s TransitionParams) (_ TransitionResult, err error) {
 	t := target{op: "operation.transition", id: s.ID, now: s.Now, existing: true}
 	if s.Complete != nil {
@@ -213,11 +221,12 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 	return result, nil
 }
 
-var errHalted = errors.New("the commit step ended its own transaction, so part of it may have committed; " +
-	"check its writes and fix it, then retry or resolve the operation")
+var errHalted = errors.New("the Commit function ended its own transaction, so some of its writes may have committed; " +
+	"check those writes and fix the function, then retry or resolve the operation")
 
-// halt keeps recovery and reports from repeating a commit step that has ended its transaction. If
-// this write fails, the transition that saves the reply sets Halt again.
+// halt sets Guard.Halted and opens a conflict after the application's commit step has ended its own
+// transaction, so that neither recovery nor a provider's report runs the step again. If this write
+// fails, the caller sets the flag again when it saves the provider's reply.
 func (r Records) halt(ctx context.Context, t target, s TransitionParams, cause error) error {
 	note := NewEvidence(EvidenceConflict, "halted "+s.By, s.By, errHalted.Error(), s.Now)
 	halt := TransitionParams{ID: s.ID, Now: s.Now, Halt: true, Note: func(*Guard) *Evidence { return note }}
@@ -225,8 +234,10 @@ func (r Records) halt(ctx context.Context, t target, s TransitionParams, cause e
 	return &HookError{errors.Join(cause, err)}
 }
 
-// commitFailed handles the rollback of a commit step. Even if the step returned nil, it may be the
-// cause, through a deferred constraint or an ignored error. The HookError makes the caller save the reply.
+// commitFailed handles a rollback of the transaction that ran the application's commit step. Unless
+// the operation has finished concurrently, it returns a [HookError], which makes the caller save
+// the provider's reply. The step counts as the cause even if it returned nil, since it may have
+// violated a deferred constraint or ignored an error.
 func (r Records) commitFailed(ctx context.Context, t target, s TransitionParams, cause error) (TransitionResult, error) {
 	// The step may have failed only because it met the rows of a concurrent one that won.
 	if guard, _ := r.Find(ctx, s.ID); guard != nil && guard.State.Final() {
@@ -235,7 +246,8 @@ func (r Records) commitFailed(ctx context.Context, t target, s TransitionParams,
 	return TransitionResult{}, &HookError{cause}
 }
 
-// commit runs the application's commit step and stores its result with the transition.
+// commit runs the application's commit step, s.Commit, and stores its result together with the
+// operation's new state.
 func (r Records) commit(ctx context.Context, t target, s TransitionParams) (TransitionResult, error) {
 	guard, err := r.Find(ctx, s.ID)
 	if err != nil {
@@ -262,13 +274,15 @@ func (r Records) transition(ctx context.Context, t target, s TransitionParams) (
 	return update(ctx, r, t, func(p *pair) (TransitionResult, error) { return p.transition(s), nil })
 }
 
-// Complete implements [Store] and [Keys].
+// Complete implements [Store] and [Keys]: it marks the [Claim] of c.Owner COMPLETE and caches
+// c.Response in it.
 func (r Records) Complete(ctx context.Context, c Completion) (bool, error) {
 	t := target{op: "claim.complete", claim: r.claimID(c.Scope)}
 	return update(ctx, r, t, func(p *pair) (bool, error) { return p.complete(c), nil })
 }
 
-// Release implements [Store].
+// Release implements [Store]: it deletes the [Guard] and releases the [Claim] of an operation that
+// had no effect, in one transaction.
 func (r Records) Release(ctx context.Context, l ReleaseParams) (bool, error) {
 	return update(ctx, r, r.releaseTarget(l), func(p *pair) (bool, error) {
 		claim := l
@@ -281,7 +295,7 @@ func (r Records) Release(ctx context.Context, l ReleaseParams) (bool, error) {
 	})
 }
 
-// Get implements [Store].
+// Get implements [Store]: it fetches the operation's [Claim] and [Guard] with one read.
 func (r Records) Get(ctx context.Context, l GetParams) (Snapshot, error) {
 	rows, err := r.DB.Read(ctx, target{claim: r.claimID(l.Scope), id: l.GuardID, existing: true}.reads()...)
 	if err != nil {
@@ -293,7 +307,8 @@ func (r Records) Get(ctx context.Context, l GetParams) (Snapshot, error) {
 	}, nil
 }
 
-// Find implements [Guards].
+// Find implements [Guards]. It returns the [Guard] with the given ID, or nil if it does not exist
+// or belongs to another service or operation name.
 func (r Records) Find(ctx context.Context, id core.ID) (*Guard, error) {
 	row, err := guards.Find(ctx, r.DB, store.S(id))
 	if err != nil || !r.owns(row) {
@@ -308,8 +323,9 @@ func (r Records) owns(row *guardRow) bool {
 
 func (r Records) queue() string { return r.Service + "/" + r.Name }
 
-// Unresolved calls f for each guard that is not final, with the time at which recovery is due,
-// earliest first, until f returns false. maxBlob is passed on as store.List.MaxBlob.
+// Unresolved calls f for the [Guard] of each unfinished operation, with the time at which its
+// recovery is due, earliest first, until f returns false. maxBlob is passed on as
+// store.List.MaxBlob, which lets the store omit larger binary values.
 func (r Records) Unresolved(ctx context.Context, maxBlob int, f func(g Guard, due time.Time) bool) error {
 	list := store.List{
 		Index:   "due",

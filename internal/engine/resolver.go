@@ -24,14 +24,19 @@ type Resolver struct {
 	Engine  *Engine
 	Records Records
 
-	// Query determines the outcome at the provider. An error means that it is still unknown.
+	// Query determines an operation's outcome at the provider. An error leaves the outcome unknown.
 	Query func(ctx context.Context, g Guard) (Finding, error)
 
-	Rate        float64       // queries per second
-	Lease       time.Duration // bounds one query
-	Backoff     backoff.Doubling
-	AlertAfter  int  // failed queries before an operator is alerted
-	SkipPending bool // leave crashed PENDING operations to their clients' retries
+	Rate    float64       // maximum number of calls of Query per second
+	Lease   time.Duration // how long one call of Query owns the operation and may run
+	Backoff backoff.Doubling
+
+	// AlertAfter is the number of inconclusive recovery attempts before an operator is alerted.
+	AlertAfter int
+
+	// SkipPending leaves PENDING operations whose owner has crashed for the client to retry, so that
+	// only UNKNOWN ones are recovered.
+	SkipPending bool
 
 	mu        sync.Mutex
 	nextQuery time.Time // when Rate allows the next query
@@ -39,7 +44,8 @@ type Resolver struct {
 
 const resolverBatch = 20
 
-// RunOnce queries one batch of due operations and returns how many it resolved.
+// RunOnce queries the provider about one batch of operations whose recovery is due, and returns how
+// many it resolved.
 func (r *Resolver) RunOnce(ctx context.Context) (int, error) {
 	if r.throttled() {
 		return 0, nil
@@ -73,7 +79,8 @@ func (r *Resolver) throttled() bool {
 
 func (r *Resolver) interval() time.Duration { return time.Duration(float64(time.Second) / r.Rate) }
 
-// awaitTurn reserves the next query that Rate allows and waits for it. It reports false on cancellation.
+// awaitTurn waits until the rate limit, Resolver.Rate, allows another query, and reserves that
+// query. It reports false if ctx is canceled.
 func (r *Resolver) awaitTurn(ctx context.Context) bool {
 	c := r.Engine.config.Clock
 	now := c.Now()
@@ -86,7 +93,8 @@ func (r *Resolver) awaitTurn(ctx context.Context) bool {
 	return ctx.Err() == nil && (wait == 0 || c.Sleep(ctx, wait) == nil)
 }
 
-// returnTurn gives back a reservation that was not used for a query.
+// returnTurn cancels a reservation made by awaitTurn, so that a query that was never sent does not
+// count against the rate limit.
 func (r *Resolver) returnTurn() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -98,7 +106,7 @@ func (r *Resolver) due(ctx context.Context) (due []Guard, err error) {
 	defer cancel()
 
 	now := r.Engine.config.Clock.Now()
-	// Inputs are read with the lease. Of the binary columns, only the index key is needed here.
+	// Skip binary values longer than the index key. The input is read later, when the lease is taken.
 	err = r.Records.Unresolved(ctx, len(r.Records.queue()), func(g Guard, at time.Time) bool {
 		if at.After(now) {
 			return false
@@ -140,7 +148,7 @@ func (r *Resolver) resolve(ctx context.Context, listed Guard) (bool, error) {
 		return false, err
 	}
 	if !out.Moved && out.Guard != nil && out.Guard.savedSuccessRefutes(f.State) {
-		return false, r.reschedule(ctx, *g, Finding{}, errors.New("the provider has contradicted its earlier success"))
+		return false, r.reschedule(ctx, *g, Finding{}, errors.New("the provider now reports a failure for a call that it earlier reported as successful"))
 	}
 	if !out.Moved {
 		e.observe(ObservedSuperseded, g.ID)
@@ -151,7 +159,8 @@ func (r *Resolver) resolve(ctx context.Context, listed Guard) (bool, error) {
 	return true, e.cacheResult(ctx, *out.Guard)
 }
 
-// query converts a panic to an error. The input is stored, so the panic would recur on every restart.
+// query calls r.Query within the lease on g. It converts a panic to an error, because the input is
+// stored and would otherwise crash the process again after every restart.
 func (r *Resolver) query(ctx context.Context, g Guard) (f Finding, err error) {
 	// After the lease, an operator may have resolved the operation, so the call must not be repeated.
 	c := r.Engine.config.Clock
@@ -169,7 +178,8 @@ func (r *Resolver) query(ctx context.Context, g Guard) (f Finding, err error) {
 	return r.Query(ctx, g)
 }
 
-// reschedule releases the lease and sets the time of the next query.
+// reschedule ends a recovery attempt that left the operation UNKNOWN. It releases the lease,
+// schedules the next attempt, and alerts an operator if too many attempts have failed.
 func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause error) error {
 	e := r.Engine
 	e.observe(ObservedStillUnknown, g.ID)
@@ -211,9 +221,11 @@ func requeue(id core.ID, owner string, now time.Time) TransitionParams {
 	return TransitionParams{ID: id, From: []State{Unknown}, To: Unknown, By: owner, Fenced: true, Now: now, NextAt: now}
 }
 
-// Resolve records a manual resolution of an UNKNOWN operation. Repeating it is not an error.
+// Resolve records an operator's decision on the outcome of an UNKNOWN operation. Repeating the
+// decision is not an error.
 //
-// FAILED and VOID first take the lease, because a query in flight may be repeating the call.
+// For FAILED and VOID it first acquires the operation's lease, because a running recovery attempt
+// may be repeating the external call.
 func (r *Resolver) Resolve(ctx context.Context, id core.ID, f Finding, by, reason string) error {
 	e := r.Engine
 	if err := r.leaseFor(ctx, id, by, f.State != Succeeded); err != nil {
@@ -255,11 +267,12 @@ func (r *Resolver) Resolve(ctx context.Context, id core.ID, f Finding, by, reaso
 var errVoidAfterSuccess = &core.Error{
 	Outcome: core.NotDone,
 	Code:    core.CodeStateChanged,
-	Message: "the provider has reported a success, and only the commit step is failing",
-	Hint:    "fix that step, or undo the call at the provider and resolve the operation as FAILED",
+	Message: "cannot void the operation: the provider has reported a success, and only the commit step is failing",
+	Hint:    "fix Operation.Commit, or undo the call at the provider and resolve the operation as FAILED",
 }
 
-// RetryNow makes an UNKNOWN operation due immediately.
+// RetryNow schedules an immediate recovery attempt for an UNKNOWN operation, on behalf of the
+// operator named by.
 func (r *Resolver) RetryNow(ctx context.Context, id core.ID, by string) error {
 	if err := r.leaseFor(ctx, id, by, true); err != nil {
 		return err
@@ -275,8 +288,9 @@ func (r *Resolver) RetryNow(ctx context.Context, id core.ID, by string) error {
 	return err
 }
 
-// leaseFor leases an operation to an operator: a PENDING one whose owner has crashed, which makes it
-// UNKNOWN, and an UNKNOWN one if exclusive is set. The following transition rejects other states.
+// leaseFor gives an operator the lease on an operation before a manual action. It leases a PENDING
+// operation whose lease has expired, which makes it UNKNOWN, and also an UNKNOWN one if exclusive
+// is set. Other states are left for the caller to reject.
 func (r *Resolver) leaseFor(ctx context.Context, id core.ID, by string, exclusive bool) error {
 	e := r.Engine
 	ctx, cancel := e.writeContext(ctx)

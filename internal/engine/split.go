@@ -7,14 +7,14 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Split returns a Store that keeps claims in a separate database, as a cache. The guard is
-// authoritative, and requests are served from it alone while the key store is down.
+// Split returns a Store that keeps each [Claim] in a separate key store, as a cache. The [Guard] in
+// the main database is authoritative, and requests use it alone while the key store is down.
 //
-// A crash between the claim and the guard leaves a lease that expires. A crash between the final
-// transition and the claim's completion leaves a final guard, from which retries are served.
+// A crash between writing the claim and the guard leaves a lease that expires. A crash between
+// finishing the guard and completing the claim is harmless, because retries then read the guard.
 //
-// The tombstone of a release is in the key store, so it cannot stop a delayed insert of the guard.
-// Recovery or a retry runs such an operation.
+// A released key's tombstone is in the key store, so it cannot stop a delayed insert of the guard.
+// Recovery or a retry then runs that operation.
 func Split(keys Keys, guards Guards) Store { return split{keys, guards} }
 
 type split struct {
@@ -22,7 +22,8 @@ type split struct {
 	guards Guards
 }
 
-// Begin writes the claim and then the guard.
+// Begin writes the [Claim] to the key store and then the [Guard] to the main database. It continues
+// without a claim if the key store is unavailable.
 func (s split) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 	if b.Void {
 		return s.void(ctx, b)
@@ -34,7 +35,7 @@ func (s split) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 	return s.record(ctx, b, orNone(claim, keyErr))
 }
 
-// orNone treats an unavailable key store as empty.
+// orNone returns claim, or nil if err is set, so that an unavailable key store looks empty.
 func orNone(claim *Claim, err error) *Claim {
 	if err != nil {
 		return nil
@@ -42,8 +43,8 @@ func orNone(claim *Claim, err error) *Claim {
 	return claim
 }
 
-// record inserts the guard unless another request holds the claim. If that fails, it deletes the
-// claim so that the retry is not blocked.
+// record inserts the [Guard] unless another request holds the claim. If the insert fails, it
+// deletes this request's claim so that a retry is not blocked.
 func (s split) record(ctx context.Context, b BeginParams, claim *Claim) (Snapshot, error) {
 	if claim != nil && !heldBy(claim, b.Owner) {
 		return s.withGuard(ctx, claim, b.get())
@@ -58,7 +59,8 @@ func (s split) record(ctx context.Context, b BeginParams, claim *Claim) (Snapsho
 	return Snapshot{}, err
 }
 
-// void writes the guard first, because its primary key decides the race with a delayed request.
+// void blocks an unused idempotency key. It writes the VOID [Guard] before the [Claim], because the
+// guard's primary key decides whether the void or a delayed request wins.
 func (s split) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 	guard, err := s.guards.RecordGuard(ctx, b)
 	if err != nil {
@@ -70,7 +72,8 @@ func (s split) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 	return Snapshot{Key: orNone(s.keys.ClaimKey(ctx, b)), Guard: guard}, nil
 }
 
-// withGuard reads the guard unless the claim holds a response.
+// withGuard returns a snapshot of claim and the operation's [Guard]. It skips reading the guard if
+// the claim already holds the response.
 func (s split) withGuard(ctx context.Context, claim *Claim, l GetParams) (Snapshot, error) {
 	if claim != nil && claim.State == Complete && claim.Response != nil {
 		return Snapshot{Key: claim}, nil
@@ -79,7 +82,8 @@ func (s split) withGuard(ctx context.Context, claim *Claim, l GetParams) (Snapsh
 	return Snapshot{Key: claim, Guard: guard}, err
 }
 
-// TakeOver acquires the guard, which is the fence, and only then the claim.
+// TakeOver transfers the [Guard] first, because its owner decides who may run the operation, and
+// only then the [Claim] in the key store.
 func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error) {
 	read := a.get()
 	if a.Insert {
@@ -127,7 +131,8 @@ func (s split) Complete(ctx context.Context, c Completion) (bool, error) {
 	return s.keys.Complete(ctx, c)
 }
 
-// Release deletes the guard first, since it blocks other requests for as long as it exists.
+// Release deletes the [Guard] before it releases the [Claim], because the guard blocks other
+// requests for as long as it exists.
 func (s split) Release(ctx context.Context, r ReleaseParams) (bool, error) {
 	gone, err := s.guards.ReleaseGuard(ctx, r)
 	if err != nil {

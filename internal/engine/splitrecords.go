@@ -6,7 +6,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// ClaimKey implements [Keys].
+// ClaimKey implements [Keys]: it inserts a [Claim] unless an unexpired one exists, and returns the
+// stored claim.
 func (r Records) ClaimKey(ctx context.Context, b BeginParams) (*Claim, error) {
 	b.Prepare = nil
 	return update(ctx, r, r.beginTarget("claim.begin", b), func(p *pair) (*Claim, error) {
@@ -19,7 +20,8 @@ func (r Records) ClaimKey(ctx context.Context, b BeginParams) (*Claim, error) {
 	})
 }
 
-// TakeOverKey implements [Keys].
+// TakeOverKey implements [Keys]: it transfers the [Claim] to a.Owner if the conditions of
+// [TakeOverParams] hold, and returns the stored claim.
 func (r Records) TakeOverKey(ctx context.Context, a TakeOverParams) (*Claim, error) {
 	t := target{op: "claim.takeover", claim: r.claimID(a.Scope), now: a.Now}
 	return update(ctx, r, t, func(p *pair) (*Claim, error) {
@@ -32,7 +34,8 @@ func (r Records) TakeOverKey(ctx context.Context, a TakeOverParams) (*Claim, err
 	})
 }
 
-// ReleaseKey implements [Keys].
+// ReleaseKey implements [Keys]: it removes the [Claim] of l.Owner, leaving a tombstone if l.Until
+// is set.
 func (r Records) ReleaseKey(ctx context.Context, l ReleaseParams) error {
 	t := target{op: "claim.release", claim: r.claimID(l.Scope), now: l.Now}
 	_, err := update(ctx, r, t, func(p *pair) (struct{}, error) {
@@ -42,13 +45,15 @@ func (r Records) ReleaseKey(ctx context.Context, l ReleaseParams) error {
 	return err
 }
 
-// FindClaim implements [Keys].
+// FindClaim implements [Keys]: it returns the [Claim] for l.Scope, or nil if it is absent or
+// expired.
 func (r Records) FindClaim(ctx context.Context, l GetParams) (*Claim, error) {
 	row, err := claims.Find(ctx, r.DB, store.S(r.claimID(l.Scope)))
 	return row.live(micro(l.Now)), err
 }
 
-// RecordGuard implements [Guards].
+// RecordGuard implements [Guards]: it inserts the [Guard] unless it exists, and returns the stored
+// one.
 func (r Records) RecordGuard(ctx context.Context, b BeginParams) (*Guard, error) {
 	return update(ctx, r, r.beginTarget("operation.begin", b), func(p *pair) (*Guard, error) {
 		err := p.ensureGuard(b)
@@ -56,7 +61,8 @@ func (r Records) RecordGuard(ctx context.Context, b BeginParams) (*Guard, error)
 	})
 }
 
-// TakeOverGuard implements [Guards].
+// TakeOverGuard implements [Guards]: it transfers the [Guard] to a.Owner if the conditions of
+// [TakeOverParams] hold, and returns the stored guard.
 func (r Records) TakeOverGuard(ctx context.Context, a TakeOverParams) (*Guard, error) {
 	return update(ctx, r, r.takeOverTarget(a), func(p *pair) (*Guard, error) {
 		_, err := p.takeOver(a)
@@ -64,7 +70,8 @@ func (r Records) TakeOverGuard(ctx context.Context, a TakeOverParams) (*Guard, e
 	})
 }
 
-// ReleaseGuard implements [Guards].
+// ReleaseGuard implements [Guards]: it deletes the [Guard] if it is PENDING, held by l.Owner and
+// has no evidence. It reports whether the guard is now absent.
 func (r Records) ReleaseGuard(ctx context.Context, l ReleaseParams) (bool, error) {
 	return update(ctx, r, r.releaseTarget(l), func(p *pair) (bool, error) { return p.releaseGuard(l), nil })
 }

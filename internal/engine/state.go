@@ -9,7 +9,7 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// State is the state of an operation, as stored in its guard.
+// State is the state of an operation, as stored in its [Guard].
 type State string
 
 // The states of an operation. VOID is either inserted before any request arrives, or set by an
@@ -41,39 +41,43 @@ func CanMove(from, to State) bool {
 type ClaimState string
 
 const (
-	// InProgress means that the owner holds a lease until Claim.Until.
+	// InProgress means that the claim's owner is running the operation, under a lease that ends at
+	// Claim.Until.
 	InProgress ClaimState = "IN_PROGRESS"
 
-	// Complete means that the owner has finished. Without a Response, retries read the guard.
+	// Complete means that the claim's owner has finished. If the claim has no Response, retries read
+	// the operation's state from the [Guard].
 	Complete ClaimState = "COMPLETE"
 
-	// ClaimVoid means that the key was voided.
+	// ClaimVoid means that the idempotency key was voided, so no request with it may run.
 	ClaimVoid ClaimState = "VOID"
 
-	// Released is a tombstone left by an owner that did nothing. The next request takes it over,
-	// while a delayed Begin of an earlier request finds it and writes nothing.
+	// Released marks a tombstone: the claim's owner gave up the key without any effect. The next
+	// request takes the claim over, while a delayed Store.Begin of an earlier request finds it and
+	// writes nothing.
 	Released ClaimState = "RELEASED"
 )
 
-// Response is the copy of a final result that a claim holds.
+// Response is the copy of an operation's final result that a [Claim] caches for retries.
 type Response struct {
 	State State  // Succeeded or Failed
-	Body  []byte // nil if it must be read from the guard
+	Body  []byte // the encoded result; nil if it must be read from the [Guard]
 }
 
-// Claim is the expiring record of an idempotency key.
+// Claim is the expiring record of an idempotency key. It caches the current owner and the result.
 type Claim struct {
 	Scope       core.Scope
 	GuardID     core.ID
 	Fingerprint core.Fingerprint
 	State       ClaimState
-	Owner       string    // token of the current or last attempt
+	Owner       string    // random token of the attempt that holds or last held the claim
 	Until       time.Time // end of the owner's lease
-	ExpiresAt   time.Time // readers treat the claim as absent afterwards; zero while in progress
+	ExpiresAt   time.Time // when readers start to treat the claim as absent; zero while in progress
 	Response    *Response
 }
 
-// Format prints %+v for every verb. With an unsuitable verb, fmt would print the raw key.
+// Format prints the claim as %+v whatever the verb. With a verb that does not suit a field, such as
+// %d, fmt would reveal the idempotency key.
 func (c Claim) Format(s fmt.State, _ rune) {
 	type plain Claim
 	_, _ = fmt.Fprintf(s, "%+v", plain(c))
@@ -84,38 +88,43 @@ func (c *Claim) Expired(now time.Time) bool {
 	return !c.ExpiresAt.IsZero() && clock.Expired(c.ExpiresAt, now)
 }
 
-// Guard is the durable record of an operation.
+// Guard is the permanent record of an operation. It is committed before the external call is made.
 type Guard struct {
 	ID           core.ID
 	Installation core.InstallationID
 	Service      string
-	Name         string // of the operation's definition
+	Name         string // the name under which the operation was defined
 	Scope        core.Scope
 	Fingerprint  core.Fingerprint // empty if the key was voided before any request arrived
 	Input        []byte
 	CreatedAt    time.Time
-	Timeout      time.Duration // of the first attempt
+	Timeout      time.Duration // the operation's timeout when its first attempt began
 
 	State     State
 	UpdatedAt time.Time
-	ChangedBy string // token of the last transition; identifies an unacknowledged COMMIT
+
+	// ChangedBy is the token of the attempt, resolver or operator that last changed the state. It
+	// lets a writer whose COMMIT was not acknowledged recognize its own write.
+	ChangedBy string
 
 	Owner  string    // token of the attempt or resolver that holds the lease, if any
-	Until  time.Time // end of that lease
-	RanBy  string    // token of the last request that was allowed to make the call
-	Tries  int       // takeovers and recovery attempts
-	NextAt time.Time // when recovery is due
+	Until  time.Time // when the lease of Owner ends
+	RanBy  string    // token of the last request that was allowed to make the external call
+	Tries  int       // number of takeovers and recovery attempts so far
+	NextAt time.Time // when the next recovery attempt is due
 
-	// Halted is set when the commit step has ended its own transaction. Its writes may have committed,
-	// so only an operator may run it again.
+	// Halted is set when the application's commit step has committed or rolled back its transaction
+	// itself. Some of its writes may have committed, so only an operator may run the step again.
 	Halted bool
 
-	WaitUntil time.Time // from the latest core.WaitError
+	// WaitUntil is when an expected wait, such as for 3-D Secure, should be over. It is copied from
+	// the latest core.WaitError.
+	WaitUntil time.Time
 
-	Reference  string // the provider's ID
-	SavedReply []byte // the provider's reply, while the commit step keeps failing
+	Reference  string // the provider's ID for the call, such as a charge ID
+	SavedReply []byte // the provider's reply, kept until the application's commit step succeeds
 	SavedState State  // the outcome that the provider reported, even if SavedReply could not be encoded
-	Result     []byte // nil until final, and after expiry or erasure
+	Result     []byte // the encoded result; nil until the state is final, and after expiry or erasure
 	LastError  string // why the latest attempt left the outcome unknown
 
 	// ExpiresAt is when Input, Result and LastError are cleared. It is zero until the state is final,
@@ -123,13 +132,15 @@ type Guard struct {
 	ExpiresAt time.Time
 }
 
-// waitGrace is how long recovery has to finish an operation after its wait has ended.
+// waitGrace is how long after Guard.WaitUntil recovery may take to finish an operation before it
+// needs an operator's attention.
 const waitGrace = 5 * time.Minute
 
-// Waiting reports whether the outcome is not expected yet, so that no operator is needed.
+// Waiting reports whether the operation is in an expected wait (see core.WaitError) or the grace
+// period after it. Its unknown outcome then needs no operator.
 func (g *Guard) Waiting(now time.Time) bool { return now.Before(g.WaitUntil.Add(waitGrace)) }
 
-// noteWait records the wait that cause reports, if any.
+// noteWait sets g.WaitUntil if cause is a core.WaitError.
 func (g *Guard) noteWait(cause error) {
 	if wait, ok := errors.AsType[*core.WaitError](cause); ok {
 		g.WaitUntil = micro(wait.Until)
@@ -142,8 +153,8 @@ func (g Guard) Key(parts ...string) string { return g.Installation.Name(g.ID.Sub
 // Format prints only the ID and state, so that neither the key nor the input reaches a log.
 func (g Guard) Format(s fmt.State, _ rune) { _, _ = fmt.Fprintf(s, "%s (%s)", g.ID, g.State) }
 
-// Snapshot holds the records of one operation. An absent or expired record is nil. A store may
-// also omit the guard if the claim holds a response.
+// Snapshot holds the [Claim] and [Guard] of one operation. An absent or expired record is nil. A
+// store may also omit the guard if the claim holds a response.
 type Snapshot struct {
 	Key   *Claim
 	Guard *Guard

@@ -8,38 +8,43 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Store holds claims and guards. [Records] keeps both in one database, and [Split] and [Strong] in two.
+// Store holds the [Claim] and [Guard] of each operation. [Records] keeps both in one database,
+// while [Split] and [Strong] keep the claims in a separate key store.
 //
 // Every method is idempotent. A condition that fails is reported in the result, not as an error.
 // An error is NotDone only if nothing was written. Leases and expiry are evaluated with the times
 // in the parameters, never with the database's clock.
 type Store interface {
-	// Begin inserts the claim if it is absent or expired. If b.Owner then holds the claim, it inserts
-	// a PENDING guard unless one exists. A caller that owns both may make the call.
+	// Begin inserts the [Claim] if it is absent or expired. If b.Owner then holds the claim, it
+	// inserts a PENDING [Guard] unless one exists. A caller that owns both may make the external
+	// call.
 	//
 	// With b.Void it instead inserts a VOID guard unless one exists. If the guard is then VOID and
 	// there is no claim, it also inserts a VOID claim that expires at b.Until.
 	Begin(ctx context.Context, b BeginParams) (Snapshot, error)
 
-	// TakeOver transfers an expired lease; see [TakeOverParams].
+	// TakeOver transfers an operation whose lease has expired to a new owner, under the conditions of
+	// [TakeOverParams], and returns the stored records.
 	TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error)
 
-	// Transition changes the guard's state; see [TransitionParams].
+	// Transition changes the operation's state if the conditions in s hold, and reports the result.
 	Transition(ctx context.Context, s TransitionParams) (TransitionResult, error)
 
-	// Complete updates only the claim, and reports whether it now reflects c.
+	// Complete marks the [Claim] of c.Owner COMPLETE, without changing the [Guard]. It reports false
+	// if the claim is missing, belongs to another owner or already holds a different result.
 	Complete(ctx context.Context, c Completion) (bool, error)
 
-	// Release undoes a Begin whose call had no effect, and reports whether the guard is gone. The
-	// guard is deleted if it is PENDING, held by r.Owner and has no evidence. The claim then becomes
-	// a RELEASED tombstone. If the guard remains, a claim held by r.Owner is deleted.
+	// Release undoes Begin for an operation that had no effect, and reports whether its [Guard] is
+	// gone. The guard is deleted if it is PENDING, held by r.Owner and has no evidence. The [Claim]
+	// then becomes a RELEASED tombstone. If the guard remains, a claim held by r.Owner is deleted.
 	Release(ctx context.Context, r ReleaseParams) (bool, error)
 
-	// Get reads both records.
+	// Get reads the operation's [Claim] and [Guard].
 	Get(ctx context.Context, l GetParams) (Snapshot, error)
 }
 
-// Keys performs the part of each [Store] method that concerns the claim.
+// Keys is the half of a [Store] that reads and writes [Claim] records, which may be in a separate
+// key store.
 type Keys interface {
 	ClaimKey(ctx context.Context, b BeginParams) (*Claim, error)
 	TakeOverKey(ctx context.Context, a TakeOverParams) (*Claim, error)
@@ -48,7 +53,7 @@ type Keys interface {
 	FindClaim(ctx context.Context, l GetParams) (*Claim, error)
 }
 
-// Guards performs the part of each [Store] method that concerns the guard.
+// Guards is the half of a [Store] that reads and writes [Guard] records in the main database.
 type Guards interface {
 	RecordGuard(ctx context.Context, b BeginParams) (*Guard, error)
 	TakeOverGuard(ctx context.Context, a TakeOverParams) (*Guard, error)
@@ -63,12 +68,12 @@ type BeginParams struct {
 	GuardID     core.ID
 	Fingerprint core.Fingerprint
 	Input       []byte
-	Prepare     Hook // optional; runs in the transaction that inserts the guard
+	Prepare     Hook // optional; runs in the transaction that inserts the [Guard]
 
 	Owner string
 	Now   time.Time
-	Until time.Time     // end of the lease
-	Keep  time.Duration // how long after Until an unfinished claim is pruned
+	Until time.Time     // when the lease of Owner ends
+	Keep  time.Duration // how long after Until a [Claim] that is still in progress is pruned
 	Void  bool
 }
 
@@ -89,61 +94,72 @@ func (b BeginParams) release(owner string) ReleaseParams {
 type TakeOverParams struct {
 	BeginParams
 
-	ClaimFrom string // the owners that the caller read; empty for none
+	// ClaimFrom and GuardFrom are the owners of the [Claim] and the [Guard] when the caller read
+	// them, or empty if there was none.
+	ClaimFrom string
+
 	GuardFrom string
 	Margin    time.Duration
 
-	// Tries is the Guard.Tries that the caller read. Without Run it must be unchanged, so that a
-	// resolver with an outdated list does not skip the backoff that another one has just set.
+	// Tries is the Guard.Tries that the caller read. Unless Run is set, the takeover fails if that
+	// count has changed, so that a resolver with an outdated list cannot skip the backoff that
+	// another resolver has just set.
 	Tries int
 
-	To        State // the new state of a PENDING guard: Pending or Unknown
-	Run       bool  // the new owner may make the call, and becomes Guard.RanBy
-	GuardOnly bool  // leave the claim unchanged
-	Insert    bool  // insert the guard if it is absent
+	To        State // the state that a PENDING [Guard] moves to: Pending or Unknown
+	Run       bool  // the new owner may make the external call, and becomes Guard.RanBy
+	GuardOnly bool  // transfer only the [Guard] and leave the [Claim] unchanged
+	Insert    bool  // insert the [Guard] if it is absent
 }
 
-// TransitionParams describe a compare-and-set on the guard's state, which also ends its lease.
+// TransitionParams describe a compare-and-set that moves a [Guard] from one of the states in From
+// to the state To, and ends its lease.
 type TransitionParams struct {
 	ID     core.ID
 	From   []State
 	To     State
-	By     string // stored as Guard.ChangedBy
-	Fenced bool   // By must also own the guard; see Moves
+	By     string // token of the attempt, resolver or operator; stored as Guard.ChangedBy
+	Fenced bool   // apply only if By holds the operation's lease; see Moves for the exception
 	Now    time.Time
 
-	// Manual marks an operator's decision, which clears Guard.Halted. Halt sets it despite fencing.
+	// Manual marks an operator's decision, which clears Guard.Halted. Halt sets Guard.Halted, even if
+	// the state change itself is rejected.
 	Manual, Halt bool
 
-	// NextAt and Cause are stored with the state Unknown.
+	// NextAt and Cause are stored if To is Unknown: the time of the next recovery attempt, and the
+	// error that left the outcome unknown.
 	NextAt time.Time
 	Cause  error
 
-	// SavedState and SavedReply describe a reply whose commit step has failed. They are evidence, so
-	// they are stored despite fencing, unless the guard is final.
+	// SavedState and SavedReply hold the provider's reply after the application's commit step has
+	// failed. They are stored even if By has lost the lease, unless the operation is already final.
 	SavedState State
 	SavedReply []byte
 
-	// Reference and Result are stored with a final state. A large result expires after Keep.
+	// Reference, the provider's ID, and Result are stored if To is a final state. A result larger
+	// than maxSmallResult is deleted after Keep.
 	Reference string
 	Result    []byte
 	Keep      time.Duration
 
-	// These optional steps are part of the transaction only if the guard moves. Commit computes Result.
+	// Commit, Complete and Evidence are optional, and take effect only with the state change, in its
+	// transaction. Commit is the application's commit step, which computes Result.
 	Commit   func(ctx context.Context, g Guard) ([]byte, error)
 	Complete *Completion
 	Evidence *Evidence
 
-	// Inbox, if set, is recorded whether or not the guard moves. A duplicate prevents the move.
+	// Inbox, if set, identifies the message that caused the transition. It is recorded whether or not
+	// the state changes. If it was already recorded, the state does not change.
 	Inbox *core.InboxEntry
 
-	// Note, if set, receives the current guard and may return evidence, which is stored whether or
-	// not the guard moves.
+	// Note, if set, receives the current [Guard] and may return evidence, which is added to the audit
+	// trail whether or not the state changes.
 	Note func(*Guard) *Evidence
 }
 
-// Moves reports whether the transition applies to g. Despite fencing, the last attempt to make the
-// call may finish an UNKNOWN operation, since it knows the outcome.
+// Moves reports whether the conditions for the state change s hold for g. A fenced change requires
+// g's lease, with one exception: the last attempt that made the external call may still finish an
+// UNKNOWN operation, since it knows the outcome.
 func (s *TransitionParams) Moves(g *Guard) bool {
 	if !slices.Contains(s.From, g.State) || !CanMove(g.State, s.To) {
 		return false
@@ -154,12 +170,13 @@ func (s *TransitionParams) Moves(g *Guard) bool {
 	return !s.Fenced || g.Owner == s.By || g.RanBy == s.By && g.State == Unknown && s.To.Final()
 }
 
-// landed reports whether this was the guard's last transition.
+// landed reports whether s is the latest state change stored in g.
 func (s *TransitionParams) landed(g *Guard) bool {
 	return g != nil && g.ChangedBy == s.By && g.State == s.To
 }
 
-// withoutMove returns a transition with only the parts that apply whether or not the guard moves.
+// withoutMove returns a copy of s that changes no state. It keeps only the parts that are stored
+// regardless: the inbox entry, the note, the provider's reply and the Halt flag.
 func (s *TransitionParams) withoutMove() TransitionParams {
 	return TransitionParams{
 		ID:         s.ID,
@@ -174,18 +191,19 @@ func (s *TransitionParams) withoutMove() TransitionParams {
 
 // TransitionResult is the result of Store.Transition.
 type TransitionResult struct {
-	Guard  *Guard // after the transition; nil if it does not exist
+	Guard  *Guard // the stored record after the transition; nil if there is none
 	Moved  bool
-	Repeat bool      // the inbox entry already existed
+	Repeat bool      // TransitionParams.Inbox was already recorded, so this is a redelivery
 	Note   *Evidence // what TransitionParams.Note returned
-	Noted  bool      // Note was new
+	Noted  bool      // Note was added to the audit trail, which did not contain it yet
 }
 
-// Completion marks a claim of Owner as COMPLETE. A stored response is never replaced.
+// Completion holds the parameters for marking the [Claim] of Owner as COMPLETE. A response that the
+// claim already holds is never replaced.
 type Completion struct {
 	Scope     core.Scope
 	Owner     string
-	Response  *Response // nil while the outcome is unknown
+	Response  *Response // the result to cache; nil while the outcome is unknown
 	ExpiresAt time.Time
 }
 
@@ -203,8 +221,8 @@ type ReleaseParams struct {
 	GuardID core.ID
 	Owner   string
 	Now     time.Time
-	Until   time.Time // when the tombstone expires; zero leaves none
-	Abort   Hook      // optional; runs in the transaction that deletes the guard
+	Until   time.Time // when the claim's RELEASED tombstone expires; zero leaves no tombstone
+	Abort   Hook      // optional; runs in the transaction that deletes the [Guard]
 }
 
 // GetParams are the parameters of Store.Get.

@@ -7,20 +7,22 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Strong returns a Store for Regions that share a linearizable key store, while each writes guards to
-// its own, possibly lagging, replica. The claim is authoritative, because a missing guard may only
-// be delayed. No request runs or finishes while the key store is unavailable.
+// Strong returns a Store for multiple Regions. They share a linearizable key store for claims,
+// while each writes guards to its own database replica, which may lag. The [Claim] is
+// authoritative, because a missing [Guard] may not have replicated yet. No request runs or finishes
+// while the key store is unavailable.
 //
-// The lease plus the margin must exceed the replication lag, so that a takeover sees what the
-// previous owner wrote, unless that owner's Region is lost.
+// Config.Deadline plus Config.Margin must exceed the replication lag, so that a takeover sees what
+// the previous owner wrote, unless that owner's Region is lost.
 //
-// The crash points are those of [Split]. In addition, a crash between the claim's completion and the
-// guard's transition leaves the operation pending until recovery finishes it.
+// Crashes have the same effects as with [Split]. In addition, a crash between completing the claim
+// and finishing the guard leaves the operation pending until recovery finishes it.
 func Strong(keys Keys, guards Guards) Store { return strong{split{keys, guards}} }
 
 type strong struct{ split }
 
-// Begin writes the claim and then the guard.
+// Begin writes the [Claim] to the shared key store and then the [Guard] to this Region's database.
+// It fails if the key store is unavailable.
 func (s strong) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 	if b.Void {
 		return s.void(ctx, b)
@@ -32,7 +34,8 @@ func (s strong) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 	return s.record(ctx, b, claim)
 }
 
-// void writes the claim first, because the original request may be running in another Region.
+// void blocks an unused idempotency key. It writes the [Claim] to the shared key store before the
+// [Guard], because the original request may be running in another Region.
 func (s strong) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 	read := b.get()
 	if snapshot, err := s.Get(ctx, read); err != nil || snapshot.Guard != nil {
@@ -46,7 +49,8 @@ func (s strong) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 	return Snapshot{Key: claim, Guard: guard}, err
 }
 
-// TakeOver acquires the claim, which is the fence, and only then the guard.
+// TakeOver transfers the [Claim] in the shared key store first, because its owner decides who may
+// run the operation, and only then the [Guard].
 func (s strong) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error) {
 	if a.GuardOnly && !a.Run {
 		guard, err := s.guards.TakeOverGuard(ctx, a)
@@ -72,13 +76,14 @@ func (s strong) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error
 	return Snapshot{Key: claim, Guard: guard}, err
 }
 
-// Transition completes the claim first, which detects a takeover in another Region.
+// Transition completes the [Claim] in the shared key store before it changes the [Guard]. If
+// another Region has taken over the claim, the guard's state is left unchanged.
 func (s strong) Transition(ctx context.Context, set TransitionParams) (TransitionResult, error) {
 	if set.Complete == nil {
 		return s.guards.Transition(ctx, set)
 	}
 
-	// The result is computed by the guard's transaction, so the fence carries only the state.
+	// The result is computed by the guard's transaction, so the claim gets only the state for now.
 	own, err := s.keys.Complete(ctx, set.Complete.from(&Guard{State: set.To}))
 	switch {
 	case err != nil:
@@ -91,7 +96,8 @@ func (s strong) Transition(ctx context.Context, set TransitionParams) (Transitio
 	return s.split.Transition(ctx, set)
 }
 
-// Release does nothing if another owner has taken over the claim.
+// Release deletes the [Guard] and then releases the [Claim] of an operation that had no effect. It
+// does nothing if another owner has taken over the claim.
 func (s strong) Release(ctx context.Context, r ReleaseParams) (bool, error) {
 	claim, err := s.keys.FindClaim(ctx, GetParams{Scope: r.Scope, GuardID: r.GuardID, Now: r.Now})
 	if err != nil || claim != nil && claim.Owner != r.Owner {
@@ -107,7 +113,8 @@ func (s strong) Release(ctx context.Context, r ReleaseParams) (bool, error) {
 	return gone, s.keys.ReleaseKey(ctx, r)
 }
 
-// Get fails if the key store is unavailable.
+// Get reads the operation's [Claim] and, if necessary, its [Guard]. Unlike with [Split], it fails
+// if the key store is unavailable.
 func (s strong) Get(ctx context.Context, l GetParams) (Snapshot, error) {
 	claim, err := s.keys.FindClaim(ctx, l)
 	if err != nil {

@@ -11,16 +11,16 @@ func Tables() []*store.Schema {
 	return []*store.Schema{OnceKeys.Schema, claims.Schema, guards.Schema, evidences.Schema, conflicts.Schema}
 }
 
-// claimRow stores a claim. After the claim expires the row remains, emptied, for as long as the
-// scope has a guard. That enforces one guard per scope.
+// claimRow is the database row of a [Claim]. After the claim expires, the emptied row remains for
+// as long as its scope (endpoint, caller and key) has a [Guard]. That enforces one guard per scope.
 type claimRow struct {
 	scope    string
-	claim    Claim    // absent if State is empty; Response is kept in the next field
-	response Response // absent if State is empty
-	guarded  bool     // the guard claim.GuardID exists in this database
+	claim    Claim    // State is empty if there is no claim; Response is stored separately
+	response Response // the cached result; its State is empty if there is none
+	guarded  bool     // the [Guard] with the ID claim.GuardID exists in this database
 
-	// prune approximates the expiry. Completing the claim leaves it unchanged, which saves an
-	// index update.
+	// prune is when the claim is due for cleanup, which is roughly when it expires. Completing the
+	// claim leaves it unchanged, which saves an index update.
 	prune time.Time
 }
 
@@ -56,20 +56,22 @@ func pruneClaim(tx *store.Tx, t *store.Table[claimRow], r *claimRow, now time.Ti
 	return true
 }
 
-// guardRow stores a guard.
+// guardRow is the database row of a [Guard], with the columns that index it for recovery and
+// cleanup.
 type guardRow struct {
 	guard Guard
 
-	// queue and due index unresolved guards by operation, so that a resolver never scans those of
-	// another operation or service. Both are NULL once the guard is final.
+	// queue ("service/operation") and due, the time of the next recovery attempt, index unfinished
+	// operations, so that a [Resolver] scans only its own. Both are NULL once the state is final.
 	queue []byte
 	due   time.Time
 
-	noted bool      // evidence exists, so the guard must not be released
-	prune time.Time // when to drop a large result, and after that Guard.ExpiresAt
+	noted bool      // the operation has evidence, so its guard must not be deleted
+	prune time.Time // next cleanup: of a large result first, then at Guard.ExpiresAt
 }
 
-// maxSmallResult is the size in bytes of the largest result that outlives its claim.
+// maxSmallResult is the size in bytes of the largest result that a [Guard] keeps for its full
+// retention. A larger one is deleted after Config.ResponseTTL.
 const maxSmallResult = 8 << 10
 
 var guards = store.NewTable("operations", guardColumns,

@@ -8,9 +8,9 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 )
 
-// Void returns the status of a key, and voids it if it has no record. A plain read would not be
-// enough: it could report "not found" just before a delayed request runs. If that request arrives
-// concurrently, the guard's primary key decides between the two.
+// Void returns the status of an idempotency key and, if the key is unused, blocks it permanently. A
+// plain read would not be enough: it could report "not found" just before a delayed request runs.
+// If that request arrives concurrently, whichever of the two inserts the [Guard] first wins.
 //
 // Only r.Scope and r.GuardID are used. The action is Voided, Replay, NotFinal or Busy.
 func (e *Engine) Void(ctx context.Context, r Request) (Decision, error) {
@@ -43,7 +43,8 @@ func (e *Engine) Void(ctx context.Context, r Request) (Decision, error) {
 	return d, nil
 }
 
-// status is like [Next] for a status check, which has no fingerprint and never takes over.
+// status derives the result of [Engine.Void] from the stored records. Unlike [Next], it compares no
+// request fingerprint and never takes over the operation.
 func (e *Engine) status(snapshot Snapshot) Decision {
 	c, g := snapshot.Key, snapshot.Guard
 	if c != nil && c.Response != nil && (g == nil || c.Fingerprint.Same(g.Fingerprint)) {

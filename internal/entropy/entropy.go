@@ -24,7 +24,7 @@ func (system) Uint64() uint64 {
 	return binary.BigEndian.Uint64(b[:])
 }
 
-// Token returns 128 random bits as 32 hex digits: an owner token.
+// Token returns 128 random bits as 32 hex digits, for example to identify the owner of a lease.
 func Token(s Source) string {
 	var b [16]byte
 	binary.BigEndian.PutUint64(b[:8], s.Uint64())

@@ -1,7 +1,8 @@
-// Package httppool creates HTTP transports that drop silent connections.
+// Package httppool creates HTTP transports that close connections whose peer has stopped
+// responding.
 //
-// A request's deadline is not enough. HTTP/2 cancels only the stream, so later requests use the same
-// connection until the kernel gives up on it, after about 15 minutes on Linux.
+// A request's deadline is not enough. HTTP/2 cancels only the stream, so later requests use the
+// same connection until the kernel times it out, after about 15 minutes on Linux.
 package httppool
 
 import (
@@ -10,10 +11,12 @@ import (
 	"time"
 )
 
-// probe is how long a connection may be quiet before it is tested, and how long the test may take.
+// probe is how long a connection may be idle before a keepalive or ping is sent, and how long to
+// wait for the reply. It also limits dialing and the TLS handshake.
 const probe = 10 * time.Second
 
-// NewDialer returns a dialer whose idle connections are closed after 20 seconds of silence.
+// NewDialer returns a dialer that uses TCP keepalives to close an idle connection after 20 seconds
+// without a response from the peer.
 func NewDialer() *net.Dialer {
 	return &net.Dialer{
 		Timeout:         probe,
@@ -22,7 +25,7 @@ func NewDialer() *net.Dialer {
 }
 
 // NewTransport returns a transport that keeps up to idlePerHost idle connections to each host, and
-// closes a connection after 20 seconds of silence.
+// closes a connection after 20 seconds without a response to its keepalives or pings.
 func NewTransport(idlePerHost int) *http.Transport {
 	return &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,

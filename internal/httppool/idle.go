@@ -6,9 +6,10 @@ import (
 	"net/http"
 )
 
-// DropIdleOnTimeout returns a transport that closes the idle connections of base after a request has
-// timed out. Connections usually go silent together, and behind a proxy TCP keepalives do not detect
-// it. Each retry could otherwise take another silent connection from the pool, and back off again.
+// DropIdleOnTimeout returns a transport that closes the idle connections of base after a request
+// has timed out. Pooled connections usually stop responding together, which TCP keepalives cannot
+// detect behind a proxy. Each retry could otherwise pick another dead connection and time out
+// again.
 func DropIdleOnTimeout(base *http.Transport) http.RoundTripper { return dropping{base} }
 
 type dropping struct{ *http.Transport }

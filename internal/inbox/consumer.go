@@ -42,20 +42,22 @@ import (
 type Batch struct {
 	Deliveries []queue.Delivery
 
-	// DryRun makes the handler roll back with [ErrDryRun] after it has handled a new message.
+	// DryRun makes the handler roll back and return [ErrDryRun] after it has handled a new message.
+	// The consumer uses it to test whether failures are caused by an outage.
 	DryRun bool
 
-	// FallbackID identifies a redriven message that has no ID.
+	// FallbackID serves as the message ID when a dead letter that has none is redriven.
 	FallbackID string
 
-	// First is set by a successful handler. It is false for each duplicate.
+	// First is set by a successful handler. First[i] is false if Deliveries[i] was a duplicate.
 	First []bool
 
-	// Current is the message whose code the handler is running, or was running when it failed.
+	// Current is the message that the application's handler is processing, or was processing when it
+	// failed.
 	Current atomic.Pointer[queue.Delivery]
 
-	// Overhead is set by a successful handler to the time that it took to begin and commit. A smaller
-	// batch would not shorten that.
+	// Overhead is set by a successful handler to the time spent beginning and committing the
+	// transaction. Batch sizing ignores this time, since a smaller batch would not shorten it.
 	Overhead time.Duration
 }
 
@@ -71,13 +73,14 @@ var ErrUnknownType error = &core.Error{
 	Outcome: core.NotDone,
 	Code:    core.CodePermanent,
 	Message: "unknown message type",
-	Hint:    "redrive it after upgrading",
+	Hint:    "redrive the message after deploying a release that handles its type",
 }
 
 // Config configures a [Consumer]. Fields without a default are required.
 type Config struct {
 	// Timeout limits the handling of one batch. It must be below the queue's visibility timeout,
-	// unless the queue can extend deliveries. Defaults to 80% of that timeout, or 24 seconds.
+	// unless the queue can extend deliveries. Defaults to 80% of the visibility timeout, or to 24
+	// seconds if the queue has none.
 	Timeout time.Duration
 
 	// MaxAttempts is the number of deliveries before a message may be dead-lettered. Defaults to 20.
@@ -89,7 +92,7 @@ type Config struct {
 	// Concurrency is the maximum number of concurrent calls of RunOnce.
 	Concurrency int
 
-	// Poison is shared by the consumers of one subscription.
+	// Poison distinguishes a bad message from an outage. The consumers of one subscription share it.
 	Poison *poison.Detector
 
 	Clock   clock.Clock
@@ -107,21 +110,24 @@ const (
 )
 
 const (
-	// The range of the delay before a failed message is redelivered.
+	// minBackoff and maxBackoff bound the delay before a failed message is redelivered.
 	minBackoff = time.Second
 	maxBackoff = time.Minute
 
 	// callTimeout limits each call to the queue, and to the store outside a handler.
 	callTimeout = 10 * time.Second
 
-	// How long Receive blocks in a background loop, and when RunOnce is called directly.
+	// loopWait is how long Receive waits for messages in a background loop, and directWait how long
+	// when RunOnce is called directly.
 	loopWait   = 10 * time.Second
 	directWait = 250 * time.Millisecond
 
-	// batchTarget is how long a batch should hold its locks at most.
+	// batchTarget is the longest that a batch's transaction should take. The batch size adapts to it,
+	// so that database locks are not held for long.
 	batchTarget = 250 * time.Millisecond
 
-	// growthPause is how long batches stay small after one has failed as a whole, as in a deadlock.
+	// growthPause is how long the batch size may not grow after a batch has failed for a reason other
+	// than one of its messages, such as a deadlock.
 	growthPause = 30 * time.Second
 )
 
@@ -135,20 +141,22 @@ type Consumer struct {
 	held     held
 
 	subscribed atomic.Bool
-	stalled    atomic.Bool // a message is running out of attempts, and none has succeeded since
+	stalled    atomic.Bool // a message is near MaxAttempts, and no message has succeeded since
 
 	streaks streaks
 	slow    slowMessages
 
-	// hung holds the content digests of the messages whose abandoned handlers are still running.
+	// hung holds the content digests of the messages whose handlers ignored their timeout and are
+	// still running.
 	hung sync.Map //nolint:forbidigo // empty in the simulator, which abandons no handler
 
 	mu        sync.Mutex
-	size      int // of the next batch
+	size      int // maximum number of messages in the next batch
 	growAfter time.Time
 }
 
-// New returns a consumer for the subscription that records names.
+// New returns a consumer that passes messages from source to handle. records identifies the
+// subscription and stores its dead letters.
 func New(source queue.Queue, records Records, handle Handler, config Config) (*Consumer, error) {
 	features := source.Features()
 	config.MaxAttempts = cmp.Or(config.MaxAttempts, 20)
@@ -167,7 +175,7 @@ func (c *Consumer) bound(ctx context.Context) (context.Context, context.CancelFu
 	return c.config.Clock.WithTimeout(ctx, callTimeout)
 }
 
-// Subscribe creates the subscription at the queue, unless this consumer already has.
+// Subscribe creates the subscription at the queue, unless this consumer has already done so.
 func (c *Consumer) Subscribe(ctx context.Context) error {
 	if c.subscribed.Load() {
 		return nil
@@ -182,8 +190,9 @@ func (c *Consumer) Subscribe(ctx context.Context) error {
 	return nil
 }
 
-// RunOnce handles the messages of one Receive. It counts those that were acknowledged or delayed,
-// even after a failure, so that the worker does not slow down for the next ones.
+// RunOnce receives one batch of messages and handles them. It returns how many it acknowledged or
+// scheduled for a delayed redelivery. Counting the latter keeps the worker loop from pausing after
+// a failure while other messages wait.
 func (c *Consumer) RunOnce(ctx context.Context) (int, error) {
 	deliveries, err := c.receive(ctx)
 	if err != nil || len(deliveries) == 0 {
@@ -236,14 +245,16 @@ func (c *Consumer) resize(n int, began time.Time) {
 	c.size = min(limit, worker.NextBatch(c.size, n, now.Sub(began), batchTarget))
 }
 
-// shrink reacts to a batch of n messages that conflicted with another or was too large.
+// shrink reduces the batch size to at most n/4 and pauses its growth, after a batch of n messages
+// conflicted with another transaction or was too large.
 func (c *Consumer) shrink(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.size, c.growAfter = max(1, min(c.size, n/4)), c.config.Clock.Now().Add(growthPause)
 }
 
-// applyWithTimeout attributes a timeout to the message, even if the interrupted call reports an outage.
+// applyWithTimeout runs the handler on b within Config.Timeout. A timeout is reported as a failure
+// of the message, even if the interrupted handler returns an error that indicates an outage.
 func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 	timed, cancel := c.config.Clock.WithTimeout(ctx, c.config.Timeout)
 	defer cancel()

@@ -14,9 +14,10 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// maxOutage is how long a message is retried while its failures look like an outage. The time is
-// estimated from the delivery count, so time without a running consumer does not count, and the
-// limit is reached within twice this duration. It is never reached on a queue without delays.
+// maxOutage is how long a message is retried while its failures look like an outage. The elapsed
+// time is estimated from the delivery count, so time without a running consumer is excluded, and
+// the real time may be up to twice as long. A queue that cannot delay redeliveries has no such
+// limit.
 const maxOutage = 24 * time.Hour
 
 // shouldDeadLetter reports whether the failure is permanent, or has persisted for MaxAttempts
@@ -45,8 +46,9 @@ func (c *Consumer) retryDelay(d queue.Delivery, cause error) time.Duration {
 	return c.backoff().After(d.Attempt)
 }
 
-// TransactionError marks an error of the transaction rather than of a message's handler. It is never
-// permanent for the message: a broken trigger or a missing column fails every message alike.
+// TransactionError marks an error of the transaction rather than of a message's handler. It never
+// counts as a permanent failure of the message, because causes such as a broken trigger or a
+// missing column affect every message.
 type TransactionError struct{ Err error }
 
 func (e *TransactionError) Error() string { return e.Err.Error() }
@@ -60,7 +62,8 @@ func isPermanent(err error) bool {
 	return core.OutcomeOf(err) == core.NotDone && (code == core.CodePermanent || code == core.CodeInvalid)
 }
 
-// isOutage reports whether err concerns a dependency, which may be down for only some messages.
+// isOutage reports whether err indicates an unavailable or overloaded dependency rather than a bad
+// message. Such an outage may affect only some of the messages.
 func isOutage(err error) bool {
 	switch core.CodeOf(err) {
 	case core.CodeUnavailable, core.CodeReadOnly, core.CodeConflict, core.CodeRateLimited:
@@ -69,7 +72,8 @@ func isOutage(err error) bool {
 	return false
 }
 
-// noteSuccess records that the handler has worked for a message. A duplicate does not run it.
+// noteSuccess records that the handler has succeeded, which is evidence against an outage. It is
+// not called for duplicates, because they skip the application's code.
 func (c *Consumer) noteSuccess(began poison.Tick) {
 	c.config.Poison.Succeeded(began, c.config.Clock.Now())
 	c.stalled.Store(false)
@@ -79,12 +83,13 @@ func (c *Consumer) noteFailure(d queue.Delivery) {
 	c.config.Poison.Failed(c.records.contentDigest(d.Message), c.config.Clock.Now())
 }
 
-// maxCrashes is the number of consecutive unfinished attempts that make a dead letter. A single one
-// may be a coincidence, such as a deployment or the start of a database outage.
+// maxCrashes is the number of consecutive attempts that never returned, presumably because the
+// process crashed, after which a message is dead-lettered. A single one may be a coincidence, such
+// as a deployment or the start of a database outage.
 const maxCrashes = 3
 
 var (
-	errStillHung = fmt.Errorf("an earlier attempt has not returned: %w", worker.ErrHung)
+	errStillHung = fmt.Errorf("an earlier handler call for this message has not returned: %w", worker.ErrHung)
 	errCrashes   = core.Reject(core.CodePermanent, "the process repeatedly terminated while handling this message", nil)
 )
 
@@ -97,10 +102,11 @@ func (c *Consumer) isHung(d queue.Delivery) bool {
 	return false
 }
 
-// guard calls attempt, unless the message has hung or crashed its handler.
+// guard calls attempt, unless an earlier handler call for the message is still hung or the message
+// has repeatedly crashed the process.
 //
-// A delivery count cannot distinguish crashes from an outage, so the last attempts are recorded
-// before they begin. Only a crash leaves that record behind.
+// The delivery count cannot distinguish crashes from an outage. Each attempt near MaxAttempts is
+// therefore recorded before it begins, and only a crash leaves that record behind.
 func (c *Consumer) guard(ctx context.Context, d queue.Delivery, attempt func() error) error {
 	switch {
 	case c.isHung(d): // each attempt would leak another connection
@@ -114,7 +120,7 @@ func (c *Consumer) guard(ctx context.Context, d queue.Delivery, attempt func() e
 	crashes, err := c.records.beginAttempt(beginCtx, d.Message, c.config.Clock.Now())
 	switch {
 	case err != nil:
-		err = core.Reject(core.CodeUnavailable, "cannot record the attempt", err)
+		err = core.Reject(core.CodeUnavailable, "cannot record the delivery attempt in the database", err)
 	case crashes >= maxCrashes:
 		err = errCrashes
 	default:
@@ -127,8 +133,9 @@ func (c *Consumer) guard(ctx context.Context, d queue.Delivery, attempt func() e
 	return err
 }
 
-// alreadyDeadLettered detects a message that was stored but not acknowledged because its handler
-// outlived the delivery. Handling it again would fail in the same way.
+// alreadyDeadLettered reports whether d is already stored as a dead letter. Such a message is
+// redelivered if its delivery expired before the acknowledgement, and handling it again would fail
+// in the same way.
 func (c *Consumer) alreadyDeadLettered(ctx context.Context, d queue.Delivery) bool {
 	if d.Attempt <= c.config.MaxAttempts {
 		return false
@@ -140,7 +147,9 @@ func (c *Consumer) alreadyDeadLettered(ctx context.Context, d queue.Delivery) bo
 	return c.records.hasContent(letter, c.records.contentDigest(d.Message))
 }
 
-// deadLetterID never derives an ID from the content, because two events may have equal bodies.
+// deadLetterID returns the ID under which d is stored as a dead letter: the message ID or, if it
+// has none, a digest of its queue position and send time. The content is not used, because two
+// events may have equal bodies.
 func (c *Consumer) deadLetterID(d queue.Delivery) string {
 	if d.ID != "" {
 		return d.ID
@@ -148,7 +157,7 @@ func (c *Consumer) deadLetterID(d queue.Delivery) string {
 	return c.records.digest(fmt.Sprint(cmp.Or(d.Position, d.Receipt), " ", d.SentAt.UnixMicro()))
 }
 
-// deadLetter stores a message. On error, the message must stay in the queue.
+// deadLetter stores d as a dead letter. On error, the caller must leave the message in the queue.
 func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, cause error) error {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
@@ -172,8 +181,9 @@ func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, cause error
 	return nil
 }
 
-// Redrive handles a dead letter and deletes it on success. A non-nil body replaces the stored one.
-// The inbox makes repeated and concurrent calls safe. A missing dead letter is CodeNotFound.
+// Redrive runs the handler on a dead letter and deletes it on success. A non-nil body replaces the
+// stored one. Repeated and concurrent calls are safe, because the inbox deduplicates them. If the
+// dead letter does not exist, the error has CodeNotFound.
 func (c *Consumer) Redrive(ctx context.Context, id string, body []byte) error {
 	letter, err := c.records.findDeadLetter(ctx, id)
 	if err != nil {

@@ -9,7 +9,8 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// held tracks the deliveries that are being handled.
+// held tracks the deliveries that are being handled, so that their visibility timeout can be
+// extended.
 type held struct {
 	mu  sync.Mutex
 	all []*holding
@@ -17,8 +18,8 @@ type held struct {
 
 type holding struct {
 	deliveries []queue.Delivery
-	since      time.Time // the start of the visibility timeout
-	until      time.Time // the handler's deadline; a hung handler must lose its messages
+	since      time.Time // when the deliveries were received or last extended
+	until      time.Time // the handler's deadline; extensions stop then, in case it hangs
 }
 
 func (h *held) add(deliveries []queue.Delivery, since, until time.Time) (remove func()) {
@@ -48,9 +49,9 @@ func (h *held) due(now time.Time, age time.Duration) (out []queue.Delivery) {
 	return out
 }
 
-// ExtendOnce extends the deliveries that have used a third of the visibility timeout, and returns
-// their number. It must run beside RunOnce if Config.Timeout exceeds that timeout. A failed
-// extension is retried after another third.
+// ExtendOnce renews the visibility timeout of the running deliveries that have used a third of it,
+// and returns their number. It must run concurrently with RunOnce if Config.Timeout exceeds the
+// visibility timeout. A failed renewal is retried after another third.
 func (c *Consumer) ExtendOnce(ctx context.Context) (int, error) {
 	due := c.held.due(c.config.Clock.Now(), c.features.Visibility/3)
 	if len(due) == 0 || !c.features.ExtendsVisibility {

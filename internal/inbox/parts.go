@@ -9,11 +9,12 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// partBytes is how much of a dead letter's headers and body one row holds. Brokers accept larger messages than
-// DynamoDB does items, and a message that cannot be stored would block its group forever.
+// partBytes is how much of a dead letter's headers and body one row holds. Larger messages are
+// split, because they may exceed DynamoDB's item size limit, and a message that cannot be
+// dead-lettered would block its ordering group forever.
 const partBytes = 256 << 10
 
-// bodyPart continues the body of a dead letter. The first has n = 1.
+// bodyPart is a chunk of a dead letter's body that did not fit in its main row. n counts from 1.
 type bodyPart struct {
 	digest string
 	n      int
@@ -31,7 +32,8 @@ func (p *deadLetterRow) partKey(n int) []store.Value {
 	return []store.Value{store.S(p.digest), store.N(n)}
 }
 
-// put writes the row, and moves the end of a large body to other rows.
+// put writes the dead letter's row, and stores any part of the body that does not fit in [bodyPart]
+// rows.
 func (p *deadLetterRow) put(tx *store.Tx) {
 	if room := max(0, partBytes-len(core.EncodeHeaders(p.Headers))); len(p.Body) > room {
 		for data := range slices.Chunk(p.Body[room:], partBytes) {
@@ -65,7 +67,8 @@ func (p *deadLetterRow) get(tx *store.Tx) *DeadLetter {
 	return &letter
 }
 
-// read is like get, outside a transaction.
+// read returns the dead letter with its whole body, or nil if it has been discarded meanwhile.
+// Unlike get, it needs no open transaction.
 func (p *deadLetterRow) read(ctx context.Context, db store.DB) (*DeadLetter, error) {
 	if p.parts == 0 {
 		return &p.DeadLetter, nil

@@ -24,22 +24,23 @@ var messages = store.NewTable("inbox", func(m *core.InboxEntry, c *store.Columns
 type DeadLetter struct {
 	queue.Message
 
-	// Key is the message's ID, with a suffix if that is empty or belongs to another dead letter.
+	// Key identifies the dead letter. It is the message's ID, or a digest if the message has none. A
+	// suffix is added if another dead letter already has that key.
 	Key string
 
-	SentAt         time.Time // when the queue accepted it
+	SentAt         time.Time // when the queue accepted the message
 	Attempts       int
-	Reason         string // the last error
+	Reason         string // the error of the last attempt
 	DeadLetteredAt time.Time
 }
 
-// deadLetterRow stores raw bytes, because a poison message may not be valid text. Its key is a
-// digest, because the ID may be of any length.
+// deadLetterRow is the database row of a [DeadLetter]. It stores the message's fields as raw bytes,
+// because they may not be valid text. Its key is a digest, because the ID may be of any length.
 type deadLetterRow struct {
 	service, subscription, digest string
 	DeadLetter
 
-	parts int // rows in bodyParts that continue Body
+	parts int // number of [bodyPart] rows that hold the rest of a large Body
 }
 
 var deadLetters = store.NewTable("inbox_dead_letters", func(p *deadLetterRow, c *store.Columns) {
@@ -91,8 +92,8 @@ func RowKey(k core.InboxEntry) store.Key {
 	return messages.At(store.S(k.Consumer), store.S(k.Source), store.S(k.EventID), store.S(k.Type))
 }
 
-// Once records a message and reports whether it is new. A duplicate restarts the retention, so a
-// message that keeps arriving is never pruned. k must be valid.
+// Once records a message in the inbox and reports whether it is new. A duplicate extends the
+// entry's expiry, so a message that keeps arriving is never pruned. k must pass its Check method.
 func Once(tx *store.Tx, k core.InboxEntry) bool {
 	m := messages.GetFresh(tx, RowKey(k).Values()...)
 	if first := m == nil; first || m.ExpiresAt.Before(k.ExpiresAt) {
@@ -102,8 +103,9 @@ func Once(tx *store.Tx, k core.InboxEntry) bool {
 	return false
 }
 
-// Record calls [Once] for every key in a transaction that listed their rows in TxOptions.Reads.
-// New rows are then sent with COMMIT, which fails if a concurrent duplicate has committed first.
+// Record calls [Once] for every key and reports which messages are new. db must be a transaction
+// that listed the keys' rows in TxOptions.Reads. The inserts are deferred until COMMIT, which fails
+// if a concurrent duplicate has committed first.
 func Record(ctx context.Context, db store.DB, keys []core.InboxEntry, now time.Time) ([]bool, error) {
 	for _, k := range keys {
 		if err := k.Check(); err != nil {
@@ -120,7 +122,7 @@ func Record(ctx context.Context, db store.DB, keys []core.InboxEntry, now time.T
 	}})
 }
 
-// Records accesses the rows of one subscription.
+// Records reads and writes the dead letters and attempt records of one subscription.
 type Records struct {
 	DB           store.DB
 	Service      string
@@ -132,8 +134,8 @@ func (r Records) Name() string { return r.Service + "/" + r.Subscription }
 
 func (r Records) digest(id string) string { return string(core.Derive("msg", r.Name(), id)) }
 
-// contentDigest distinguishes different messages even if they have the same ID, or have it only in
-// a header.
+// contentDigest returns a hash of the message's ID, body and metadata. It distinguishes different
+// messages even if they have the same ID, or carry their ID only in a header.
 func (r Records) contentDigest(m queue.Message) string {
 	headers := string(core.EncodeHeaders(m.Headers))
 	return string(core.Derive("msg", r.Name(), m.Source, m.Type, m.ID, m.Group, headers, string(m.Body)))
@@ -226,7 +228,8 @@ func (r Records) Discard(ctx context.Context, id string) (bool, error) {
 	}, deadLetters.At(key...))
 }
 
-// beginAttempt records an attempt and returns the number of unfinished ones directly before it.
+// beginAttempt records the start of an attempt to handle m. It returns how many consecutive earlier
+// attempts began but never ended, which indicates crashes.
 func (r Records) beginAttempt(ctx context.Context, m queue.Message, now time.Time) (int, error) {
 	digest := r.contentDigest(m)
 	return store.UpdateResult(ctx, store.Named(r.DB, "inbox.begin_attempt"), now, func(tx *store.Tx) (before int, _ error) {

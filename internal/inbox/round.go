@@ -13,19 +13,20 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// round handles the deliveries of one Receive, in order.
+// round is the state of one [Consumer.RunOnce] call. It handles the received deliveries in order.
 type round struct {
 	*Consumer
 	began   time.Time
 	pending []queue.Delivery
-	suspect string // the receipt of the delivery that failed the last batch
+	suspect string // receipt of the delivery that made the last batch fail; it then runs alone
 	settled int
 	errs    []error
 }
 
 var errLate = errors.New("the delivery expired before it was acknowledged")
 
-// startWindow is how long after Receive a transaction may start and still have its whole timeout.
+// startWindow returns how long after Receive a transaction may still start. After that, its
+// deliveries could expire before the handler's timeout, so they are returned to the queue.
 func (c *Consumer) startWindow() time.Duration {
 	return cmp.Or(c.features.Visibility, 30*time.Second) / 10
 }
@@ -44,8 +45,8 @@ func (r *round) run(ctx context.Context) {
 	}
 }
 
-// batchable returns how many pending messages may share a transaction. A redelivery may have failed
-// or crashed before, so it runs alone.
+// batchable returns how many of the next pending messages may share a transaction. A redelivered
+// message runs alone, because it may have failed or crashed the process before.
 func (r *round) batchable() (n int) {
 	limit := min(len(r.pending), r.batchSize())
 	for n < limit && r.pending[n].Attempt <= 1 && r.pending[n].Receipt != r.suspect && !r.isHung(r.pending[n]) {
@@ -75,7 +76,8 @@ func (r *round) deliverBatch(ctx context.Context, n int) {
 	}
 }
 
-// attempt runs one transaction while its deliveries are extended.
+// attempt handles b in one transaction, and registers its deliveries with [Consumer.ExtendOnce]
+// meanwhile. It then updates the batch size and the outage detector.
 func (r *round) attempt(ctx context.Context, b *Batch) error {
 	now := r.config.Clock.Now()
 	defer r.held.add(b.Deliveries, r.began, now.Add(r.config.Timeout))()
@@ -93,7 +95,8 @@ func (r *round) attempt(ctx context.Context, b *Batch) error {
 	return err
 }
 
-// deliver handles a message in a separate transaction.
+// deliver handles d alone in one transaction, and then acknowledges it, dead-letters it or returns
+// it to the queue.
 func (r *round) deliver(ctx context.Context, d queue.Delivery) {
 	if r.alreadyDeadLettered(ctx, d) {
 		r.ack(ctx, d)
@@ -170,8 +173,9 @@ func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
 	r.nack(ctx, d, r.retryDelay(d, cause))
 }
 
-// probe looks for evidence that d is a poison message when it blocks all other messages. It handles
-// one of those behind d and rolls back. If that works, there is no outage.
+// probe tests whether the failing message d is itself bad, for the case that it blocks all other
+// messages. It handles a later message of the same group and rolls back. If that succeeds, there is
+// no outage, and d may be dead-lettered.
 func (r *round) probe(ctx context.Context, d queue.Delivery) {
 	excess := d.Attempt - r.config.MaxAttempts
 	if excess >= -1 {
@@ -190,7 +194,8 @@ func (r *round) probe(ctx context.Context, d queue.Delivery) {
 	}
 }
 
-// blocks reports whether later has to wait for d.
+// blocks reports whether the delivery later must wait for d, because both belong to the same
+// ordering group of a FIFO queue.
 func (r *round) blocks(d, later queue.Delivery) bool {
 	return r.features.Order == queue.FIFO && d.Group != "" && later.Group == d.Group
 }
@@ -212,7 +217,8 @@ func (r *round) ack(ctx context.Context, deliveries ...queue.Delivery) (late boo
 	return false
 }
 
-// nack returns d to the queue, which also takes back the rest of its group.
+// nack returns d to the queue for redelivery after delay. A FIFO queue also takes back the later
+// messages of d's group, so they are dropped from r.pending.
 func (r *round) nack(ctx context.Context, d queue.Delivery, delay time.Duration) {
 	ctx, cancel := r.bound(ctx)
 	defer cancel()
@@ -222,14 +228,15 @@ func (r *round) nack(ctx context.Context, d queue.Delivery, delay time.Duration)
 	case err != nil:
 		r.report(err)
 		if ctx.Err() != nil {
-			r.pending = nil // they expire sooner than each call would time out
+			r.pending = nil // letting them expire is faster than a timeout for each Nack
 		}
 	case r.features.MaxNackDelay > 0: // otherwise the worker has to pause instead
 		r.settled++
 	}
 }
 
-// maxReported bounds the errors of a round, which become one log line.
+// maxReported limits the errors that one [Consumer.RunOnce] call returns, since they become one log
+// line.
 const maxReported = 3
 
 func (r *round) report(err error) {

@@ -2,7 +2,8 @@ package inbox
 
 import "sync"
 
-// maxSlow bounds the messages in slowMessages, which keeps those that another process has taken over.
+// maxSlow is the size at which [slowMessages] is cleared. It would otherwise grow forever, because
+// entries remain for messages that another process has since handled.
 const maxSlow = 10_000
 
 // slowMessages holds the content digests of the messages whose last attempt timed out, and limits
@@ -23,7 +24,8 @@ func (s *slowMessages) add(digest string) {
 	s.digests[digest] = true
 }
 
-// admit reports whether a message may be attempted now. If so, call end with the attempt's success.
+// admit reports whether a message may be attempted now. It may not if its last attempt timed out
+// and limit such messages are already running. If ok, the caller must call end after the attempt.
 func (s *slowMessages) admit(digest string, limit int) (end func(succeeded bool), ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -2,12 +2,14 @@ package inbox
 
 import "sync"
 
-// maxStreaks bounds the groups in streaks, which keeps those that had no later message.
+// maxStreaks is the number of ordering groups at which a [streaks] set is cleared. It would
+// otherwise grow forever, because a group is removed only when a later message of it succeeds.
 const maxStreaks = 1000
 
-// streaks holds the groups whose latest message ran out of attempts. Bad messages often arrive
-// together, and those behind it have waited for its whole backoff. If they fail too, they use the
-// shortest delay, so that each does not block the group for as long again.
+// streaks is the set of ordering groups whose latest message was dead-lettered after exhausting its
+// attempts. Bad messages often arrive together, so if the next messages of such a group fail too,
+// they are retried with the shortest delay. Each would otherwise block the group for a full
+// backoff.
 type streaks struct {
 	mu     sync.Mutex
 	groups map[string]bool

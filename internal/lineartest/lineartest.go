@@ -25,7 +25,8 @@ func Repeat(head, text, tail string) func(size int) string {
 	return func(size int) string { return head + strings.Repeat(text, size/len(text)) + tail }
 }
 
-// Count is like [Repeat] but formats a decreasing number into each repetition.
+// Count returns a generator like that of [Repeat], except that each repetition formats a decreasing
+// number with format.
 func Count(head, format, tail string) func(size int) string {
 	return func(size int) string {
 		var b strings.Builder
@@ -37,8 +38,8 @@ func Count(head, format, tail string) func(size int) string {
 	}
 }
 
-// The long input is factor times the short one, so a quadratic parser costs factor times as
-// much per byte.
+// short is the size of the short test input in bytes, and the long one is factor times that. A
+// quadratic parser then costs factor times as much per byte on the long input.
 const (
 	short  = 16 << 10
 	factor = 16

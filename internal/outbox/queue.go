@@ -32,7 +32,7 @@ type Queue struct {
 
 var _ queue.Queue = (*Queue)(nil)
 
-// reader is this process's state for one subscription.
+// reader holds this process's scan position and wake-up signal for one subscription of a [Queue].
 type reader struct {
 	wake worker.Signal
 
@@ -63,17 +63,20 @@ func (q *Queue) Signal(name string) *worker.Signal { return &q.reader(name).wake
 const (
 	visibility = 30 * time.Second
 
-	// maxDeliveries keeps a receive within the transaction limits of every store.
+	// maxDeliveries limits the messages per Receive, so that leasing them fits in one transaction on
+	// every store.
 	maxDeliveries = 100
 )
 
-// Features implements queue.Queue.
+// Features implements queue.Queue. It reports FIFO order within each group, and a visibility
+// timeout that can be extended.
 func (*Queue) Features() queue.Features {
 	return queue.Features{Order: queue.FIFO, MaxNackDelay: time.Hour, Visibility: visibility, ExtendsVisibility: true}
 }
 
-// updateTopic replaces the subscription names with the result of change, and returns them. Every
-// send writes this row, which orders its stamps after those of earlier sends on any host.
+// updateTopic replaces the service's list of subscription names with the result of change, and
+// returns the new list. Send also writes this row, so that its messages get higher sequence numbers
+// than those of earlier sends from any host.
 func (q *Queue) updateTopic(ctx context.Context, op string, change func(*store.Tx, []string) []string) ([]string, error) {
 	key := store.S(q.Service)
 	return store.UpdateResult(ctx, store.Named(q.DB, op), q.Clock.Now(), func(tx *store.Tx) (names []string, _ error) {
@@ -86,7 +89,8 @@ func (q *Queue) updateTopic(ctx context.Context, op string, change func(*store.T
 	}, topics.At(key))
 }
 
-// Subscribe implements queue.Queue.
+// Subscribe implements queue.Queue: it adds name to the service's stored subscriptions, unless it
+// is already there.
 func (q *Queue) Subscribe(ctx context.Context, name string) error {
 	_, err := q.updateTopic(ctx, "queue.subscribe", func(_ *store.Tx, names []string) []string {
 		if slices.Contains(names, name) {
@@ -128,7 +132,8 @@ func (q *Queue) Unsubscribe(ctx context.Context, name string) error {
 	return err
 }
 
-// Send implements queue.Queue.
+// Send implements queue.Queue: it inserts one row per message and subscription. It fails with
+// CodeUnavailable if the service has no subscription.
 func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	now := q.Clock.Now()
 	return store.InParts(messages, func(part []queue.Message) error {
@@ -142,7 +147,7 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 			return names
 		})
 		if err == nil && len(names) == 0 {
-			return core.Reject(core.CodeUnavailable, "the service has no subscription", nil)
+			return core.Reject(core.CodeUnavailable, "the service has no subscription to deliver events to; call Client.Subscribe", nil)
 		}
 
 		for _, name := range names {
@@ -152,10 +157,11 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	})
 }
 
-// local removes the installation ID that the relay added.
+// local strips the installation ID prefix that the relay added to a message's ID or group.
 func (q *Queue) local(id string) string { return strings.TrimPrefix(id, q.DB.ID().Name("")) }
 
-// Receive implements queue.Queue.
+// Receive implements queue.Queue: it leases up to limit of the subscription's due messages for the
+// visibility timeout. It never waits for messages.
 func (q *Queue) Receive(ctx context.Context, name string, limit int, _ time.Duration) ([]queue.Delivery, error) {
 	r := q.reader(name)
 	s := &scan{db: q.DB, table: queued, owner: name, now: q.Clock.Now(), limit: min(limit, maxDeliveries), maxBlob: 1}
@@ -186,8 +192,9 @@ func (q *Queue) Receive(ctx context.Context, name string, limit int, _ time.Dura
 	}
 }
 
-// leading returns how many rows may be delivered together. As on the brokers, a group that is
-// redelivered comes alone, so that a message that times out or crashes again affects no other group.
+// leading returns how many of the first rows may be delivered together. As with the broker drivers,
+// an ordering group that is being redelivered is delivered alone, so that a message that times out
+// or crashes the process again affects no other group.
 func leading(rows []Row) (n int) {
 	for _, group := range byGroup(rows) {
 		if group[0].Attempts > 0 {
@@ -198,7 +205,8 @@ func leading(rows []Row) (n int) {
 	return n
 }
 
-// lease delivers the rows of each group up to the first that another receiver has taken.
+// lease hides rows from other receivers for the visibility timeout and returns them as deliveries.
+// Within each ordering group, it stops at the first row that another receiver has already taken.
 func (q *Queue) lease(ctx context.Context, rows []Row, now time.Time) ([]queue.Delivery, error) {
 	token := entropy.Token(q.Rand)
 	keys := make([]store.Key, len(rows))
@@ -235,7 +243,7 @@ func (q *Queue) delivery(row *Row) queue.Delivery {
 	}
 }
 
-// rowsOf returns the keys and receipts of deliveries.
+// rowsOf converts deliveries to partial rows that hold only their primary key and receipt.
 func (q *Queue) rowsOf(deliveries ...queue.Delivery) []*Row {
 	rows := make([]*Row, len(deliveries))
 	for i, d := range deliveries {
@@ -248,7 +256,8 @@ func (q *Queue) rowsOf(deliveries ...queue.Delivery) []*Row {
 	return rows
 }
 
-// settle applies change to the rows whose receipts are current, and reports whether all were.
+// settle applies change to each row that is still leased under the given receipt, and reports
+// whether all of them were.
 func (q *Queue) settle(ctx context.Context, op string, rows []*Row, change func(*store.Tx, *Row)) (bool, error) {
 	keys := make([]store.Key, len(rows))
 	for i, row := range rows {
@@ -268,14 +277,16 @@ func (q *Queue) settle(ctx context.Context, op string, rows []*Row, change func(
 	}, keys...)
 }
 
-// Ack implements queue.Queue.
+// Ack implements queue.Queue: it deletes the delivered rows. It reports false if any receipt is no
+// longer current.
 func (q *Queue) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
 	return q.settle(ctx, "queue.ack", q.rowsOf(deliveries...), func(tx *store.Tx, row *Row) {
 		queued.Delete(tx, row.key()...)
 	})
 }
 
-// Extend implements queue.Queue.
+// Extend implements queue.Queue: it restarts the visibility timeout of the deliveries. It reports
+// false if any receipt is no longer current.
 func (q *Queue) Extend(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
 	until := q.Clock.Now().Add(visibility)
 	return q.settle(ctx, "queue.extend", q.rowsOf(deliveries...), func(tx *store.Tx, row *Row) {
@@ -284,7 +295,8 @@ func (q *Queue) Extend(ctx context.Context, deliveries ...queue.Delivery) (bool,
 	})
 }
 
-// Nack implements queue.Queue.
+// Nack implements queue.Queue: it makes d due again after delay, together with the later messages
+// of its group that were received with it.
 func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
 	head, due := q.rowsOf(d)[0], q.Clock.Now().Add(delay)
 	list := store.List{Prefix: head.key()[:groupPrefix], After: head.key(), Limit: maxDeliveries - 1, MaxBlob: 1}
@@ -304,7 +316,7 @@ func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration)
 	return err
 }
 
-// Lag implements queue.Queue.
+// Lag implements queue.Queue: it counts the subscription's unacknowledged messages.
 func (q *Queue) Lag(ctx context.Context, name string) (int64, error) {
 	n, _, err := queued.Count(ctx, q.DB, "seq", store.S(name))
 	return n, err

@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Records implements [Store] for the events of one service.
+// Records implements [Store] on the outbox tables of a database, for the events of one service.
 type Records struct {
 	db      store.DB
 	service string
@@ -21,10 +21,11 @@ type Records struct {
 
 var _ Store = Records{}
 
-// In returns a service's outbox in a database or transaction.
+// In returns the outbox of a service in db, which may be a database or an open transaction.
 func In(db store.DB, service string) Records { return Records{db, service} }
 
-// maxHeaderBytes is below maxListedBlob, so that a scan always returns the headers.
+// maxHeaderBytes limits the encoded headers of an event. It is below maxListedBlob, so that listing
+// the outbox never omits headers.
 const maxHeaderBytes = 8 << 10
 
 func check(e core.Event) error {
@@ -57,11 +58,13 @@ func (r Records) Publish(ctx context.Context, now time.Time, list ...core.Event)
 	}})
 }
 
-// maxClaimRounds bounds the scans of a claim that keeps losing slots to other relays.
+// maxClaimRounds limits how often [Records.Claim] scans again after finding that other relays hold
+// all the outbox partitions (slots) that it wanted.
 const maxClaimRounds = 8
 
-// Claim implements Store. It scans, leases the slots that it found, and scans again because their
-// previous owner may have sent some events meanwhile. An empty outbox costs one query.
+// Claim implements [Store]. It scans for due events, leases their partitions (slots), and scans
+// again, because the previous lease holder may have sent some of the events meanwhile. An empty
+// outbox costs one query.
 func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 	if c.Relay == "" {
 		return nil, store.Invalid("outbox: ClaimParams.Relay is required")
@@ -101,7 +104,8 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 	return nil, nil
 }
 
-// load reads the batch for candidates, whose slots are leased, and releases the slots it does not use.
+// load rereads the candidate events after their partitions (slots) have been leased, and returns
+// those that remain, with their bodies. It releases the partitions that have none left.
 func (r Records) load(ctx context.Context, c ClaimParams, s *scan, start Cursor, candidates []Row) ([]Row, error) {
 	s.maxBlob = maxListedBlob
 	rows, err := s.confirm(ctx, start, candidates)
@@ -156,8 +160,9 @@ func (r Records) leaseKeys(list []int) []store.Key {
 	return keys
 }
 
-// lease acquires the slots that are free and returns them. If the commit is not acknowledged, it
-// tries once more and recognizes its token, so that the events need not wait for the lease to end.
+// lease acquires those of the wanted outbox partitions (slots) that are free, and returns them. If
+// the commit is not acknowledged, it tries once more and also accepts leases that carry its own
+// token, so that their events need not wait for those leases to expire.
 func (r Records) lease(ctx context.Context, c ClaimParams, wanted []int) ([]int, error) {
 	acquire := func(again bool) ([]int, error) {
 		return store.UpdateResult(ctx, store.Named(r.db, "outbox.claim"), c.Now, func(tx *store.Tx) (mine []int, _ error) {
@@ -178,7 +183,8 @@ func (r Records) lease(ctx context.Context, c ClaimParams, wanted []int) ([]int,
 	return mine, err
 }
 
-// Finish implements Store.
+// Finish implements [Store]: it deletes sent events, reschedules or dead-letters failed ones, and
+// releases the batch's leases. It splits a batch that is too large for one transaction.
 func (r Records) Finish(ctx context.Context, f FinishParams) ([]Row, error) {
 	lost, err := r.finish(ctx, f)
 	n := len(f.Batch)
@@ -236,7 +242,8 @@ func (r Records) finish(ctx context.Context, f FinishParams) ([]Row, error) {
 	}, reads...)
 }
 
-// write records the outcome of the rows that the relay still holds.
+// write deletes, reschedules or dead-letters the rows in f. It skips rows outside mine, the
+// partitions whose lease the relay still holds.
 func (f FinishParams) write(tx *store.Tx, mine slotSet) {
 	for _, row := range f.Sent {
 		if mine[row.Slot] {
@@ -262,8 +269,8 @@ func (f FinishParams) write(tx *store.Tx, mine slotSet) {
 	}
 }
 
-// AddDeadLetter returns an event that a sender has accepted but cannot deliver, so that it can be
-// redriven like any other.
+// AddDeadLetter stores e as an outbox dead letter. It is for a sender that accepted the event but
+// later failed to deliver it, so that an operator can redrive it like any other.
 func AddDeadLetter(tx *store.Tx, service string, e core.Event, attempts int, reason string, now time.Time) {
 	row := newRow(tx, service, e)
 	row.Attempts = attempts
@@ -278,13 +285,14 @@ func addDeadLetter(tx *store.Tx, row Row, reason string, now time.Time) {
 	deadLetters.Insert(tx, letter)
 }
 
-// Redrive implements Store.
+// Redrive implements [Store]: it moves a dead letter back into the outbox, ahead of the waiting
+// events of its group, and reports whether it existed.
 func (r Records) Redrive(ctx context.Context, d Redrive) (bool, error) {
 	return r.remove(ctx, "outbox.redrive", d.EventID, func(tx *store.Tx, row Row) {
 		if d.Body != nil {
 			row.Body, row.size = d.Body, len(d.Body)
 		}
-		// The database keeps a negative number, which sorts before the waiting events.
+		// A negative sequence number is stored unchanged, and sorts before the waiting events.
 		if row.Seq > 0 {
 			row.Seq -= math.MaxInt64
 		}
@@ -310,7 +318,8 @@ func (r Records) remove(ctx context.Context, op, id string, then func(*store.Tx,
 	}, key)
 }
 
-// Stats implements Store.
+// Stats implements [Store]: it counts the service's waiting events and dead letters, and finds the
+// time of the oldest waiting event.
 func (r Records) Stats(ctx context.Context) (Stats, error) {
 	waiting, oldest, err := events.Count(ctx, r.db, "at", store.S(r.service))
 	if err != nil {
@@ -325,10 +334,11 @@ func (r Records) Stats(ctx context.Context) (Stats, error) {
 	return s, err
 }
 
-// ListDeadLetters implements Store.
+// ListDeadLetters implements [Store]: it returns one page of the service's dead letters, oldest
+// first.
 func (r Records) ListDeadLetters(ctx context.Context, l ListDeadLetters) ([]DeadLetter, error) {
 	if l.Limit <= 0 {
-		return nil, store.Invalid("outbox: the limit must be positive")
+		return nil, store.Invalid("outbox: ListDeadLetters.Limit must be positive")
 	}
 
 	q := store.List{Index: "age", Prefix: []store.Value{store.S(r.service)}, Limit: l.Limit}

@@ -35,42 +35,56 @@ import (
 
 // Publisher is the sending side of a queue.
 type Publisher interface {
-	// Send returns nil only after the queue has durably stored every message; see queue.ErrorAt.
+	// Send returns nil only after the queue has durably stored every message. After an error,
+	// queue.ErrorAt gives the result for each message.
 	Send(ctx context.Context, messages ...queue.Message) error
 }
 
 // Config configures a [Relay]. The zero value is valid.
 type Config struct {
-	Batch       int           // most events per claim; defaults to 512
+	Batch       int           // maximum number of events per batch; defaults to 512
 	Lease       time.Duration // how long a batch belongs to the relay; defaults to 15 s
-	SendTimeout time.Duration // limits one send; defaults to 5 s
-	MinBackoff  time.Duration // delay after the first failure, which then doubles; defaults to 200 ms
-	MaxBackoff  time.Duration // defaults to 30 s
+	SendTimeout time.Duration // limits one call of Publisher.Send; defaults to 5 s
+	MinBackoff  time.Duration // first retry delay of an event, which then doubles; defaults to 200 ms
+	MaxBackoff  time.Duration // longest retry delay of an event; defaults to 30 s
 
 	// MaxAttempts is the number of failures after which an event is dead-lettered if other events
 	// have been sent since its first failure. CodePermanent dead-letters it immediately, and
 	// CodeUnavailable is not counted. Defaults to 20.
 	MaxAttempts int
 
-	// DeadLetterAfter is how long an event beyond MaxAttempts is retried while nothing else is sent
-	// either. The time is a lower bound derived from the stored attempts, so time without a relay
-	// does not count, and the limit is reached within about twice this duration. Defaults to 24 h.
+	// DeadLetterAfter is how long an event that has reached MaxAttempts is still retried if no other
+	// event succeeds either, as in an outage. The elapsed time is estimated from the stored attempts,
+	// so time without a running relay is excluded, and the real time may be about twice as long.
+	// Defaults to 24 h.
 	DeadLetterAfter time.Duration
 
-	Wake    *worker.Signal                   // of the relay's loop; optional
-	Backlog *worker.Signal                   // notified if a claim leaves events for other relays; optional
-	Poison  *poison.Detector                 // shared by the relays of a process; defaults to a new one
-	Observe func(event string, e core.Event) // optional
-	Clock   clock.Clock                      // defaults to the system clock
-	Rand    entropy.Source                   // for the lease token and jitter; defaults to crypto/rand
+	// Wake, if set, shortens the pauses of this relay's loop when more events are waiting or a retry
+	// is due soon.
+	Wake *worker.Signal
+
+	// Backlog, if set, is notified when more events are waiting than fit in a batch, to wake other
+	// relays.
+	Backlog *worker.Signal
+
+	// Poison distinguishes a bad event from an outage. The relays of a process share it. Defaults to
+	// a new detector.
+	Poison *poison.Detector
+
+	// Observe, if set, is called with one of the Observed constants for each result of sending an
+	// event.
+	Observe func(event string, e core.Event)
+
+	Clock clock.Clock    // defaults to the system clock
+	Rand  entropy.Source // for the lease token and jitter; defaults to crypto/rand
 }
 
 // The events passed to Config.Observe.
 const (
 	ObservedSent         = "sent"
-	ObservedFailed       = "failed" // rejected, or the outcome is unknown
+	ObservedFailed       = "failed" // the send was rejected, or its outcome is unknown
 	ObservedDeadLettered = "dead_lettered"
-	ObservedFenced       = "fenced" // sent, but another relay has taken over the lease
+	ObservedFenced       = "fenced" // the event was sent, but another relay had taken over its lease
 )
 
 func (c Config) withDefaults() Config {
@@ -98,7 +112,7 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("outbox: Batch %d and MaxAttempts %d must not be negative", c.Batch, c.MaxAttempts))
 	}
 	if c.SendTimeout < 0 || c.DeadLetterAfter < 0 {
-		errs = append(errs, fmt.Errorf("outbox: SendTimeout is %v and DeadLetterAfter %v, must not be negative", c.SendTimeout, c.DeadLetterAfter))
+		errs = append(errs, fmt.Errorf("outbox: SendTimeout %v and DeadLetterAfter %v must not be negative", c.SendTimeout, c.DeadLetterAfter))
 	}
 	if c.Lease <= c.SendTimeout {
 		errs = append(errs, fmt.Errorf("outbox: Lease %v must exceed SendTimeout %v", c.Lease, c.SendTimeout))
@@ -118,19 +132,20 @@ type Relay struct {
 	token  string
 
 	mu     sync.Mutex
-	claims int // makes the token of each claim unique
-	size   int // of the next batch
+	claims int // counts the batches claimed, to give each a unique lease token
+	size   int // maximum number of events in the next batch
 	cursor Cursor
 
-	// rejections counts consecutive CodeUnavailable errors per event, so that its backoff grows
-	// although its stored attempts do not.
+	// rejections counts consecutive CodeUnavailable errors by event ID. They are not stored as
+	// attempts, but must still lengthen the event's backoff.
 	rejections map[string]int
 }
 
 // firstBatch is the batch size until the relay has measured the speed of its queue.
 const firstBatch = 64
 
-// maxRejections bounds Relay.rejections, which keeps entries for events that other relays sent.
+// maxRejections is the size at which Relay.rejections is cleared. The map would otherwise grow
+// forever, because entries remain for events that another relay has since sent.
 const maxRejections = 10_000
 
 // NewRelay returns a relay with a random lease token.
@@ -168,8 +183,8 @@ func (r *Relay) RunOnce(ctx context.Context) (int, error) {
 	return done, errors.Join(sendErr, err)
 }
 
-// claim completes c and leases a batch. It is limited to SendTimeout, to leave enough of the lease
-// for sending.
+// claim fills in the lease token, limit and cursor of c, and leases a batch of events. It times out
+// after SendTimeout, to leave enough of the lease for sending.
 func (r *Relay) claim(ctx context.Context, c *ClaimParams) ([]Row, error) {
 	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.config.SendTimeout)
 	defer cancel()
@@ -196,14 +211,16 @@ func (r *Relay) claim(ctx context.Context, c *ClaimParams) ([]Row, error) {
 	return batch, err
 }
 
-// shouldDeadLetter applies Config.MaxAttempts and Config.DeadLetterAfter.
+// shouldDeadLetter reports whether to stop retrying row. It does so after a permanent error, or
+// after Config.MaxAttempts if other events are succeeding or Config.DeadLetterAfter has passed.
 func (r *Relay) shouldDeadLetter(row Row, cause error) bool {
 	permanent := core.OutcomeOf(cause) == core.NotDone && core.CodeOf(cause) == core.CodePermanent
 	alive := r.config.Poison.IsPoison(row.identity(), r.config.Clock.Now().Add(-2*r.config.MaxBackoff))
 	return permanent || row.Attempts >= r.config.MaxAttempts && (alive || r.failedFor(row.Attempts) >= r.config.DeadLetterAfter)
 }
 
-// countRejection increments an event's rejections and returns the previous count.
+// countRejection counts another consecutive CodeUnavailable error for the event id, and returns the
+// previous count.
 func (r *Relay) countRejection(id string) int {
 	before := r.rejections[id]
 	if len(r.rejections) >= maxRejections {
@@ -213,8 +230,8 @@ func (r *Relay) countRejection(id string) int {
 	return before
 }
 
-// failedFor returns the least time that the attempts can have taken. Two attempts are separated by
-// at least half the backoff, or by the lease of a crashed relay.
+// failedFor returns a lower bound on how long an event with this many attempts has been failing.
+// Two attempts are at least half the backoff apart, or one lease apart if a relay crashed.
 func (r *Relay) failedFor(attempts int) time.Duration {
 	return r.waits().AtLeast(attempts, r.config.Lease)
 }

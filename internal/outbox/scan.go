@@ -8,19 +8,20 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// These bounds make the cost of a step independent of the backlog.
+// These limits keep the cost of one scan for due events independent of the size of the backlog.
 const (
-	maxBatchBytes = 4 << 20  // a batch ends with the body that reaches this total
-	maxListedBlob = 16 << 10 // larger bodies are fetched by key, once they are part of a batch
-	maxSkipped    = 1024     // blocked rows that one scan passes over
+	maxBatchBytes = 4 << 20  // a batch ends once its event bodies total this many bytes
+	maxListedBlob = 16 << 10 // scans omit larger bodies, which are then fetched by key
+	maxSkipped    = 1024     // a scan stops after skipping this many rows that are not due
 	minPage       = 64
 
-	// rescanPause separates scans that found nothing but did not reach the end.
+	// rescanPause is the delay before scanning again after a scan that found no due events but
+	// stopped before the end of the table.
 	rescanPause = 100 * time.Millisecond
 )
 
-// Cursor is the position of a scan. Each scan starts after it and wraps around, so no group
-// starves. The zero value is the beginning.
+// Cursor is the position of a scan for due events. Each scan starts after it and wraps around, so
+// that every ordering group gets a turn. The zero value is the beginning.
 type Cursor struct {
 	Slot  int
 	Group string
@@ -31,7 +32,8 @@ type Cursor struct {
 
 func (c Cursor) before(r *Row) bool { return c.Slot < r.Slot || c.Slot == r.Slot && c.Group < r.Group }
 
-// scan finds the rows of one owner that are due and not behind a blocked row of their group.
+// scan finds the rows of one service or subscription that are ready to send: those that are due and
+// have no earlier row in their ordering group that is not.
 type scan struct {
 	db      store.DB
 	table   *store.Table[Row]
@@ -117,9 +119,9 @@ func (s *scan) collect(ctx context.Context, after []store.Value, stop func(*Row)
 	return nil
 }
 
-// confirm repeats the scan that returned candidates, and keeps the rows up to the last candidate of
-// each group. A scan is not a snapshot, so it may list a new row without its predecessor; but the
-// predecessors of a candidate had committed before this scan began.
+// confirm scans again and keeps each group's rows up to its last row in candidates, the result of a
+// first scan. This preserves order: a scan is not a snapshot and may list a new row but miss its
+// predecessor, whereas every predecessor of a candidate committed before the second scan began.
 func (s *scan) confirm(ctx context.Context, start Cursor, candidates []Row) ([]Row, error) {
 	last := make(map[string]int64, len(candidates))
 	for _, row := range candidates {

@@ -17,28 +17,32 @@ import (
 )
 
 const (
-	// maxConcurrentSends bounds the lanes that one call of sendLanes runs at a time.
+	// maxConcurrentSends limits how many independent parts of a batch (see [lane]) one call of
+	// sendLanes sends at a time.
 	maxConcurrentSends = 32
 
-	// slowRetry is how long retries may occupy a relay before a substitute sends the other events.
+	// slowRetry is how long a relay may spend on a batch that contains retries before a copy of its
+	// loop starts to send the other events.
 	slowRetry = 100 * time.Millisecond
 )
 
 // lane is a part of a batch that is sent independently of the other parts.
 type lane struct {
-	rows  []Row // not yet attempted
-	retry bool  // the first row has failed before
-	joint bool  // its groups have failed before, but only with CodeUnavailable
+	rows  []Row // the events that have not been attempted yet
+	retry bool  // the first row has failed before, so it is sent alone
+	joint bool  // the lane combines groups whose only failures were CodeUnavailable
 
 	outcome FinishParams
 	err     error
-	elapsed time.Duration // without retries that no batch size would speed up
+	elapsed time.Duration // time spent sending, for batch sizing; excludes single retries
 }
 
-// lanesOf puts new events in the first lane, and each group that has failed in a separate one.
-// An event whose sends time out then cannot use up the deadline of other events again.
+// lanesOf splits a batch into lanes, which are sent independently. New events share the first lane.
+// Each ordering group that has failed gets a separate lane, so that an event whose sends time out
+// cannot use up the deadline of other events again.
 //
-// An outage fails every waiting group. Those share a lane, so that the backlog is sent in batches.
+// The groups that failed only because the queue was unavailable share one lane, so that the backlog
+// after an outage is still sent in batches.
 func lanesOf(batch []Row) []*lane {
 	fresh, joint := &lane{}, &lane{joint: true}
 	lanes := []*lane{fresh, joint}
@@ -86,13 +90,14 @@ func (r *Relay) sendBatch(ctx context.Context, f *FinishParams, until time.Time)
 	r.size = min(worker.NextBatch(r.size, len(f.Batch), all.elapsed, r.config.SendTimeout/3), r.config.Batch)
 
 	cutShort := len(lanes[len(lanes)-1].rows) > 0
-	if n := len(f.Failed); cutShort && n > 0 { // the next batch starts with the lanes that had no turn
+	if n := len(f.Failed); cutShort && n > 0 { // the next batch starts with the lanes that were not attempted
 		r.cursor = Cursor{Slot: f.Failed[n-1].Slot, Group: f.Failed[n-1].Group}
 	}
 	return all.err
 }
 
-// sendLanes sends lanes concurrently and merges their results into total.
+// sendLanes sends the independent parts of a batch concurrently, and merges their results into
+// total.
 func (r *Relay) sendLanes(ctx context.Context, total *lane, lanes []*lane, until time.Time) {
 	worker.Each(ctx, lanes, maxConcurrentSends, func(l *lane) { r.sendLane(ctx, l, until) })
 	total.merge(lanes)
@@ -121,8 +126,8 @@ func (r *Relay) sendLane(ctx context.Context, l *lane, until time.Time) {
 	}
 }
 
-// sendApart handles a joint lane whose send returned result. One group may have failed or delayed the
-// others, so it sends the rest of each group separately.
+// sendApart handles result, the error from sending several previously failed groups together. One
+// group may have failed or delayed the others, so it resends each group's unsent events separately.
 func (r *Relay) sendApart(ctx context.Context, l *lane, result error, until time.Time) {
 	var lanes []*lane
 	i := 0
@@ -142,7 +147,8 @@ func (r *Relay) sendApart(ctx context.Context, l *lane, result error, until time
 	r.sendLanes(ctx, l, lanes, until)
 }
 
-// send converts a panic to an error. The events are stored, so it would recur on every restart.
+// send passes rows to the queue within Config.SendTimeout. It converts a panic to an error, because
+// the events are stored and would otherwise crash the process again after every restart.
 func (r *Relay) send(ctx context.Context, rows []Row) error {
 	messages := make([]queue.Message, len(rows))
 	for i := range rows {
@@ -161,7 +167,8 @@ func (r *Relay) send(ctx context.Context, rows []Row) error {
 	})
 }
 
-// Message returns the event as it is sent.
+// Message converts the event to the message that is sent to the queue, with the installation ID
+// prefixed to its ID and group.
 func (r *Row) Message() queue.Message {
 	headers := map[string]string{"ce-time": r.At.UTC().Format(time.RFC3339Nano)}
 	maps.Copy(headers, r.Headers)
@@ -179,8 +186,9 @@ func (r *Row) Message() queue.Message {
 	}
 }
 
-// record applies the result of sending the first n rows of a lane. Rows behind a dead letter stay
-// in the lane. Rows behind another failure wait for a later batch, to keep their order.
+// record updates l with the result of sending its first n rows. If a row is dead-lettered, the
+// later rows of its group stay in l and are sent next. If it fails otherwise, they wait for a later
+// batch, to keep their order.
 func (r *Relay) record(ctx context.Context, l *lane, n int, result error) {
 	_, itemized := errors.AsType[queue.SendErrors](result)
 
@@ -220,8 +228,9 @@ func (r *Relay) noteSent(row Row) {
 	delete(r.rejections, row.ID)
 }
 
-// noteFailed schedules a retry or reports a dead letter. specific is false if the error was
-// returned for a whole batch, and so may be about another event.
+// noteFailed handles a failed send of row: it computes the time of the retry, or reports that the
+// row must be dead-lettered. specific is false if cause was returned for a whole batch; it may then
+// concern another event, so the row is not dead-lettered.
 func (r *Relay) noteFailed(row Row, cause error, specific bool) (_ Failure, dead bool) {
 	r.config.Observe(ObservedFailed, row.Event)
 

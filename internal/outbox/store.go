@@ -12,33 +12,35 @@ import (
 type Row struct {
 	core.Event
 	Installation core.InstallationID
-	Owner        string // the service, or the subscription in [Queue]
-	Slot         int    // the partition of its group; relays lease slots
-	Seq          int64  // orders the events of a group
-	Attempts     int    // recorded attempts since it was stored or redriven, plus the current one
+	Owner        string // name of the publishing service or, in a [Queue], of the subscription
+	Slot         int    // outbox partition, a hash of Group; relays lease whole partitions
+	Seq          int64  // sequence number that orders the events of a group
+	Attempts     int    // send attempts since the event was stored or redriven, including the current one
 
-	size      int       // of Body, which a scan may omit
-	nextAt    time.Time // zero until an attempt has failed or the row was delivered
+	size      int       // length of Body in bytes; known even if a scan omitted Body
+	nextAt    time.Time // when the row is due again; zero until a send fails or [Queue] delivers it
 	lastError string
-	receipt   string // of the current delivery from [Queue]
+	receipt   string // token of the row's current delivery from a [Queue]
 }
 
 func (r *Row) same(other Row) bool { return r.ID == other.ID && r.Seq == other.Seq }
 
-// identity is equal for rows that are the same.
+// identity returns a string that identifies the stored event by its sequence number and ID.
 func (r *Row) identity() string { return strconv.FormatInt(r.Seq, 10) + " " + r.ID }
 
 // Store holds events until the queue has acknowledged them.
 type Store interface {
-	// Claim leases a batch to c.Relay. It holds a gapless prefix of each of its groups, and skips
-	// groups whose first event is backing off. Two relays never hold the same group.
+	// Claim leases a batch of due events to c.Relay. The batch holds the oldest events of each of its
+	// ordering groups, without gaps, and skips groups whose first event is waiting for a retry. Two
+	// relays never hold the same group.
 	Claim(ctx context.Context, c ClaimParams) ([]Row, error)
 
 	// Finish records the outcome of a batch and releases its leases. A batch that is too large for
 	// one transaction is split, in order. Rows whose lease was lost are left unchanged and returned.
 	Finish(ctx context.Context, f FinishParams) (lost []Row, err error)
 
-	// Redrive returns a dead letter to the front of its group with no attempts, and reports whether it existed.
+	// Redrive moves a dead letter back to the front of its ordering group and resets its attempts. It
+	// reports whether the dead letter existed.
 	Redrive(ctx context.Context, r Redrive) (bool, error)
 
 	// Stats counts events and dead letters.
@@ -50,11 +52,11 @@ type Store interface {
 
 // ClaimParams are the parameters of Store.Claim.
 type ClaimParams struct {
-	Relay  string // the lease token
+	Relay  string // unique token that identifies the holder of the lease
 	Now    time.Time
-	Until  time.Time // end of the lease
+	Until  time.Time // when the lease on the claimed events ends
 	Limit  int
-	Cursor *Cursor // advanced by the claim; optional
+	Cursor *Cursor // where to resume scanning; Claim advances it; optional
 }
 
 // FinishParams hold the outcome of a batch. Rows that appear only in Batch were not attempted.
@@ -62,28 +64,28 @@ type FinishParams struct {
 	Relay       string
 	Now         time.Time
 	Batch       []Row
-	Sent        []Row     // deleted
-	Failed      []Failure // retried later
-	DeadLetters []Failure // moved out of their groups
+	Sent        []Row     // events that the queue acknowledged, to be deleted
+	Failed      []Failure // events that stay in the outbox for a retry
+	DeadLetters []Failure // events to move to the dead letter table
 
-	keep []int // slots that stay leased for the rest of a split batch
+	keep []int // partitions that stay leased, because a later part of a split batch needs them
 }
 
-// Failure is a row that was not sent.
+// Failure describes a failed attempt to send an event.
 type Failure struct {
 	Row
-	NextAt    time.Time // of the next attempt
+	NextAt    time.Time // when the event may be retried
 	Reason    string
-	Uncounted bool // this attempt is not added to Attempts
+	Uncounted bool // the queue was unavailable, so this attempt is not added to Attempts
 }
 
 // Redrive holds the parameters of Store.Redrive.
 type Redrive struct {
-	EventID string // DeadLetter.Key
+	EventID string // the Key of the [DeadLetter] to redrive
 	Body    []byte // replaces the stored body unless it is nil
 }
 
-// Stats describes the backlog.
+// Stats describes the unsent events and dead letters in an outbox.
 type Stats struct {
 	Waiting     int64
 	DeadLetters int64
@@ -93,13 +95,13 @@ type Stats struct {
 // DeadLetter is an event that is no longer retried until an operator redrives it.
 type DeadLetter struct {
 	Row
-	Key            string // the event's ID, with a suffix if another dead letter has it
-	Reason         string // the last error
+	Key            string // the event's ID, plus a suffix if another dead letter has the same ID
+	Reason         string // the error of the last send attempt
 	DeadLetteredAt time.Time
 }
 
 // ListDeadLetters selects a page of dead letters.
 type ListDeadLetters struct {
-	After DeadLetter // the last one of the previous page; zero for the first
-	Limit int        // must be positive
+	After DeadLetter // the last dead letter of the previous page; zero for the first page
+	Limit int        // maximum number of dead letters to return; must be positive
 }

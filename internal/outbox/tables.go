@@ -8,10 +8,11 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// slots is the number of partitions, and so of relays that can work concurrently.
+// slots is the number of partitions of an outbox. Each ordering group hashes to one, and a relay
+// leases whole partitions, so at most this many relays can work concurrently.
 const slots = 64
 
-// slotSet holds one flag per slot.
+// slotSet is a set of outbox partitions, indexed by Row.Slot.
 type slotSet [slots]bool
 
 func slotOf(group string) int {
@@ -34,8 +35,9 @@ func eventColumns(r *Row, c *store.Columns) {
 	}
 }
 
-// waitingColumns binds a row that waits for delivery. The primary key clusters each group in
-// order, so that a scan can skip a blocked group in one step.
+// waitingColumns declares the columns that the outbox and [Queue] tables have in common. The
+// primary key stores each ordering group contiguously and in order, so that a scan can skip a
+// blocked group in one step.
 func waitingColumns(owner string, r *Row, c *store.Columns) {
 	store.Text(c, owner, &r.Owner)
 	store.Int(c, "slot", &r.Slot)
@@ -49,7 +51,8 @@ func waitingColumns(owner string, r *Row, c *store.Columns) {
 	c.Time("next_attempt_at", &r.nextAt)
 }
 
-// The lengths of the key prefixes that select a slot and a group.
+// slotPrefix and groupPrefix are the numbers of leading primary key columns that select one
+// partition and one ordering group.
 const (
 	slotPrefix  = 2
 	groupPrefix = 3
@@ -68,7 +71,7 @@ var events = store.NewTable("outbox_events", func(r *Row, c *store.Columns) {
 	store.Text(c, "reason", &r.lastError)
 })
 
-// slotRow is the lease of a slot.
+// slotRow records which relay has leased an outbox partition (slot), and until when.
 type slotRow struct {
 	service string
 	slot    int
@@ -100,7 +103,7 @@ var deadLetters = store.NewTable("outbox_dead_letters", func(p *DeadLetter, c *s
 	c.Time("dead_lettered_at", &p.DeadLetteredAt)
 }, store.Index{Name: "age", By: []string{"service", "dead_lettered_at"}})
 
-// queued holds the messages of [Queue], one row per subscription.
+// queued is the table of [Queue]. It has one row per message and subscription.
 var queued = store.NewTable("queue_messages", func(r *Row, c *store.Columns) {
 	waitingColumns("subscription", r, c)
 	store.Text(c, "receipt", &r.receipt)
@@ -109,7 +112,7 @@ var queued = store.NewTable("queue_messages", func(r *Row, c *store.Columns) {
 // topic lists the subscriptions of a service's [Queue].
 type topic struct {
 	service string
-	names   string // separated by spaces
+	names   string // the subscription names, separated by spaces
 }
 
 var topics = store.NewTable("queue_subscriptions", func(t *topic, c *store.Columns) {

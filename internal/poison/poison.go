@@ -10,14 +10,17 @@ import (
 )
 
 const (
-	// maxTracked bounds the failing messages that a Detector remembers. Further ones wait for room.
+	// maxTracked limits the failing messages that a Detector tracks. Failures of further messages are
+	// ignored until an entry is removed.
 	maxTracked = 10_000
 
-	// expiry removes the messages that another process has taken over.
+	// expiry is how long a message stays tracked after its latest failure. It clears the entries of
+	// messages that another process has since handled.
 	expiry = 10 * time.Minute
 )
 
-// Tick orders the calls of a [Detector]. Unlike a time, it is never equal for two of them.
+// Tick is a logical timestamp that orders the calls of a [Detector]. Unlike clock readings, no two
+// results of [Detector.Begin] are equal.
 type Tick uint64
 
 // Detector records the successes and failures of one process. The zero value is ready to use, and
@@ -36,7 +39,8 @@ type failure struct {
 	latest time.Time
 }
 
-// Begin marks the start of some work, for [Detector.Succeeded].
+// Begin returns the tick at which some work starts. Pass it to [Detector.Succeeded] if the work
+// succeeds.
 func (d *Detector) Begin() Tick {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -45,7 +49,7 @@ func (d *Detector) Begin() Tick {
 	return d.ticks
 }
 
-// Succeeded records a success.
+// Succeeded records the success of the work that started at the tick began.
 func (d *Detector) Succeeded(began Tick, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -72,15 +76,16 @@ func (d *Detector) Failed(id string, now time.Time) {
 	}
 }
 
-// Remove ends the record of a message that has succeeded or was dead-lettered.
+// Remove stops tracking a message that has succeeded or was dead-lettered.
 func (d *Detector) Remove(id string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.failing, id)
 }
 
-// IsPoison reports whether work that began after the first failure of id has succeeded, and the
-// latest success was after the given time.
+// IsPoison reports whether the failures of message id are its own fault rather than an outage. That
+// requires a success of work that began after id first failed, and that the most recent success is
+// later than after.
 func (d *Detector) IsPoison(id string, after time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

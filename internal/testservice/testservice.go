@@ -127,7 +127,8 @@ func Etcd(t testing.TB) string {
 	return need(t, EnvEtcd, "etcd")
 }
 
-// Patroni requires patroni on PATH and returns the directory of the PostgreSQL binaries.
+// Patroni returns the directory of the PostgreSQL binaries for a Patroni cluster. It skips the
+// test, or fails it in CI, if Patroni is not available.
 func Patroni(t testing.TB) string {
 	t.Helper()
 	return need(t, EnvPatroni, "Patroni")
@@ -139,7 +140,8 @@ func Chromium(t testing.TB) string {
 	return need(t, EnvChromium, "Chromium")
 }
 
-// Interop requires permission to download and run third-party libraries.
+// Interop skips the test, or fails it in CI, unless the environment permits downloading and running
+// third-party libraries.
 func Interop(t testing.TB) {
 	t.Helper()
 	need(t, EnvInterop, "third-party libraries")

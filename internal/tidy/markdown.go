@@ -36,7 +36,7 @@ func findUncompiledCode(r *Repo) {
 
 			block := normalize(f.Lines[i+1 : end])
 			if !slices.ContainsFunc(sources, func(s string) bool { return hasExcerpt(s, block) }) {
-				r.report(f, i+1, "Go block is not compiled; copy it from an example or a test")
+				r.report(f, i+1, "this Go code block does not appear in any compiled Go file; copy it from an example or a test")
 			}
 		}
 	}
@@ -140,7 +140,7 @@ func prose(f *File) []string {
 func (r *Repo) deadLink(from *File, link string) string {
 	u, err := url.Parse(link)
 	if err != nil {
-		return "not a URL"
+		return "the link is not a valid URL"
 	}
 	if u.Scheme != "" || u.Host != "" {
 		return ""
@@ -152,17 +152,17 @@ func (r *Repo) deadLink(from *File, link string) string {
 			target = strings.TrimPrefix(path.Clean(u.Path), "/")
 		}
 		if target != "." && !fs.ValidPath(target) {
-			return "leads out of the repository"
+			return "the link points outside the repository"
 		}
 		if !r.exists(target) {
-			return "no such file"
+			return "the linked file does not exist"
 		}
 	}
 	to := r.file(target)
 	if u.Fragment == "" || to == nil || path.Ext(target) != ".md" || anchors(to)[u.Fragment] {
 		return ""
 	}
-	return "no such heading"
+	return "the linked heading does not exist"
 }
 
 // anchors returns the valid link fragments of a Markdown file, using GitHub's slug rules.

@@ -11,7 +11,8 @@ var (
 	useLine     = regexp.MustCompile(`^\s*(?:use\s+)?(\.\S*)\s*(?://.*)?$`)
 )
 
-// findRootRequirements reports requirements of the root module.
+// findRootRequirements reports require directives in the root go.mod, which must have no
+// dependencies.
 func findRootRequirements(r *Repo) {
 	isRoot := func(f *File) bool { return f.Path == "go.mod" }
 	r.findLines(isRoot, requireLine, "move code with third-party dependencies to a separate module")

@@ -23,7 +23,7 @@ const maxFileBytes = 4 << 20
 // A Problem is one violation of a rule.
 type Problem struct {
 	File    string // slash-separated, from the repository's root
-	Line    int    // from 1; 0 means the whole file
+	Line    int    // line number, starting at 1; 0 means the whole file
 	Rule    string
 	Message string
 }

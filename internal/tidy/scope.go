@@ -7,7 +7,7 @@ import (
 )
 
 // simulatedPath matches the files that run in the simulator and must be deterministic.
-// .golangci.yml applies forbidigo to the same pattern.
+// .golangci.yml uses the same pattern to select the files for the forbidigo linter.
 var simulatedPath = regexp.MustCompile(`^((idempotency|sim)/.*` +
 	`|internal/(backoff|buffered|clip|codec|core|engine|inbox|outbox|rowsort|worker)/` +
 	`|payments/(ledger/|psp/|psp/emulator/)?` +
@@ -22,7 +22,8 @@ type exemption struct {
 	rule, file, reason string
 }
 
-// exemptions must give a reason. An unused exemption is reported as a problem.
+// exemptions lists the files that may break a rule, each with a reason. An unused exemption is
+// reported as a problem.
 var exemptions = []exemption{
 	{"sim-channel", "sim/context.go", "implements Context.Done but never waits on it"},
 	{"sim-channel", "idempotency/recorder.go", "holds the http.CloseNotifier channel"},
@@ -31,8 +32,8 @@ var exemptions = []exemption{
 	{"go-statement", "store/group.go", "the simulator does not use group commit"},
 }
 
-// simulatedCode reports whether f runs on the simulator's scheduler. The worker package uses
-// the injected clock, but the simulator replaces its goroutines.
+// simulatedCode reports whether f runs on the deterministic simulator's scheduler. Package worker
+// is excluded, because the simulator replaces its goroutines.
 func simulatedCode(f *File) bool {
 	return production(f) && f.Dir != "internal/worker" && simulatedPath.MatchString(f.Path)
 }

@@ -13,7 +13,7 @@ import (
 func findGoStatements(r *Repo) {
 	r.inspect(simulatedCode, func(f *File, n ast.Node) {
 		if g, ok := n.(*ast.GoStmt); ok {
-			r.reportAt(f, g.Pos(), "go statement in simulated code; use a RunOnce step")
+			r.reportAt(f, g.Pos(), "the simulator cannot schedule a go statement; move the work to a RunOnce method")
 		}
 	})
 }
@@ -92,7 +92,8 @@ func unordered(t types.Type) string {
 	return ""
 }
 
-// hasOrderComment reports whether the line, or the one above, carries a reason.
+// hasOrderComment reports whether the given line, or the one above, has an "order: <reason>"
+// comment that explains why iteration order is irrelevant.
 func (f *File) hasOrderComment(line int) bool {
 	return slices.ContainsFunc(f.Lines[max(line-2, 0):line], orderComment.MatchString)
 }

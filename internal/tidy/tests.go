@@ -19,7 +19,7 @@ func findSilentSkips(r *Repo) {
 	r.inspect(isTest, func(f *File, n ast.Node) {
 		call, ok := n.(*ast.CallExpr)
 		if ok && skipCall.MatchString(types.ExprString(call.Fun)) && !skipReason.MatchString(literals(call)) {
-			r.reportAt(f, call.Pos(), "use %s, or explain how to enable the test", servicePackage)
+			r.reportAt(f, call.Pos(), "skip through package %s, or explain in the skip message how to enable the test", servicePackage)
 		}
 	})
 }
@@ -56,14 +56,14 @@ func findSleeps(r *Repo) {
 				}
 			}
 			if what := sleep(n, names); what != "" && !bounds[n] {
-				r.reportAt(f, n.Pos(), "%s: use a fake clock or testing/synctest", what)
+				r.reportAt(f, n.Pos(), "%s waits in real time; use a fake clock or testing/synctest", what)
 			}
 			return true
 		})
 	}
 }
 
-// sleep returns the name of the real-time wait at n, or "".
+// sleep returns "time.Sleep", "time.Tick" or "<-time.After" if n is such a wait, and otherwise "".
 func sleep(n ast.Node, names map[string]string) string {
 	if receive, ok := n.(*ast.UnaryExpr); ok && receive.Op == token.ARROW {
 		if call, ok := receive.X.(*ast.CallExpr); ok {
@@ -89,7 +89,7 @@ func findBadTestNames(r *Repo) {
 		}
 
 		if name := fn.Name.Name; strings.HasPrefix(name, "Test") && !testName.MatchString(name) {
-			r.reportAt(f, fn.Pos(), "%s: use the form TestSubject_Behaviour", name)
+			r.reportAt(f, fn.Pos(), "%s: name the test in the form TestSubject_Behaviour", name)
 		}
 	})
 }

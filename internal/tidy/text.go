@@ -48,7 +48,7 @@ var sqlClock = regexp.MustCompile(`(?i)` + strings.Join([]string{
 // findSQLClocks reports clocks and randomness in SQL: in the string literals of
 // Go files below store, and in .sql files anywhere.
 func findSQLClocks(r *Repo) {
-	const hint = "pass the value as a query argument"
+	const hint = "SQL must not read the clock or generate random values; pass the value as a query argument"
 	isSQL := func(f *File) bool { return path.Ext(f.Path) == ".sql" }
 	r.findLines(isSQL, sqlClock, hint)
 

@@ -15,7 +15,7 @@ import (
 type typeChecker struct {
 	repo     *Repo
 	standard types.Importer
-	packages map[string]*types.Package // by directory; nil while being checked
+	packages map[string]*types.Package // checked packages by directory; nil while a check is in progress
 }
 
 func newTypeChecker(r *Repo) *typeChecker {

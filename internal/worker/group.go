@@ -15,9 +15,9 @@ type Group struct {
 	mu      sync.Mutex
 	loops   []Loop
 	running bool
-	start   func(Loop) // nil unless the group is running and not yet draining
+	start   func(Loop) // starts a loop; nil before Run and once it begins to shut down
 
-	failingSince sync.Map // loop name -> time.Time
+	failingSince sync.Map // maps a loop's name to the time.Time of its first consecutive failure
 }
 
 // Add adds a loop, and starts it if the group is running.

@@ -9,16 +9,17 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// Signal shortens the pauses of the loops that share it. The zero value is ready to use, and a nil
-// Signal does nothing.
+// Signal wakes the background loops that share it when there is new work. The zero value is ready
+// to use, and a nil Signal does nothing.
 type Signal struct {
 	mu       sync.Mutex
-	pending  bool          // Notify found no loop to wake
-	limit    time.Duration // of the next pause; zero if there is none
+	pending  bool          // Notify found no sleeping loop, so the next pause is skipped
+	limit    time.Duration // upper bound on the next pause, set by Expect; zero if there is none
 	sleepers map[*context.CancelFunc]bool
 }
 
-// Notify reports new work. It ends the pause of one loop, or else skips the next pause.
+// Notify reports new work. It wakes one sleeping loop or, if none is sleeping, skips the next
+// pause.
 func (s *Signal) Notify() {
 	if s == nil {
 		return
@@ -34,8 +35,8 @@ func (s *Signal) Notify() {
 	s.pending = true
 }
 
-// Expect reports work that will appear without a notification. The next pause is at most d, and
-// that limit then doubles until it reaches the loop's usual pause.
+// Expect makes a loop poll sooner, for work that will become due without a call of Notify. The next
+// pause is at most d, and that limit then doubles until it reaches the loop's usual pause.
 func (s *Signal) Expect(d time.Duration) {
 	if s == nil {
 		return
@@ -99,7 +100,8 @@ func (s *Signals) Notify() {
 	}
 }
 
-// minErrorPause keeps notifications from making a failing loop spin.
+// minErrorPause is the part of the pause after an error that a [Signal] cannot shorten. It keeps
+// frequent notifications from making a failing loop spin.
 const minErrorPause = 50 * time.Millisecond
 
 func (c *runner) pause(ctx context.Context, d time.Duration, failed bool) {

@@ -18,10 +18,12 @@ func runnerOf(ctx context.Context) *runner {
 	return c
 }
 
-// Running reports whether ctx belongs to a step that [Run] called.
+// Running reports whether ctx belongs to a Loop.Step call made by [Run], rather than to a direct
+// call.
 func Running(ctx context.Context) bool { return runnerOf(ctx) != nil }
 
-// OnShutdown calls f when [Run] starts to drain, so that a step can stop waiting for new work.
+// OnShutdown calls f when the context of [Run] is canceled, so that a running Loop.Step can stop
+// waiting for new work. Calling stop unregisters f.
 func OnShutdown(ctx context.Context, f func()) (stop func() bool) {
 	if c := runnerOf(ctx); c != nil {
 		return context.AfterFunc(c.ctx, f)
@@ -50,7 +52,8 @@ func Each[T any](ctx context.Context, items []T, limit int, f func(T)) {
 	calls.Wait()
 }
 
-// Go calls f in the background, with a context that outlives the step. [Run] waits for it as for a step.
+// Go calls f in a goroutine, with a context that outlives the current Loop.Step call. [Run] waits
+// for f on shutdown. Outside Run, Go calls f synchronously.
 func Go(ctx context.Context, f func(context.Context)) {
 	if c := runnerOf(ctx); c != nil {
 		c.running.Go(func() { f(c.stepCtx) })
@@ -62,8 +65,8 @@ func Go(ctx context.Context, f func(context.Context)) {
 // maxSubstitutes bounds the copies of one loop that [Substitute] starts.
 const maxSubstitutes = 16
 
-// Substitute is for a step that is about to do slow work. After delay, a copy of its loop takes
-// over until stop is called.
+// Substitute keeps a loop working while one Loop.Step call is busy with something slow. After
+// delay, it runs a copy of the loop until stop is called.
 func Substitute(ctx context.Context, delay time.Duration) (stop func()) {
 	c := runnerOf(ctx)
 	if c == nil {
@@ -85,13 +88,13 @@ func Substitute(ctx context.Context, delay time.Duration) (stop func()) {
 	return stop
 }
 
-// The errors of [Supervise].
+// The errors that [Supervise] returns for a function that does not return normally.
 var (
 	ErrHung   = errors.New("the function ignored its deadline and is still running")
 	ErrGoexit = errors.New("the function called runtime.Goexit")
 )
 
-// hangGrace is how long a function has to clean up after its context ends.
+// hangGrace is how long [Supervise] waits for a function to return after its context has ended.
 const hangGrace = 2 * time.Second
 
 // Supervise returns the result of f. If f does not return soon after ctx ends, Supervise leaves it
@@ -125,8 +128,9 @@ func Supervise(ctx context.Context, f func() error) error {
 	}
 }
 
-// NextBatch returns the size for the next batch, after n items of a batch of the given size took
-// elapsed. It aims for batches that take at most target, and grows only after a full one.
+// NextBatch returns the next batch size, given the current size and that the last batch had n items
+// and took elapsed. It aims for batches that take at most target, and grows only after a full
+// batch.
 func NextBatch(size, n int, elapsed, target time.Duration) int {
 	if n >= size {
 		size *= 4

@@ -29,8 +29,9 @@ func (g *Group) watch(l Loop, c clock.Clock) Loop {
 	return l
 }
 
-// hiddenDeadline expires without reporting a deadline. Transactions in a step would otherwise use
-// the step's long deadline instead of their default timeout, and could hold locks that long.
+// hiddenDeadline is a context that still expires but whose Deadline method reports none.
+// Transactions would otherwise use the long Loop.Timeout instead of their own default timeout, and
+// could hold locks that long.
 type hiddenDeadline struct{ context.Context }
 
 func (hiddenDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }

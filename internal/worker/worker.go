@@ -20,36 +20,39 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 )
 
-// Loop is a step and its schedule. Pauses get up to 25% of jitter.
+// Loop is a function that is called repeatedly in the background, and its schedule. The pauses
+// between calls get up to 25% of jitter.
 type Loop struct {
 	// Name appears in logs.
 	Name string
 
-	// Step returns the number of items that it processed.
+	// Step does a bounded amount of work and returns the number of items that it processed.
 	Step func(ctx context.Context) (int, error)
 
-	// Timeout makes a [Group] cancel a step. Leave it zero only if each call in the step has one.
+	// Timeout limits each call of Step if the loop runs in a [Group]. Leave it zero only if
+	// everything that Step calls has its own timeout.
 	Timeout time.Duration
 
 	// Idle is the pause after a call that found no work. Defaults to 100 ms.
 	Idle time.Duration
 
-	// Polls lengthens the pause after a slow call that found no work, up to MaxBackoff. On
-	// PostgreSQL, such a call visits every deleted row that an old snapshot keeps from being vacuumed.
+	// Polls marks a Step that polls a database. A slow call that found no work is then followed by a
+	// longer pause, up to MaxBackoff. This limits the load on PostgreSQL, where even an empty poll
+	// visits every deleted row that an old snapshot keeps from being vacuumed.
 	Polls bool
 
 	// MaxBackoff limits the pause after errors, which doubles from Idle. Defaults to 10 s.
 	MaxBackoff time.Duration
 
-	// Concurrency limits concurrent calls. A call that found work starts a helper goroutine, which
-	// exits when it finds none. Defaults to 1.
+	// Concurrency limits the concurrent calls of Step. A call that found work starts a helper
+	// goroutine, which calls Step until it finds none. Defaults to 1.
 	Concurrency int
 
-	// SlowAfter, if set, also starts a helper at this interval for as long as a call is running, so
-	// that one slow item does not delay the others.
+	// SlowAfter, if set, starts another concurrent call of Step at this interval while a call is
+	// running, up to Concurrency, so that one slow item does not delay the others.
 	SlowAfter time.Duration
 
-	// MinBatch is the number of items below which the loop pauses as if it had found none.
+	// MinBatch is the number of items that Step must process to be called again without a pause.
 	MinBatch int
 
 	// Wake ends a pause early. Optional.
@@ -126,7 +129,7 @@ func Run(ctx context.Context, config Config, loops ...Loop) {
 	running.Wait()
 }
 
-// runner holds the state shared by one loop and its helpers.
+// runner holds the state shared by all goroutines that run one [Loop].
 type runner struct {
 	Loop
 	config       Config
@@ -140,11 +143,13 @@ type runner struct {
 	failedAt time.Time
 }
 
-// quietPeriod is how long an idle step must go without an error to count as recovered. It exceeds
-// the retry delay of events and messages, during which a failing step also looks idle.
+// quietPeriod is how long a failing loop must go without an error before it is logged as recovered,
+// unless it processes an item sooner. It exceeds the retry delay of events and messages, because a
+// loop that is waiting to retry also reports neither work nor errors.
 const quietPeriod = 2 * time.Minute
 
-// pausePerPoll is the ratio of a pause to the empty poll before it; see [Loop.Polls].
+// pausePerPoll is the factor by which the pause of a loop with [Loop.Polls] exceeds the duration of
+// the preceding call that found no work.
 const pausePerPoll = 20
 
 // run calls the step until ctx ends.
@@ -175,7 +180,8 @@ func (c *runner) run(ctx context.Context) {
 	}
 }
 
-// once calls the step, logs changes in its health, and starts a helper if it found work.
+// once calls Loop.Step, logs whether it has started failing or has recovered, and starts a helper
+// goroutine if it found work.
 func (c *runner) once() (int, error) {
 	if c.SlowAfter > 0 {
 		watched, stop := context.WithCancel(c.ctx)
@@ -207,7 +213,8 @@ func (c *runner) logHealth(n int, err error) {
 	}
 }
 
-// helpWhileSlow starts a helper every SlowAfter until ctx is canceled.
+// helpWhileSlow starts a helper goroutine that calls Loop.Step, once per Loop.SlowAfter, until ctx
+// is canceled.
 func (c *runner) helpWhileSlow(ctx context.Context) {
 	for {
 		timer, cancel := c.config.Clock.WithTimeout(ctx, c.SlowAfter)
@@ -231,7 +238,7 @@ func (c *runner) startHelper() {
 	}
 }
 
-// help calls the step until it finds no work.
+// help is the body of a helper goroutine: it calls Loop.Step until that finds no work.
 func (c *runner) help() {
 	for c.ctx.Err() == nil {
 		if n, _ := c.once(); n == 0 {
@@ -244,7 +251,7 @@ func (c *runner) help() {
 	c.running.Done()
 }
 
-// call runs the step. It adds the loop's name to a panic, and turns runtime.Goexit into one.
+// call runs l.Step. If that panics or calls runtime.Goexit, call panics with the loop's name.
 func (l Loop) call(ctx context.Context) (int, error) {
 	returned := false
 	defer func() {

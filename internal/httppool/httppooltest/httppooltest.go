@@ -1,4 +1,4 @@
-// Package httppooltest verifies that an HTTP transport recovers from a silent connection.
+// Package httppooltest verifies that an HTTP transport replaces a connection that stops responding.
 package httppooltest
 
 import (
@@ -13,8 +13,9 @@ import (
 	"time"
 )
 
-// Run silences an open HTTP/2 connection of a copy of transport, and fails the test unless a request
-// succeeds within 30 seconds. It uses a fake clock and an in-memory network.
+// Run opens an HTTP/2 connection with a copy of transport and then drops everything written to it.
+// The test fails unless a request succeeds within 30 seconds. Run uses a fake clock and an
+// in-memory network.
 func Run(t *testing.T, transport *http.Transport) {
 	t.Helper()
 	if transport.TLSHandshakeTimeout == 0 {
@@ -48,7 +49,7 @@ func Run(t *testing.T, transport *http.Transport) {
 		defer cancel()
 		for get(ctx, client) != nil {
 			if ctx.Err() != nil {
-				t.Fatal("requests still use the silent connection after 30 seconds")
+				t.Fatal("requests still fail 30 seconds after their connection stopped responding; the transport must replace it")
 			}
 		}
 	})
@@ -108,7 +109,8 @@ func (n *network) Close() error {
 
 func (*network) Addr() net.Addr { return &net.TCPAddr{} }
 
-// conn discards writes while it is silent.
+// conn is a connection that discards all writes while silent is set, to simulate a lost network
+// path.
 type conn struct {
 	net.Conn
 	silent atomic.Bool
