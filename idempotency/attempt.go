@@ -15,18 +15,20 @@ type Attempt struct {
 	// without a key, which [OptionalKey] allows and which is not recorded.
 	ID retryproof.ID
 
-	// Rerun reports that an earlier attempt may have taken effect; see [External].RetryFor.
+	// Rerun reports that the handler is running again for this key, so an earlier attempt may have
+	// taken effect. That happens only if [External].RetryFor is set.
 	Rerun bool
 
 	key     string
 	request *middlewareRequest
-	outer   *Attempt // the attempt of an enclosing Middleware
+	outer   *Attempt // the attempt of another Middleware that wraps this one, if any
 
-	// These are atomic because a handler can outlive its request, as under http.TimeoutHandler.
+	// keyUsed reports that the handler has called DerivedKey. It and the following fields are
+	// atomic because a handler can outlive its request, as under http.TimeoutHandler.
 	keyUsed  atomic.Bool
 	finished atomic.Bool
-	reported atomic.Pointer[outcome] // by the handler
-	nested   atomic.Pointer[outcome] // by an idempotent route inside the handler
+	reported atomic.Pointer[outcome] // the outcome that the handler passed to Report
+	nested   atomic.Pointer[outcome] // the outcome of an idempotent route inside the handler
 }
 
 type attemptKey struct{}
@@ -41,7 +43,8 @@ func AttemptFrom(ctx context.Context) *Attempt {
 // DerivedKey returns the idempotency key to send to an external service. It is the same for every
 // attempt of the request. For several calls, append a different suffix for each.
 //
-// From then on the middleware assumes that a call was made, so a 400 no longer releases the key.
+// Once DerivedKey has been called, the middleware assumes that an external call was made. A
+// response such as 400 then leaves the outcome unknown instead of releasing the key.
 func (a *Attempt) DerivedKey() string {
 	a.keyUsed.Store(true)
 	return a.key
@@ -75,7 +78,8 @@ func (a *Attempt) Report(err error) {
 	a.reported.Store(&result)
 }
 
-// outcome decides what the finished run means for the key.
+// outcome returns the outcome of a handler that has returned: the one that it passed to Report,
+// else that of a nested idempotent route, else the one inferred from its response.
 func (a *Attempt) outcome(rec *recorder, trustRejections bool) outcome {
 	if reported := a.reported.Load(); reported != nil {
 		return *reported

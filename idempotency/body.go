@@ -27,7 +27,7 @@ func readBody(r *http.Request, limit int64) ([]byte, error) {
 	}
 	if consumed {
 		return nil, misconfigured("the request body was already consumed or does not match ContentLength; " +
-			"restore r.Body after reading it, or move that middleware inside the idempotent route")
+			"restore r.Body after reading it, or move the middleware that reads it inside the idempotent route")
 	}
 	return body, nil
 }

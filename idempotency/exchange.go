@@ -16,32 +16,35 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// exchange is one HTTP request. All kinds of routes read requests and write responses through it.
+// exchange holds the state of one HTTP request to an idempotent route. Every kind of route reads
+// its request and writes its response through an exchange.
 type exchange struct {
 	*server
 	options *options
 	w       http.ResponseWriter
 	r       *http.Request
 
-	scope   retryproof.Scope // Key is empty if the request needs none and has none
+	scope   retryproof.Scope // scope.Key is empty if the key is optional and absent
 	body    []byte
 	arrived time.Time
 	input   handlerInput
 	info    retryproof.Info
-	final   bool // the response that was sent reports a stored outcome
+	final   bool // the response sent to the client reports a final, stored outcome
 }
 
-// handlerInput is the input of a handler's request. Only the fingerprint is stored, because the
-// request itself may contain credentials.
+// handlerInput is the input that is passed to retryproof for a request to an HTTP handler. It is
+// only the request's fingerprint, because the request itself may contain credentials.
 type handlerInput retryproof.Fingerprint
 
-// Fingerprint implements retryproof.Fingerprinter.
+// Fingerprint implements retryproof.Fingerprinter. It returns the request's fingerprint without the
+// transactionalMark suffix.
 func (in handlerInput) Fingerprint() retryproof.Fingerprint {
 	return retryproof.Fingerprint(strings.TrimSuffix(string(in), transactionalMark))
 }
 
-// MarshalText implements encoding.TextMarshaler. It omits the forms of a keyed fingerprint that exist
-// only for comparison.
+// MarshalText encodes the input for storage. A request has one fingerprint for each of
+// retryproof.Config.FingerprintSecrets. Only the first is stored; the others are for comparison
+// with older records.
 func (in handlerInput) MarshalText() ([]byte, error) {
 	text := string(core.StoredForm(in.Fingerprint()))
 	if in.transactional() {
@@ -50,7 +53,7 @@ func (in handlerInput) MarshalText() ([]byte, error) {
 	return []byte(text), nil
 }
 
-// UnmarshalText implements encoding.TextUnmarshaler.
+// UnmarshalText restores an input that MarshalText encoded.
 func (in *handlerInput) UnmarshalText(text []byte) error {
 	*in = handlerInput(text)
 	return nil
@@ -58,8 +61,8 @@ func (in *handlerInput) UnmarshalText(text []byte) error {
 
 func (in handlerInput) transactional() bool { return strings.HasSuffix(string(in), transactionalMark) }
 
-// read determines the scope and reads the body. It authenticates first, so that an unauthorized
-// caller cannot learn whether a key exists.
+// read determines the request's caller, endpoint and idempotency key, and reads its body. It
+// authenticates first, so that an unauthorized caller cannot learn whether a key exists.
 func (x *exchange) read() (err error) {
 	if x.scope.Caller, err = x.authenticate(x.r); err != nil {
 		return err
@@ -85,7 +88,7 @@ func (x *exchange) read() (err error) {
 
 func (x *exchange) keyless() bool { return x.scope.Key == "" }
 
-// runScope returns the scope under which the request runs.
+// runScope returns the request's scope, with a random idempotency key if the request has none.
 func (x *exchange) runScope() retryproof.Scope {
 	scope := x.scope
 	if x.keyless() {
@@ -121,7 +124,8 @@ func (x *exchange) readKey() (retryproof.Key, error) {
 	return retryproof.ParseKey(key)
 }
 
-// readForHandler is read followed by fingerprinting, for routes without a typed input.
+// readForHandler calls read and then stores the request's fingerprint in x.input. It is for routes
+// that wrap an HTTP handler, which have no decoded input to fingerprint.
 func (x *exchange) readForHandler() error {
 	err := x.read()
 	if err != nil {
@@ -158,15 +162,18 @@ func (x *exchange) request(ctx context.Context) *http.Request {
 	return r
 }
 
-// The interval at which a waiting duplicate polls grows with the time that it has waited.
+// These bound the polling interval of a duplicate request that waits for the first one to finish.
+// The interval grows with the time already waited.
 const (
 	minPollInterval = 25 * time.Millisecond
 	maxPollInterval = 500 * time.Millisecond
 )
 
-// run calls attempt. While another request holds the key, it polls for as long as the client prefers.
+// run calls attempt. If another request with the same idempotency key is in progress, it repeats
+// attempt for as long as the client's "Prefer: wait" header and Config.MaxWait allow.
 //
-// attempt is not canceled by a disconnect, which could otherwise leave a claim that never runs.
+// A client disconnect does not cancel attempt, because that could leave the key claimed by a
+// request that never runs.
 func (x *exchange) run(attempt func(context.Context) error) error {
 	if x.r.Context().Err() != nil {
 		return retryproof.Reject(retryproof.CodeUnavailable, "the request was canceled before it ran", nil)
@@ -195,14 +202,15 @@ func (x *exchange) run(attempt func(context.Context) error) error {
 
 		// This check is why retryproof.WithWait is not used: access may be revoked during the wait.
 		if caller, err := x.authenticate(x.request(x.r.Context())); caller != x.scope.Caller {
-			return withCode(err, retryproof.CodeUnauthorized, "the caller changed while the request was waiting")
+			return withCode(err, retryproof.CodeUnauthorized, "the authenticated caller changed while the request was waiting for an earlier one with the same key")
 		}
 		err = attempt(detached)
 	}
 	return err
 }
 
-// withCode gives an application's error a code, unless it has a specific one.
+// withCode wraps an error from an application's callback in a rejection with the given code and
+// message. An error that already has a code other than CodeUnknown is returned unchanged.
 func withCode(err error, code retryproof.Code, message string) error {
 	if own := retryproof.CodeOf(err); own != "" && own != retryproof.CodeUnknown {
 		return err
@@ -210,7 +218,8 @@ func withCode(err error, code retryproof.Code, message string) error {
 	return retryproof.Reject(code, message, err)
 }
 
-// misconfigured reports a programming error that only a request can reveal. The detail is logged.
+// misconfigured returns the 500 error for a programming mistake that is detected only while serving
+// a request. detail is logged but not sent to the client.
 func misconfigured(detail string) error {
 	const message = "the route is misconfigured; this request did not run"
 	return retryproof.Reject(retryproof.CodePermanent, message, errors.New(detail))

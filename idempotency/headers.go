@@ -8,7 +8,7 @@ import (
 	"github.com/retryproof/retryproof/idempotency/internal/httpx"
 )
 
-// The HTTP headers of the protocol.
+// The HTTP headers that carry idempotency keys and describe stored responses.
 const (
 	// HeaderKey is the request header that carries the idempotency key.
 	HeaderKey = "Idempotency-Key"
@@ -20,11 +20,12 @@ const (
 	// which a retry gets the same response. A streamed response sends it as a trailer.
 	HeaderExpires = "Idempotency-Key-Expires"
 
-	// HeaderBody is "not-kept" on a replay whose original body is not available.
+	// HeaderBody is a response header with the value "not-kept". It is set on a replay whose
+	// original body is not available and was replaced by a short JSON summary.
 	HeaderBody = "Idempotency-Body"
 )
 
-// defaultPrivateHeaders are never stored or replayed.
+// defaultPrivateHeaders lists the response headers that are never stored or replayed.
 var defaultPrivateHeaders = newHeaderSet(
 	// Specific to one connection (RFC 9110 §7.6.1).
 	"Alt-Svc", "Connection", "Keep-Alive", "Proxy-Connection", "TE", "Trailer",
@@ -70,8 +71,9 @@ func (s headerSet) contains(name string) bool {
 		slices.ContainsFunc(s.substrings, func(p string) bool { return strings.Contains(name, p) })
 }
 
-// storable returns the headers that may be stored and replayed. It ignores case, because net/http
-// also sends h["set-cookie"]. It keeps names without values, which suppress a header.
+// storable returns the headers of h that may be stored and replayed. It ignores case, because
+// net/http also sends non-canonical names such as "set-cookie". It keeps names without values, with
+// which a handler suppresses a header.
 func (s *server) storable(h http.Header) http.Header {
 	hopByHop := httpx.List(h, "Connection")
 
@@ -108,7 +110,8 @@ func withoutCORS(vary []string) []string {
 	return out
 }
 
-// mergeHeader applies src over the headers that outer middleware has set. Vary is combined.
+// mergeHeader copies src into dst, replacing headers of the same name that outer middleware has
+// set. The values of Vary are combined instead.
 func mergeHeader(dst, src http.Header) {
 	for name, values := range src { // order: headers are independent
 		if !strings.EqualFold(name, "Vary") {

@@ -6,8 +6,8 @@ import (
 
 // Member is a top-level member of a JSON object.
 type Member struct {
-	Name  string // with escapes decoded
-	Value []byte // the raw JSON
+	Name  string // the member's name, with escapes decoded
+	Value []byte // the member's value, as raw JSON
 }
 
 // Text returns the value of a string member. It reports false for other types.

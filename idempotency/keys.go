@@ -25,8 +25,9 @@ type Config struct {
 	// Challenge is the WWW-Authenticate header of a 401 response, such as "Bearer". Optional.
 	Challenge string
 
-	// Arrived returns the time at which a trusted proxy received the request. The request's timeout
-	// starts then. A zero or future time is ignored. By default it starts once the body is read.
+	// Arrived returns the time at which a trusted proxy received the request, and the request's
+	// timeout counts from then. If Arrived is nil, or returns a zero or future time, the timeout
+	// starts once the body has been read.
 	Arrived func(r *http.Request) time.Time
 
 	// MaxBody is the largest request body in bytes. Defaults to 1 MiB.
@@ -40,7 +41,7 @@ type Config struct {
 	// request. It is rounded down to whole seconds. Defaults to 30 seconds.
 	MaxWait time.Duration
 
-	// PrivateHeaders lists additional headers of a handler that are never stored or replayed.
+	// PrivateHeaders lists additional response headers that are never stored or replayed.
 	// "X-Shop-*" matches a prefix and "*Pin*" a substring. Case is ignored.
 	//
 	// Always excluded are cookies and other names that suggest credentials (such as *Token*, *Secret*
@@ -48,9 +49,10 @@ type Config struct {
 	// Retry-After, rate limits and trace context.
 	PrivateHeaders []string
 
-	// PerRequestHeaders sets headers on responses that no handler produces: replays and errors. It
-	// must not write a status or body. Use it if CORS middleware runs inside the idempotent route, by
-	// passing that middleware around an empty handler. Middleware outside the route does not need it.
+	// PerRequestHeaders sets headers on the responses for which the route's handler does not run:
+	// replays and errors. It must not write a status or body. If CORS middleware runs inside the
+	// idempotent route, set this field to that middleware wrapped around an empty handler.
+	// Middleware outside the route does not need it.
 	PerRequestHeaders http.Handler
 }
 
@@ -58,7 +60,8 @@ const (
 	defaultMaxBytes = 1 << 20
 	defaultMaxWait  = 30 * time.Second
 
-	// maxResponseBytes leaves room for headers and encoding within the limit of a stored result.
+	// maxResponseBytes is the largest allowed Config.MaxResponse. It leaves room for headers and
+	// encoding within the 16 MiB limit of a stored result.
 	maxResponseBytes = 8 << 20
 )
 
@@ -103,7 +106,7 @@ func New[Tx any](client *retryproof.Client[Tx], config Config) *Keys[Tx] {
 }
 
 // Scope authenticates r and returns its endpoint, caller and key, as a route with the given options
-// would. It reads and restores r.Body. Send an error to the client with [ProblemOf].
+// would. It reads and restores r.Body. Use [ProblemOf] to send a returned error to the client.
 func (k *Keys[Tx]) Scope(r *http.Request, opts ...Option) (retryproof.Scope, error) {
 	x := &exchange{server: k.server, options: newOptions(opts), r: r}
 	if err := x.read(); err != nil {

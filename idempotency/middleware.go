@@ -29,13 +29,14 @@ type External struct {
 	// 5xx or an error, it is called again later.
 	Lookup func(ctx context.Context, derivedKey, endpoint string) (*Response, error)
 
-	// Pending returns the response for an unknown outcome. The status defaults to 202. Set it only if
-	// all clients know that 202 is not success; webhook senders do not. By default they get 503.
+	// Pending returns the response to send while a request's outcome is unknown. Its status
+	// defaults to 202. If Pending is nil, clients get 503. Set it only if no client takes 202 for
+	// success, as webhook senders do.
 	Pending func(id retryproof.ID) Response
 
-	// TrustRejections lets 400, 401, 429 and similar statuses release the key even after the handler
-	// has called DerivedKey. Set it if the handler only forwards the request to a service that rejects
-	// requests before doing any work.
+	// TrustRejections lets 400, 401, 429 and similar statuses release the idempotency key for
+	// another attempt, even after the handler has called [Attempt.DerivedKey]. Set it if the
+	// handler only forwards the request to a service that rejects requests before doing any work.
 	TrustRejections bool
 }
 
@@ -54,8 +55,8 @@ type External struct {
 //	414 415 417 421 425 426 428 429 431    key is released  unknown
 //	anything else, including 408 and 5xx   unknown          unknown
 //
-// A 202 or a failure is unknown if it has Retry-After or the problem code "in-progress". A redirect is
-// unknown because it may lead to a login page.
+// The outcome of a 202 or of a failure status is unknown if the response has Retry-After or the
+// problem code "in-progress". That of a redirect is unknown because it may lead to a login page.
 //
 // For an unknown outcome, the first client gets the handler's 5xx or redirect. Any other response is
 // replaced, because a 2xx would claim success and a 4xx would make the client abandon its key.
@@ -68,7 +69,8 @@ type Middleware struct {
 	runner   handlerRunner
 }
 
-// handlerRunner is a retryproof.Runner without its transaction type, which a Middleware never uses.
+// handlerRunner holds the methods of retryproof.Runner that a Middleware uses, so that Middleware
+// needs no type parameter for the transaction.
 type handlerRunner interface {
 	Do(context.Context, retryproof.Scope, handlerInput, ...retryproof.DoOption) (storedResponse, error)
 	Void(context.Context, retryproof.Scope) (storedResponse, retryproof.Info, error)
@@ -78,10 +80,11 @@ type handlerRunner interface {
 	Resolve(context.Context, retryproof.ID, retryproof.Resolution[storedResponse]) error
 }
 
-// Middleware defines an operation whose call is an HTTP handler. name must be unique and must never
-// change. The errors are those of [retryproof.Define].
+// Middleware returns a [Middleware] for handlers that call external services. It registers them as
+// a retryproof operation under name, which must be unique and must never change. It returns the
+// same errors as [retryproof.Define].
 //
-// Prefer [Keys.Tx] or [Serve] where possible: they recover from a crash without help.
+// Prefer [Keys.Tx] or [Serve] where possible: they recover from a crash automatically.
 func (k *Keys[Tx]) Middleware(name string, external External, opts ...HandlerOption) (*Middleware, error) {
 	m := &Middleware{server: k.server, options: newOptions(opts), external: external}
 
@@ -102,7 +105,8 @@ func (k *Keys[Tx]) Middleware(name string, external External, opts ...HandlerOpt
 	return m, nil
 }
 
-// Handler wraps a route or a whole router. GET, HEAD, OPTIONS and TRACE pass through.
+// Handler returns next, a route or a whole router, wrapped so that it runs once per idempotency
+// key. GET, HEAD, OPTIONS and TRACE requests pass through unchanged.
 func (m *Middleware) Handler(next http.Handler) http.Handler {
 	return skipSafeMethods(next, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		request := &middlewareRequest{
@@ -114,16 +118,17 @@ func (m *Middleware) Handler(next http.Handler) http.Handler {
 	}))
 }
 
-// middlewareRequest is one request of a Middleware.
+// middlewareRequest holds the state of one HTTP request that a Middleware is serving.
 type middlewareRequest struct {
 	exchange
 	middleware *Middleware
 	next       http.Handler
 
-	// These are set if the handler has run.
+	// rec holds the handler's response. It and the following fields are set only if the handler has
+	// run for this request.
 	rec      *recorder
-	inferred bool           // the handler did not report its outcome
-	own      storedResponse // its response, if that is final
+	inferred bool           // the handler did not call Attempt.Report, so its outcome was inferred
+	own      storedResponse // the handler's response in stored form, if its outcome is final
 }
 
 type middlewareRequestKey struct{}
@@ -131,8 +136,8 @@ type middlewareRequestKey struct{}
 var (
 	errReleased     = retryproof.Reject(retryproof.CodeUnavailable, "the handler rejected the request", nil)
 	errInconclusive = errors.New("the handler's response does not show whether the request took effect")
-	errNoRequest    = errors.New("the handler can only run for a live request")
-	errNotFound     = errors.New("no result was found")
+	errNoRequest    = errors.New("the handler can run only while a client's HTTP request is being served, and only once for it")
+	errNotFound     = errors.New("no result was found for the request's derived key")
 )
 
 func (x *middlewareRequest) serve() {
@@ -172,8 +177,9 @@ func (x *middlewareRequest) serve() {
 	}
 }
 
-// alreadyClaimed reports whether this Middleware also wraps the request further out. Claiming the key
-// again would find it in progress forever.
+// alreadyClaimed reports whether the same Middleware appears earlier in this request's handler
+// chain and already holds its key. Claiming the key a second time would always fail as
+// "in-progress".
 func (x *middlewareRequest) alreadyClaimed() bool {
 	for a := AttemptFrom(x.r.Context()); a != nil; a = a.outer {
 		if a.request.middleware == x.middleware && a.request.scope == x.scope && !a.finished.Load() {
@@ -183,7 +189,8 @@ func (x *middlewareRequest) alreadyClaimed() bool {
 	return false
 }
 
-// call is the operation's Call. It runs the handler of the request in ctx.
+// call serves as the Operation.Call of the middleware. It runs the HTTP handler for the request in
+// ctx, and converts the response to a reply or an error.
 func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (storedResponse, error) {
 	x, ok := ctx.Value(middlewareRequestKey{}).(*middlewareRequest)
 	if !ok || x.rec != nil {
@@ -213,7 +220,8 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 	return x.own.asReply()
 }
 
-// lookup is the operation's Lookup.
+// lookup serves as the Operation.Lookup of the middleware. It calls External.Lookup and converts
+// the response to a reply or an error.
 func (m *Middleware) lookup(ctx context.Context, key string, _ handlerInput) (storedResponse, error) {
 	current, _ := retryproof.AttemptFromContext(ctx)
 	found, err := m.external.Lookup(ctx, key, current.Scope.Endpoint)
@@ -237,7 +245,8 @@ func checkFinalStatus(status int) error {
 	return retryproof.Reject(retryproof.CodeInvalid, message, nil)
 }
 
-// asReply converts a final response to the results of Call. A failure travels in Failure.Data.
+// asReply converts a final response to the return values of Operation.Call. A success is returned
+// as the reply, and a failure as a retryproof.Failure whose Data holds the encoded response.
 func (s storedResponse) asReply() (storedResponse, error) {
 	if s.failed {
 		return storedResponse{}, s.asFailure()
@@ -249,7 +258,8 @@ func (s storedResponse) asFailure() *retryproof.Failure {
 	return &retryproof.Failure{Code: "http_" + strconv.Itoa(s.Status), Data: s.encode()}
 }
 
-// finalResponse reverses asReply. It returns an error only if there is no final outcome.
+// finalResponse converts a Runner's result and error back to the stored response, whether that is a
+// success or a failure. It returns an error only if the request has no final outcome.
 func finalResponse(stored storedResponse, err error) (storedResponse, error) {
 	if failure := failureOf(err); failure != nil {
 		if stored.UnmarshalBinary(failure.Data) != nil { // expired, or resolved without a response
@@ -290,7 +300,8 @@ func (x *middlewareRequest) respond(stored storedResponse, err error) {
 	}
 }
 
-// responseAgreesWith reports whether the handler's response may be sent although it was not stored.
+// responseAgreesWith reports whether the handler's response, which was not stored, conveys the same
+// outcome as err and may therefore be sent to the client.
 func (x *middlewareRequest) responseAgreesWith(err error) bool {
 	if retryproof.OutcomeOf(err) == retryproof.NotDone {
 		return errors.Is(err, errReleased)

@@ -12,10 +12,10 @@ import (
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
 )
 
-// reportToOuter passes a route's outcome to a Middleware that wraps the same request.
+// reportToOuter passes this route's outcome to a Middleware that wraps the same request, if any.
 //
-// Without a final outcome, the outer key is released. This route's own record prevents duplicates, and
-// a retry must be able to reach it.
+// If the outcome is not final, the Middleware releases its idempotency key, so that a retry can
+// reach this route again. This route's own record of the key prevents duplicates.
 func (x *exchange) reportToOuter() {
 	switch {
 	case x.keyless():
@@ -28,7 +28,8 @@ func (x *exchange) reportToOuter() {
 	}
 }
 
-// reject fails a request before anything has run.
+// reject sends err to the client for a request that has not run, and makes an enclosing Middleware
+// release its idempotency key.
 func (x *exchange) reject(err error) {
 	x.setOuter(outcomeNotDone)
 	x.fail(err)
@@ -41,15 +42,17 @@ func (x *exchange) setOuter(result outcome) {
 	}
 }
 
-// transactional is a route of Keys.Tx or Keys.TxMiddleware.
+// transactional is the type of the handlers that Keys.Tx and Keys.TxMiddleware return. It lets an
+// enclosing Middleware recognize them.
 type transactional struct {
 	http.Handler
 	server  *server
 	options *options
 }
 
-// transactionalMark is appended to the stored input of a request that reaches only a transactional
-// route. It is stored because a deployment may change the route before the retry arrives.
+// transactionalMark is the suffix that a Middleware adds to a request's stored fingerprint if the
+// request leads directly to a Keys.Tx or Keys.TxMiddleware route, which is safe to retry after a
+// crash. This fact is stored because a deployment may change the route before the retry arrives.
 const transactionalMark = " tx"
 
 func (x *middlewareRequest) reachesOnlyTransaction() bool {
@@ -66,7 +69,9 @@ func (o *options) defaultScope() bool {
 	return o.key == nil && !slices.Contains(o.given, "WithEndpoint")
 }
 
-// mayForward reports whether err is an unknown outcome that the inner route's own key can decide.
+// mayForward reports whether a retry may be passed to the inner handler although err reports that
+// the first attempt's outcome is unknown. That is safe if both attempts lead to a transactional
+// route, which deduplicates by its own record of the key.
 func (x *middlewareRequest) mayForward(err error) bool {
 	if x.rec != nil || !x.pending(err) || !x.input.transactional() {
 		return false
@@ -83,14 +88,15 @@ func (x *middlewareRequest) mayForward(err error) bool {
 	return same && x.runtime.Clock.Now().Sub(first.CreatedAt) < limit
 }
 
-// forward lets the inner route run or replay the request, and records its outcome if that is final.
+// forward passes a retry to the transactional route inside the Middleware, which runs or replays
+// it. If the outcome is final, forward also records it for the Middleware's key.
 func (x *middlewareRequest) forward() {
 	ctx := context.WithValue(x.r.Context(), middlewareRequestKey{}, x)
 
 	report := retryproof.Report[storedResponse]{Source: "nested-route"}
 	report.Reply, report.Err = x.middleware.call(ctx, "", x.input)
 	if _, err := x.middleware.runner.Report(ctx, x.info.ID, report); err != nil {
-		x.log(slog.LevelWarn, "cannot record the outcome of a nested route; the next retry will", err)
+		x.log(slog.LevelWarn, "cannot record the outcome of a nested route in its Middleware; the client's next retry will record it", err)
 	}
 	x.rec.deliver()
 }

@@ -29,31 +29,35 @@ func displayResponse(data []byte) []byte {
 	return fmt.Appendf(text.Bytes(), "\n%s", s.Body)
 }
 
-// MarshalRedacted keeps only the status, so that an erased 4xx is still replayed as a failure.
+// MarshalRedacted returns the form of the response that remains after an operator erases the
+// caller's data. It keeps only the status, so that an erased 4xx is still replayed as a failure.
 func (s storedResponse) MarshalRedacted() []byte {
 	return storedResponse{Response: Response{Status: s.Status}, bodyDropped: true, failed: s.failed}.encode()
 }
 
-// manualResponse is the reply with which an operator resolves a request of a [Middleware] as SUCCEEDED.
+// manualResponse is the JSON form of the HTTP response that an operator supplies when manually
+// resolving a request of a [Middleware] as SUCCEEDED.
 type manualResponse struct {
 	Status      int    `json:"status"`
 	ContentType string `json:"content_type"`
 	Body        string `json:"body"`
 }
 
-// MarshalJSON implements json.Marshaler.
+// MarshalJSON encodes the status, content type and body in the form that an operator fills in for a
+// manual resolution.
 func (s storedResponse) MarshalJSON() ([]byte, error) {
 	return json.Marshal(manualResponse{s.orStatus(http.StatusOK).Status, s.Header.Get("Content-Type"), string(s.Body)})
 }
 
-// UnmarshalJSON implements json.Unmarshaler.
+// UnmarshalJSON decodes the response that an operator supplies to resolve a request as SUCCEEDED.
+// It rejects a status outside 200 to 399.
 func (s *storedResponse) UnmarshalJSON(data []byte) error {
 	manual := manualResponse{Status: http.StatusOK}
 	if err := codec.DecodeStrict(data, &manual); err != nil {
 		return err
 	}
 	if manual.Status < http.StatusOK || manual.Status >= http.StatusBadRequest {
-		return errors.New("the status of a success must be 200 to 399")
+		return errors.New("the status of a response resolved as SUCCEEDED must be 200 to 399")
 	}
 
 	response := Response{Status: manual.Status, Header: http.Header{}, Body: []byte(manual.Body)}

@@ -19,7 +19,7 @@ type HandlerOption interface {
 	handlerOption()
 }
 
-// Option configures any route.
+// Option configures any kind of idempotent route, including those of [Serve] and [VoidHandler].
 type Option interface {
 	HandlerOption
 	routeOption()
@@ -36,7 +36,8 @@ type options struct {
 	given []string // the names of the options that were applied
 }
 
-// newOptions panics if one option would override another.
+// newOptions applies list to the default route options. It panics if one option would override
+// another.
 func newOptions[O TxOption](list []O) *options {
 	o := &options{endpoint: fingerprint.Endpoint}
 	for _, opt := range list {
@@ -47,7 +48,7 @@ func newOptions[O TxOption](list []O) *options {
 	return o
 }
 
-// withoutKey returns options under which no request has a key.
+// withoutKey returns a copy of o that ignores idempotency keys, so that no request is deduplicated.
 func (o *options) withoutKey() *options {
 	keyless := *o
 	keyless.key = func(*http.Request, []byte) (string, error) { return "", nil }
@@ -60,7 +61,8 @@ func (o *options) setOnce(name string) {
 	o.given = append(o.given, name)
 }
 
-// require panics on a programming error found at construction, as http.ServeMux does.
+// require panics with problem unless ok is true. It is for configuration mistakes found while
+// routes are being set up, for which http.ServeMux panics too.
 func require(ok bool, problem string) {
 	if !ok {
 		panic("idempotency: " + problem)

@@ -7,14 +7,15 @@ import (
 	"github.com/retryproof/retryproof/idempotency/internal/httpx"
 )
 
-// outcome is what a handler's response means for its key.
+// outcome classifies a handler's response, and determines whether the response is stored and
+// whether the request's idempotency key is released.
 type outcome int
 
 const (
-	outcomeUnknown   outcome = iota // it may have taken effect; the key stays claimed
-	outcomeNotDone                  // nothing happened; the key is released
-	outcomeSucceeded                // the response is stored
-	outcomeFailed                   // a final failure; the response is stored
+	outcomeUnknown   outcome = iota // the handler may have taken effect; the key stays claimed
+	outcomeNotDone                  // the handler had no effect; the key is released for a retry
+	outcomeSucceeded                // the handler succeeded; its response is stored
+	outcomeFailed                   // the handler failed permanently; its response is stored
 )
 
 func (o outcome) final() bool { return o == outcomeSucceeded || o == outcomeFailed }
@@ -64,8 +65,9 @@ func unknownIf(doubt bool, otherwise outcome) outcome {
 	return otherwise
 }
 
-// temporary reports whether a response invites a retry. An upstream "in-progress" may even
-// refer to an earlier copy of this request.
+// temporary reports whether a response asks the client to retry, with Retry-After or the problem
+// code "in-progress". Such a response is not final: an upstream service may even be reporting that
+// an earlier copy of this request is still running.
 func temporary(rec *recorder) bool {
 	if rec.snapshot.Get("Retry-After") != "" {
 		return true

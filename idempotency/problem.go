@@ -18,20 +18,22 @@ const ProblemType = "application/problem+json"
 
 // Problem is an error response in the problem details format (RFC 9457).
 type Problem struct {
-	Type   string          `json:"type"`             // ProblemBase followed by Code
+	Type   string          `json:"type"`             // documentation URL: ProblemBase followed by Code
 	Title  string          `json:"title"`            // a summary that depends only on Code
 	Status int             `json:"status"`           // the HTTP status
 	Detail string          `json:"detail,omitempty"` // what went wrong with this request
-	Code   retryproof.Code `json:"code"`             // stable; clients should branch on it
+	Code   retryproof.Code `json:"code"`             // stable error code for clients to act on
 
-	// Operation identifies the request that holds the key, if there is one.
+	// Operation is the ID of the request that holds the idempotency key, if there is one.
 	Operation retryproof.ID `json:"operation,omitempty"`
 
-	// FirstState accompanies "key-reused". It is the final state of the original request, not of the
-	// rejected one. FAILED means that nothing has taken effect with this key, and nothing will.
+	// FirstState is set with the code "key-reused". It is the final state of the original request
+	// with the key, not of the rejected one. FAILED means that nothing has taken effect with this
+	// key, and nothing will.
 	FirstState retryproof.State `json:"first_state,omitempty"`
 
-	// Home accompanies "other-region". It is the URL to send the request to.
+	// Home is set with the code "other-region". It is the URL, in the Region that serves this
+	// caller, to send the request to.
 	Home string `json:"home,omitempty"`
 
 	// RetryAfter is the value of the Retry-After header in seconds, or zero for none.

@@ -15,21 +15,22 @@ import (
 // recorder is the http.ResponseWriter for one run of a handler. It buffers the response until the
 // outcome is stored.
 //
-// A recorder that may stream starts sending early if the handler flushes or the body exceeds the
-// limit. Writes succeed even after the client disconnects, because its retry needs the whole response.
+// If mayStream is set, it starts sending early when the handler flushes or the body exceeds the
+// size limit. Writes succeed even after the client disconnects, because the client's retry needs
+// the whole response.
 type recorder struct {
 	w         http.ResponseWriter
-	limit     int // the largest body that is stored
+	limit     int // the largest body that is stored, in bytes
 	mayStream bool
 
-	defaultStatus func() int // for a handler that writes nothing
+	defaultStatus func() int // returns the status for a handler that writes nothing
 
 	outer    http.Header // the headers that outer middleware had set
 	header   http.Header // the headers that the handler sees
-	snapshot http.Header // header at the time of WriteHeader
-	applied  http.Header // the headers last copied to w
+	snapshot http.Header // a copy of the handler's headers at the time of WriteHeader
+	applied  http.Header // the headers last copied to the underlying writer
 
-	status   int   // zero until WriteHeader
+	status   int   // the handler's status; zero until it calls WriteHeader
 	declared int64 // the handler's Content-Length, or -1
 	written  int64
 	body     []byte
@@ -37,7 +38,7 @@ type recorder struct {
 	dropped   bool // the body was sent to the client without being buffered
 	sent      bool // the status was sent to the client
 	clientErr error
-	returned  chan bool // see CloseNotify
+	returned  chan bool // the channel from CloseNotify; closed when the handler returns
 }
 
 func newRecorder(w http.ResponseWriter, limit int) *recorder {
@@ -51,11 +52,12 @@ func newRecorder(w http.ResponseWriter, limit int) *recorder {
 	return r
 }
 
-// Header implements http.ResponseWriter.
+// Header returns the handler's own header map. Changes reach the underlying writer only when the
+// response is sent.
 func (r *recorder) Header() http.Header { return r.header }
 
-// WriteHeader implements http.ResponseWriter. Informational (1xx) responses are never stored, and
-// are forwarded only if the recorder may stream.
+// WriteHeader records the status and the current headers without sending them. Informational (1xx)
+// responses are never stored, and are forwarded only if the recorder may stream.
 func (r *recorder) WriteHeader(status int) {
 	if status < 100 || status > 999 {
 		panic(fmt.Sprintf("idempotency: invalid WriteHeader code %d", status)) // as net/http does
@@ -82,7 +84,8 @@ func (r *recorder) WriteHeader(status int) {
 	}
 }
 
-// Write implements http.ResponseWriter.
+// Write appends p to the buffered body, and also sends it to the client once streaming has begun. A
+// recorder that may stream stops buffering when the body exceeds the size limit.
 func (r *recorder) Write(p []byte) (int, error) {
 	r.WriteHeader(http.StatusOK)
 	if !bodyAllowed(r.status) {
@@ -107,7 +110,8 @@ func (r *recorder) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// record runs a handler.
+// record calls handle with r as its writer, and then sets the default status and Content-Type if
+// the handler did not.
 func (r *recorder) record(handle func(http.ResponseWriter)) {
 	defer func() {
 		if r.returned != nil {
@@ -148,15 +152,17 @@ func (r *recorder) deliver() {
 	}
 }
 
-// deliverUnstored is deliver for a response that was not stored. It removes the headers with which a
-// nested route or an upstream service may have marked the response as final.
+// deliverUnstored sends a response that was not stored. It first removes HeaderExpires and
+// HeaderReplayed, which a nested route or an upstream service may have set, so that the client does
+// not take the response as final.
 func (r *recorder) deliverUnstored() {
 	r.snapshot.Del(HeaderExpires)
 	r.snapshot.Del(HeaderReplayed)
 	r.deliver()
 }
 
-// setExpires marks the response as stored, in a trailer if the header was already sent.
+// setExpires sets HeaderExpires, which tells the client that the response is stored. It uses a
+// trailer if the headers were already sent.
 func (r *recorder) setExpires(at time.Time) {
 	if r.sent {
 		r.header.Set(http.TrailerPrefix+HeaderExpires, httpDate(at))
@@ -167,7 +173,8 @@ func (r *recorder) setExpires(at time.Time) {
 
 func httpDate(t time.Time) string { return t.UTC().Format(http.TimeFormat) }
 
-// discard undoes the header changes of informational responses before a different response is sent.
+// discard restores the underlying writer's headers, which a 1xx response from the handler may have
+// changed, so that another response can be sent in place of the handler's.
 func (r *recorder) discard() { r.apply(r.outer) }
 
 // apply copies h to the underlying writer and deletes the headers that the handler removed. Headers

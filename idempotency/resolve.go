@@ -16,10 +16,10 @@ import (
 // used. A delayed request with that key can then never run, so the client may safely start over. It is
 // the server side of Transport.Resolve in package client.
 //
-// void must belong to the original route: [Keys.Void], [Middleware.Void] or [retryproof.Runner.Void].
-// If a [Middleware] wraps an idempotent route, use that of the inner route.
-// Mount the handler one path segment below that route, with the same method. If the route uses
-// [WithEndpoint], pass one that returns the same endpoint.
+// void must be the Void method that belongs to the original route: [Keys.Void], [Middleware.Void]
+// or [retryproof.Runner.Void]. If a [Middleware] wraps an idempotent route, use the inner route's
+// Void. Mount the handler one path segment below the original route, with the same HTTP method. If
+// that route uses [WithEndpoint], pass a WithEndpoint option that returns the same endpoint.
 //
 //	mux.Handle("POST /orders", keys.Tx(createOrder))
 //	mux.Handle("POST /orders/resolve", idempotency.VoidHandler(keys, keys.Void))
@@ -29,7 +29,7 @@ import (
 func VoidHandler[Tx, Out any](
 	keys *Keys[Tx], void func(context.Context, retryproof.Scope) (Out, retryproof.Info, error), opts ...Option,
 ) http.Handler {
-	require(keys != nil && void != nil, "VoidHandler requires keys and a function")
+	require(keys != nil && void != nil, "VoidHandler requires non-nil keys and void arguments")
 
 	options := newOptions(opts)
 	require(!options.keyOptional, "OptionalKey does not apply to VoidHandler")
@@ -60,9 +60,10 @@ func parentEndpoint(r *http.Request) string {
 	return method + " " + path.Dir(target)
 }
 
-// Void is [retryproof.VoidOnce] for the routes of [Keys.Tx] and [Keys.TxMiddleware]. It returns the
-// stored response, or voids an unused key and returns retryproof.CodeVoid. For a stored 4xx, Info.State
-// is FAILED. It is only meaningful within retryproof.Config.Retention of the first attempt.
+// Void returns the stored response of a request to a [Keys.Tx] or [Keys.TxMiddleware] route. If the
+// key is unused, Void blocks it, so that a delayed request can never run, and returns
+// retryproof.CodeVoid. For a stored 4xx, Info.State is FAILED. Use it only within
+// retryproof.Config.Retention of the first attempt, because an expired key looks unused.
 func (k *Keys[Tx]) Void(ctx context.Context, scope retryproof.Scope) (Response, retryproof.Info, error) {
 	stored, info, err := retryproof.VoidOnce[storedResponse](ctx, k.client, scope)
 	if err == nil {
@@ -71,8 +72,9 @@ func (k *Keys[Tx]) Void(ctx context.Context, scope retryproof.Scope) (Response, 
 	return stored.Response, info, err
 }
 
-// Void is [retryproof.Runner.Void] for the middleware's routes. It returns the stored response of a
-// success or failure, or voids an unused key and returns retryproof.CodeVoid.
+// Void returns the stored response, a success or failure, of a request to one of the middleware's
+// routes. If the key is unused, Void blocks it, so that a delayed request can never run, and
+// returns retryproof.CodeVoid. See [retryproof.Runner.Void].
 //
 // Do not use it for a route that is itself idempotent, such as one from [Serve] or [Keys.Tx]. The
 // middleware releases its key while that route's outcome is unknown, so the key would look unused.
@@ -122,9 +124,9 @@ func (m *Middleware) Resolve(ctx context.Context, id retryproof.ID, resolution r
 
 	switch {
 	case resolution.Failure != nil:
-		return retryproof.Reject(retryproof.CodeInvalid, "idempotency: use Resolution.Reply instead of Failure", nil)
+		return retryproof.Reject(retryproof.CodeInvalid, "idempotency: Resolution.Failure must be nil; put the 4xx response in Resolution.Reply", nil)
 	case failed != (reply.Status >= http.StatusBadRequest), hasReply && resolution.State == retryproof.StateVoid:
-		return retryproof.Reject(retryproof.CodeInvalid, "idempotency: Resolution.Reply contradicts State", nil)
+		return retryproof.Reject(retryproof.CodeInvalid, "idempotency: Resolution.Reply contradicts State; use 2xx or 3xx for SUCCEEDED, 4xx for FAILED and none for VOID", nil)
 	}
 
 	stored := m.server.toStore(storedResponse{Response: reply, bodyDropped: len(reply.Body) == 0}, failed)

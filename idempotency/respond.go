@@ -10,7 +10,8 @@ import (
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
 )
 
-// toStore returns the part of a handler's response that is stored.
+// toStore returns the part of a handler's response that is stored for replay. It removes private
+// headers, and the body if that exceeds Config.MaxResponse.
 func (s *server) toStore(response storedResponse, failed bool) storedResponse {
 	response.Header = s.storable(response.Header)
 	response.failed = failed
@@ -20,7 +21,8 @@ func (s *server) toStore(response storedResponse, failed bool) storedResponse {
 	return response
 }
 
-// deliverStored sends the handler's own response, with its private headers, once it has been stored.
+// deliverStored sends the response that the handler has just produced, after it has been stored.
+// Unlike a replay, it includes the headers that are never stored, such as cookies.
 func (x *exchange) deliverStored(rec *recorder) {
 	x.final = true
 	if x.hasExpiry() {
@@ -31,7 +33,8 @@ func (x *exchange) deliverStored(rec *recorder) {
 
 func (x *exchange) hasExpiry() bool { return !x.keyless() && !x.info.ExpiresAt.IsZero() }
 
-// replay sends a stored response of a handler.
+// replay sends a handler's stored response to the client, with a JSON summary in place of a body
+// that is not available.
 func (x *exchange) replay(stored storedResponse) {
 	stored.Header = x.storable(stored.Header) // an earlier release may have stored more
 
@@ -42,7 +45,8 @@ func (x *exchange) replay(stored storedResponse) {
 	x.writeFinal(response)
 }
 
-// writeFinal sends a response for a stored outcome.
+// writeFinal sends the response for a request whose outcome is final and stored, adding
+// HeaderExpires and, on a replay, HeaderReplayed.
 func (x *exchange) writeFinal(response Response) {
 	x.markFinal()
 	x.write(response)
@@ -58,8 +62,9 @@ func (x *exchange) markFinal() {
 	}
 }
 
-// pending reports whether err means that the operation is recorded and its outcome is unknown. An
-// error that leaves even the record in doubt must not become a 202.
+// pending reports whether err means that the operation is recorded and its outcome is unknown. If
+// it is not even certain that the operation was recorded, pending reports false, because the client
+// must not get 202 Accepted.
 func (x *exchange) pending(err error) bool {
 	return retryproof.CodeOf(err) == retryproof.CodeUnknown && x.info.State != ""
 }
@@ -109,15 +114,16 @@ func (x *exchange) fail(err error) {
 	x.writeProblem(p)
 }
 
-// keyReused explains how the original request ended and what to do next, since a client that reuses a
-// key has probably lost track of it. description optionally replaces the generic wording.
+// keyReused returns the Problem for an idempotency key that was used with a different request. It
+// explains how the original request ended and what to do next, since the client has probably lost
+// track of it. description optionally replaces the generic wording of that outcome.
 func (x *exchange) keyReused(err error, description string) Problem {
 	hint := "the first request has no outcome yet: retry it unchanged before using a new key"
 	switch x.info.State {
 	case retryproof.StateFailed:
 		hint = cmp.Or(description, "the first request failed") + ": a corrected request needs a new key"
 	case retryproof.StateSucceeded:
-		hint = cmp.Or(description, "the first request succeeded") + ": use a new key only if you want another"
+		hint = cmp.Or(description, "the first request succeeded") + ": use a new key only if you want another, separate request to take effect"
 	}
 	if x.input != "" && x.options.fingerprint == nil {
 		hint += "; its body was fingerprinted as " + fingerprint.Format(x.info.Fingerprint)

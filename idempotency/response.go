@@ -15,18 +15,19 @@ import (
 
 // Response is a complete HTTP response.
 type Response struct {
-	Status int // zero selects the default of the function that returns the Response
+	Status int // HTTP status; zero selects a default that depends on the use, such as 200 for a success
 	Header http.Header
 	Body   []byte
 }
 
-// orStatus returns r with a default for a zero status.
+// orStatus returns r with its Status set to status if it was zero.
 func (r Response) orStatus(status int) Response {
 	r.Status = cmp.Or(r.Status, status)
 	return r
 }
 
-// jsonResponse encodes a value that is known to be encodable.
+// jsonResponse returns a response whose body is value as JSON. value must be encodable, because
+// errors are ignored.
 func jsonResponse(status int, value any) Response {
 	body, _ := json.Marshal(value)
 	return Response{
@@ -36,24 +37,26 @@ func jsonResponse(status int, value any) Response {
 	}
 }
 
-// summary is the body sent in place of a response body that is not available.
+// summary is a JSON body with a request's ID and state. It is sent by VoidHandler, and in place of
+// a response body that is not available.
 type summary struct {
 	ID    retryproof.ID    `json:"id"`
 	State retryproof.State `json:"state"`
 	Body  string           `json:"body,omitempty"`
 }
 
-// bodyNotKept is the value of HeaderBody.
+// bodyNotKept is the value of HeaderBody, which marks a replay whose original body is unavailable.
 const bodyNotKept = "not-kept"
 
-// bodyHeaders describe a body, so they are removed with it.
+// bodyHeaders lists the headers that describe a response body. They are removed when a summary
+// replaces the body.
 var bodyHeaders = []string{
 	"Accept-Ranges", "Content-Digest", "Content-Disposition", "Content-Encoding",
 	"Content-Language", "Content-Location", "Content-Md5", "Content-Range", "Content-Type",
 	"Digest", "Etag", "Last-Modified", "Repr-Digest",
 }
 
-// summarized returns r with a summary in place of its body.
+// summarized returns r with its body replaced by a JSON summary of the request's ID and state.
 func (r Response) summarized(id retryproof.ID, state retryproof.State) Response {
 	out := jsonResponse(r.Status, summary{ID: id, State: state, Body: bodyNotKept})
 	maps.Copy(out.Header, httpx.Without(r.Header, bodyHeaders...))
@@ -61,8 +64,8 @@ func (r Response) summarized(id retryproof.ID, state retryproof.State) Response 
 	return out
 }
 
-// negotiate decompresses r, to at most limit bytes, if the request does not accept its content
-// codings. It reports false if that is necessary but not possible.
+// negotiate decompresses r's body, to at most limit bytes, if the request's Accept-Encoding does
+// not allow its Content-Encoding. It reports false if decompression is necessary but not possible.
 func (r Response) negotiate(request http.Header, limit int) (Response, bool) {
 	codings := httpx.Codings(r.Header)
 	if len(r.Body) == 0 || httpx.AcceptsAll(request, codings) {

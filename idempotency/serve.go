@@ -12,8 +12,9 @@ import (
 
 // Route converts between HTTP and the input and result of an operation. Only Decode is required.
 //
-// The result is stored, not the response, so Render and Failed run for every retry and should be
-// deterministic. Their in is that of the current request, which has the same fingerprint as the first.
+// The operation's result is stored, not the HTTP response, so Render and Failed run for every retry
+// and should be deterministic. They receive the input of the current request, which has the same
+// fingerprint as the first.
 type Route[In, Out any] struct {
 	// Decode validates the request and returns the operation's input, which is also what is
 	// fingerprinted. It runs after authentication and before anything is stored. An error results in
@@ -28,8 +29,9 @@ type Route[In, Out any] struct {
 	// [Problem] with the code "failed".
 	Failed func(in In, failure *retryproof.Failure) Response
 
-	// Pending returns the response for an unknown outcome. The status defaults to 202. Set it only if
-	// all clients know that 202 is not success; webhook senders do not. By default they get 503.
+	// Pending returns the response to send while the operation's outcome is unknown. Its status
+	// defaults to 202. If Pending is nil, clients get 503. Set it only if no client takes 202 for
+	// success, as webhook senders do.
 	Pending func(in In, id retryproof.ID) Response
 
 	// Describe returns a phrase such as "the first payment was declined" for a finished operation. It
@@ -45,7 +47,7 @@ type Route[In, Out any] struct {
 func Serve[Tx, In, Reply, Out any](
 	keys *Keys[Tx], op *retryproof.Runner[Tx, In, Reply, Out], route Route[In, Out], opts ...Option,
 ) http.Handler {
-	require(keys != nil && op != nil, "Serve requires keys and an operation")
+	require(keys != nil && op != nil, "Serve requires non-nil keys and op arguments")
 	require(route.Decode != nil, "Route.Decode is required")
 	options := newOptions(opts)
 
@@ -113,13 +115,14 @@ func (route Route[In, Out]) respondToError(x *exchange, in In, err error) {
 	}
 }
 
-// writeSucceeded reports a success whose result is unavailable. An error status would invite the client
-// to repeat the request with a new key.
+// writeSucceeded sends 200 with a JSON summary for a request that succeeded but whose result is
+// unavailable. An error status would invite the client to repeat the request with a new key.
 func (x *exchange) writeSucceeded() {
 	x.writeFinal(Response{Status: http.StatusOK}.summarized(x.info.ID, retryproof.StateSucceeded))
 }
 
-// failureOf returns the Failure that err reports, or nil. It ignores one that is merely a cause.
+// failureOf returns the retryproof.Failure in err if err has CodeFailed, and nil otherwise. A
+// Failure that is only wrapped as the cause of an error with another code is ignored.
 func failureOf(err error) *retryproof.Failure {
 	if retryproof.CodeOf(err) != retryproof.CodeFailed {
 		return nil

@@ -31,7 +31,8 @@ const (
 	flagFailed      = 1 << 1
 )
 
-// commonStrings are encoded as one byte. Any change to the list needs a new storedVersion.
+// commonStrings lists frequent header names and values, which a stored response encodes as a
+// one-byte index. Any change to the list needs a new storedVersion.
 var commonStrings = [...]string{
 	"Cache-Control",
 	"Content-Type",
@@ -55,7 +56,7 @@ func (s storedResponse) state() retryproof.State {
 	return retryproof.StateSucceeded
 }
 
-// MarshalBinary implements encoding.BinaryMarshaler.
+// MarshalBinary encodes the response in the compact storage format described at [storedResponse].
 func (s storedResponse) MarshalBinary() ([]byte, error) { return s.encode(), nil }
 
 func (s storedResponse) encode() []byte {
@@ -93,7 +94,8 @@ func appendString(out []byte, s string) []byte {
 	return append(appendNumber(out, len(commonStrings)+len(s)), s...)
 }
 
-// UnmarshalBinary implements encoding.BinaryUnmarshaler.
+// UnmarshalBinary decodes the output of MarshalBinary. It fails if data is corrupt or has an
+// unknown format version.
 func (s *storedResponse) UnmarshalBinary(data []byte) error {
 	if len(data) < 2 || data[0] != storedVersion {
 		return errCorruptResponse
@@ -124,7 +126,8 @@ func (s *storedResponse) UnmarshalBinary(data []byte) error {
 	return nil
 }
 
-// decoder reads a storedResponse. Its results are meaningless once corrupt is set.
+// decoder reads the numbers and strings of an encoded storedResponse. Malformed input sets corrupt,
+// after which the values read are meaningless.
 type decoder struct {
 	rest    []byte
 	corrupt bool

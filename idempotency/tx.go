@@ -37,14 +37,15 @@ func (k *Keys[Tx]) Tx(
 	return transactional{route, k.server, route.options}
 }
 
-// TxMiddleware is [Keys.Tx] as middleware for ordinary handlers, which count as returning nil. They
-// get the transaction from [retryproof.Client.Tx], or implicitly through the driver's pool wrapper.
-// GET, HEAD, OPTIONS and TRACE pass through without a transaction.
+// TxMiddleware is [Keys.Tx] as middleware for ordinary handlers, which are treated as if they had
+// returned a nil error. They get the transaction from [retryproof.Client.Tx], or join it by
+// querying through the driver's Pool wrapper. GET, HEAD, OPTIONS and TRACE pass through without a
+// transaction.
 //
-// Routers keep per-request state and cannot serve a request twice, so a conflict results in 503 rather
-// than a second run. With [Serializable] or [RepeatableRead], conflicts are routine and the handler
-// does run again: attach those to single routes, as with chi's With, not in front of a router. A second
-// run that matches another route is rolled back.
+// Routers keep per-request state and cannot serve a request twice, so a transaction conflict
+// results in 503 rather than a second run. With [Serializable] or [RepeatableRead], conflicts are
+// routine and the handler does run again: use those options only on single routes, as with chi's
+// With, not in front of a router. A second run that matches another route is rolled back.
 func (k *Keys[Tx]) TxMiddleware(opts ...TxOption) func(http.Handler) http.Handler {
 	options := newOptions(opts)
 
@@ -79,27 +80,28 @@ type txRoute[Tx any] struct {
 	options *options
 	handle  func(http.ResponseWriter, *http.Request, Tx) error
 
-	middleware bool // handle may contain a router
+	middleware bool // the route comes from TxMiddleware, so handle may contain a router
 }
 
-// txRequest is one request of a txRoute.
+// txRequest holds the state of one HTTP request to a Keys.Tx or Keys.TxMiddleware route.
 type txRequest[Tx any] struct {
 	exchange
 	route *txRoute[Tx]
 
-	rec     *recorder // the last completed run of the handler, if any
-	pattern string    // the route that it matched
+	rec     *recorder // the response of the handler's last completed run, if any
+	pattern string    // the Request.Pattern that the last run matched
 	stored  storedResponse
 }
 
-// txRequestKey finds the exchange that holds a scope's key in the current transaction.
+// txRequestKey is the context key under which a transactional route stores its exchange. A nested
+// route uses it to detect that the outer route already holds the same idempotency key.
 type txRequestKey struct {
 	client any
 	scope  retryproof.Scope
 }
 
 var (
-	errRollback = errors.New("the handler's status requires a rollback")
+	errRollback = errors.New("the handler's response status is not a final outcome, so the transaction must roll back")
 	errNoRerun  = errors.New("the transaction conflicted and the handler cannot run again")
 )
 
@@ -190,8 +192,9 @@ func (t *txRequest[Tx]) attempt(ctx context.Context, tx Tx) (storedResponse, err
 	return t.toStore(rec.response(), failed), nil
 }
 
-// misrouted reports whether a second run may have reached a different handler. A router such as chi
-// resumes from where the first run left off, and the resulting 404 must not be stored.
+// misrouted reports whether rerunning the request after a transaction conflict may have reached a
+// different handler. A router such as chi resumes routing where the first run left off, and the
+// resulting 404 must not be stored.
 func (t *txRequest[Tx]) misrouted(r *http.Request, rec *recorder) bool {
 	if t.rec == nil || !t.route.middleware {
 		return false
@@ -201,8 +204,9 @@ func (t *txRequest[Tx]) misrouted(r *http.Request, rec *recorder) bool {
 	return r.Pattern != t.pattern || noRoute && rec.status != t.rec.status
 }
 
-// rollback wraps the reason for a rollback, so that its code is not mistaken for the key's status.
-// Only a conflict keeps its code, which makes the transaction run again.
+// rollback wraps cause in an error that rolls the transaction back. It hides the code of cause, so
+// that a handler's CodeInProgress, for example, is not mistaken for the status of the request's own
+// key. Only CodeConflict is kept, which makes the transaction run again.
 func rollback(cause error) error {
 	code := retryproof.CodeUnavailable
 	if retryproof.CodeOf(cause) == retryproof.CodeConflict {
@@ -211,8 +215,9 @@ func rollback(cause error) error {
 	return retryproof.Reject(code, "rolled back", cause)
 }
 
-// firstState returns the state of the request that first used the key. To Once, a stored 4xx is a
-// success like any other, so this reads the response by presenting the original fingerprint.
+// firstState returns the state of the request that first used the idempotency key. retryproof.Once
+// records even a stored 4xx as SUCCEEDED, so the state has to come from the response itself, which
+// firstState loads by calling Once with the original fingerprint.
 func (t *txRequest[Tx]) firstState(ctx context.Context) retryproof.State {
 	neverRun := func(context.Context, Tx) (storedResponse, error) { return storedResponse{}, errRollback }
 
@@ -245,8 +250,9 @@ func (t *txRequest[Tx]) respond(err error) {
 	}
 }
 
-// handlerRejected reports whether the transaction rolled back and the handler's error response explains
-// why. After a conflict it does not: the handler may have mistaken the conflict for something else.
+// handlerRejected reports whether the transaction rolled back and the handler's own error response
+// should be sent to the client. It reports false after a transaction conflict, which the handler
+// may have mistaken for another error.
 func (t *txRequest[Tx]) handlerRejected(err error) bool {
 	return t.rec != nil && t.rec.status >= http.StatusBadRequest &&
 		retryproof.OutcomeOf(err) == retryproof.NotDone && !conflicted(err) && !aboutRequest(err)
@@ -256,7 +262,8 @@ func conflicted(err error) bool {
 	return retryproof.CodeOf(err) == retryproof.CodeConflict || errors.Is(err, errNoRerun)
 }
 
-// aboutRequest reports whether err concerns the request's key, caller or age rather than the database.
+// aboutRequest reports whether err concerns the request's idempotency key, authorization or
+// deadline, rather than the handler or the database.
 func aboutRequest(err error) bool {
 	switch retryproof.CodeOf(err) {
 	case retryproof.CodeInProgress, retryproof.CodeKeyReused, retryproof.CodeVoid,
@@ -278,7 +285,8 @@ func (t *txRequest[Tx]) logRollback(err error) {
 	t.log(level, "handler responded with an error; transaction rolled back", err)
 }
 
-// publicError hides the message of a handler's or driver's error, and states only the outcome.
+// publicError returns the error to show to the client. It hides the message of a handler's or
+// driver's error, and states only whether the transaction rolled back or may have committed.
 func (t *txRequest[Tx]) publicError(err error) error {
 	public := &retryproof.Error{
 		Code:    retryproof.CodeUnavailable,

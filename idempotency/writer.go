@@ -32,15 +32,16 @@ func findWriter[T any](w http.ResponseWriter) (T, bool) {
 // Unwrap returns the underlying writer, for http.ResponseController.
 func (r *recorder) Unwrap() http.ResponseWriter { return r.w }
 
-// WriteString implements io.StringWriter.
+// WriteString implements io.StringWriter by passing s to Write, so that it is recorded.
 func (r *recorder) WriteString(s string) (int, error) { return r.Write([]byte(s)) }
 
-// ReadFrom implements io.ReaderFrom.
+// ReadFrom implements io.ReaderFrom by copying src through Write, so that it is recorded.
 func (r *recorder) ReadFrom(src io.Reader) (int64, error) {
 	return io.Copy(struct{ io.Writer }{r}, src)
 }
 
-// Flush implements http.Flusher.
+// Flush implements http.Flusher. It starts streaming the response if FlushError allows that, and
+// otherwise does nothing.
 func (r *recorder) Flush() { _ = r.FlushError() }
 
 // FlushError starts streaming the response. It returns http.ErrNotSupported and keeps buffering if
@@ -86,7 +87,8 @@ func (r *recorder) CloseNotify() <-chan bool {
 	return r.returned
 }
 
-// Push implements http.Pusher. A pushed resource is a separate request.
+// Push implements http.Pusher by forwarding to the underlying writer. A pushed resource is a
+// separate request, so it is not part of the stored response.
 func (r *recorder) Push(target string, o *http.PushOptions) error {
 	if outer, ok := findWriter[http.Pusher](r.w); ok {
 		return outer.Push(target, o)
@@ -109,8 +111,9 @@ func (r *recorder) EnableFullDuplex() error {
 	return http.NewResponseController(r.w).EnableFullDuplex()
 }
 
-// adoptBypassed reports whether the handler bypassed the recorder and used a framework's writer, which
-// can be detected for gin and negroni. If so, it records the status and headers. The body is lost.
+// adoptBypassed reports whether the handler bypassed the recorder and wrote directly to a
+// framework's writer, which can be detected for gin and negroni. If so, it copies the status and
+// headers from that writer. The body cannot be recovered, so replays do not have it.
 func (r *recorder) adoptBypassed() bool {
 	outer, ok := r.w.(interface {
 		Status() int

@@ -3,8 +3,8 @@
 // with "Idempotency-Replayed: true".
 //
 // Use [Tx] for methods that only write to the database, and [Do] in methods that call an external
-// service. Install recovery and authentication first. On a replay, earlier interceptors receive a
-// proto.Message that wraps the generated response type.
+// service. Install panic recovery and authentication before the Tx interceptor. On a replay,
+// earlier interceptors receive a proto.Message that wraps the generated response type.
 package retryconnect
 
 import (
@@ -35,7 +35,8 @@ type Config struct {
 	// settings per method, install several interceptors with disjoint lists.
 	Methods []string
 
-	// Isolation is a level such as [retryproof.Serializable]. Defaults to the connection's level.
+	// Isolation is the transaction's isolation level, such as [retryproof.Serializable]. Defaults
+	// to the connection's level.
 	Isolation store.Isolation
 
 	// OptionalKey accepts calls without a key and runs each of them, with no deduplication.
@@ -46,13 +47,14 @@ type Config struct {
 	ReplayHeaders []string
 }
 
-// Tx returns an interceptor that runs each of config.Methods under [retryproof.Once]. Other methods
-// pass through. It returns an error if a name matches no unary method that is linked into the program.
+// Tx returns an interceptor that runs each of config.Methods in a transaction, once per idempotency
+// key; see [retryproof.Once]. Other methods pass through. It returns an error if a name matches no
+// unary method that is linked into the program.
 //
-// The method's context carries the transaction, for the driver's pool wrapper and
-// [retryproof.Client.Tx]. An error rolls back, frees the key and reaches the client unchanged. The
-// method runs again after a serialization failure, so it must not call external services.
-// A stream with a key is rejected with UNIMPLEMENTED.
+// The method gets the transaction from its context, through [retryproof.Client.Tx] or the driver's
+// Pool wrapper. An error rolls back, frees the key and reaches the client unchanged. The method
+// runs again after a serialization failure, so it must not call external services. A stream with a
+// key is rejected with UNIMPLEMENTED.
 func Tx[T any](client *retryproof.Client[T], config Config) (connect.Interceptor, error) {
 	server, err := rpc.NewServer(client, rpc.Config(config))
 	if err != nil {
@@ -61,8 +63,9 @@ func Tx[T any](client *retryproof.Client[T], config Config) (connect.Interceptor
 	return interceptor[T]{server}, nil
 }
 
-// Do runs op under the [Scope] of the current call and converts its error with [Error]. It honors
-// "prefer: wait=N" and marks replays. The method must not be listed in Config.Methods.
+// Do runs op once per idempotency key of the current RPC, and converts its error with [Error]. With
+// the header "Prefer: wait=N", a duplicate waits for the running call. A replay gets the header
+// "Idempotency-Replayed: true". The calling method must not be listed in Config.Methods.
 func Do[T, In, Reply, Out any](
 	ctx context.Context, op *retryproof.Runner[T, In, Reply, Out], caller string, in In,
 ) (out Out, err error) {
@@ -80,8 +83,9 @@ func Do[T, In, Reply, Out any](
 
 var errNoCall = retryproof.Reject(retryproof.CodePermanent, "retryconnect: the context must be that of a Connect handler", nil)
 
-// Scope returns the method and idempotency key of the current call, together with caller, which is
-// a verified ID as for Config.Caller. Its error can be returned to the client as it is.
+// Scope returns the scope of the current RPC: its method, its idempotency key and caller, which
+// must be the authenticated user or tenant ID. An error is an RPC error that can be returned to the
+// client as it is.
 func Scope(ctx context.Context, caller string) (retryproof.Scope, error) {
 	call, ok := connect.CallInfoForHandlerContext(ctx)
 	if !ok {
@@ -118,7 +122,8 @@ func requestOf(call connect.CallInfo) rpc.Request {
 
 type interceptor[T any] struct{ server *rpc.Server[T] }
 
-// WrapUnary implements connect.Interceptor.
+// WrapUnary implements connect.Interceptor. It runs each method in Config.Methods in a transaction,
+// once per idempotency key, and replays the stored response to duplicates.
 func (i interceptor[T]) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, in connect.AnyRequest) (connect.AnyResponse, error) {
 		if in.Spec().IsClient || !i.server.Handles(in.Spec().Procedure) {
@@ -155,11 +160,13 @@ func (i interceptor[T]) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	}
 }
 
-// replayed wraps a stored message, because connect.NewResponse needs a type known at compile time.
+// replayed wraps the stored response message of a duplicate call, because connect.NewResponse needs
+// a type known at compile time.
 type replayed struct{ proto.Message }
 
-// divert collects what a method adds to the call's metadata, so that a run that rolls back leaves
-// none behind. The returned function moves the additions and restores the earlier contents.
+// divert empties from, the call's response header or trailer, before a method runs. The returned
+// function moves what the method added into to, and restores the earlier contents of from. A run
+// that rolls back therefore leaves no metadata behind.
 func divert(from, to http.Header) func() {
 	earlier := http.Header{}
 	move(from, earlier)
@@ -175,12 +182,13 @@ func move(from, to http.Header) {
 	clear(from)
 }
 
-// WrapStreamingClient implements connect.Interceptor.
+// WrapStreamingClient implements connect.Interceptor. It leaves client streams unchanged.
 func (interceptor[T]) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
 	return next
 }
 
-// WrapStreamingHandler implements connect.Interceptor.
+// WrapStreamingHandler implements connect.Interceptor. It rejects a stream that has an idempotency
+// key with UNIMPLEMENTED, because streams cannot be deduplicated.
 func (interceptor[T]) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
 	return func(ctx context.Context, stream connect.StreamingHandlerConn) error {
 		if len(stream.RequestHeader().Values(idempotency.HeaderKey)) > 0 {

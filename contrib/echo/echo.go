@@ -22,10 +22,11 @@ import (
 var errNoContext = retryproof.Reject(retryproof.CodePermanent,
 	"retryecho: Caller requires a route that uses retryecho.Tx, Middleware or Handler", nil)
 
-// Tx returns middleware that runs the handler as [idempotency.Keys.Tx] does: in one transaction,
-// once per key, and again after a serialization failure. Values stored with c.Set survive such a rerun.
-// c.Request().Context() carries the transaction, for the driver's pool wrapper and
-// [retryproof.Client.Tx]. GET, HEAD, OPTIONS and TRACE pass through.
+// Tx returns middleware that runs the handler in a transaction, once per idempotency key, as
+// [idempotency.Keys.Tx] does. The handler runs again after a serialization failure, and values
+// stored with c.Set survive such a rerun. It gets the transaction from c.Request().Context(),
+// through [retryproof.Client.Tx] or the driver's Pool wrapper. GET, HEAD, OPTIONS and TRACE pass
+// through.
 //
 // A returned error always rolls back. If no response was written, the error then reaches earlier
 // middleware and Echo.HTTPErrorHandler as usual.
@@ -39,8 +40,9 @@ func Tx[T any](keys *idempotency.Keys[T], opts ...idempotency.TxOption) echo.Mid
 	}, opts...))
 }
 
-// Middleware adapts m, for handlers with side effects outside the database. The outcome is inferred
-// from the status, so a returned error is passed directly to Echo.HTTPErrorHandler.
+// Middleware adapts m to echo, for handlers with side effects outside the database. m infers the
+// outcome from the response status, so a handler's error is rendered immediately with
+// Echo.HTTPErrorHandler instead of being returned to earlier middleware.
 func Middleware(m *idempotency.Middleware) echo.MiddlewareFunc {
 	return middleware(m.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if state := runHandler(w, r); state.err != nil {
@@ -55,8 +57,9 @@ func Handler(h http.Handler) echo.HandlerFunc {
 	return func(c *echo.Context) error { return serve(c, h, nil) }
 }
 
-// Caller adapts a function for [idempotency.Config].Caller. It returns the user or tenant ID that
-// authentication middleware has stored in c, never a token. An empty ID results in 401.
+// Caller adapts a function that takes an echo context for use as [idempotency.Config].Caller. The
+// function must return the user or tenant ID that authentication middleware has stored in c, never
+// a token. An empty ID results in 401.
 func Caller(caller func(c *echo.Context) (string, error)) func(*http.Request) (string, error) {
 	return func(r *http.Request) (string, error) {
 		state, ok := r.Context().Value(requestKey{}).(*request)
@@ -75,7 +78,7 @@ type request struct {
 	c    *echo.Context
 	next echo.HandlerFunc
 
-	// These belong to the last run of next.
+	// response and err are the results of the most recent run of next, the echo handler.
 	response *echo.Response
 	err      error
 }

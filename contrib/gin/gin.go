@@ -6,8 +6,9 @@
 //	router.POST("/orders", authenticate, retrygin.Tx(keys), createOrder)
 //
 // Engine.ContextWithFallback is required. Without it, a *gin.Context that is passed to a repository
-// hides the transaction and the writes would escape it, so [Caller] panics at start-up. With another
-// kind of caller function, [Tx] and [Middleware] respond with 500 and run nothing.
+// does not expose the transaction, and the repository would write outside it. [Caller] therefore
+// panics at start-up if the setting is off. If Config.Caller is built another way, [Tx] and
+// [Middleware] respond with 500 instead and run nothing.
 //
 // The handlers after [Tx] or [Middleware] run on a copy of the gin.Context. Earlier middleware sees
 // their keys and errors once c.Next returns, and finds the chain aborted even after a success.
@@ -38,9 +39,10 @@ var (
 		"retrygin: Caller requires a route that uses retrygin.Tx, Middleware or Handler", nil)
 )
 
-// Tx returns middleware that runs the remaining handlers as [idempotency.Keys.Tx] does: in one
-// transaction, once per key, and again after a serialization failure. They reach the transaction
-// through the driver's pool wrapper or [retryproof.Client.Tx]. GET, HEAD, OPTIONS and TRACE pass through.
+// Tx returns middleware that runs the remaining handlers in a transaction, once per idempotency
+// key, as [idempotency.Keys.Tx] does. They run again after a serialization failure. They reach the
+// transaction through [retryproof.Client.Tx] or the driver's Pool wrapper. GET, HEAD, OPTIONS and
+// TRACE pass through.
 //
 // c.Error, c.Abort and their variants always roll back. If no response was written, earlier
 // middleware can render c.Errors as usual, and the status defaults to 500.
@@ -73,9 +75,9 @@ func middleware(route http.Handler) gin.HandlerFunc {
 	}
 }
 
-// Middleware adapts m, for handlers with side effects outside the database. The outcome is inferred
-// from the status, so middleware that renders c.Errors must come after it. An error or abort without
-// a response counts as 500.
+// Middleware adapts m to gin, for handlers with side effects outside the database. m infers the
+// outcome from the response status, so middleware that renders c.Errors must come after this one.
+// An error or abort without a response counts as 500.
 func Middleware(m *idempotency.Middleware) gin.HandlerFunc {
 	route := m.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		run, _ := runHandlers(w, r) // the status reflects the error
@@ -102,8 +104,9 @@ func Handler(h http.Handler) gin.HandlerFunc {
 	return func(c *gin.Context) { serve(c, h) }
 }
 
-// Caller adapts a function for [idempotency.Config].Caller. It returns the user or tenant ID that
-// authentication middleware has stored in c, never a token. An empty ID results in 401.
+// Caller adapts a function that takes a *gin.Context for use as [idempotency.Config].Caller. The
+// function must return the user or tenant ID that authentication middleware has stored in c, never
+// a token. An empty ID results in 401.
 //
 // It panics unless router.ContextWithFallback is set.
 func Caller(router *gin.Engine, caller func(c *gin.Context) (string, error)) func(*http.Request) (string, error) {
@@ -126,15 +129,15 @@ func Caller(router *gin.Engine, caller func(c *gin.Context) (string, error)) fun
 // request carries gin's state through the net/http handlers of package idempotency.
 type request struct {
 	original *gin.Context
-	lastRun  *gin.Context // nil if the handlers did not run
+	lastRun  *gin.Context // the copy of original on which the handlers last ran; nil if they never did
 
-	completed      bool // the last run ended without an error or abort
-	innerCompleted bool // a nested adapter ended the chain without an error
+	completed      bool // the last run of the handlers ended without an error or abort
+	innerCompleted bool // the chain was aborted by a nested retrygin handler that succeeded
 }
 
 type requestKey struct{}
 
-// use makes r the request of the original context until restore is called.
+// use sets r as the Request of the original gin.Context until restore is called.
 func (s *request) use(r *http.Request) (restore func()) {
 	previous := s.original.Request
 	s.original.Request = r
@@ -201,9 +204,9 @@ func runHandlers(w http.ResponseWriter, r *http.Request) (*gin.Context, error) {
 	return run, err
 }
 
-// fork copies c together with its position in the handler chain, which Context.Copy discards. Each
-// run therefore starts from the same state. The copy is never recycled, so a goroutine that keeps it
-// finds an ended transaction rather than that of another request.
+// fork copies c together with its position in the handler chain, which Context.Copy discards, so
+// that every run of the remaining handlers starts from the same state. gin never reuses the copy
+// for another request, so a goroutine that keeps it cannot reach another request's transaction.
 func fork(c *gin.Context) *gin.Context {
 	// This is *run = *c. The mutex that go vet would object to is not held between handlers.
 	run := new(gin.Context)
@@ -215,7 +218,8 @@ func fork(c *gin.Context) *gin.Context {
 	return run
 }
 
-// exposesRequestContext reports whether Engine.ContextWithFallback is set, which c does not export.
+// exposesRequestContext reports whether c.Value falls back to the request's context, which requires
+// Engine.ContextWithFallback. It tests this with a value, because c does not expose its Engine.
 func exposesRequestContext(c *gin.Context) bool {
 	type probeKey struct{}
 

@@ -6,11 +6,12 @@ import (
 	"net/http"
 )
 
-// writer implements gin.ResponseWriter on the writer that records the response.
+// writer implements gin.ResponseWriter on top of the http.ResponseWriter with which package
+// idempotency records the response.
 type writer struct {
 	http.ResponseWriter
 	status int
-	size   int // -1 until the header is written, as in gin
+	size   int // body bytes written; -1 until the header is written, as in gin
 }
 
 func newWriter(w http.ResponseWriter, status int) *writer {
@@ -20,13 +21,13 @@ func newWriter(w http.ResponseWriter, status int) *writer {
 // Unwrap returns the underlying writer, for http.ResponseController.
 func (w *writer) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// Status implements gin.ResponseWriter.
+// Status returns the response's HTTP status, whether or not it has been written yet.
 func (w *writer) Status() int { return w.status }
 
-// Size implements gin.ResponseWriter.
+// Size returns the number of body bytes written, or -1 if the header has not been written.
 func (w *writer) Size() int { return w.size }
 
-// Written implements gin.ResponseWriter.
+// Written reports whether the response header has been written.
 func (w *writer) Written() bool { return w.size >= 0 }
 
 // WriteHeader sets the status, which gin allows to change until the first write.
@@ -36,7 +37,7 @@ func (w *writer) WriteHeader(status int) {
 	}
 }
 
-// WriteHeaderNow implements gin.ResponseWriter.
+// WriteHeaderNow writes the current status to the underlying writer, unless it was already written.
 func (w *writer) WriteHeaderNow() {
 	if !w.Written() {
 		w.size = 0
@@ -44,7 +45,7 @@ func (w *writer) WriteHeaderNow() {
 	}
 }
 
-// Write implements http.ResponseWriter.
+// Write writes the header if necessary, and then p, to the underlying writer.
 func (w *writer) Write(p []byte) (int, error) {
 	w.WriteHeaderNow()
 	n, err := w.ResponseWriter.Write(p)
@@ -52,7 +53,7 @@ func (w *writer) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteString implements io.StringWriter.
+// WriteString is like Write, but takes a string.
 func (w *writer) WriteString(s string) (int, error) { return w.Write([]byte(s)) }
 
 // Flush implements http.Flusher. Inside a transaction, the response stays buffered.
@@ -61,12 +62,14 @@ func (w *writer) Flush() {
 	_ = http.NewResponseController(w.ResponseWriter).Flush()
 }
 
-// Hijack implements http.Hijacker.
+// Hijack implements http.Hijacker by forwarding to the underlying writer, which rejects it for an
+// idempotent request.
 func (w *writer) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return http.NewResponseController(w.ResponseWriter).Hijack()
 }
 
-// CloseNotify implements http.CloseNotifier, which Context.Stream requires.
+// CloseNotify implements http.CloseNotifier, which gin's Context.Stream requires. It returns the
+// underlying writer's channel, or nil if there is none.
 func (w *writer) CloseNotify() <-chan bool {
 	if notifier, ok := w.ResponseWriter.(interface{ CloseNotify() <-chan bool }); ok {
 		return notifier.CloseNotify()
@@ -74,7 +77,8 @@ func (w *writer) CloseNotify() <-chan bool {
 	return nil
 }
 
-// Pusher implements gin.ResponseWriter.
+// Pusher returns the underlying writer as an http.Pusher, or nil if it does not support HTTP/2
+// push.
 func (w *writer) Pusher() http.Pusher {
 	pusher, _ := w.ResponseWriter.(http.Pusher)
 	return pusher

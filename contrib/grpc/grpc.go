@@ -2,7 +2,7 @@
 // and a duplicate receives the stored response with "idempotency-replayed: true".
 //
 // Use [Tx] for methods that only write to the database, and [Do] in methods that call an external
-// service. Install recovery and authentication interceptors first.
+// service. Install the interceptors for panic recovery and authentication before Tx.
 package retrygrpc
 
 import (
@@ -33,7 +33,8 @@ type Config struct {
 	// settings per method, install several interceptors with disjoint lists.
 	Methods []string
 
-	// Isolation is a level such as [retryproof.Serializable]. Defaults to the connection's level.
+	// Isolation is the transaction's isolation level, such as [retryproof.Serializable]. Defaults
+	// to the connection's level.
 	Isolation store.Isolation
 
 	// OptionalKey accepts calls without a key and runs each of them, with no deduplication.
@@ -44,12 +45,13 @@ type Config struct {
 	ReplayHeaders []string
 }
 
-// Tx returns an interceptor that runs each of config.Methods under [retryproof.Once]. Other methods
-// pass through. It returns an error if a name matches no unary method that is linked into the program.
+// Tx returns an interceptor that runs each of config.Methods in a transaction, once per idempotency
+// key; see [retryproof.Once]. Other methods pass through. It returns an error if a name matches no
+// unary method that is linked into the program.
 //
-// The method's context carries the transaction, for the driver's pool wrapper and
-// [retryproof.Client.Tx]. An error rolls back, frees the key and reaches the client unchanged. The
-// method runs again after a serialization failure, so it must not call external services.
+// The method gets the transaction from its context, through [retryproof.Client.Tx] or the driver's
+// Pool wrapper. An error rolls back, frees the key and reaches the client unchanged. The method
+// runs again after a serialization failure, so it must not call external services.
 func Tx[T any](client *retryproof.Client[T], config Config) (grpc.UnaryServerInterceptor, error) {
 	server, err := rpc.NewServer(client, rpc.Config(config))
 	if err != nil {
@@ -79,8 +81,9 @@ func Tx[T any](client *retryproof.Client[T], config Config) (grpc.UnaryServerInt
 	}, nil
 }
 
-// Do runs op under the [Scope] of the current call and converts its error with [Error]. It honors
-// "prefer: wait=N" and marks replays. The method must not be listed in Config.Methods.
+// Do runs op once per idempotency key of the current RPC, and converts its error with [Error]. With
+// the metadata "prefer: wait=N", a duplicate waits for the running call. A replay gets the header
+// "idempotency-replayed: true". The calling method must not be listed in Config.Methods.
 func Do[T, In, Reply, Out any](
 	ctx context.Context, op *retryproof.Runner[T, In, Reply, Out], caller string, in In,
 ) (out Out, err error) {
@@ -95,8 +98,9 @@ func Do[T, In, Reply, Out any](
 	return out, Error(err)
 }
 
-// Scope returns the method and idempotency key of the current call, together with caller, which is
-// a verified ID as for Config.Caller. Its error can be returned to the client as it is.
+// Scope returns the scope of the current RPC: its method, its idempotency key and caller, which
+// must be the authenticated user or tenant ID. An error is an RPC error that can be returned to the
+// client as it is.
 func Scope(ctx context.Context, caller string) (retryproof.Scope, error) {
 	scope, err := requestOf(ctx).Scope(caller)
 	return scope, Error(err)
@@ -128,25 +132,26 @@ func requestOf(ctx context.Context) rpc.Request {
 	return rpc.Request{Method: method, Header: incoming.Get}
 }
 
-// bufferedStream holds the metadata of one run until its transaction has ended.
+// bufferedStream is a grpc.ServerTransportStream that buffers the headers and trailers that a
+// method sets, so that none are sent before its transaction has ended.
 type bufferedStream struct {
 	method          string
 	header, trailer http.Header
 }
 
-// Method implements grpc.ServerTransportStream.
+// Method returns the full name of the RPC method being served.
 func (s *bufferedStream) Method() string { return s.method }
 
-// SendHeader implements grpc.ServerTransportStream, but does not send yet.
+// SendHeader buffers md like SetHeader, because nothing may be sent before the transaction ends.
 func (s *bufferedStream) SendHeader(md metadata.MD) error { return s.SetHeader(md) }
 
-// SetHeader implements grpc.ServerTransportStream.
+// SetHeader adds md to the buffered response header.
 func (s *bufferedStream) SetHeader(md metadata.MD) error {
 	rpc.AddAll(s.header, md)
 	return nil
 }
 
-// SetTrailer implements grpc.ServerTransportStream.
+// SetTrailer adds md to the buffered response trailer.
 func (s *bufferedStream) SetTrailer(md metadata.MD) error {
 	rpc.AddAll(s.trailer, md)
 	return nil

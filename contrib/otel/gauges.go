@@ -13,10 +13,11 @@ const statusTimeout = 5 * time.Second
 
 type gauge struct {
 	name, unit, help string
-	value            int64 // negative if it is not known
+	value            int64 // the current reading; negative if it is unknown and must not be reported
 }
 
-// gauges returns the readings for a status. The first is the only one reported if the query fails.
+// gauges converts s to gauge readings. retryproof.status.up must come first, because read reports
+// only the first gauge when the status query fails.
 func (o *observer) gauges(s admin.Status) []gauge {
 	age := func(t time.Time) int64 {
 		if t.IsZero() {
@@ -26,15 +27,15 @@ func (o *observer) gauges(s admin.Status) []gauge {
 	}
 
 	return []gauge{
-		{"retryproof.status.up", "", "1 if the backlog could be read from the database, else 0.", 1},
-		{"retryproof.unknown.outcomes", "", "Operations with an unknown outcome, up to 1,000.", s.Unknown},
-		{"retryproof.unknown.oldest_age", "s", "Age of the oldest unknown outcome, or 0.", age(s.OldestUnknownAt)},
-		{"retryproof.conflicts", "", "Open conflicts with a provider's records.", s.Conflicts},
+		{"retryproof.status.up", "", "1 if the other retryproof gauges could be read from the database, else 0.", 1},
+		{"retryproof.unknown.outcomes", "", "External calls whose outcome is unknown, counted up to 1,000.", s.Unknown},
+		{"retryproof.unknown.oldest_age", "s", "Age of the oldest external call whose outcome is unknown, or 0.", age(s.OldestUnknownAt)},
+		{"retryproof.conflicts", "", "Operations that contradict a provider's records and await review.", s.Conflicts},
 		{"retryproof.outbox.waiting", "", "Events that are committed but not yet sent.", s.OutboxEvents},
 		{"retryproof.outbox.oldest_event_age", "s", "Age of the oldest unsent event, or 0.", age(s.OldestEventAt)},
-		{"retryproof.outbox.dead_letters", "", "Events that could not be sent.", s.OutboxDeadLetters},
+		{"retryproof.outbox.dead_letters", "", "Outbox events that could not be sent and were dead-lettered.", s.OutboxDeadLetters},
 		{"retryproof.inbox.waiting", "", "Unhandled messages of the slowest subscription.", s.ConsumerLag},
-		{"retryproof.inbox.dead_letters", "", "Messages that could not be handled.", s.InboxDeadLetters},
+		{"retryproof.inbox.dead_letters", "", "Messages that could not be handled and were dead-lettered.", s.InboxDeadLetters},
 	}
 }
 
@@ -61,14 +62,16 @@ func (o *observer) registerGauges(meter metric.Meter, source *admin.Admin) error
 	return err
 }
 
-// read logs a failure, because an error from a callback can make the SDK drop the whole export.
+// read queries the service's status and returns the gauge readings. If the query fails, it returns
+// only retryproof.status.up, as 0. It logs the error instead of returning it, because an error from
+// a callback can make the OpenTelemetry SDK drop the whole export.
 func (o *observer) read(ctx context.Context, source *admin.Admin) []gauge {
 	ctx, cancel := o.client.Clock.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 
 	status, err := source.Status(ctx)
 	if err != nil {
-		o.client.Logger.Warn("cannot read the backlog for metrics", "error", err)
+		o.client.Logger.Warn("cannot read the backlog for metrics from the database; the gauges are omitted", "error", err)
 		return []gauge{{value: 0}} // zeros for the others would look healthy
 	}
 	return o.gauges(status)

@@ -40,10 +40,10 @@ const scopeName = "github.com/retryproof/retryproof/contrib/otel"
 
 // Config configures [Instrument]. The zero value uses the global providers.
 type Config struct {
-	// MeterProvider defaults to otel.GetMeterProvider().
+	// MeterProvider receives the metrics. Defaults to otel.GetMeterProvider().
 	MeterProvider metric.MeterProvider
 
-	// TracerProvider defaults to otel.GetTracerProvider().
+	// TracerProvider receives the spans. Defaults to otel.GetTracerProvider().
 	TracerProvider trace.TracerProvider
 
 	// Propagator carries the trace from Publish to subscribers. Defaults to W3C Trace Context.
@@ -54,7 +54,8 @@ type Config struct {
 }
 
 // Instrument adds metrics and traces to client. Call it once per client. Each collection of metrics
-// queries the database for up to 5 seconds, so shut the MeterProvider down before closing it.
+// queries the database for up to 5 seconds, so shut the MeterProvider down before closing the
+// database.
 func Instrument[Tx any](client *retryproof.Client[Tx], config Config) error {
 	if config.MeterProvider == nil {
 		config.MeterProvider = otel.GetMeterProvider()
@@ -71,7 +72,7 @@ func Instrument[Tx any](client *retryproof.Client[Tx], config Config) error {
 
 	var countErr, durationErr error
 	o.count, countErr = meter.Int64Counter("retryproof.observations",
-		metric.WithDescription("Steps of requests, operations, events and messages."))
+		metric.WithDescription("Number of processing steps, such as first attempts, replays and sent events."))
 	o.duration, durationErr = meter.Float64Histogram("retryproof.duration",
 		metric.WithDescription("Duration of requests, provider calls and message handling."),
 		metric.WithUnit("s"),
@@ -90,14 +91,15 @@ type observer struct {
 	tracer   trace.Tracer
 	count    metric.Int64Counter
 	duration metric.Float64Histogram
-	labels   sync.Map // series to metric.MeasurementOption
+	labels   sync.Map // cache for labelsOf, from series to metric.MeasurementOption
 }
 
 var _ retryproof.SpanObserver = (*observer)(nil)
 
 type series struct{ component, name, event, outcome string }
 
-// labelsOf caches attribute sets, which are expensive to build.
+// labelsOf returns the metric attributes for s. It caches them, because attribute sets are
+// expensive to build.
 func (o *observer) labelsOf(s series) metric.MeasurementOption {
 	cached, _ := o.labels.Load(s)
 	if option, ok := cached.(metric.MeasurementOption); ok {
@@ -118,7 +120,7 @@ func (o *observer) labelsOf(s series) metric.MeasurementOption {
 	return option
 }
 
-// Observe implements retryproof.Observer.
+// Observe implements retryproof.Observer. It increments the counter retryproof.observations.
 func (o *observer) Observe(step retryproof.Observation) {
 	o.count.Add(context.Background(), 1, o.labelsOf(series{step.Component, step.Name, step.Event, ""}))
 }
@@ -136,7 +138,8 @@ var (
 	}
 )
 
-// Start implements retryproof.SpanObserver.
+// Start implements retryproof.SpanObserver. It starts a span for work, and returns a function that
+// ends the span and records the duration in retryproof.duration.
 func (o *observer) Start(ctx context.Context, work retryproof.Observation) (context.Context, func(error)) {
 	start := o.client.Clock.Now()
 	name := work.Event + " " + cmp.Or(work.Name, work.Component)
@@ -160,17 +163,20 @@ func (o *observer) Start(ctx context.Context, work retryproof.Observation) (cont
 	}
 }
 
-// Inject implements retryproof.Propagator.
+// Inject implements retryproof.Propagator. It writes the trace context of ctx to an event's
+// headers.
 func (o *observer) Inject(ctx context.Context, headers map[string]string) {
 	o.config.Propagator.Inject(ctx, carrier{headers})
 }
 
-// Extract implements retryproof.Propagator.
+// Extract implements retryproof.Propagator. It returns ctx with the trace context from a message's
+// headers.
 func (o *observer) Extract(ctx context.Context, headers map[string]string) context.Context {
 	return o.config.Propagator.Extract(ctx, carrier{headers})
 }
 
-// carrier converts header names to lowercase, as events require.
+// carrier is a propagation.TextMapCarrier that converts header names to lowercase, as the headers
+// of retryproof events require.
 type carrier struct{ propagation.MapCarrier }
 
 func (c carrier) Get(name string) string { return c.MapCarrier[strings.ToLower(name)] }

@@ -46,7 +46,8 @@ func (b replayBody) digest() (string, error) {
 	return hex.EncodeToString(h.Sum(nil)), err
 }
 
-// bodyOf consumes and closes the request body.
+// bodyOf returns r's body in a form that can be sent repeatedly, or an error if that is not
+// possible. It consumes and closes r.Body.
 func (t *Transport) bodyOf(r *http.Request) (replayBody, error) {
 	if len(r.Trailer) > 0 {
 		if r.Body != nil {
@@ -110,8 +111,9 @@ type errorReader struct{ err error }
 
 func (e errorReader) Read([]byte) (int, error) { return 0, e.err }
 
-// bufferBody buffers a response body with a small Content-Length, and reports whether it did. A
-// truncated body is an error, like a lost response.
+// bufferBody reads a response body into memory if its Content-Length is at most maxBufferedBytes,
+// and reports whether it did. A truncated body is an error, so that it is retried like a lost
+// response.
 func bufferBody(resp *http.Response) (complete bool, err error) {
 	if resp.ContentLength < 0 || resp.ContentLength > maxBufferedBytes {
 		return false, nil
@@ -123,17 +125,18 @@ func bufferBody(resp *http.Response) (complete bool, err error) {
 	return err == nil && len(head) <= maxBufferedBytes, err
 }
 
-// eofBody calls a function when a body has been read to its end.
+// eofBody wraps a response body and calls onEOF once the body has been read to its end.
 type eofBody struct {
 	io.ReadCloser
 	onEOF func() error
 
 	mu       sync.Mutex // held during Read
 	finished bool       // Read has returned io.EOF or another error
-	err      error      // the result of the callback
+	err      error      // the error that onEOF returned
 }
 
-// Read returns the callback's error, if any, in place of io.EOF.
+// Read reads from the body and calls onEOF at its end. An error from onEOF is returned in place of
+// io.EOF.
 func (b *eofBody) Read(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -150,8 +153,9 @@ func (b *eofBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close first drains the body, because JSON decoders stop before io.EOF. It does not drain while
-// a Read is blocked, since Close must interrupt that Read.
+// Close drains the body before closing it, because JSON decoders stop before io.EOF and onEOF would
+// otherwise never run. It does not drain while a Read is blocked, since Close must interrupt that
+// Read.
 func (b *eofBody) Close() error {
 	finished := true
 	if b.mu.TryLock() {
@@ -169,13 +173,13 @@ func (b *eofBody) Close() error {
 	return err
 }
 
-// cancelBody cancels the context of a send when its body is closed.
+// cancelBody is a response body that cancels the context of its HTTP attempt when it is closed.
 type cancelBody struct {
 	io.ReadCloser
 	cancel context.CancelFunc
 }
 
-// Close closes the body and frees the send's timer.
+// Close closes the body and cancels the attempt's context, which releases its timer.
 func (b *cancelBody) Close() error {
 	defer b.cancel()
 	return b.ReadCloser.Close()

@@ -23,23 +23,25 @@ import (
 // connection can be reused.
 const maxBufferedBytes = 64 << 10
 
-// call is one RoundTrip, including its retries. Every send has the same key and body.
+// call is the state of one RoundTrip, including its retries. Every attempt sends the same
+// idempotency key and body.
 //
-// Only a final response closes the intent. Any other ending, including a crash, leaves the journal
-// entry open and in doubt.
+// Only a final response closes the request's journal entry. Any other ending, including a crash,
+// leaves the entry open and its outcome unknown.
 type call struct {
 	*Transport
 	request *http.Request
 	body    replayBody
-	entry   Entry // as journaled, with this call counted as in doubt
+	entry   Entry // the journal entry at the start of the call; its inDoubt includes this call
 
-	inDoubt  bool                // a send of this call may have taken effect
+	inDoubt  bool                // an attempt of this call may have taken effect
 	complete bool                // the last response body was read to its end
 	stored   bool                // the last response is the server's stored result for the key
 	problem  idempotency.Problem // the problem details of the last response
 }
 
-// send retries until the response is final, the tries run out or the context ends.
+// send sends the request and retries it until the response is final, Config.MaxAttempts is reached
+// or the context ends.
 func (c *call) send() (*http.Response, error) {
 	for try := 1; ; try++ {
 		body, err := c.body.reader()
@@ -68,8 +70,9 @@ func (c *call) send() (*http.Response, error) {
 	}
 }
 
-// pause returns the delay before the next send, or false if the call should end. It also ends the
-// call if the delay would pass the deadline, since the last response is more useful than a timeout.
+// pause returns the delay before the next attempt, or false if there should be none. It also
+// reports false if the delay would pass the context's deadline, since the last response is more
+// useful to the caller than a timeout.
 func (c *call) pause(try int, d disposition, wait time.Duration, status int) (time.Duration, bool) {
 	wanted := status == http.StatusAccepted && c.config.ReturnAccepted
 	if d != dispositionRetry || try >= c.config.MaxAttempts || wait > c.config.MaxRetryAfter || wanted {
@@ -83,7 +86,8 @@ func (c *call) pause(try int, d disposition, wait time.Duration, status int) (ti
 	return pause, c.timeFor(pause)
 }
 
-// discard drains a response before a retry. A truncated response leaves the outcome in doubt.
+// discard drains and closes a response before a retry. If the body cannot be read to its end, the
+// attempt's outcome counts as unknown.
 func (c *call) discard(resp *http.Response) {
 	if resp == nil {
 		return
@@ -94,8 +98,9 @@ func (c *call) discard(resp *http.Response) {
 	_ = resp.Body.Close()
 }
 
-// end returns the last response and journals its outcome once the body is complete. A journal
-// error is reported at the end of the body, so that the caller still gets the response.
+// end finishes the call: it returns the last response, and writes its outcome to the journal once
+// the body has been fully read. A journal error is reported at the end of the body, so that the
+// caller still gets the response.
 func (c *call) end(d disposition, resp *http.Response, err error) (*http.Response, error) {
 	switch {
 	case resp == nil:
@@ -110,7 +115,8 @@ func (c *call) end(d disposition, resp *http.Response, err error) (*http.Respons
 	return resp, nil
 }
 
-// abort ends a call whose request body can no longer be read. Earlier sends remain in doubt.
+// abort ends a call whose request body can no longer be read. The error has the outcome Unknown if
+// an earlier attempt of the call may have taken effect.
 func (c *call) abort(err error) error {
 	if recordErr := c.record(dispositionRejected); recordErr != nil {
 		return errors.Join(recordErr, err)
@@ -121,8 +127,9 @@ func (c *call) abort(err error) error {
 	return notSent(retryproof.CodeInvalid, "the request body could not be read", err)
 }
 
-// sendOnce sends a copy of the request. If an earlier send may still be running, the copy asks the
-// server to wait for it.
+// sendOnce sends one copy of the request with its idempotency key. If waitForEarlier is set, it
+// adds "Prefer: wait", which asks the server to wait for an earlier attempt that may still be
+// running.
 func (c *call) sendOnce(body io.ReadCloser, waitForEarlier bool) (*http.Response, error) {
 	ctx, cancel := c.config.Clock.WithTimeout(c.request.Context(), c.config.AttemptTimeout)
 	r := c.request.Clone(ctx)
@@ -163,7 +170,8 @@ func (c *call) sendOnce(body io.ReadCloser, waitForEarlier bool) (*http.Response
 	return resp, nil
 }
 
-// classify returns the disposition of a response and its Retry-After delay.
+// classify returns what the client should do after resp, such as retry or release the key, and the
+// Retry-After delay. It also updates c.problem, c.inDoubt and c.stored.
 func (c *call) classify(resp *http.Response) (disposition, time.Duration) {
 	c.problem = readProblem(resp)
 	d := dispositionOf(resp, c.problem, c.config.Strict)
@@ -185,13 +193,13 @@ func (c *call) unknownOutcome(err error) error {
 	return &retryproof.Error{
 		Outcome: retryproof.Unknown,
 		Code:    retryproof.CodeUnknown,
-		Message: "no final response was received; the key is kept",
-		Hint:    "send the same intent again",
+		Message: "no final response was received; the key is kept for a retry",
+		Hint:    "send the request again with the same WithIntent name",
 		Err:     err,
 	}
 }
 
-// timeFor reports whether the context will still be live after the delay.
+// timeFor reports whether the request's context will still be active after pause.
 func (c *call) timeFor(pause time.Duration) bool {
 	if c.request.Context().Err() != nil {
 		return false
@@ -200,8 +208,9 @@ func (c *call) timeFor(pause time.Duration) bool {
 	return !ok || !clock.TooLate(end, c.config.Clock.Now().Add(pause))
 }
 
-// fingerprint hashes the normalized URL and body, so that a later release of the application may
-// encode them differently. Invalid JSON is hashed as bytes; rejecting it is up to the server.
+// fingerprint hashes the request's method, URL and body. They are normalized first, so that a retry
+// still matches if a later release of the application encodes them differently. Invalid JSON is
+// hashed as bytes; rejecting it is up to the server.
 func (t *Transport) fingerprint(r *http.Request, body replayBody) (retryproof.Fingerprint, error) {
 	fields := []retryproof.Field{
 		retryproof.Text("server", strings.ToLower(r.URL.Scheme+"://"+r.URL.Host)),
@@ -243,8 +252,9 @@ func leavesDoubt(d disposition, status int) bool {
 	return true
 }
 
-// record journals the outcome of the last response, retrying if a concurrent call changed the entry.
-// The write outlives the caller's context by up to AttemptTimeout, so that a final outcome is not lost.
+// record writes the outcome of the last response to the journal, retrying if a concurrent call
+// changed the entry. The write outlives the caller's context by up to AttemptTimeout, so that a
+// final outcome is not lost.
 func (c *call) record(d disposition) error {
 	ctx, cancel := c.config.Clock.WithTimeout(context.WithoutCancel(c.request.Context()), c.config.AttemptTimeout)
 	defer cancel()
@@ -262,16 +272,18 @@ func (c *call) record(d disposition) error {
 		case saved, got.Key != current.Key, got.attempt != current.attempt:
 			return nil // saved, pruned, or superseded by a new key
 		case got.revision == current.revision:
-			return c.recordError(d, errors.New("the journal entry changed without a new revision"))
+			return c.recordError(d, errors.New("the Journal returned a changed entry with the same revision; check its Update method"))
 		}
 		current = got
 	}
 }
 
-// nextEntry returns e updated with this call's outcome. entryDone is permanent.
+// nextEntry returns the journal entry e updated with this call's outcome. An entry that has
+// succeeded never changes.
 //
-// A rejection applies to one send, so it releases the key only if no other send is in doubt. A
-// stored decline applies to the key. A decline that is not marked as stored may come from a proxy
+// A rejection applies only to one attempt, so it releases the idempotency key only if no other
+// attempt may have taken effect. A permanent failure that the server has stored applies to all
+// attempts, and always releases the key. One that is not marked as stored may come from a proxy
 // (402 for an exhausted quota, for example), so it is treated as a rejection.
 func (c *call) nextEntry(e Entry, d disposition) Entry {
 	switch {
@@ -296,14 +308,15 @@ func (c *call) nextEntry(e Entry, d disposition) Entry {
 	return e
 }
 
-// recordError reports a journal failure together with the outcome of the response. The entry stays
-// open, so sending the intent again fetches the response again.
+// recordError returns the error for a failed journal write, with the outcome that the response
+// established. The journal entry stays open, so resending the request uses the same key and fetches
+// the response again.
 func (c *call) recordError(d disposition, err error) error {
 	out := &retryproof.Error{
 		Outcome: retryproof.Unknown,
 		Code:    retryproof.CodeUnavailable,
-		Message: "the journal could not record the outcome",
-		Hint:    "send the same intent again",
+		Message: "the journal could not record the outcome of the request",
+		Hint:    "send the request again with the same WithIntent name",
 		Err:     err,
 	}
 
@@ -316,8 +329,9 @@ func (c *call) recordError(d disposition, err error) error {
 	return out
 }
 
-// classifyWithTrailer reclassifies a response once its trailers are available. A streamed response can be marked
-// as stored only there, because its header is sent before it is stored.
+// classifyWithTrailer classifies a response again once its trailers are available. A server that
+// streams a response sends the headers before storing it, so it can mark the response as stored
+// only in a trailer.
 func (c *call) classifyWithTrailer(d disposition, resp *http.Response) disposition {
 	if c.stored || !markedStored(resp.Trailer) {
 		return d

@@ -10,36 +10,41 @@ import (
 	"github.com/retryproof/retryproof/idempotency/internal/httpx"
 )
 
-// disposition is what a response means for the key.
+// disposition classifies a response by what the client does next: retry, keep the idempotency key
+// for later, release the key, or record a success.
 type disposition int
 
 const (
-	// The response is not final, and an immediate retry would not help.
+	// dispositionKeep means that the response is not final, but an immediate retry would not help.
+	// The call ends and the idempotency key is kept.
 	dispositionKeep disposition = iota
 
-	// The request should be retried with the same key.
+	// dispositionRetry means that the request should be retried with the same key.
 	dispositionRetry
 
-	// This send was rejected before it ran. The key is released unless another send is in doubt.
+	// dispositionRejected means that this attempt was rejected before it ran. The idempotency key
+	// is released, unless another attempt may have taken effect.
 	dispositionRejected
 
-	// The request failed permanently. The key is released unless another send is in doubt and the
-	// response is not marked as stored.
+	// dispositionDeclined means that the request failed permanently. The idempotency key is
+	// released if the server has stored the response, or if no other attempt may have taken effect.
 	dispositionDeclined
 
-	// The request succeeded.
+	// dispositionDone means that the request succeeded.
 	dispositionDone
 )
 
 // headerStripeReplayed marks a replayed response from Stripe.
 const headerStripeReplayed = "Idempotent-Replayed"
 
-// closesKey reports whether no request with this key has taken effect or ever will.
+// closesKey reports whether p shows that no request with its idempotency key has taken effect or
+// ever will: the key was voided, or its first request failed.
 func closesKey(p idempotency.Problem) bool {
 	return p.Code == retryproof.CodeVoid || p.Code == retryproof.CodeKeyReused && p.FirstState == "FAILED"
 }
 
-// dispositionOf implements the table in the package documentation.
+// dispositionOf classifies resp by its status, headers, body and problem details p, following the
+// table in the package documentation. strict is Config.Strict.
 func dispositionOf(resp *http.Response, p idempotency.Problem, strict bool) disposition {
 	status, final := resp.StatusCode, markedStored(resp.Header)
 	switch {
@@ -86,8 +91,9 @@ func conflictDisposition(resp *http.Response, p idempotency.Problem) disposition
 	return dispositionKeep
 }
 
-// successDisposition classifies a 2xx response. It may come from an intermediary, such as a
-// captive portal or a gateway that has only queued the request.
+// successDisposition classifies a 2xx response. The status alone does not prove success, because it
+// may come from an intermediary, such as a captive portal or a gateway that has only queued the
+// request.
 func successDisposition(resp *http.Response, strict bool) disposition {
 	state, readable := bodyState(resp)
 	switch state {

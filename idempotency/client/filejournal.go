@@ -49,7 +49,7 @@ func OpenFileJournal(dir string) (Journal, error) {
 	return j, journalError(durable.SyncDir(filepath.Dir(filepath.Clean(dir))))
 }
 
-// journalError adds a prefix to a non-nil error.
+// journalError prefixes err with "client: journal: ". It returns nil if err is nil.
 func journalError(err error) error {
 	if err == nil {
 		return nil
@@ -57,7 +57,8 @@ func journalError(err error) error {
 	return fmt.Errorf("client: journal: %w", err)
 }
 
-// Update implements Journal.
+// Update implements [Journal]: under a file lock, it reads the intent's file, applies change, and
+// durably replaces or deletes the file.
 func (j *fileJournal) Update(ctx context.Context, intent string, change func(Entry) Entry) error {
 	return journalError(j.locked(ctx, fileName(intent), func() error {
 		stored, err := readEntry(j.path(intent))
@@ -76,14 +77,16 @@ func (j *fileJournal) Update(ctx context.Context, intent string, change func(Ent
 	}))
 }
 
-// Pending implements Journal. It returns the readable entries together with an error that names
-// each unreadable file, because those intents may also be pending.
+// Pending implements [Journal]: it reads every file and returns the entries that have no final
+// response. If some files are unreadable, it also returns an error that names them, because their
+// requests may be pending too.
 func (j *fileJournal) Pending(ctx context.Context) ([]Entry, error) {
 	found, err := j.all(ctx)
 	return pending(found), journalError(err)
 }
 
-// Prune implements Journal. It also deletes temporary files left by crashes.
+// Prune implements [Journal]: it deletes the files of finished requests that were last updated
+// before the given time, and temporary files left by crashes.
 func (j *fileJournal) Prune(ctx context.Context, before time.Time) (int, error) {
 	found, err := j.all(ctx)
 	n := 0
@@ -106,7 +109,8 @@ func (j *fileJournal) Prune(ctx context.Context, before time.Time) (int, error) 
 	return n, journalError(errors.Join(err, j.removeTemps(ctx, before)))
 }
 
-// removeTemps deletes temporary files left by crashes. The lock protects files being written.
+// removeTemps deletes the temporary files, older than before, that crashes have left. It takes each
+// file's lock, so it never deletes one that is being written.
 func (j *fileJournal) removeTemps(ctx context.Context, before time.Time) error {
 	names, err := filepath.Glob(filepath.Join(j.dir, "*"+tempSuffix))
 	for i := 0; i < len(names) && err == nil; i++ {
@@ -173,7 +177,8 @@ func waitFor(ctx context.Context, try func() (bool, error)) error {
 	}
 }
 
-// all reads every entry.
+// all reads every entry in the journal's directory. It returns the readable entries along with the
+// errors for the others.
 func (j *fileJournal) all(ctx context.Context) ([]Entry, error) {
 	files, err := os.ReadDir(j.dir)
 	if err != nil {

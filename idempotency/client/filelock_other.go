@@ -8,8 +8,8 @@ import (
 	"os"
 )
 
-// tryLock fails on platforms without a file lock that is released on process exit. Without one,
-// two processes could send the same intent with different keys.
+// tryLock always fails, because this platform has no file lock that is released on process exit.
+// Without such a lock, two processes could send the same request with different idempotency keys.
 func tryLock(*os.File) (bool, error) {
 	return false, fmt.Errorf("the file journal requires flock: %w", errors.ErrUnsupported)
 }

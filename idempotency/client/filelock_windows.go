@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	lockFailImmediately = 1 // LOCKFILE_FAIL_IMMEDIATELY
-	lockExclusive       = 2 // LOCKFILE_EXCLUSIVE_LOCK
+	lockFailImmediately = 1 // the LockFileEx flag LOCKFILE_FAIL_IMMEDIATELY
+	lockExclusive       = 2 // the LockFileEx flag LOCKFILE_EXCLUSIVE_LOCK
 
 	errorLockViolation = syscall.Errno(33) // ERROR_LOCK_VIOLATION: the lock is held
 )

@@ -15,7 +15,7 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// entryState is the state of an intent in a [Journal].
+// entryState is the state of a request in a [Journal]: open, done or released.
 type entryState string
 
 const (
@@ -23,22 +23,24 @@ const (
 	entryOpen entryState = "open"
 
 	// entryDone means that the request succeeded. The key is kept, so an application that crashed
-	// before recording the success gets a replay when it sends the intent again.
+	// before recording the success gets a replay when it sends the request again.
 	entryDone entryState = "done"
 
-	// entryReleased means that the request had no effect. The next use of the intent gets a new key.
+	// entryReleased means that the request had no effect. The next request with the same intent
+	// name gets a new idempotency key.
 	entryReleased entryState = "released"
 )
 
-// Entry is the journal record of one intent.
+// Entry is the journal record of one intent: a logical request and its idempotency key.
 //
 // Packages fmt, slog and encoding/json print only a digest of the key, so a custom [Journal] must
 // store the result of [Entry.MarshalBinary].
 type Entry struct {
-	// Intent is the name given to [WithIntent], or "key:" and a digest if there was none.
+	// Intent is the request's name, as given to [WithIntent]. For a request without one, it is
+	// "key:" followed by a digest of the idempotency key.
 	Intent string
 
-	// Key is the idempotency key of every send.
+	// Key is the idempotency key that is sent with every attempt of the request.
 	Key retryproof.Key
 
 	// Method and URL help to identify and resume the request. URL omits the user info and query,
@@ -51,19 +53,20 @@ type Entry struct {
 	UpdatedAt time.Time
 
 	state       entryState
-	fingerprint retryproof.Fingerprint // of the method, URL and body
-	attempt     int                    // numbers the keys of the intent, from 1
-	revision    int                    // numbers the changes of this attempt, from 1
+	fingerprint retryproof.Fingerprint // hash of the request's method, URL and body
+	attempt     int                    // 1 for the intent's first key, incremented for each new key
+	revision    int                    // counts writes under the current key, for compare-and-set
 
-	// inDoubt counts the calls that are in flight or have an unknown outcome. At zero, the request
-	// may be corrected under the same key, and a rejection releases the key.
+	// inDoubt counts the RoundTrip calls with this key that are in flight or have an unknown
+	// outcome. While it is zero, a corrected request may reuse the key, and a rejection releases
+	// the key.
 	inDoubt int
 }
 
-// Pending reports whether the intent has no final response yet.
+// Pending reports whether the entry's request has no final response yet.
 func (e Entry) Pending() bool { return e.state == entryOpen }
 
-// fields maps the names in the encoding to the fields of e.
+// fields maps the JSON member names of an encoded entry to pointers to the fields of e.
 func (e *Entry) fields() map[string]any {
 	return map[string]any{
 		"intent":      &e.Intent,
@@ -83,7 +86,8 @@ func (e *Entry) fields() map[string]any {
 // MarshalBinary encodes the whole entry, including its key.
 func (e Entry) MarshalBinary() ([]byte, error) { return json.Marshal(e.fields()) }
 
-// errCorruptEntry does not quote the data, which may contain a key.
+// errCorruptEntry reports a journal entry that cannot be decoded. It does not quote the data, which
+// may contain an idempotency key.
 var errCorruptEntry = errors.New("client: the journal entry is corrupt")
 
 // UnmarshalBinary decodes and validates the result of [Entry.MarshalBinary].
@@ -104,7 +108,8 @@ func (e *Entry) UnmarshalBinary(data []byte) error {
 	return nil
 }
 
-// Format prints the entry like %+v for every verb, so that no verb reveals the key.
+// Format implements fmt.Formatter. It prints the entry as %+v whatever the verb, so that only a
+// digest of the idempotency key is ever shown.
 func (e Entry) Format(s fmt.State, _ rune) {
 	type plainEntry Entry // without this method
 	_, _ = fmt.Fprintf(s, "%+v", plainEntry(e))
@@ -126,14 +131,16 @@ func (e *Entry) UnmarshalJSON([]byte) error {
 	}
 }
 
-// valid detects a corrupt or forged entry, whose key would otherwise be sent as a header.
+// valid reports whether e has a well-formed key, state and counters. It keeps the key of a corrupt
+// or forged entry from being sent as a header.
 func (e Entry) valid() bool {
 	_, err := retryproof.ParseKey(string(e.Key))
 	known := e.state == entryOpen || e.state == entryDone || e.state == entryReleased
 	return err == nil && known && e.attempt >= 1 && e.revision >= 1 && e.inDoubt >= 0
 }
 
-// Journal stores the key of each intent before its first send.
+// Journal stores the idempotency key of each intent (one logical request) before the request is
+// first sent, so that every retry uses the same key.
 //
 // Implementations must be safe for concurrent use by all goroutines and processes that share them.
 type Journal interface {
@@ -142,7 +149,8 @@ type Journal interface {
 	// argument and as the result. Update may call change more than once.
 	Update(ctx context.Context, intent string, change func(Entry) Entry) error
 
-	// Pending lists the pending entries, ordered by CreatedAt and then Intent.
+	// Pending lists the entries that have no final response yet, ordered by CreatedAt and then
+	// Intent.
 	Pending(ctx context.Context) ([]Entry, error)
 
 	// Prune deletes entries that are not pending and were last updated before the given time. It
@@ -159,7 +167,7 @@ type memoryJournal struct {
 	entries map[string]Entry // the latest entry of each intent
 }
 
-// Update implements Journal.
+// Update implements [Journal]: it applies change to the intent's entry in the map, under a mutex.
 func (m *memoryJournal) Update(_ context.Context, intent string, change func(Entry) Entry) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -172,8 +180,9 @@ func (m *memoryJournal) Update(_ context.Context, intent string, change func(Ent
 	return nil
 }
 
-// openEntry returns the entry of e.Intent. If there is none or its key was released, it stores e as
-// the next attempt. Concurrent callers all get the same key, and only one creates it.
+// openEntry returns the journal's entry for e.Intent. If there is none, or its key was released, it
+// stores e with its new key and reports created. Concurrent callers all get the same key, and only
+// one creates the entry.
 func openEntry(ctx context.Context, j Journal, e Entry) (current Entry, created bool, err error) {
 	err = j.Update(ctx, e.Intent, func(stored Entry) Entry {
 		current, created = stored, stored.attempt == 0 || stored.state == entryReleased
@@ -186,8 +195,9 @@ func openEntry(ctx context.Context, j Journal, e Entry) (current Entry, created 
 	return current, created && err == nil, err
 }
 
-// saveEntry is a compare-and-set, because calls for one intent can finish in any order. It stores e
-// only if the entry has not changed since e was read, and never undoes a success.
+// saveEntry stores e only if the journal's entry has not changed since e was read, and never
+// overwrites a success with another state. It returns the current entry and whether e was stored.
+// This compare-and-set is needed because concurrent calls for one intent can finish in any order.
 func saveEntry(ctx context.Context, j Journal, e Entry) (current Entry, saved bool, err error) {
 	err = j.Update(ctx, e.Intent, func(stored Entry) Entry {
 		unchanged := stored.Key == e.Key && stored.attempt == e.attempt && stored.revision == e.revision
@@ -206,18 +216,19 @@ func saveEntry(ctx context.Context, j Journal, e Entry) (current Entry, saved bo
 	return current, saved && err == nil, err
 }
 
-// disposable reports whether e can be deleted immediately. The name of an anonymous intent is derived
-// from its key, so it cannot be used again with a different key.
+// disposable reports whether e can be deleted from the journal immediately, which is so for a
+// finished request that was sent without [WithIntent]. Its name is derived from its key, so no
+// later request can use that name with a different key.
 func disposable(e Entry) bool { return !e.Pending() && isAnonymous(e.Intent) }
 
-// Pending implements Journal.
+// Pending implements [Journal]: it returns the entries that have no final response, oldest first.
 func (m *memoryJournal) Pending(context.Context) ([]Entry, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return pending(slices.Collect(maps.Values(m.entries))), nil // order: pending sorts
 }
 
-// pending filters and sorts entries for Journal.Pending.
+// pending returns the entries of all that have no final response, sorted by CreatedAt and Intent.
 func pending(all []Entry) []Entry {
 	open := slices.DeleteFunc(all, func(e Entry) bool { return !e.Pending() })
 	slices.SortFunc(open, func(a, b Entry) int {
@@ -226,7 +237,7 @@ func pending(all []Entry) []Entry {
 	return open
 }
 
-// Prune implements Journal.
+// Prune implements [Journal]: it deletes finished entries last updated before the given time.
 func (m *memoryJournal) Prune(_ context.Context, before time.Time) (int, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -239,10 +250,12 @@ func prunable(e Entry, before time.Time) bool {
 	return !e.Pending() && e.UpdatedAt.Before(before)
 }
 
-// anonymousPrefix starts the generated name of a request that was sent without an intent.
+// anonymousPrefix starts the journal name that is generated for a request sent without
+// [WithIntent].
 const anonymousPrefix = "key:"
 
-// anonymousIntent derives an intent name from a key.
+// anonymousIntent returns the journal name for a request sent without [WithIntent]: anonymousPrefix
+// followed by a digest of its idempotency key.
 func anonymousIntent(key retryproof.Key) string {
 	return anonymousPrefix + string(retryproof.Derive("call", string(key)))
 }

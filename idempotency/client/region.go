@@ -11,8 +11,9 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// ParseRegion parses the base URL of a Region. Because credentials are sent there, the scheme must
-// be https, or http with a loopback host. A trailing slash is removed.
+// ParseRegion parses the base URL of one Region of a multi-Region service, for Config.Regions.
+// Because credentials are sent there, the scheme must be https, or http with a loopback host. A
+// trailing slash is removed.
 func ParseRegion(address string) (*url.URL, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
@@ -29,7 +30,8 @@ func ParseRegion(address string) (*url.URL, error) {
 	return u, nil
 }
 
-// sendToRegion sends r, and resends it once if the response points to the caller's home Region.
+// sendToRegion sends r. If the response redirects to one of Config.Regions, because that Region
+// serves this caller, it resends r there once.
 func (t *Transport) sendToRegion(r *http.Request) (*http.Response, error) {
 	resp, err := t.config.Base.RoundTrip(r)
 	home := t.homeRegionURL(resp)

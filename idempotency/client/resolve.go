@@ -13,10 +13,10 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// Resolution is the result of [Transport.Resolve].
+// Resolution is the outcome of an earlier request, as determined by [Transport.Resolve].
 type Resolution struct {
-	// Outcome is Done, NotDone if the request can never take effect with this key, or Unknown. Only
-	// the first two close the intent.
+	// Outcome is Done if the request succeeded, NotDone if it can never take effect with this key,
+	// and Unknown otherwise. After Unknown, the request stays pending in the journal.
 	Outcome retryproof.Outcome
 
 	// State is the "state" member of the response, such as SUCCEEDED, FAILED or VOID. It is empty
@@ -35,8 +35,9 @@ type Resolution struct {
 	disposition disposition
 }
 
-// Resolve determines the outcome of a pending intent without sending its request again. intent is
-// the name given to [WithIntent], or an Entry.Intent from [Transport.Pending].
+// Resolve asks the server for the outcome of a request that has no final response, without sending
+// that request again. intent is the name given to [WithIntent], or an Entry.Intent from
+// [Transport.Pending].
 //
 // query is an authenticated request to the server's resolve endpoint, such as POST
 // /payments/resolve; Resolve adds the intent's key. The endpoint must void a key that it has not
@@ -69,7 +70,7 @@ func (t *Transport) Resolve(ctx context.Context, intent string, query *http.Requ
 	if given := query.Header.Values(idempotency.HeaderKey); len(given) > 0 {
 		if key, err := retryproof.KeyFromHeader(given); err != nil || key != entry.Key {
 			return Resolution{}, notQueried(err, retryproof.CodeKeyReused,
-				"the Idempotency-Key header differs from the intent's key")
+				"the Idempotency-Key header differs from the key stored in the journal for this intent")
 		}
 	}
 
@@ -105,10 +106,11 @@ func (t *Transport) pendingEntry(ctx context.Context, intent string) (Entry, err
 			return e, nil
 		}
 	}
-	return Entry{}, notQueried(nil, retryproof.CodeNotFound, "the intent is not pending")
+	return Entry{}, notQueried(nil, retryproof.CodeNotFound, "the intent is not pending in the journal: it is unknown or already finished")
 }
 
-// notQueried reports that the resolve request was not sent, so the intent's outcome is still unknown.
+// notQueried returns the error for a Resolve call that failed before querying the server, so that
+// the outcome of the original request is still unknown.
 func notQueried(err error, code retryproof.Code, reason string) error {
 	return &retryproof.Error{
 		Outcome: retryproof.Unknown,
@@ -118,7 +120,8 @@ func notQueried(err error, code retryproof.Code, reason string) error {
 	}
 }
 
-// resolveOnce sends the resolve request once. A truncated response is treated as lost.
+// resolveOnce sends the query of Transport.Resolve once and interprets the response. A truncated
+// response is treated as lost.
 func (c *call) resolveOnce() (Resolution, error) {
 	sent, err := c.body.reader()
 	if err != nil {
@@ -174,7 +177,8 @@ func stateAndCode(contentType string, body []byte) (state string, code retryproo
 	return state, code
 }
 
-// resolveDisposition classifies the response to a resolve request.
+// resolveDisposition classifies the response to the query of Transport.Resolve by its status and
+// the "state" and "code" members of its body.
 func resolveDisposition(status int, state string, code retryproof.Code) disposition {
 	switch {
 	case status == http.StatusConflict && code == retryproof.CodeVoid:

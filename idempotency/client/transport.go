@@ -20,51 +20,56 @@ import (
 
 // Config configures a [Transport]. The zero value is valid.
 type Config struct {
-	// Base sends the requests. The default is a shared pool that closes silent connections, so that
-	// a retry does not use the connection on which the previous attempt timed out.
+	// Base sends the requests. The default is a shared pool that closes unresponsive connections,
+	// so that a retry does not use the connection on which the previous attempt timed out.
 	Base http.RoundTripper
 
 	// Journal stores the keys. Defaults to [NewMemoryJournal]. Use [OpenFileJournal] if keys must
 	// survive a crash.
 	Journal Journal
 
-	// Methods lists the HTTP methods that always get a key. A request with another unsafe method
-	// gets one if it has an intent or an Idempotency-Key header. Defaults to POST, PUT, PATCH and
-	// DELETE.
+	// Methods lists the HTTP methods whose requests always get an idempotency key. A request with
+	// another unsafe method gets one if it uses [WithIntent] or has an Idempotency-Key header.
+	// Defaults to POST, PUT, PATCH and DELETE.
 	Methods []string
 
-	// MaxAttempts is the maximum number of sends per call. Defaults to 8.
+	// MaxAttempts is the maximum number of times that one RoundTrip sends its request. Defaults to
+	// 8.
 	MaxAttempts int
 
-	// AttemptTimeout limits one send, including reading and closing the response body. The request's
-	// context limits the whole call. Defaults to 30 seconds.
+	// AttemptTimeout limits one attempt, including reading and closing the response body. The
+	// request's context limits the whole call with its retries. Defaults to 30 seconds.
 	AttemptTimeout time.Duration
 
 	// Backoff is the delay before the first retry. It doubles for each further retry, and jitter
 	// reduces each delay by up to half. Defaults to 200 ms.
 	Backoff time.Duration
 
-	// MaxBackoff is the maximum delay between sends. Defaults to 10 seconds.
+	// MaxBackoff is the maximum delay between attempts. Defaults to 10 seconds.
 	MaxBackoff time.Duration
 
 	// MaxRetryAfter is the longest Retry-After delay to wait for. A response with a longer one is
-	// returned to the caller, and the key is kept. Defaults to 1 minute.
+	// returned to the caller, and the idempotency key is kept for a later retry. Defaults to 1
+	// minute.
 	MaxRetryAfter time.Duration
 
 	// MaxBody is the largest request body, in bytes, to buffer for retries. A larger request must
 	// have GetBody, or it is rejected before it is sent. Defaults to 1 MiB.
 	MaxBody int64
 
-	// ReturnAccepted returns a 202 response instead of retrying, for callers that poll later. The
-	// key is kept.
+	// ReturnAccepted makes the transport return a 202 response instead of retrying, for callers
+	// that poll later. The idempotency key is kept for the next attempt.
 	ReturnAccepted bool
 
-	// Strict retries a 2xx response unless it is marked as stored or its state is SUCCEEDED. This
-	// protects against captive portals, but requires a server that sends one of those signals.
+	// Strict makes the transport retry a 2xx response unless a header such as
+	// Idempotency-Key-Expires marks it as stored, or its JSON body has the "state" SUCCEEDED. This
+	// protects against a false 200 from a captive portal, but requires a server that sends one of
+	// those signals.
 	Strict bool
 
-	// Ignore lists JSON members that may differ between sends of one intent, such as a timestamp.
-	// Each is a top-level name or a JSON Pointer such as "/meta/sent_at".
+	// Ignore lists the members of a JSON request body, such as a timestamp, that may differ when a
+	// request is sent again under the same [WithIntent] name. Each is a top-level name or a JSON
+	// Pointer such as "/meta/sent_at".
 	Ignore []string
 
 	// Regions lists the base URLs of a multi-Region service; see [ParseRegion]. If a 307, 308 or 409
@@ -133,16 +138,18 @@ func (c Config) validate() error {
 // the first send, and retries with it until the response is final. It is safe for concurrent use.
 // Its errors never contain a key.
 //
-// If the tries run out or the context ends first, RoundTrip returns the last response or an error
-// with the outcome Unknown. The key is kept; send the same intent again later. While an earlier
-// send is in doubt, a retry carries "Prefer: wait" (RFC 7240) for half of its timeout, so that the
-// server can respond as soon as the first send completes.
+// If Config.MaxAttempts is reached or the context ends first, RoundTrip returns the last response
+// or an error with the outcome Unknown. The key is kept; send the request again later with the same
+// [WithIntent] name. While an earlier attempt may still be running, a retry carries "Prefer: wait"
+// (RFC 7240) for half of its timeout, so that the server can respond as soon as that attempt
+// completes.
 //
-// A response takes effect only once its body is complete. A body with a Content-Length of up to
-// 64 KiB is read before RoundTrip returns, and retried if truncated. Any other body must be read to
-// io.EOF; Close drains at most 64 KiB. A truncated or unread body keeps the key. A body delimited
-// by closing the connection (HTTP/1.0) is assumed complete (RFC 9112 §8). If the journal cannot
-// record the outcome, the response is still returned, and the final Read and Close report the error.
+// A response's outcome is written to the journal only once its body is complete. A body with a
+// Content-Length of up to 64 KiB is read before RoundTrip returns, and retried if truncated. Any
+// other body must be read to io.EOF; Close drains at most 64 KiB. After a truncated or unread body,
+// the request stays pending with its key. A body delimited by closing the connection (HTTP/1.0) is
+// assumed complete (RFC 9112 §8). If the journal cannot record the outcome, the response is still
+// returned, and the final Read and Close report the error.
 //
 // Requests with trailers or a wrong Content-Length are rejected, because they cannot be resent
 // identically.
@@ -163,16 +170,17 @@ func NewTransport(config Config) (*Transport, error) {
 	return &Transport{config: config}, nil
 }
 
-// Pending lists the intents that have no final response, oldest first. To resume one, send its
-// request again with WithIntent(ctx, entry.Intent). This also works for a request that was first
-// sent without an intent.
+// Pending lists the journal entries of the requests that have no final response, oldest first. To
+// resume one, send its request again with WithIntent(ctx, entry.Intent). This also works for a
+// request that was first sent without [WithIntent].
 func (t *Transport) Pending(ctx context.Context) ([]Entry, error) {
 	return t.config.Journal.Pending(ctx)
 }
 
 type intentKey struct{}
 
-// WithIntent returns a context whose requests belong to the named intent, such as "order-42-pay".
+// WithIntent returns a context that names one logical request (an intent), such as "order-42-pay".
+// Requests sent under the same name share one idempotency key.
 //
 // The name must be stable across retries and restarts, and different for each logical request,
 // even if two requests are identical. Reusing it with another method, URL or body is an error.
@@ -186,7 +194,7 @@ func intentFrom(ctx context.Context) string {
 	return name
 }
 
-// needsKey reports whether the request gets a key.
+// needsKey reports whether r should be sent with an idempotency key; see Config.Methods.
 func (t *Transport) needsKey(r *http.Request) bool {
 	if httpx.ContainsFold(t.config.Methods, r.Method) {
 		return true
@@ -197,7 +205,9 @@ func (t *Transport) needsKey(r *http.Request) bool {
 	return intentFrom(r.Context()) != "" || len(r.Header.Values(idempotency.HeaderKey)) > 0
 }
 
-// RoundTrip implements http.RoundTripper.
+// RoundTrip implements http.RoundTripper. It stores r's idempotency key in the journal, sends r
+// with that key, and retries until the response is final. A request that needs no key is not
+// retried.
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if downgradesTLS(r) {
 		return nil, &retryproof.Error{
@@ -242,7 +252,7 @@ func notSent(code retryproof.Code, reason string, cause error) error {
 	return retryproof.Reject(code, reason+"; the request was not sent", cause)
 }
 
-// newEntry returns the entry to journal if the request's intent is new.
+// newEntry builds the journal entry for r, which is stored if r's intent has no entry yet.
 func (t *Transport) newEntry(r *http.Request, body replayBody) (Entry, error) {
 	key, err := t.keyOf(r)
 	if err != nil {
@@ -307,7 +317,7 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 		have.inDoubt++ // record the send before it starts
 		have, saved, err := saveEntry(r.Context(), t.config.Journal, have)
 		if err != nil {
-			return Entry{}, notSent(retryproof.CodeUnavailable, "the journal could not record the send", err)
+			return Entry{}, notSent(retryproof.CodeUnavailable, "the journal could not record the new attempt", err)
 		}
 		if saved {
 			return have, nil
@@ -316,7 +326,8 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 	}
 }
 
-// resume checks that the request matches an existing entry and prepares the entry for a retry.
+// resume checks that request r, whose own entry would be want, matches the existing journal entry
+// have. It returns have, updated for the retry.
 func resume(r *http.Request, have, want Entry) (Entry, error) {
 	if given := r.Header.Values(idempotency.HeaderKey); len(given) > 0 && have.Key != want.Key {
 		return Entry{}, keyMismatch()
@@ -324,7 +335,7 @@ func resume(r *http.Request, have, want Entry) (Entry, error) {
 	if !have.fingerprint.Same(want.fingerprint) && r.Response == nil {
 		if have.state != entryOpen || have.inDoubt > 0 {
 			return Entry{}, notSent(retryproof.CodeKeyReused,
-				"the intent was already used with a different method, URL or body", nil)
+				"the WithIntent name was already used with a different method, URL or body", nil)
 		}
 		have.fingerprint, have.Method, have.URL = want.fingerprint, want.Method, want.URL
 	}
@@ -333,10 +344,11 @@ func resume(r *http.Request, have, want Entry) (Entry, error) {
 }
 
 func keyMismatch() error {
-	return notSent(retryproof.CodeKeyReused, "the Idempotency-Key header differs from the intent's key", nil)
+	return notSent(retryproof.CodeKeyReused, "the Idempotency-Key header differs from the key stored in the journal for this intent", nil)
 }
 
-// anonymousKey returns the key of a pending request that was sent without an intent.
+// anonymousKey returns the idempotency key of a pending request that was sent without [WithIntent],
+// given the name that was generated for it.
 func (t *Transport) anonymousKey(ctx context.Context, name string) (retryproof.Key, error) {
 	open, err := t.config.Journal.Pending(ctx)
 	for _, e := range open {
@@ -351,7 +363,8 @@ func (t *Transport) anonymousKey(ctx context.Context, name string) (retryproof.K
 		fmt.Sprintf("intent names that start with %q are reserved for pending requests", anonymousPrefix), nil)
 }
 
-// keyOf returns the request's key, the key of the request that was redirected to it, or a new key.
+// keyOf returns the idempotency key in r's header. If there is none, it returns the key of the
+// request whose redirect led to r, or else a new random key.
 func (t *Transport) keyOf(r *http.Request) (retryproof.Key, error) {
 	if given := r.Header.Values(idempotency.HeaderKey); len(given) > 0 {
 		return retryproof.KeyFromHeader(given)

@@ -1,29 +1,34 @@
 // Package deferred lets a framework render a handler's error after its transaction has rolled back.
 //
-// The adapter responds with a placeholder inside Keys.Tx. Keys.Tx forwards it only if the handler's
-// error is what the client should see, and not after a conflict or an unknown outcome. A [Writer]
-// then withholds the placeholder, which leaves the response to the framework.
+// When a handler returns an error without responding, the gin or echo adapter writes a placeholder
+// response inside Keys.Tx. Keys.Tx forwards the placeholder only if the client should see the
+// handler's error, and not after a transaction conflict or an unknown outcome. A [Writer] then
+// withholds the placeholder, so that the framework can render the error itself.
 package deferred
 
 import "net/http"
 
 const marker = "Retryproof-Deferred"
 
-// Placeholder writes the response that stands in for an error that has not been rendered yet.
+// Placeholder writes a 400 response with a marker header, in place of a handler's error that the
+// framework will render later. A [Writer] recognizes the marker and sends nothing.
 func Placeholder(w http.ResponseWriter) {
 	w.Header().Set(marker, "true")
 	w.WriteHeader(http.StatusBadRequest)
 }
 
-// Writer forwards every response except a placeholder.
+// Writer is an http.ResponseWriter that forwards every response except one written by
+// [Placeholder].
 type Writer struct {
 	http.ResponseWriter
 
-	// Withheld reports that the response was a placeholder, so nothing has been sent.
+	// Withheld reports that the response came from [Placeholder] and was not sent, so the framework
+	// still has to render the handler's error.
 	Withheld bool
 }
 
-// WriteHeader implements http.ResponseWriter.
+// WriteHeader forwards the status, unless the response came from [Placeholder]. In that case it
+// sends nothing and sets Withheld.
 func (w *Writer) WriteHeader(status int) {
 	if w.Header().Get(marker) == "" {
 		w.ResponseWriter.WriteHeader(status)

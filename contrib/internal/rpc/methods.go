@@ -21,13 +21,13 @@ func resolveMethods(names []string) (map[string]protoreflect.MessageType, error)
 	for _, name := range names {
 		methods := findMethods(name)
 		if len(methods) == 0 {
-			return nil, fmt.Errorf("%q matches no unary method; use the constant from the generated code", name)
+			return nil, fmt.Errorf("%q matches no unary method; use the full method name constant from the generated code", name)
 		}
 
 		for _, m := range methods {
 			response, err := protoregistry.GlobalTypes.FindMessageByName(m.Output().FullName())
 			if err != nil {
-				return nil, fmt.Errorf("response type of %s: %w", m.FullName(), err)
+				return nil, fmt.Errorf("find the protobuf response type of %s: %w", m.FullName(), err)
 			}
 			responses[fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name())] = response
 		}

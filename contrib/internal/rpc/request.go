@@ -16,13 +16,14 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// Request is the method and metadata of a call.
+// Request is the method name and request metadata of an RPC.
 type Request struct {
-	Method string                     // such as "/shop.v1.Orders/Place"
-	Header func(name string) []string // ignores case
+	Method string                     // the full method name, such as "/shop.v1.Orders/Place"
+	Header func(name string) []string // returns the values of a metadata key, ignoring case
 }
 
-// Scope returns the scope of the request for an authenticated caller.
+// Scope returns the request's method and idempotency key, together with caller, as a
+// retryproof.Scope. It fails if caller is empty or the key is missing or malformed.
 func (r Request) Scope(caller string) (retryproof.Scope, error) {
 	if caller == "" {
 		return retryproof.Scope{}, errUnauthenticated
@@ -38,7 +39,8 @@ const maxWaitSeconds = 30
 
 var preferWait = regexp.MustCompile(`(?i)(?:^|,)\s*wait\s*=\s*"?(\d+)`)
 
-// Wait returns the option for the request's "prefer: wait=N" metadata (RFC 7240).
+// Wait returns the option that makes a duplicate wait for the running call, for as long as the
+// request's "prefer: wait=N" metadata (RFC 7240) asks and at most 30 seconds.
 func (r Request) Wait() retryproof.Option {
 	var seconds int
 	if match := preferWait.FindStringSubmatch(strings.Join(r.Header("Prefer"), ",")); match != nil {
@@ -47,8 +49,8 @@ func (r Request) Wait() retryproof.Option {
 	return retryproof.WithWait(time.Duration(min(seconds, maxWaitSeconds)) * time.Second)
 }
 
-// ResultHeader returns the response metadata that describes a stored result or failure. It is empty
-// for any other error.
+// ResultHeader returns the response metadata that states whether a result is a replay and when it
+// expires. It is empty if err is any error other than a stored failure (CodeFailed).
 func ResultHeader(info retryproof.Info, err error) http.Header {
 	header := http.Header{}
 	if err != nil && retryproof.CodeOf(err) != retryproof.CodeFailed {

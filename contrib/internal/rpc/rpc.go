@@ -17,7 +17,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Config has the same fields as the Config of each adapter, which documents them.
+// Config configures a [Server]. retrygrpc.Config and retryconnect.Config are converted to it, and
+// document its fields.
 type Config struct {
 	Caller        func(ctx context.Context) (string, error)
 	Methods       []string
@@ -26,7 +27,7 @@ type Config struct {
 	ReplayHeaders []string
 }
 
-// Server runs the selected methods in transactions.
+// Server runs the RPC methods in Config.Methods in a transaction, once per idempotency key.
 type Server[Tx any] struct {
 	client    *retryproof.Client[Tx]
 	config    Config
@@ -49,7 +50,7 @@ func NewServer[Tx any](client *retryproof.Client[Tx], config Config) (*Server[Tx
 // Handles reports whether Config.Methods selects method.
 func (s *Server[Tx]) Handles(method string) bool { return s.responses[method] != nil }
 
-// Response is the result of a call.
+// Response is the result of an RPC: its message or error, and its metadata.
 type Response struct {
 	Message         any
 	Header, Trailer http.Header
@@ -60,13 +61,14 @@ type Response struct {
 // storedResponse is the part of a Response that duplicates receive.
 type storedResponse struct {
 	Body   []byte              `json:"body,omitempty"`
-	Header map[string][][]byte `json:"header,omitempty"` // gRPC metadata may be binary
+	Header map[string][][]byte `json:"header,omitempty"` // values are bytes because metadata may be binary
 }
 
-var errMethodFailed = errors.New("the method returned an error")
+var errMethodFailed = errors.New("the RPC method returned an error")
 
-// Serve runs method once per key. It returns the method's response, which may hold the method's
-// error, or a replay. Any other result is an error for [Status].
+// Serve runs method in a transaction, once per idempotency key. It returns the method's Response,
+// whose Err holds the method's own error, or the stored Response for a duplicate. Any other failure
+// is returned as the error, which the caller converts with [Status].
 func (s *Server[Tx]) Serve(ctx context.Context, r Request, input any, method func(context.Context) Response) (Response, error) {
 	scope, err := s.scope(ctx, r)
 	if err != nil {
@@ -80,7 +82,7 @@ func (s *Server[Tx]) Serve(ctx context.Context, r Request, input any, method fun
 	}
 	fingerprint, err := canonical(message)
 	if err != nil {
-		return Response{}, retryproof.Reject(retryproof.CodeInvalid, "the request cannot be fingerprinted", err)
+		return Response{}, retryproof.Reject(retryproof.CodeInvalid, "the request message cannot be encoded as JSON for comparison with its retries", err)
 	}
 
 	var last Response
@@ -118,7 +120,8 @@ func (s *Server[Tx]) Serve(ctx context.Context, r Request, input any, method fun
 	return last, nil
 }
 
-// scope authenticates first, so that an unauthorized caller cannot learn whether a key exists.
+// scope returns the caller, method and idempotency key of r. It authenticates first, so that an
+// unauthorized caller cannot learn whether a key exists.
 func (s *Server[Tx]) scope(ctx context.Context, r Request) (retryproof.Scope, error) {
 	if ctx.Err() != nil {
 		return retryproof.Scope{}, retryproof.Reject(retryproof.CodeUnavailable, "the call was canceled before it ran", nil)
@@ -181,15 +184,18 @@ func (s *Server[Tx]) replay(method string, stored storedResponse) (Response, err
 	return Response{Message: message, Header: header, Replayed: true}, err
 }
 
-// rolledBackByMethod reports whether the method's error explains err. After a conflict it does not:
-// the method may have mistaken the conflict for something else.
+// rolledBackByMethod reports whether err is a rollback caused by the RPC method's own error, which
+// the client should then receive. It reports false after a transaction conflict, which the method
+// may have mistaken for another error.
 func rolledBackByMethod(err error) bool {
 	return errors.Is(err, errMethodFailed) &&
 		retryproof.OutcomeOf(err) == retryproof.NotDone &&
 		retryproof.CodeOf(err) != retryproof.CodeConflict
 }
 
-// publicError logs a database error and replaces it with one that states only the outcome.
+// publicError returns the error to show to the client. Errors about the idempotency key are
+// unchanged. Any other is logged, and replaced by one that states only whether the transaction
+// rolled back or may have committed.
 func (s *Server[Tx]) publicError(ctx context.Context, r Request, id retryproof.ID, err error) error {
 	public := &retryproof.Error{
 		Code:    retryproof.CodeUnavailable,

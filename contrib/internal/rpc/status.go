@@ -19,7 +19,9 @@ import (
 // NoStreams is the error message for a stream that has an idempotency key.
 const NoStreams = "streams cannot be deduplicated; omit the idempotency key or use a unary method"
 
-// statusCodes omits the codes that map to UNAVAILABLE, which retry policies retry with the same metadata.
+// statusCodes maps retryproof error codes to gRPC status codes. Codes that are not listed become
+// UNAVAILABLE, which gRPC retry policies retry with the same metadata, and so with the same
+// idempotency key.
 var statusCodes = map[retryproof.Code]code.Code{
 	retryproof.CodeKeyMissing:    code.Code_INVALID_ARGUMENT,
 	retryproof.CodeKeyMalformed:  code.Code_INVALID_ARGUMENT,
@@ -39,7 +41,8 @@ var statusCodes = map[retryproof.Code]code.Code{
 	retryproof.CodePermanent:     code.Code_INTERNAL,
 }
 
-// Status converts an error of package retryproof. It does not reveal the error's cause.
+// Status converts an error of package retryproof to a google.rpc.Status, whose ErrorInfo holds the
+// error code. It does not reveal the error's cause.
 func Status(err error) *status.Status {
 	problem := idempotency.ProblemOf(err)
 	info := &errdetails.ErrorInfo{Reason: string(problem.Code), Domain: "github.com/retryproof/retryproof"}

@@ -17,15 +17,16 @@ import (
 	"github.com/retryproof/retryproof/idempotency/internal/httpx"
 )
 
-// Each way of parsing a body is one version of its fingerprint. Two bodies are compared by the
-// highest version that both have.
+// These are the ways to parse a request body, each of which yields one numbered version of its
+// fingerprint. Two bodies are compared by the highest version that both have.
 const (
 	asBytes = 1 + iota
 	asForm
 	asJSON
 )
 
-// Format describes how the body behind f was compared, for error messages.
+// Format returns how the request body was parsed to compute f, for error messages: "JSON", "form
+// fields" or "raw bytes".
 func Format(f retryproof.Fingerprint) string {
 	switch f.Version() {
 	case asJSON:
@@ -36,7 +37,8 @@ func Format(f retryproof.Fingerprint) string {
 	return "raw bytes"
 }
 
-// Request returns the fingerprint of the query and body of r. See [Body] for limit and ignore.
+// Request returns the fingerprint of the query and body of r. limit caps the decompressed size of
+// the body, and ignore lists JSON members to leave out; see [Body].
 func Request(r *http.Request, body []byte, limit int64, ignore []string) (retryproof.Fingerprint, error) {
 	fields, err := Body(r.Header, body, limit, ignore)
 	if err != nil {
@@ -83,7 +85,8 @@ func Body(h http.Header, body []byte, limit int64, ignore []string) ([]retryproo
 	return fields, nil
 }
 
-// digestField hashes text first to avoid copying a large body into a string.
+// digestField returns a fingerprint field that holds the SHA-256 of text, which avoids copying a
+// large body into a string.
 func digestField(name string, text []byte) retryproof.Field {
 	sum := sha256.Sum256(text)
 	return retryproof.Text(name, string(sum[:]))
@@ -104,17 +107,19 @@ func decompress(h http.Header, body []byte, limit int64) ([]byte, bool) {
 	return plain, true
 }
 
-// maxParts is the net/http limit for multipart forms. A body with more parts is compared as raw
-// bytes, because the cost per part would far exceed its size.
+// maxParts limits the parts that are parsed in a multipart form, as net/http does. A body with more
+// parts is compared as raw bytes, because parsing many tiny parts costs far more than their size
+// suggests.
 const maxParts = 1000
 
-// parseForm parses a form. Multipart fields are keyed by name and file name, and hold a digest.
+// parseForm parses a URL-encoded or multipart form. A multipart field is keyed by its name and file
+// name, and its value is the SHA-256 of its content.
 func parseForm(media, boundary string, body []byte) (url.Values, error) {
 	if media == "application/x-www-form-urlencoded" {
 		return url.ParseQuery(string(body))
 	}
 	if !strings.HasPrefix(media, "multipart/") || boundary == "" {
-		return nil, errors.New("not a form")
+		return nil, errors.New("the body is not a URL-encoded or multipart form")
 	}
 
 	form, parts := url.Values{}, multipart.NewReader(bytes.NewReader(body), boundary)
@@ -135,5 +140,5 @@ func parseForm(media, boundary string, body []byte) (url.Values, error) {
 		name := url.Values{part.FormName(): {part.FileName()}}
 		form.Add(name.Encode(), string(digest.Sum(nil)))
 	}
-	return nil, errors.New("too many parts")
+	return nil, errors.New("the multipart form has too many parts")
 }

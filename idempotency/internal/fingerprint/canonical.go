@@ -42,8 +42,8 @@ func CanonicalJSON(text []byte, ignore ...string) ([]byte, error) {
 
 // Member is a top-level member of a JSON object.
 type Member struct {
-	Name  string // with escapes decoded
-	Value []byte // the raw JSON
+	Name  string // the member's name, with escapes decoded
+	Value []byte // the member's value, as raw JSON
 }
 
 // DecodeString decodes a JSON string as strictly as [CanonicalJSON]. It reports false for any
@@ -71,17 +71,18 @@ func ObjectMembers(text []byte) ([]Member, error) {
 	return c.topLevel, nil
 }
 
-// canonicalizer scans a text that encoding/json has validated. It does its own decoding because
-// encoding/json silently accepts duplicate names and replaces invalid characters with U+FFFD.
+// canonicalizer rewrites JSON text, which encoding/json has validated, in canonical form. It does
+// its own decoding because encoding/json silently accepts duplicate names and replaces invalid
+// characters with U+FFFD.
 type canonicalizer struct {
 	in  []byte
-	src string // a copy of in, so that substrings need no allocation
+	src string // the input as a string, so that substrings need no allocation
 	at  int
 	out []byte
 
 	members  []member // members of the objects being parsed, outermost first
 	scratch  []byte   // buffer for reordering members
-	topLevel []Member // collects the top-level members if not nil
+	topLevel []Member // if not nil, receives the members of the top-level object
 }
 
 // member is an object member, written as `"name":value` at out[from:to]. An ignored member is not
@@ -93,13 +94,14 @@ type member struct {
 	from, to int
 }
 
-// ignored is a tree of the parts to omit: either the whole value or some of its members.
+// ignored is a tree of the JSON members to omit from the canonical form. Each node omits either its
+// whole value or some of that value's members.
 type ignored struct {
 	all     bool
 	members map[string]*ignored
 }
 
-// parseIgnored parses the ignore argument of CanonicalJSON.
+// parseIgnored builds the tree of members to omit from a list of top-level names and JSON Pointers.
 func parseIgnored(names []string) *ignored {
 	if len(names) == 0 {
 		return nil
@@ -135,7 +137,8 @@ func (g *ignored) member(name string) *ignored {
 	return g.members[name]
 }
 
-// parse parses the entire text.
+// parse validates the JSON in c.in and writes its canonical form to c.out, omitting the members in
+// skip.
 func (c *canonicalizer) parse(skip *ignored) error {
 	if !json.Valid(c.in) {
 		err := json.Unmarshal(c.in, new(json.RawMessage)) // for the offset and the reason
@@ -172,7 +175,7 @@ func (c *canonicalizer) span(set string) string {
 
 func (c *canonicalizer) value(depth int, skip *ignored) error {
 	if depth > maxJSONDepth {
-		return c.syntaxError("more than %d levels", maxJSONDepth)
+		return c.syntaxError("more than %d levels of nesting", maxJSONDepth)
 	}
 	switch c.next() {
 	case '{':
@@ -190,13 +193,13 @@ func (c *canonicalizer) value(depth int, skip *ignored) error {
 	return c.number()
 }
 
-// bracket copies the bracket at the current position.
+// bracket copies the bracket or brace at the current input position to the output.
 func (c *canonicalizer) bracket() {
 	c.out = append(c.out, c.src[c.at])
 	c.at++
 }
 
-// comma writes a separator if anything was written since start.
+// comma appends a comma to the output, unless nothing has been written since offset start.
 func (c *canonicalizer) comma(start int) {
 	if len(c.out) > start {
 		c.out = append(c.out, ',')
@@ -232,7 +235,8 @@ func (c *canonicalizer) object(depth int, skip *ignored) error {
 	return nil
 }
 
-// member reads one member and writes it, unless it is ignored.
+// member reads one member of a JSON object and appends its canonical form to the output, unless
+// skip marks it as ignored.
 func (c *canonicalizer) member(depth int, skip *ignored, start int) error {
 	name, err := c.text()
 	if err != nil {
@@ -261,7 +265,8 @@ func (c *canonicalizer) member(depth int, skip *ignored, start int) error {
 	return nil
 }
 
-// sort reorders the members written since start and rejects duplicate names.
+// sort reorders by name the object members that were written to the output from offset start. It
+// returns an error for a duplicate name.
 func (c *canonicalizer) sort(start int, members []member) error {
 	byName := func(a, b member) int {
 		return cmp.Or(strings.Compare(a.folded, b.folded), cmp.Compare(a.from, b.from))
@@ -350,7 +355,7 @@ func (c *canonicalizer) number() error {
 	return nil
 }
 
-// text parses a string, starting at its opening quote.
+// text decodes the JSON string whose opening quote is at the current position.
 func (c *canonicalizer) text() (string, error) {
 	c.at++
 	var decoded []byte // the prefix up to the last escape; usually empty
@@ -367,7 +372,7 @@ func (c *canonicalizer) text() (string, error) {
 		r := c.escape()
 		if utf16.IsSurrogate(r) { // a pair is one code point
 			if r = utf16.DecodeRune(r, c.escape()); r == utf8.RuneError {
-				return "", c.syntaxError("a string has a lone surrogate")
+				return "", c.syntaxError("a string has an unpaired UTF-16 surrogate escape")
 			}
 		}
 		decoded = utf8.AppendRune(append(decoded, plain...), r)

@@ -18,8 +18,8 @@ func Endpoint(r *http.Request) string {
 	return strings.ToUpper(r.Method) + " " + fullPath(r)
 }
 
-// fullPath restores a prefix removed by http.StripPrefix or similar middleware. A path that was
-// rewritten in any other way is used as it is now.
+// fullPath returns the normalized path of r, including any prefix that http.StripPrefix or similar
+// middleware has removed. If the path was rewritten in any other way, the rewritten path is used.
 func fullPath(r *http.Request) string {
 	escaped := r.URL.EscapedPath()
 	current := normalizePath(escaped)
@@ -51,7 +51,7 @@ func normalizePath(escaped string) string {
 	return path.Clean("/" + strings.Join(segments, "/"))
 }
 
-// AppendQuery appends a field for the query string of u, if it has one.
+// AppendQuery appends a fingerprint field for the normalized query string of u, if it has one.
 func AppendQuery(fields []retryproof.Field, u *url.URL) []retryproof.Field {
 	if query := normalizeQuery(u.RawQuery); query != "" {
 		return append(fields, digestField("query", []byte(query)))

@@ -74,8 +74,8 @@ func Decompress(body []byte, coding string, limit int64) (plain []byte, err erro
 	return plain, err
 }
 
-// inflate reads the "deflate" coding. It is defined as zlib, but some servers omit the zlib header
-// (RFC 9110 §8.4.1.2).
+// inflate returns a reader that decompresses the "deflate" content coding. That coding is defined
+// as zlib, but some servers omit the zlib header (RFC 9110 §8.4.1.2), so both forms are accepted.
 func inflate(compressed []byte) (io.Reader, error) {
 	in := bytes.NewReader(compressed)
 	if len(compressed) >= 2 && compressed[0]&0x0f == 8 && (int(compressed[0])<<8|int(compressed[1]))%31 == 0 {
