@@ -29,18 +29,20 @@ type Client[Tx any] struct {
 
 	keyring core.Keyring
 
-	control   *control.Service // carries out operator actions
+	control   *control.Service // carries out the operator actions submitted through package admin
 	observers atomic.Pointer[[]Observer]
 
-	// running holds the IDs of the Once calls in progress in this process, so that a burst of
-	// duplicates does not exhaust the connection pool.
+	// running holds the IDs of the Once calls in progress in this process. A concurrent duplicate
+	// finds its ID here and starts no transaction, so a burst of duplicates does not exhaust the
+	// connection pool.
 	running sync.Map //nolint:forbidigo // never iterated
 
-	// published is set by Publish, and cleared when the missing Config.Queue is logged.
+	// published is set by Publish. It is cleared when warnIfUnsent logs that events have no
+	// destination, so that the warning repeats only after another Publish.
 	published atomic.Bool
 
 	wakeRelay worker.Signal
-	local     *outbox.Queue // serves subscriptions if Config.Queue is nil
+	local     *outbox.Queue // database-backed queue for subscriptions if Config.Queue is nil
 
 	mu         sync.Mutex
 	operations map[string]bool
@@ -95,21 +97,23 @@ func (c *Client[Tx]) Run(ctx context.Context) error {
 // Task is background work that [Client.Run] repeats.
 type Task struct {
 	// Name identifies the task in logs. The client's own tasks are "admin", "prune", "relay",
-	// "recover:<operation>", "consume:<subscription>" and, with a Config.Queue, "drain:<subscription>".
+	// "recover:<operation>", "consume:<subscription>", "drain:<subscription>" (with a Config.Queue)
+	// and "extend:<subscription>" (with [WithHandlerTimeout]).
 	Name string
 
-	// RunOnce does a bounded amount of work and returns the number of items processed. If that is
-	// not zero, it is called again immediately. Every replica calls it.
+	// RunOnce does a bounded amount of work and returns the number of items processed. If that
+	// number is not zero, RunOnce is called again immediately. It runs in every replica.
 	RunOnce func(ctx context.Context) (int, error)
 
-	// Interval is the pause after a call that found no work. Defaults to 1 second.
+	// Interval is the pause after a call of RunOnce that found no work. Defaults to 1 second.
 	Interval time.Duration
 
-	// Timeout is the time after which Run cancels a call. Transactions in the call are still limited
-	// by Config.Timeout. Defaults to 10 minutes.
+	// Timeout limits one call of RunOnce by [Client.Run]. Transactions in that call are still
+	// limited by Config.Timeout. Defaults to 10 minutes.
 	Timeout time.Duration
 
-	// Concurrency is the maximum number of concurrent calls while there is work. Defaults to 1.
+	// Concurrency is the maximum number of concurrent calls of RunOnce while there is work.
+	// Defaults to 1.
 	Concurrency int
 }
 
@@ -136,8 +140,8 @@ func (c *Client[Tx]) AddTask(t Task) error {
 	return nil
 }
 
-// Tasks returns the tasks behind [Client.Run]. Programs without a long-running process, such as
-// tests and AWS Lambda functions, call their RunOnce functions instead of Run.
+// Tasks returns the background tasks that [Client.Run] executes. Programs without a long-running
+// process, such as tests and AWS Lambda functions, call each task's RunOnce instead of Run.
 func (c *Client[Tx]) Tasks() []Task {
 	var tasks []Task
 	for _, l := range c.tasks.Loops() {
@@ -146,13 +150,15 @@ func (c *Client[Tx]) Tasks() []Task {
 	return tasks
 }
 
-// FailingTasks returns the names of the tasks that have only failed in [Client.Run] for at least d,
-// without processing an item. It performs no I/O and is meant for health checks.
+// FailingTasks returns the names of the tasks in [Client.Run] whose every call has failed, without
+// processing an item, for at least d. It performs no I/O and is meant for health checks.
 func (c *Client[Tx]) FailingTasks(d time.Duration) []string {
 	return c.tasks.Failing(c.config.Clock.Now().Add(-d))
 }
 
-// minPruned keeps a steady trickle of expiring rows from being pruned a few at a time.
+// minPruned is the number of expired rows that one pass of the "prune" task must delete for the
+// next pass to start immediately. After fewer, the task pauses, so that it does not delete a steady
+// trickle of rows a few at a time.
 const minPruned = 500
 
 func (c *Client[Tx]) prune(ctx context.Context) (int, error) {

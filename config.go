@@ -18,22 +18,24 @@ import (
 // Config configures a [Client]. Only Service is required.
 type Config struct {
 	// Service names the application, such as "orders": 1 to 64 letters, digits, '.', '_' or '-'.
-	// Replicas use the same name, and services that share a database use different ones. It is part
-	// of every key, so after a change earlier requests are no longer recognized.
+	// Replicas use the same name, and services that share a database use different ones.
+	// Idempotency keys are stored under this name, so if it changes, retries of earlier requests
+	// run again.
 	Service string
 
-	// Queue is the broker that events are sent to. [Client.Subscribe] also receives from it, and
-	// requires a full queue.Queue. Without one, subscriptions are served from the database.
+	// Queue is the message broker that published events are sent to. [Client.Subscribe] also
+	// receives from it, for which it must implement queue.Queue. If Queue is nil, events reach the
+	// service's own subscriptions through the database.
 	Queue Sender
 
-	// Retention is how long results are stored. After it, a key of [Once] runs again, so it must
-	// exceed the longest time for which clients retry. An [Operation] never runs again.
-	// Defaults to 30 days.
+	// Retention is how long results are stored for replay. It must exceed the longest time for
+	// which clients retry, because [Once] treats an expired key as new and runs again. An
+	// [Operation] never runs again, even after its result has expired. Defaults to 30 days.
 	Retention time.Duration
 
-	// OperationRetention is how long the input of a finished [Operation] is stored, and its result if
-	// that is at most 8 KiB. Its key and state are kept forever. It must be at least Retention.
-	// Defaults to 90 days, or to Retention if that is longer.
+	// OperationRetention is how long the input of a finished [Operation] is stored, along with its
+	// result if that is at most 8 KiB. The operation's key and state are kept forever. The value
+	// must be at least Retention. Defaults to 90 days, or to Retention if that is longer.
 	OperationRetention time.Duration
 
 	// InboxRetention is how long the IDs of handled messages are stored. It must exceed the time for
@@ -48,24 +50,27 @@ type Config struct {
 	// lease is taken over only after this much more time. Defaults to 1 second.
 	ClockSkew time.Duration
 
-	// KeyStore is a separate database, such as Valkey, for the claims and cached results of
-	// operations. If it is down or loses data, the main database decides alone. Optional.
-	// [Client.Run] does not prune it, so use a store that expires rows itself.
+	// KeyStore is an optional second database, such as Valkey, that caches the results of
+	// operations and their claims (the records of which attempt holds an idempotency key). If it is
+	// down or loses data, the main database alone detects duplicates. [Client.Run] does not prune
+	// it, so use a store that expires rows itself.
 	KeyStore store.DB
 
-	// StrongClaims makes KeyStore authoritative, for Regions that each write to their own replica of
-	// the main database. KeyStore must then be linearizable across Regions, as etcd is, and no
-	// operation runs while it is down.
+	// StrongClaims makes KeyStore, rather than the main database, decide which attempt holds an
+	// idempotency key. Set it if several Regions each write to their own replica of the main
+	// database. KeyStore must then be linearizable across Regions, as etcd is, and no operation
+	// runs while it is down.
 	StrongClaims bool
 
-	// FingerprintSecrets make stored fingerprints HMACs. Without one they are plain hashes, from which
-	// anyone who can read the database can recover a guessable field, such as a card number. Each
-	// secret is random and has at least 32 bytes. Optional.
+	// FingerprintSecrets are optional HMAC keys for the stored fingerprints (hashes) of requests.
+	// Without a secret, fingerprints are plain hashes, from which anyone who can read the database
+	// can recover a guessable field, such as a card number. Each secret must be random and have at
+	// least 32 bytes.
 	//
-	// New records use the first secret, and retries are compared under whichever one their record
+	// New records use the first secret, and a retry is compared under the secret that its record
 	// used. To rotate, add the new secret last on every replica, and then move it to the front. To
-	// introduce the first one in the same way, start with an empty string in front of it. A retry
-	// whose secret has been removed gets [CodeUnavailable] and does not run.
+	// introduce the first secret in the same way, start with an empty string in front of it. A
+	// retry whose secret has been removed gets [CodeUnavailable] and does not run.
 	FingerprintSecrets []string
 
 	// Outbox tunes how events are sent to Queue.
@@ -74,13 +79,14 @@ type Config struct {
 	// Propagator carries trace context through events. Defaults to passing on the W3C headers.
 	Propagator Propagator
 
-	// Observer receives an [Observation] for each notable step. Optional.
+	// Observer receives telemetry: an [Observation] for each step such as a replayed request or a
+	// sent event. Optional.
 	Observer Observer
 
-	// Logger defaults to [slog.Default].
+	// Logger receives the client's log messages. Defaults to [slog.Default].
 	Logger *slog.Logger
 
-	// Clock defaults to the system clock.
+	// Clock provides the current time, sleeps and timeouts. Defaults to the system clock.
 	Clock clock.Clock
 
 	// Rand generates event IDs, lease tokens and jitter. It must be safe for concurrent use and
@@ -129,13 +135,14 @@ type Observer interface {
 // Observation describes one step of the client's work. Component, Name and Event have few distinct
 // values and are suitable as metric labels.
 type Observation struct {
-	// Component is "once", "operation", "outbox" or "inbox".
+	// Component is the part of the client that did the work: "once", "operation", "outbox" or
+	// "inbox".
 	Component string
 
 	// Name is the name of the operation or subscription, if any.
 	Name string
 
-	// Event is what happened:
+	// Event names what happened, as a metric label. Each Component has its own values:
 	//
 	//	once       first, replay, in_progress, mismatch, secret_missing, void, pending,
 	//	           lost_commit

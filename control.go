@@ -56,7 +56,7 @@ func (r *Runner[Tx, In, Reply, Out]) resolveAction(ctx context.Context, a *contr
 			return invalid("the reply is not a valid %T: %v", resolution.Reply, err)
 		}
 		if r.op.Reference != nil && r.op.Reference(resolution.Reply) == "" {
-			return invalid("the reply must contain the provider's reference")
+			return invalid("the reply must contain the provider's reference, such as a charge ID")
 		}
 	case StateFailed:
 		resolution.Failure = &Failure{Code: "operator", Message: "an operator recorded the operation as failed"}

@@ -12,15 +12,16 @@ import (
 // DeadLetter is an event that could not be sent, or a message that a subscription could not handle.
 // It stays in the database until it is redriven or discarded.
 type DeadLetter struct {
-	Subscription string // empty for an event of the outbox
-	ID           string // identifies it to [Client.Redrive]
+	Subscription string // the subscription that failed; empty for an unsent outbox event
+	ID           string // the ID to pass to [Client.Redrive] or [Client.Discard]
 	Message      Message
-	Reason       string // the last error
+	Reason       string // the error of the last failed attempt
 	At           time.Time
 }
 
 // DeadLetters returns up to limit dead letters of a subscription, or of the outbox if subscription
-// is empty, oldest first. after is nil for the first page, and otherwise the last one returned.
+// is empty, oldest first. Pass nil as after for the first page, and the last dead letter of the
+// previous page for the next one.
 func (c *Client[Tx]) DeadLetters(ctx context.Context, subscription string, after *DeadLetter, limit int) ([]DeadLetter, error) {
 	if err := checkLimit(limit); err != nil {
 		return nil, err
@@ -70,16 +71,19 @@ type RedriveOption func(*redriveOptions)
 
 type redriveOptions struct{ body []byte }
 
-// WithBody redrives a dead letter with a corrected body. Its ID is unchanged.
+// WithBody makes [Client.Redrive] retry the dead letter with a corrected body. The ID of the event
+// or message is unchanged.
 func WithBody(body []byte) RedriveOption {
 	return func(o *redriveOptions) { o.body = append([]byte{}, body...) }
 }
 
-// Redrive retries a dead letter. An event (empty subscription) returns to the outbox. A message is
-// handled immediately, and remains a dead letter if that fails. It returns [CodeNotFound] if there
-// is no such dead letter, or this client has no such subscription.
+// Redrive retries a dead letter. If subscription is empty, the dead letter is an unsent event, and
+// returns to the outbox. Otherwise the subscription's handler runs immediately, and the message
+// remains a dead letter if the handler fails. Redrive returns [CodeNotFound] if there is no such
+// dead letter, or this client has no such subscription.
 //
-// A message that still has no ID is applied as a new one, so check first that it is not a duplicate.
+// A message without an ID cannot be deduplicated and is handled as new, so check first that it is
+// not a duplicate.
 func (c *Client[Tx]) Redrive(ctx context.Context, subscription, id string, opts ...RedriveOption) error {
 	// A rollback of the caller's transaction would undo the handler but not restore the dead letter.
 	if _, nested := c.Tx(ctx); nested {
@@ -129,18 +133,22 @@ func (c *Client[Tx]) Discard(ctx context.Context, subscription, id string) error
 
 // Stats describes the backlog of one service.
 type Stats struct {
-	OutboxEvents      int64     // committed but not yet sent
-	OldestEventAt     time.Time // zero if the outbox is empty
+	OutboxEvents      int64     // number of events committed but not yet sent
+	OldestEventAt     time.Time // time of the oldest unsent event; zero if there is none
 	OutboxDeadLetters int64
 	InboxDeadLetters  int64
-	Conflicts         int64 // open conflicts; see package admin
 
-	// ConsumerLag is the largest [Client.Lag] of the client's subscriptions, or -1 if the broker did
-	// not respond. Without a Config.Queue, it covers every subscription stored for the service.
+	// Conflicts counts the operations whose record contradicts other evidence, such as a provider's
+	// response, and awaits an operator's review in package admin.
+	Conflicts int64
+
+	// ConsumerLag is the number of unhandled messages of the client's slowest subscription (see
+	// [Client.Lag]), or -1 if the broker did not respond. Without a Config.Queue, it covers every
+	// subscription stored for the service.
 	ConsumerLag int64
 }
 
-// Stats counts waiting events, dead letters and conflicts.
+// Stats counts the service's unsent events, unhandled messages, dead letters and open conflicts.
 func (c *Client[Tx]) Stats(ctx context.Context) (Stats, error) {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
@@ -175,7 +183,8 @@ func (c *Client[Tx]) Lag(ctx context.Context, subscription string) (int64, error
 	return c.lag(ctx, c.inbox(subscription).Name())
 }
 
-// lag includes the messages that were queued in the database before Config.Queue was set.
+// lag returns the number of unhandled messages of the named consumer, including those that were
+// queued in the database before Config.Queue was set.
 func (c *Client[Tx]) lag(ctx context.Context, name string) (int64, error) {
 	n, err := c.source().Lag(ctx, name)
 	if err != nil || c.local != nil {
@@ -185,7 +194,8 @@ func (c *Client[Tx]) lag(ctx context.Context, name string) (int64, error) {
 	return n + left, err
 }
 
-// lagTimeout is short because the other statistics matter most while the broker is down.
+// lagTimeout limits how long Stats waits for the broker to report consumer lag. It is short so that
+// a broker outage does not delay the other statistics, which matter most at that time.
 const lagTimeout = 2 * time.Second
 
 func (c *Client[Tx]) maxLag(ctx context.Context) (largest int64) {

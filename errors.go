@@ -21,9 +21,9 @@ type Outcome = core.Outcome
 
 // The possible outcomes of a request.
 const (
-	Unknown = core.Unknown // it may have taken effect, or still may; retry with the same key
+	Unknown = core.Unknown // the request may have taken effect, or still may; retry with the same key
 	NotDone = core.NotDone // this attempt did not take effect and never will
-	Done    = core.Done    // it took effect
+	Done    = core.Done    // the request took effect
 )
 
 // Code is a stable string that identifies the cause of an [Error]. Over HTTP it is the "code"
@@ -32,28 +32,82 @@ type Code = core.Code
 
 // The error codes, with their values and HTTP statuses.
 const (
-	CodeKeyMissing    = core.CodeKeyMissing    // "key-missing", 400
-	CodeKeyMalformed  = core.CodeKeyMalformed  // "key-malformed", 400
-	CodeInvalid       = core.CodeInvalid       // "invalid", 400
-	CodeUnauthorized  = core.CodeUnauthorized  // "unauthorized", 401
-	CodeForbidden     = core.CodeForbidden     // "forbidden", 403
-	CodeNotFound      = core.CodeNotFound      // "not-found", 404
-	CodeInProgress    = core.CodeInProgress    // "in-progress", 409: an earlier attempt is running
-	CodeVoid          = core.CodeVoid          // "void", 409: the key was voided and can never run
-	CodeStateChanged  = core.CodeStateChanged  // "state-changed", 409: not allowed in this state
-	CodeOtherRegion   = core.CodeOtherRegion   // "other-region", 409: use the home Region
-	CodeResultExpired = core.CodeResultExpired // "result-expired", 410: done, but the result is gone
-	CodeFailed        = core.CodeFailed        // "failed", 422: see [Failure]
-	CodeTooLarge      = core.CodeTooLarge      // "too-large", 413
-	CodeKeyReused     = core.CodeKeyReused     // "key-reused", 422: same key, different input
-	CodeLimitExceeded = core.CodeLimitExceeded // "limit-exceeded", 422: more than is available
-	CodeRateLimited   = core.CodeRateLimited   // "rate-limited", 429
-	CodePermanent     = core.CodePermanent     // "permanent", 500: a retry cannot succeed
-	CodeTooLate       = core.CodeTooLate       // "too-late", 503: queued past its deadline
-	CodeUnavailable   = core.CodeUnavailable   // "unavailable", 503: a dependency is down
-	CodeConflict      = core.CodeConflict      // "conflict", 503: lock or write conflict
-	CodeReadOnly      = core.CodeReadOnly      // "read-only", 503: the database is a replica
-	CodeUnknown       = core.CodeUnknown       // "unknown", 503: the outcome is not known yet
+	// CodeKeyMissing ("key-missing", 400) means that the request has no idempotency key.
+	CodeKeyMissing = core.CodeKeyMissing
+
+	// CodeKeyMalformed ("key-malformed", 400) means that the idempotency key breaks the rules of
+	// [ParseKey].
+	CodeKeyMalformed = core.CodeKeyMalformed
+
+	// CodeInvalid ("invalid", 400) means that a request, argument or setting is not valid.
+	CodeInvalid = core.CodeInvalid
+
+	// CodeUnauthorized ("unauthorized", 401) means that the caller could not be authenticated.
+	CodeUnauthorized = core.CodeUnauthorized
+
+	// CodeForbidden ("forbidden", 403) means that the caller lacks permission for the request.
+	CodeForbidden = core.CodeForbidden
+
+	// CodeNotFound ("not-found", 404) means that the requested record does not exist.
+	CodeNotFound = core.CodeNotFound
+
+	// CodeInProgress ("in-progress", 409) means that an earlier attempt with the same idempotency
+	// key is still running.
+	CodeInProgress = core.CodeInProgress
+
+	// CodeVoid ("void", 409) means that the idempotency key was voided: no request with it has
+	// taken effect, and none can run.
+	CodeVoid = core.CodeVoid
+
+	// CodeStateChanged ("state-changed", 409) means that the resource's current state does not
+	// allow the request, as when refunding a declined payment.
+	CodeStateChanged = core.CodeStateChanged
+
+	// CodeOtherRegion ("other-region", 409) means that the caller belongs to another Region of a
+	// multi-Region service, and must send the request there.
+	CodeOtherRegion = core.CodeOtherRegion
+
+	// CodeResultExpired ("result-expired", 410) means that the request succeeded, but its result is
+	// no longer stored.
+	CodeResultExpired = core.CodeResultExpired
+
+	// CodeFailed ("failed", 422) means that the provider rejected the operation permanently, as
+	// with a declined card. See [Failure].
+	CodeFailed = core.CodeFailed
+
+	// CodeTooLarge ("too-large", 413) means that a body, input or result exceeds its size limit.
+	CodeTooLarge = core.CodeTooLarge
+
+	// CodeKeyReused ("key-reused", 422) means that the idempotency key was already used with a
+	// different input.
+	CodeKeyReused = core.CodeKeyReused
+
+	// CodeLimitExceeded ("limit-exceeded", 422) means that an amount exceeds what is available,
+	// such as the refundable part of a payment.
+	CodeLimitExceeded = core.CodeLimitExceeded
+
+	// CodeRateLimited ("rate-limited", 429) means that the caller has sent too many requests.
+	CodeRateLimited = core.CodeRateLimited
+
+	// CodePermanent ("permanent", 500) means that a retry cannot succeed, for example because of a
+	// misconfiguration.
+	CodePermanent = core.CodePermanent
+
+	// CodeTooLate ("too-late", 503) means that the request was queued past its deadline.
+	CodeTooLate = core.CodeTooLate
+
+	// CodeUnavailable ("unavailable", 503) means that a dependency, such as the database, is down.
+	CodeUnavailable = core.CodeUnavailable
+
+	// CodeConflict ("conflict", 503) means that a database transaction met a lock or write
+	// conflict.
+	CodeConflict = core.CodeConflict
+
+	// CodeReadOnly ("read-only", 503) means that the database is a read-only replica.
+	CodeReadOnly = core.CodeReadOnly
+
+	// CodeUnknown ("unknown", 503) means that it is not known yet whether the request took effect.
+	CodeUnknown = core.CodeUnknown
 )
 
 // OutcomeOf returns Done for nil, the outcome of the outermost [Error] in err's chain, or Unknown
@@ -63,11 +117,13 @@ func OutcomeOf(err error) Outcome { return core.OutcomeOf(err) }
 // CodeOf returns the code of the first [Error] in err's chain, or "" if there is none.
 func CodeOf(err error) Code { return core.CodeOf(err) }
 
-// Reject returns an [Error] with the outcome NotDone. cause may be nil.
+// Reject returns an [Error] with the outcome [NotDone], which states that the attempt did not take
+// effect and never will. cause may be nil.
 func Reject(code Code, message string, cause error) error { return core.Reject(code, message, cause) }
 
-// CheckExternalCall returns an error (NotDone, [CodePermanent]) if ctx belongs to a database
-// transaction, which could not roll the call back. Clients of external services call it first.
+// CheckExternalCall returns an error (NotDone, [CodePermanent]) if ctx carries a database
+// transaction, because a rollback could not undo a call to an external service. Clients of external
+// services should check it before each call.
 func CheckExternalCall(ctx context.Context) error {
 	if !core.InTransaction(ctx) {
 		return nil

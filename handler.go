@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// batchCall applies one batch of messages.
+// batchCall passes one batch of messages through a subscription's middleware and handler.
 type batchCall[Tx any] struct {
 	*subscription
 	client *Client[Tx]
@@ -21,7 +21,7 @@ type batchCall[Tx any] struct {
 	batch  *inbox.Batch
 
 	messages []Message
-	contexts []context.Context // one per message, as its middleware passed it on
+	contexts []context.Context // for each message, the context that its middleware passed to next
 }
 
 var (
@@ -31,7 +31,7 @@ var (
 		Message: "the message has no ID, so its duplicates cannot be detected",
 		Hint:    "send the CloudEvents id as a header, or subscribe with WithMessageID",
 	}
-	errSkipped = errors.New("middleware skipped another message of the batch")
+	errSkipped = errors.New("the batch was not handled because middleware did not call next for another of its messages")
 )
 
 func (b *batchCall[Tx]) run(ctx context.Context) error {
@@ -46,7 +46,7 @@ func (b *batchCall[Tx]) run(ctx context.Context) error {
 		if b.identify != nil {
 			id, err := b.identify(m)
 			if err != nil {
-				return Reject(CodePermanent, "cannot extract the message's ID", err)
+				return Reject(CodePermanent, "cannot extract the message's ID with the WithMessageID function", err)
 			}
 			m.ID = id
 		}
@@ -61,10 +61,12 @@ func (b *batchCall[Tx]) run(ctx context.Context) error {
 	return b.enter(ctx, 0)
 }
 
-// blame attributes a failure from now on to message i.
+// blame marks message i as the one being handled, so that the consumer attributes a later error or
+// panic to that message.
 func (b *batchCall[Tx]) blame(i int) { b.batch.Current.Store(&b.batch.Deliveries[i]) }
 
-// enter runs the middleware of the messages from i on, and the transaction inside the last one.
+// enter runs the subscription's middleware for message i and, nested inside it, for each later
+// message of the batch. The innermost call runs the batch's transaction.
 func (b *batchCall[Tx]) enter(ctx context.Context, i int) error {
 	if i == len(b.messages) {
 		return b.commit(ctx)
@@ -169,7 +171,8 @@ func (b *batchCall[Tx]) handleNew(ctx context.Context, tx Tx, first []bool) erro
 	return nil
 }
 
-// messageContext is the context of one message, plus the values of its batch's transaction.
+// messageContext is the context that a handler receives for one message of a batch. Values that the
+// message's own context lacks are looked up in the context of the batch's transaction.
 type messageContext struct {
 	context.Context
 	tx context.Context

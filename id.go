@@ -6,15 +6,18 @@ import "github.com/retryproof/retryproof/internal/core"
 // It is the same in every process, Region and release. id.Sub("refund") derives a related ID.
 type ID = core.ID
 
-// Derive returns the ID for a list of parts. kind is a lowercase word that becomes its prefix.
+// Derive returns a deterministic ID by hashing parts. kind is a lowercase word, such as "pay", that
+// becomes the ID's prefix.
 func Derive(kind string, parts ...string) ID { return core.Derive(kind, parts...) }
 
-// DeriveScoped returns the ID for the endpoint, caller and key of a request.
+// DeriveScoped returns a deterministic ID by hashing the endpoint, caller and idempotency key of a
+// request. kind is the ID's prefix, as in [Derive].
 func DeriveScoped(kind string, s Scope) ID { return core.DeriveScoped(kind, s) }
 
 // InstallationID is the random identifier of one database, such as "ins_0123456789abcdef". It is
 // created with the tables and survives backup and restore. Every key sent to a provider or broker
-// starts with it, so that staging and production can share an account: id.Name("x") is "ins_…:x".
+// starts with it, so that staging and production can share an account without their keys colliding.
+// id.Name("x") adds the prefix, returning "ins_…:x".
 type InstallationID = core.InstallationID
 
 // CutInstallation splits a key such as "ins_…:pay_…:charge" at the first colon. It reports false

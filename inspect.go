@@ -8,8 +8,9 @@ import (
 	"github.com/retryproof/retryproof/internal/engine"
 )
 
-// Record is like [Runner.Get] for any operation of the service, even one that this process has not
-// defined. The input is returned in its stored encoding.
+// Record returns the stored state of the operation with the given ID, or [CodeNotFound]. Unlike
+// [Runner.Get], it works for any operation of the service, even one that this process has not
+// defined, and returns the input in its stored encoding.
 func (c *Client[Tx]) Record(ctx context.Context, id ID) (Record[[]byte], error) {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
@@ -24,12 +25,13 @@ func (c *Client[Tx]) Record(ctx context.Context, id ID) (Record[[]byte], error) 
 // conflictRetries is how often RecordConflict retries a write conflict or an unacknowledged COMMIT.
 const conflictRetries = 4
 
-// RecordConflict opens and logs a conflict that the application has detected, such as an order
-// that was paid twice, and reports whether it is new. Each detail is recorded once per operation,
-// even after the conflict is dismissed.
+// RecordConflict logs an inconsistency that the application has detected, such as an order that was
+// paid twice, and stores it as a conflict on operation id for an operator to review. It reports
+// whether the conflict is new. The same detail is recorded only once per operation, even after the
+// conflict is dismissed.
 //
-// id need not exist: after a restore from backup, a provider may report an operation that the
-// database has lost. A dismissed conflict can then be opened again.
+// The operation need not exist: after a restore from backup, a provider may report one that the
+// database has lost. For such an operation, a dismissed conflict can be opened again.
 func (c *Client[Tx]) RecordConflict(ctx context.Context, id ID, actor, detail string) (bool, error) {
 	err := cmp.Or(
 		CheckExternalCall(ctx),
@@ -54,6 +56,6 @@ func (c *Client[Tx]) RecordConflict(ctx context.Context, id ID, actor, detail st
 	if err != nil || !added && !unconfirmed {
 		return false, err
 	}
-	c.config.Logger.Error("application reported a conflict; review it", "id", id, "detail", evidence.Detail)
+	c.config.Logger.Error("application reported a conflict; review it in the admin console", "id", id, "detail", evidence.Detail)
 	return true, nil
 }

@@ -18,8 +18,8 @@ type Scope = core.Scope
 
 // Size limits, in bytes.
 const (
-	MaxKeyBytes = core.MaxKeyBytes // 255
-	MaxIDBytes  = core.MaxIDBytes  // 512: event IDs, groups and other indexed strings
+	MaxKeyBytes = core.MaxKeyBytes // 255: the longest idempotency key
+	MaxIDBytes  = core.MaxIDBytes  // 512: the longest event ID, group or other indexed string
 )
 
 // ParseKey validates a key from untrusted input. A key has 1 to 255 visible ASCII characters and
@@ -41,10 +41,11 @@ type Field = core.Field
 // FingerprintOf hashes the names, types and values of fields, in the order given.
 func FingerprintOf(fields ...Field) Fingerprint { return core.FingerprintOf(fields...) }
 
-// Text returns a string field. The value is hashed byte for byte, without Unicode normalization.
+// Text returns a string field for [FingerprintOf]. The value is hashed byte for byte, without
+// Unicode normalization.
 func Text(name, value string) Field { return core.Text(name, value) }
 
-// Int returns an integer field.
+// Int returns an integer field for [FingerprintOf].
 func Int(name string, value int64) Field { return core.Int(name, value) }
 
 // PeriodKey returns the key of a job that runs once per period. subject names the job. start is

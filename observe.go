@@ -11,8 +11,9 @@ import (
 type SpanObserver interface {
 	Observer
 
-	// Start is called before a unit of work, which receives the returned context. end is called with
-	// its error; after a panic it may not be called. The components and events are:
+	// Start is called before each unit of work, which then runs with the returned context. end is
+	// called with the work's error, though possibly not after a panic. work.Component and
+	// work.Event take these values:
 	//
 	//	once       request
 	//	operation  request, call, lookup
@@ -20,8 +21,8 @@ type SpanObserver interface {
 	Start(ctx context.Context, work Observation) (_ context.Context, end func(error))
 }
 
-// AddObserver adds an observer beside Config.Observer. It may be called at any time. An observer
-// that is also a [Propagator] is applied after Config.Propagator.
+// AddObserver registers o in addition to Config.Observer. It may be called at any time. If o is
+// also a [Propagator], it injects and extracts trace context after Config.Propagator.
 func (c *Client[Tx]) AddObserver(o Observer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,7 +78,7 @@ func (c *Client[Tx]) injectTrace(ctx context.Context, headers map[string]string)
 	}
 }
 
-// startProcessing starts the span of a message in its publisher's trace.
+// startProcessing starts the span for handling message m, as part of the trace of its publisher.
 func (c *Client[Tx]) startProcessing(ctx context.Context, consumer string, m Message) (context.Context, func(error)) {
 	ctx = c.config.Propagator.Extract(ctx, m.Headers)
 	for _, o := range c.loadObservers() {
@@ -90,7 +91,8 @@ func (c *Client[Tx]) startProcessing(ctx context.Context, consumer string, m Mes
 	return c.startSpan(ctx, Observation{Component: "inbox", Name: subscription, Event: "process", ID: m.ID})
 }
 
-// endSpan is deferred by a function with a named error, so that a panic does not look like a success.
+// endSpan ends a span with *err, or with errPanicked during a panic, so that a panic does not look
+// like a success. It must be deferred, with a pointer to the function's named error result.
 func endSpan(end func(error), err *error) {
 	if value := recover(); value != nil {
 		end(errPanicked)
@@ -99,4 +101,4 @@ func endSpan(end func(error), err *error) {
 	end(*err)
 }
 
-var errPanicked = errors.New("the function panicked")
+var errPanicked = errors.New("the traced Once or Runner.Do call panicked")

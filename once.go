@@ -69,7 +69,8 @@ func Once[Tx, In, Out any](
 
 // VoidOnce returns the stored result of a [Once] call. If there is none, it voids the key and
 // returns [CodeVoid]: a delayed request with that key can then never run, so the client may safely
-// start over. It is only meaningful within Config.Retention of the first attempt.
+// start over. Use it only within Config.Retention of the first attempt, because an expired key
+// looks unused.
 func VoidOnce[Out, Tx any](ctx context.Context, c *Client[Tx], scope Scope) (Out, Info, error) {
 	var out Out
 	call := c.newOnceCall(scope)
@@ -79,7 +80,7 @@ func VoidOnce[Out, Tx any](ctx context.Context, c *Client[Tx], scope Scope) (Out
 
 	row, err := call.block(ctx, StateVoid)
 	if err != nil {
-		return out, *call.info, &Error{Code: CodeUnknown, Message: "the key's status could not be determined", Hint: "retry", Err: err}
+		return out, *call.info, &Error{Code: CodeUnknown, Message: "the idempotency key's status could not be determined", Hint: "retry", Err: err}
 	}
 
 	call.fingerprint, call.duplicate = row.Fingerprint, true
@@ -89,23 +90,25 @@ func VoidOnce[Out, Tx any](ctx context.Context, c *Client[Tx], scope Scope) (Out
 	return out, *call.info, err
 }
 
-// keyExists ends a transaction that has found its key already recorded.
+// keyExists is the error that ends the transaction of a Once call when its idempotency key is
+// already recorded. It carries the existing row.
 type keyExists struct{ row *engine.OnceKey }
 
 func (*keyExists) Error() string { return "retryproof: the idempotency key is already recorded" }
 
-// onceCall is one call of Once.
+// onceCall holds the state of one call of [Once] or [VoidOnce].
 type onceCall[Tx any] struct {
 	callOptions
 	client      *Client[Tx]
 	id          ID
 	caller      string
 	fingerprint Fingerprint
-	redacted    []byte // what remains of the result after an erasure
-	duplicate   bool   // the row was read rather than written
+	redacted    []byte // the part of the result to keep when the caller's data is erased
+	duplicate   bool   // the key's row already existed; this call did not write it
 
-	// fnFailed reports that CodeInProgress or CodeUnknown came from the function and is not about this
-	// key. It is atomic because a row transaction runs on another goroutine.
+	// fnFailed reports that a CodeInProgress or CodeUnknown error came from the function passed to
+	// Once, and so does not describe this call's key. It is atomic because some drivers run the
+	// function on another goroutine.
 	fnFailed atomic.Bool
 }
 
@@ -119,7 +122,7 @@ func (c *Client[Tx]) newOnceCall(s Scope) *onceCall[Tx] {
 	}
 }
 
-// onceFunc is the caller's function with its result encoded.
+// onceFunc is the function passed to [Once], wrapped to return its result in encoded form.
 type onceFunc[Tx any] func(context.Context, Tx) ([]byte, error)
 
 var errInProgress = engine.Decision{Action: engine.Busy, RetryAfter: time.Second}.Err()
@@ -141,7 +144,8 @@ func (o *onceCall[Tx]) runOrWait(ctx context.Context, fn onceFunc[Tx]) (*engine.
 	}
 }
 
-// run returns the key's committed row, running fn if there is none.
+// run returns the committed row of the idempotency key. If there is none, it runs fn in a
+// transaction that also writes the row.
 func (o *onceCall[Tx]) run(ctx context.Context, fn onceFunc[Tx]) (*engine.OnceKey, error) {
 	ctx, cancel := o.client.bound(ctx)
 	defer cancel()
@@ -159,7 +163,7 @@ func (o *onceCall[Tx]) run(ctx context.Context, fn onceFunc[Tx]) (*engine.OnceKe
 	case errors.Is(err, store.ErrEnded):
 		// fn ended the transaction itself, so its writes may have committed without the key.
 		if _, blockErr := o.block(ctx, StateUnknown); blockErr != nil {
-			o.client.config.Logger.Error("cannot record an unknown outcome; a retry may run twice", "id", o.id, "error", blockErr)
+			o.client.config.Logger.Error("cannot record an unknown outcome after a Once function ended its own transaction; a retry may run twice", "id", o.id, "error", blockErr)
 		}
 	case o.fnFailed.Load():
 		return nil, err
@@ -216,7 +220,8 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*engine.O
 	return row, err
 }
 
-// insertKey is what makes Once safe: of two transactions with one key, only one can insert it.
+// insertKey inserts the row of an idempotency key, and returns a write conflict if it exists. This
+// is what makes Once safe: of two transactions with one key, only one can insert it.
 func insertKey(ctx context.Context, db store.DB, row *engine.OnceKey) error {
 	return db.Update(ctx, store.Op{
 		Name:     "once.insert",
@@ -231,7 +236,8 @@ func insertKey(ctx context.Context, db store.DB, row *engine.OnceKey) error {
 	})
 }
 
-// deleteExpired frees a key that pruning has not reached yet.
+// deleteExpired deletes the idempotency key's row if it has expired but has not been pruned yet, so
+// that the key can be used again.
 func (o *onceCall[Tx]) deleteExpired(ctx context.Context, now time.Time) error {
 	var db store.DB = o.client.db
 	if tx, nested := o.client.Tx(ctx); nested {
@@ -248,8 +254,9 @@ func (o *onceCall[Tx]) deleteExpired(ctx context.Context, now time.Time) error {
 	})
 }
 
-// readBack returns the key's row if it has committed. Otherwise it returns cause unchanged: a
-// missing row or a failed read proves nothing about a transaction that may still commit.
+// readBack reads the idempotency key's row after an attempt has failed with cause, and returns the
+// row if it has committed. Otherwise it returns cause unchanged: a missing row or a failed read
+// proves nothing about a transaction that may still commit.
 func (o *onceCall[Tx]) readBack(ctx context.Context, cause error) (*engine.OnceKey, error) {
 	row, err := engine.OnceKeys.Find(ctx, o.client.db, store.S(o.id))
 	if err != nil || row == nil || row.Expired(o.client.config.Clock.Now()) {
@@ -259,7 +266,8 @@ func (o *onceCall[Tx]) readBack(ctx context.Context, cause error) (*engine.OnceK
 	return row, nil
 }
 
-// block records the key in a state that never runs, unless it has a row. It returns the key's row.
+// block stores the idempotency key as VOID or UNKNOWN, so that no request with it can run. If the
+// key already has a row, block leaves it unchanged. It returns the new or existing row.
 func (o *onceCall[Tx]) block(ctx context.Context, state State) (*engine.OnceKey, error) {
 	ctx, cancel := o.client.bound(context.WithoutCancel(ctx))
 	defer cancel()
@@ -291,7 +299,8 @@ func (o *onceCall[Tx]) newRow(state State) *engine.OnceKey {
 	}
 }
 
-// check fills in Info and returns an error unless row holds the result of this request.
+// check copies row's state into o.info, and returns an error unless row holds a successful result
+// for a request with the same fingerprint as this one.
 func (o *onceCall[Tx]) check(row *engine.OnceKey) error {
 	o.info.State, o.info.Fingerprint, o.info.ExpiresAt = State(row.State), row.Fingerprint, row.ExpiresAt
 

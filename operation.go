@@ -34,13 +34,15 @@ type Operation[Tx, In, Reply, Out any] struct {
 	Call func(ctx context.Context, key string, in In) (Reply, error)
 
 	// RetryFor is how long after the first attempt Call may be repeated. Set it somewhat below the
-	// provider's idempotency window: 23 hours for Stripe's 24. Zero means never call twice.
+	// time for which the provider remembers idempotency keys: 23 hours for Stripe, which keeps them
+	// for 24. Zero means that Call is never repeated.
 	RetryFor time.Duration
 
-	// Lookup finds the outcome of an earlier call without side effects. Recovery uses it when Call
-	// may not be repeated or fails again. It returns what Call would have returned. If it finds
-	// nothing, it must return an ordinary error, not a Failure: the call may still be in flight.
-	// Without Lookup, such an operation stays unknown until it is reported or resolved manually.
+	// Lookup queries the provider for the outcome of an earlier call, without side effects.
+	// Background recovery uses it when Call may not be repeated or fails again. It returns what
+	// Call would have returned. If it finds nothing, it must return an ordinary error, not a
+	// Failure: the call may still be in flight. Without Lookup, the outcome stays unknown until
+	// [Runner.Report] or [Runner.Resolve] supplies it.
 	Lookup func(ctx context.Context, key string, in In) (Reply, error)
 
 	// Commit writes the application's rows and events for a successful call. Its transaction also
@@ -56,54 +58,61 @@ type Operation[Tx, In, Reply, Out any] struct {
 	// Prepare. failure is nil if the call never took effect and the key is being freed or voided.
 	Abort func(ctx context.Context, tx Tx, in In, failure *Failure) error
 
-	// Reference returns the provider's ID in a reply, such as a charge ID. With it, a second success
-	// under another ID is detected and recorded as a conflict.
+	// Reference extracts the provider's ID, such as a charge ID, from a reply. If it is set, a
+	// second success with a different ID is detected and recorded as a conflict for an operator to
+	// review.
 	Reference func(Reply) string
 
 	// ID derives the ID of a request. It must be deterministic, unique in the database, and never
 	// change. The default is a digest of the service, the operation's name and the scope.
 	ID func(Scope) ID
 
-	// Timeout limits Call, and is the length of an attempt's lease. Defaults to Config.Timeout.
+	// Timeout limits Call. It is also the length of an attempt's lease, after which another attempt
+	// may take the operation over. Defaults to Config.Timeout.
 	Timeout time.Duration
 
-	// KeepForever exempts the input, and a result of up to 8 KiB, from Config.OperationRetention and
-	// from erasure. Set it if they are business records that the application reads later.
+	// KeepForever keeps the operation's input, and a result of up to 8 KiB, beyond
+	// Config.OperationRetention and even when an operator erases the caller's data. Set it if they
+	// are business records that the application reads later.
 	KeepForever bool
 
-	// Recovery tunes the background recovery.
+	// Recovery tunes the background task that finishes interrupted operations and resolves unknown
+	// outcomes.
 	Recovery RecoveryConfig
 }
 
 // RecoveryConfig tunes how [Client.Run] resolves the unknown outcomes of one [Operation]. Attempts
 // back off from 2 seconds to 15 minutes and never stop.
 type RecoveryConfig struct {
-	// Interval is the pause between checks for due operations. Defaults to 1 second.
+	// Interval is the pause between checks for operations that are due for a recovery attempt.
+	// Defaults to 1 second.
 	Interval time.Duration
 
-	// Rate limits attempts per second in each process, to leave most of the provider's rate limit to
-	// live requests. One attempt may use both Call and Lookup. Defaults to 5.
+	// Rate limits recovery attempts per second in each process, to leave most of the provider's
+	// rate limit to live requests. One attempt may use both Call and Lookup. Defaults to 5.
 	Rate float64
 
-	// Concurrency limits the attempts in progress in each process. While one takes longer than
-	// Interval, others start beside it. Defaults to 8.
+	// Concurrency limits the recovery attempts in progress in each process. While one attempt takes
+	// longer than Interval, further ones start concurrently. Defaults to 8.
 	Concurrency int
 
-	// Timeout limits one attempt. Call may use just under half of it, which leaves time for Lookup.
-	// Defaults to three times the operation's timeout.
+	// Timeout limits one recovery attempt. Operation.Call may use just under half of it, which
+	// leaves time for Operation.Lookup. Defaults to three times Operation.Timeout.
 	Timeout time.Duration
 
-	// AlertAfter is the number of failed attempts after which an error is logged and observed as
-	// "stuck". Defaults to 10, or to 1 if recovery can use neither Call nor Lookup.
+	// AlertAfter is the number of failed recovery attempts after which an error is logged and the
+	// [Observer] receives the event "stuck". Defaults to 10, or to 1 if recovery can use neither
+	// Call nor Lookup.
 	AlertAfter int
 
-	// RetryInline is for a Call that needs the live request, as in a reverse proxy. An unknown outcome
-	// is then retried by the client's next Do, and recovery uses only Lookup. It requires RetryFor.
+	// RetryInline stops background recovery from repeating Operation.Call, and leaves it only
+	// Lookup. After an unknown outcome, the client's next [Runner.Do] repeats the call instead. Set
+	// it if Call needs the live request, as in a reverse proxy. It requires Operation.RetryFor.
 	RetryInline bool
 
-	// SkipPending leaves operations that a crash interrupted to their clients' retries. Such an
-	// operation stays PENDING until its client returns or an operator resolves it, and every check for
-	// due operations passes over it.
+	// SkipPending makes recovery skip operations that a crash left PENDING. Such an operation stays
+	// PENDING until its client retries or an operator resolves it, and until then every check for
+	// due operations has to scan past it.
 	SkipPending bool
 }
 
@@ -153,21 +162,23 @@ func (o *Operation[Tx, In, Reply, Out]) rerun() engine.Rerun {
 // with the same key returns it. Its outcome is NotDone and its [CodeOf] is [CodeFailed].
 type Failure struct {
 	Code      string `json:"code,omitempty"`      // the provider's reason, such as "insufficient_funds"
-	Message   string `json:"message,omitempty"`   // safe to show to the client
-	Reference string `json:"reference,omitempty"` // the provider's ID, if it assigned one
-	Data      []byte `json:"data,omitempty"`      // anything else that retries need
+	Message   string `json:"message,omitempty"`   // a description that is safe to show to the client
+	Reference string `json:"reference,omitempty"` // the provider's ID for the failed call, if any
+	Data      []byte `json:"data,omitempty"`      // extra data, stored and returned to retries
 }
 
 // Error returns the message, or the code if there is none.
 func (f *Failure) Error() string { return cmp.Or(f.Message, f.Code, "the operation failed") }
 
-// Unwrap classifies the failure for [OutcomeOf] and [CodeOf].
+// Unwrap returns an [Error] with NotDone and [CodeFailed], which [OutcomeOf] and [CodeOf] then
+// report for the failure.
 func (f *Failure) Unwrap() error { return Reject(CodeFailed, f.Error(), nil) }
 
-// MismatchError reports that the provider's record disagrees with the input: it has another amount,
-// for example, or there are two. The operation keeps its state, and a conflict is recorded.
+// MismatchError reports that the provider's record disagrees with the operation's input: for
+// example, it has another amount, or there are two records. The operation keeps its state, and a
+// conflict is recorded for an operator to review.
 type MismatchError struct {
-	Reference string // the provider's ID; one conflict is recorded per reference
+	Reference string // the provider's ID for its record; one conflict is recorded per ID
 	Detail    string
 }
 
@@ -182,25 +193,26 @@ func (e *MismatchError) Error() string {
 //	For   string    // what it is waiting for, such as "3-D Secure"
 //	Until time.Time // when the wait should be over
 //
-// The operation is UNKNOWN, and recovery checks it as usual and once more at Until. It raises no
-// alert and is not listed for operators until five minutes after that.
+// The operation's state becomes UNKNOWN, and recovery checks it as usual and once more at Until. It
+// raises no alert and is not listed for operators until five minutes after Until.
 type WaitError = core.WaitError
 
 // Attempt describes the request for which a function of an [Operation] is running.
 type Attempt struct {
 	ID        ID
 	Scope     Scope
-	CreatedAt time.Time // when the input was stored
+	CreatedAt time.Time // when the operation's input was first stored
 
-	// FirstTimeout is the Operation.Timeout of the first attempt, whose process may be configured
-	// differently.
+	// FirstTimeout is the Operation.Timeout that applied to the first attempt. It can differ from
+	// the current one if that attempt ran in a process with another configuration.
 	FirstTimeout time.Duration
 
 	// Repeat reports, in Call and Lookup, that an earlier attempt may have reached the provider.
 	Repeat bool
 
-	// State is the state being stored in Prepare, Commit and Abort; it is empty when the key is being
-	// freed. In Call and Lookup it is the current state.
+	// State is the operation's current state in Call and Lookup. In Prepare, Commit and Abort it is
+	// the state that the transaction is storing, or empty if Abort runs because the idempotency key
+	// is being freed for reuse.
 	State State
 }
 

@@ -12,23 +12,24 @@ type State string
 
 // The states of a request. PENDING can become UNKNOWN; the other three are final.
 const (
-	StatePending   State = "PENDING"   // recorded; the call may be in progress
+	StatePending   State = "PENDING"   // the request is recorded; its call may be in progress
 	StateUnknown   State = "UNKNOWN"   // the call may or may not have taken effect
-	StateSucceeded State = "SUCCEEDED" // it took effect and the result is committed
-	StateFailed    State = "FAILED"    // the provider rejected it permanently
-	StateVoid      State = "VOID"      // it never ran and never will
+	StateSucceeded State = "SUCCEEDED" // the request took effect and its result is committed
+	StateFailed    State = "FAILED"    // the provider rejected the request permanently
+	StateVoid      State = "VOID"      // the request never ran and never will
 )
 
 // Final reports whether the state can no longer change.
 func (s State) Final() bool { return engine.State(s).Final() }
 
-// Info describes how a request was handled. See [WithInfo].
+// Info describes how [Once] or [Runner.Do] handled a request, such as whether the result was a
+// replay. Obtain it with [WithInfo].
 type Info struct {
 	// ID identifies the request in logs and operator tools.
 	ID ID
 
-	// State and Fingerprint are those of the first request with the key, also when this one fails
-	// with [CodeKeyReused]. They are empty if no record was read or written.
+	// State and Fingerprint describe the first request that used the idempotency key, even if the
+	// current request fails with [CodeKeyReused]. They are empty if no record was read or written.
 	State       State
 	Fingerprint Fingerprint
 
@@ -75,7 +76,8 @@ func WithIsolation(level store.Isolation) OnceOption {
 	return option(func(o *callOptions) { o.isolation = level })
 }
 
-// WithInfo fills in *info before the call returns, whether or not it succeeds.
+// WithInfo makes [Once] or [Runner.Do] store the request's ID, state and replay status in *info
+// before it returns, whether or not it succeeds.
 func WithInfo(info *Info) Option {
 	return option(func(o *callOptions) {
 		if info != nil {
@@ -91,7 +93,8 @@ func WithWait(d time.Duration) Option {
 }
 
 // WithArrival counts the operation's timeout from t, the time at which a trusted load balancer
-// received the request. A request that was queued for longer fails with [CodeTooLate].
+// received the request. A request that was queued for longer than the timeout fails with
+// [CodeTooLate].
 func WithArrival(t time.Time) DoOption {
 	return option(func(o *callOptions) { o.arrived = t })
 }

@@ -14,14 +14,16 @@ import (
 	"github.com/retryproof/retryproof/internal/engine"
 )
 
-// storedInput caches the decoded input of the current request. It is nil outside a request.
+// storedInput caches the encoded and decoded input of the current Runner.Do call, to avoid decoding
+// it again. Other code, such as recovery, passes a nil *storedInput.
 type storedInput[In any] struct {
 	data  []byte
 	value In
 }
 
-// of returns the input stored with g. That of a retry may differ in fields outside the fingerprint,
-// and providers reject a key that is repeated with other parameters.
+// of returns the input stored in the operation's record g, which is the first attempt's input. A
+// retry's own input is not used: it may differ in fields outside the fingerprint, and providers
+// reject an idempotency key that is repeated with other parameters.
 func (s *storedInput[In]) of(g engine.Guard) (In, error) {
 	if s != nil && bytes.Equal(s.data, g.Input) {
 		return s.value, nil
@@ -37,9 +39,11 @@ func decodeInput[In any](data []byte) (In, error) {
 	return in, err
 }
 
-var errNoRepeat = errors.New("the call may not be repeated (see Operation.RetryFor)")
+var errNoRepeat = errors.New("the provider call may not be repeated (see Operation.RetryFor)")
 
-// call runs Operation.Call, unless its reply is already stored or the provider's key may have expired.
+// call runs Operation.Call and classifies its result. It uses a reply saved by an earlier attempt
+// instead, if there is one. It returns errNoRepeat if the call would be a repetition that
+// Operation.RetryFor does not allow.
 func (r *Runner[Tx, In, Reply, Out]) call(ctx context.Context, g engine.Guard, input *storedInput[In], repeat bool) (engine.Finding, error) {
 	if g.SavedReply != nil {
 		return r.restore(g.SavedReply)
@@ -58,7 +62,8 @@ func (r *Runner[Tx, In, Reply, Out]) call(ctx context.Context, g engine.Guard, i
 	return r.finding("call", input, reply, err)
 }
 
-// query is one recovery attempt: it repeats the call if that is safe, and falls back to a lookup.
+// query makes one recovery attempt for the operation g: it repeats Operation.Call if that is safe,
+// and falls back to Operation.Lookup.
 func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) (engine.Finding, error) {
 	callErr := errNoRepeat
 	if !r.op.Recovery.RetryInline || g.SavedReply != nil {
@@ -92,7 +97,8 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 	return f, nil
 }
 
-// finding classifies what Call or Lookup returned. An error that is not evidence is passed on.
+// finding converts the reply and error of Call or Lookup to an engine.Finding: a success, a
+// permanent failure or a mismatch. Any other error establishes no outcome and is returned as it is.
 func (r *Runner[Tx, In, Reply, Out]) finding(source string, input *storedInput[In], reply Reply, err error) (engine.Finding, error) {
 	f := engine.Finding{Source: source, State: engine.Unknown}
 	if mismatch, ok := errors.AsType[*MismatchError](err); ok {
@@ -159,7 +165,8 @@ func (r *Runner[Tx, In, Reply, Out]) abortHook(input *storedInput[In], state eng
 	})
 }
 
-// hook supplies fn with the transaction, the stored input and the attempt.
+// hook adapts fn, an operation's Prepare, Commit or Abort, to an engine.Hook. fn receives the
+// current transaction, the stored input and a context that carries the [Attempt].
 func (r *Runner[Tx, In, Reply, Out]) hook(input *storedInput[In], state engine.State, fn func(context.Context, Tx, In) error) engine.Hook {
 	return func(ctx context.Context, g engine.Guard) error {
 		in, err := input.of(g)
@@ -171,7 +178,8 @@ func (r *Runner[Tx, In, Reply, Out]) hook(input *storedInput[In], state engine.S
 	}
 }
 
-// withResult turns an optional hook into a commit step with a fixed result.
+// withResult returns a commitFunc that runs hook and returns result as the operation's stored
+// result. It returns nil if hook is nil.
 func withResult(hook engine.Hook, result []byte) commitFunc {
 	if hook == nil {
 		return nil
@@ -179,14 +187,15 @@ func withResult(hook engine.Hook, result []byte) commitFunc {
 	return func(ctx context.Context, g engine.Guard) ([]byte, error) { return result, hook(ctx, g) }
 }
 
-// savedReply is a provider's reply whose commit step has failed.
+// savedReply is a provider's reply or failure, stored after Operation.Commit or Abort has failed,
+// so that recovery can retry the transaction without contacting the provider.
 type savedReply struct {
 	Reply   []byte   `json:"reply,omitempty"`
 	Failure *Failure `json:"failure,omitempty"`
 }
 
-// saveReply returns nil for a reply that cannot be stored faithfully, as is common for the types of
-// an SDK. Recovery then has to query the provider.
+// saveReply encodes reply as a savedReply. It returns nil if encoding would lose data, as is common
+// for the types of an SDK. Recovery then has to query the provider again.
 func saveReply[Reply any](reply Reply) []byte {
 	data, err := encode("reply", reply)
 	if err != nil || codec.Check[Reply]() != nil || codec.CheckUntyped(reply) != nil {

@@ -22,7 +22,8 @@ type Sender interface {
 	// order within each group and be safe for concurrent use. [queue.SendEach] implements it for a
 	// producer that takes one message at a time.
 	//
-	// A failed message is sent again with the same ID. Reject(CodePermanent, ...) dead-letters it.
+	// A message that fails is sent again with the same ID. To dead-letter it instead, return
+	// Reject(CodePermanent, ...).
 	Send(ctx context.Context, messages ...queue.Message) error
 }
 
@@ -42,8 +43,8 @@ type Event = core.Event
 // Publish adds events to the outbox in tx. If tx commits, [Client.Run] delivers them at least once.
 // If it rolls back, they are never sent. tx may be any transaction on the client's database.
 //
-// Transactions that publish to one group are ordered if each first locks a common row, such as the
-// order that the events are about.
+// Events of one group from concurrent transactions stay in order only if each transaction first
+// locks a common row, such as that of the purchase that the events are about.
 func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error {
 	now := c.config.Clock.Now()
 	complete := make([]Event, len(events))
@@ -77,8 +78,9 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 
 // Propagator carries trace context from [Client.Publish] to the handlers of [Client.Subscribe].
 //
-// The default passes the W3C headers "traceparent" and "tracestate" on unchanged: from a request
-// that package idempotency serves to its events, and from a message to the events of its handler.
+// The default propagator copies the W3C headers "traceparent" and "tracestate" unchanged. They pass
+// from an HTTP request served by package idempotency, or from a message being handled, to the
+// events that its handler publishes.
 type Propagator interface {
 	// Inject adds the trace context of ctx to headers, under lowercase names.
 	Inject(ctx context.Context, headers map[string]string)
@@ -97,7 +99,7 @@ func (w3cPropagator) Extract(ctx context.Context, headers map[string]string) con
 	return core.WithTrace(ctx, headers[core.TraceParent], headers[core.TraceState])
 }
 
-// headersOf adds the trace context of ctx to the headers of an event that has none.
+// headersOf returns a copy of e's headers, plus the trace context of ctx if e has none of its own.
 func (c *Client[Tx]) headersOf(ctx context.Context, e Event) map[string]string {
 	headers := map[string]string{}
 	if e.Trace == "" && e.Headers[core.TraceParent] == "" {
@@ -109,7 +111,8 @@ func (c *Client[Tx]) headersOf(ctx context.Context, e Event) map[string]string {
 
 func (c *Client[Tx]) outbox() outbox.Records { return outbox.In(c.db, c.config.Service) }
 
-// warnIfUnsent logs if this client publishes without a queue and no other process relays the events.
+// warnIfUnsent logs a warning if this client has published events but has neither a Config.Queue
+// nor a subscription, and no other process has relayed them for a minute.
 func (c *Client[Tx]) warnIfUnsent(ctx context.Context) error {
 	if c.config.Queue != nil || !c.published.Load() || len(c.subscriptions()) > 0 {
 		return nil
@@ -125,15 +128,16 @@ func (c *Client[Tx]) warnIfUnsent(ctx context.Context) error {
 
 // OutboxConfig tunes the relay, which sends committed events to the broker.
 type OutboxConfig struct {
-	// Relays is the number of relays in this process. Defaults to 1.
+	// Relays is the number of workers in this process that send outbox events. Defaults to 1.
 	Relays int
 
-	// PollInterval is how often an idle process looks for events that other processes have left.
-	// Its own commits wake it immediately. Slow queries lengthen the interval, up to 10 seconds.
-	// Defaults to 1 second.
+	// PollInterval is how often an idle relay checks the outbox for events that other processes
+	// have left unsent. A commit in this process wakes the relay immediately. Slow queries lengthen
+	// the interval, up to 10 seconds. Defaults to 1 second.
 	PollInterval time.Duration
 
-	// Lease is how long the events of a crashed relay wait for another one. Defaults to 15 seconds.
+	// Lease is how long a relay reserves the events that it is sending. If it crashes, another
+	// relay takes them over after this time. Defaults to 15 seconds.
 	Lease time.Duration
 
 	// MaxAttempts is the number of failed sends after which an event is dead-lettered, provided that

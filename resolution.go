@@ -13,20 +13,26 @@ import (
 
 // Record is the stored state of one request of an [Operation].
 type Record[In any] struct {
-	ID        ID
-	Name      string // of the operation
-	Scope     Scope
-	State     State
-	Input     In     // zero if it has expired or was erased, or if the key was voided unused
-	Reference string // the provider's ID, once the state is final
-	Attempts  int    // takeovers and recovery attempts so far
+	ID    ID
+	Name  string // the operation's name, as passed to [Define]
+	Scope Scope
+	State State
+
+	// Input is the request's input. It is the zero value if it has expired or was erased, or if the
+	// idempotency key was voided before any request used it.
+	Input In
+
+	Reference string // the provider's ID, such as a charge ID, once the state is final
+	Attempts  int    // number of retries so far, by recovery or by a duplicate that took over
 	CreatedAt time.Time
 	UpdatedAt time.Time
 
-	// NextAttemptAt is when recovery is next due. It is set only while the state is UNKNOWN.
+	// NextAttemptAt is when the next recovery attempt is due. It is set only while the state is
+	// UNKNOWN.
 	NextAttemptAt time.Time
 
-	// WaitUntil is the Until of the latest [WaitError], if there was one.
+	// WaitUntil is when the provider's wait, for 3-D Secure for example, should be over. It comes
+	// from the operation's latest [WaitError], and is zero if there was none.
 	WaitUntil time.Time
 }
 
@@ -50,7 +56,7 @@ func newRecord[In any](g *engine.Guard) (record Record[In], err error) {
 }
 
 // Get returns the record with the given ID, or [CodeNotFound]. A missing record does not prove that
-// the request will not arrive later; use [Runner.Void] for that.
+// the request will not arrive later; use [Runner.Void] to ensure that it can never run.
 func (r *Runner[Tx, In, Reply, Out]) Get(ctx context.Context, id ID) (Record[In], error) {
 	g, err := r.find(ctx, id)
 	if g == nil {
@@ -80,10 +86,11 @@ func (r *Runner[Tx, In, Reply, Out]) Unresolved(ctx context.Context, limit int) 
 
 // Report is an outcome that the provider announced, in a verified webhook for example.
 type Report[Reply any] struct {
-	// Source names the channel in the audit trail, such as "webhook". Required.
+	// Source names where the report came from, such as "webhook", for the audit trail. Required.
 	Source string
 
-	// EventID is the provider's ID of the message. If it is set, redeliveries are recognized.
+	// EventID is the provider's ID for the message that carried the report. If it is set, a
+	// redelivery of that message is recognized as a duplicate.
 	EventID string
 
 	// Reply and Err are what Operation.Call would have returned.
@@ -91,15 +98,24 @@ type Report[Reply any] struct {
 	Err   error
 }
 
-// ReportResult is the effect of a [Report].
+// ReportResult describes what [Runner.Report] did with a reported outcome.
 type ReportResult string
 
-// The effects of a report.
+// The possible results of [Runner.Report].
 const (
-	ReportApplied   ReportResult = "applied"   // it decided the outcome
-	ReportDuplicate ReportResult = "duplicate" // its EventID was seen before
-	ReportConflict  ReportResult = "conflict"  // it contradicts the record; see package admin
-	ReportIgnored   ReportResult = "ignored"   // it agrees with the record, or is not final
+	// ReportApplied means that the report finished the operation.
+	ReportApplied ReportResult = "applied"
+
+	// ReportDuplicate means that a report with the same EventID was already received.
+	ReportDuplicate ReportResult = "duplicate"
+
+	// ReportConflict means that the report contradicts the operation's record. A conflict is
+	// recorded for an operator to review in package admin.
+	ReportConflict ReportResult = "conflict"
+
+	// ReportIgnored means that the report changed nothing, because it agrees with the operation's
+	// record or states no final outcome.
+	ReportIgnored ReportResult = "ignored"
 )
 
 // Report finishes a PENDING or UNKNOWN operation with a reported outcome, running Commit or Abort
@@ -145,17 +161,17 @@ type Resolution[Reply any] struct {
 	// State is StateSucceeded, StateFailed, or StateVoid if the call never reached the provider.
 	State State
 
-	Reply   Reply    // passed to Commit with StateSucceeded
-	Failure *Failure // returned to retries with StateFailed; optional
+	Reply   Reply    // the provider's reply, passed to Commit if State is StateSucceeded
+	Failure *Failure // the error that retries get if State is StateFailed; optional
 
-	Actor  string // who decided; required, at most 200 bytes
-	Reason string // the evidence; required, at most 1,000 bytes
+	Actor  string // the operator who decided; required, at most 200 bytes
+	Reason string // the evidence for the decision; required, at most 1,000 bytes
 }
 
-// Resolve records a manual resolution of an UNKNOWN operation, running Commit or Abort as usual.
-// If the provider contradicts it later, a conflict is recorded. Repeating a resolution is harmless.
-// If the provider has reported a success and only Commit is failing, VOID is rejected, and FAILED
-// records a conflict.
+// Resolve records an operator's decision on the outcome of an UNKNOWN operation, and runs its
+// Commit or Abort. If the provider contradicts the decision later, a conflict is recorded.
+// Repeating a resolution is harmless. If the provider has reported a success and only Commit is
+// failing, resolving as VOID is rejected, and resolving as FAILED records a conflict.
 //
 // It returns [CodeNotFound], [CodeStateChanged] if the operation is final or its request is still
 // running, or [CodeInProgress] if it would fail or void an operation while recovery is calling
@@ -186,8 +202,8 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id ID, resolut
 	return r.resolver.Resolve(ctx, id, f, resolution.Actor, resolution.Reason)
 }
 
-// RetryNow makes recovery attempt an UNKNOWN operation without waiting for its backoff, and records
-// who requested it. Its errors are those of [Runner.Resolve].
+// RetryNow makes the next recovery attempt of an UNKNOWN operation due immediately, skipping its
+// backoff, and records actor in the audit trail. It returns the same errors as [Runner.Resolve].
 func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id ID, actor string) error {
 	if err := cmp.Or(CheckExternalCall(ctx), control.CheckActor(actor)); err != nil {
 		return err

@@ -10,8 +10,8 @@ import (
 )
 
 // Restore recreates a request that reached the provider but is missing from the database, as after
-// a restore from backup or an asynchronous failover. Until then, [Runner.Void] would void its key,
-// and [Runner.Do] would treat a retry as new.
+// a restore from backup or an asynchronous failover. Until it is recreated, [Runner.Void] would
+// wrongly void its key, and [Runner.Do] would treat a retry as new.
 //
 // Restore stores the input and runs Prepare, but does not call the provider. Finish the operation
 // with [Runner.Report], or leave it to recovery. createdAt is when the provider first received the

@@ -77,7 +77,8 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 	return r, nil
 }
 
-// minWriteTimeout keeps a short Config.Timeout from discarding the result of a completed call.
+// minWriteTimeout is the shortest timeout for storing the result of an external call. It keeps a
+// short Config.Timeout from discarding the result of a call that has completed.
 const minWriteTimeout = 5 * time.Second
 
 func (c *Client[Tx]) records(operation string) engine.Records {
@@ -144,7 +145,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In,
 	// Every function receives the stored form of the input, exactly as it would after a crash.
 	input := &storedInput[In]{data: request.Input}
 	if input.value, err = decodeInput[In](request.Input); err != nil {
-		return zero, Reject(CodeInvalid, "retryproof: the input does not survive encoding", err)
+		return zero, Reject(CodeInvalid, "retryproof: the input cannot be decoded from its own encoding; check its marshal and unmarshal methods", err)
 	}
 	request.Prepare, request.Abort = r.prepareHook(input), r.abortHook(input, "", nil)
 
@@ -160,9 +161,10 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In,
 	return r.result(ctx, d, options.info)
 }
 
-// Void returns what [Runner.Do] would return to a duplicate. If the key has no record, it voids the
-// key and returns [CodeVoid]: a delayed request with that key can then never run, so the client may
-// safely start over. It never cancels an operation that has begun.
+// Void returns the outcome of the request with the given scope, as [Runner.Do] would for a retry.
+// If the idempotency key has no record, Void blocks the key and returns [CodeVoid]: a delayed
+// request with that key can then never run, so the client may safely start over. Void never cancels
+// an operation that has begun.
 func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope Scope) (out Out, info Info, err error) {
 	request, err := r.newRequest(ctx, scope)
 	info.ID = request.GuardID
@@ -206,7 +208,8 @@ func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope Scope
 	)
 }
 
-// result converts a decision to the return values of Do, and fills in info.
+// result converts the engine's decision about a request to the result and error that Do returns,
+// and fills in info.
 func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decision, info *Info) (Out, error) {
 	var zero Out
 	var stored []byte
@@ -218,7 +221,8 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 	}
 
 	if d.Action == engine.Replay && stored == nil && d.Guard == nil {
-		// If the guard cannot be read, or has not reached this Region, the result is pending.
+		// Read the result from the operation's permanent record. If that fails, or the record has
+		// not been replicated to this Region yet, the outcome is reported as unknown.
 		d.Guard, d.Cause = r.find(ctx, info.ID)
 	}
 	if g := d.Guard; g != nil && (stored == nil || d.Response == nil) {

@@ -19,8 +19,9 @@ import (
 // Message is an [Event] as a subscriber receives it. Messages are duplicates if they have the same
 // Source, Service, Type and ID.
 type Message struct {
-	// Source is the publisher's [InstallationID], and Service its Config.Service. For another kind
-	// of producer, Source is the CloudEvents source, if any, and Service is empty.
+	// Source and Service identify the publisher by its [InstallationID] and Config.Service. If the
+	// publisher does not use retryproof, Source is the CloudEvents source, if any, and Service is
+	// empty.
 	Source  string
 	Service string
 
@@ -29,9 +30,9 @@ type Message struct {
 	Group   string
 	Body    []byte
 	Headers map[string]string
-	Trace   string    // the header "traceparent"
-	Attempt int       // 1 for the first delivery
-	SentAt  time.Time // when the broker accepted it; zero in a [DeadLetter]
+	Trace   string    // the W3C trace context from the header "traceparent"
+	Attempt int       // the number of this delivery, starting at 1
+	SentAt  time.Time // when the broker accepted the message; zero in a [DeadLetter]
 }
 
 func newMessage(m queue.Message, attempt int) Message {
@@ -52,15 +53,16 @@ func newMessage(m queue.Message, attempt int) Message {
 	return message
 }
 
-// ErrUnknownType is returned by a handler for a message that a newer release may understand. The
-// message is retried, so that an upgraded replica can take it, and then dead-lettered.
+// ErrUnknownType is the error for a handler to return when it does not recognize a message that a
+// newer release may understand. The message is retried, so that an upgraded replica can handle it,
+// and is dead-lettered if none does.
 var ErrUnknownType = inbox.ErrUnknownType
 
 // SubscribeOption is an option of [Client.Subscribe].
 type SubscribeOption func(*subscription)
 
 type subscription struct {
-	consumer    string // its name at the broker and in the inbox
+	consumer    string // the subscription's full name at the broker and in the inbox
 	concurrency int
 	batchSize   int
 	identify    func(Message) (string, error)
@@ -69,7 +71,8 @@ type subscription struct {
 	middleware  []func(context.Context, Message, func(context.Context) error) error
 }
 
-// WithConcurrency sets how many transactions a process runs at a time. The default is 4.
+// WithConcurrency sets how many transactions each process runs concurrently for the subscription.
+// The default is 4.
 func WithConcurrency(n int) SubscribeOption { return func(s *subscription) { s.concurrency = n } }
 
 const defaultBatchSize = 128
@@ -83,25 +86,26 @@ const defaultBatchSize = 128
 func WithBatchSize(n int) SubscribeOption { return func(s *subscription) { s.batchSize = n } }
 
 // WithMessageID takes each message's ID from extract, for producers that put it in the body or a
-// custom header. It must be the same when a message is resent. An error or an empty ID dead-letters
-// the message.
+// custom header. The ID must be the same when a message is resent. An error or an empty ID
+// dead-letters the message.
 func WithMessageID(extract func(Message) (string, error)) SubscribeOption {
 	return func(s *subscription) { s.identify = extract }
 }
 
-// WithMaxAttempts sets the number of deliveries after which a failing message is dead-lettered.
-// The default is 20, which takes about 15 minutes. Retries continue beyond that until another
-// message has succeeded, so that an outage dead-letters nothing.
+// WithMaxAttempts sets the number of deliveries after which a failing message is dead-lettered. The
+// default is 20, which takes about 15 minutes. While no other message succeeds either, retries
+// continue past the limit, so that an outage dead-letters nothing.
 func WithMaxAttempts(n int) SubscribeOption { return func(s *subscription) { s.maxAttempts = n } }
 
-// WithHandlerTimeout limits the handling of one batch. The default is 80% of the queue's
-// visibility timeout, or 24 seconds if it has none.
+// WithHandlerTimeout limits the time to handle one batch of messages. The default is 80% of the
+// queue's visibility timeout, or 24 seconds if the queue has none.
 func WithHandlerTimeout(d time.Duration) SubscribeOption {
 	return func(s *subscription) { s.timeout = d }
 }
 
-// WithMiddleware wraps every delivery, including duplicates, outside the transaction. next runs the
-// transaction. The message is acknowledged if the middleware returns nil. The first one added is outermost.
+// WithMiddleware runs m around every delivery, including duplicates, outside the transaction.
+// Calling next runs the transaction and the handler. The message is acknowledged if m returns nil.
+// The first middleware added is the outermost.
 func WithMiddleware(m func(ctx context.Context, m Message, next func(context.Context) error) error) SubscribeOption {
 	return func(s *subscription) { s.middleware = append(s.middleware, m) }
 }
@@ -168,8 +172,9 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	return err
 }
 
-// addDrain handles the messages that were queued in the database before Config.Queue was set. It keeps
-// polling, because replicas without a broker may add more during a deployment.
+// addDrain adds a task that handles the messages that were queued in the database before
+// Config.Queue was set. The task keeps polling, because replicas without a broker may add more
+// during a deployment.
 func (c *Client[Tx]) addDrain(name string, apply inbox.Handler, config inbox.Config) error {
 	consumer, err := inbox.New(c.databaseQueue(), c.inbox(name), apply, config)
 	if err == nil {
@@ -218,8 +223,9 @@ func (c *Client[Tx]) addConsumer(name string, s *subscription, consumer *inbox.C
 	}
 }
 
-// afterSubscribing delays step until all of the client's subscriptions exist at the queue, which
-// would otherwise not keep the first events for each of them.
+// afterSubscribing wraps a background task so that it first creates all of the client's
+// subscriptions at the queue. A subscription that does not exist yet would miss the events that are
+// sent in the meantime.
 func (c *Client[Tx]) afterSubscribing(step func(context.Context) (int, error)) func(context.Context) (int, error) {
 	return func(ctx context.Context) (int, error) {
 		for _, name := range c.subscriptions() {
@@ -231,9 +237,9 @@ func (c *Client[Tx]) afterSubscribing(step func(context.Context) (int, error)) f
 	}
 }
 
-// Unsubscribe deletes a retired subscription and its waiting messages from the database. Until then
-// it keeps collecting events. With a Config.Queue, delete the subscription at the broker instead.
-// After an error, call it again.
+// Unsubscribe deletes a retired subscription and its waiting messages from the database. A
+// subscription keeps collecting events until it is deleted. With a Config.Queue, delete it at the
+// broker instead. After an error, call Unsubscribe again.
 func (c *Client[Tx]) Unsubscribe(ctx context.Context, name string) error {
 	err := errors.Join(
 		checkName("the subscription's name", name),
@@ -249,7 +255,8 @@ func (c *Client[Tx]) Unsubscribe(ctx context.Context, name string) error {
 	return c.local.Unsubscribe(ctx, c.inbox(name).Name())
 }
 
-// wrap runs apply inside the middleware from index i on.
+// wrap runs apply inside the subscription's middleware chain, starting with the middleware at index
+// i.
 func (s *subscription) wrap(ctx context.Context, m Message, i int, apply func(context.Context) error) error {
 	if i == len(s.middleware) {
 		return apply(ctx)

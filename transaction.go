@@ -17,8 +17,9 @@ import (
 // If ctx already carries a transaction of this client, fn joins it. An error from fn then makes
 // the whole transaction roll back, even if the caller ignores the error.
 //
-// Inside Operation.Call, a database failure has the outcome Unknown, so that returning it does not
-// claim that the provider did nothing.
+// Inside Operation.Call, Transact reports a database failure with the outcome Unknown instead of
+// NotDone. If Call returned a NotDone error, that would wrongly state that the provider did
+// nothing.
 func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, tx Tx) error) error {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
@@ -37,7 +38,8 @@ func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, 
 // Tx returns the transaction that ctx carries, for handlers that do not receive it as an argument.
 func (c *Client[Tx]) Tx(ctx context.Context) (Tx, bool) { return store.TxFromContext[Tx](ctx, c.db) }
 
-// maxTxAttempts bounds the runs of a transaction that keeps conflicting with others.
+// maxTxAttempts is the maximum number of times a transaction runs if it keeps failing with a
+// serialization failure or deadlock.
 const maxTxAttempts = 16
 
 func (c *Client[Tx]) transactWithRetry(ctx context.Context, opts store.TxOptions, fn func(context.Context, Tx) error) error {
@@ -64,12 +66,13 @@ func (c *Client[Tx]) transactWithRetry(ctx context.Context, opts store.TxOptions
 	}
 }
 
-// txState is shared by a transaction and the calls that join it.
+// txState is the state that a transaction shares with the nested Transact and Once calls that join
+// it.
 type txState struct {
 	isolation store.Isolation
-	failed    atomic.Pointer[error] // the first error of a joined call
+	failed    atomic.Pointer[error] // the first error of a nested call; forces a rollback
 	ended     atomic.Bool
-	wake      *worker.Signals // the relays of the clients that have published
+	wake      *worker.Signals // the outbox relays to wake when the transaction ends
 }
 
 type txStateKey struct{ installation InstallationID }
@@ -115,4 +118,4 @@ func (c *Client[Tx]) join(ctx context.Context, tx Tx, opts store.TxOptions, fn f
 	return err
 }
 
-var errNestedPanic = errors.New("a nested call panicked")
+var errNestedPanic = errors.New("a nested call panicked inside the transaction")

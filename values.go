@@ -42,7 +42,7 @@ func checkType[T any](what string) error {
 	return nil
 }
 
-// maxValueBytes bounds an encoded input or result.
+// maxValueBytes is the maximum size of an encoded input or result.
 const maxValueBytes = 16 << 20
 
 func encode[T any](what string, v T) ([]byte, error) {
@@ -56,7 +56,8 @@ func encode[T any](what string, v T) ([]byte, error) {
 	return data, nil
 }
 
-// decodeResult decodes the result of a request that has succeeded, so its errors are Done.
+// decodeResult decodes the stored result of a request that has succeeded. Its errors have the
+// outcome Done, because the request took effect even if its result is missing or unreadable.
 func decodeResult[Out any](data []byte) (out Out, err error) {
 	if data == nil {
 		return out, &Error{

@@ -14,18 +14,20 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Kind is what a [Command] does.
+// Kind is the type of operator action that a [Command] requests, such as [Resolve] or [Redrive].
 type Kind string
 
 const (
-	// Retry makes recovery attempt an UNKNOWN operation without waiting for its backoff.
+	// Retry makes the next recovery attempt of an UNKNOWN operation due immediately, skipping its
+	// backoff.
 	Retry Kind = control.Retry
 
-	// Resolve records the outcome of an UNKNOWN operation, and runs its Commit or Abort. FAILED and
-	// VOID are rejected if recovery may have repeated the call while the action was queued.
+	// Resolve records an operator's decision on the outcome of an UNKNOWN operation, and runs its
+	// Commit or Abort. The outcomes FAILED and VOID are rejected if recovery may have called the
+	// provider again while the action was queued.
 	Resolve Kind = control.Resolve
 
-	// Dismiss closes the conflict of an operation.
+	// Dismiss closes an operation's [Conflict] after an operator has reviewed it.
 	Dismiss Kind = control.Dismiss
 
 	// Redrive returns a dead letter to the outbox, or passes it to its subscription's handler.
@@ -34,28 +36,37 @@ const (
 	// Discard permanently deletes a dead letter.
 	Discard Kind = control.Discard
 
-	// Erase deletes a caller's stored inputs, results and last errors. The keys remain, so a retry
-	// still does not run. Operations that are unresolved or have KeepForever are counted and skipped.
-	// Events, dead letters and audit records are not changed. It scans all stored requests.
+	// Erase deletes a caller's stored inputs, results and last errors, by scanning all stored
+	// requests. The idempotency keys remain, so a retry still does not run. Operations that are
+	// unresolved or have KeepForever are counted and skipped. Events, dead letters and audit
+	// records are not changed.
 	Erase Kind = control.Erase
 )
 
-// Command asks for the same action on each of its targets.
+// Command is an operator's request to apply one kind of action, such as [Redrive], to each of its
+// targets. Pass it to [Admin.Submit].
 type Command struct {
 	Kind Kind `json:"kind"`
 
-	// Targets are 1 to 500 values of Request.ID, Conflict.ID or DeadLetter.ID, or callers for Erase.
+	// Targets lists the 1 to 500 items to act on, by Request.ID, Conflict.ID or DeadLetter.ID. For
+	// Erase, it lists the callers whose data is erased.
 	Targets []string `json:"targets"`
 
-	// Outcome is required for Resolve: SUCCEEDED, FAILED, or VOID if the provider was never reached.
+	// Outcome is the state that a Resolve command records: SUCCEEDED, FAILED, or VOID if the call
+	// never reached the provider. It is required for Resolve and must otherwise be empty.
 	Outcome retryproof.State `json:"outcome,omitempty"`
 
-	// Reply is required for SUCCEEDED, which takes a single target. It is the JSON form of what
-	// Operation.Call would have returned, at most 64 KiB. Unknown fields are rejected.
+	// Reply is the JSON form of what Operation.Call would have returned, at most 64 KiB. It is
+	// required if Outcome is SUCCEEDED, and the command must then have a single target. Unknown
+	// fields are rejected.
 	Reply json.RawMessage `json:"reply,omitempty"`
 
-	Reason string `json:"reason"` // required, at most 1,000 bytes
-	Actor  string `json:"-"`      // required, at most 200 bytes; over HTTP, Config.Authorize sets it
+	// Reason explains the command in the audit log. It is required, and at most 1,000 bytes.
+	Reason string `json:"reason"`
+
+	// Actor is the operator's name for the audit log. It is required, and at most 200 bytes. Over
+	// HTTP, it comes from Config.Authorize.
+	Actor string `json:"-"`
 }
 
 const (
@@ -67,15 +78,15 @@ func (c Command) validate() error {
 	succeeded := c.Outcome == retryproof.StateSucceeded
 	switch {
 	case !slices.Contains([]Kind{Retry, Resolve, Dismiss, Redrive, Discard, Erase}, c.Kind):
-		return invalid("the kind must be retry, resolve, dismiss, redrive, discard or erase")
+		return invalid("the command's kind must be retry, resolve, dismiss, redrive, discard or erase")
 	case c.Kind == Resolve && !c.Outcome.Final():
-		return invalid("the outcome must be SUCCEEDED, FAILED or VOID")
+		return invalid("the outcome must be SUCCEEDED, FAILED or VOID for a resolve command")
 	case c.Kind != Resolve && c.Outcome != "":
-		return invalid("an outcome applies only to resolve")
+		return invalid("an outcome applies only to resolve commands; omit it")
 	case succeeded && len(c.Targets) > 1:
-		return invalid("resolve successes one at a time, because each has its own reply")
+		return invalid("resolve operations as SUCCEEDED one at a time, because each needs its own provider reply")
 	case succeeded && (len(c.Reply) > maxReply || !json.Valid(c.Reply)):
-		return invalid("SUCCEEDED requires the provider's reply as JSON of at most 64 KiB")
+		return invalid("the outcome SUCCEEDED requires the provider's reply as JSON of at most 64 KiB")
 	case !succeeded && len(c.Reply) > 0:
 		return invalid("a reply applies only to the outcome SUCCEEDED")
 	}
@@ -84,11 +95,11 @@ func (c Command) validate() error {
 
 func (c Command) validateTargets() error {
 	if len(c.Targets) == 0 || len(c.Targets) > maxLimit {
-		return invalid("select 1 to %d targets", maxLimit)
+		return invalid("select 1 to %d targets for the command", maxLimit)
 	}
 	for _, target := range c.Targets {
 		if target == "" || len(target) > maxTarget || c.Kind.onDeadLetter() && !strings.Contains(target, "/") {
-			return invalid("%.80q is not a valid target for %s; use a value from the list", target, c.Kind)
+			return invalid("%.80q is not a valid target for %s; use an ID as listed by the console or API, or a caller for erase", target, c.Kind)
 		}
 	}
 	return retryproof.CheckText("a target", c.Targets...)
@@ -101,10 +112,18 @@ type ActionStatus string
 
 // The statuses of an action. All but Queued are final.
 const (
-	Queued      ActionStatus = control.Queued      // running, or waiting for retryproof.Client.Run
-	Done        ActionStatus = control.Done        // committed
-	Failed      ActionStatus = control.Failed      // see Action.Detail
-	Unconfirmed ActionStatus = control.Unconfirmed // interrupted, and may have taken effect; check the target
+	// Queued means that the action is running, or is waiting for retryproof.Client.Run to run it.
+	Queued ActionStatus = control.Queued
+
+	// Done means that the action's changes are committed.
+	Done ActionStatus = control.Done
+
+	// Failed means that the action did not succeed. Action.Detail holds the error.
+	Failed ActionStatus = control.Failed
+
+	// Unconfirmed means that the action was interrupted and may have taken effect. Check the state
+	// of its target.
+	Unconfirmed ActionStatus = control.Unconfirmed
 )
 
 // Action is the permanent audit record of a command for one target.
@@ -117,7 +136,9 @@ type Action struct {
 	Reason  string           `json:"reason"`
 	At      time.Time        `json:"at"`
 	Status  ActionStatus     `json:"status"`
-	Detail  string           `json:"detail,omitempty"` // the last error, or the counts of an erasure
+
+	// Detail is the action's last error or, for Erase, the numbers of erased and skipped requests.
+	Detail string `json:"detail,omitempty"`
 }
 
 func actionOf(row *control.Action) Action {
@@ -138,15 +159,17 @@ func actionOf(row *control.Action) Action {
 	return a
 }
 
-// inlineFor is how long Submit keeps starting actions itself.
+// inlineFor is how long Submit keeps starting a command's actions itself. The remaining actions
+// stay queued for retryproof.Client.Run.
 const inlineFor = 5 * time.Second
 
-// Submit stores one action per target and runs those that this process can run, for about 5 seconds.
-// The others stay [Queued] for [retryproof.Client.Run], which checks every 5 seconds. Except for an
-// erasure, a queued action expires after an hour.
+// Submit stores one action per target of c, and spends about 5 seconds running those that this
+// process can run. The others stay [Queued] for [retryproof.Client.Run], which checks every 5
+// seconds. Except for an erasure, a queued action expires after an hour.
 //
 // Check the status of each action: a nil error only means that all are stored. After an error, the
-// returned actions are stored, and the next one may be. Repeating a command is safe.
+// returned actions are stored, and the action for the next target may or may not be. Repeating a
+// command is safe.
 func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 	if err := cmp.Or(retryproof.CheckExternalCall(ctx), c.validate()); err != nil {
 		return nil, err
@@ -170,7 +193,7 @@ func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 		if err := a.service.Submit(ctx, row); err != nil {
 			return actions, &retryproof.Error{
 				Code:    retryproof.CodeUnknown,
-				Message: "the command may be only partly stored",
+				Message: "the command may have been stored for only some of its targets",
 				Hint:    "check the audit log, or submit it again",
 				Err:     err,
 			}

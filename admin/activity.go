@@ -11,21 +11,21 @@ import (
 	"github.com/retryproof/retryproof/internal/engine"
 )
 
-// activity keeps this process's last hour of observations in constant memory. Storing them would add
-// a write to every request.
+// activity keeps this process's last hour of observations, in constant memory, for the console's
+// overview page. Storing them in the database would add a write to every request.
 type activity struct {
 	clock clock.Clock
 
 	mu      sync.Mutex
 	minutes [60]minute
-	recent  [12]event // newest first
+	recent  [12]event // the latest observations, newest first
 }
 
 type minute struct {
 	Start      time.Time `json:"start"`
-	Handled    int64     `json:"handled"`     // first attempts and applied messages
+	Handled    int64     `json:"handled"`     // first attempts of requests, plus handled messages
 	Duplicates int64     `json:"duplicates"`  // retries and redeliveries that did not run
-	LagSeconds int64     `json:"lag_seconds"` // greatest sampled age of an unsent event
+	LagSeconds int64     `json:"lag_seconds"` // largest sampled age of an unsent outbox event
 }
 
 type event struct {
@@ -36,7 +36,8 @@ type event struct {
 	ID        string    `json:"id"`
 }
 
-// Observe implements retryproof.Observer.
+// Observe implements retryproof.Observer. It adds o to the recent events and to the current
+// minute's counts.
 func (a *activity) Observe(o retryproof.Observation) {
 	now := a.clock.Now()
 	a.mu.Lock()
@@ -53,7 +54,8 @@ func (a *activity) Observe(o retryproof.Observation) {
 	a.recent[0] = event{now, o.Component, o.Name, o.Event, o.ID}
 }
 
-// minute returns the bucket for t, resetting it if it holds another hour. The caller must hold a.mu.
+// minute returns the counters for the minute that contains t, first resetting them if they are left
+// over from another hour. The caller must hold a.mu.
 func (a *activity) minute(t time.Time) *minute {
 	start := t.UTC().Truncate(time.Minute)
 	m := &a.minutes[start.Minute()]
@@ -84,7 +86,8 @@ func (a *activity) snapshot() (minutes []minute, recent []event) {
 	return minutes, slices.DeleteFunc(slices.Clone(a.recent[:]), func(e event) bool { return e.At.IsZero() })
 }
 
-// watchActivity starts collecting data for the overview.
+// watchActivity starts collecting request counts and outbox lag for the console's overview page.
+// Only the first call has an effect.
 func (a *Admin) watchActivity() (err error) {
 	sample := func(ctx context.Context) (int, error) {
 		stats, err := a.client.Stats(ctx)

@@ -31,7 +31,8 @@ type Admin struct {
 	activity activity
 }
 
-// client is a retryproof.Client without its transaction type.
+// client holds the methods of retryproof.Client that Admin uses, so that Admin needs no type
+// parameter for the transaction.
 type client interface {
 	AddObserver(retryproof.Observer)
 	FailingTasks(time.Duration) []string
@@ -48,8 +49,9 @@ func New[Tx any](c *retryproof.Client[Tx]) *Admin {
 // Open returns an Admin for a tool that has only the service's database. Actions that need the
 // service's code are queued for its [retryproof.Client.Run].
 //
-// service is retryproof.Config.Service. It may be empty if exactly one service has called Run on the
-// database. Otherwise the error has CodeInvalid and lists the services.
+// service is the application's retryproof.Config.Service. It may be empty if exactly one service
+// has called Run on the database. If it is ambiguous or matches none of those services, the error
+// has CodeInvalid and lists them.
 func Open(ctx context.Context, db store.DB, service string) (*Admin, error) {
 	service, err := selectService(ctx, db, service)
 	if err != nil {
@@ -67,7 +69,8 @@ func Open(ctx context.Context, db store.DB, service string) (*Admin, error) {
 	return a, nil
 }
 
-// selectService rejects a misspelled name, under which every list would look reassuringly empty.
+// selectService checks service against the names registered in db, or picks the only one if service
+// is empty. It rejects a misspelled name, for which every list would be empty and look healthy.
 func selectService(ctx context.Context, db store.DB, service string) (string, error) {
 	names, err := control.ServiceNames(ctx, db)
 	if err != nil || len(names) == 0 && service != "" {
@@ -85,8 +88,8 @@ func selectService(ctx context.Context, db store.DB, service string) (string, er
 type Status struct {
 	Service string `json:"service"`
 
-	// Unknown is the number of unknown outcomes among the first 1,000 unresolved operations.
-	// Truncated reports that there are more of those.
+	// Unknown is the number of operations with an unknown outcome. Only the first 1,000 unresolved
+	// operations are examined, and Truncated reports whether there were more.
 	Unknown         int64     `json:"unknown"`
 	Truncated       bool      `json:"truncated,omitempty"`
 	OldestUnknownAt time.Time `json:"oldest_unknown_at,omitzero"`
@@ -94,19 +97,22 @@ type Status struct {
 	Conflicts         int64     `json:"conflicts"`
 	OutboxDeadLetters int64     `json:"outbox_dead_letters"`
 	InboxDeadLetters  int64     `json:"inbox_dead_letters"`
-	OutboxEvents      int64     `json:"outbox_events"` // committed but not yet sent
+	OutboxEvents      int64     `json:"outbox_events"` // events committed but not yet sent
 	OldestEventAt     time.Time `json:"oldest_event_at,omitzero"`
 
-	// ConsumerLag is that of [retryproof.Stats]. It is -1, meaning unknown, after [Open].
+	// ConsumerLag is the number of unhandled messages of the slowest subscription, or -1 if that is
+	// not known. It is always -1 for an Admin from [Open].
 	ConsumerLag int64 `json:"consumer_lag"`
 
-	// FailingTasks names the background tasks of this process that have only failed for a minute.
+	// FailingTasks names the background tasks of this process whose every run has failed for at
+	// least a minute.
 	FailingTasks []string `json:"failing_tasks,omitempty"`
 }
 
 const maxCounted = 1000
 
-// Status returns the current counts.
+// Status returns the service's current numbers of unknown outcomes, conflicts, dead letters and
+// waiting events.
 func (a *Admin) Status(ctx context.Context) (Status, error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
@@ -149,8 +155,9 @@ func (a *Admin) EachOperation(ctx context.Context, f func(Request) bool) error {
 	return engine.EachGuard(ctx, a.service.DB, a.service.Name, "", func(g *engine.Guard) bool { return f(requestOfGuard(g)) })
 }
 
-// CountClaims counts the claims of operations that are running or were interrupted by a crash, for
-// all services in the main database. It is meant for audits, and only ctx limits its duration.
+// CountClaims counts the idempotency keys that are still held by a running or crashed attempt of an
+// operation, for all services in the main database. It is meant for audits, and only ctx limits its
+// duration.
 func (a *Admin) CountClaims(ctx context.Context) (int64, error) {
 	return engine.CountClaims(ctx, a.service.DB)
 }

@@ -13,16 +13,24 @@ import (
 
 // DeadLetter is an event that could not be sent, or a message that could not be handled.
 type DeadLetter struct {
-	// ID is the target for [Redrive] and [Discard]: the subscription, a slash and the
-	// percent-encoded ID of the [retryproof.DeadLetter].
-	ID           string    `json:"id"`
-	Subscription string    `json:"subscription,omitempty"` // empty for an event of the outbox
-	Type         string    `json:"type"`
-	Group        string    `json:"group"`
-	Body         string    `json:"body"` // for display, like Request.Input
-	Attempts     int       `json:"attempts"`
-	Reason       string    `json:"reason"` // the last error
-	At           time.Time `json:"at"`
+	// ID identifies the dead letter as a target of [Redrive] or [Discard]. It consists of the
+	// subscription's name, a slash and the percent-encoded ID of the [retryproof.DeadLetter].
+	ID string `json:"id"`
+
+	// Subscription names the subscription that could not handle the message. It is empty for an
+	// event that the outbox could not send.
+	Subscription string `json:"subscription,omitempty"`
+
+	Type  string `json:"type"`
+	Group string `json:"group"`
+
+	// Body is the message body, formatted for display: binary data is quoted, and text is cut at
+	// 16 KiB.
+	Body string `json:"body"`
+
+	Attempts int       `json:"attempts"`
+	Reason   string    `json:"reason"` // the error of the last failed attempt
+	At       time.Time `json:"at"`
 }
 
 // DeadLetters lists the dead letters of the outbox and then of each subscription, oldest first.

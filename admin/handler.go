@@ -21,7 +21,8 @@ import (
 type Config struct {
 	// Authorize is called for every request and returns the operator's name for the audit log.
 	// Required. An error or an empty name results in 401, or in 403 if the error has
-	// retryproof.CodeForbidden. Only POST changes anything, so reject it for read-only operators.
+	// retryproof.CodeForbidden. Only POST requests change anything, so to give an operator
+	// read-only access, reject those.
 	Authorize func(*http.Request) (actor string, err error)
 
 	// Challenge is the WWW-Authenticate header of a 401. With `Basic realm="admin"`, browsers prompt
@@ -136,7 +137,7 @@ func (h *handler) authorize(r *http.Request) (string, error) {
 func (h *handler) load(ctx context.Context, page string, q url.Values) (any, error) {
 	limit, err := strconv.Atoi(cmp.Or(q.Get("limit"), "0"))
 	if err != nil {
-		return nil, invalid("the limit must be a number")
+		return nil, invalid("the limit parameter must be a number")
 	}
 	f := Filter{Name: q.Get("name"), Contains: q.Get("contains"), After: q.Get("after"), Limit: limit}
 
@@ -157,7 +158,7 @@ func (h *handler) load(ctx context.Context, page string, q url.Values) (any, err
 	case "actions":
 		return h.admin.Actions(ctx, f)
 	}
-	return nil, notFound("page not found; the console's address ends in a slash")
+	return nil, notFound("page not found; check the path, and that the console's base URL ends in a slash")
 }
 
 const maxBody = 1 << 20
@@ -190,7 +191,8 @@ func parseJSON(r *http.Request) (c Command, err error) {
 	return c, err
 }
 
-// parseForm ignores the fields that belong to a form's other buttons.
+// parseForm reads a Command from a form of the console. A form can have a button for each kind of
+// action, so fields that do not apply to the submitted kind are ignored.
 func parseForm(r *http.Request) (Command, error) {
 	// Browsers that send neither header cannot be protected from forged forms.
 	if r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get("Origin") == "" {

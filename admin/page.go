@@ -11,17 +11,25 @@ import (
 
 // Filter selects a page of a list. The zero value selects the first 50 items.
 type Filter struct {
-	Name     string // only this operation or subscription
-	Contains string // only items with this text in their ID, caller, type, reason or error; ignores case
-	After    string // Page.Next of the previous page
-	Limit    int    // at most 500
+	// Name, if set, selects only the items of this operation or subscription.
+	Name string
+
+	// Contains, if set, selects only the items with this text in their ID, caller, type, reason or
+	// error. Case is ignored.
+	Contains string
+
+	// After is the Page.Next of the previous page, or empty for the first page.
+	After string
+
+	// Limit is the maximum number of items per page, at most 500. Defaults to 50.
+	Limit int
 }
 
 // Page is part of a list. One call examines a bounded number of rows, so a filtered page may be
 // short or empty although more follow.
 type Page[T any] struct {
 	Items []T    `json:"items"`
-	Next  string `json:"next,omitempty"` // empty at the end of the list
+	Next  string `json:"next,omitempty"` // the After value for the next page; empty on the last page
 }
 
 const (
@@ -30,18 +38,19 @@ const (
 	maxExamined  = 5000
 )
 
-// cursor is the position of a row in any list.
+// cursor is the position of a row in a paginated list. Page.Next and Filter.After hold it in
+// encoded form.
 type cursor struct {
 	Name string    `json:"n,omitempty"`
 	At   time.Time `json:"t,omitzero"`
 	ID   string    `json:"i"`
 }
 
-// pager fills a Page from a scan.
+// pager builds one Page from the rows of a database scan, applying a Filter.
 type pager[T any] struct {
 	Page[T]
 	filter   Filter
-	last     cursor // of the last row examined; initially Filter.After
+	last     cursor // position of the last row examined; initially from Filter.After
 	examined int
 }
 
@@ -61,8 +70,9 @@ func newPager[T any](f Filter) (*pager[T], error) {
 	return p, nil
 }
 
-// offer adds the item if at.Name and one of texts match the filter, and reports whether the scan
-// should continue.
+// offer adds item, the row at position at, to the page if at.Name matches Filter.Name and one of
+// texts contains Filter.Contains. It reports false when the scan should stop, because the page is
+// full or too many rows were examined.
 func (p *pager[T]) offer(item T, at cursor, texts ...string) bool {
 	contains := func(text string) bool { return strings.Contains(strings.ToLower(text), p.filter.Contains) }
 	matches := (p.filter.Name == "" || p.filter.Name == at.Name) && slices.ContainsFunc(texts, contains)

@@ -10,8 +10,9 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// Ready returns an error unless the database accepts a write within 2 seconds. It ignores the broker
-// and providers: requests are safe without them, and their outage would fail every replica at once.
+// Ready is a readiness check: it returns an error unless the database accepts a write within 2
+// seconds. It ignores the broker and providers: requests are safe without them, and their outage
+// would mark every replica as unready at the same time.
 func (a *Admin) Ready(ctx context.Context) error {
 	ctx, cancel := a.service.Clock.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -22,8 +23,8 @@ func (a *Admin) Ready(ctx context.Context) error {
 	return nil
 }
 
-// ReadyHandler serves [Admin.Ready] as 200 or 503. It needs no authorization, because it reveals no
-// details and probes at most once per second.
+// ReadyHandler responds with 200 if [Admin.Ready] succeeds and with 503 otherwise. It needs no
+// authorization, because it reveals no details and checks the database at most once per second.
 func (a *Admin) ReadyHandler() http.Handler { return &readiness{admin: a} }
 
 type readiness struct {

@@ -21,29 +21,38 @@ type Request struct {
 	Endpoint  string           `json:"endpoint,omitempty"`
 	Key       retryproof.Key   `json:"key,omitempty"`
 
-	ProviderKey string `json:"provider_key,omitempty"` // search for this at the provider
-	Reference   string `json:"reference,omitempty"`    // the provider's ID
-	Attempts    int    `json:"attempts"`               // takeovers and recovery attempts
-	LastError   string `json:"last_error,omitempty"`
+	// ProviderKey is the idempotency key that is sent to the provider. Search the provider's
+	// records for it to find the call.
+	ProviderKey string `json:"provider_key,omitempty"`
 
-	// ReplySaved reports that the provider has replied, but Commit or Abort keeps failing.
+	// Reference is the provider's ID for the call, such as a charge ID.
+	Reference string `json:"reference,omitempty"`
+
+	// Attempts counts the retries so far, by recovery or by a duplicate that took over.
+	Attempts int `json:"attempts"`
+
+	LastError string `json:"last_error,omitempty"`
+
+	// ReplySaved reports that the provider's reply is stored but not yet applied, because the
+	// operation's Commit or Abort function keeps failing.
 	ReplySaved bool `json:"reply_saved,omitempty"`
 
 	CreatedAt     time.Time `json:"created_at,omitzero"`
 	NextAttemptAt time.Time `json:"next_attempt_at,omitzero"`
-	ExpiresAt     time.Time `json:"expires_at,omitzero"` // of the input and result
+	ExpiresAt     time.Time `json:"expires_at,omitzero"` // when the stored input and result expire
 
-	// These are set only by [Admin.Request]. Input and Result are for display: binary data is quoted,
-	// and text is cut at 16 KiB.
+	// Input, Result and Evidence are set only by [Admin.Request], not in lists. Input and Result
+	// are formatted for display: binary data is quoted, and text is cut at 16 KiB.
 	Input    string     `json:"input,omitempty"`
 	Result   string     `json:"result,omitempty"`
 	Evidence []Evidence `json:"evidence,omitempty"`
 }
 
-// Evidence is an entry in the history of an operation. One that its first attempt finished has none.
+// Evidence is an entry in the history of an operation, such as a resolution or a conflict. An
+// operation that finished on its first attempt has no entries.
 type Evidence struct {
 	Kind   string    `json:"kind"`  // "resolution", "conflict", "alert" or "action"
-	Actor  string    `json:"actor"` // the operator, recovery attempt or report
+	Actor  string    `json:"actor"` // the operator, recovery attempt or provider report behind the entry
 	Detail string    `json:"detail"`
 	At     time.Time `json:"at"`
 }
@@ -113,19 +122,19 @@ func (a *Admin) onceRequest(ctx context.Context, id retryproof.ID) (Request, err
 	return r, nil
 }
 
-// Search selects requests. Key or Caller is required.
+// Search holds the criteria for [Admin.Find]. Key or Caller is required.
 type Search struct {
 	Key      string // an idempotency key or a request ID
 	Caller   string
-	Endpoint string // such as "POST /orders"
-	After    string // Page.Next of the previous page
+	Endpoint string // the request's endpoint, such as "POST /orders"
+	After    string // Page.Next of the previous page; empty for the first page
 }
 
-// Find looks up requests. An ID, or a key with its caller and endpoint, is read directly. Any other
-// search scans up to 5,000 rows per page.
+// Find returns the stored requests that match q. A search by ID, or by key together with caller and
+// endpoint, reads the request directly. Any other search scans up to 5,000 rows per page.
 //
-// [retryproof.Once] stores only a digest of the key, caller and endpoint. Its requests are therefore
-// found by all three, by caller alone, or by ID.
+// [retryproof.Once] stores the key and endpoint only as part of a digest. To find one of its
+// requests, give the key, caller and endpoint together, the caller alone, or the ID.
 func (a *Admin) Find(ctx context.Context, q Search) (Page[Request], error) {
 	if q.Key == "" && q.Caller == "" {
 		return Page[Request]{}, invalid("a key, request ID or caller is required")
@@ -149,7 +158,8 @@ func (a *Admin) Find(ctx context.Context, q Search) (Page[Request], error) {
 	return a.scan(ctx, q)
 }
 
-// candidates returns the IDs that the request could have.
+// candidates returns the request IDs that q could refer to: q.Key itself, and the IDs that Once and
+// each defined operation would derive from q.
 func (a *Admin) candidates(q Search) []retryproof.ID {
 	if q.Key == "" {
 		return nil
@@ -198,7 +208,8 @@ func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
 func optional(want, got string) bool { return want == "" || want == got }
 
 // Unknown lists the operations whose outcome is unknown, including PENDING ones whose lease has
-// expired. They are ordered by name and next recovery attempt, so one may recur on a later page.
+// expired. They are ordered by name and time of the next recovery attempt, so an operation that is
+// rescheduled in the meantime may appear again on a later page.
 func (a *Admin) Unknown(ctx context.Context, f Filter) (Page[Request], error) {
 	p, err := newPager[Request](f)
 	if err != nil {
@@ -223,14 +234,17 @@ func (a *Admin) unknown(g *engine.Guard) bool {
 	return g.State == engine.Unknown && !g.Waiting(now) || g.State == engine.Pending && g.Until.Before(now)
 }
 
-// Conflict reports that a provider contradicted an operation: for example, a call succeeded after
-// it had been recorded as failed. The stored state does not change. An operator corrects the
-// difference and then submits [Dismiss].
+// Conflict reports that a provider's evidence contradicts an operation's record: for example, a
+// call succeeded after it had been recorded as failed. The stored state does not change. An
+// operator corrects the difference and then submits [Dismiss].
 type Conflict struct {
-	ID        retryproof.ID `json:"id"`
-	Operation string        `json:"operation,omitempty"` // empty if the database has no such operation
-	Detail    string        `json:"detail"`
-	At        time.Time     `json:"at"`
+	ID retryproof.ID `json:"id"`
+
+	// Operation is the operation's name, or empty if the database has no operation with this ID.
+	Operation string `json:"operation,omitempty"`
+
+	Detail string    `json:"detail"`
+	At     time.Time `json:"at"`
 }
 
 // Conflicts lists the open conflicts in order of ID.

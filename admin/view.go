@@ -16,7 +16,8 @@ import (
 //go:embed console
 var files embed.FS
 
-// templates escape every value. No code in this package may convert to template.HTML.
+// templates returns the console's HTML templates, which escape every value. To keep stored data
+// from injecting markup, no code in this package may convert a value to template.HTML.
 var templates = sync.OnceValue(func() *template.Template {
 	return template.Must(template.ParseFS(files, "console/*.html"))
 })
@@ -74,19 +75,21 @@ func (*view) Title(page string) string { return titles[page] }
 
 func (v *view) Service() string { return v.admin.service.Name }
 
-// Detached reports that the console runs outside the service, and so observes no activity.
+// Detached reports whether the console runs outside the service's process, where it cannot observe
+// the service's requests for the activity charts.
 func (v *view) Detached() bool { return v.admin.service.Detached }
 
 func (*view) Sum(a, b int64) int64 { return a + b }
 
-// After returns the address of the page that starts at a cursor.
+// After returns the relative URL of the list page that follows cursor, keeping the current filters.
 func (v *view) After(cursor string) string {
 	query := maps.Clone(v.Query)
 	query.Set("after", cursor)
 	return v.Page + "?" + query.Encode()
 }
 
-// ReplyTemplate returns the shape of an operation's reply, if this process has defined it.
+// ReplyTemplate returns the JSON of an empty reply of the named operation, for an operator to fill
+// in when resolving it as SUCCEEDED. It returns "" if this process has not defined the operation.
 func (v *view) ReplyTemplate(operation string) string {
 	if op := v.admin.service.Operation(operation); op != nil {
 		return op.ReplyTemplate()
@@ -94,7 +97,7 @@ func (v *view) ReplyTemplate(operation string) string {
 	return ""
 }
 
-// Indent formats JSON, and leaves other text unchanged.
+// Indent returns text indented if it is JSON, and unchanged otherwise.
 func (*view) Indent(text string) string {
 	var out bytes.Buffer
 	if json.Indent(&out, []byte(text), "", "  ") != nil || out.Len() > 8*len(text) { // deep nesting
@@ -105,7 +108,7 @@ func (*view) Indent(text string) string {
 
 type moment struct{ Exact, Relative string }
 
-// When formats t relative to now.
+// When formats t both as an RFC 3339 timestamp and relative to now, such as "5 min ago".
 func (v *view) When(t time.Time) moment {
 	const day = 24 * time.Hour
 
@@ -133,7 +136,8 @@ type chart struct {
 	Bars        []bar
 }
 
-// bar is one minute of a chart that is 100 units high.
+// bar is one minute's bar in a chart on the overview page. Top is the distance from the top of the
+// chart, which is 100 units high.
 type bar struct {
 	Time       string
 	Value, Top int64

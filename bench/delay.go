@@ -80,8 +80,8 @@ func (p *delayProxy) forward(client net.Conn) {
 	_, _ = io.Copy(client, server)
 }
 
-// kafkaDialer connects to the trial's single broker. It ignores the advertised address, which would
-// bypass the delay proxy.
+// kafkaDialer connects to one fixed Kafka address. It ignores the address that the broker
+// advertises, which would bypass the proxy that adds latency.
 type kafkaDialer struct{ address string }
 
 func (t *trial) kafkaDialer() kafkaDialer {

@@ -102,7 +102,8 @@ func (t *trial) drainOutbox(send sendFunc) error {
 	}
 }
 
-// apply inserts events in one transaction and one round trip.
+// apply decodes events and inserts them into the applied table, in one transaction and one round
+// trip.
 func (t *trial) apply(bodies ...[]byte) error {
 	var batch pgx.Batch
 	for _, body := range bodies {

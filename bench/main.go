@@ -33,7 +33,8 @@ func (o options) conditions() string {
 	return strings.TrimSpace(fmt.Sprintf("%d cores, %s. %s", runtime.NumCPU(), runtime.Version(), o.note))
 }
 
-// scenario is one workload. The other contenders are compared with the first.
+// scenario is one benchmark, run by several competing implementations (contenders). The report
+// compares each of them with the first.
 type scenario struct {
 	name, title string
 	units       []string
@@ -47,7 +48,8 @@ type contender struct {
 	err    error
 }
 
-// workload runs one trial and returns one value per unit of its scenario.
+// workload runs one [trial] and returns one measurement for each unit of its scenario, such as
+// requests/s.
 type workload func(*trial) ([]float64, error)
 
 func main() {
@@ -58,12 +60,12 @@ func main() {
 	}
 	flag.StringVar(&o.binary, "retryproof", "retryproof", "path of the retryproof binary")
 	flag.StringVar(&o.only, "only", "", "run only the scenarios whose name matches this regular expression")
-	flag.StringVar(&o.out, "out", "results", "update the report at this path with .md, .svg and .json appended")
-	flag.StringVar(&o.note, "note", "", "describe the machine and its load in the report")
-	flag.IntVar(&o.rounds, "rounds", 3, "trials per contender")
-	flag.IntVar(&o.events, "events", 4000, "events per throughput trial")
-	flag.IntVar(&o.backlog, "backlog", 1_000_000, "waiting events in the backlog scenario")
-	flag.DurationVar(&o.duration, "duration", 4*time.Second, "length of a timed trial")
+	flag.StringVar(&o.out, "out", "results", "path of the report files to update, without the extensions .md, .svg and .json")
+	flag.StringVar(&o.note, "note", "", "description of the machine and its load, to include in the report")
+	flag.IntVar(&o.rounds, "rounds", 3, "number of measurements of each implementation in a scenario")
+	flag.IntVar(&o.events, "events", 4000, "number of events to publish in each throughput measurement")
+	flag.IntVar(&o.backlog, "backlog", 1_000_000, "number of unsent outbox events in the backlog scenario")
+	flag.DurationVar(&o.duration, "duration", 4*time.Second, "how long each time-limited measurement runs")
 	flag.DurationVar(&o.latency, "latency", 0, "delay added to each database and broker round trip, such as 1ms")
 	flag.Parse()
 	slog.SetLogLoggerLevel(slog.LevelError)
@@ -111,7 +113,8 @@ func run(o options) error {
 	return errors.Join(errs...)
 }
 
-// measure interleaves the contenders and rotates their order, so that drift affects all alike.
+// measure runs every implementation in the scenario once per round. It rotates their order, so that
+// changes in the machine's load affect all of them alike.
 func (s scenario) measure(ctx context.Context, o options) (errs error) {
 	for round := range o.rounds {
 		for i := range s.contenders {

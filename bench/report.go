@@ -42,7 +42,7 @@ func report(out string, r results) string {
 	return b.String()
 }
 
-// values returns a contender's results in one unit, by round.
+// values returns the contender's measurement from each round for one of its scenario's units.
 func (c *contender) values(unit int) []float64 {
 	var values []float64
 	for _, round := range c.rounds {
@@ -63,7 +63,8 @@ func number(v float64) string {
 	return fmt.Sprintf("%.0f", v)
 }
 
-// ratio compares results of the same round, which were measured under the same conditions.
+// ratio returns the median of first's result divided by c's. It divides round by round, because the
+// results of one round were measured under the same conditions.
 func ratio(first, c *contender, unit int) string {
 	if first == c || first.err != nil {
 		return ""
@@ -105,7 +106,8 @@ const (
 	barLength    = 170
 )
 
-// chart draws one panel for the first unit of each scenario that has several contenders.
+// chart returns an SVG with one bar chart for each scenario that compares several implementations.
+// Each shows the medians of the scenario's first metric.
 func chart(done []scenario) string {
 	var body strings.Builder
 	panels := 0

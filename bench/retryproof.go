@@ -133,8 +133,8 @@ func (r *receiver) Send(ctx context.Context, messages ...queue.Message) error {
 	})
 }
 
-// slowReceiver measures how fast relays drain a backlog. It stops at three quarters, before relays
-// run out of groups.
+// slowReceiver measures how fast the given number of relays send a backlog to a slow destination.
+// It stops after three quarters of the events, before some relays run out of work.
 func slowReceiver(relays int) workload {
 	return func(t *trial) ([]float64, error) {
 		to, n := &receiver{delay: 20 * time.Millisecond}, t.events
@@ -155,14 +155,16 @@ func slowReceiver(relays int) workload {
 	}
 }
 
-// copyEvents extends an outbox of $1 events to $2, much faster than Publish could.
+// copyEvents is the SQL that grows an outbox from $1 events to $2 by copying rows, which is much
+// faster than Publish.
 const copyEvents = `INSERT INTO library.outbox_events
 		(service, slot, group_key, event_id, type, body, body_bytes, at, headers, attempts, row_version)
 	SELECT service, slot, group_key, event_id || n, type, body, body_bytes, at, headers, attempts, row_version
 	FROM library.outbox_events, generate_series(1, $2::int / $1::int) n
 	LIMIT $2::int - $1::int`
 
-// largeBacklog verifies and times the gauges, then samples this process's memory while it relays.
+// largeBacklog fills the outbox, then times Client.Stats and verifies its event count. It also
+// measures this process's peak memory while the events are relayed.
 func largeBacklog(t *trial) ([]float64, error) {
 	to := &receiver{}
 	client, err := t.newClient(retryproof.Config{Queue: to})
@@ -184,7 +186,7 @@ func largeBacklog(t *trial) ([]float64, error) {
 		return nil, err
 	}
 	if stats.OutboxEvents != int64(t.backlog) {
-		return nil, fmt.Errorf("the gauge shows %d events, want %d", stats.OutboxEvents, t.backlog)
+		return nil, fmt.Errorf("Client.Stats reports %d outbox events, want %d", stats.OutboxEvents, t.backlog)
 	}
 
 	t.background(client.Run)
@@ -195,7 +197,7 @@ func largeBacklog(t *trial) ([]float64, error) {
 		peak = max(peak, m.Sys-m.HeapReleased)
 	}
 	if err == nil && to.received.Load() == 0 {
-		err = errors.New("the relay sent nothing")
+		err = errors.New("the outbox relay sent no events during the measurement")
 	}
 	return []float64{took.Seconds() * 1000, float64(peak) / 1e6}, err
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/riverqueue/river/rivermigrate"
 )
 
-// Kind implements river.JobArgs.
+// Kind implements river.JobArgs: it returns the name of the job type.
 func (event) Kind() string { return "insert" }
 
 func riverPipeline(t *trial, _ broker) (publishFunc, error) {

@@ -16,7 +16,7 @@ type results map[string]result
 type result struct {
 	Command    string                 `json:"command"`
 	Conditions string                 `json:"conditions"`
-	Rounds     map[string][][]float64 `json:"rounds"` // by contender; a failed one is absent
+	Rounds     map[string][][]float64 `json:"rounds"` // by contender and round; omits failed contenders
 }
 
 func loadResults(path string) (results, error) {
@@ -44,7 +44,8 @@ func (r results) record(s scenario, o options) {
 	r[s.name] = result{Command: o.command(), Conditions: o.conditions(), Rounds: rounds}
 }
 
-// scenarios returns the scenarios that have results, with their contenders' rounds filled in.
+// scenarios returns the benchmark scenarios that have saved results, with the measurements filled
+// in.
 func (r results) scenarios() []scenario {
 	done := slices.DeleteFunc(scenarios(), func(s scenario) bool { return r[s.name].Rounds == nil })
 	for _, s := range done {

@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// serveLoad runs "retryproof bench e2e". It uses the embedded NATS server, so that the CPU time
-// includes the broker, unless latency must be added in front of the broker.
+// serveLoad measures the payment service by running "retryproof bench e2e". It uses the embedded
+// NATS server, so that the CPU time includes the broker. With -latency it uses the external one,
+// which is behind a delay proxy.
 func serveLoad(merchants, pushLatency string) workload {
 	return func(t *trial) ([]float64, error) {
 		cmd := exec.CommandContext(t.ctx, t.binary, "bench", "e2e", "--format", "json", "--store", t.postgres,
@@ -59,7 +60,7 @@ func serveIdle(t *trial) ([]float64, error) {
 	}
 	t.cleanup(func() { _ = cmd.Wait() })
 	if _, err := bufio.NewReader(stdout).ReadString('\n'); err != nil {
-		return nil, fmt.Errorf("serve did not start: %w", err)
+		return nil, fmt.Errorf("retryproof serve did not start: %w", err)
 	}
 
 	// The first pause lets the start-up work finish.

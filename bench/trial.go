@@ -23,14 +23,16 @@ const (
 	kafkaPartitions = 16
 	trialTimeout    = 5 * time.Minute
 
-	// Every contender does the same application work: one insertApplied per request or event.
+	// createApplied and insertApplied are the application work of every benchmarked implementation:
+	// it inserts one row into the applied table per request or event.
 	createApplied = `CREATE TABLE applied (
 		id bigint PRIMARY KEY, grp text NOT NULL, seq bigserial, at timestamptz DEFAULT clock_timestamp())`
 	insertApplied = "INSERT INTO applied (id, grp) VALUES ($1, $2) ON CONFLICT DO NOTHING"
 )
 
-// trial is one run of one contender, with its own database and topic. Its options hold the URLs of
-// that database and of the brokers, behind delay proxies if latency is added.
+// trial is one measurement of one benchmarked implementation, with its own database and topic. Its
+// options hold the URLs of that database and of the brokers, behind delay proxies if latency is
+// added.
 type trial struct {
 	options
 	ctx  context.Context
@@ -38,7 +40,7 @@ type trial struct {
 	name string
 	pool *pgxpool.Pool
 
-	// polls is set if the contender discovers new events only by polling.
+	// polls is set if the benchmarked implementation discovers new events only by polling.
 	polls bool
 
 	running  sync.WaitGroup
@@ -130,7 +132,7 @@ func (t *trial) close() {
 
 func (t *trial) sleep(d time.Duration) error { return clock.System().Sleep(t.ctx, d) }
 
-// awaitApplied waits until exactly want rows are committed.
+// awaitApplied waits until the applied table has want rows, and fails if it has more.
 func (t *trial) awaitApplied(want int64) error {
 	for {
 		if err := t.sleep(100 * time.Millisecond); err != nil {

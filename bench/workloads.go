@@ -14,7 +14,8 @@ import (
 // requestFunc inserts row id unless a request with the same key has completed.
 type requestFunc func(key string, id int64) error
 
-// requests measures first requests from concurrent clients, after checking that retries are ignored.
+// requests returns a workload that measures requests per second from concurrent clients, each
+// request with a new key. It also verifies that a retry does not run again.
 func requests(setUp func(*trial) (requestFunc, error)) workload {
 	return func(t *trial) ([]float64, error) {
 		do, err := setUp(t)
@@ -126,8 +127,9 @@ func eventWorkload(b broker, start pipeline, ordered bool, measure func(*trial, 
 	}
 }
 
-// throughput times a burst from its first transaction to its last INSERT. A contender that polls is
-// timed from its first INSERT, so that its poll interval does not count against it.
+// throughput measures events per second, from the first publishing transaction to the subscriber's
+// last INSERT. An implementation that polls is timed from its first INSERT instead, so that its
+// poll interval does not count against it.
 func throughput(groups int) func(*trial, publishFunc) (float64, error) {
 	return func(t *trial, publish publishFunc) (float64, error) {
 		began := time.Now()
@@ -147,8 +149,9 @@ func throughput(groups int) func(*trial, publishFunc) (float64, error) {
 	}
 }
 
-// idleLatency times single events from the start of their transaction to their INSERT. Random gaps
-// keep them out of step with poll intervals. The database must share this machine's clock.
+// idleLatency returns the median time in milliseconds from publishing a single event to the
+// subscriber's INSERT. Random gaps between events keep them out of step with poll intervals. The
+// database must share this machine's clock.
 func idleLatency(t *trial, publish publishFunc) (float64, error) {
 	var began []time.Time
 	for len(began) == 0 || time.Since(began[0]) < t.duration {

@@ -19,8 +19,9 @@ type Clock interface {
 	// Sleep waits for d. If ctx ends first, it returns context.Cause(ctx).
 	Sleep(ctx context.Context, d time.Duration) error
 
-	// WithTimeout is context.WithTimeout on this clock. Use context.Cause to detect the timeout:
-	// with a virtual clock, Err may report a cancellation.
+	// WithTimeout is like context.WithTimeout, but measures d on this clock. Use context.Cause to
+	// detect the timeout: with a virtual clock, the context's Err may report a cancellation
+	// instead.
 	WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc)
 }
 

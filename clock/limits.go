@@ -8,8 +8,8 @@ func TooLate(limit, now time.Time) bool { return !now.Truncate(Precision).Before
 // Expired reports whether now, truncated to [Precision], is strictly after expiresAt.
 func Expired(expiresAt, now time.Time) bool { return expiresAt.Before(now.Truncate(Precision)) }
 
-// Stale reports whether a lease that ends at until may be taken over, which is strictly after
-// until + margin.
+// Stale reports whether a lease that ends at until may be taken over: that is, whether now is
+// strictly after until + margin.
 func Stale(until, now time.Time, margin time.Duration) bool {
 	return Expired(until.Add(margin), now)
 }

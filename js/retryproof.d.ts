@@ -18,7 +18,7 @@ export interface Entry {
   key: string;
   caller: string;
   intent: string;
-  /** Unique per caller and intent. Set only in the pending and done states. */
+  /** Combines caller and intent, for the journal's unique index. Set only in the pending and done states. */
   slot?: string;
   fingerprint: string;
   method: string;
@@ -77,7 +77,7 @@ export interface Clock {
 }
 export const systemClock: Clock;
 
-/** The state to settle an intent in, or 'keep' to leave it pending. */
+/** The final state that a response gives the intent, or 'keep' to leave it pending. */
 export type Disposition = 'done' | 'declined' | 'void' | 'rejected' | 'keep';
 export interface Classification {
   disposition: Disposition;
@@ -93,7 +93,7 @@ export interface ParsedResponse {
   code?: string;
   /** The `state` member of a JSON object. */
   state?: string;
-  /** false for HTML and malformed JSON. */
+  /** false if the response body is HTML or malformed JSON. */
   readable?: boolean;
   /**
    * Whether this is the server's stored response for the key, as shown by an
@@ -104,9 +104,9 @@ export interface ParsedResponse {
 }
 
 /**
- * Classifies a response. While another attempt is in doubt, 'rejected' never releases the key,
- * and 'declined' and 'void' release it only for a stored response or the codes 'void' and
- * 'key-reused'.
+ * Decides from a response whether the intent is finished and whether to retry. While the outcome
+ * of another attempt is unknown, 'rejected' never releases the key, and 'declined' and 'void'
+ * release it only for a stored response or the codes 'void' and 'key-reused'.
  */
 export function classify(response: ParsedResponse): Classification;
 
@@ -152,15 +152,15 @@ export interface RetryLimits {
 }
 
 export interface ClientOptions extends RetryLimits {
-  /** Defaults to a new IndexedDBJournal. */
+  /** Stores intents and their idempotency keys. Defaults to a new IndexedDBJournal. */
   journal?: Journal;
-  /** Defaults to the global fetch. */
+  /** Sends the HTTP requests. Defaults to the global fetch. */
   fetch?: (url: string, init: RequestInit) => Promise<Response>;
-  /** Defaults to systemClock. */
+  /** Provides timestamps and retry delays. Defaults to systemClock. */
   clock?: Clock;
   /** Source of jitter in [0, 1). Defaults to Math.random. */
   random?: () => number;
-  /** Defaults to navigator.locks; null for none. */
+  /** Keeps two tabs from sending one intent concurrently. Defaults to navigator.locks; null for none. */
   locks?: Pick<LockManager, 'request'> | null;
   /** Reports whether the device is online. Defaults to navigator.onLine. */
   online?: () => boolean;
@@ -174,9 +174,9 @@ export interface ClientOptions extends RetryLimits {
     entry: Entry,
     state: { rejected: boolean; signal: AbortSignal },
   ) => Record<string, string> | Headers | null | Promise<Record<string, string> | Headers | null>;
-  /** For example classifyStrict. Defaults to classify. */
+  /** Decides the outcome from each response, as classifyStrict does. Defaults to classify. */
   classify?: typeof classify;
-  /** Defaults to classifyResolve. */
+  /** Decides the outcome from the response to a status check. Defaults to classifyResolve. */
   classifyResolve?: typeof classifyResolve;
   /** Returns the URL to POST status checks to. Required by resolve. */
   resolveUrl?: (entry: Entry) => string;
@@ -188,13 +188,13 @@ export interface ClientOptions extends RetryLimits {
   regions?: string[];
   /** Receives progress events. */
   onEvent?: (event: Event) => void;
-  /** Defaults to newKey. */
+  /** Generates the idempotency key of a new intent. Defaults to newKey. */
   newKey?: () => string;
 }
 
 export interface IntentRequest {
   url: string;
-  /** Defaults to 'POST'. */
+  /** The HTTP method. Defaults to 'POST'. */
   method?: string;
   /** Extra headers. They are journaled, so credentials are rejected; use authorize for those. */
   headers?: Record<string, string>;
@@ -251,7 +251,7 @@ export interface Result {
 
 export class Client {
   constructor(options?: ClientOptions);
-  /** Journals a request and sends it until it settles or reaches the retry limits. */
+  /** Journals a request and sends it until its outcome is final or it reaches the retry limits. */
   send(request: IntentRequest, options?: SendOptions): Promise<Result>;
   /** Retries the journaled request with the given key. */
   retry(key: string, options?: SendOptions): Promise<Result>;
@@ -271,7 +271,7 @@ export class Client {
   prune(options?: { keep?: number }): Promise<number>;
 }
 
-/** code: 'journal', 'intent-changed', 'intent-pending', 'intent-done', 'intent-invalid', 'not-journaled' or 'no-resolve-url'. */
+/** An error whose code is 'journal', 'intent-changed', 'intent-pending', 'intent-done', 'intent-invalid', 'not-journaled' or 'no-resolve-url'. */
 export class RetryproofError extends Error {
   constructor(code: string, message: string, about?: { outcome?: 'not-done' | 'unknown'; entry?: Entry; cause?: unknown });
   code: string;

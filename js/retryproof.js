@@ -7,7 +7,7 @@
 //
 // State after a crash:
 //   before the journal write    no entry, and nothing was sent
-//   before or during a request  a pending entry with an in-doubt attempt
+//   before or during a request  a pending entry with an attempt whose outcome is unknown
 //   after the response          the same; the server replays its response to the next attempt
 //   after recording success     a done entry, whose key the next attempt reuses
 // After a restart, pending() lists the pending entries and resume() retries them.
@@ -82,8 +82,9 @@ export function classify({ status, code = '', state = '', readable = true, store
 }
 
 /**
- * Like classify, but retries a 2xx that has neither an idempotency header nor a final state, so
- * that a captive portal cannot settle an intent. The server must send one of the two.
+ * Like classify, but retries a 2xx that has neither an idempotency header nor a final `state` in
+ * its body, so that a captive portal's response is not taken for success. The server must send one
+ * of the two.
  */
 export function classifyStrict(response) {
   const classified = classify(response);
@@ -151,9 +152,9 @@ export class MemoryJournal {
 }
 
 /**
- * A durable journal. Each write is a transaction with 'strict' durability and resolves after
- * commit. Pending and done entries hold a slot (caller and intent) in a unique index, so two tabs
- * cannot create different keys for one intent.
+ * A journal in IndexedDB. Each write is a transaction with 'strict' durability and resolves after
+ * commit. A unique index covers the caller and intent (the `slot` field) of pending and done
+ * entries, so two tabs cannot create different keys for one intent.
  */
 export class IndexedDBJournal {
   #name;
@@ -278,8 +279,8 @@ export class Client {
   }
 
   /**
-   * Sends a request until it settles or reaches the retry limits. A pending or done intent with
-   * the same caller and name reuses its key; a done one is sent once more and stays done.
+   * Sends a request until its outcome is final or it reaches the retry limits. A pending or done
+   * intent with the same caller and name reuses its key; a done one is sent once more and stays done.
    * Throws only on invalid input, a journal error, a fingerprint mismatch or an abort.
    */
   async send(request, options = {}) {
@@ -410,8 +411,8 @@ export class Client {
   }
 
   // Coalesces concurrent calls for a key into one run, and serializes sends with status checks.
-  // A Web Lock does this across tabs; without one, both tabs safely send the same key. A send
-  // can join a resume, but still waits for the lock if that resume yields to another tab.
+  // A Web Lock does this across tabs; without one, both tabs safely send the same key. send() can
+  // share the run of resume(), but waits for the lock if resume() skips a key that another tab holds.
   async #work(key, { signal, exclusive = true, ifFree = false, ...limits }) {
     signal?.throwIfAborted();
     checkLimits(limits);
@@ -598,7 +599,7 @@ export class Client {
     try {
       return await this.#options.journal[method](...args);
     } catch (cause) {
-      // A failed claim precedes any request. After that, an earlier attempt may have run.
+      // No request precedes the first journal write. After it, an earlier attempt may have run.
       const outcome = method === 'claim' ? 'not-done' : 'unknown';
       throw new RetryproofError('journal', 'journal unavailable; no further request was sent', { outcome, cause });
     }
@@ -648,7 +649,7 @@ function missingResolveUrl() {
   return new RetryproofError('no-resolve-url', 'resolveUrl must be a function that returns the status check URL');
 }
 
-// A done entry keeps its slot so that duplicates reuse its key. Other states free the slot.
+// Only a done entry stays in the unique index (slot), so that duplicates reuse its key.
 function settled(entry, state, now) {
   const { slot, ...rest } = entry;
   return { ...rest, ...(state === 'done' ? { slot } : {}), state, updatedAt: now };
@@ -667,8 +668,8 @@ function withResponse(entry, response, now) {
 }
 
 // Applies a response to a pending entry. A rejection covers only its own attempt, so the key is
-// kept while another attempt is in doubt. The same applies to a decline without an idempotency
-// header, which may come from a proxy.
+// kept while another attempt's outcome is unknown. The same applies to a decline without an
+// idempotency header, which may come from a proxy.
 function applyResponse(entry, response, classified, now) {
   const next = { ...withResponse(entry, response, now), inDoubt: entry.inDoubt - (classified.inDoubt ? 0 : 1) };
   const authoritative = response.authoritative || classified.disposition === 'done' || (classified.disposition === 'void' && response.code === 'void')

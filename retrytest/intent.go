@@ -20,12 +20,12 @@ import (
 // intent is one request or message, which can be delivered any number of times.
 type intent struct {
 	message queue.Message
-	request *http.Request // nil for a message
+	request *http.Request // the HTTP request under test; nil if the intent is a message
 	body    []byte
 
 	wantStatus int
 	sameReplay bool
-	first      atomic.Pointer[response] // the first final response
+	first      atomic.Pointer[response] // the first final response, which retries must match
 }
 
 type response struct {
@@ -64,7 +64,8 @@ func newIntent[Tx any](c Case[Tx]) (i *intent, err error) {
 	return i, err
 }
 
-// deliver makes one attempt and reports whether the sender would stop retrying.
+// deliver sends the request or message once to the given replica, and reports whether the sender
+// would stop retrying.
 func (i *intent) deliver(to *replica) (final bool) {
 	if to.crashed() {
 		return false
@@ -90,7 +91,8 @@ func (i *intent) deliver(to *replica) (final bool) {
 	return true
 }
 
-// requestContext ends with the process and has the values of the test's request, such as its user.
+// requestContext is the context that the handler receives. It ends when the simulated process
+// crashes, and has the values of the test's request, such as the authenticated user.
 type requestContext struct {
 	context.Context
 	request *http.Request
@@ -103,7 +105,8 @@ func (c requestContext) Value(key any) any {
 	return c.request.Context().Value(key)
 }
 
-// serve returns nil if the handler panics, as a server would close the connection.
+// serve passes the request to the replica's handler and returns the recorded response. It returns
+// nil if the handler panics, since a real server would close the connection without a response.
 func (i *intent) serve(to *replica) *httptest.ResponseRecorder {
 	defer func() {
 		if value := recover(); value != nil {
@@ -131,7 +134,8 @@ func (i *intent) retryable(r *httptest.ResponseRecorder) bool {
 	return r.Code >= http.StatusInternalServerError
 }
 
-// check verifies a final response.
+// check returns an error if a final response has an unexpected status or, unless
+// Case.AllowDifferentReplay is set, differs from the first final response.
 func (i *intent) check(got response) error {
 	i.first.CompareAndSwap(nil, &got)
 

@@ -18,29 +18,32 @@ import (
 
 // Process holds the dependencies of one replica of the application, from its start until it crashes.
 type Process[Tx any] struct {
-	// Client is connected to the test's database, with faults.
+	// Client is connected to the test's database. The test injects faults into its commits.
 	Client *retryproof.Client[Tx]
 
-	// HTTP makes external calls through [http.DefaultTransport], with faults.
+	// HTTP makes external calls through [http.DefaultTransport]. The test injects faults into them.
 	HTTP *http.Client
 
 	replica *replica
 }
 
-// Call runs call as an external call with faults. Use it to wrap a client that does not use HTTP,
-// or an in-memory fake. name identifies it in reports. The test fails if ctx belongs to a transaction.
+// Call runs call as an external call, into which the test injects faults. Use it to wrap a client
+// that does not use HTTP, or an in-memory fake. name identifies the call in failure reports. The
+// test fails if ctx carries a transaction.
 func (p *Process[Tx]) Call(ctx context.Context, name string, call func() error) error {
 	p.replica.forbidInTransaction(ctx, name)
 	return p.replica.do(step{name: name}, errRefused, errTimeout, call)
 }
 
-// Transport adds faults to base, for applications that need their own transport. Response bodies
-// are buffered. Inside a transaction, any method but GET and HEAD fails the test.
+// Transport wraps base so that the test injects faults into its requests, for applications that
+// need their own transport. Response bodies are buffered. Inside a transaction, any method but GET
+// and HEAD fails the test.
 func (p *Process[Tx]) Transport(base http.RoundTripper) http.RoundTripper {
 	return transport{p.replica, base}
 }
 
-// Injected errors have the types of real ones, since applications classify them.
+// These are the errors that faults inject. The network errors have the same types as real ones,
+// because applications may inspect the type.
 var (
 	errRefused = &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")}
 	errTimeout = &net.OpError{Op: "read", Net: "tcp", Err: os.ErrDeadlineExceeded}
@@ -53,7 +56,7 @@ type replica struct {
 	handler http.Handler
 	tasks   func() []retryproof.Task
 	stats   func(context.Context) (retryproof.Stats, error)
-	second  bool // it handles a concurrent duplicate, and gets no faults
+	second  bool // this is the extra replica for a concurrent duplicate; it gets no faults
 
 	ctx   context.Context //nolint:containedctx // the lifetime of the process
 	crash context.CancelFunc
@@ -61,7 +64,7 @@ type replica struct {
 
 func (r *replica) crashed() bool { return r.ctx.Err() != nil }
 
-// note adds a line to the report, unless the process has crashed.
+// note adds a line to the scenario's failure report, unless this replica has crashed.
 func (r *replica) note(line string) {
 	if r.second {
 		line = "(second replica) " + line
@@ -71,7 +74,7 @@ func (r *replica) note(line string) {
 	}
 }
 
-// Write adds a log record to the report.
+// Write receives the replica's log output and adds each record to the scenario's failure report.
 func (r *replica) Write(record []byte) (int, error) {
 	_, message, _ := strings.Cut(string(record), " msg=")
 	r.note("log: " + strings.TrimSpace(message))
@@ -84,7 +87,9 @@ func (r *replica) forbidInTransaction(ctx context.Context, name string) {
 	}
 }
 
-// before applies the first half of the step's fault. If it returns an error, the step must not run.
+// before applies the part of the planned fault that precedes step s, a commit or external call, and
+// returns the fault. If it returns an error, the step must not run. notDone is the error for a
+// failed connection.
 func (r *replica) before(s step, notDone error) (f fault, err error) {
 	if r.crashed() {
 		return "", errCrashed
@@ -113,7 +118,8 @@ func (r *replica) before(s step, notDone error) (f fault, err error) {
 	return f, nil
 }
 
-// after applies the second half of a fault to a step that returned err.
+// after applies the part of fault f that follows a commit or external call, and returns the error
+// that the application should see: the step's own err, errCrashed, or unknown for a lost response.
 func (r *replica) after(f fault, err, unknown error) error {
 	switch f {
 	case crashAfter:
@@ -128,7 +134,8 @@ func (r *replica) after(f fault, err, unknown error) error {
 	return err
 }
 
-// do runs one step. notDone and unknown are the errors for a failed connection and a lost response.
+// do runs one commit or external call with its planned fault, if any. notDone is the error to
+// inject for a failed connection, and unknown the error for a lost response.
 func (r *replica) do(s step, notDone, unknown error, run func() error) error {
 	f, err := r.before(s, notDone)
 	if err != nil {

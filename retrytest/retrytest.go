@@ -40,9 +40,10 @@ type Counts map[string]int64
 // Case describes one request or message and its effects. Start, Count and either Request or Message
 // are required. Its functions are called on the test's goroutine, so they may call t.Fatal.
 type Case[Tx any] struct {
-	// Start builds the application on p and returns its router, which may be nil with Message. It is
-	// called for every replica and restart. Create in-memory state inside it, and fake providers
-	// outside. Do not call p.Client.Run; the test runs the client's tasks itself.
+	// Start builds the application on p and returns its router, which may be nil if the case uses
+	// Message. It is called for every replica and restart. Create in-memory state inside Start, so
+	// that a crash loses it, and fake providers outside. Do not call p.Client.Run; the test runs
+	// the client's tasks itself.
 	Start func(p *Process[Tx]) (http.Handler, error)
 
 	// Request returns a new request. It is called once per unique key, and may first create the rows
@@ -53,16 +54,19 @@ type Case[Tx any] struct {
 	// unique key. The message's ID and group default to key.
 	Message func(key string) queue.Message
 
-	// Count returns the current totals. Only their changes are checked, so the database need not be
-	// empty, but nothing else may change them during the test.
+	// Count returns the current total of each effect, such as the number of orders. Only changes in
+	// the totals are checked, so the database need not be empty, but nothing else may change them
+	// during the test.
 	Count func() Counts
 
-	// Want is the change in each total that one request causes. A missing entry defaults to 1. An
-	// entry such as "event:order.placed" checks the number of distinct published events of that type.
+	// Want is the change that one request should cause in each total from Count. A missing entry
+	// defaults to 1. An entry such as "event:order.placed" checks the number of distinct published
+	// events of that type.
 	Want Counts
 
-	// Status is the expected final status. Defaults to any 2xx or 3xx. Other responses are retried
-	// if they are 408, 409, 425, 429 or 5xx. So is a 202 with a Retry-After header.
+	// Status is the HTTP status expected of the final response. Defaults to any 2xx or 3xx. The
+	// test retries any other response with status 408, 409, 425, 429 or 5xx, and a 202 with a
+	// Retry-After header.
 	Status int
 
 	// AllowUnknown accepts a request that has no final response after a fault, provided that no
@@ -72,16 +76,17 @@ type Case[Tx any] struct {
 	// AllowDifferentReplay accepts a retry whose status or body differs from the first response.
 	AllowDifferentReplay bool
 
-	// MaxFaults is the largest number of faults in one sequence. Defaults to 2. The number of
-	// sequences grows exponentially with it.
+	// MaxFaults is the largest number of faults injected into one request and its retries. Defaults
+	// to 2. The number of fault sequences to test grows exponentially with it.
 	MaxFaults int
 
 	// Config configures Process.Client. Service, Queue, Clock and Logger are replaced by the test's.
 	Config retryproof.Config
 }
 
-// Run tests c on db, and reports the first failing sequence with t.Error. It does not delete the rows
-// that it writes, so use a test database. The pool must allow several connections.
+// Run checks that the request or message of c takes effect exactly once under injected faults, and
+// reports the first failing sequence of faults with t.Error. It does not delete the rows that it
+// writes to db, so use a test database. The connection pool must allow several connections.
 func Run[Tx any](t testing.TB, db store.Transactor[Tx], c Case[Tx]) {
 	t.Helper()
 	if err := c.validate(db); err != nil {
@@ -113,8 +118,9 @@ func (c Case[Tx]) validate(db store.Transactor[Tx]) error {
 	return nil
 }
 
-// search tries plans breadth first, so the first failure has the fewest faults. A plan is extended
-// with the steps that its own run reached, which covers code that only runs during recovery.
+// search runs one scenario for each plan (a list of faults), breadth first, so the first failure
+// has the fewest faults. It extends a plan with faults at the commits and calls that the plan's own
+// scenario reached, which covers code that only runs during recovery.
 func (c Case[Tx]) search(ctx context.Context, db store.Transactor[Tx]) (passed int, err error) {
 	for plans := []plan{nil}; len(plans) > 0; plans = plans[1:] {
 		current := plans[0]
@@ -131,42 +137,46 @@ func (c Case[Tx]) search(ctx context.Context, db store.Transactor[Tx]) (passed i
 	return passed, nil
 }
 
-// fault is a way in which a step can go wrong. Its value is its description in a report.
+// fault is a way in which a commit or external call can go wrong. Its value is the text that
+// follows that step in a failure report.
 type fault string
 
 const (
-	crashBefore     fault = "the process crashes before it"
-	crashAfter      fault = "the process crashes after it"
-	connectionFails fault = "the connection fails and it has no effect"
-	responseLost    fault = "it takes effect but the response is lost"
-	conflict        fault = "a serialization failure rolls it back"
+	crashBefore     fault = "the process crashes before this step"
+	crashAfter      fault = "the process crashes after this step"
+	connectionFails fault = "the connection fails and this step has no effect"
+	responseLost    fault = "this step takes effect but its response is lost"
+	conflict        fault = "a serialization failure rolls this transaction back"
 
-	duplicateBefore fault = "another replica receives a duplicate just before it"
-	duplicateAfter  fault = "another replica receives a duplicate just after it"
-	stall           fault = "the process stalls before it until another replica takes over"
+	duplicateBefore fault = "another replica receives a duplicate just before this step"
+	duplicateAfter  fault = "another replica receives a duplicate just after this step"
+	stall           fault = "the process stalls before this step until another replica takes over"
 )
 
-// races are not combined with other faults, because each may wait for a database lock.
+// races lists the faults in which a second replica handles a duplicate concurrently. They are not
+// combined with other faults, because each may spend real time waiting for a database lock.
 var races = []fault{duplicateBefore, duplicateAfter, stall}
 
-// step is a commit or an external call.
+// step is a point at which a fault can be injected: a commit or an external call.
 type step struct {
 	name        string
 	transaction bool
 }
 
-// injection is a fault at the step with the given index.
+// injection is a fault to inject at one commit or external call, which is identified by its
+// position in the scenario.
 type injection struct {
 	step  int
 	fault fault
 }
 
-// plan lists the faults of one scenario, in order.
+// plan lists the faults to inject in one test scenario, in order.
 type plan []injection
 
 func (p plan) isRace() bool { return len(p) > 0 && slices.Contains(races, p[0].fault) }
 
-// extensions returns the plans that add one later fault to p.
+// extensions returns every plan that consists of p plus one more fault at a later step. steps are
+// the commits and external calls that running p reached.
 func (p plan) extensions(steps []step) (plans []plan) {
 	if p.isRace() {
 		return nil

@@ -19,23 +19,27 @@ import (
 )
 
 const (
-	// A client makes maxRounds attempts. The first retry is immediate, and the delay then doubles
-	// from firstDelay, which outlasts a default lease. Together they span about two hours.
+	// maxRounds is the maximum number of attempts by the simulated client. The first retry is
+	// immediate, and the delay then doubles from firstDelay, which outlasts a default lease. The
+	// attempts span about two hours of simulated time.
 	maxRounds  = 11
 	firstDelay = 15 * time.Second
 
-	// maxTaskRuns bounds one round if a task always reports progress.
+	// maxTaskRuns limits how often runTasks repeats the background tasks, in case one always
+	// reports progress.
 	maxTaskRuns = 100
 
-	// stallTime outlasts a default lease and the queue's visibility timeout.
+	// stallTime is how far the clock advances while a replica is stalled. It exceeds a default
+	// lease and the queue's visibility timeout, so that another replica can take over.
 	stallTime = time.Minute
 
-	// lockWait is how long a race holds the first replica. A duplicate that takes longer is assumed
-	// to be waiting for that replica's locks.
+	// lockWait is how long the first replica is paused while a second one handles a concurrent
+	// duplicate. A duplicate that takes longer is assumed to be waiting for the first replica's
+	// locks.
 	lockWait = 500 * time.Millisecond
 )
 
-// scenario is one request and its retries under one plan.
+// scenario is one test run: a request and its retries, with the faults of one plan injected.
 type scenario[Tx any] struct {
 	Case[Tx]
 	*world
@@ -47,7 +51,8 @@ type scenario[Tx any] struct {
 	racing  sync.WaitGroup
 }
 
-// runScenario returns the steps that the plan reached, or the report of its failure.
+// runScenario tests c with the faults in p. It returns the commits and external calls that were
+// reached or, if a check fails, an error with the failure report.
 func runScenario[Tx any](ctx context.Context, db store.Transactor[Tx], c Case[Tx], p plan) ([]step, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -147,7 +152,8 @@ func (s *scenario[Tx]) prepareRace(ctx context.Context) error {
 	return nil
 }
 
-// sendNew completes a request with a new key.
+// sendNew creates a request or message with a new idempotency key, delivers it until it is
+// complete, and checks its effects.
 func (s *scenario[Tx]) sendNew(ctx context.Context) (err error) {
 	if s.current == nil {
 		if s.current, err = s.start(ctx); err != nil {
@@ -162,8 +168,8 @@ func (s *scenario[Tx]) sendNew(ctx context.Context) (err error) {
 	return s.complete(ctx)
 }
 
-// complete delivers the intent until it has a final response and the background work is done, and
-// then checks its effects.
+// complete delivers the current request or message until it has a final response and the background
+// work is done, and then checks its effects.
 func (s *scenario[Tx]) complete(ctx context.Context) (err error) {
 	final, idle := false, false
 	for round := 0; round < maxRounds && (!final || !idle) && s.failed() == nil; round++ {
@@ -200,7 +206,8 @@ func (s *scenario[Tx]) complete(ctx context.Context) (err error) {
 
 const eventPrefix = "event:"
 
-// count returns the application's totals and those of the event types in Want.
+// count returns the totals from Case.Count, plus the number of published events for each "event:"
+// entry in Case.Want.
 func (s *scenario[Tx]) count() Counts {
 	counts := Counts{}
 	maps.Copy(counts, s.Count())
@@ -217,7 +224,8 @@ func (s *scenario[Tx]) count() Counts {
 	return counts
 }
 
-// checkCounts compares the change in each total with Want. Unless finished, effects may be missing.
+// checkCounts compares the change in each total with Case.Want. If finished is false, the request
+// has no final outcome, so missing effects are accepted but duplicated ones are not.
 func (s *scenario[Tx]) checkCounts(finished bool) error {
 	counts := s.count()
 	if len(counts) == 0 {
@@ -245,8 +253,9 @@ func (s *scenario[Tx]) checkCounts(finished bool) error {
 	return errors.Join(errs...)
 }
 
-// housekeeping lists the tasks that never run. They would prune other tests' rows early, because the
-// clock runs ahead, and register every scenario as a service.
+// housekeeping lists the client's background tasks that the test skips. "prune" would delete other
+// tests' rows early, because the test's clock runs ahead, and "admin" would register every scenario
+// as a service in the database.
 var housekeeping = []string{"prune", "admin"}
 
 // runTasks runs the background tasks whose names start with prefix until none makes progress.
@@ -277,7 +286,7 @@ func (r *replica) idle() bool {
 
 	stats, err := r.stats(r.ctx)
 	if err != nil {
-		r.note("count the outbox's events: " + err.Error())
+		r.note("cannot count the unsent outbox events: " + err.Error())
 	}
 	return err == nil && stats.OutboxEvents == 0
 }

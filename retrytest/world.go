@@ -15,21 +15,23 @@ import (
 	"github.com/retryproof/retryproof/queue/memory"
 )
 
-// world is the state that the replicas of one scenario share.
+// world is the state that the replicas of one test scenario share: the planned faults, the clock,
+// the queue and the failure report.
 type world struct {
 	plan  plan
 	clock skippingClock
 	queue *memory.Queue
 
-	// race delivers a duplicate to the second replica.
+	// race delivers a duplicate of the request to a second replica, while the first is paused at a
+	// commit or external call.
 	race func(fault)
 
 	mu            sync.Mutex
-	healed        bool // steps are no longer counted or faulted
+	healed        bool // fault injection has ended, and steps are no longer recorded
 	steps         []step
 	lines         []string
 	failure       error
-	published     []queue.Message // without duplicates
+	published     []queue.Message // every event that was sent to the queue, without duplicates
 	subscriptions []string
 }
 
@@ -43,7 +45,8 @@ func newWorld(p plan) (w *world, err error) {
 	return w, err
 }
 
-// reach counts a step and returns its fault, if any.
+// reach records that the application has reached s, a commit or external call, and returns the
+// fault planned for it, if any.
 func (w *world) reach(s step) fault {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -60,7 +63,8 @@ func (w *world) reach(s step) fault {
 	return ""
 }
 
-// heal ends fault injection and returns the steps that were reached.
+// heal ends fault injection and returns the commits and external calls that were reached until
+// then.
 func (w *world) heal() []step {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -74,7 +78,8 @@ func (w *world) note(line string) {
 	w.lines = append(w.lines, line)
 }
 
-// fail records a failure from any goroutine. The first one is kept.
+// fail records err as the scenario's failure, unless err is nil or one is already recorded. It may
+// be called from any goroutine.
 func (w *world) fail(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -89,7 +94,7 @@ func (w *world) failed() error {
 
 const maxReportLines = 30
 
-// report adds the sequence of steps to a failure.
+// report returns failure followed by a numbered list of the steps that led to it.
 func (w *world) report(failure error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -129,7 +134,8 @@ func (w *world) hasMessages(ctx context.Context) bool {
 	})
 }
 
-// broker is one replica's connection to the queue.
+// broker is one replica's connection to the test's in-memory queue. It records the events sent, and
+// fails sends and acknowledgements once the replica has crashed.
 type broker struct {
 	queue.Queue
 	replica *replica
@@ -152,7 +158,8 @@ func (b broker) Send(ctx context.Context, messages ...queue.Message) error {
 	return b.Queue.Send(ctx, messages...)
 }
 
-// Receive never waits, because tasks run one at a time.
+// Receive returns the available messages without waiting for more. The test runs tasks one at a
+// time, so waiting would only block the others.
 func (b broker) Receive(ctx context.Context, name string, limit int, _ time.Duration) ([]queue.Delivery, error) {
 	w := b.replica.world
 	w.mu.Lock()

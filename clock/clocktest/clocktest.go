@@ -11,12 +11,12 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// Clock is a clock.Clock that moves only in Advance and Sleep. Both return immediately, after
-// firing the timeouts that they pass. It is safe for concurrent use.
+// Clock is a clock.Clock whose time moves only in Advance and Sleep. Both return immediately, after
+// firing the timeouts that fall due. It is safe for concurrent use.
 type Clock struct {
 	mu     sync.Mutex
 	now    time.Time
-	timers []*timer // in the order in which they were made
+	timers []*timer // pending timeouts, in order of creation
 }
 
 var _ clock.Clock = (*Clock)(nil)
@@ -31,19 +31,20 @@ func New(start time.Time) *Clock {
 	return &Clock{now: start.UTC().Truncate(clock.Precision)}
 }
 
-// Now is the virtual time.
+// Now returns the clock's current virtual time.
 func (c *Clock) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.now
 }
 
-// Advance moves the time forward by d and fires the timeouts that it passes, earliest first.
+// Advance moves the time forward by d and fires the timeouts that fall due, earliest first.
 func (c *Clock) Advance(d time.Duration) {
 	_ = c.Sleep(context.Background(), d)
 }
 
-// Sleep is like Advance, but if ctx ends on the way it stops there and returns context.Cause(ctx).
+// Sleep moves the time forward by d without blocking, like Advance. If ctx ends during that
+// interval, the clock stops at that moment and Sleep returns context.Cause(ctx).
 func (c *Clock) Sleep(ctx context.Context, d time.Duration) error {
 	target := c.Now().Add(d)
 	for ctx.Err() == nil {
@@ -56,8 +57,8 @@ func (c *Clock) Sleep(ctx context.Context, d time.Duration) error {
 	return context.Cause(ctx)
 }
 
-// step advances to the earliest timer up to target and removes it. If there is none, it advances
-// to target and returns nil.
+// step moves the clock to the earliest timer that is due at or before target, and removes and
+// returns that timer. If there is none, it moves the clock to target and returns nil.
 func (c *Clock) step(target time.Time) *timer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -85,7 +86,7 @@ func (c *Clock) drop(t *timer) {
 	c.timers = slices.DeleteFunc(c.timers, func(have *timer) bool { return have == t })
 }
 
-// WithTimeout ends the context when the virtual time has moved by d.
+// WithTimeout returns a copy of ctx that ends when the virtual time has advanced by d.
 func (c *Clock) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	inner, stop := context.WithCancelCause(ctx)
 	t := &timer{stop: stop}
@@ -108,7 +109,7 @@ func (c *Clock) WithTimeout(ctx context.Context, d time.Duration) (context.Conte
 	}
 }
 
-// deadline makes Deadline and Err reflect the virtual timeout.
+// deadline is a context whose Deadline and Err methods reflect a timeout on the virtual clock.
 type deadline struct {
 	context.Context
 	at time.Time

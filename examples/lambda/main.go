@@ -34,13 +34,14 @@ func main() {
 
 type function struct {
 	client   *retryproof.Client[*dynamodb.Tx]
-	accounts string // table name
+	accounts string // name of the DynamoDB table of account balances
 }
 
-// newFunction runs once per cold start.
+// newFunction creates the handler from the names of its two DynamoDB tables. It runs once per cold
+// start.
 func newFunction(keys, accounts string) (*function, error) {
 	if keys == "" || accounts == "" {
-		return nil, errors.New("set KEYS_TABLE and ACCOUNTS_TABLE")
+		return nil, errors.New("set the environment variables KEYS_TABLE and ACCOUNTS_TABLE to DynamoDB table names")
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -53,8 +54,9 @@ func newFunction(keys, accounts string) (*function, error) {
 	return &function{client: client, accounts: accounts}, err
 }
 
-// handle returns the messages that SQS must deliver again. The event source mapping must enable
-// ReportBatchItemFailures. An event without records, as sent by a schedule, deletes expired keys.
+// handle credits the deposits in event and returns the messages that SQS must deliver again. The
+// event source mapping must enable ReportBatchItemFailures. An event without records, as sent by a
+// schedule, deletes expired idempotency keys.
 func (f *function) handle(ctx context.Context, event events.SQSEvent) (events.SQSEventResponse, error) {
 	var response events.SQSEventResponse
 	if len(event.Records) == 0 {
@@ -63,7 +65,7 @@ func (f *function) handle(ctx context.Context, event events.SQSEvent) (events.SQ
 
 	for _, record := range event.Records {
 		if err := f.credit(ctx, record.Body); err != nil {
-			f.client.Config().Logger.Error("deposit not acknowledged", "message", record.MessageId, "error", err)
+			f.client.Config().Logger.Error("deposit failed; SQS will redeliver it", "message", record.MessageId, "error", err)
 			failure := events.SQSBatchItemFailure{ItemIdentifier: record.MessageId}
 			response.BatchItemFailures = append(response.BatchItemFailures, failure)
 		}
@@ -101,7 +103,8 @@ func (f *function) credit(ctx context.Context, body string) error {
 
 type item = map[string]types.AttributeValue
 
-// runTasks replaces Client.Run, because Lambda freezes the process between invocations.
+// runTasks runs the client's background tasks until they have no more work. It replaces Client.Run,
+// because Lambda freezes the process between invocations.
 func (f *function) runTasks(ctx context.Context) error {
 	for _, task := range f.client.Tasks() {
 		for {

@@ -49,7 +49,8 @@ func (c Cards) Find(ctx context.Context, key string, _ TopUp) (Charge, error) {
 	return c.fetchCharge(request)
 }
 
-// fetchCharge sets no timeout, because an operation's context has a deadline.
+// fetchCharge sends request to the card processor and decodes the charge. It sets no timeout,
+// because the context that retryproof passes to an operation already has a deadline.
 func (c Cards) fetchCharge(request *http.Request) (charge Charge, err error) {
 	response, err := cmp.Or(c.HTTP, http.DefaultClient).Do(request)
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// deposit has only the fields that identify a bank transfer. Others may differ between deliveries.
+// deposit holds the webhook fields that define a bank transfer. Other fields are omitted, because
+// they may differ between deliveries and would make a redelivery look like a different request.
 type deposit struct {
 	Account string `json:"account"`
 	Amount  int64  `json:"amount"` // cents
@@ -42,7 +43,7 @@ func (s *Service) receiveDeposit(w http.ResponseWriter, r *http.Request) {
 		return credit(ctx, tx, in.Account, in.Amount)
 	}
 	if _, err := retryproof.Once(r.Context(), s.client, scope, in, apply); err != nil {
-		s.client.Config().Logger.Warn("deposit not acknowledged", "error", err)
+		s.client.Config().Logger.Warn("deposit failed; the bank will resend it", "error", err)
 		idempotency.ProblemOf(err).Write(w) // never 2xx, so the bank delivers it again
 		return
 	}

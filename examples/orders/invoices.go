@@ -25,7 +25,8 @@ func (s *Service) Invoice(ctx context.Context, day string) (int64, error) {
 	return retryproof.Once(ctx, s.client, retryproof.Scope{Endpoint: "invoices", Key: key}, day, bill)
 }
 
-// invoiceToday always reports zero items, because any other count makes Run call it again immediately.
+// invoiceToday is the background task that bills today's fees. It always reports zero items,
+// because any other count makes Client.Run call it again immediately.
 func (s *Service) invoiceToday(ctx context.Context) (int, error) {
 	today := s.client.Config().Clock.Now().UTC().Format(time.DateOnly)
 

@@ -18,7 +18,8 @@ type Partners struct {
 	publisher *webhook.Publisher
 }
 
-// NewPartners returns a sender for the given endpoints. db must have webhook.Tables().
+// NewPartners returns a webhook sender for endpoints, which is keyed by partner name. db must have
+// been opened with the tables from webhook.Tables.
 func NewPartners(db *postgres.Store, endpoints map[string]webhook.Endpoint) (*Partners, error) {
 	publisher, err := webhook.New(db, webhook.Config{
 		Service:   "partners",

@@ -1,4 +1,4 @@
-// Package orders is an order service on PostgreSQL that uses each job of the library:
+// Package orders is an order service on PostgreSQL that uses each main feature of the library:
 //
 //	orders.go    an idempotent HTTP handler that publishes an event
 //	shipping.go  a subscriber that applies each event once
@@ -6,7 +6,8 @@
 //	deposits.go  an incoming webhook
 //	invoices.go  a scheduled job
 //
-// The command in server runs it, and the faults module tests it under crashes and partitions.
+// The command in the server directory runs the service, and the faults module tests it under
+// crashes and network partitions.
 package orders
 
 import (

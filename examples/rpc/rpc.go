@@ -26,7 +26,8 @@ func userID(ctx context.Context) string {
 	return id
 }
 
-// NewGRPCServer returns a server on which Place is transactional. authenticate calls [WithUser].
+// NewGRPCServer returns a server that runs the Orders.Place RPC in a transaction, once per
+// idempotency key. authenticate must call [WithUser].
 func NewGRPCServer[Tx any](
 	client *retryproof.Client[Tx], recoverPanics, authenticate grpc.UnaryServerInterceptor,
 ) (*grpc.Server, error) {
@@ -46,7 +47,8 @@ func NewGRPCServer[Tx any](
 	return server, nil
 }
 
-// ConnectOption returns the option for Connect handlers that makes Place transactional.
+// ConnectOption returns a Connect handler option that runs the Orders.Place RPC in a transaction,
+// once per idempotency key.
 func ConnectOption[Tx any](client *retryproof.Client[Tx], authenticate connect.Interceptor) (connect.Option, error) {
 	idempotent, err := retryconnect.Tx(client, retryconnect.Config{
 		Caller:        func(ctx context.Context) (string, error) { return userID(ctx), nil },
@@ -65,7 +67,7 @@ type Purchase struct {
 	Quantity int32
 }
 
-// Payments implements the method that calls an external service.
+// Payments implements the Pay RPC, which charges through an external service.
 type Payments[Tx any] struct {
 	shop.UnimplementedOrdersServer
 
@@ -73,7 +75,7 @@ type Payments[Tx any] struct {
 	Charge *retryproof.Runner[Tx, Purchase, int64, int64]
 }
 
-// Pay is the gRPC method.
+// Pay handles the Pay RPC over gRPC. It charges for the order once per idempotency key.
 func (p *Payments[Tx]) Pay(ctx context.Context, order *shop.Order) (*shop.Receipt, error) {
 	purchase := Purchase{Item: order.GetItem(), Quantity: order.GetQuantity()}
 	id, err := retrygrpc.Do(ctx, p.Charge, userID(ctx), purchase)
@@ -83,7 +85,7 @@ func (p *Payments[Tx]) Pay(ctx context.Context, order *shop.Order) (*shop.Receip
 	return &shop.Receipt{Id: id, Item: purchase.Item}, nil
 }
 
-// PayConnect is the same method for Connect.
+// PayConnect handles the Pay RPC over Connect. It charges for the order once per idempotency key.
 func (p *Payments[Tx]) PayConnect(ctx context.Context, order *shop.Order) (*shop.Receipt, error) {
 	purchase := Purchase{Item: order.GetItem(), Quantity: order.GetQuantity()}
 	id, err := retryconnect.Do(ctx, p.Charge, userID(ctx), purchase)

@@ -62,7 +62,8 @@ func prepare(tx *bbolt.Tx, t *store.Schema) error {
 	return nil
 }
 
-// Zero bytes are escaped so that the terminator sorts before any content.
+// zero, escaped and end encode strings for sorting: each zero byte becomes escaped, and end
+// terminates the string. A string then sorts before any longer one that starts with it.
 var zero, escaped, end = []byte{0}, []byte{0, 0xff}, []byte{0, 1}
 
 // encode serializes values so that bytewise order matches store.Compare.

@@ -21,15 +21,15 @@ import (
 
 // Store is a bbolt store. It is safe for concurrent use.
 type Store struct {
-	store.DB // file, with group commit
+	store.DB // wraps file so that concurrent updates share one commit
 	file     *file
 }
 
-// file implements store.DB.
+// file implements store.DB on a bbolt file, with one transaction per call.
 type file struct {
-	store.Instance // provides ID
+	store.Instance // provides the ID method, which returns the installation ID
 	db             *bbolt.DB
-	writeToken     chan struct{} // holds a token while no writer is active
+	writeToken     chan struct{} // write lock that can time out; holds a token while unlocked
 }
 
 // Open opens or creates a file with the tables of package retryproof and any additional tables.
@@ -75,7 +75,7 @@ func (s *Store) Transact(ctx context.Context, _ store.TxOptions, f func(ctx cont
 	})
 }
 
-// Within implements [store.Transactor].
+// Within implements [store.Transactor]: it returns a DB that reads and writes within tx.
 func (s *Store) Within(tx *bbolt.Tx) store.DB { return s.file.within(tx) }
 
 func (f *file) within(tx *bbolt.Tx) *view { return &view{file: f, tx: tx} }
@@ -109,7 +109,7 @@ func (f *file) transact(ctx context.Context, wait time.Duration, do func(tx *bbo
 	return nil
 }
 
-// Update implements [store.DB].
+// Update implements [store.DB]: it runs op in a new write transaction.
 func (f *file) Update(ctx context.Context, op store.Op) error {
 	return f.transact(ctx, op.Wait, func(tx *bbolt.Tx) (bool, error) {
 		v := f.within(tx)
@@ -118,13 +118,13 @@ func (f *file) Update(ctx context.Context, op store.Op) error {
 	})
 }
 
-// Read implements [store.DB].
+// Read implements [store.DB]: it fetches rows by primary key in one read-only transaction.
 func (f *file) Read(ctx context.Context, keys ...store.Key) (rows []store.Row, err error) {
 	err = f.snapshot(func(v *view) error { rows, err = v.Read(ctx, keys...); return err })
 	return rows, err
 }
 
-// List implements [store.DB].
+// List implements [store.DB]: it scans a range of rows in one read-only transaction.
 func (f *file) List(ctx context.Context, l store.List) (rows []store.Row, err error) {
 	err = f.snapshot(func(v *view) error { rows, err = v.List(ctx, l); return err })
 	return rows, err

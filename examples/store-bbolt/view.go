@@ -27,10 +27,10 @@ func (v *view) checkOpen(ctx context.Context) error {
 	return nil
 }
 
-// ID implements [store.DB].
+// ID implements [store.DB]: it returns the installation ID stored in the file.
 func (v *view) ID() retryproof.InstallationID { return v.file.ID() }
 
-// Update implements [store.DB].
+// Update implements [store.DB]: it applies op within the open transaction, without committing.
 func (v *view) Update(ctx context.Context, op store.Op) error {
 	if err := v.checkOpen(ctx); err != nil {
 		return err
@@ -38,7 +38,7 @@ func (v *view) Update(ctx context.Context, op store.Op) error {
 	return store.Run(ctx, &v.file.Instance, op, func(context.Context) (store.Session, error) { return session{v}, nil })
 }
 
-// Read implements [store.DB].
+// Read implements [store.DB]: it fetches rows by primary key, with nil for each missing row.
 func (v *view) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	if err := v.checkOpen(ctx); err != nil {
 		return nil, err
@@ -54,7 +54,7 @@ func (v *view) get(k store.Key) store.Row {
 	return decode(v.tx.Bucket(bucket(k.Table, "")).Get(encode(k.Values())))
 }
 
-// List implements [store.DB].
+// List implements [store.DB]: it scans the bucket of the table or index in key order.
 func (v *view) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	if err := v.checkOpen(ctx); err != nil {
 		return nil, err
@@ -75,10 +75,11 @@ func (v *view) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return rows, nil
 }
 
-// session is one update. It holds the write lock, so its reads need no validation.
+// session implements store.Session for one update. Its transaction holds bbolt's write lock, so the
+// rows that it reads cannot change before it writes.
 type session struct{ *view }
 
-// Read implements store.Session.
+// Read implements store.Session: it fetches rows by primary key within the update's transaction.
 func (s session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	return s.view.Read(context.WithoutCancel(ctx), keys...)
 }

@@ -1,4 +1,4 @@
-// Command eventserver is the service behind the events setups of the fault suite. Each order
+// Command eventserver is the service with which the fault tests check event delivery. Each order
 // publishes numbered events, and two subscriptions log every event that they apply. The log has no
 // unique constraint, so a lost, duplicated or reordered event is visible in it.
 package main
@@ -36,8 +36,8 @@ var (
 	broker   = flag.String("queue", "", "broker URL (default: the database queue)")
 	topic    = flag.String("topic", "", "name of the stream, topic or exchange")
 	replicas = flag.Int("replicas", 1, "replication factor at the broker")
-	perOrder = flag.Int("events", 1, "events per order")
-	skew     = flag.Duration("skew", 0, "offset of this process's clock")
+	perOrder = flag.Int("events", 1, "number of events to publish for each order")
+	skew     = flag.Duration("skew", 0, "duration added to this process's clock, to simulate clock skew")
 )
 
 const groups = 13
@@ -106,7 +106,8 @@ type skewedClock struct{ clock.Clock }
 
 func (c skewedClock) Now() time.Time { return c.Clock.Now().Add(*skew) }
 
-// placeOrder numbers its events under the row lock of their group.
+// placeOrder returns a handler that publishes an order's events. It numbers them consecutively
+// within their ordering group, under a row lock, so that the numbers follow commit order.
 func placeOrder(client *retryproof.Client[pgx.Tx]) func(http.ResponseWriter, *http.Request, pgx.Tx) error {
 	const reserve = `INSERT INTO groups (name, published) VALUES ($1, $2)
 		ON CONFLICT (name) DO UPDATE SET published = groups.published + $2 RETURNING published`
@@ -138,12 +139,13 @@ func placeOrder(client *retryproof.Client[pgx.Tx]) func(http.ResponseWriter, *ht
 	}
 }
 
-// logEvent fails the first delivery of some events, so that retries must keep the order too.
+// logEvent returns a subscriber that inserts each event into the applied table. It fails the first
+// delivery of some events, to test that retries preserve the order too.
 func logEvent(subscription string) func(context.Context, pgx.Tx, retryproof.Message) error {
 	return func(ctx context.Context, tx pgx.Tx, m retryproof.Message) error {
 		n, err := strconv.Atoi(m.Headers["number"])
 		if err != nil {
-			return retryproof.Reject(retryproof.CodePermanent, "the event has no number", err)
+			return retryproof.Reject(retryproof.CodePermanent, "the event has no valid number header", err)
 		}
 
 		const insert = "INSERT INTO applied (subscription, name, number) VALUES ($1, $2, $3)"

@@ -1,6 +1,7 @@
-// Package repository is an ordinary data layer, written for pgx, database/sql, sqlc and GORM. It
-// does not import retryproof, and each version manages its own transaction. Given the driver's pool
-// wrapper, each joins the transaction in the context. See docs/guides/existing-repositories.md.
+// Package repository is an ordinary data layer in four versions: pgx, database/sql, sqlc and GORM.
+// It does not import retryproof, and each version begins its own transaction. When given the pool
+// wrapper of a retryproof store, each joins the transaction in the context instead. See
+// docs/guides/existing-repositories.md.
 package repository
 
 import (

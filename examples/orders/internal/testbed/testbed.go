@@ -64,10 +64,10 @@ type Processor struct {
 	// AfterCharge, if set, runs between recording a charge and responding.
 	AfterCharge func()
 
-	charges sync.Map // amounts by key
+	charges sync.Map // charged amounts in cents, by idempotency key
 }
 
-// ServeHTTP implements http.Handler.
+// ServeHTTP creates a charge on POST, at most once per idempotency key, and looks one up on GET.
 func (p *Processor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key := strings.TrimPrefix(r.URL.Path, "/charges/")
 	if r.Method == http.MethodPost {
