@@ -12,8 +12,8 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
-	"github.com/retryproof/retryproof/idempotency/internal/httpx"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 // exchange holds the state of one HTTP request to an idempotent route. Every kind of route reads

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 // The HTTP headers that carry idempotency keys and describe stored responses.

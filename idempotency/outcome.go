@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 // outcome classifies a handler's response, and determines whether the response is stored and

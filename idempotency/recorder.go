@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 // recorder is the http.ResponseWriter for one run of a handler. It buffers the response until the

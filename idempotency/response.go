@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 // Response is a complete HTTP response.

@@ -7,7 +7,7 @@ import (
 	"net/http"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 // Tx returns a handler that runs handle in a database transaction, once per key. Its writes, outbox

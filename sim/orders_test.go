@@ -76,14 +76,14 @@ var libraryBugs = []struct{ name, file, anchor, code, rule string }{
 	},
 	{
 		name:   "put-ignores-key",
-		file:   "idempotency/internal/httpx/header.go",
+		file:   "internal/httpx/header.go",
 		anchor: "switch strings.ToUpper(method) {",
 		code:   "if BUG && method == http.MethodPut { return true }",
 		rule:   sim.ViolationDoubleEffect,
 	},
 	{
 		name:   "delete-ignores-key",
-		file:   "idempotency/internal/httpx/header.go",
+		file:   "internal/httpx/header.go",
 		anchor: "switch strings.ToUpper(method) {",
 		code:   "if BUG && method == http.MethodDelete { return true }",
 		rule:   sim.ViolationDoubleEffect,

@@ -14,9 +14,9 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
-	"github.com/retryproof/retryproof/idempotency/internal/httpx"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 // maxBufferedBytes limits how much of a response body is buffered, inspected, or drained so that the

@@ -13,9 +13,9 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/idempotency/internal/httpx"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/httppool"
+	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 // Config configures a [Transport]. The zero value is valid.

@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 // These are the ways to parse a request body, each of which yields one numbered version of its
@@ -60,7 +60,7 @@ func Request(r *http.Request, body []byte, limit int64, ignore []string) (retryp
 // Body returns an error if a non-empty body is declared as JSON but is not valid. The raw bytes
 // field is returned even then.
 func Body(h http.Header, body []byte, limit int64, ignore []string) ([]retryproof.Field, error) {
-	plain, ok := decompress(h, body, limit)
+	plain, ok := httpx.Content(h, body, limit)
 	fields := make([]retryproof.Field, 0, 2)
 	fields = append(fields, digestField("bytes", plain).Only(asBytes))
 	if !ok || len(plain) == 0 {
@@ -90,21 +90,6 @@ func Body(h http.Header, body []byte, limit int64, ignore []string) ([]retryproo
 func digestField(name string, text []byte) retryproof.Field {
 	sum := sha256.Sum256(text)
 	return retryproof.Text(name, string(sum[:]))
-}
-
-// decompress removes the content coding of a body. It reports false if the body stays encoded.
-// Nested codings are not removed, because they can cost unbounded work while producing no output.
-func decompress(h http.Header, body []byte, limit int64) ([]byte, bool) {
-	codings := httpx.Codings(h)
-	if len(codings) != 1 {
-		return body, len(codings) == 0
-	}
-
-	plain, err := httpx.Decompress(body, codings[0], limit)
-	if err != nil {
-		return body, false
-	}
-	return plain, true
 }
 
 // maxParts limits the parts that are parsed in a multipart form, as net/http does. A body with more

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"compress/gzip"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -18,6 +17,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 // maxResponse is the maximum number of bytes read from a response body.
@@ -135,23 +135,9 @@ func readResponse(from *bufio.Reader, r *http.Request) (response, error) {
 		}
 
 		body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
-		return response{status: resp.StatusCode, header: resp.Header, body: uncompressed(resp.Header, body)}, err
+		body, _ = httpx.Content(resp.Header, body, maxResponse) // some servers compress without being asked
+		return response{status: resp.StatusCode, header: resp.Header, body: body}, err
 	}
-}
-
-// uncompressed decodes a gzip body, which some servers send without Accept-Encoding. It returns any
-// other body unchanged.
-func uncompressed(header http.Header, body []byte) []byte {
-	reader, err := gzip.NewReader(bytes.NewReader(body))
-	if err != nil || !strings.EqualFold(header.Get("Content-Encoding"), "gzip") {
-		return body
-	}
-
-	plain, err := io.ReadAll(io.LimitReader(reader, maxResponse))
-	if err != nil {
-		return body
-	}
-	return plain
 }
 
 // shellTimeout limits the run time of a shell command given in a flag such as --restart.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 // attempt is one try at forwarding a request on a deduplicated route, made while this process holds
@@ -167,7 +168,8 @@ var errInconclusive = errors.New("the upstream's response does not show whether 
 // reports the outcome to the idempotency middleware. If it returns an error, that response is
 // discarded and [attempt.handleError] responds to the client.
 func (a *attempt) inspect(resp *http.Response) error {
-	body, err := io.ReadAll(io.LimitReader(resp.Body, int64(a.proxy.config.Limits.ResponseBytes)+1))
+	limit := int64(a.proxy.config.Limits.ResponseBytes)
+	body, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
 	if err != nil {
 		return err
 	}
@@ -176,7 +178,8 @@ func (a *attempt) inspect(resp *http.Response) error {
 		io.Closer
 	}{io.MultiReader(bytes.NewReader(body), resp.Body), resp.Body}
 
-	content, readable := uncompressed(resp.Header, body, a.proxy.config.Limits.ResponseBytes)
+	content, readable := httpx.Content(resp.Header, body, limit)
+	readable = readable && int64(len(content)) <= limit
 	received := upstreamResult{
 		path:     a.request.URL.Path,
 		graphQL:  a.graphQL,

@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"bytes"
-	"compress/gzip"
 	"encoding/json"
 	"errors"
 	"io"
@@ -199,23 +198,6 @@ func isGraphQL(body []byte) bool {
 	}
 	return json.Unmarshal(body, &request) == nil &&
 		(strings.Contains(request.Query, "{") || present(request.Extensions["persistedQuery"]))
-}
-
-// uncompressed returns body, decompressed if it is gzipped. It reports false if the encoding is
-// unsupported, the gzip data is truncated or invalid, or the content exceeds limit bytes.
-func uncompressed(header http.Header, body []byte, limit int) ([]byte, bool) {
-	switch strings.ToLower(header.Get("Content-Encoding")) {
-	case "", "identity":
-		return body, len(body) <= limit
-	case "gzip":
-		reader, err := gzip.NewReader(bytes.NewReader(body))
-		if err != nil {
-			return nil, false
-		}
-		plain, err := io.ReadAll(io.LimitReader(reader, int64(limit)+1))
-		return plain, err == nil && len(plain) <= limit
-	}
-	return nil, false
 }
 
 // decodeJSON decodes one value and keeps its numbers exact.

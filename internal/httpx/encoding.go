@@ -74,6 +74,22 @@ func Decompress(body []byte, coding string, limit int64) (plain []byte, err erro
 	return plain, err
 }
 
+// Content returns a message's body without its content coding, decompressing at most limit bytes.
+// If that fails, it returns the body unchanged and false. Nested codings are not removed, because
+// they can cost unbounded work while producing no output.
+func Content(h http.Header, body []byte, limit int64) ([]byte, bool) {
+	codings := Codings(h)
+	if len(codings) != 1 {
+		return body, len(codings) == 0
+	}
+
+	plain, err := Decompress(body, codings[0], limit)
+	if err != nil {
+		return body, false
+	}
+	return plain, true
+}
+
 // inflate returns a reader that decompresses the "deflate" content coding. That coding is defined
 // as zlib, but some servers omit the zlib header (RFC 9110 §8.4.1.2), so both forms are accepted.
 func inflate(compressed []byte) (io.Reader, error) {

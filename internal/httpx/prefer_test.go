@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 var start = time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
