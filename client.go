@@ -145,7 +145,13 @@ func (c *Client[Tx]) AddTask(t Task) error {
 func (c *Client[Tx]) Tasks() []Task {
 	var tasks []Task
 	for _, l := range c.tasks.Loops() {
-		tasks = append(tasks, Task{Name: l.Name, RunOnce: l.Step, Interval: l.Idle, Concurrency: max(l.Concurrency, 1)})
+		tasks = append(tasks, Task{
+			Name:        l.Name,
+			RunOnce:     l.Step,
+			Interval:    l.Idle,
+			Timeout:     l.Timeout,
+			Concurrency: max(l.Concurrency, 1),
+		})
 	}
 	return tasks
 }

@@ -92,13 +92,17 @@ func (m *Middleware) Unresolved(ctx context.Context, limit int) ([]retryproof.Re
 	records := make([]retryproof.Record[retryproof.Fingerprint], len(found))
 	for i, r := range found {
 		records[i] = retryproof.Record[retryproof.Fingerprint]{
-			ID:        r.ID,
-			Scope:     r.Scope,
-			State:     r.State,
-			Input:     r.Input.Fingerprint(),
-			Attempts:  r.Attempts,
-			CreatedAt: r.CreatedAt,
-			UpdatedAt: r.UpdatedAt,
+			ID:            r.ID,
+			Name:          r.Name,
+			Scope:         r.Scope,
+			State:         r.State,
+			Input:         r.Input.Fingerprint(),
+			Reference:     r.Reference,
+			Attempts:      r.Attempts,
+			CreatedAt:     r.CreatedAt,
+			UpdatedAt:     r.UpdatedAt,
+			NextAttemptAt: r.NextAttemptAt,
+			WaitUntil:     r.WaitUntil,
 		}
 	}
 	return records, err

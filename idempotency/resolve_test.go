@@ -126,6 +126,9 @@ func TestMiddlewareResolve_SetsResponseOfRetries(t *testing.T) {
 		if err != nil || len(records) != 1 || records[0].Scope != firstScope || records[0].State != unknown {
 			t.Fatalf("Unresolved = %+v, %v", records, err)
 		}
+		if records[0].Name == "" || records[0].NextAttemptAt.IsZero() {
+			t.Errorf("got %+v, want a name and the time of the next attempt", records[0])
+		}
 
 		resolution := retryproof.Resolution[response]{State: c.state, Reply: c.reply, Actor: "ann", Reason: "checked"}
 		if err := w.mw.Resolve(t.Context(), records[0].ID, resolution); (err != nil) != (c.status == 503) {
