@@ -28,7 +28,7 @@ func (s *Service) receiveDeposit(w http.ResponseWriter, r *http.Request) {
 	}
 
 	var in deposit
-	if json.Unmarshal(body, &in) != nil || in.Amount <= 0 {
+	if json.Unmarshal(body, &in) != nil || in.Account == "" || in.Amount <= 0 {
 		http.Error(w, "an account and a positive amount are required", http.StatusBadRequest)
 		return
 	}
