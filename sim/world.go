@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -152,6 +153,10 @@ func (n *Node) Process() *Process { return n.p }
 
 // NewWorld returns a world without nodes. The caller must close it.
 func NewWorld(o Options) (*World, error) {
+	if o.Regions != nil && o.Log != nil {
+		return nil, errors.New("sim: Options.Regions and Options.Log cannot be combined; set only one")
+	}
+
 	w := &World{
 		Scheduler: NewScheduler(o.Seed),
 		options:   o,

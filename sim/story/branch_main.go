@@ -124,7 +124,7 @@ func mainConstraints(p Params) []constraint {
 			p.Network+p.Deadline != p.ResolveAt && p.Network+p.Deadline < p.WebhookAt,
 			"network + deadline < webhook_at, and ≠ resolve_at",
 		},
-		{p.RetryAt > p.RelayLastAt || p.RetryAt > p.ResolveAt, "resolve_at < retry_at"},
+		{p.RetryAt > p.RelayLastAt || p.RetryAt > p.ResolveAt, "resolve_at < retry_at, or relay_last_at < retry_at"},
 		{
 			2*p.PSPLatency < 5*time.Second,
 			"2·psp_latency < 5: the PSP must respond before the resolver times out",

@@ -186,8 +186,8 @@ func doubleClaimBranches() []scenario {
 		},
 	}, {
 		id:          "F2-home",
-		title:       "One home Region per caller",
-		lesson:      "R2 forwards the request to u1's home Region, where A1 is in progress.",
+		title:       "One home Region per key",
+		lesson:      "R2 forwards the request to the key's home Region, where A1 is in progress.",
 		constraints: claimConstraints,
 		steps:       claimSteps,
 		world: func(p Params) environment {
