@@ -12,7 +12,8 @@ import (
 type decodeFunc = func(*http.Request, retryproof.Scope, []byte) (transfer, error)
 
 // serve returns a handler that runs the operation once per idempotency key. It responds with 201 for
-// a success, 402 for a failure, and 202 while the outcome is unknown.
+// a success, 402 for a decline, 424 if the processor rejected the request, and 202 while the
+// outcome is unknown.
 func (o *operation) serve(
 	caller func(*http.Request) (string, error),
 	decode decodeFunc,

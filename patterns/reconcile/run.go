@@ -108,7 +108,7 @@ func Run(ctx context.Context, ours Ledger, theirs Remote, from, to time.Time, co
 		if !known[t.Reference] && inside(t) && t.Reference != "" {
 			e, found, err := ours.Get(ctx, t.Reference)
 			if err != nil {
-				return r, fmt.Errorf("reconcile: list local records: %w", err)
+				return r, fmt.Errorf("reconcile: get local record %s: %w", t.Reference, err)
 			}
 			if found {
 				local, known[t.Reference] = append(local, e), true

@@ -82,8 +82,8 @@ func LastBarrier(ctx context.Context, db store.DB, job string) (Tag, error) {
 	return j.barrier, nil
 }
 
-// Replaced reports whether err means that another writer has taken over the job, so that nothing
-// was written.
+// Replaced reports whether err means that another writer has taken over the job, or that the
+// database has lost this writer's checkpoint. In both cases nothing was written.
 func Replaced(err error) bool { return retryproof.CodeOf(err) == retryproof.CodeStateChanged }
 
 var errReplaced = retryproof.Reject(retryproof.CodeStateChanged,

@@ -59,11 +59,11 @@ func (r CancelReason) DeclineCode() string {
 
 // ChargeRequest is a request to charge a card. Retries must use identical fields.
 type ChargeRequest struct {
-	// Key is the PSP's idempotency key, derived from the payment:
-	// payment id + ":charge".
+	// Key is the idempotency key to send to the PSP. The service derives it from the installation
+	// ID and the payment ID.
 	Key string
-	// Reference is the payment ID. The PSP stores it with the charge, so the charge can be
-	// looked up after the idempotency key expires.
+	// Reference is the payment ID, prefixed with the installation ID. The PSP stores it with the
+	// charge, so the charge can be looked up after the idempotency key expires.
 	Reference string
 	// Amount is in minor units of Currency (cents for USD), greater than 0.
 	Amount int64

@@ -21,7 +21,7 @@ type Client struct {
 	// BaseURL is where the emulator's Handler is served, without the "/send".
 	// Required.
 	BaseURL string
-	// HTTP sends the requests. Redirects are not followed. Defaults to a zero http.Client.
+	// HTTP sends the requests. Redirects are not followed. Defaults to a shared, pooled client.
 	HTTP *http.Client
 	// Clock measures the timeout. Defaults to the machine's clock.
 	Clock clock.Clock

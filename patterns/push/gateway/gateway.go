@@ -26,7 +26,7 @@ type Client struct {
 	URL string
 	// Token is the bearer token. Defaults to none.
 	Token string
-	// HTTP sends the requests. Redirects are not followed. Defaults to a zero http.Client.
+	// HTTP sends the requests. Redirects are not followed. Defaults to a shared, pooled client.
 	HTTP *http.Client
 }
 

@@ -53,7 +53,7 @@ type Config struct {
 	// server-side request forgery. Each entry is a host, with a port unless that is 443; a leading
 	// dot matches all subdomains. Defaults to [Browsers].
 	Hosts []string
-	// HTTP sends the requests. Redirects are not followed. Defaults to a zero http.Client.
+	// HTTP sends the requests. Redirects are not followed. Defaults to a shared, pooled client.
 	HTTP *http.Client
 }
 

@@ -395,7 +395,10 @@ func sameCaller(ctx context.Context, t *trial) error {
 func lateRetry(ctx context.Context, t *trial) error {
 	age := since(t.sample.at)
 	if t.Lifetime > 0 && age > t.Lifetime/2 {
-		t.gaps = append(t.gaps, gap{What: "the first request's key may have expired during this long check", Flag: "--lifetime"})
+		t.gaps = append(t.gaps, gap{
+			What: "the first request's key may have expired during this long check",
+			Flag: "--only late-retry",
+		})
 		return nil
 	}
 

@@ -142,8 +142,8 @@ func dialNATS(ctx context.Context, url, stream string, size sizing, log *slog.Lo
 		return OpenedQueue{}, err
 	}
 	if err := q.VerifySync(ctx); err != nil {
-		log.Warn("NATS may acknowledge before fsync; by default a power failure loses up to two minutes of events. "+
-			"Configure the server with jetstream { sync_interval: always }", "error", err)
+		log.Warn("cannot confirm that NATS writes events to disk before it acknowledges them; unless the server "+
+			"has jetstream { sync_interval: always }, a power failure loses up to two minutes of events", "error", err)
 	}
 	return openedNATS(q, q.Close), nil
 }
