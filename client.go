@@ -96,9 +96,15 @@ func (c *Client[Tx]) Run(ctx context.Context) error {
 
 // Task is background work that [Client.Run] repeats.
 type Task struct {
-	// Name identifies the task in logs. The client's own tasks are "admin", "prune", "relay",
-	// "recover:<operation>", "consume:<subscription>", "drain:<subscription>" (with a Config.Queue)
-	// and "extend:<subscription>" (with [WithHandlerTimeout]).
+	// Name identifies the task in logs. The client's own tasks are:
+	//
+	//	admin                   runs the actions that operators have queued
+	//	prune                   deletes expired rows
+	//	relay                   sends outbox events
+	//	recover:<operation>     finishes interrupted operations and resolves unknown outcomes
+	//	consume:<subscription>  handles messages
+	//	drain:<subscription>    handles messages queued in the database before Config.Queue was set
+	//	extend:<subscription>   renews messages' visibility timeouts, with [WithHandlerTimeout]
 	Name string
 
 	// RunOnce does a bounded amount of work and returns the number of items processed. If that

@@ -46,8 +46,9 @@ type Config struct {
 	// Defaults to 10 seconds.
 	Timeout time.Duration
 
-	// ClockSkew is the largest expected difference between the clocks of two replicas. An expired
-	// lease is taken over only after this much more time. Defaults to 1 second.
+	// ClockSkew is the largest expected difference between the clocks of two replicas. When an
+	// attempt's lease on a request expires, another attempt waits this much longer before it takes
+	// the request over. Defaults to 1 second.
 	ClockSkew time.Duration
 
 	// KeyStore is an optional second database, such as Valkey, that caches the results of
@@ -69,14 +70,15 @@ type Config struct {
 	//
 	// New records use the first secret, and a retry is compared under the secret that its record
 	// used. To rotate, add the new secret last on every replica, and then move it to the front. To
-	// introduce the first secret in the same way, start with an empty string in front of it. A
-	// retry whose secret has been removed gets [CodeUnavailable] and does not run.
+	// introduce the first secret gradually, start with {"", secret}: the empty string stands for
+	// plain hashes. A retry whose secret has been removed gets [CodeUnavailable] and does not run.
 	FingerprintSecrets []string
 
 	// Outbox tunes how events are sent to Queue.
 	Outbox OutboxConfig
 
-	// Propagator carries trace context through events. Defaults to passing on the W3C headers.
+	// Propagator carries trace context from the publisher of an event to its subscribers. The
+	// default copies the W3C headers "traceparent" and "tracestate".
 	Propagator Propagator
 
 	// Observer receives telemetry: an [Observation] for each step such as a replayed request or a
@@ -135,22 +137,45 @@ type Observer interface {
 // Observation describes one step of the client's work. Component, Name and Event have few distinct
 // values and are suitable as metric labels.
 type Observation struct {
-	// Component is the part of the client that did the work: "once", "operation", "outbox" or
-	// "inbox".
+	// Component is the part of the client that did the work: "once" ([Once]), "operation" (an
+	// [Operation]), "outbox" (sending events) or "inbox" (handling messages).
 	Component string
 
 	// Name is the name of the operation or subscription, if any.
 	Name string
 
-	// Event names what happened, as a metric label. Each Component has its own values:
+	// Event names what happened, as a metric label. For "once" and "operation":
 	//
-	//	once       first, replay, in_progress, mismatch, secret_missing, void, pending,
-	//	           lost_commit
-	//	operation  the same, and takeover, committed, released, unknown, fenced, abandoned, voided,
-	//	           too_late, conflict; from recovery: recovery_attempt, recovered, still_unknown,
-	//	           superseded, stuck; from an operator: resolved
-	//	outbox     sent, failed, fenced, dead_lettered
-	//	inbox      applied, duplicate, failed, late, dead_lettered
+	//	first           the request runs for the first time
+	//	replay          a duplicate got the stored result
+	//	in_progress     a duplicate found the request still running
+	//	pending         a duplicate found that the request's outcome is unknown
+	//	mismatch        the idempotency key was reused for a different request
+	//	secret_missing  the key's record needs a secret that is not in Config.FingerprintSecrets
+	//	void            the key was found to be voided
+	//	lost_commit     the database did not acknowledge a commit
+	//
+	// For "operation" only:
+	//
+	//	committed         the attempt stored a final outcome
+	//	unknown           the attempt ended with an unknown outcome
+	//	released          the call had no effect, and the key was freed for reuse
+	//	takeover          a retry took over from an earlier attempt, to repeat the call
+	//	abandoned         a retry marked an interrupted attempt UNKNOWN without repeating the call
+	//	fenced            the attempt's write was rejected because the record had changed
+	//	voided            [Runner.Void] blocked an unused key
+	//	too_late          the deadline passed before the call could start
+	//	conflict          a conflict was recorded for an operator to review
+	//	recovery_attempt  a background recovery attempt started
+	//	recovered         recovery stored a final outcome
+	//	still_unknown     recovery found no outcome, and will try again
+	//	superseded        another attempt took over or finished the operation before recovery could
+	//	stuck             recovery has failed RecoveryConfig.AlertAfter times
+	//	resolved          an operator recorded the outcome
+	//
+	// For "outbox": sent, failed, dead_lettered, and fenced (sent after another relay had taken the
+	// event over). For "inbox": applied (handled), duplicate, failed, dead_lettered, and late (the
+	// delivery expired before it was acknowledged).
 	Event string
 
 	// ID identifies the request, event or message.

@@ -138,8 +138,8 @@ type Stats struct {
 	OutboxDeadLetters int64
 	InboxDeadLetters  int64
 
-	// Conflicts counts the operations whose record contradicts other evidence, such as a provider's
-	// response, and awaits an operator's review in package admin.
+	// Conflicts counts the operations that await an operator's review in package admin because
+	// their record contradicts other evidence, such as a provider's response.
 	Conflicts int64
 
 	// ConsumerLag is the number of unhandled messages of the client's slowest subscription (see
@@ -175,7 +175,7 @@ func (c *Client[Tx]) Stats(ctx context.Context) (Stats, error) {
 // Lag returns the approximate number of messages that a subscription has yet to handle.
 func (c *Client[Tx]) Lag(ctx context.Context, subscription string) (int64, error) {
 	if c.source() == nil {
-		return 0, invalid("Lag requires a Config.Queue that is nil or implements queue.Queue")
+		return 0, invalid("cannot measure lag: Config.Queue can only send; it must implement queue.Queue or be nil")
 	}
 
 	ctx, cancel := c.bound(ctx)

@@ -93,7 +93,8 @@ const (
 	// misconfiguration.
 	CodePermanent = core.CodePermanent
 
-	// CodeTooLate ("too-late", 503) means that the request was queued past its deadline.
+	// CodeTooLate ("too-late", 503) means that the request waited in a queue until its deadline had
+	// passed, so this attempt did not run.
 	CodeTooLate = core.CodeTooLate
 
 	// CodeUnavailable ("unavailable", 503) means that a dependency, such as the database, is down.

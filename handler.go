@@ -31,7 +31,7 @@ var (
 		Message: "the message has no ID, so its duplicates cannot be detected",
 		Hint:    "send the CloudEvents id as a header, or subscribe with WithMessageID",
 	}
-	errSkipped = errors.New("the batch was not handled because middleware did not call next for another of its messages")
+	errSkipped = errors.New("message not handled: middleware did not call next for another message in its batch")
 )
 
 func (b *batchCall[Tx]) run(ctx context.Context) error {
@@ -143,7 +143,7 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 		return err
 	case CodeOf(err) == CodeUnknown && !errors.Is(err, store.ErrEnded):
 		// No handler failed, so this is an outage and must not dead-letter the message.
-		return &Error{Code: CodeUnavailable, Message: "the database did not confirm the transaction", Err: err}
+		return &Error{Code: CodeUnavailable, Message: "the database did not confirm the subscriber's commit", Err: err}
 	}
 	return &inbox.TransactionError{Err: err}
 }

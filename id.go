@@ -11,7 +11,7 @@ type ID = core.ID
 func Derive(kind string, parts ...string) ID { return core.Derive(kind, parts...) }
 
 // DeriveScoped returns a deterministic ID by hashing the endpoint, caller and idempotency key of a
-// request. kind is the ID's prefix, as in [Derive].
+// request. kind is the ID's prefix, such as "pay".
 func DeriveScoped(kind string, s Scope) ID { return core.DeriveScoped(kind, s) }
 
 // InstallationID is the random identifier of one database, such as "ins_0123456789abcdef". It is

@@ -52,7 +52,7 @@ func (c *Client[Tx]) RecordConflict(ctx context.Context, id ID, actor, detail st
 	}
 	err = backoff.Retry(ctx, c.config.Clock, c.config.Rand, conflictRetries, write, func() { unconfirmed = true })
 
-	// An unacknowledged COMMIT may have added it. Alerting twice is better than not at all.
+	// An unacknowledged COMMIT may have added the conflict, so log it even at the risk of doing so twice.
 	if err != nil || !added && !unconfirmed {
 		return false, err
 	}

@@ -16,7 +16,7 @@ type Key = core.Key
 // Set Caller whenever clients choose the key. Otherwise one client could read another's result.
 type Scope = core.Scope
 
-// Size limits, in bytes.
+// The maximum lengths of idempotency keys and IDs, in bytes.
 const (
 	MaxKeyBytes = core.MaxKeyBytes // 255: the longest idempotency key
 	MaxIDBytes  = core.MaxIDBytes  // 512: the longest event ID, group or other indexed string
@@ -30,8 +30,8 @@ func ParseKey(s string) (Key, error) { return core.ParseKey(s) }
 // either bare or quoted (RFC 8941 §3.3.3), and validates it with [ParseKey].
 func KeyFromHeader(values []string) (Key, error) { return core.KeyFromHeader(values) }
 
-// Fingerprint is a hash of the fields that define a request. A key that is reused with another
-// fingerprint is rejected. Compare fingerprints with their Same method.
+// Fingerprint is a hash of the fields that define a request. An idempotency key that is reused with
+// another fingerprint is rejected. Compare fingerprints with their Same method.
 type Fingerprint = core.Fingerprint
 
 // Field is one input of [FingerprintOf]. To add a field in a later release without rejecting
@@ -48,8 +48,8 @@ func Text(name, value string) Field { return core.Text(name, value) }
 // Int returns an integer field for [FingerprintOf].
 func Int(name string, value int64) Field { return core.Int(name, value) }
 
-// PeriodKey returns the key of a job that runs once per period. subject names the job. start is
-// the beginning of the period: "2026-03", "2026-03-29" or "2026-03-29T10:59". Take it from the
-// schedule rather than the clock, so that a late or repeated run has the same key. Other formats
-// and an empty subject return [CodeInvalid].
+// PeriodKey returns the idempotency key of a job that runs once per period. subject names the job.
+// start is the beginning of the period: "2026-03", "2026-03-29" or "2026-03-29T10:59". Take it from
+// the schedule rather than the clock, so that a late or repeated run has the same key. Other
+// formats and an empty subject return [CodeInvalid].
 func PeriodKey(subject, start string) (Key, error) { return core.PeriodKey(subject, start) }

@@ -168,7 +168,7 @@ func (o *onceCall[Tx]) run(ctx context.Context, fn onceFunc[Tx]) (*engine.OnceKe
 	case o.fnFailed.Load():
 		return nil, err
 	case CodeOf(err) == CodeInProgress:
-		// The lock may be held by a mere duplicate of a request that has already committed.
+		// The key's lock may be held by another duplicate while the first request has already committed.
 		return o.readBack(ctx, errInProgress)
 	case CodeOf(err) == CodeUnknown:
 		o.observe(engine.ObservedLostCommit)

@@ -28,9 +28,10 @@ type Operation[Tx, In, Reply, Out any] struct {
 	//	*WaitError      the provider needs time; recovery checks again without alerting
 	//	anything else   the outcome is unknown; recovery takes over
 	//
-	// Every NotDone error counts as Reject, including one from a store or another Operation. Once
-	// the provider has been called, return such an error without its chain: fmt.Errorf("%v", err).
-	// Errors of [Client.Transact] need no such care if they come from the database.
+	// Every error with the outcome [NotDone] counts as Reject, including one from a store or
+	// another Operation, and so states that the provider did nothing. If the provider has already
+	// been called, remove that outcome by returning fmt.Errorf("%v", err). Errors of
+	// [Client.Transact] need no such care if they come from the database.
 	Call func(ctx context.Context, key string, in In) (Reply, error)
 
 	// RetryFor is how long after the first attempt Call may be repeated. Set it somewhat below the
@@ -63,8 +64,9 @@ type Operation[Tx, In, Reply, Out any] struct {
 	// review.
 	Reference func(Reply) string
 
-	// ID derives the ID of a request. It must be deterministic, unique in the database, and never
-	// change. The default is a digest of the service, the operation's name and the scope.
+	// ID derives the ID of a request from its scope. The result must be deterministic and unique in
+	// the database, and must not change between releases. The default is a digest of the service,
+	// the operation's name and the scope.
 	ID func(Scope) ID
 
 	// Timeout limits Call. It is also the length of an attempt's lease, after which another attempt
@@ -92,8 +94,8 @@ type RecoveryConfig struct {
 	// rate limit to live requests. One attempt may use both Call and Lookup. Defaults to 5.
 	Rate float64
 
-	// Concurrency limits the recovery attempts in progress in each process. While one attempt takes
-	// longer than Interval, further ones start concurrently. Defaults to 8.
+	// Concurrency limits the recovery attempts in progress in each process. Further attempts start
+	// concurrently when one takes longer than Interval. Defaults to 8.
 	Concurrency int
 
 	// Timeout limits one recovery attempt. Operation.Call may use just under half of it, which
@@ -105,9 +107,10 @@ type RecoveryConfig struct {
 	// Call nor Lookup.
 	AlertAfter int
 
-	// RetryInline stops background recovery from repeating Operation.Call, and leaves it only
-	// Lookup. After an unknown outcome, the client's next [Runner.Do] repeats the call instead. Set
-	// it if Call needs the live request, as in a reverse proxy. It requires Operation.RetryFor.
+	// RetryInline makes background recovery use only Operation.Lookup, and never repeat
+	// Operation.Call. After an unknown outcome, the client's next [Runner.Do] repeats the call
+	// instead. Set it if Call needs the live request, as in a reverse proxy. It requires
+	// Operation.RetryFor.
 	RetryInline bool
 
 	// SkipPending makes recovery skip operations that a crash left PENDING. Such an operation stays
@@ -182,9 +185,9 @@ type MismatchError struct {
 	Detail    string
 }
 
-// Error returns the detail.
+// Error returns e.Detail, or a generic message if it is empty.
 func (e *MismatchError) Error() string {
-	return cmp.Or(e.Detail, "the provider's record differs from the input")
+	return cmp.Or(e.Detail, "the provider's record differs from the operation's input")
 }
 
 // WaitError reports that the provider has accepted the call and is waiting for something, such as a
@@ -218,7 +221,8 @@ type Attempt struct {
 
 type attemptKey struct{}
 
-// AttemptFromContext returns the current attempt. It reports false outside an [Operation].
+// AttemptFromContext returns the [Attempt] in the context that an [Operation]'s functions receive,
+// such as Call or Commit. It reports false for any other context.
 func AttemptFromContext(ctx context.Context) (Attempt, bool) {
 	a, ok := ctx.Value(attemptKey{}).(Attempt)
 	return a, ok

@@ -12,8 +12,8 @@ type State string
 
 // The states of a request. PENDING can become UNKNOWN; the other three are final.
 const (
-	StatePending   State = "PENDING"   // the request is recorded; its call may be in progress
-	StateUnknown   State = "UNKNOWN"   // the call may or may not have taken effect
+	StatePending   State = "PENDING"   // the request is recorded; its external call may be in progress
+	StateUnknown   State = "UNKNOWN"   // the external call may or may not have taken effect
 	StateSucceeded State = "SUCCEEDED" // the request took effect and its result is committed
 	StateFailed    State = "FAILED"    // the provider rejected the request permanently
 	StateVoid      State = "VOID"      // the request never ran and never will
@@ -71,7 +71,8 @@ const (
 	Serializable   = store.Serializable
 )
 
-// WithIsolation sets the isolation level of the transaction. The default is the connection's.
+// WithIsolation sets the isolation level of the transaction. The default is the database
+// connection's level.
 func WithIsolation(level store.Isolation) OnceOption {
 	return option(func(o *callOptions) { o.isolation = level })
 }

@@ -39,7 +39,7 @@ func decodeInput[In any](data []byte) (In, error) {
 	return in, err
 }
 
-var errNoRepeat = errors.New("the provider call may not be repeated (see Operation.RetryFor)")
+var errNoRepeat = errors.New("the provider call cannot be repeated safely (see Operation.RetryFor and RetryInline)")
 
 // call runs Operation.Call and classifies its result. It uses a reply saved by an earlier attempt
 // instead, if there is one. It returns errNoRepeat if the call would be a repetition that
@@ -106,7 +106,7 @@ func (r *Runner[Tx, In, Reply, Out]) finding(source string, input *storedInput[I
 		return f, nil
 	}
 
-	// The outcome is checked so that a Failure joined with an unknown error decides nothing.
+	// A Failure that is joined with an error of unknown outcome is not final, so check the outcome.
 	if failure, ok := errors.AsType[*Failure](err); ok && OutcomeOf(err) == NotDone {
 		f.State, f.Reference = engine.Failed, EscapeID(failure.Reference)
 		f.Result = mustJSON(failure)

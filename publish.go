@@ -140,8 +140,9 @@ type OutboxConfig struct {
 	// relay takes them over after this time. Defaults to 15 seconds.
 	Lease time.Duration
 
-	// MaxAttempts is the number of failed sends after which an event is dead-lettered, provided that
-	// the broker has accepted other events since its first failure. Defaults to 20.
+	// MaxAttempts is the number of failed sends after which an event is dead-lettered, provided
+	// that the broker has accepted other events since this one first failed, which rules out an
+	// outage. Defaults to 20.
 	MaxAttempts int
 }
 

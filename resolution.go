@@ -23,7 +23,7 @@ type Record[In any] struct {
 	Input In
 
 	Reference string // the provider's ID, such as a charge ID, once the state is final
-	Attempts  int    // number of retries so far, by recovery or by a duplicate that took over
+	Attempts  int    // retries so far, by background recovery or by the client
 	CreatedAt time.Time
 	UpdatedAt time.Time
 
@@ -31,8 +31,8 @@ type Record[In any] struct {
 	// UNKNOWN.
 	NextAttemptAt time.Time
 
-	// WaitUntil is when the provider's wait, for 3-D Secure for example, should be over. It comes
-	// from the operation's latest [WaitError], and is zero if there was none.
+	// WaitUntil is when the provider expects a pending step, such as 3-D Secure authentication, to
+	// be over. It comes from the operation's latest [WaitError], and is zero if there was none.
 	WaitUntil time.Time
 }
 
@@ -93,7 +93,8 @@ type Report[Reply any] struct {
 	// redelivery of that message is recognized as a duplicate.
 	EventID string
 
-	// Reply and Err are what Operation.Call would have returned.
+	// Reply and Err state the reported outcome, in the form that Operation.Call would have returned
+	// it.
 	Reply Reply
 	Err   error
 }
@@ -174,8 +175,8 @@ type Resolution[Reply any] struct {
 // failing, resolving as VOID is rejected, and resolving as FAILED records a conflict.
 //
 // It returns [CodeNotFound], [CodeStateChanged] if the operation is final or its request is still
-// running, or [CodeInProgress] if it would fail or void an operation while recovery is calling
-// the provider. A PENDING operation whose process has crashed counts as UNKNOWN.
+// running, or [CodeInProgress] if the resolution is FAILED or VOID and recovery is calling the
+// provider at that moment. A PENDING operation whose process has crashed counts as UNKNOWN.
 func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id ID, resolution Resolution[Reply]) error {
 	err := errors.Join(
 		CheckExternalCall(ctx),

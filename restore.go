@@ -15,7 +15,8 @@ import (
 //
 // Restore stores the input and runs Prepare, but does not call the provider. Finish the operation
 // with [Runner.Report], or leave it to recovery. createdAt is when the provider first received the
-// request. Operation.RetryFor counts from that time, so an expired key is never sent again.
+// request. Operation.RetryFor counts from that time, so the call is not repeated after the provider
+// has expired its idempotency key.
 //
 // It reports false, and changes nothing, if the request has a record. It is safe to repeat.
 func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope Scope, in In, createdAt time.Time) (bool, error) {

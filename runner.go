@@ -179,7 +179,7 @@ func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope Scope) (out
 	return out, info, err
 }
 
-// ID returns the ID that a request with the given scope has, or will have.
+// ID computes the ID of the request with the given scope, whether or not that request has run yet.
 func (r *Runner[Tx, In, Reply, Out]) ID(scope Scope) ID {
 	scope.Endpoint = cmp.Or(scope.Endpoint, r.name)
 	if r.op.ID != nil {

@@ -81,8 +81,9 @@ const defaultBatchSize = 128
 // a batch to fill, and batches shrink if they are slow or conflict. The default is 128, or 1 with
 // [WithMiddleware]. Use 1 if the handler changes transaction-wide state, as SET LOCAL does.
 //
-// In a batch, the middleware calls of all messages are nested around the one transaction. Middleware
-// must then not hold a lock while it calls next, which may return the error of another message.
+// In a batch, the middleware calls of all messages are nested around the one transaction.
+// Middleware must then not hold a lock while it calls next, because next runs the middleware for
+// the later messages. next may also return the error of another message.
 func WithBatchSize(n int) SubscribeOption { return func(s *subscription) { s.batchSize = n } }
 
 // WithMessageID takes each message's ID from extract, for producers that put it in the body or a
@@ -93,8 +94,8 @@ func WithMessageID(extract func(Message) (string, error)) SubscribeOption {
 }
 
 // WithMaxAttempts sets the number of deliveries after which a failing message is dead-lettered. The
-// default is 20, which takes about 15 minutes. While no other message succeeds either, retries
-// continue past the limit, so that an outage dead-letters nothing.
+// default is 20, which takes about 15 minutes. If no other message is succeeding either, the cause
+// is probably an outage, so retries continue past the limit.
 func WithMaxAttempts(n int) SubscribeOption { return func(s *subscription) { s.maxAttempts = n } }
 
 // WithHandlerTimeout limits the time to handle one batch of messages. The default is 80% of the
@@ -131,9 +132,9 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	err := errors.Join(
 		checkName("the subscription's name", name),
 		require(handle != nil, "Subscribe requires a handler"),
-		require(c.source() != nil, "Subscribe requires a Config.Queue that is nil or implements queue.Queue"),
-		require(c.consumers[name] == nil, "the subscription's name is already in use"),
-		require(s.concurrency > 0, "WithConcurrency must be positive"),
+		require(c.source() != nil, "cannot subscribe: Config.Queue can only send; it must implement queue.Queue or be nil"),
+		require(c.consumers[name] == nil, "Subscribe was already called with this name; use a unique name"),
+		require(s.concurrency > 0, "the argument of WithConcurrency must be positive"),
 		notNegative("WithBatchSize", s.batchSize),
 		notNegative("WithMaxAttempts", s.maxAttempts),
 		notNegative("WithHandlerTimeout", s.timeout),
@@ -243,8 +244,8 @@ func (c *Client[Tx]) afterSubscribing(step func(context.Context) (int, error)) f
 func (c *Client[Tx]) Unsubscribe(ctx context.Context, name string) error {
 	err := errors.Join(
 		checkName("the subscription's name", name),
-		require(c.local != nil, "Unsubscribe does not apply to Config.Queue; delete the subscription at the broker"),
-		require(c.consumer(name) == nil, "the subscription is in use; remove the call of Subscribe first"),
+		require(c.local != nil, "cannot unsubscribe when Config.Queue is set; delete the subscription at the broker"),
+		require(c.consumer(name) == nil, "the subscription is in use by this client; remove its Subscribe call first"),
 	)
 	if err != nil {
 		return err

@@ -30,7 +30,7 @@ func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, 
 		return err
 	}
 	if code := CodeOf(err); code == CodeUnavailable || code == CodeConflict || code == CodeReadOnly {
-		return &Error{Code: code, Message: "a transaction failed during an external call", Err: err}
+		return &Error{Code: code, Message: "a transaction failed inside an operation's Call or Lookup", Err: err}
 	}
 	return err
 }
@@ -47,7 +47,7 @@ func (c *Client[Tx]) transactWithRetry(ctx context.Context, opts store.TxOptions
 		return c.join(ctx, tx, opts, fn)
 	}
 	if tx, ok := store.TxFromContext[any](ctx, c.db); ok {
-		return invalid("cannot join the %T in the context; use the client that began it", tx)
+		return invalid("cannot join the context's transaction of type %T; use the Client that began it", tx)
 	}
 
 	delays := backoff.Doubling{Min: 2 * time.Millisecond, Max: 250 * time.Millisecond}
@@ -70,7 +70,7 @@ func (c *Client[Tx]) transactWithRetry(ctx context.Context, opts store.TxOptions
 // it.
 type txState struct {
 	isolation store.Isolation
-	failed    atomic.Pointer[error] // the first error of a nested call; forces a rollback
+	failed    atomic.Pointer[error] // the first error of a nested Transact or Once; forces a rollback
 	ended     atomic.Bool
 	wake      *worker.Signals // the outbox relays to wake when the transaction ends
 }
@@ -80,7 +80,7 @@ type txStateKey struct{ installation InstallationID }
 // transact runs fn in a new transaction that nested calls can join.
 func (c *Client[Tx]) transact(ctx context.Context, opts store.TxOptions, fn func(context.Context, Tx) error) error {
 	var wake worker.Signals
-	defer wake.Notify() // also after an error, which may hide a commit
+	defer wake.Notify() // also after an error, because the transaction may still have committed
 
 	return c.db.Transact(ctx, opts, func(ctx context.Context, tx Tx) error {
 		state := &txState{isolation: opts.Isolation, wake: &wake}
@@ -90,7 +90,7 @@ func (c *Client[Tx]) transact(ctx context.Context, opts store.TxOptions, fn func
 			return err
 		}
 		if err := state.failed.Load(); err != nil {
-			return Reject(CodeUnavailable, "the transaction was rolled back because a nested call failed", *err)
+			return Reject(CodeUnavailable, "transaction rolled back because a nested Transact or Once call failed", *err)
 		}
 		return nil
 	})
@@ -100,11 +100,11 @@ func (c *Client[Tx]) join(ctx context.Context, tx Tx, opts store.TxOptions, fn f
 	state, _ := ctx.Value(txStateKey{c.db.ID()}).(*txState)
 	switch {
 	case state == nil:
-		return invalid("cannot join a transaction that the driver started; start it with Client.Transact")
+		return invalid("cannot join a transaction that was started directly on the store; start it with Client.Transact")
 	case state.ended.Load():
 		return invalid("the transaction in the context has ended; use a context from outside it")
 	case opts.Isolation > max(state.isolation, store.ReadCommitted):
-		return invalid("a nested call cannot raise the isolation level; set it on the outer transaction")
+		return invalid("a nested Once call cannot raise the isolation level; set it on the outer transaction")
 	}
 
 	// Deferred, so that a panic that the outer function recovers cannot commit partial writes.
@@ -118,4 +118,4 @@ func (c *Client[Tx]) join(ctx context.Context, tx Tx, opts store.TxOptions, fn f
 	return err
 }
 
-var errNestedPanic = errors.New("a nested call panicked inside the transaction")
+var errNestedPanic = errors.New("a nested Transact or Once call panicked inside the transaction")

@@ -51,7 +51,7 @@ func encode[T any](what string, v T) ([]byte, error) {
 	case err != nil:
 		return nil, Reject(CodeInvalid, "retryproof: cannot encode the "+what, err)
 	case len(data) > maxValueBytes:
-		return nil, Reject(CodeTooLarge, fmt.Sprintf("retryproof: the %s exceeds 16 MiB; store a reference instead", what), nil)
+		return nil, Reject(CodeTooLarge, fmt.Sprintf("retryproof: the %s exceeds 16 MiB; store it elsewhere and use its ID", what), nil)
 	}
 	return data, nil
 }

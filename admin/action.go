@@ -18,8 +18,8 @@ import (
 type Kind string
 
 const (
-	// Retry makes the next recovery attempt of an UNKNOWN operation due immediately, skipping its
-	// backoff.
+	// Retry makes the next background recovery attempt of an UNKNOWN operation due immediately,
+	// skipping its backoff.
 	Retry Kind = control.Retry
 
 	// Resolve records an operator's decision on the outcome of an UNKNOWN operation, and runs its
@@ -30,7 +30,8 @@ const (
 	// Dismiss closes an operation's [Conflict] after an operator has reviewed it.
 	Dismiss Kind = control.Dismiss
 
-	// Redrive returns a dead letter to the outbox, or passes it to its subscription's handler.
+	// Redrive retries a dead letter: an unsent event returns to the outbox, and an unhandled
+	// message is passed to its subscription's handler again.
 	Redrive Kind = control.Redrive
 
 	// Discard permanently deletes a dead letter.
@@ -88,7 +89,7 @@ func (c Command) validate() error {
 	case succeeded && (len(c.Reply) > maxReply || !json.Valid(c.Reply)):
 		return invalid("the outcome SUCCEEDED requires the provider's reply as JSON of at most 64 KiB")
 	case !succeeded && len(c.Reply) > 0:
-		return invalid("a reply applies only to the outcome SUCCEEDED")
+		return invalid("a provider reply applies only to a resolve command with the outcome SUCCEEDED; omit it")
 	}
 	return cmp.Or(c.validateTargets(), control.CheckAudit(c.Actor, c.Reason))
 }
@@ -215,7 +216,7 @@ func (a *Admin) Action(ctx context.Context, id string) (Action, error) {
 
 	row, err := control.Actions.Find(ctx, a.service.DB, store.S(a.service.Name), store.S(id))
 	if row == nil {
-		return Action{}, cmp.Or(err, notFound("action not found"))
+		return Action{}, cmp.Or(err, notFound("no operator action has this ID"))
 	}
 	return actionOf(row), nil
 }

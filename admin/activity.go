@@ -11,8 +11,9 @@ import (
 	"github.com/retryproof/retryproof/internal/engine"
 )
 
-// activity keeps this process's last hour of observations, in constant memory, for the console's
-// overview page. Storing them in the database would add a write to every request.
+// activity keeps the last hour of this process's telemetry ([retryproof.Observation]), in constant
+// memory, for the console's overview page. Storing it in the database would add a write to every
+// request.
 type activity struct {
 	clock clock.Clock
 
@@ -24,7 +25,7 @@ type activity struct {
 type minute struct {
 	Start      time.Time `json:"start"`
 	Handled    int64     `json:"handled"`     // first attempts of requests, plus handled messages
-	Duplicates int64     `json:"duplicates"`  // retries and redeliveries that did not run
+	Duplicates int64     `json:"duplicates"`  // retries and redeliveries that were deduplicated
 	LagSeconds int64     `json:"lag_seconds"` // largest sampled age of an unsent outbox event
 }
 

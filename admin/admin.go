@@ -70,7 +70,8 @@ func Open(ctx context.Context, db store.DB, service string) (*Admin, error) {
 }
 
 // selectService checks service against the names registered in db, or picks the only one if service
-// is empty. It rejects a misspelled name, for which every list would be empty and look healthy.
+// is empty. It rejects an unregistered name, because a typo would otherwise show empty lists that
+// look like a healthy service.
 func selectService(ctx context.Context, db store.DB, service string) (string, error) {
 	names, err := control.ServiceNames(ctx, db)
 	if err != nil || len(names) == 0 && service != "" {
@@ -81,10 +82,11 @@ func selectService(ctx context.Context, db store.DB, service string) (string, er
 			return name, nil
 		}
 	}
-	return "", invalid("specify the service; those that have run on this database are %q", names)
+	return "", invalid("the service name is missing or unknown; specify one of the services in this database: %q", names)
 }
 
-// Status counts the work that is waiting, across all replicas of a service.
+// Status is a service's backlog across all its replicas: unknown outcomes, conflicts, dead letters,
+// and waiting events and messages.
 type Status struct {
 	Service string `json:"service"`
 

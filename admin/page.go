@@ -57,7 +57,7 @@ type pager[T any] struct {
 func newPager[T any](f Filter) (*pager[T], error) {
 	f.Limit, f.Contains = cmp.Or(f.Limit, defaultLimit), strings.ToLower(f.Contains)
 	if f.Limit < 1 || f.Limit > maxLimit {
-		return nil, invalid("the limit must be 1 to %d", maxLimit)
+		return nil, invalid("the page size (limit) must be 1 to %d", maxLimit)
 	}
 
 	p := &pager[T]{Page: Page[T]{Items: []T{}}, filter: f}

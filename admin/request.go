@@ -28,7 +28,8 @@ type Request struct {
 	// Reference is the provider's ID for the call, such as a charge ID.
 	Reference string `json:"reference,omitempty"`
 
-	// Attempts counts the retries so far, by recovery or by a duplicate that took over.
+	// Attempts counts the retries so far, by background recovery or by a client's retry that took
+	// the operation over.
 	Attempts int `json:"attempts"`
 
 	LastError string `json:"last_error,omitempty"`
@@ -137,7 +138,7 @@ type Search struct {
 // requests, give the key, caller and endpoint together, the caller alone, or the ID.
 func (a *Admin) Find(ctx context.Context, q Search) (Page[Request], error) {
 	if q.Key == "" && q.Caller == "" {
-		return Page[Request]{}, invalid("a key, request ID or caller is required")
+		return Page[Request]{}, invalid("a search requires an idempotency key, a request ID or a caller")
 	}
 	ctx, cancel := a.bound(ctx)
 	defer cancel()

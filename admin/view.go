@@ -34,7 +34,7 @@ func serveAsset(w http.ResponseWriter, name string) {
 	_, _ = w.Write(data) //nolint:gosec // an embedded file, not user input
 }
 
-// view is the data of a page template.
+// view is the data that the HTML template of one console page receives.
 type view struct {
 	admin *Admin
 	Page  string

@@ -44,7 +44,8 @@ func handwrittenCall(t *trial) (requestFunc, error) {
 	}, t.exec(createKeys)
 }
 
-// sendFunc publishes messages in a pipeline and waits for all acknowledgements.
+// sendFunc sends messages to a broker without waiting between them, and then waits for all
+// acknowledgements.
 type sendFunc func(bodies [][]byte) error
 
 const rawBatch = 256

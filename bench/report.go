@@ -42,7 +42,7 @@ func report(out string, r results) string {
 	return b.String()
 }
 
-// values returns the contender's measurement from each round for one of its scenario's units.
+// values returns one implementation's result from each round, for the metric with the index unit.
 func (c *contender) values(unit int) []float64 {
 	var values []float64
 	for _, round := range c.rounds {
@@ -63,8 +63,8 @@ func number(v float64) string {
 	return fmt.Sprintf("%.0f", v)
 }
 
-// ratio returns the median of first's result divided by c's. It divides round by round, because the
-// results of one round were measured under the same conditions.
+// ratio returns the median ratio of first's results to c's, for the metric with the index unit. It
+// divides round by round, because the results of one round were measured under the same conditions.
 func ratio(first, c *contender, unit int) string {
 	if first == c || first.err != nil {
 		return ""
@@ -79,7 +79,7 @@ func ratio(first, c *contender, unit int) string {
 
 func table(done []scenario) string {
 	var b strings.Builder
-	b.WriteString("| Scenario | Contender | Median | Range | First ÷ this |\n|---|---|--:|--:|--:|\n")
+	b.WriteString("| Scenario | Contender | Median | Range | First contender ÷ this one |\n|---|---|--:|--:|--:|\n")
 
 	for _, s := range done {
 		for unit, name := range s.units {

@@ -134,7 +134,7 @@ func (r *receiver) Send(ctx context.Context, messages ...queue.Message) error {
 }
 
 // slowReceiver measures how fast the given number of relays send a backlog to a slow destination.
-// It stops after three quarters of the events, before some relays run out of work.
+// It stops after three quarters of the events, so that no relay is idle during the measurement.
 func slowReceiver(relays int) workload {
 	return func(t *trial) ([]float64, error) {
 		to, n := &receiver{delay: 20 * time.Millisecond}, t.events

@@ -16,7 +16,7 @@ type results map[string]result
 type result struct {
 	Command    string                 `json:"command"`
 	Conditions string                 `json:"conditions"`
-	Rounds     map[string][][]float64 `json:"rounds"` // by contender and round; omits failed contenders
+	Rounds     map[string][][]float64 `json:"rounds"` // by implementation, round and metric; omits failures
 }
 
 func loadResults(path string) (results, error) {

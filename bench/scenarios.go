@@ -35,14 +35,14 @@ func scenarios() []scenario {
 			{name: "8 relays", run: slowReceiver(8)},
 			{name: "1 relay", run: slowReceiver(1)},
 		}},
-		{"serve", "Request to notification", []string{"payments/s", "CPU in one-row commits"}, []*contender{
+		{"serve", "Request to notification", []string{"payments/s", "CPU per payment ÷ CPU per one-row commit"}, []*contender{
 			{name: "1 merchant, 50 ms push", run: serveLoad("1", "50ms")},
 			{name: "1,000 merchants, 0 ms", run: serveLoad("1000", "0s")},
 		}},
 		{"idle", "Idle payment service", []string{"database round trips/s", "% of a core"}, []*contender{
 			{name: "retryproof", run: serveIdle},
 		}},
-		{"backlog", "Large backlog", []string{"ms to read the gauges", "MB while relaying"}, []*contender{
+		{"backlog", "Large backlog", []string{"ms per Client.Stats call", "peak memory in MB while relaying"}, []*contender{
 			{name: "retryproof", run: largeBacklog},
 		}},
 	})

@@ -20,7 +20,7 @@ func serveLoad(merchants, pushLatency string) workload {
 		if t.latency > 0 {
 			cmd.Args = append(cmd.Args, "--queue", t.nats)
 		}
-		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // lets it stop its child
+		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // lets the command stop its child process
 		cmd.Stderr = os.Stderr
 
 		output, err := cmd.Output()

@@ -72,10 +72,12 @@ func decode(data []byte) (e event, err error) {
 // publishFunc commits events to an outbox in one transaction.
 type publishFunc func(events ...event) error
 
-// pipeline starts a relay and a subscriber that runs insertApplied for each event.
+// pipeline starts one implementation's outbox relay and a subscriber that inserts a row for each
+// event. It returns the function that publishes events.
 type pipeline func(*trial, broker) (publishFunc, error)
 
-// publishAll publishes events 1 to n, 100 per transaction.
+// publishAll publishes events 1 to n, spread over the given number of ordering groups, with 100
+// events per transaction.
 func publishAll(publish publishFunc, n, groups int) error {
 	var batch []event
 	for id := 1; id <= n; id++ {
@@ -90,10 +92,12 @@ func publishAll(publish publishFunc, n, groups int) error {
 	return nil
 }
 
-// warmUpEvents is enough to open connections, prepare statements and write to most partitions.
+// warmUpEvents is the number of events published before a measurement. It is enough to open
+// connections, prepare statements and write to most partitions.
 const warmUpEvents = 64
 
-// eventWorkload warms a pipeline up, measures it, and verifies the order within groups.
+// eventWorkload returns a workload that starts a relay and a subscriber, warms them up and runs
+// measure. If ordered is set, it also verifies the order of the events within each group.
 func eventWorkload(b broker, start pipeline, ordered bool, measure func(*trial, publishFunc) (float64, error)) workload {
 	return func(t *trial) ([]float64, error) {
 		if b == viaNATS && t.nats == "" || b == viaKafka && t.kafka == "" {

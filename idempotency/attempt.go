@@ -33,8 +33,8 @@ type Attempt struct {
 
 type attemptKey struct{}
 
-// AttemptFrom returns the attempt in a request's context. It returns nil outside a [Middleware], and
-// for GET, HEAD, OPTIONS and TRACE.
+// AttemptFrom returns the [Attempt] that a [Middleware] has stored in a request's context. It
+// returns nil outside a Middleware, and for GET, HEAD, OPTIONS and TRACE.
 func AttemptFrom(ctx context.Context) *Attempt {
 	a, _ := ctx.Value(attemptKey{}).(*Attempt)
 	return a
@@ -50,8 +50,8 @@ func (a *Attempt) DerivedKey() string {
 	return a.key
 }
 
-// Report sets the outcome, instead of leaving it to be inferred from the response status. err follows
-// the convention of [retryproof.Operation].Call:
+// Report states whether the request took effect, which the [Middleware] otherwise infers from the
+// response status. err follows the convention of [retryproof.Operation].Call:
 //
 //	nil                     it succeeded; the response is stored
 //	*retryproof.Failure     it failed permanently; the response is stored

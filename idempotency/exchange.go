@@ -32,12 +32,12 @@ type exchange struct {
 	final   bool // the response sent to the client reports a final, stored outcome
 }
 
-// handlerInput is the input that is passed to retryproof for a request to an HTTP handler. It is
+// handlerInput stands for an HTTP request as the input of retryproof.Once or Runner.Do. It holds
 // only the request's fingerprint, because the request itself may contain credentials.
 type handlerInput retryproof.Fingerprint
 
-// Fingerprint implements retryproof.Fingerprinter. It returns the request's fingerprint without the
-// transactionalMark suffix.
+// Fingerprint implements retryproof.Fingerprinter. It returns the request's fingerprint without
+// transactionalMark, the suffix that marks a request to a transactional route.
 func (in handlerInput) Fingerprint() retryproof.Fingerprint {
 	return retryproof.Fingerprint(strings.TrimSuffix(string(in), transactionalMark))
 }

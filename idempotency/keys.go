@@ -72,7 +72,7 @@ type Keys[Tx any] struct {
 	server *server
 }
 
-// server holds the settings that all routes of one Keys share.
+// server holds the settings shared by all the routes that one [Keys] creates.
 type server struct {
 	config         Config
 	runtime        retryproof.Config
@@ -105,8 +105,9 @@ func New[Tx any](client *retryproof.Client[Tx], config Config) *Keys[Tx] {
 	return &Keys[Tx]{client: client, server: s}
 }
 
-// Scope authenticates r and returns its endpoint, caller and key, as a route with the given options
-// would. It reads and restores r.Body. Use [ProblemOf] to send a returned error to the client.
+// Scope authenticates r and returns its endpoint, caller and idempotency key, as a route with the
+// given options would. It reads and restores r.Body. Use [ProblemOf] to send a returned error to
+// the client.
 func (k *Keys[Tx]) Scope(r *http.Request, opts ...Option) (retryproof.Scope, error) {
 	x := &exchange{server: k.server, options: newOptions(opts), r: r}
 	if err := x.read(); err != nil {
@@ -117,7 +118,7 @@ func (k *Keys[Tx]) Scope(r *http.Request, opts ...Option) (retryproof.Scope, err
 	return x.scope, nil
 }
 
-// randomKey returns a unique key for a request that has none.
+// randomKey returns a unique idempotency key for a request that has none.
 func (s *server) randomKey() retryproof.Key {
 	return retryproof.Key(fmt.Sprintf("%016x%016x", s.runtime.Rand.Uint64(), s.runtime.Rand.Uint64()))
 }

@@ -22,16 +22,16 @@ type External struct {
 	RetryFor time.Duration
 
 	// Lookup finds the outcome of an earlier attempt without side effects. [retryproof.Client.Run]
-	// calls it with the attempt's derived key and endpoint. It returns the response for retries, which
-	// is a final failure if the status is 4xx. The status defaults to 200.
+	// calls it with the request's [Attempt.DerivedKey] and endpoint. It returns the response to
+	// replay to retries; a 4xx status records a final failure. The status defaults to 200.
 	//
 	// If it finds nothing, it must return nil, because the call may still be in flight. After nil, a
 	// 5xx or an error, it is called again later.
 	Lookup func(ctx context.Context, derivedKey, endpoint string) (*Response, error)
 
 	// Pending returns the response to send while a request's outcome is unknown. Its status
-	// defaults to 202. If Pending is nil, clients get 503. Set it only if no client takes 202 for
-	// success, as webhook senders do.
+	// defaults to 202. If Pending is nil, clients get 503. Leave it nil if any client, such as a
+	// webhook sender, would take 202 for success.
 	Pending func(id retryproof.ID) Response
 
 	// TrustRejections lets 400, 401, 429 and similar statuses release the idempotency key for
@@ -55,8 +55,9 @@ type External struct {
 //	414 415 417 421 425 426 428 429 431    key is released  unknown
 //	anything else, including 408 and 5xx   unknown          unknown
 //
-// The outcome of a 202 or of a failure status is unknown if the response has Retry-After or the
-// problem code "in-progress". That of a redirect is unknown because it may lead to a login page.
+// A 202 or a failure status leaves the outcome unknown if the response has Retry-After or the
+// problem code "in-progress". A redirect alone does not prove success, because it may lead to a
+// login page.
 //
 // For an unknown outcome, the first client gets the handler's 5xx or redirect. Any other response is
 // replaced, because a 2xx would claim success and a 4xx would make the client abandon its key.
@@ -137,7 +138,7 @@ var (
 	errReleased     = retryproof.Reject(retryproof.CodeUnavailable, "the handler rejected the request", nil)
 	errInconclusive = errors.New("the handler's response does not show whether the request took effect")
 	errNoRequest    = errors.New("the handler can run only while a client's HTTP request is being served, and only once for it")
-	errNotFound     = errors.New("no result was found for the request's derived key")
+	errNotFound     = errors.New("found no result for the idempotency key that was sent to the external service")
 )
 
 func (x *middlewareRequest) serve() {
@@ -153,7 +154,7 @@ func (x *middlewareRequest) serve() {
 
 	case x.keyless():
 		attempt := &Attempt{key: string(x.randomKey()), request: x, outer: AttemptFrom(ctx)}
-		attempt.finished.Store(true) // it holds no claim
+		attempt.finished.Store(true) // without a key, there is nothing to claim
 		x.next.ServeHTTP(x.w, x.request(context.WithValue(ctx, attemptKey{}, attempt)))
 
 	default:
@@ -262,7 +263,7 @@ func (s storedResponse) asFailure() *retryproof.Failure {
 // success or a failure. It returns an error only if the request has no final outcome.
 func finalResponse(stored storedResponse, err error) (storedResponse, error) {
 	if failure := failureOf(err); failure != nil {
-		if stored.UnmarshalBinary(failure.Data) != nil { // expired, or resolved without a response
+		if stored.UnmarshalBinary(failure.Data) != nil { // the response expired, or an operator supplied none
 			stored = storedResponse{bodyDropped: true, failed: true}
 			stored.Status = http.StatusUnprocessableEntity
 		}

@@ -71,7 +71,7 @@ func (o *options) defaultScope() bool {
 
 // mayForward reports whether a retry may be passed to the inner handler although err reports that
 // the first attempt's outcome is unknown. That is safe if both attempts lead to a transactional
-// route, which deduplicates by its own record of the key.
+// route (Keys.Tx or Keys.TxMiddleware), which deduplicates by its own record of the key.
 func (x *middlewareRequest) mayForward(err error) bool {
 	if x.rec != nil || !x.pending(err) || !x.input.transactional() {
 		return false

@@ -89,8 +89,8 @@ func (level isolation) apply(o *options) {
 	o.isolation = store.Isolation(level)
 }
 
-// WithEndpoint sets the function that returns the endpoint in a request's scope. The same key on
-// two endpoints identifies two requests.
+// WithEndpoint sets the function that names a request's endpoint. Idempotency keys are scoped by
+// endpoint, so the same key on two endpoints identifies two different requests.
 //
 // The default is the method and path, such as "POST /orders/1/cancel", including any prefix removed
 // by http.StripPrefix. It ignores differences in percent-encoding, dot segments, and repeated or
@@ -107,10 +107,10 @@ func WithEndpoint(endpoint func(*http.Request) string) Option {
 	})
 }
 
-// WithKey takes the key from somewhere other than the Idempotency-Key header, such as the delivery
-// ID header of a webhook or an event ID in its body. The key must satisfy [retryproof.ParseKey]. An
-// empty string means that the request has no key. An error results in 400, or the status for its
-// [retryproof.Code].
+// WithKey takes the idempotency key from somewhere other than the Idempotency-Key header, such as
+// the delivery ID header of a webhook or an event ID in its body. The key must satisfy
+// [retryproof.ParseKey]. An empty string means that the request has no key. An error results in
+// 400, or the status for its [retryproof.Code].
 //
 // If redeliveries differ, for example in an attempt counter, also use [IgnoreFields] or
 // [WithFingerprint].
@@ -122,9 +122,9 @@ func WithKey(key func(r *http.Request, body []byte) (string, error)) Option {
 	})
 }
 
-// OptionalKey accepts requests without a key and runs each of them, with no deduplication.
-// Config.Caller and Config.MaxBody still apply, and an empty Idempotency-Key header is still an
-// error.
+// OptionalKey accepts requests without an idempotency key and runs each of them, with no
+// deduplication. Config.Caller and Config.MaxBody still apply, and an empty Idempotency-Key header
+// is still an error.
 func OptionalKey() Option {
 	return optionFunc(func(o *options) { o.keyOptional = true })
 }

@@ -23,8 +23,9 @@ func (o outcome) final() bool { return o == outcomeSucceeded || o == outcomeFail
 // classify infers an outcome from the response, as documented on [Middleware]. sideEffect reports
 // whether the handler may have called an external service.
 //
-// A 4xx about the request or the caller releases the key, so that a corrected request can run. A 4xx
-// about the resource is final, so that one key never has two outcomes.
+// A 4xx about the request or the caller, such as 400 or 401, releases the idempotency key, so that
+// a corrected request can run. A 4xx about the resource, such as 404 or 409, is final, so that one
+// key never has two outcomes.
 func classify(rec *recorder, sideEffect bool) outcome {
 	switch rec.status {
 	case http.StatusAccepted:

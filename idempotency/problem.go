@@ -19,7 +19,7 @@ const ProblemType = "application/problem+json"
 // Problem is an error response in the problem details format (RFC 9457).
 type Problem struct {
 	Type   string          `json:"type"`             // documentation URL: ProblemBase followed by Code
-	Title  string          `json:"title"`            // a summary that depends only on Code
+	Title  string          `json:"title"`            // a short summary, the same for every problem with this Code
 	Status int             `json:"status"`           // the HTTP status
 	Detail string          `json:"detail,omitempty"` // what went wrong with this request
 	Code   retryproof.Code `json:"code"`             // stable error code for clients to act on
@@ -32,8 +32,8 @@ type Problem struct {
 	// key, and nothing will.
 	FirstState retryproof.State `json:"first_state,omitempty"`
 
-	// Home is set with the code "other-region". It is the URL, in the Region that serves this
-	// caller, to send the request to.
+	// Home is set with the code "other-region". It is the URL at which to resend the request, in
+	// the Region that serves this caller.
 	Home string `json:"home,omitempty"`
 
 	// RetryAfter is the value of the Retry-After header in seconds, or zero for none.

@@ -177,8 +177,8 @@ func httpDate(t time.Time) string { return t.UTC().Format(http.TimeFormat) }
 // changed, so that another response can be sent in place of the handler's.
 func (r *recorder) discard() { r.apply(r.outer) }
 
-// apply copies h to the underlying writer and deletes the headers that the handler removed. Headers
-// that outer middleware has added in the meantime are left alone.
+// apply copies the headers h to the underlying writer and deletes the headers that the handler
+// removed. Headers that outer middleware has added in the meantime are left alone.
 func (r *recorder) apply(h http.Header) {
 	out := r.w.Header()
 	for name := range r.applied { // order: headers are independent
@@ -192,7 +192,7 @@ func (r *recorder) apply(h http.Header) {
 }
 
 // sniff sets the Content-Type that net/http would detect, so that it is stored with the response.
-// more is output that is not in the buffer.
+// more holds body bytes that follow the buffered ones, if any.
 func (r *recorder) sniff(more []byte) {
 	if r.sent || len(r.body)+len(more) == 0 {
 		return

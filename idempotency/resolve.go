@@ -12,9 +12,10 @@ import (
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
 )
 
-// VoidHandler returns a handler that reports the outcome of a key, and voids the key if it was never
-// used. A delayed request with that key can then never run, so the client may safely start over. It is
-// the server side of Transport.Resolve in package client.
+// VoidHandler returns a handler that reports the outcome of the request with a given idempotency
+// key, and voids (permanently blocks) the key if it was never used. A delayed request with that key
+// can then never run, so the client may safely start over. It is the server side of
+// Transport.Resolve in package client.
 //
 // void must be the Void method that belongs to the original route: [Keys.Void], [Middleware.Void]
 // or [retryproof.Runner.Void]. If a [Middleware] wraps an idempotent route, use the inner route's
@@ -76,8 +77,9 @@ func (k *Keys[Tx]) Void(ctx context.Context, scope retryproof.Scope) (Response, 
 // routes. If the key is unused, Void blocks it, so that a delayed request can never run, and
 // returns retryproof.CodeVoid. See [retryproof.Runner.Void].
 //
-// Do not use it for a route that is itself idempotent, such as one from [Serve] or [Keys.Tx]. The
-// middleware releases its key while that route's outcome is unknown, so the key would look unused.
+// Do not use it for a route that is itself idempotent, such as one from [Serve] or [Keys.Tx]. While
+// that route's outcome is unknown, the middleware keeps no record of the key, so Void would wrongly
+// treat it as unused.
 func (m *Middleware) Void(ctx context.Context, scope retryproof.Scope) (Response, retryproof.Info, error) {
 	stored, info, err := m.runner.Void(ctx, scope)
 	stored, err = finalResponse(stored, err)

@@ -36,7 +36,7 @@ func (x *exchange) hasExpiry() bool { return !x.keyless() && !x.info.ExpiresAt.I
 // replay sends a handler's stored response to the client, with a JSON summary in place of a body
 // that is not available.
 func (x *exchange) replay(stored storedResponse) {
-	stored.Header = x.storable(stored.Header) // an earlier release may have stored more
+	stored.Header = x.storable(stored.Header) // an earlier release may have stored headers that are now private
 
 	response, readable := stored.negotiate(x.r.Header, x.config.MaxResponse)
 	if (stored.bodyDropped || !readable) && bodyAllowed(response.Status) {
@@ -62,9 +62,9 @@ func (x *exchange) markFinal() {
 	}
 }
 
-// pending reports whether err means that the operation is recorded and its outcome is unknown. If
-// it is not even certain that the operation was recorded, pending reports false, because the client
-// must not get 202 Accepted.
+// pending reports whether err means that the operation is recorded and its outcome is unknown. It
+// reports false if the operation may not have been recorded, because 202 Accepted would then
+// promise work that may never finish.
 func (x *exchange) pending(err error) bool {
 	return retryproof.CodeOf(err) == retryproof.CodeUnknown && x.info.State != ""
 }
@@ -126,7 +126,7 @@ func (x *exchange) keyReused(err error, description string) Problem {
 		hint = cmp.Or(description, "the first request succeeded") + ": use a new key only if you want another, separate request to take effect"
 	}
 	if x.input != "" && x.options.fingerprint == nil {
-		hint += "; its body was fingerprinted as " + fingerprint.Format(x.info.Fingerprint)
+		hint += "; the first request's body was compared as " + fingerprint.Format(x.info.Fingerprint)
 	}
 
 	p := ProblemOf(err)

@@ -21,17 +21,17 @@ type Route[In, Out any] struct {
 	// 400, or the status for its [retryproof.Code].
 	Decode func(r *http.Request, scope retryproof.Scope, body []byte) (In, error)
 
-	// Render returns the response for a success. The status defaults to 200. By default the body is
-	// out as JSON.
+	// Render returns the response for a successful operation. Its status defaults to 200. If Render
+	// is nil, the response body is the result encoded as JSON.
 	Render func(in In, out Out) Response
 
-	// Failed returns the response for a final failure. The status defaults to 422. By default it is a
-	// [Problem] with the code "failed".
+	// Failed returns the response for a final failure. Its status defaults to 422. If Failed is
+	// nil, the response is a [Problem] with the code "failed".
 	Failed func(in In, failure *retryproof.Failure) Response
 
 	// Pending returns the response to send while the operation's outcome is unknown. Its status
-	// defaults to 202. If Pending is nil, clients get 503. Set it only if no client takes 202 for
-	// success, as webhook senders do.
+	// defaults to 202. If Pending is nil, clients get 503. Leave it nil if any client, such as a
+	// webhook sender, would take 202 for success.
 	Pending func(in In, id retryproof.ID) Response
 
 	// Describe returns a phrase such as "the first payment was declined" for a finished operation. It
@@ -87,7 +87,7 @@ func (route Route[In, Out]) respond(x *exchange, in In, out Out) {
 
 	body, err := json.Marshal(out)
 	if err != nil {
-		x.log(slog.LevelError, "result cannot be encoded as JSON; set Route.Render", err)
+		x.log(slog.LevelError, "operation's result cannot be encoded as JSON; set Route.Render", err)
 		x.writeSucceeded()
 		return
 	}
@@ -96,7 +96,7 @@ func (route Route[In, Out]) respond(x *exchange, in In, out Out) {
 
 func (route Route[In, Out]) respondToError(x *exchange, in In, err error) {
 	code, failure := retryproof.CodeOf(err), failureOf(err)
-	failed := failure != nil && x.info.State == retryproof.StateFailed // one from Prepare is not stored
+	failed := failure != nil && x.info.State == retryproof.StateFailed // a Failure from Prepare is not stored
 
 	switch {
 	case failed && route.Failed != nil:

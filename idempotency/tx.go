@@ -38,14 +38,15 @@ func (k *Keys[Tx]) Tx(
 }
 
 // TxMiddleware is [Keys.Tx] as middleware for ordinary handlers, which are treated as if they had
-// returned a nil error. They get the transaction from [retryproof.Client.Tx], or join it by
-// querying through the driver's Pool wrapper. GET, HEAD, OPTIONS and TRACE pass through without a
-// transaction.
+// returned a nil error. They get the transaction from [retryproof.Client.Tx], or join it by passing
+// the request's context to queries on the store's Pool(), such as that of store/postgres. GET,
+// HEAD, OPTIONS and TRACE pass through without a transaction.
 //
 // Routers keep per-request state and cannot serve a request twice, so a transaction conflict
 // results in 503 rather than a second run. With [Serializable] or [RepeatableRead], conflicts are
-// routine and the handler does run again: use those options only on single routes, as with chi's
-// With, not in front of a router. A second run that matches another route is rolled back.
+// routine and the handler does run again, so use those options only on single routes (for example
+// through chi's Router.With), not in front of a router. A second run that matches another route is
+// rolled back.
 func (k *Keys[Tx]) TxMiddleware(opts ...TxOption) func(http.Handler) http.Handler {
 	options := newOptions(opts)
 
@@ -89,7 +90,7 @@ type txRequest[Tx any] struct {
 	route *txRoute[Tx]
 
 	rec     *recorder // the response of the handler's last completed run, if any
-	pattern string    // the Request.Pattern that the last run matched
+	pattern string    // the route (Request.Pattern) that the handler's last run matched
 	stored  storedResponse
 }
 
@@ -102,7 +103,7 @@ type txRequestKey struct {
 
 var (
 	errRollback = errors.New("the handler's response status is not a final outcome, so the transaction must roll back")
-	errNoRerun  = errors.New("the transaction conflicted and the handler cannot run again")
+	errNoRerun  = errors.New("the transaction conflicted with another, and the handler cannot safely be rerun")
 )
 
 func (route *txRoute[Tx]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -132,7 +133,8 @@ func (route *txRoute[Tx]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (t *txRequest[Tx]) contextKey() txRequestKey { return txRequestKey{t.route.keys.client, t.scope} }
 
-// transact runs the handler in a transaction, or loads the stored response.
+// transact runs the handler in a transaction or, for a duplicate request, loads the stored response
+// into t.stored.
 func (t *txRequest[Tx]) transact(ctx context.Context) (err error) {
 	remaining := t.arrived.Add(t.runtime.Timeout).Sub(t.runtime.Clock.Now())
 	if remaining <= 0 {

@@ -39,7 +39,7 @@ export interface Entry {
 
 /** Storage for intents. Writes must be atomic, and durable before their promise resolves. */
 export interface Journal {
-  /** Adds the entry unless one with the same key or slot exists. Returns the stored entry. */
+  /** Adds the entry unless one has the same key or slot (caller and intent). Returns the stored entry. */
   claim(entry: Entry): Promise<{ entry: Entry; added: boolean }>;
   /** Atomically stores change(entry), unless that is undefined. Returns the stored entry. */
   update(key: string, change: (entry: Entry) => Entry | undefined): Promise<Entry | undefined>;
@@ -174,7 +174,7 @@ export interface ClientOptions extends RetryLimits {
     entry: Entry,
     state: { rejected: boolean; signal: AbortSignal },
   ) => Record<string, string> | Headers | null | Promise<Record<string, string> | Headers | null>;
-  /** Decides the outcome from each response, as classifyStrict does. Defaults to classify. */
+  /** Decides the outcome from each response. Defaults to classify; classifyStrict is an alternative. */
   classify?: typeof classify;
   /** Decides the outcome from the response to a status check. Defaults to classifyResolve. */
   classifyResolve?: typeof classifyResolve;
@@ -267,7 +267,10 @@ export class Client {
   resume(options?: SendOptions & { caller?: string }): Promise<Result[]>;
   /** Settles an intent manually. Confirm the outcome first, or the next send may be a duplicate. */
   release(key: string, state: Exclude<State, 'pending'>): Promise<Entry | undefined>;
-  /** Deletes all but the newest `keep` (default 50) settled intents. A deleted intent gets a new key. */
+  /**
+   * Deletes all but the newest `keep` (default 50) settled intents. If a deleted intent is sent
+   * again, it gets a new key.
+   */
   prune(options?: { keep?: number }): Promise<number>;
 }
 

@@ -295,7 +295,7 @@ export class Client {
       throw new RetryproofError(`intent-${entry.state}`, `this intent is ${entry.state} under another key`, { outcome: 'not-done', entry });
     }
     if (!added && entry.fingerprint !== draft.fingerprint) {
-      const hint = entry.state === 'done' ? 'use a new intent name' : 'settle it first';
+      const hint = entry.state === 'done' ? 'use a new intent name' : 'retry() or resolve() it first';
       const message = `this intent is ${entry.state} with a different fingerprint: ${hint}`;
       throw new RetryproofError('intent-changed', message, { outcome: 'not-done', entry });
     }
@@ -559,7 +559,7 @@ export class Client {
 
   async #exchange(entry, credentials, o, signal) {
     const { fetch, statusUrl } = o; // the browser's fetch throws if called as a method of o
-    // After an in-doubt attempt, have the server wait for it to finish. Skip this cross-origin,
+    // If an earlier attempt may be running, have the server wait for it. Skip this cross-origin,
     // where the Prefer header could fail the CORS preflight.
     const origin = globalThis.location?.origin;
     const shouldWait = entry.inDoubt > 1 && (origin === undefined || new URL(entry.url).origin === origin);

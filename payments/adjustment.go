@@ -80,9 +80,9 @@ func (s *System) showAdjustments(r *http.Request) (any, error) {
 	return map[string]any{"payment_id": p.ID, "adjustments": list}, err
 }
 
-// movement is the state of one dispute or refund at the processor, expressed as the adjustments
-// that it implies. A reversed one lists both the withdrawal and its reversal, so movements can be
-// recorded in any order and any number of times.
+// movement is the state of one dispute or refund at the processor, expressed as the [Adjustment]
+// values that it implies. If it was reversed, both the withdrawal and the reversal are listed, so
+// each movement is complete in itself and can be recorded in any order and any number of times.
 type movement struct {
 	chargeID    string
 	adjustments []Adjustment
@@ -117,7 +117,8 @@ func isExternal(r psp.Refund) bool {
 }
 
 // externalMovement returns the adjustments for a refund that was made outside this service. A
-// pending refund counts as made, because its amount can no longer be refunded.
+// pending refund is treated as complete, because its amount is no longer available for other
+// refunds.
 func externalMovement(r psp.Refund) movement {
 	m := movement{chargeID: r.ChargeID}
 	m.add(EventRefundedExternally, r.ID, r.Amount, r.Currency, "")
@@ -127,9 +128,9 @@ func externalMovement(r psp.Refund) movement {
 	return m
 }
 
-// withoutOwnRefund removes the external-refund adjustment from m if this service made that refund
-// itself, and keeps only a reversal of it. A refund looks external once its metadata is edited in
-// the processor's dashboard, and would otherwise be recorded twice.
+// withoutOwnRefund keeps a refund that this service made from being recorded again as an external
+// refund, which it resembles once its metadata is edited in the processor's dashboard. If m is such
+// a refund, the result has only the adjustment for its reversal, if there is one.
 func (s *System) withoutOwnRefund(ctx context.Context, id retryproof.ID, m movement) (movement, error) {
 	if m.adjustments[0].Type != EventRefundedExternally {
 		return m, nil
@@ -207,7 +208,8 @@ func (s *System) adjustCharge(ctx context.Context, id retryproof.ID, charge reco
 
 	booked, err := s.book(ctx, id, m, source)
 	if errors.Is(err, errNotAdjustable) {
-		detail := fmt.Sprintf("dispute or refund %s is not booked, because its charge %s is not this payment's successful charge; check the charge at the processor",
+		detail := fmt.Sprintf("dispute or refund %s was not recorded, because its charge %s is not this payment's "+
+			"successful charge; check the charge at the processor",
 			m.adjustments[0].Ref, m.chargeID)
 		_, conflictErr := s.client.RecordConflict(ctx, id, source, detail)
 		err = cmp.Or(conflictErr, err)

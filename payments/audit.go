@@ -23,12 +23,12 @@ type Audit struct {
 	Credits, CreditSum, Debits, DebitSum int64
 	// SucceededSum is the sum of the SUCCEEDED payments.
 	SucceededSum int64
-	// RefundsByState counts refunds, and RefundedSum is the sum of the SUCCEEDED ones.
+	// RefundsByState counts refunds by state, and RefundedSum is the sum of the SUCCEEDED ones.
 	RefundsByState map[retryproof.State]int64
 	RefundedSum    int64
 
-	// AdjustmentSum is the signed sum of all [Adjustment] amounts. AdjustedSum is the sum that they
-	// posted to merchant accounts, and must be equal.
+	// AdjustmentSum is the signed sum of all [Adjustment] amounts, and AdjustedSum is the sum of their
+	// postings to merchant accounts. The two must be equal.
 	AdjustmentSum, AdjustedSum int64
 
 	// WrongRefunded counts the payments whose Refunded or Disputed field differs from the sum of

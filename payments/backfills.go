@@ -26,9 +26,10 @@ func (r Reader) Backfills(ctx context.Context) ([]migration.Progress, error) {
 	return idle.backfills().Status(ctx)
 }
 
-// backfillTotals is one step of the data migration that computes daily totals for old postings,
-// which the totals job never receives. It schedules a recount of the first day with postings on or
-// after cursor, a UTC date, and returns the next date, or "" when it is done.
+// backfillTotals is one step of the data migration that computes daily totals for postings written
+// before the service kept totals. It finds the first day with postings on or after cursor, a UTC
+// date, and schedules that day's totals to be computed from the journal. It returns the next date,
+// or "" when it is done.
 func (s *System) backfillTotals(ctx context.Context, cursor string) (string, error) {
 	from := time.Unix(0, 0)
 	if day, err := time.Parse(time.DateOnly, cursor); err == nil {

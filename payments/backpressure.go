@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// lagWindow is how long queue deliveries must continuously exceed Config.MaxLag before new
-	// payments are rejected. It outlasts the burst of old messages that follows a restart. It is also
-	// the Retry-After of a rejected payment.
+	// lagWindow is how long messages must keep arriving with a queue delay above Config.MaxLag before
+	// new payments are rejected. It outlasts the burst of old messages that follows a restart. It is
+	// also the Retry-After of a rejected payment.
 	lagWindow = 5 * time.Second
 
 	// maxLateMerchants limits the number of merchants whose queue lag is tracked individually.
@@ -25,11 +25,12 @@ const (
 // are checked against it without I/O, and rejected during overload.
 type pressure struct {
 	mu sync.Mutex
-	// late holds, by merchant ID, the current period in which deliveries have exceeded Config.MaxLag.
+	// late holds, by merchant ID, the current period in which every message has waited in the queue
+	// for longer than Config.MaxLag.
 	late     map[string]latePeriod
-	lagging  map[string]bool // merchants whose new payments are rejected
+	lagging  map[string]bool // merchants whose new payments are rejected because of queue lag
 	full     bool
-	admitted int   // payments accepted since the backlog was last counted
+	admitted int   // payments accepted since the outbox and queue backlog was last counted
 	queued   int64 // messages in the queue when the broker last responded
 
 	worstLag   time.Duration
@@ -122,9 +123,10 @@ func (s *System) ConsumerLag() time.Duration {
 	return p.worstLag
 }
 
-// checkPressure is the background task that updates the overload state by which admit rejects new
-// payments. It counts the event backlog only while it is full or after 1% of Config.MaxBacklog new
-// payments, so an idle service makes no query.
+// checkPressure is the background task that determines whether the service is overloaded, so that
+// admit can reject new payments. It counts the events in the outbox and the queue only while they
+// are at Config.MaxBacklog, or after accepting 1% of that many payments, so an idle service makes
+// no query.
 func (s *System) checkPressure(ctx context.Context) (int, error) {
 	now := s.deps.Clock.Now()
 

@@ -46,8 +46,8 @@ func (s *System) backupOf(ctx context.Context, t transfer) (string, error) {
 	return key.seal(jsonOf(backup{scope.Endpoint, scope.Caller, scope.Key, t}), s.reference(t.id())), nil
 }
 
-// backupKey returns the key that encrypts request backups and list cursors. It reads the key from
-// the database on first use and caches it.
+// backupKey returns the key that encrypts list cursors and the copies of requests that are stored
+// at the processor. It reads the key from the database on first use and caches it.
 func (s *System) backupKey(ctx context.Context) (*backupKey, error) {
 	if key := s.cachedKey.Load(); key != nil {
 		return key, nil

@@ -38,7 +38,8 @@ func cancelScope(id retryproof.ID, caller string) retryproof.Scope {
 	return retryproof.Scope{Endpoint: "payments/" + string(id) + "/cancel", Caller: caller, Key: keyOfCancel}
 }
 
-// cancelBody is the response to a cancellation that has no refund, or none yet.
+// cancelBody is the response to a request to cancel a payment when no refund has been made: the
+// payment has failed, or its refund has yet to start.
 type cancelBody struct {
 	refundBody
 	PaymentState string `json:"payment_state"`
@@ -66,9 +67,10 @@ func (s *System) serveCancel(refund http.Handler) http.HandlerFunc {
 	}
 }
 
-// mayRefundNow reports whether a cancel request may be passed to the refund handler. It is false
-// while an earlier, stored cancellation has yet to start its refund: if the handler failed, it
-// would report that nothing will happen, although finishCancellations still makes the refund.
+// mayRefundNow reports whether a request to cancel a successful payment may start the refund
+// itself. It is false if an earlier cancellation is stored and its refund has not started.
+// finishCancellations will make that refund in any case, so a failure of this request would wrongly
+// tell the client that no refund will happen.
 func (s *System) mayRefundNow(ctx context.Context, id retryproof.ID) (bool, error) {
 	ctx, cancel := s.deps.Clock.WithTimeout(ctx, s.config.Deadline)
 	defer cancel()
@@ -144,9 +146,9 @@ func freeKey(tx *store.Tx, id retryproof.ID) error {
 }
 
 // chargeUnlessCanceled sends a charge request. If the payment was canceled after an earlier
-// attempt, it instead sends an unconfirmed request, which uses up the processor's idempotency key
-// without charging the card. If the earlier attempt has already used the key, it repeats the
-// original request, whose result the processor only replays.
+// attempt, it sets [psp.ChargeRequest].Unconfirmed, which uses up the processor's idempotency key
+// without charging the card. If the earlier attempt has already used the key, it sends the original
+// request again to get that attempt's stored result.
 func (s *System) chargeUnlessCanceled(ctx context.Context, id retryproof.ID, r psp.ChargeRequest) (psp.Charge, error) {
 	if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Repeat {
 		var err error

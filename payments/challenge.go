@@ -78,8 +78,8 @@ func (s charging) advance(ctx context.Context, t transfer, r record) (record, er
 }
 
 // reasonToCancel returns why an unfinished charge must be canceled: its payment was canceled, or
-// its 3-D Secure challenge has expired. Otherwise it returns "". If the charge awaits a challenge,
-// it then stores the client secret and returns a *retryproof.WaitError.
+// its 3-D Secure challenge has expired. Otherwise it returns "". If the challenge is still open, it
+// also stores the client secret on the payment and returns a *retryproof.WaitError.
 func (s charging) reasonToCancel(ctx context.Context, t transfer, r record) (psp.CancelReason, error) {
 	switch requested, err := s.cancelRequested(ctx, t.PaymentID); {
 	case requested:

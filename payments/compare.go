@@ -53,9 +53,9 @@ var comparisons = store.NewTable("comparisons", func(r *comparison, c *store.Col
 })
 
 const (
-	// The database is compared with the processor's records every compareBusy while there are
-	// requests, and otherwise every compareIdle, because processors limit reads in proportion to
-	// transactions.
+	// compareBusy is the interval between checks of the processor's records for payments that the
+	// database has lost, while there are requests. compareIdle applies otherwise; it is longer because
+	// processors allow read requests only in proportion to the number of transactions.
 	compareBusy = 10 * time.Second
 	compareIdle = 10 * time.Minute
 
@@ -65,9 +65,9 @@ const (
 	// processorSkew is the most by which the processor's clock may differ from ours.
 	processorSkew = time.Hour
 
-	// replayAfterLoss is how long events keep being replayed after the service detects that the
-	// database has lost commits. In that time, recovery can finish the payments that were in flight
-	// when the database backup was taken.
+	// replayAfterLoss is how long [System.Replay] is run repeatedly after the service detects that a
+	// database restore has lost commits. That gives recovery time to finish the payments that were in
+	// flight when the backup was taken, so that their events are replayed too.
 	replayAfterLoss = time.Minute
 
 	sourceList = "comparison"
@@ -138,9 +138,10 @@ func (o *operation) readComparison(ctx context.Context) (*comparison, error) {
 	return c, err
 }
 
-// cachedComparison returns the progress of the comparison with the processor, cached for up to a
-// second, which is less than any database restore takes. While the database is down it returns an
-// older value, so that retries can still be served from Deps.KeyStore.
+// cachedComparison returns how far the processor's records have been checked against the database.
+// The value is cached for up to a second, which is less than any database restore takes. While the
+// database is down it returns an older value, so that retries can still be served from
+// Deps.KeyStore.
 func (o *operation) cachedComparison(ctx context.Context) (*comparison, error) {
 	cached := o.compare.cached.Load()
 	if cached == nil {
@@ -167,9 +168,9 @@ func (o *operation) updateComparison(ctx context.Context, change func(*store.Tx,
 	}})
 }
 
-// recordLoss notes that the database has lost commits, which schedules a [System.Replay] of that
-// period. Publishing its events again is not enough, because the queue has already seen them and
-// drops them as duplicates.
+// recordLoss notes that the database has lost commits, for example in a restore, and so schedules a
+// [System.Replay] of the events since the last comparison with the processor. Publishing those
+// events again is not enough, because the queue has already seen them and drops them as duplicates.
 func (o *operation) recordLoss(ctx context.Context) error {
 	now := o.s.deps.Clock.Now()
 	return o.updateComparison(ctx, func(_ *store.Tx, c *comparison) {
@@ -180,9 +181,10 @@ func (o *operation) recordLoss(ctx context.Context) error {
 	})
 }
 
-// afterCall records that the processor was called, so that the next comparison with its records
-// runs sooner. If the processor replayed a stored response to what should be the first attempt, the
-// database has lost an earlier attempt, and afterCall records that too.
+// afterCall runs after each charge or refund call. It notes the time, so that the next check of the
+// processor's records against the database runs sooner. If the processor replayed a stored response
+// to what should be the first attempt, the database has lost an earlier attempt, and afterCall
+// reports that with recordLoss.
 func (o *operation) afterCall(ctx context.Context, attempt retryproof.Attempt, r record) {
 	o.compare.calledAt.Store(o.s.deps.Clock.Now().UnixMicro())
 	if o.s.deps.Lister != nil && r.replayed && !attempt.Repeat {
@@ -218,10 +220,11 @@ func (s *System) pacedCompare(ctx context.Context) (int, error) {
 	return 0, errors.Join(errs...)
 }
 
-// comparisonDue reports whether it is time to compare the database with the processor's records: at
-// process start, after compareBusy if there has been activity, and otherwise after compareIdle.
-// Lost commits are thus found soon, because the process that made them has either restarted or
-// called the processor since the last comparison in the database.
+// comparisonDue reports whether it is time to check the processor's records for requests that the
+// database has lost: at process start, after compareBusy if this process has called the processor
+// or lost data is being repaired, and otherwise after compareIdle. A lost request is thus found
+// soon, because the process that sent it has either restarted or called the processor since the
+// last check that the database shows.
 func (o *operation) comparisonDue(c *comparison) bool {
 	age := o.s.deps.Clock.Now().Sub(c.checkedAt)
 	active := !c.lostAt.IsZero() || o.compare.calledAt.Load() >= c.checkedAt.UnixMicro()
@@ -269,9 +272,10 @@ func (o *operation) runComparison(ctx context.Context) error {
 	return err
 }
 
-// bookLostAdjustments records the disputes and external refunds created since the given time, in
-// case a database restore has lost them: the processor does not resend an acknowledged webhook. The
-// daily reconciliation catches reversals of older ones, and anything that fails here.
+// bookLostAdjustments records the disputes and dashboard refunds created at the processor since the
+// given time, in case a database restore has lost them: the processor does not resend an
+// acknowledged webhook. The daily reconciliation finds reversals of older disputes and refunds, and
+// any that this call fails to record.
 func (s *System) bookLostAdjustments(ctx context.Context, since time.Time) error {
 	run := adjustmentRun{s, sourceList, true, &AdjustmentReport{}, map[string]bool{}}
 	return run.reconcile(ctx, since.Add(-processorSkew), s.deps.Clock.Now().Add(processorSkew))
@@ -301,8 +305,9 @@ func (o *operation) comparePage(ctx context.Context, pass *comparison) error {
 	})
 }
 
-// advance records that a page of the processor's records has been checked. If next is empty, it
-// completes the pass and sets where the following one begins.
+// advance records that one page of the processor's records has been checked against the database.
+// If next, the cursor of the following page, is empty, it ends the current pass over the records
+// and sets the creation time at which the next pass begins.
 func (c *comparison) advance(page []record, next string) {
 	for _, r := range page {
 		c.newest = later(c.newest, r.createdAt)
@@ -357,9 +362,9 @@ func (o *operation) rebuildLost(ctx context.Context, page []record) error {
 	return err
 }
 
-// replayLost applies the events of the period that the database lost, if there is one, and
-// schedules a recount of its totals. It starts a little earlier, to cover the events that were
-// still in the queue when the database backup was taken.
+// replayLost applies again the events of a period whose commits the database has lost, if loss has
+// one, and schedules a recount of the merchants' daily totals for it. It starts replayMinAge before
+// the period, to cover the events that were still in the queue when the backup was taken.
 func (o *operation) replayLost(ctx context.Context, loss *comparison) error {
 	if loss.lostAt.IsZero() {
 		return nil

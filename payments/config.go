@@ -12,8 +12,8 @@ type Config struct {
 	// Deadline is how long a request may run after its arrival, and the length of its lease.
 	// Defaults to 5 seconds.
 	Deadline time.Duration
-	// Margin is the allowance for clock skew: how long after a lease expires another process may
-	// take over. Defaults to 1 second.
+	// Margin is the allowance for clock skew: how long another process waits after a request's lease
+	// expires before it takes over the request. Defaults to 1 second.
 	Margin time.Duration
 	// ResponseTTL is how long the claim on an idempotency key, which caches the response, is stored.
 	// Later retries are served from the operation's permanent record. Defaults to 24 hours.
@@ -70,8 +70,9 @@ type Config struct {
 
 	// ResolveEvery is the interval at which recovery polls for unknown outcomes. Defaults to 2 s.
 	ResolveEvery time.Duration
-	// ResolveRate limits recovery attempts per second. It applies separately to payments and
-	// refunds in each process, so three processes can make six times as many. Defaults to 5.
+	// ResolveRate is the most recovery attempts per second. The limit applies separately to payments
+	// and to refunds in each process, so three processes can make up to 6 × ResolveRate in total.
+	// Defaults to 5.
 	ResolveRate float64
 	// ResolveUnknownOnly makes recovery skip PENDING payments whose lease has expired, leaving them
 	// to the client's retry.
@@ -84,8 +85,8 @@ type Config struct {
 	// RelayLease is how long a relay owns a batch of events. After a crash, the batch is sent again
 	// when the lease expires. Defaults to 15 seconds.
 	RelayLease time.Duration
-	// RelayEvery is how often an idle relay looks for events that other processes have left.
-	// Defaults to 3 seconds.
+	// RelayEvery is how often an idle outbox relay polls for events that other processes have written
+	// but not sent. Defaults to 3 seconds.
 	RelayEvery time.Duration
 	// Workers is the maximum number of queue messages handled concurrently. Messages that are handled
 	// at the same time may share a database transaction. Defaults to 16.
@@ -98,8 +99,9 @@ type Config struct {
 	HistoryRetention time.Duration
 
 	// TimeZone returns the time zone of a merchant's daily totals. If the zone's name changes, the
-	// next daily recount recomputes all days, one per minute. Until it finishes, a payment can be
-	// counted on two days or on none. Defaults to UTC.
+	// totals of all days are recomputed, one day per minute, starting at the next daily check against
+	// the journal. Until that finishes, a payment can be counted on two days or on none. Defaults to
+	// UTC.
 	TimeZone func(merchantID string) *time.Location
 	// TotalsEvery is how often the job that sums the merchants' daily totals polls for new postings.
 	// Defaults to 1 second.

@@ -24,8 +24,8 @@ const (
 )
 
 // errOtherInstallation rejects a message that another installation published to a shared queue, so
-// that it is redelivered to that installation's workers. With CodeUnavailable, this consumer does
-// not dead-letter the message until a day has passed.
+// that it is redelivered to that installation's workers. Its code is CodeUnavailable, so that this
+// consumer does not dead-letter the message until a day has passed.
 var errOtherInstallation = retryproof.Reject(retryproof.CodeUnavailable,
 	"payments: the message belongs to another installation that shares this queue", nil)
 
@@ -159,8 +159,9 @@ func printable(text string) string {
 	}, text)
 }
 
-// notificationKey returns the key of an event's push notification. It omits the event's source,
-// because the service applies only its own installation's events.
+// notificationKey returns the key under which an event's push notification is stored. The key does
+// not include the installation that published the event, because the service applies only its own
+// installation's events.
 func notificationKey(eventID string) notify.Key {
 	return notify.Key{EventID: eventID, Channel: channelPush}
 }

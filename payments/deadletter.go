@@ -93,8 +93,9 @@ func bodyOfConflict(c admin.Conflict) deadLetterBody {
 	return deadLetterBody{Hop: hop, ID: string(c.ID), Type: "conflict", Reason: c.Detail, DeadLetteredAt: c.At}
 }
 
-// redrive serves POST /operator/dead-letters/{hop}/{id}/redrive. It returns an event to the outbox,
-// applies a message immediately, or dismisses a conflict. Repeating it is safe and returns 404.
+// redrive serves POST /operator/dead-letters/{hop}/{id}/redrive. Depending on hop, the kind of dead
+// letter, it returns an event or webhook to its outbox, applies a queue message immediately, or
+// dismisses a conflict. Repeating it is safe and returns 404.
 func (s *System) redrive(r *http.Request, operator string) (any, error) {
 	ctx, hop, id := r.Context(), r.PathValue("hop"), r.PathValue("id")
 
@@ -104,7 +105,7 @@ func (s *System) redrive(r *http.Request, operator string) (any, error) {
 		err = s.client.Redrive(ctx, "", id)
 	case deadWebhook:
 		if s.shops.client == nil {
-			return nil, notFound("this server has no webhook endpoints")
+			return nil, notFound("cannot redrive the webhook: this server has no merchant webhook endpoints")
 		}
 		err = s.shops.client.Redrive(ctx, "", id)
 	case deadInbox:
@@ -112,7 +113,7 @@ func (s *System) redrive(r *http.Request, operator string) (any, error) {
 	case deadProcessor, deadConflict:
 		err = s.dismiss(ctx, id, operator)
 	default:
-		err = notFound(`hop must be "outbox", "inbox", "webhook", "processor" or "conflict"`)
+		err = notFound(`the dead letter's kind (hop) must be "outbox", "inbox", "webhook", "processor" or "conflict"`)
 	}
 	if err != nil {
 		return nil, err

@@ -127,10 +127,10 @@ type Deps struct {
 	// unavailable, so a cache such as Valkey is suitable. It needs the schemas in window.Tables.
 	// Without it, both payments succeed and a conflict is recorded for an operator.
 	Window store.DB
-	// Movements supplies the credits and debits that are summed into the merchants' daily totals.
-	// After each checkpoint it must confirm the postings that it delivered to a [ledger.Feed],
-	// because the daily recount skips totals that have unconfirmed postings. Defaults to reading that
-	// feed.
+	// Movements supplies the credits and debits that are summed into the merchants' daily totals. Once
+	// the totals are saved, it must remove the postings that it delivered with [ledger.Feed.Confirm],
+	// because the daily check against the journal skips any total that still has postings in that
+	// feed. Defaults to reading the feed.
 	Movements stream.Source[Movement]
 
 	// Clock provides the time. Defaults to clock.System().

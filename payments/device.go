@@ -49,7 +49,8 @@ func isDevice(s string) bool {
 	return s != "" && len(s) <= maxDevice && isSegment(s)
 }
 
-// readDevice parses the device headers. Either both appear exactly once, or neither does.
+// readDevice parses the Device-Id and Device-Action headers. It returns an error unless both appear
+// exactly once or neither does.
 func readDevice(h http.Header) (deviceAction, error) {
 	device, number := h.Values(HeaderDevice), h.Values(HeaderDeviceAction)
 	if len(device) == 0 && len(number) == 0 {
@@ -77,9 +78,10 @@ type acceptedAction struct {
 // recordAction links a device's sequence number to a payment. A number below the latest one is
 // accepted too, but one that another payment has used is rejected.
 //
-// Package sequence keeps one entry per subject, so each number is its own subject and is never
-// replaced. With one subject per device, a number whose payment was deleted would hide earlier
-// ones. With the payment as the subject, one number could have two payments.
+// Package sequence keeps only the latest entry for each Subject, so the number itself is used as
+// the Subject and its entry is never replaced. If the device were the Subject, a number whose
+// payment was deleted would hide earlier numbers. If the payment were, one number could have two
+// payments.
 func (s *System) recordAction(ctx context.Context, d deviceAction, id retryproof.ID, caller string) error {
 	if d.device == "" {
 		return nil
@@ -148,9 +150,9 @@ func (s *System) lastAction(r *http.Request) (any, error) {
 // findLastAction returns the device's highest sequence number that has a payment, with that
 // payment.
 //
-// Some numbers have none: a number is recorded before its payment, and a payment that never reached
-// the processor is deleted. Numbers are read before payments, so an accepted payment is never
-// skipped in favour of an older one.
+// Some numbers have no payment: a number is recorded before its payment, and a payment that never
+// reached the processor is deleted. Numbers are read before payments, so an accepted payment is
+// never skipped in favor of an older one.
 func (s *System) findLastAction(ctx context.Context, counter sequence.CounterID) (lastActionBody, error) {
 	body := lastActionBody{Device: counter.Device}
 	var after sequence.Mark

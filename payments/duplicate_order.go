@@ -32,8 +32,9 @@ func (s *System) checkOrderWindow(ctx context.Context, t transfer) error {
 }
 
 // orderIsTaken tries to reserve t's order in Deps.Window, and reports whether another payment holds
-// it. It releases the reservation of a payment that has failed, is fully refunded or has no row; a
-// row is always committed before its reservation. On an error it reports false.
+// it. It first releases a reservation whose payment has failed, is fully refunded or is not in the
+// database; a payment is stored before it reserves, so a missing one is not in flight. On an error
+// it reports false.
 func (s *System) orderIsTaken(ctx context.Context, t transfer) bool {
 	orders := window.Window{DB: s.deps.Window, Clock: s.deps.Clock, Observe: s.observeWindow}
 	slot := window.Entry{
@@ -61,8 +62,8 @@ func (s *System) orderIsTaken(ctx context.Context, t transfer) bool {
 }
 
 // paidOrder is a row that links a buyer's order to a successful payment. An order has several rows
-// only if it was paid more than once. Inserting the first row detects a duplicate without the cost
-// of a separate query.
+// only if it was paid more than once. A second payment is detected when its insert of the order's
+// first row conflicts, so the usual case needs no separate query.
 type paidOrder struct{ order, payment retryproof.ID }
 
 var paidOrders = store.NewTable("paid_orders", func(o *paidOrder, c *store.Columns) {
@@ -120,9 +121,9 @@ func fullyRefunded(tx *store.Tx, id retryproof.ID) bool {
 	return p != nil && p.Refunded >= p.Amount
 }
 
-// duplicateOf calls markOrderPaid and returns the earlier payment of the same order, for t's
-// success event. For a payment rebuilt after a database restore it returns "", because a refund of
-// the earlier payment may not be rebuilt yet; flagRebuiltDuplicates checks it later.
+// duplicateOf records that t has paid its order and returns an earlier payment of the same order,
+// or "" if there is none. It also returns "" if t was rebuilt after a database restore, because a
+// refund of the earlier payment may not be rebuilt yet; flagRebuiltDuplicates checks t later.
 func duplicateOf(tx *store.Tx, t transfer) (retryproof.ID, error) {
 	first, err := markOrderPaid(tx, t)
 	if t.rebuilt() {

@@ -30,9 +30,9 @@ func (s *System) fence() region.Fence {
 	}
 }
 
-// fencedDB returns the database on which payments and refunds run. With Deps.Regions, it rejects a
-// request's writes once the merchant's home has moved to another Region, and recovery then finishes
-// the operation.
+// fencedDB returns the database that payment and refund operations write to. With Deps.Regions, it
+// rejects a request's writes if the merchant's home Region, the only one that may accept its
+// payments, has changed meanwhile. Recovery then finishes the operation.
 func (s *System) fencedDB() store.DB {
 	if s.deps.Regions == nil {
 		return s.deps.DB
@@ -66,8 +66,9 @@ func (s *System) homeOf(ctx context.Context, merchant string) (string, error) {
 	return s.fence().Home(ctx, merchant)
 }
 
-// atHome returns a handler that runs next only in the merchant's home Region, if the endpoint moves
-// money. Otherwise it returns next.
+// atHome wraps next, the handler for the route pattern. If the endpoint moves money and
+// Deps.Regions is set, requests are routed to the merchant's home Region and next runs only there.
+// Otherwise atHome returns next unchanged.
 func (s *System) atHome(pattern string, next http.Handler) http.Handler {
 	if s.router == nil {
 		return next

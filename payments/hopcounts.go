@@ -73,7 +73,8 @@ type hopRow struct {
 	counters  []byte // a hopCounters value, encoded as JSON
 }
 
-// hopCounters maps a hop and a counter name to the count and its last update in Unix microseconds.
+// hopCounters holds a payment's diagnostic counters, by component (hop) and then by counter name.
+// Each value is the count and the time of its last update in Unix microseconds.
 type hopCounters map[string]map[string][2]int64
 
 var hopCounts = store.NewTable("hop_counts", func(h *hopRow, c *store.Columns) {

@@ -40,7 +40,7 @@ func paymentOf(eventID string) retryproof.ID {
 
 // Hop is one row of GET /payments/{id}/hops: what one component knows about a payment.
 type Hop struct {
-	// Hop is the component's name.
+	// Hop is the name of the component that the payment passes through, such as "card processor".
 	Hop string `json:"hop"`
 	// ID is the identifier that the component uses for the payment.
 	ID string `json:"id"`
@@ -49,9 +49,10 @@ type Hop struct {
 	Retention string `json:"retention"`
 	// State is the component's current state for the payment, if it has one.
 	State string `json:"state,omitempty"`
-	// Counts holds counters such as "first requests" and "duplicates dropped".
+	// Counts holds the component's diagnostic counters for the payment, by name, such as "first
+	// requests" and "duplicates dropped".
 	Counts map[string]int64 `json:"counts"`
-	// LastAt is when a counter last changed.
+	// LastAt is when any of the counters in Counts last changed.
 	LastAt *time.Time `json:"last_at,omitempty"`
 	// Messages holds the push provider's result for each device.
 	Messages []HopMessage `json:"messages,omitempty"`
@@ -127,7 +128,7 @@ func (s *System) describeHops(p Payment) []Hop {
 
 	return []Hop{{
 		Hop:       hopPhone,
-		ID:        "the key in the phone's journal",
+		ID:        "the idempotency key saved on the phone",
 		Guard:     "one key per payment, reused until the outcome is final",
 		Retention: "until the client deletes it",
 	}, {
@@ -144,13 +145,13 @@ func (s *System) describeHops(p Payment) []Hop {
 	}, {
 		Hop:       hopPSP,
 		ID:        p.Key(operationCharge),
-		Guard:     "the processor's idempotency key, then lookup by reference",
+		Guard:     "the processor's idempotency key, then lookup by payment reference",
 		Retention: formatDuration(s.config.PSPWindow),
 		State:     p.ChargeID,
 	}, {
 		Hop:       hopRecovery,
 		ID:        p.Key(operationCharge),
-		Guard:     "compare-and-set on state and lease",
+		Guard:     "compare-and-set on the payment's state and lease",
 		Retention: permanent,
 	}, {
 		Hop:       hopWebhook,
@@ -234,7 +235,8 @@ func formatDuration(d time.Duration) string {
 	return d.String()
 }
 
-// guardOf describes a queue's own deduplication and ordering, and its deduplication window.
+// guardOf returns the Guard and Retention text of the queue's [Hop]: how the queue deduplicates and
+// orders messages, and for how long it detects duplicates.
 func guardOf(f queue.Features) (guard, retention string) {
 	guard, retention = "none: the worker's inbox drops duplicates", "none"
 	if f.DedupWindow > 0 {

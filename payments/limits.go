@@ -49,7 +49,8 @@ func (a *allowance) waitLocked(caller string, now time.Time) time.Duration {
 	return max(0, fullAt.Sub(now)+limitWindow/time.Duration(a.size)-limitWindow)
 }
 
-// take uses a token if there is one, and otherwise returns how long to wait.
+// take removes a token from the caller's bucket and returns 0. If the bucket is empty, it returns
+// how long the caller must wait.
 func (a *allowance) take(caller string, now time.Time) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -96,8 +97,8 @@ func (a *allowance) useLocked(caller string, now time.Time, n int) {
 // newline is a safe separator, because names contain no control characters.
 func (t transfer) declineKey() string { return t.caller() + "\n" + t.namedBuyer() }
 
-// checkDeclines rejects a new payment of a buyer or merchant whose cards keep being declined, which
-// is what testing stolen cards looks like.
+// checkDeclines rejects a new payment of a buyer or merchant with too many recent declines, which
+// can mean that an attacker is testing stolen cards.
 func (s *System) checkDeclines(t transfer) error {
 	now := s.deps.Clock.Now()
 	if wait := s.limits.declines.wait(t.declineKey(), now); wait > 0 {

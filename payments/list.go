@@ -30,8 +30,9 @@ type listCursor struct {
 	ID        retryproof.ID `json:"i"`
 }
 
-// cursorReference is the associated data with which list cursors are encrypted. Request backups use
-// the same key, and this keeps one from being decrypted as the other.
+// cursorReference is the associated data with which the page cursors of GET /payments are
+// encrypted. The request copies stored at the processor use the same encryption key, and the
+// different associated data keeps one from being decrypted as the other.
 const cursorReference = "cursor"
 
 type listQuery struct {
@@ -82,8 +83,9 @@ func (s *System) listPayments(r *http.Request) (any, error) {
 	return body, nil
 }
 
-// list returns the index scan for one page, plus one row that shows whether another page follows.
-// The scan is restricted to the authenticated client, so no cursor can reach others' payments.
+// list returns the index scan for one page of GET /payments. It asks for one extra row, which shows
+// whether another page follows. The scan is restricted to the authenticated client, so no cursor
+// can reach another client's payments.
 func (q listQuery) list(who principal) store.List {
 	list := store.List{Limit: q.limit + 1}
 	position := []store.Value{store.N(q.after.CreatedAt), store.S(q.after.ID)}

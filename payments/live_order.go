@@ -32,13 +32,13 @@ var liveOrders = store.NewTable("live_orders", func(o *liveOrder, c *store.Colum
 	c.Bytes("holders", &o.holders)
 })
 
-// orderHolder is a payment that keeps a merchant's order from being paid again. In an order's list,
-// successful payments appear in commit order.
+// orderHolder is a payment that keeps a merchant's order from being paid again. An order's holders
+// are stored as a list, in which successful payments appear in the order of their commits.
 type orderHolder struct {
 	Payment retryproof.ID `json:"payment_id"`
 	// Unrefunded is the payment's amount minus its successful refunds. Unlike Payment.Refunded, it
-	// ignores pending refunds, which may fail. It is negative if a refund was recorded before the
-	// reversal of an earlier refund that made it possible.
+	// ignores pending refunds, which may fail. It is temporarily negative if the bank reversed a
+	// refund and a second refund of that money was recorded before the reversal.
 	Unrefunded int64 `json:"unrefunded"`
 }
 
@@ -133,8 +133,8 @@ func otherLivePayment(tx *store.Tx, t transfer) (retryproof.ID, error) {
 }
 
 // refundOrder subtracts a successful refund from the amount paid for a merchant's order. Once that
-// is zero, the order can be paid again. A negative amount reverses a refund and reserves the order
-// again. The calls may come in any sequence.
+// is zero, the order can be paid again. A negative amount reverses a refund and blocks further
+// payments of the order again. Refunds and reversals may be recorded in any sequence.
 func refundOrder(tx *store.Tx, refund transfer) error {
 	if !refund.ByMerchant {
 		return nil

@@ -21,9 +21,10 @@ const (
 
 // operation moves money at the processor in one direction. Charges and refunds share this code.
 //
-// The library provides the guarantees: the processor is called only with the derived key, within
-// the lease and the processor's idempotency window, and the row, its postings and its event commit
-// together. A crash before the commit leaves the operation PENDING for a retry or for recovery.
+// Package retryproof provides the guarantees. The processor is called only with the idempotency key
+// derived from the request, and only while the attempt holds its lease and the processor still
+// retains that key. The payment or refund row, its postings and its event commit together. A crash
+// before the commit leaves the operation PENDING for a retry or for recovery.
 type operation struct {
 	direction
 	s *System
@@ -140,7 +141,7 @@ func (o *operation) call(ctx context.Context, key string, t transfer) (string, e
 
 // firstCallError converts the error of the first processor call for a payment or refund. An invalid
 // request becomes a final failure. Any other call that certainly had no effect becomes a retryable
-// error that frees the idempotency key. An unknown outcome is returned unchanged.
+// error that leaves the idempotency key unused. An unknown outcome is returned unchanged.
 func (o *operation) firstCallError(t transfer, err error) error {
 	if retryproof.OutcomeOf(err) != retryproof.NotDone {
 		o.s.deps.Logger.Info("card processor call has an unknown outcome", o.kind, t.id(), "error", err)
@@ -169,7 +170,8 @@ func (o *operation) firstCallError(t transfer, err error) error {
 }
 
 // lookup searches the processor for the outcome of t. The search is conclusive only if it finds
-// exactly one successful record, or exactly one record in all. Several successes are a mismatch.
+// exactly one successful record, or exactly one record in all. If it finds several successful
+// records, it returns a *retryproof.MismatchError.
 func (o *operation) lookup(ctx context.Context, _ string, t transfer) (string, error) {
 	found, err := o.find(ctx, t)
 	if err != nil {
@@ -195,7 +197,7 @@ func (o *operation) lookup(ctx context.Context, _ string, t transfer) (string, e
 
 // decide returns the outcome that the processor's record r shows for the unresolved payment or
 // refund t, after canceling the charge or opening its 3-D Secure challenge if needed. Its errors
-// never free the idempotency key, because the processor has received the request.
+// never release the idempotency key for reuse, because the processor has received the request.
 func (o *operation) decide(ctx context.Context, t transfer, r record) (string, error) {
 	if _, err := o.verify(t, r); isMismatch(err) {
 		return "", err
@@ -269,7 +271,8 @@ func (o *operation) commit(ctx context.Context, tx *store.Tx, t transfer, ref st
 }
 
 // abort records that a payment or refund has failed or was voided by an operator, and publishes its
-// event. If the request had no effect and its idempotency key is being freed, it deletes the row.
+// event. If the request had no effect and its idempotency key is being released for reuse, it
+// deletes the payment's or refund's row instead.
 func (o *operation) abort(ctx context.Context, tx *store.Tx, t transfer, failure *retryproof.Failure) error {
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	result := outcome{state: attempt.State}
@@ -312,8 +315,9 @@ func (o *operation) resolve(ctx context.Context, id retryproof.ID, result outcom
 // prefix lets several databases share one processor account.
 func (s *System) reference(id retryproof.ID) string { return s.deps.DB.ID().Name(string(id)) }
 
-// currentRow reads a payment's or refund's row before it is saved with the state next. If next is
-// PENDING, the row is expected to be new, so the insert verifies its absence instead of a read.
+// currentRow returns a payment's or refund's row before it is saved with the state next. If next is
+// PENDING, the row is expected to be new, so the read is skipped and the insert that follows
+// verifies that there was no row.
 func currentRow[T any](tx *store.Tx, table *store.Table[T], id retryproof.ID, next retryproof.State) *T {
 	if next == retryproof.StatePending {
 		return table.GetFresh(tx, store.S(id))

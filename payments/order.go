@@ -54,7 +54,8 @@ func (o *Order) optionalFields() []orderField {
 }
 
 // Fingerprint hashes the order's fields, omitting optional ones that are empty. A field added in a
-// later release must be marked with Since, so that retries still match during a rolling deployment.
+// later release must be marked with the Since method of [retryproof.Field], so that a retry still
+// matches when old and new releases run together during a deployment.
 func (o Order) Fingerprint() retryproof.Fingerprint {
 	fields := []retryproof.Field{
 		retryproof.Text("order_id", o.OrderID),

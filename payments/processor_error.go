@@ -9,7 +9,8 @@ import (
 )
 
 // failureRejected is the failure code of a payment whose request the processor rejected as invalid.
-// The failure is final, because the processor may have stored the rejection under the key.
+// The failure is final, because the processor may have stored the rejection under the idempotency
+// key and would replay it to every retry.
 const failureRejected = "processor_rejected"
 
 // CodeProcessorRejected is the error code in the response to a payment that the processor rejected

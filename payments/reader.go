@@ -28,7 +28,8 @@ func NewReader(db store.DB) Reader {
 	return Reader{db, client, admin.New(client)}
 }
 
-// AnyCaller makes [Reader.Payment] return a payment of any buyer.
+// AnyCaller, passed as the caller to [Reader.Payment], returns the payment regardless of who
+// created it.
 const AnyCaller = ""
 
 var (
@@ -76,9 +77,10 @@ func (r Reader) voidedPayment(ctx context.Context, id retryproof.ID, caller stri
 	}, nil
 }
 
-// currentState returns UNKNOWN if the row's stored state is PENDING and the library's operation
-// record, which alone distinguishes the two, is UNKNOWN. Otherwise it returns stored, even if the
-// operation has ended since the row was read, so that the state matches the row's other fields.
+// currentState returns the state to report for a payment or refund whose row has the state stored.
+// A row shows an unknown outcome as PENDING, so it reads the retryproof operation record and
+// returns UNKNOWN if that does. Otherwise it returns stored, even if the operation has ended since
+// the row was read, so that the state matches the row's other fields.
 func (r Reader) currentState(ctx context.Context, id retryproof.ID, stored retryproof.State) (retryproof.State, error) {
 	if stored.Final() {
 		return stored, nil
@@ -98,9 +100,10 @@ func (r Reader) currentState(ctx context.Context, id retryproof.ID, stored retry
 type Query struct {
 	// From and To select payments created in [From, To).
 	From, To time.Time
-	// Caller, MerchantID and OrderID together select one order, and Caller alone selects a buyer.
-	// OrderID without Caller, with or without MerchantID, may match several buyers. That result is
-	// a single page that ignores From and To and is not in time order.
+	// Caller, MerchantID and OrderID together select one buyer's payments for one order, and Caller
+	// alone selects all payments of a buyer. OrderID without Caller selects that order's payments by
+	// any buyer, as a single page that ignores From and To and is not in time order. MerchantID is
+	// ignored without OrderID.
 	Caller, MerchantID, OrderID string
 	// Key selects by idempotency key. It cannot be combined with Caller, MerchantID or OrderID.
 	Key string
@@ -120,7 +123,8 @@ func (r Reader) Payments(ctx context.Context, q Query) ([]Payment, error) {
 	return page, err
 }
 
-// paymentRows is like Payments, but reports UNKNOWN as PENDING and so needs a single query.
+// paymentRows is like [Reader.Payments], but returns the stored rows, in which an UNKNOWN payment
+// appears as PENDING. It therefore needs only one query.
 func (r Reader) paymentRows(ctx context.Context, q Query) ([]Payment, error) {
 	if q.Limit <= 0 {
 		return nil, invalid("payments: Query.Limit must be positive")

@@ -55,7 +55,8 @@ func (s *System) ready(r *http.Request) (any, error) {
 	case last.database != nil:
 		return nil, retryproof.Reject(retryproof.CodeUnavailable, "the database is not writable", last.database)
 	case last.claims != nil:
-		return nil, retryproof.Reject(retryproof.CodeUnavailable, "the key store is unavailable or has no quorum", last.claims)
+		return nil, retryproof.Reject(retryproof.CodeUnavailable,
+			"the idempotency key store is unavailable or has no quorum", last.claims)
 	case last.events != nil && exclude == "":
 		return nil, last.events
 	}

@@ -77,8 +77,8 @@ type remoteBook struct {
 	skipped *int
 	ours    map[string]record // this installation's records listed so far, by the processor's ID
 
-	// adjusted marks, by the processor's ID, the refunds that are recorded as adjustments or were
-	// made on another installation's charges, and so are not differences.
+	// adjusted holds the processor's IDs of the refunds that must not be reported as differences:
+	// those recorded as an [Adjustment], and those made on another installation's charges.
 	adjusted map[string]bool
 }
 
@@ -103,8 +103,9 @@ func (b remoteBook) rebuildMissing(ctx context.Context, report *reconcile.Report
 	}
 }
 
-// List implements [reconcile.Remote]: it returns one page of the processor's charges or refunds,
-// without other installations' records and external refunds that are already accounted for.
+// List implements [reconcile.Remote]: it returns one page of the processor's charges or refunds. It
+// omits other installations' records, and refunds made outside this service that are already
+// recorded as an [Adjustment].
 func (b remoteBook) List(ctx context.Context, from, to time.Time, after string) ([]reconcile.Entry, string, error) {
 	page, next, err := b.listRemote(ctx, from, to, after)
 
@@ -186,7 +187,7 @@ func (b localBook) Settle(ctx context.Context, reference string, remote reconcil
 	}
 
 	result := outcome{state: remote.State, ref: remote.Ref, code: "reconciliation"}
-	reason := fmt.Sprintf("the processor lists %s: %s, %s, created %s",
+	reason := fmt.Sprintf("the processor lists %s with state %s and amount %s, created %s",
 		remote.Ref, remote.State, remote.Formatted, remote.At.UTC().Format(time.RFC3339))
 
 	err := b.resolve(ctx, retryproof.ID(reference), result, b.actor, printable(reason))

@@ -34,11 +34,11 @@ const (
 	// reversalPeriod is how long after its creation a dispute or refund is checked for a reversal.
 	reversalPeriod = 120 * dayLength
 
-	// dailyDelay is how long after a day ends it is reconciled, so that its requests have finished.
-	// It equals the default of reconcile.Config.Slack.
+	// dailyDelay is how long the daily reconciliation waits after a day ends, so that the day's
+	// requests have finished. It equals the default of reconcile.Config.Slack.
 	dailyDelay = time.Hour
-	// dailyLease is how long a process has a day's reconciliation to itself. It is also the delay
-	// before a failed reconciliation is retried.
+	// dailyLease is how long other processes are kept from reconciling a day after one has started to.
+	// It is also the delay before a failed reconciliation is retried.
 	dailyLease = time.Hour
 	// dailyTimeout limits one daily reconciliation. It is long enough to list several million
 	// records.
@@ -105,9 +105,9 @@ func (s *System) leaseDay(ctx context.Context) (time.Time, error) {
 }
 
 // flagDifference opens a conflict if a difference found by the daily reconciliation needs an
-// operator. It skips unknown outcomes, which have their own alert, and records that only the
-// processor has: rebuild has already flagged those of this service, and the rest may belong to
-// another application on the account.
+// operator. It skips unknown outcomes, which have their own alert. It also skips records that only
+// the processor has: this service's were already flagged when they could not be rebuilt, and the
+// rest may belong to another application on the same processor account.
 func (s *System) flagDifference(ctx context.Context, d reconcile.Difference) error {
 	harmless := []reconcile.Kind{reconcile.SettledLate, reconcile.Resolvable, reconcile.Unresolved}
 	if d.Settled || d.Local == nil || slices.Contains(harmless, d.Kind) {

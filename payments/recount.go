@@ -33,11 +33,13 @@ var recounts = store.NewTable("totals_recounts", func(r *recount, c *store.Colum
 	store.Int(c, "differences", &r.wrong)
 })
 
-// correctionsPerCheckpoint is the most daily totals corrected in one checkpoint of the totals job.
-// It keeps the checkpoint below DynamoDB's limit of 100 rows per transaction.
+// correctionsPerCheckpoint is the most daily totals that are corrected at a time. The job that sums
+// the totals saves them in one transaction (a checkpoint), and DynamoDB allows only 100 rows per
+// transaction.
 const correctionsPerCheckpoint = 50
 
-// WrongTotal is a daily total that differs from the journal.
+// WrongTotal is a merchant's daily total that differs from the sum of that day's postings in the
+// accounting journal.
 type WrongTotal struct {
 	Total
 	// Ledger is the sum of the day's postings, and LedgerCount is their number.
@@ -45,16 +47,16 @@ type WrongTotal struct {
 	LedgerCount int64 `json:"ledger_count"`
 }
 
-// Across all time zones, a calendar day lasts from dayFirst before its start in UTC until dayEnds
-// after that start.
+// dayFirst and dayEnds bound a calendar day in any time zone, relative to 00:00 UTC on that date:
+// the day starts at most dayFirst earlier and ends at most dayEnds later.
 const (
 	dayEnds  = 38 * time.Hour // from 00:00 UTC to the day's end in UTC-12, plus two hours for late postings
 	dayFirst = 14 * time.Hour // how much earlier the day starts in UTC+14 than in UTC
 )
 
-// recountKey returns the key of the row that stores the progress of the daily recount of totals.
-// With Config.ExternalTotals the key differs, so that the service resumes from its own last day if
-// that setting is turned off again.
+// recountKey returns the key of the row that stores the last day whose merchant totals were checked
+// against the journal. Config.ExternalTotals uses a separate row, so that if the setting is turned
+// off again, the check resumes where it was before the setting was turned on.
 func (s *System) recountKey() string {
 	if s.config.ExternalTotals {
 		return TotalsJob + " external"
@@ -62,9 +64,9 @@ func (s *System) recountKey() string {
 	return TotalsJob
 }
 
-// recountInterval returns how often to look for daily totals to recount. It is shorter with
-// Config.ExternalTotals, because a corrected total hides the external job's updates until the next
-// recount.
+// recountInterval returns how often to look for daily totals to check against the journal. It is
+// shorter with Config.ExternalTotals, because the service serves its own correction in place of the
+// external job's total, and that correction stays unchanged until the next check.
 func (s *System) recountInterval() time.Duration {
 	if s.config.ExternalTotals {
 		return 10 * time.Second
@@ -142,7 +144,8 @@ var zones = store.NewTable("totals_zones", func(z *merchantZone, c *store.Column
 	store.Text(c, "zone", &z.zone)
 })
 
-// syncZones records each merchant's time zone before a recount and reports whether any changed.
+// syncZones stores each merchant's configured time zone before daily totals are recomputed, and
+// reports whether any zone differs from the one stored earlier.
 func (s *System) syncZones(ctx context.Context) (changed bool, err error) {
 	if s.config.ExternalTotals { // the job has its own time zones
 		return false, nil
@@ -172,8 +175,9 @@ func (s *System) syncZones(ctx context.Context) (changed bool, err error) {
 	return changed, errors.Join(err, failed)
 }
 
-// saveZone stores a merchant's time zone. A change of zone moves postings between days, so the same
-// transaction rewinds the daily recount to before the merchant's first day.
+// saveZone stores a merchant's time zone. A change of zone moves postings between days, so if
+// changed is set, the same transaction rewinds the daily check of totals against the journal, which
+// then recomputes all of the merchant's days.
 func (s *System) saveZone(ctx context.Context, z merchantZone, changed bool) error {
 	db, back := s.deps.DB, ""
 	err := totals.Each(ctx, db, TotalsJob, []store.Value{store.S(z.merchant)}, nil, func(first Total) bool {
@@ -270,7 +274,7 @@ func (s *System) correct(ctx context.Context, journal, shown []Total) error {
 func (s *System) reportWrong(wrong []WrongTotal) {
 	for _, w := range wrong {
 		s.deps.Metrics.Add("retryproof_totals_differences_total", 1)
-		s.deps.Logger.Warn("merchant's daily total differed from the journal",
+		s.deps.Logger.Warn("merchant's daily total differed from the sum of its postings in the accounting journal",
 			"merchant", w.MerchantID, "day", w.Day, "currency", w.Currency,
 			"total", w.Total.Total, "ledger", w.Ledger)
 	}
@@ -320,8 +324,8 @@ func (s *System) sumOfDay(ctx context.Context, day string) (map[Total]Total, err
 	return sums, errors.Join(err, leaseErr)
 }
 
-// changing returns the daily totals to which the service's own totals job has yet to add postings.
-// It returns none with Config.ExternalTotals.
+// changing returns the keys of the daily totals that are about to change, because they have
+// postings that the service has yet to add. It returns none with Config.ExternalTotals.
 func (s *System) changing(ctx context.Context) (map[Total]bool, error) {
 	if s.config.ExternalTotals {
 		return map[Total]bool{}, nil

@@ -14,12 +14,14 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// keyOfCancel is the idempotency key of every cancellation, because a payment has at most one.
+// keyOfCancel is the fixed idempotency key of every request to cancel a payment. Clients need no
+// key of their own, because a payment can be canceled only once.
 const keyOfCancel = "cancel"
 
 // defineRefund defines the refund operation. The transaction that records a refund also reserves
-// its amount on the payment, so concurrent refunds can never exceed the charge. Its processor key
-// is derived from its own ID, not from a running total, so other refunds cannot change it.
+// its amount on the payment, so concurrent refunds can never exceed the charge. The idempotency key
+// sent to the processor is derived from the refund's ID, not from the total refunded so far, so
+// other refunds cannot change it.
 func (s *System) defineRefund() error {
 	s.refunds = operation{
 		direction:    refunding{s},
@@ -133,8 +135,9 @@ func (t transfer) refund(o outcome) Refund {
 // refunding implements [direction] for refunds: it refunds charges and writes the refunds table.
 type refunding struct{ *System }
 
-// id derives a refund's ID from its scope. A cancellation's ID depends only on the payment, so that
-// the buyer, the merchant and operators all share one refund.
+// id derives a refund's ID from the request's endpoint, caller and idempotency key. For a
+// cancellation, the ID depends only on the payment, so that cancellations by the buyer, the
+// merchant and operators all result in the same refund.
 func (refunding) id(scope retryproof.Scope) retryproof.ID {
 	if path, ok := strings.CutSuffix(scope.Endpoint, "/cancel"); ok {
 		payment := retryproof.ID(strings.TrimPrefix(path, "payments/"))
@@ -187,7 +190,7 @@ var errExceeds = &retryproof.Error{
 	Outcome: retryproof.NotDone,
 	Code:    retryproof.CodeLimitExceeded,
 	Message: "the refund exceeds the remaining amount of the payment",
-	Hint:    "canceling refunds the full amount, so after a partial refund, request a refund of the remainder instead",
+	Hint:    "a cancellation always refunds the full amount; after a partial refund, request a refund of the remainder",
 }
 
 func (s refunding) send(ctx context.Context, key string, t transfer) (record, error) {

@@ -38,7 +38,7 @@ func (s *System) ReplayOnce(ctx context.Context) (int, error) {
 	result, err := s.Replay(ctx, from, to)
 	if result.Applied > 0 {
 		s.deps.Metrics.Add("retryproof_replayed_events_total", float64(result.Applied))
-		s.deps.Logger.Warn("applied events that were never delivered; check whether the queue lost messages",
+		s.deps.Logger.Warn("replayed payment or refund events that never arrived; check whether the queue lost messages",
 			"events", result.Applied, "from", from, "to", to)
 	}
 	if err == nil {

@@ -73,7 +73,7 @@ func (v resolutionBody) problems() (problems []string) {
 	case v.State == retryproof.StateSucceeded && v.Reference == "":
 		problems = append(problems, "reference, the processor's charge or refund ID, is required for SUCCEEDED")
 	case v.State == retryproof.StateVoid && v.Reference != "":
-		problems = append(problems, "reference must be empty for VOID")
+		problems = append(problems, "reference must be empty when state is VOID")
 	}
 
 	notASCII := func(c rune) bool { return c < ' ' || c > '~' }

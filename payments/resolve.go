@@ -43,9 +43,10 @@ func (o *operation) resolveKey(r *http.Request, endpoint, caller string) (retryp
 	return info, err
 }
 
-// errNotReadable means that an idempotency key has an operation record but no payment or refund
-// row: the row was just deleted to free the key, or has not been replicated to this Region. A 404
-// would wrongly suggest that nothing was charged.
+// errNotReadable means that a request was recorded under an idempotency key, but its payment or
+// refund row cannot be found: the row was just deleted to release the key for reuse, or has not
+// been replicated to this Region. It is returned instead of a 404, which would wrongly suggest that
+// nothing was charged.
 var errNotReadable = &retryproof.Error{
 	Code:       retryproof.CodeUnknown,
 	Message:    "the payment or refund for this idempotency key is not readable yet",

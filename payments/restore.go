@@ -17,9 +17,9 @@ import (
 // processor before the two actions that rely on a missing record: a void, and a first call that the
 // processor might no longer deduplicate. compare.go finds the other lost requests.
 
-// rebuild recreates a payment or refund that the database has lost, from the request backup in the
-// processor's record r, and reports whether it succeeded. If r cannot be rebuilt, it marks the
-// request as missing instead, with a conflict if money was moved.
+// rebuild recreates a payment or refund that the database has lost, from the copy of the request
+// stored in the processor's record r, and reports whether it succeeded. If r cannot be rebuilt, it
+// adds r to missingRecords instead, and flags a conflict for an operator if money was moved.
 func (o *operation) rebuild(ctx context.Context, r record, source string) (bool, error) {
 	if o.s.deps.Lister == nil {
 		return false, o.recordMissing(ctx, r, source, errors.New("Deps.Lister is not set"))
@@ -42,8 +42,9 @@ func (o *operation) rebuild(ctx context.Context, r record, source string) (bool,
 	return err == nil, err
 }
 
-// restore recreates a lost request from its backup b, and then applies the outcome in the
-// processor's record r. After a crash between the two steps, recovery finishes the request.
+// restore recreates a payment or refund that the database has lost from b, a copy of its request,
+// and then applies the outcome in the processor's record r. After a crash between the two steps,
+// recovery finishes the request.
 func (o *operation) restore(ctx context.Context, b backup, r record, source string) error {
 	t := b.Transfer
 	t.RebuiltFrom = r.createdAt
@@ -172,9 +173,9 @@ func (o *operation) afterLookup(decode decodeFunc) decodeFunc {
 }
 
 // lookUpIfLost searches the processor for an earlier attempt at request that the database may have
-// lost, and restores it. It normally makes no call: requests before the last comparison with the
-// processor are in the database, and the processor deduplicates later ones. It searches only if
-// that comparison is nearly as old as Config.PSPWindow, or the request is marked as missing.
+// lost, and restores it. It normally makes no call: a background task has already rebuilt the
+// requests lost before its last run, and the processor deduplicates later ones. It searches only if
+// that run is nearly as old as Config.PSPWindow, or the request is in missingRecords.
 func (o *operation) lookUpIfLost(ctx context.Context, request backup) error {
 	c, err := o.cachedComparison(ctx)
 	if err != nil {
@@ -203,9 +204,9 @@ func (o *operation) lookUpIfLost(ctx context.Context, request backup) error {
 	return o.restoreFound(ctx, request, found)
 }
 
-// restoreFound recreates a lost request from the records found at the processor, preferring a
-// successful one. It uses the request backup in that record or, if that is unreadable, the client's
-// retry.
+// restoreFound recreates a request that the database has lost from the records found at the
+// processor, preferring a successful one. It uses the copy of the request stored in that record or,
+// if that is unreadable, the request that the client has just retried.
 func (o *operation) restoreFound(ctx context.Context, retry backup, found []record) error {
 	decisive := found[0]
 	for _, r := range found {
@@ -231,7 +232,8 @@ func (o *operation) isMissing(ctx context.Context, id retryproof.ID) (bool, erro
 
 // checkBeforeVoid guards against voiding an idempotency key whose request the database has lost. It
 // returns nil if the request is in the database, has been rebuilt, or is not at the processor. It
-// lists the processor's records since the last comparison, because a search may miss recent ones.
+// lists the processor's records that have not been checked against the database yet, because the
+// processor's search may miss recent ones.
 func (o *operation) checkBeforeVoid(ctx context.Context, id retryproof.ID) error {
 	if o.s.deps.Lister == nil {
 		return nil
@@ -264,12 +266,13 @@ func (o *operation) checkBeforeVoid(ctx context.Context, id retryproof.ID) error
 	return errMissingRecord
 }
 
-// maxVoidPages limits the pages of processor records that are listed before an idempotency key is
-// voided. If there are more, the background comparison with the processor is behind and the void
-// fails.
+// maxVoidPages limits how many pages of the processor's records are listed to confirm that an
+// idempotency key is unused before it is voided. If there are more, the background task that checks
+// those records against the database has fallen behind, and the void fails.
 const maxVoidPages = 50
 
-// findListed returns the processor's record of a request, if it was created since from.
+// findListed looks for the payment or refund id by listing the processor's records created since
+// from. It returns nil if there is no such record.
 func (o *operation) findListed(ctx context.Context, id retryproof.ID, from time.Time) (*record, error) {
 	to, after := o.s.deps.Clock.Now().Add(processorSkew), ""
 	for range maxVoidPages {
@@ -284,12 +287,13 @@ func (o *operation) findListed(ctx context.Context, id retryproof.ID, from time.
 		}
 		after = next
 	}
-	return nil, errors.New("the processor has too many records that are not yet compared with the database; retry later")
+	return nil, errors.New("too many charges or refunds at the processor have yet to be checked against the database; " +
+		"retry later")
 }
 
 var errMissingRecord = &retryproof.Error{
 	Code:       retryproof.CodeUnknown,
-	Message:    "the card processor has a record for this key that the database has lost",
+	Message:    "the card processor has a charge or refund for this idempotency key, but the database has lost it",
 	Hint:       "send the original request again with the same key",
 	RetryAfter: time.Minute,
 }

@@ -85,10 +85,11 @@ const catchAll = "/"
 // error to write as problem details.
 type endpoint func(*http.Request) (any, error)
 
-// noContent makes an endpoint respond with 204.
+// noContent is an [endpoint] result that is sent as status 204 without a body.
 type noContent struct{}
 
-// accepted makes an endpoint respond with 202 and a Location header, for an unknown outcome.
+// accepted is an [endpoint] result that is sent with status 202 and a Location header to poll, for
+// a request whose outcome is not known yet.
 type accepted struct {
 	location string
 	body     any

@@ -43,8 +43,9 @@ func (s *System) searchPayments(r *http.Request, _ string) (any, error) {
 	return map[string]any{"found": found, "limit": maxFound}, err
 }
 
-// search calls found with the payments that match name. If none matches locally it queries the
-// processor, which also has the charges whose response was lost.
+// search calls found with the payments that match name, an identifier that an operator has entered.
+// If none is in the database it queries the processor, which also has the charges whose response
+// was lost.
 func (s *System) search(ctx context.Context, name string, found func(by string, list ...Payment)) error {
 	installation, id, _ := retryproof.CutInstallation(name)
 	if strings.HasPrefix(name, "pay_") || strings.HasPrefix(name, "ref_") {
@@ -96,8 +97,9 @@ func (s *System) search(ctx context.Context, name string, found func(by string, 
 	return s.searchID(ctx, installation, id, func(_ string, list ...Payment) { found("charge", list...) })
 }
 
-// searchID finds a payment by its ID, a refund ID, or a key derived from either. A key from another
-// installation does not match, even though that installation may have derived the same ID.
+// searchID finds a payment by its ID, the ID of one of its refunds, or an identifier derived from
+// either, such as the processor's idempotency key. An identifier with another installation's prefix
+// does not match, even though that installation may have a payment with the same ID.
 func (s *System) searchID(
 	ctx context.Context,
 	installation retryproof.InstallationID,

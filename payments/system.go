@@ -47,7 +47,7 @@ type System struct {
 	cancelCursor   atomic.Pointer[retryproof.ID] // the last payment ID that finishCancellations examined
 	recountedAt    time.Time                     // when TotalsOnce last checked for days to recount
 	unauthorizedAt atomic.Int64                  // when an authentication failure was last logged, in Unix nanoseconds
-	largeWebhooks  atomic.Int32                  // the number of large webhook bodies being read
+	largeWebhooks  atomic.Int32                  // the number of webhook bodies above smallWebhookBytes being read
 	replayedUntil  atomic.Int64                  // the end of the period that ReplayOnce has checked, in Unix microseconds
 }
 
@@ -180,9 +180,9 @@ func (s *System) Run(ctx context.Context) error {
 	return nil
 }
 
-// RelayOnce sends one batch of events with the given relay, numbered from 0, and returns how many it
-// finished. Like the other Once methods, it is a single step of [System.Run] for callers that do
-// their own scheduling.
+// RelayOnce sends one batch of outbox events to the queue and returns how many it finished. relay
+// selects one of the Config.Relays relays, numbered from 0. Like the other Once methods, it is a
+// single step of [System.Run] for callers that do their own scheduling.
 func (s *System) RelayOnce(ctx context.Context, relay int) (int, error) {
 	for _, task := range s.tasks {
 		if task.Name != "relay" {
@@ -215,7 +215,8 @@ func (s *System) NotifyOnce(ctx context.Context) (int, error) {
 	return s.notifier.RunOnce(ctx)
 }
 
-// runTasks runs one step of each task whose name has the prefix.
+// runTasks runs one step of each background task whose name starts with prefix, and returns the sum
+// of their counts.
 func (s *System) runTasks(ctx context.Context, prefix string) (total int, err error) {
 	for _, task := range s.tasks {
 		if strings.HasPrefix(task.Name, prefix) {

@@ -54,8 +54,9 @@ type Movement struct {
 	Message *queue.Message `json:",omitempty"`
 }
 
-// MovementOf converts a message from a log, such as a Kafka topic, to an input of the totals job.
-// A message that cannot be decoded is passed on as it is, so that a later release can process it.
+// MovementOf converts a message from a log, such as a Kafka topic, to an input of the job that sums
+// daily totals. A message that cannot be decoded is kept raw in Movement.Message, so that a later
+// release can process it.
 func MovementOf(m queue.Message) stream.Event[Movement] {
 	e := Movement{Message: &m}
 	if read, err := e.read(); err == nil {
@@ -121,15 +122,16 @@ func TotalsProgram(zone func(merchantID string) *time.Location) stream.Program[T
 // merchant postings that are not in the totals yet.
 type ledgerSource struct{ *ledger.Feed }
 
-// Seek implements [stream.Source]: it restarts at the oldest posting in the feed. It ignores the
-// position, because a checkpointed posting has either left the feed or is deduplicated by its Ref.
+// Seek implements [stream.Source]: it restarts at the oldest posting in the [ledger.Feed]. It
+// ignores the position, because a posting that is already in the saved totals has either been
+// deleted from the feed or is recognized as a duplicate by its Ref.
 func (s ledgerSource) Seek(context.Context, stream.Position) error {
 	s.Restart()
 	return nil
 }
 
-// Read implements [stream.Source]: it returns up to limit postings from the feed, with an empty
-// position.
+// Read implements [stream.Source]: it returns up to limit merchant postings from the [ledger.Feed].
+// The position is always empty, because Seek does not use it.
 func (s ledgerSource) Read(ctx context.Context, limit int) ([]stream.Event[Movement], stream.Position, error) {
 	list, err := s.Feed.Read(ctx, limit)
 	out := make([]stream.Event[Movement], len(list))
@@ -139,7 +141,8 @@ func (s ledgerSource) Read(ctx context.Context, limit int) ([]stream.Event[Movem
 	return out, "", err
 }
 
-// Confirm implements [stream.Source]: it deletes the postings read so far from the feed.
+// Confirm implements [stream.Source]: it deletes the postings that Read has returned from the
+// [ledger.Feed], so that they are not delivered again.
 func (s ledgerSource) Confirm(ctx context.Context, _ stream.Position) error {
 	return s.Feed.Confirm(ctx)
 }
@@ -164,7 +167,7 @@ func (s *System) initTotals() (err error) {
 		Observe: func(what, id string) {
 			s.deps.Metrics.Add("retryproof_totals_events_total", 1, "result", what)
 			if what != stream.ObservedDuplicate {
-				s.deps.Logger.Warn("posting not added to the totals; the daily recount will add it",
+				s.deps.Logger.Warn("posting not added to the merchant's daily totals; the daily journal check will add it",
 					"posting", id, "reason", what)
 			}
 		},

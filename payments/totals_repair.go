@@ -18,7 +18,7 @@ import (
 // staleDay is a day whose merchant totals may differ from the journal and must be recounted.
 type staleDay struct {
 	day   string
-	dueAt time.Time // when the day is next recounted
+	dueAt time.Time // when the day's totals are next checked against the journal
 }
 
 var staleDays = store.NewTable("totals_stale_days", func(d *staleDay, c *store.Columns) {
@@ -28,7 +28,8 @@ var staleDays = store.NewTable("totals_stale_days", func(d *staleDay, c *store.C
 	c.Time("due_at", &d.dueAt)
 })
 
-// markStale schedules a recount of the days that overlap [from, to] in any time zone.
+// markStale schedules the merchants' daily totals to be recomputed from the journal, for the days
+// that overlap [from, to] in any time zone.
 func (s *System) markStale(ctx context.Context, from, to time.Time) error {
 	now := s.deps.Clock.Now()
 	for day := from.Add(-dayFirst).UTC().Truncate(dayLength); !day.After(to.Add(dayFirst)); day = day.Add(dayLength) {
@@ -44,8 +45,9 @@ func (s *System) markStale(ctx context.Context, from, to time.Time) error {
 	return nil
 }
 
-// markStaleIfExternal schedules a recount of the days in [from, to] if Config.ExternalTotals is
-// set. An external job reads the queue and can miss postings; the built-in job reads the journal.
+// markStaleIfExternal schedules the daily totals of [from, to] to be recomputed from the journal if
+// Config.ExternalTotals is set. An external totals job reads the queue and can miss postings; the
+// built-in job reads the journal and does not need this.
 func (s *System) markStaleIfExternal(ctx context.Context, from, to time.Time) error {
 	if !s.config.ExternalTotals {
 		return nil
@@ -53,8 +55,8 @@ func (s *System) markStaleIfExternal(ctx context.Context, from, to time.Time) er
 	return s.markStale(ctx, from, to)
 }
 
-// recountStale checks against the journal the totals of up to ten days that are marked as stale and
-// are due.
+// recountStale checks the merchants' totals against the journal for up to ten of the days that
+// markStale has scheduled and that are due.
 func (s *System) recountStale(ctx context.Context) error {
 	var due []*staleDay
 	err := staleDays.Each(ctx, s.deps.DB, store.List{}, func(d *staleDay) bool {
@@ -70,9 +72,10 @@ func (s *System) recountStale(ctx context.Context) error {
 	return err
 }
 
-// recountStaleDay checks a stale day's totals against the journal. The day stays marked as stale if
-// some totals were skipped, or if it has not ended and has corrections to an external job's totals,
-// because new postings do not update those corrections.
+// recountStaleDay checks one day's merchant totals against the journal. It schedules the day again
+// if some totals were skipped because postings were still being added. It also does so if the day
+// has not ended and an external job's totals were corrected, because new postings do not update a
+// correction.
 func (s *System) recountStaleDay(ctx context.Context, stale *staleDay) error {
 	began := s.deps.Clock.Now()
 	result, err := s.recount(ctx, stale.day)
@@ -100,13 +103,14 @@ func dayHasEnded(day string, now time.Time) bool {
 	return day <= now.Add(-dayEnds).Format(time.DateOnly)
 }
 
-// corrections holds the daily totals that are served in place of an external job's where those
-// differ from the journal. The job's own table cannot be corrected, because the job would overwrite
-// it from its state.
+// corrections holds daily totals computed from the journal. With Config.ExternalTotals, each is
+// served in place of a total that the external job got wrong. The job's own table cannot be
+// corrected, because the job would overwrite the row from its internal state.
 var corrections = store.NewTable("totals_corrections", totalColumns)
 
-// correctExternal stores a correction for each total computed from the journal that differs from
-// the external job's total in shown. It deletes the corrections that are no longer needed.
+// correctExternal compares the daily totals computed from the journal with those in shown, which an
+// external job computed. Where they differ, it stores the journal's total in the corrections table;
+// where they agree, it deletes any stored correction.
 func (s *System) correctExternal(ctx context.Context, journal, shown []Total) error {
 	keys := each(journal, func(t Total) store.Key { return corrections.Of(corrections.Encode(&t)) })
 	return s.deps.DB.Update(ctx, store.Op{Name: "totals.correct", Reads: keys, Decide: func(tx *store.Tx) error {
@@ -123,7 +127,8 @@ func (s *System) correctExternal(ctx context.Context, journal, shown []Total) er
 	}})
 }
 
-// applyCorrections merges a merchant's corrections for the days in (after, last] into its totals.
+// applyCorrections returns list, a merchant's daily totals, with the rows of the corrections table
+// for the days in (after, last] replacing or adding to its entries.
 func (s *System) applyCorrections(ctx context.Context, list []Total, merchant, after, last string) ([]Total, error) {
 	prefix := []store.Value{store.S(merchant)}
 	scan := store.List{Prefix: prefix, After: append(prefix, store.S(after))}
@@ -152,9 +157,10 @@ type externalJob struct {
 	advancedAt time.Time
 }
 
-// followExternal consumes the [ledger.Feed] when an external job computes the daily totals, since
-// nothing else reads it then. It does so only while that job keeps making checkpoints, so the age
-// of the feed's oldest posting reveals a stalled job, as it does for the built-in one.
+// followExternal deletes a batch of postings from the [ledger.Feed], which nothing else reads when
+// an external job computes the daily totals. It does so only while that job keeps saving
+// checkpoints. If the job stalls, postings therefore accumulate in the feed, and the age of the
+// oldest one reveals the stall.
 func (s *System) followExternal(ctx context.Context) (int, error) {
 	const aliveFor = time.Minute
 

@@ -103,14 +103,15 @@ type record struct {
 	createdAt time.Time
 
 	backup   string // the encrypted copy of the request; set only in the processor's records
-	replayed bool   // the processor returned the response to an earlier call
+	replayed bool   // the processor returned its stored response to an earlier call with this key
 
 	secret      string // the client secret of a charge that requires 3-D Secure
 	confirmable bool   // the charge failed, but can still succeed with another card until it is canceled
 	rejection   error  // the processor's rejection of the request, if that is why it failed
 }
 
-// localID returns the payment or refund ID in a processor's reference.
+// localID returns the payment or refund ID in r.reference, without the installation prefix that it
+// has at the processor.
 func (r record) localID() retryproof.ID {
 	_, id, _ := retryproof.CutInstallation(r.reference)
 	return retryproof.ID(id)

@@ -16,9 +16,9 @@ import (
 // retryproof.ReportResult. They appear in the response and as metric labels.
 const (
 	webhookPending           = "pending"            // the event's charge or refund has no final outcome yet
-	webhookLate              = "late"               // the same outcome was already recorded
+	webhookLate              = "late"               // the outcome was already final, and the event does not conflict
 	webhookUnknownPayment    = "unknown_payment"    // the database has no such payment or refund
-	webhookEarly             = "early"              // the payment or refund is missing, and the recent event was rejected for redelivery
+	webhookEarly             = "early"              // no such payment or refund yet; rejected so that it is sent again
 	webhookOtherAccount      = "other_account"      // the event is for another processor account or mode (test or live)
 	webhookOtherInstallation = "other_installation" // the event's charge or refund was not made through this database
 )
@@ -51,8 +51,9 @@ func (s *System) webhook(r *http.Request) (any, error) {
 	return map[string]string{"result": result}, nil
 }
 
-// rejectWebhook counts a webhook that failed verification and returns its error. A signed but
-// malformed one is also logged, because real information is being lost.
+// rejectWebhook counts a webhook that failed verification and returns the error for the response.
+// It also logs one that is correctly signed but malformed, because a genuine event from the
+// processor is then being dropped.
 func (s *System) rejectWebhook(err error) error {
 	if retryproof.CodeOf(err) != retryproof.CodeInvalid {
 		s.deps.Metrics.Add("retryproof_webhooks_total", 1, "result", "rejected")
@@ -64,7 +65,8 @@ func (s *System) rejectWebhook(err error) error {
 	return invalid("the webhook has a valid signature but cannot be parsed")
 }
 
-// routeWebhook passes a verified event to its payment or refund and returns the result.
+// routeWebhook applies a verified event to its payment or refund, and returns the result for the
+// response, such as "applied" or "duplicate".
 func (s *System) routeWebhook(ctx context.Context, event psp.WebhookEvent) (string, error) {
 	if event.Foreign { // its reference could match by accident or by intent, so it is not evidence
 		return webhookOtherAccount, nil
@@ -142,8 +144,9 @@ func bookingResult(booked int, err error) (string, error) {
 	return string(retryproof.ReportApplied), err
 }
 
-// earlyWebhookAge is the age up to which an event about a missing payment is rejected, so that the
-// processor delivers it again. Older events are acknowledged, or the processor could disable the endpoint.
+// earlyWebhookAge is the age up to which a webhook about a payment that is not in the database gets
+// an error response, so that the processor delivers it again. Older ones are acknowledged, because
+// the processor could disable an endpoint that keeps failing.
 const earlyWebhookAge = time.Hour
 
 // missingPayment handles an event about a payment or refund that is not in the database and cannot be
@@ -201,8 +204,9 @@ func (o *operation) report(
 }
 
 // isExpectedChange reports whether the processor's record r differs from the stored final outcome
-// only because it shows an earlier or later state: a refund can succeed and then fail, and a charge
-// can be declined and then succeed with another card.
+// for a legitimate reason, and so is not a conflict. That happens because a state can change at the
+// processor: a refund can succeed and then fail, and a declined charge can still be open for
+// another card.
 func (o *operation) isExpectedChange(ctx context.Context, stored retryproof.Record[transfer], r record) (bool, error) {
 	ref, _ := retryproof.UnescapeID(stored.Reference) // the library escapes it a second time
 	switch {

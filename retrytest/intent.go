@@ -17,7 +17,8 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// intent is one request or message, which can be delivered any number of times.
+// intent is the request or message under test, which the test delivers repeatedly to simulate
+// retries.
 type intent struct {
 	message queue.Message
 	request *http.Request // the HTTP request under test; nil if the intent is a message

@@ -16,7 +16,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Process holds the dependencies of one replica of the application, from its start until it crashes.
+// Process simulates one process (replica) of the application under test, from its start until it
+// crashes. Case.Start builds the application on its database client and HTTP client.
 type Process[Tx any] struct {
 	// Client is connected to the test's database. The test injects faults into its commits.
 	Client *retryproof.Client[Tx]
@@ -50,7 +51,8 @@ var (
 	errCrashed = errors.New("retrytest: the process has crashed")
 )
 
-// replica is the part of a Process that does not depend on the transaction type.
+// replica is one simulated process of the application, which can crash. It holds the part of a
+// [Process] that does not depend on the transaction type.
 type replica struct {
 	world   *world
 	handler http.Handler
@@ -87,9 +89,9 @@ func (r *replica) forbidInTransaction(ctx context.Context, name string) {
 	}
 }
 
-// before applies the part of the planned fault that precedes step s, a commit or external call, and
-// returns the fault. If it returns an error, the step must not run. notDone is the error for a
-// failed connection.
+// before is called just before step s, a commit or external call. It returns the fault planned for
+// s, if any, and injects it if it precedes the step. After an error, the step must not run. notDone
+// is the error to inject for a failed connection.
 func (r *replica) before(s step, notDone error) (f fault, err error) {
 	if r.crashed() {
 		return "", errCrashed
@@ -118,8 +120,9 @@ func (r *replica) before(s step, notDone error) (f fault, err error) {
 	return f, nil
 }
 
-// after applies the part of fault f that follows a commit or external call, and returns the error
-// that the application should see: the step's own err, errCrashed, or unknown for a lost response.
+// after is called just after a commit or external call that returned err, and injects fault f if it
+// is one that follows the step. It returns the error that the application should see: errCrashed
+// for a crash, the argument unknown for a lost response, and otherwise err.
 func (r *replica) after(f fault, err, unknown error) error {
 	switch f {
 	case crashAfter:
@@ -238,9 +241,9 @@ func (d database[Tx]) Transact(ctx context.Context, opts store.TxOptions, fn fun
 
 var commitSubjects = map[string]string{
 	"once":                 "the transaction with the idempotency key",
-	"transact":             "a transaction without a key",
+	"transact":             "a transaction without an idempotency key",
 	"inbox.apply":          "the subscriber's transaction",
-	"operation.begin":      "the operation's claim",
+	"operation.begin":      "the claim on the operation's idempotency key",
 	"operation.takeover":   "a takeover of the operation",
 	"operation.transition": "the operation's outcome",
 	"operation.release":    "the release of the operation's key",

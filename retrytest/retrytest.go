@@ -46,12 +46,13 @@ type Case[Tx any] struct {
 	// the client's tasks itself.
 	Start func(p *Process[Tx]) (http.Handler, error)
 
-	// Request returns a new request. It is called once per unique key, and may first create the rows
-	// that the request needs. The Idempotency-Key header defaults to key.
+	// Request builds the HTTP request under test. It is called once for each idempotency key that
+	// the test generates, and may first create the rows that the request needs. The Idempotency-Key
+	// header defaults to key.
 	Request func(key string) *http.Request
 
-	// Message returns a new message for the application's subscriptions. It is called once per
-	// unique key. The message's ID and group default to key.
+	// Message builds the message under test, for the application's subscriptions. It is called once
+	// for each unique key that the test generates. The message's ID and group default to key.
 	Message func(key string) queue.Message
 
 	// Count returns the current total of each effect, such as the number of orders. Only changes in

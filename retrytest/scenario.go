@@ -20,8 +20,8 @@ import (
 
 const (
 	// maxRounds is the maximum number of attempts by the simulated client. The first retry is
-	// immediate, and the delay then doubles from firstDelay, which outlasts a default lease. The
-	// attempts span about two hours of simulated time.
+	// immediate, and the delay then doubles from firstDelay, which is long enough for a crashed
+	// attempt's lease to expire by default. The attempts span about two hours of simulated time.
 	maxRounds  = 11
 	firstDelay = 15 * time.Second
 
@@ -80,7 +80,7 @@ func (s *scenario[Tx]) run(ctx context.Context) error {
 	}
 	steps := s.heal()
 
-	s.note("the process restarts, and everything is delivered again")
+	s.note("the process restarts; the request or message and all its events are delivered again")
 	s.current.crash()
 	for _, event := range s.events() {
 		if err := s.queue.Send(ctx, event); err != nil {
@@ -94,7 +94,7 @@ func (s *scenario[Tx]) run(ctx context.Context) error {
 	if len(steps) == 0 {
 		return errors.New("found no commit or external call to test; build the application on Process.Client")
 	}
-	s.note("a second request follows, with a new key")
+	s.note("a second request follows, with a new idempotency key")
 	return s.sendNew(ctx)
 }
 
@@ -199,7 +199,7 @@ func (s *scenario[Tx]) complete(ctx context.Context) (err error) {
 	case s.AllowUnknown && len(s.plan) > 0:
 		return s.checkCounts(false)
 	case final:
-		return cmp.Or(s.checkCounts(true), errors.New("an event or message was never handled"))
+		return cmp.Or(s.checkCounts(true), errors.New("an event or message was still unhandled after the last retry"))
 	}
 	return cmp.Or(s.checkCounts(false), fmt.Errorf("no final response after %d attempts", maxRounds))
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// settled reports whether all background work is finished.
+// settled reports whether the payment service has finished all its background work, such as
+// recovery, event delivery, notifications and daily totals.
 func (w *World) settled() bool {
 	if len(w.backlog.events) > 0 || len(w.backlog.notifications) > 0 || w.QueueStats().Depth > 0 {
 		return false
@@ -91,13 +92,15 @@ func (a *auditor) checkLedger() {
 		a.violate(ViolationStuck, "auditing the ledger: %v", err)
 	case audit.Unbalanced > 0 || audit.WrongBalance > 0 || audit.WrongRefunded > 0:
 		a.violate(ViolationUnbalanced,
-			"the ledger has %d unbalanced entries, %d wrong balances and %d wrong refunded amounts",
+			"the ledger has %d unbalanced entries, %d accounts with a wrong balance and %d payments with a "+
+				"wrong refunded total",
 			audit.Unbalanced, audit.WrongBalance, audit.WrongRefunded)
 	case audit.DebitSum != audit.RefundedSum:
 		a.violate(ViolationUnbalanced, "merchants were debited %d for refunds that sum to %d",
 			audit.DebitSum, audit.RefundedSum)
 	case audit.AdjustedSum != audit.AdjustmentSum:
-		a.violate(ViolationUnbalanced, "adjustments sum to %d, but their ledger postings sum to %d",
+		a.violate(ViolationUnbalanced,
+			"disputes and other processor adjustments sum to %d, but their ledger postings sum to %d",
 			audit.AdjustmentSum, audit.AdjustedSum)
 	case a.externalOnly:
 	case audit.OutboxWaiting > 0 || audit.NotificationsPending > 0:
@@ -137,11 +140,13 @@ func (a *auditor) checkTransfer(t *transfer) {
 
 	switch {
 	case state == "" && executed:
-		a.violate(ViolationLostEffect, "the payment processor executed %s as %s, but the database has no row for it",
+		a.violate(ViolationLostEffect,
+			"the payment processor executed %s (processor ID %s), but the database has no row for it",
 			t.id, t.executions[0])
 	case state == "":
 	case (state == retryproof.StateFailed || state == retryproof.StateVoid) && executed:
-		a.violate(ViolationLostEffect, "%s is %s in the database, but the payment processor executed it as %s",
+		a.violate(ViolationLostEffect,
+			"%s is %s in the database, but the payment processor executed it (processor ID %s)",
 			t.id, state, t.executions[0])
 	case a.unprovable(t) && !a.w.hasOperator:
 		a.w.counts.Unprovable++

@@ -12,8 +12,8 @@ import (
 // A response that reports a request as not executed is a guarantee: the operation has not run, and
 // will not run unless the client sends it again. This file checks that guarantee.
 
-// requestHistory tracks the HTTP requests for one payment or refund, to check that a response that
-// reports it as not executed is true.
+// requestHistory tracks the HTTP requests for one payment or refund, so that the auditor can verify
+// any response that reports the payment or refund as not executed.
 type requestHistory struct {
 	// handlers are the processes that are currently handling a request for the operation.
 	handlers []*Process
@@ -61,9 +61,9 @@ func (a *auditor) arrived(p *Process, id string) {
 	history.handlers = append(history.handlers, p)
 }
 
-// served records p's response to a request for operation id. If the response reports the operation
-// as not executed and no other request for it is in progress, the operation must not have executed,
-// and must not until the client retries.
+// served records process p's response to a request for operation id. If the response reports the
+// operation as not executed and no other request for it is in progress, it is a violation if the
+// operation has already executed, or executes before the client retries.
 func (a *auditor) served(p *Process, id string, r Reply) {
 	if id == "" {
 		return

@@ -8,7 +8,7 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// keyHistory summarizes the responses that one caller received for one key.
+// keyHistory summarizes the responses that one caller received for one idempotency key.
 type keyHistory struct {
 	id      string
 	final   string // first final state, such as SUCCEEDED, that a response reported
@@ -107,8 +107,9 @@ func (a *auditor) checkAmount(m Message, response paymentJSON) {
 	}
 }
 
-// checkConsistent checks a reported state against earlier responses for the same key, and against
-// the state that was committed when the handler began.
+// checkConsistent checks that the payment or refund state in a response agrees with earlier
+// responses for the same idempotency key, and with the state that was committed when the handler
+// began.
 func (a *auditor) checkConsistent(m Message, id, state string, began time.Duration) {
 	key := m.Token + " " + m.Key
 	history := a.responses[key]
@@ -128,7 +129,8 @@ func (a *auditor) checkConsistent(m Message, id, state string, began time.Durati
 			history.final, history.finalAt = state, a.w.now
 		}
 		if history.final != state {
-			a.violate(ViolationContradictory, "caller %s received final state %s and then %s for one key",
+			a.violate(ViolationContradictory,
+				"caller %s received final state %s and then %s for one idempotency key",
 				m.Token, history.final, state)
 		}
 		if state == "VOID" {
@@ -139,7 +141,8 @@ func (a *auditor) checkConsistent(m Message, id, state string, began time.Durati
 		a.violate(ViolationContradictory, "caller %s received final state %s, but its retry received state %s",
 			m.Token, history.final, state)
 	case t.settledAs != "" && t.settledAt < began:
-		a.violate(ViolationContradictory, "caller %s received state %s for %s, which was already %s",
+		a.violate(ViolationContradictory,
+			"caller %s received the outdated state %s for %s, which was already %s when the request began",
 			m.Token, state, id, t.settledAs)
 	}
 }

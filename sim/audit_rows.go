@@ -80,7 +80,8 @@ func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
 }
 
 // transitioned audits a write to an operation's row. If the write makes the state final, it notes
-// whether an evidence row must explain that result.
+// whether the service must also store an evidence row, which records how the outcome was
+// determined.
 func (a *auditor) transitioned(by *Process, row *store.Access) {
 	t := a.transfer(row.Key.At[0].Text)
 	if t.state.Final() && t.settledAs == "" && row.Old != nil {
@@ -91,7 +92,8 @@ func (a *auditor) transitioned(by *Process, row *store.Access) {
 	a.becomes(t, t.state)
 }
 
-// becomes records t's first final state, and reports a violation if the state changes after that.
+// becomes records the first final state of the payment or refund t, and reports a violation if the
+// state changes after that.
 func (a *auditor) becomes(t *transfer, state retryproof.State) {
 	switch {
 	case t.settledAs == "":
@@ -103,7 +105,7 @@ func (a *auditor) becomes(t *transfer, state retryproof.State) {
 	}
 }
 
-// posted audits a new ledger posting.
+// posted audits a new ledger posting if it credits or debits a merchant for a payment or refund.
 func (a *auditor) posted(row store.Row) {
 	ref := Column(postingsTable, row, "ref").Text
 	account := Column(postingsTable, row, "account").Text
@@ -112,7 +114,7 @@ func (a *auditor) posted(row store.Row) {
 	}
 }
 
-// anyUnknown reports whether some operation is UNKNOWN.
+// anyUnknown reports whether any payment or refund is in state UNKNOWN.
 func (a *auditor) anyUnknown() bool {
 	return slices.ContainsFunc(a.unfinished, func(t *transfer) bool { return t.state == retryproof.StateUnknown })
 }

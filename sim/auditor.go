@@ -29,7 +29,7 @@ const (
 	ViolationStuck         = "stuck"                // work was unfinished when the simulation ended
 	ViolationUnbalanced    = "unbalanced"           // the ledger's entries or balances do not add up
 	ViolationSinkWrong     = "sink-wrong"           // a merchant's daily totals differ from the ledger
-	ViolationNoEvidence    = "no-evidence"          // no evidence row records a resolution or conflict
+	ViolationNoEvidence    = "no-evidence"          // a resolution or conflict is missing from the evidence table
 	ViolationInvariant     = "invariant"            // the invariant check in Subject.Check failed
 )
 
@@ -58,7 +58,7 @@ type transfer struct {
 	executions  []string // IDs of the charges or refunds that the processor made
 	amount      int64    // total amount that the processor charged or refunded
 	refunded    int64    // sum of a payment's refunds, except those that will fail
-	attributed  int      // number of executions already added to auditor.orders
+	attributed  int      // number of executions already counted against the order, in auditor.orders
 	failing     bool     // the refund is pending and will fail
 	reversed    bool     // the refund succeeded and the bank will reverse it
 	storedError bool     // the processor replays an error for the idempotency key
@@ -68,14 +68,14 @@ type transfer struct {
 	state         retryproof.State // the operation's state, or empty if it has no row
 	createdAt     time.Time
 	due           time.Time        // when recovery may take over the unfinished operation
-	evidence      []string         // kinds of the operation's evidence rows
+	evidence      []string         // kind of each evidence row, such as "alert" or "resolution"
 	settledAs     retryproof.State // first final state that was committed
 	settledAt     time.Duration
 	// needsEvidence is set if recovery, a webhook or an operator made the state final. An evidence
 	// row must then record why.
 	needsEvidence bool
-	// rolledBack is set if a failover lost the commit of the final state. The event of that commit
-	// may still arrive.
+	// rolledBack is set if a failover lost the commit of the final state. The event that the lost
+	// transaction wrote to the outbox may still be published.
 	rolledBack bool
 	credits    int // number of merchant credits, or of debits for a refund
 	credited   int64
@@ -119,7 +119,8 @@ type auditor struct {
 	alreadyNotified map[*Process]*transfer
 
 	// externalOnly skips the checks on internal database state. It is set when a built-in [Mutant]
-	// is active, because those must cause damage that a buyer or merchant would notice.
+	// is active, because a mutant counts as detected only if it causes damage that a buyer or
+	// merchant would notice.
 	externalOnly bool
 }
 
@@ -219,7 +220,7 @@ func (a *auditor) checkVoid(t *transfer) {
 
 // attribute adds a payment's new charges to its order, and checks that the order is charged once
 // and for the right amount. The order is unknown until the payment's row is written, so attribute
-// runs again then. If the row is never written, checkFinal reports a lost charge.
+// runs again then. If the row is never written, checkFinal reports the unrecorded charge.
 func (a *auditor) attribute(t *transfer) {
 	if t.order == "" || len(t.executions) == t.attributed {
 		return
@@ -278,7 +279,8 @@ func (a *auditor) sent(m queue.Message) {
 	succeeded := !strings.Contains(m.ID, ":FAILED")
 	if (t.settledAs == "" || succeeded != (t.settledAs == retryproof.StateSucceeded)) && !t.rolledBack {
 		a.violate(ViolationContradictory,
-			"event %s was published, but its operation has not committed that result and is %q", m.ID, t.state)
+			"event %s was published, but the result that it reports is not committed; the operation "+
+				"is in state %q", m.ID, t.state)
 	}
 }
 
@@ -304,8 +306,8 @@ func (a *auditor) credited(t *transfer, amount int64) {
 	}
 }
 
-// received notes, when consumer p receives an event, whether the event's notification is already
-// marked as sent, in which case p must not push it again.
+// received records that consumer p has received an event. If the event's notification is already
+// marked as sent, it is a violation for p to push it again.
 func (a *auditor) received(p *Process, d queue.Delivery) {
 	delete(a.alreadyNotified, p)
 	if t := a.transfer(d.ID); t.markedSent {

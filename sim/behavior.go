@@ -19,8 +19,9 @@ type Behavior struct {
 	// Late is the probability that a buyer without a final response retries once more, after the
 	// server's record of the idempotency key has expired.
 	Late float64
-	// Restore is the probability that a buyer sends the retry described under Late even after a
-	// final response, like an app restored from a backup.
+	// Restore is the probability that a buyer resends a request after the server's record of its
+	// idempotency key has expired, even if it already has a final response, like an app restored
+	// from a backup.
 	Restore float64
 	// ShortTimeout is the probability that a buyer's timeout is only 1 to 3 s.
 	ShortTimeout float64
@@ -113,8 +114,9 @@ func (w *World) partitioned() bool {
 	return w.now >= s.From && w.now < s.From+s.For
 }
 
-// edit makes half of the orders be retried with a different amount under the same key. The buyer
-// then gets a 422 and stops retrying, so edit also enables recovery of PENDING payments.
+// edit makes buyers retry half of their orders with a different amount under the same idempotency
+// key. A buyer then gets a 422 and stops retrying, so edit also enables recovery of PENDING
+// payments.
 func (p *Plan) edit() {
 	p.Behavior.Edit, p.Config.ResolveUnknownOnly = 0.5, false
 }

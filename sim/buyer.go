@@ -48,13 +48,13 @@ type Buyer struct {
 	Timeout, Pause time.Duration
 	// MaxAttempts is the number of attempts that the buyer makes to pay one order with one key.
 	MaxAttempts int
-	// LateRetry, if set, is the delay after which the buyer retries once more each order that has
-	// no final response.
+	// LateRetry, if set, is how long the buyer waits before one last retry of each order that has no
+	// final response.
 	LateRetry time.Duration
 	// Restores makes the buyer also resend finished orders after LateRetry, like an app restored
 	// from a backup.
 	Restores bool
-	// PaysAgain retries a declined payment with a new key.
+	// PaysAgain makes the buyer retry a declined payment with a new idempotency key.
 	PaysAgain bool
 
 	// ChecksLast, ChecksBetween and ChecksFirst make the buyer query the status of its idempotency
@@ -71,7 +71,7 @@ type Buyer struct {
 	// StatusRequest builds the request that queries the status of an idempotency key. The default
 	// is POST /payments/resolve.
 	StatusRequest func(b *Buyer, i *Intent, key string) Message
-	// KeyOf returns the key for an attempt. The default is the intent's key.
+	// KeyOf returns the idempotency key to send in attempt number try. The default is Intent.Key.
 	KeyOf func(i *Intent, try int) string
 }
 

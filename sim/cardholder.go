@@ -143,8 +143,9 @@ func (w *World) adjustCharge(charge emulator.ChargeRecord) {
 	})
 }
 
-// cardholdersActive reports whether a 3-D Secure challenge, a dispute or a dashboard refund is in
-// progress, or a webhook that may report an adjustment is still to be delivered.
+// cardholdersActive reports whether a 3-D Secure challenge, a dispute or a refund from the
+// processor's dashboard is in progress, or a webhook that may report such a dispute or refund is
+// still to be delivered.
 func (w *World) cardholdersActive() bool {
 	if w.outsiders > 0 || !w.adjusted || w.options.NoWebhooks {
 		return w.outsiders > 0

@@ -45,13 +45,14 @@ type Chaos struct {
 	// Queue is the probability that a request waits for up to MaxQueue after the load balancer has
 	// recorded its arrival time.
 	Queue float64
-	// Stamp is the probability that the header with a request's arrival time at the load balancer
-	// is missing, wrong or untrusted, or is joined by one that the client sent.
+	// Stamp is the probability that the header in which the load balancer reports a request's
+	// arrival time is missing, wrong, from an untrusted address, or combined with a value that the
+	// client forged.
 	Stamp float64
 
 	// Skew is the largest clock offset in either direction.
 	Skew time.Duration
-	// Drift is the largest clock drift; 1e-5 is 10 ppm.
+	// Drift is the largest error in the rate of a process's clock; 1e-5 is 10 ppm.
 	Drift float64
 
 	// MaxSlow, MaxLate, MaxPause, MaxOutage and MaxQueue are the longest durations of the Slow,
@@ -126,14 +127,15 @@ func (w *World) chance(p float64) bool {
 	return true
 }
 
-// extent returns a pseudo-random duration in [0, d] for the fault that chance last decided on. It
-// depends only on the seed and the number of that decision.
+// extent returns a pseudo-random duration in [0, d] for the fault that the last call to
+// [World.chance] injected. It depends only on the seed and the number of fault decisions so far.
 func (w *World) extent(d time.Duration) time.Duration {
 	return time.Duration(splitmix64(w.options.Seed+w.decisions*0x632be59bd9b4e019) % uint64(d+1))
 }
 
-// pick returns a pseudo-random number in [0, n), to choose a variant of the fault that chance last
-// decided on. It depends only on the seed and the number of that decision.
+// pick returns a pseudo-random number in [0, n), to choose a variant of the fault that the last
+// call to [World.chance] injected. It depends only on the seed and the number of fault decisions so
+// far.
 func (w *World) pick(n int) int {
 	return int(splitmix64(w.options.Seed^w.decisions*0x9fb21c651e98df25) % uint64(n))
 }

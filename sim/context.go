@@ -18,15 +18,15 @@ type simContext struct {
 	above    *simContext
 	deadline time.Time
 	// at is the deadline in scheduler time. Most contexts are canceled well before their deadline,
-	// so a timer for it is set only when a task might wait that long.
+	// so a timer is set only when a task might wait until the deadline.
 	at      time.Duration
 	timer   *timer
 	s       *Scheduler
 	waiting []waiter
 	over    bool
 	why     error
-	// standard is a regular cancelable context that ends when this one does, so that package
-	// context can derive children from it. It is created on first use.
+	// standard is a context from context.WithCancelCause that ends when this one does, so that
+	// package context can derive children from it. It is created on first use.
 	standard context.Context
 	stop     context.CancelCauseFunc
 }

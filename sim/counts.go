@@ -31,8 +31,8 @@ type Counts struct {
 	// StampsIgnored counts requests whose arrival timestamp from the load balancer was missing,
 	// malformed, in the future or untrusted.
 	StampsIgnored int `json:"stamps_ignored"`
-	// StatusChecks counts key status checks, Voids the keys that they voided, and VoidedKeyUses the later
-	// requests that used a voided key.
+	// StatusChecks counts queries for the status of an idempotency key, Voids the unused keys that
+	// those queries voided, and VoidedKeyUses the later requests that used a voided key.
 	StatusChecks  int `json:"questions"`
 	Voids         int `json:"voids"`
 	VoidedKeyUses int `json:"void_met"`
@@ -91,7 +91,7 @@ func (c Counts) Missing() []string {
 		{"inbox duplicates", c.InboxDuplicates},
 		{"queued requests", c.Queued},
 		{"expired requests", c.TooLate},
-		{"ignored arrival stamps", c.StampsIgnored},
+		{"ignored arrival timestamps", c.StampsIgnored},
 		{"status checks", c.StatusChecks},
 		{"voids", c.Voids},
 		{"requests with a voided key", c.VoidedKeyUses},
@@ -103,9 +103,9 @@ func (c Counts) Missing() []string {
 		{"adjustments", c.Adjustments},
 		{"reconciled adjustments", c.Reconciled},
 		{"manual resolutions", c.Resolutions},
-		{"late manual resolutions", c.LateResolutions},
+		{"manual resolutions of already final operations", c.LateResolutions},
 		{"late notifications", c.LateNotifications},
-		{"log duplicates", c.LogDuplicates},
+		{"duplicates dropped by the Kafka-like log", c.LogDuplicates},
 		{"Region failures", c.RegionsFailed},
 		{"merchant moves", c.Moves},
 	} {

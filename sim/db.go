@@ -137,8 +137,8 @@ func readName(keys []store.Key) string {
 	return "read " + keys[0].Table.Name
 }
 
-// subjectOf returns the first key column of a call's first row, which the trace shows as
-// [Event.Subject].
+// subjectOf returns the first column of the first of keys. The trace shows it as the database
+// call's [Event.Subject].
 func subjectOf(keys []store.Key) string {
 	if len(keys) == 0 {
 		return ""
@@ -293,8 +293,9 @@ func applyIfUnchanged(rows []store.Access) func(*store.Tx) error {
 	}
 }
 
-// renumber gives inserted rows new sequence numbers when their transaction commits. PostgreSQL
-// would number them at that point, and doing the same keeps their order identical on every driver.
+// renumber reassigns the auto-generated sequence numbers of inserted rows when their transaction
+// commits. PostgreSQL would number them at that point, and doing the same keeps their order
+// identical on every driver.
 func renumber(tx *store.Tx, rows []store.Access) []store.Access {
 	rows = slices.Clone(rows)
 	for i, row := range rows {

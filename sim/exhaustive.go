@@ -29,8 +29,9 @@ func paymentScenario(seed uint64, grayFailure bool) Plan {
 	return p
 }
 
-// refundScenario extends paymentScenario: the buyer voids the first key with a status check, pays with a new
-// key and requests a partial refund. With grayFailure, the first refund response is lost too.
+// refundScenario extends paymentScenario: the buyer voids its first idempotency key with a status
+// check, pays with a new key and requests a partial refund. With grayFailure, the processor's first
+// response to the refund is lost too.
 func refundScenario(seed uint64, grayFailure bool) Plan {
 	p := paymentScenario(seed, grayFailure)
 	p.Behavior = Behavior{CheckStatusFirst: 1, Refund: 1, Refunding: RefundPart}
@@ -47,8 +48,8 @@ func failoverScenario(seed uint64, grayFailure bool) Plan {
 
 // ExhaustiveResult is the result of [Exhaust].
 type ExhaustiveResult struct {
-	// Calls holds the number of calls in the payment, refund and failover scenarios, each first
-	// without and then with a lost processor response.
+	// Calls holds the number of calls at which faults were injected, by scenario. The order is
+	// payment, refund and failover, each first without and then with a lost processor response.
 	Calls [6]int
 	// Runs is the number of simulations run, one for each combination of call and injected fault.
 	Runs       int

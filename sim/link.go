@@ -34,12 +34,12 @@ const (
 	Outage      = "outage"       // commit, lose the response, then reject database calls
 )
 
-// Injection is one fault to inject at the nth call of a simulation. [Exhaust] uses it to try every
-// call in turn.
+// Injection is one fault to inject at one call of a simulation. [Exhaust] uses it to inject a fault
+// at every call in turn.
 type Injection struct {
 	// Call is the number of the call, counted from 1 across all processes.
 	Call int
-	// Do is the fault, such as [CrashBefore].
+	// Do is the kind of fault to inject, such as [CrashBefore].
 	Do string
 }
 
@@ -57,7 +57,8 @@ type callFaults struct {
 	crashBefore, crashAfter bool
 	slow, pause             time.Duration
 
-	// conflict, late, outage and lateMode are faults that apply only to database calls.
+	// These faults apply only to database calls: a lock conflict, a commit that is delayed by late
+	// and behaves as lateMode selects, and an outage of the given duration.
 	conflict     bool
 	late, outage time.Duration
 	lateMode     lateMode

@@ -22,7 +22,8 @@ type Log struct {
 
 const (
 	logPartitions = 3
-	// logTimeout is Kafka's default transaction.timeout.ms.
+	// logTimeout is how long a transaction may stay open in the Kafka-like log. It is Kafka's
+	// default transaction.timeout.ms.
 	logTimeout = time.Minute
 )
 

@@ -100,7 +100,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "fingerprint",
-		Description: "a known key gets its stored response even if the request differs",
+		Description: "a reused idempotency key gets its stored response even if the request differs",
 		Violations:  []string{ViolationWrongAmount},
 		Rows:        ignoreFingerprint,
 		Plan:        (*Plan).edit,
@@ -135,7 +135,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "pointer",
-		Description: "a 202 response is replayed like a final response",
+		Description: "retries keep getting the stored 202 response after the payment is final",
 		Violations:  []string{ViolationContradictory},
 		Rows:        replayPendingResponse,
 	},
@@ -185,7 +185,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "transitions",
-		Description: "recovery writes its result even if the state has changed",
+		Description: "recovery writes its result even if another process has changed the payment's state",
 		Violations:  []string{ViolationContradictory},
 		Deps:        withoutFencing("resolver"),
 		Plan:        (*Plan).deliverWebhooksOnly,
@@ -201,10 +201,11 @@ var mutants = []Mutant{
 		},
 	},
 	{
-		Name:        "release-mark",
-		Description: "a failed attempt's key record is deleted, so its delayed write can still claim the key",
-		Violations:  []string{ViolationFalseNotDone},
-		Rows:        deleteReleasedClaims,
+		Name: "release-mark",
+		Description: "a failed attempt's idempotency key record is deleted instead of kept as a tombstone, so " +
+			"its delayed write can still claim the key",
+		Violations: []string{ViolationFalseNotDone},
+		Rows:       deleteReleasedClaims,
 		Plan: func(p *Plan) {
 			p.Chaos.Late, p.Chaos.MaxLate, p.Chaos.Reject = 0.25, 30*time.Second, 0.25
 			p.Behavior.TrustNotDone, p.Behavior.TrustDeadline, p.Config.ResolveUnknownOnly = 1, false, false
@@ -316,18 +317,20 @@ var mutants = []Mutant{
 		Plan: onQueue(func(f *queue.Features) { f.DedupScope = queue.DedupPerGroup }),
 	},
 	{
-		Name:        "dedup-id",
-		Description: "the queue deduplicates by content, and message bodies have no event ID to tell them apart",
-		Violations:  []string{ViolationLostEffect},
-		Deps:        omitIDsFromBody,
+		Name: "dedup-id",
+		Description: "the queue deduplicates by content and message bodies have no event ID, so distinct " +
+			"events are dropped as duplicates",
+		Violations: []string{ViolationLostEffect},
+		Deps:       omitIDsFromBody,
 		Plan: func(p *Plan) {
 			p.Queue, p.Log = queuememory.Config{ContentBasedDedup: true}, nil
 		},
 	},
 	{
-		Name:        "home-region",
-		Description: "each Region claims idempotency keys and writes in its own asynchronous replica",
-		Violations:  []string{ViolationDoubleCredit, ViolationUnbalanced, ViolationContradictory, ViolationStacked},
+		Name: "home-region",
+		Description: "each Region claims idempotency keys and writes payments in its own replica, not " +
+			"in one primary",
+		Violations: []string{ViolationDoubleCredit, ViolationUnbalanced, ViolationContradictory, ViolationStacked},
 		Deps: func(in *Incarnation) {
 			in.Regions = nil
 			if in.p.region > 0 {
@@ -358,18 +361,20 @@ var mutants = []Mutant{
 		Plan: failingHome,
 	},
 	{
-		Name:        "full-flush",
-		Description: "after a restart, the daily totals job keeps stale totals unless it recomputes them",
-		Violations:  []string{ViolationSinkWrong},
-		Rows:        skipFlush,
-		Plan:        crashingTotals(Totals{Zones: true}),
+		Name: "full-flush",
+		Description: "after a restart, the daily totals job does not reset the totals written since its " +
+			"last checkpoint",
+		Violations: []string{ViolationSinkWrong},
+		Rows:       skipFlush,
+		Plan:       crashingTotals(Totals{Zones: true}),
 	},
 	{
-		Name:        "barrier-tag",
-		Description: "daily totals are tagged with too old a checkpoint, so a restart does not reset them",
-		Violations:  []string{ViolationSinkWrong},
-		Rows:        tagByCompletion,
-		Plan:        crashingTotals(Totals{Zones: true}),
+		Name: "barrier-tag",
+		Description: "daily totals written after a checkpoint are labeled as part of it, so a restart from " +
+			"that checkpoint does not reset them",
+		Violations: []string{ViolationSinkWrong},
+		Rows:       tagByCompletion,
+		Plan:       crashingTotals(Totals{Zones: true}),
 	},
 	{
 		Name:        "checkpointed-dedup",

@@ -112,7 +112,8 @@ func deduplicateBy(in *Incarnation, suffixOf func(*queue.Delivery) string) {
 	}})
 }
 
-// cutRandomSuffix restores a delivery's event ID and returns the suffix that a mutant had added.
+// cutRandomSuffix removes the suffix that a mutant appended to the delivery's event ID, and returns
+// that suffix.
 func cutRandomSuffix(d *queue.Delivery) string {
 	end := strings.LastIndexByte(d.ID, ':')
 	suffix := d.ID[end:]

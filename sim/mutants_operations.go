@@ -49,7 +49,7 @@ func newClaim(op store.Op) store.Row {
 	return rows[0]
 }
 
-// isOperationRow reports whether key names a claim or an operation.
+// isOperationRow reports whether key identifies a row of the claims or the operations table.
 func isOperationRow(key store.Key) bool {
 	return key.Table == claimsTable || key.Table == operationsTable
 }
@@ -262,8 +262,8 @@ func assumeRollback(in *Incarnation) {
 	}}
 }
 
-// deleteReleasedClaims deletes a claim row instead of marking it RELEASED. That row is the
-// tombstone that rejects delayed writes from the attempt that gave up the key.
+// deleteReleasedClaims deletes an idempotency key's claim row instead of marking it RELEASED. A
+// RELEASED row is the tombstone that rejects delayed writes from the attempt that gave up the key.
 func deleteReleasedClaims(func() time.Time) RowFilter {
 	return RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
 		for i, w := range writes {

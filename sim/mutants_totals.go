@@ -39,9 +39,10 @@ func skipFlush(func() time.Time) RowFilter {
 	}}
 }
 
-// tagByCompletion tags each total with the last checkpoint known to be complete, which is one too
-// old, so a restart misses totals that it should reset. A checkpoint counts as complete once the
-// next one starts.
+// tagByCompletion corrupts the checkpoint tag that the daily totals job stores with each total, so
+// that a restart misses totals that it should reset. It stores the tag of the last checkpoint known
+// to be complete, which is one too old: a checkpoint counts as complete only once the next one
+// starts.
 func tagByCompletion(func() time.Time) RowFilter {
 	var last, complete int64
 	return RowFilter{Write: func(_ string, writes []store.Write) []store.Write {

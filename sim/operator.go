@@ -39,7 +39,7 @@ func (w *World) startOperator() {
 	})
 }
 
-// unknownItem is one entry of GET /operator/unknown.
+// unknownItem is an operation with an unknown outcome, as listed by GET /operator/unknown.
 type unknownItem struct {
 	ID        string           `json:"id"`
 	PaymentID string           `json:"payment_id"`

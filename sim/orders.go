@@ -52,7 +52,8 @@ type orderIntent struct {
 
 func (i *orderIntent) String() string { return fmt.Sprintf("%s (%s %s)", i.name, i.method, i.path) }
 
-// orderAuditor checks the invariants of the order workload.
+// orderAuditor checks the invariants of the sample order service ([WorkloadOrders]), such as that
+// each request takes effect exactly once.
 type orderAuditor struct {
 	w       *World
 	intents []*orderIntent
@@ -87,8 +88,8 @@ func runOrders(p Plan) (Result, error) {
 	})
 }
 
-// request returns the HTTP request for intent n. All requests have the same idempotency key, so
-// only the caller and the route distinguish them.
+// request returns the nth distinct request of the order workload. All requests have the same
+// idempotency key, so only the caller and the route distinguish them.
 func (a *orderAuditor) request(n int) Message {
 	intent := a.intents[n]
 	return Message{
@@ -184,9 +185,9 @@ func (i *orderIntent) violation() (rule, problem string) {
 	case applied > 1:
 		return ViolationDoubleEffect, "had its database writes committed twice"
 	case i.shipments > applied:
-		return ViolationDoubleEffect, fmt.Sprintf("has %d shipments for %d orders", i.shipments, applied)
+		return ViolationDoubleEffect, fmt.Sprintf("shipped %d times for %d committed orders", i.shipments, applied)
 	case i.charges && applied > i.charged:
-		return ViolationLostEffect, "was credited without a charge"
+		return ViolationLostEffect, "was recorded as paid, but the card was never charged"
 	case succeeded && applied == 0:
 		return ViolationLostEffect, fmt.Sprintf("returned %d but committed nothing", i.response.Status)
 	case succeeded && !bytes.Contains(i.response.Body, []byte(i.entries[0].id)):

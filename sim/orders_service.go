@@ -49,8 +49,8 @@ var journalHeads = store.NewTable("journal_heads", func(h *journalHead, c *store
 	store.Int(c, "entries", &h.entries)
 })
 
-// headerOutcome is the response header in which a failed webhook handler reports its error's
-// retryproof.Outcome to the auditor.
+// headerOutcome is the response header in which a failed webhook handler reports to the auditor
+// whether it may have taken effect, as the retryproof.Outcome of its error.
 const headerOutcome = "Outcome"
 
 func newOrderService(env Env, cards *cardProcessor, observer retryproof.Observer) (http.Handler, error) {

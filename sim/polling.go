@@ -25,7 +25,7 @@ type backlog struct {
 	totalsUntil time.Duration
 }
 
-// dueRows is a set of rows with a time for each, in key order.
+// dueRows is a set of database rows, in key order, each with the time at which it is next due.
 type dueRows []dueRow
 
 type dueRow struct {
@@ -50,7 +50,8 @@ func (r *dueRows) set(key store.Key, at time.Time, pending bool) {
 // notification from the event consumer that created it.
 const notifierDelay = 5 * time.Minute
 
-// track updates the backlog after a row was written, and wakes the loop that processes it.
+// track updates the backlog of pending background work after a row was written, and wakes the
+// background loop that processes the row.
 func (w *World) track(key store.Key, row store.Row) {
 	switch table := key.Table; table {
 	case operationsTable:

@@ -159,9 +159,9 @@ func (p *Plan) drawRegions(r *rand.Rand) {
 	p.Regions.QueueDownFor = time.Duration(1+r.IntN(600)) * time.Second
 }
 
-// twoRegions adds a second Region to the plan and disables the behavior that is unsafe in a
-// failover. Every buyer resends its orders much later, which recreates any payments that the
-// failover lost.
+// twoRegions adds a second Region to the plan and disables the settings under which a failover is
+// unsafe (see [Plan.needsSingleRegion]). Every buyer resends its orders much later, which recreates
+// any payments that the failover lost.
 func (p *Plan) twoRegions(lag time.Duration) {
 	p.Regions = &Regions{Lag: lag, PromoteAfter: 5 * time.Second, QueueDownFor: time.Minute}
 	p.Log, p.Operator = nil, false

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Result is the outcome of one run.
+// Result is the outcome of one simulation.
 type Result struct {
 	Seed uint64
 	// Hash is the hash of the trace. Equal plans produce equal hashes.
@@ -17,7 +17,7 @@ type Result struct {
 	Calls int
 	// FaultyCalls counts the calls made while faults were being injected.
 	FaultyCalls int
-	// Payments counts the distinct payments, or the distinct requests of the order workload.
+	// Payments counts the distinct payments or, under [WorkloadOrders], the distinct requests.
 	Payments int
 	Counts   Counts
 	// Hits lists the sequence numbers of the random decisions that injected a fault, for use in
@@ -29,16 +29,15 @@ type Result struct {
 	Trace *Trace
 }
 
-// Plan describes the workload, topology and faults of a run.
+// Plan describes the workload, topology and faults of one simulation.
 type Plan struct {
 	Options
-	// Workload selects the service to simulate, and defaults to [WorkloadPayments].
-	// [WorkloadOrders] runs on two processes in one Region, and of Plan's own fields uses only
-	// Buyers and FaultsFor.
+	// Workload selects the service to simulate, and defaults to [WorkloadPayments]. [WorkloadOrders]
+	// runs on two processes in one Region, and ignores the fields below except Buyers and FaultsFor.
 	Workload string
 	// Buyers is the number of buyers, and IntentsEach the number of orders per buyer.
 	Buyers, IntentsEach int
-	// APIs, Relays and Workers are the numbers of nodes in each role.
+	// APIs, Relays and Workers are the numbers of API servers, outbox relays and event consumers.
 	APIs, Relays, Workers int
 	// FaultsFor is how long faults are injected, from the start of the simulation. All work must
 	// finish within HealFor after they stop.
@@ -171,8 +170,8 @@ func (w *World) result(intents, faultyCalls int) Result {
 // a violation.
 const checkInterval = 250 * time.Millisecond
 
-// drain runs until all work is finished, or until timeout has passed since the last active client
-// finished, and then makes the final checks.
+// drain runs the simulation until all work is finished, or until timeout has passed since the last
+// active client finished, and then checks the invariants of the final state.
 func (w *World) drain(timeout time.Duration, active *int) {
 	step, deadline := checkInterval, w.now+timeout
 	for w.audit.violation == nil && w.now < deadline {

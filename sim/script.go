@@ -19,10 +19,10 @@ type ScriptedFault struct {
 	// "operation.begin". The special name "set deadline" matches Clock.WithTimeout and supports only
 	// PauseBefore.
 	Node, Op string
-	// Nth selects which matching call gets the fault, counting from 1 from when the fault is added.
-	// Defaults to 1.
+	// Nth selects which matching call gets the fault. Calls are counted from 1, starting when the
+	// fault is passed to [World.Script]. Defaults to 1.
 	Nth int
-	// Do is the fault, such as [CrashAfter].
+	// Do is the kind of fault to inject, such as [CrashAfter].
 	Do string
 	// For is the duration of a PauseBefore, CommitLate or Outage fault.
 	For time.Duration

@@ -8,12 +8,13 @@ import (
 	"time"
 )
 
-// Shrunk is a minimized failing run.
+// Shrunk is the result of [Shrink]: a failing simulation, reduced to as few buyers, nodes and
+// faults as it could find.
 type Shrunk struct {
 	Plan Plan
 	// FaultsBefore and FaultsAfter count the injected faults before and after shrinking.
 	FaultsBefore, FaultsAfter int
-	// Runs is the number of runs that shrinking took.
+	// Runs is the number of simulations that [Shrink] ran.
 	Runs   int
 	Result Result
 }

@@ -32,7 +32,7 @@ type Subject struct {
 	// effects as well as missing ones.
 	Check func(done []int) error
 
-	// Intents is the number of distinct requests. Defaults to 5.
+	// Intents is the number of distinct requests to send, not counting retries. Defaults to 5.
 	Intents int
 }
 
@@ -55,7 +55,7 @@ type Env struct {
 	Poll func(interval time.Duration, step func(context.Context) (int, error))
 }
 
-// subjectRun is one simulation of a Subject on two processes.
+// subjectRun is one simulation of a [Subject], an HTTP service under test, on two processes.
 type subjectRun struct {
 	w       *World
 	plan    Plan
@@ -145,7 +145,7 @@ func (r *subjectRun) run(s Subject) (Result, error) {
 	return w.result(intents, faultyCalls), nil
 }
 
-// busy reports whether a request or a message is outstanding.
+// busy reports whether a request still lacks a final response, or an event is still to be handled.
 func (r *subjectRun) busy() bool {
 	return r.active > 0 || r.w.QueueStats().Depth > 0 || r.unfinished() > 0
 }
@@ -250,7 +250,8 @@ func (r *subjectRun) serve(p *Process, h http.Handler, m Message) (Reply, error)
 	return reply, err
 }
 
-// exchange makes one attempt over the faulty network. It returns the status, or 0 after a timeout.
+// exchange sends the HTTP request m once over the faulty network. It returns the response's status,
+// or 0 after a timeout.
 func (r *subjectRun) exchange(client *Process, m Message) (status int) {
 	w := r.w
 	response := &future{w: w}

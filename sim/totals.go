@@ -24,8 +24,9 @@ type Totals struct {
 	LateOrders bool
 }
 
-// zones are the time zones that the daily totals job alternates between with Totals.Zones. [Epoch]
-// falls on a different date in each, so switching moves payments to another day.
+// zones are the time zones between which the daily totals job alternates if Totals.Zones is set.
+// The simulation's start time, [Epoch], falls on a different date in each, so switching moves
+// payments to another day.
 var zones = []*time.Location{time.UTC, time.FixedZone("an hour west", -3600)}
 
 func (p *Plan) drawTotals(r *rand.Rand) {
@@ -72,7 +73,8 @@ func (d *redeliveringDB) List(ctx context.Context, l store.List) ([]store.Row, e
 	return slices.CompactFunc(rows, slices.Equal), nil
 }
 
-// wakeTotals keeps the totals job polling long enough to read new postings and checkpoint them.
+// wakeTotals keeps the daily totals job polling long enough to read new ledger postings and include
+// them in a checkpoint.
 func (w *World) wakeTotals() {
 	w.backlog.totalsUntil = w.now + 30*time.Second
 	w.wakeRole("totals")

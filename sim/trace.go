@@ -11,7 +11,7 @@ import (
 type Event struct {
 	// N is the position in the trace, starting at 1.
 	N int
-	// At is the scheduler time.
+	// At is the virtual time of the event, measured from the start of the simulation.
 	At time.Duration
 	// Process is the name of the process, and Op the name of the call.
 	Process, Op string
@@ -63,11 +63,11 @@ func (e Event) String() string {
 	return fmt.Sprintf("%6d %12.6f %-10s %-24s %-13s %s", e.N, e.At.Seconds(), e.Process, e.Op, e.Outcome, e.Subject)
 }
 
-// Trace is the history of a run.
+// Trace is the history of a simulation: its calls, faults and crashes, in order.
 type Trace struct {
 	hash uint64
 	n    int
-	// Events is empty unless Options.KeepTrace is set.
+	// Events holds the trace's events in order. It is empty unless Options.KeepTrace is set.
 	Events []Event
 }
 
@@ -128,7 +128,7 @@ type Hash struct{ t Trace }
 // NewHash returns an empty hash.
 func NewHash() *Hash { return &Hash{t: Trace{hash: fnvOffset}} }
 
-// Add adds one run's hash.
+// Add mixes one simulation's trace hash into h.
 func (h *Hash) Add(hash string) { h.t.mix(hash) }
 
 // String returns the hash as 16 hexadecimal digits.

@@ -38,7 +38,7 @@ type Options struct {
 
 	// Chaos sets the probabilities of random faults.
 	Chaos Chaos
-	// Inject adds one fault at the nth call of the simulation.
+	// Inject adds one fault at a chosen call, identified by its number in the simulation.
 	Inject Injection
 	// Suppress holds the sequence numbers of random fault decisions, as listed in Result.Hits, that
 	// must not inject their fault. [Shrink] uses it to remove faults.
@@ -53,7 +53,7 @@ type Options struct {
 	Queue queuememory.Config
 	// Log, if set, puts a Kafka-like log in front of the queue.
 	Log *Log
-	// Totals adds faults specific to the daily totals job.
+	// Totals adds faults specific to the job that computes merchants' daily totals.
 	Totals Totals
 	// Regions, if set, adds a second Region. It overrides DB and cannot be combined with Log.
 	Regions *Regions
@@ -92,7 +92,7 @@ type World struct {
 	healedAt  time.Duration
 	calls     int
 	decisions uint64          // number of random fault decisions so far
-	hits      []uint64        // sequence numbers of the decisions that injected a fault
+	hits      []uint64        // sequence numbers of the random decisions that injected a fault
 	script    []ScriptedFault // pending scripted faults
 	losing    map[string]int  // number of processor responses still to drop, by call name
 	locks     []rowLock
@@ -101,7 +101,7 @@ type World struct {
 	// The payment service's nodes and their pending work.
 	nodes       []*Node
 	backlog     backlog
-	seenChanges []store.Row // ledger changes that the totals job has read
+	seenChanges []store.Row // ledger changes that the daily totals job has read
 	hasOperator bool
 
 	// The simulated databases and queues.
@@ -122,8 +122,8 @@ type World struct {
 
 	// Changes that start at the payment processor: 3-D Secure challenges, disputes and refunds made
 	// in its dashboard.
-	adjust    float64 // probability that a charge is disputed or refunded there
-	adjusted  bool    // a dispute, dashboard refund or reversed refund may need posting
+	adjust    float64 // probability that a charge is disputed or refunded in the dashboard
+	adjusted  bool    // the ledger may have to record a dispute, dashboard refund or reversal
 	outsiders int     // number of running tasks that may still change a charge
 }
 
@@ -142,8 +142,8 @@ type Node struct {
 	loops  bool // the node runs its background loop itself, without calls to Step
 	starts int
 
-	// idle is the background loop's task while it waits for work. The next poll is scheduled
-	// between notBefore and notAfter, plus the random delay lag.
+	// idle is the background loop's task while it waits for work. The loop polls again when work is
+	// due, but between the times notBefore and notAfter; lag is a random delay added to that.
 	idle                     *task
 	notBefore, notAfter, lag time.Duration
 }
@@ -374,5 +374,5 @@ func (w *World) Node(name string) *Node {
 // Trace returns the trace so far.
 func (w *World) Trace() *Trace { return &w.trace }
 
-// Counts returns the coverage counters so far.
+// Counts returns how often each fault and recovery path has occurred so far.
 func (w *World) Counts() Counts { return w.counts }

@@ -5,7 +5,8 @@ import (
 	"sync"
 )
 
-// batch runs several updates in sequence over one Tx. A failed update undoes only its own writes.
+// batch runs the updates of one group commit in sequence over one Tx. A failed update undoes only
+// its own writes.
 type batch struct {
 	ops  []Op
 	errs []error
@@ -57,8 +58,9 @@ func (tx *Tx) tryRecover(op Op) (misses readMiss, err error) {
 }
 
 // Speculate runs the batch against cached rows without reading the database, and returns the writes
-// to commit. included[i] reports whether update i is among them. That requires it to succeed and to
-// write every row it read, so that the conditional writes detect stale cached rows.
+// to commit. included[i] reports whether they include those of update i. An update is included only
+// if it succeeds and writes every row that it read, because only the version check of a write can
+// detect a stale cached row.
 func (b *batch) Speculate(instance *Instance, recent *rowCache) (writes []Write, included []bool) {
 	tx := &Tx{instance: instance, assumeAbsent: true, cached: recent.row}
 	included = make([]bool, len(b.ops))
@@ -111,7 +113,7 @@ func (r *rowCache) keep(tx *Tx) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range tx.changed {
-		if !c.key.Table.Versioned() || c.key.Table.Sequence != "" { // the driver may have changed the key
+		if !c.key.Table.Versioned() || c.key.Table.Sequence != "" { // a driver may renumber a Sequence key
 			continue
 		}
 		if r.fresh == nil || len(r.fresh) >= recentRows {
@@ -122,8 +124,8 @@ func (r *rowCache) keep(tx *Tx) {
 }
 
 // Trusted reports whether the next batch should use the cache instead of reading the database.
-// After failed speculative writes it returns false for an exponentially growing number of batches,
-// because during a retry storm most rows that are assumed to be absent already exist.
+// After writes based on the cache have failed, it returns false for an exponentially growing number
+// of batches. Such writes assume that uncached rows are absent, but in a retry storm most exist.
 func (r *rowCache) Trusted() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -8,8 +8,8 @@ const maxLinearCells = 24
 
 // buffers is the working memory of a transaction. [Run] reuses it between updates.
 type buffers struct {
-	cells   []*cell       // one per row; the spare capacity holds cells for reuse
-	byKey   map[Key]*cell // index of cells; nil until there are more than maxLinearCells
+	cells   []*cell       // one cache entry per row; spare capacity holds entries for reuse
+	byKey   map[Key]*cell // cells by row key; nil until there are more than maxLinearCells
 	changed []*cell
 	undo    []undoEntry
 }

@@ -88,8 +88,9 @@ func (g *group) Update(ctx context.Context, op Op) error {
 	}
 }
 
-// leave returns the error for a caller whose context was canceled. An update that is still queued
-// is removed and writes nothing. One that has already been dispatched has an unknown outcome.
+// leave returns the error for a caller whose context was canceled while it waited for a group
+// commit. If its update is still queued, it is removed and writes nothing. If the update has
+// already started, its outcome is Unknown.
 func (g *group) leave(w *waiter) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()

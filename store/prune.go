@@ -20,8 +20,9 @@ type Expiry struct {
 	// After is how long a row is kept after the time in the first column of Index.
 	After time.Duration
 
-	// OptIn keeps rows forever unless [Pruner.Keep] lists the table. Use it for rows that prevent
-	// duplicates when only the application knows how late a duplicate can arrive.
+	// OptIn turns expiry off unless the application sets a retention for the table in [Pruner.Keep].
+	// Use it for rows that prevent duplicates when only the application knows how late a duplicate can
+	// arrive.
 	OptIn bool
 
 	end func(tx *Tx, key Key, now time.Time) bool

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	maxAttempts = 4   // how often Run tries an update that keeps losing races
-	maxReruns   = 100 // how often one attempt calls Op.Decide while fetching the rows it reads
+	maxAttempts = 4   // most attempts that Run makes at an update that fails with ErrRaced
+	maxReruns   = 100 // most calls of Op.Decide per attempt; it reruns after each fetch of rows
 )
 
 // Session is one attempt at an update: a database transaction, or a savepoint in the application's
@@ -33,8 +33,8 @@ type Session interface {
 var ErrRaced = errors.New("store: row was changed concurrently")
 
 // raced reports whether err is an [ErrRaced] that is safe to retry. An error with CodeUnknown is
-// not, even if it wraps ErrRaced: a resent request can conflict with its own first attempt, which
-// then has committed.
+// not, even if it wraps ErrRaced: a resent commit may have conflicted with its own first attempt,
+// which succeeded.
 func raced(err error) bool {
 	return errors.Is(err, ErrRaced) && core.CodeOf(err) != core.CodeUnknown
 }
@@ -93,7 +93,7 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 		open = false
 		return s.Write(ctx, writes)
 	}
-	return Invalid("store: too many read misses: the update fetches its rows one at a time; list them in Op.Reads")
+	return Invalid("store: the update fetched too many rows one at a time; list the rows that it reads in Op.Reads")
 }
 
 func (tx *Tx) read(ctx context.Context, s Session, keys []Key) error {
@@ -116,8 +116,8 @@ func (tx *Tx) read(ctx context.Context, s Session, keys []Key) error {
 	return nil
 }
 
-// ReadSorted helps a driver implement [DB.Read]. It passes read the valid keys, sorted and without
-// duplicates, and returns the rows in the original order.
+// ReadSorted helps a driver implement [DB.Read]. It calls read with the keys sorted, omitting
+// duplicates and keys that cannot be stored, and returns the rows in the original order of keys.
 func ReadSorted(keys []Key, read func([]Key) ([]Row, error)) ([]Row, error) {
 	sorted := slices.DeleteFunc(slices.Clone(keys), func(k Key) bool { return !k.valid() })
 	slices.SortFunc(sorted, CompareKeys)

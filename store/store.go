@@ -17,16 +17,17 @@ type DB interface {
 	// Read returns one row per key from a consistent snapshot, without locking. Absent rows are nil.
 	Read(ctx context.Context, keys ...Key) ([]Row, error)
 
-	// List returns rows in index order. A list by primary key includes every committed row. A
-	// secondary index may lag, so a row missing from it may still exist.
+	// List returns the rows that l selects, in index order. A list by primary key includes every
+	// committed row. A secondary index may lag, so a row missing from it may still exist.
 	List(ctx context.Context, l List) ([]Row, error)
 
-	// ID returns the installation ID, a random value stored when the tables were created. IDs sent
-	// to providers and brokers are derived from it, so two databases never produce the same one.
+	// ID returns the installation ID, a random value stored when the tables were created. IDs sent to
+	// providers and brokers are derived from it, so those of two databases never collide.
 	ID() core.InstallationID
 }
 
-// Op is one atomic update.
+// Op describes one atomic update for [DB.Update]: a function that reads and writes rows, and
+// options for running it.
 type Op struct {
 	// Name identifies the kind of update in traces and logs, such as "outbox.finish". Optional.
 	Name string
@@ -65,8 +66,9 @@ type List struct {
 	// Prefix selects the rows whose leading index columns have these values.
 	Prefix []Value
 
-	// After is an exclusive cursor: values of the leading index columns, starting with Prefix.
-	// Rows that sort before these values or start with them are skipped.
+	// After is an exclusive pagination cursor. It holds values of the leading index columns and must
+	// begin with the values in Prefix. Rows that sort before these values or start with them are
+	// skipped.
 	After []Value
 
 	// Limit is the maximum number of rows. Drivers can assume that it is positive.
@@ -76,12 +78,13 @@ type List struct {
 	// MaxBlob bytes, for callers that do not need them. A driver may ignore it.
 	MaxBlob int
 
-	// Summary, if set, asks only for the count and minimum of all matching rows, regardless of Limit.
-	// A driver either fills it in and returns no rows, or ignores it. [Table.Count] sets it.
+	// Summary, if set, requests the number of matching rows and the minimum of one column instead of
+	// the rows themselves, regardless of Limit. A driver either fills it in and returns no rows, or
+	// ignores it. [Table.Count] sets it.
 	Summary *Summary
 }
 
-// Summary is an aggregate over the rows of a [List].
+// Summary holds the number of rows that a [List] query matches and the minimum of one column.
 type Summary struct {
 	Column string // the integer column whose minimum is wanted; set by the caller
 	Rows   int64
@@ -142,7 +145,7 @@ func Ended(cause error) error {
 	return &core.Error{
 		Outcome: core.Unknown,
 		Code:    core.CodeUnknown,
-		Message: "store: part of the transaction may have been committed",
+		Message: "store: the transaction was ended early and part of it may have been committed",
 		Hint:    "return nil to commit or an error to roll back; do not run COMMIT or ROLLBACK",
 		Err:     errors.Join(ErrEnded, cause),
 	}

@@ -43,7 +43,7 @@ func sweep(ctx context.Context, db DB, now time.Time, keys []Key, change func(*T
 		return nil, nil
 	}
 
-	// Separate from the result, because Decide may still be running after ctx is canceled.
+	// decided is separate from changed, because Decide may still be running after ctx is canceled.
 	var decided []Key
 	err := db.Update(ctx, Op{Now: now, Reads: keys, Wait: ShortWait, Decide: func(tx *Tx) error {
 		decided = slices.DeleteFunc(slices.Clone(keys), func(k Key) bool { return !change(tx, k) })

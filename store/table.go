@@ -24,7 +24,7 @@ type Schema struct {
 	Fixed int
 
 	// RarelyChanges reports that few rows are ever updated, so a driver should not reserve free space
-	// for updates, as it does with PostgreSQL's fillfactor.
+	// for updates (in PostgreSQL, with a lower fillfactor).
 	RarelyChanges bool
 
 	// Sums reports whether the non-key columns are counters, updated with [Table.Add].
@@ -155,8 +155,8 @@ func (t *Table[T]) Encode(v *T) Row {
 // the heap, which would otherwise cost an allocation per row.
 var columnsPool = sync.Pool{New: func() any { return new(Columns) }}
 
-// mapRow runs the table's columns function on v, to decode a row into v or to encode v, depending
-// on start. When encoding, it returns the row.
+// mapRow calls the table's columns function on v, with start as the initial state. If start.read is
+// set, this decodes that row into v. If start.write is set, it encodes v and returns the row.
 func (t *Table[T]) mapRow(v *T, start Columns) Row {
 	c := columnsPool.Get().(*Columns)
 	defer columnsPool.Put(c)
@@ -229,7 +229,7 @@ func (c *Columns) Key() {
 }
 
 // Changes makes the columns declared after this call mutable. By default, all columns are
-// immutable.
+// immutable: they keep the values with which the row was inserted.
 func (c *Columns) Changes() {
 	if c.declare != nil {
 		c.declare.Fixed = len(c.declare.Columns)

@@ -38,10 +38,10 @@ func compareCells(a, b *cell) int { return CompareKeys(a.key, b.key) }
 // state is a row's stored value and buffered changes in a transaction. A rollback restores it from
 // the undo log.
 type state struct {
-	known   bool // the field stored is valid; false for a counter row added to without a read
+	known   bool // the stored field is set; false if a counter was incremented without a read
 	assumed bool // the row is assumed to be absent, which has not been verified yet
 	dirty   bool
-	stored  Row // row in the database; nil if absent, empty if dropped without reading
+	stored  Row // row in the database; nil if absent, empty if Table.Drop deleted it unread
 	current Row // row after the buffered writes
 	add     Row // pending counter increments
 }
@@ -68,9 +68,9 @@ func (i *Instance) ID() core.InstallationID { return i.id }
 // SetID sets the installation ID. Call it once, before the database is used; see [LoadID].
 func (i *Instance) SetID(id core.InstallationID) { i.id = id }
 
-// Start makes all future row versions exceed now, in Unix microseconds. Drivers for databases
-// shared between processes call it when opening. Otherwise a deleted and reinserted row could reuse
-// an old version, and a stale conditional write could succeed.
+// Start makes all future row versions, which are timestamps in Unix microseconds, later than now. A
+// driver whose database is shared between processes calls it when opening. Otherwise a deleted and
+// reinserted row could reuse an old version, and a stale conditional write could succeed.
 func (i *Instance) Start(now time.Time) { i.after(now.UnixMicro()) }
 
 func (i *Instance) after(newest int64) int64 {
@@ -147,7 +147,8 @@ func (tx *Tx) found(k Key, row Row) *cell {
 }
 
 // errRecreated rejects deleting and recreating a row in one commit, because a Write cannot change
-// immutable columns. Group commit retries the second update in a separate transaction.
+// immutable columns. If two updates of a group commit did so together, the second is retried in a
+// separate transaction.
 var errRecreated = Invalid("store: a row cannot be deleted and recreated in one transaction")
 
 func (tx *Tx) put(k Key, row Row) {
@@ -168,8 +169,9 @@ func (tx *Tx) put(k Key, row Row) {
 	tx.change(c).current = row
 }
 
-// insert buffers a new row without reading it first. Op.Decide has not looked at the row, so unlike
-// after [Table.GetFresh], an error from Decide does not require a read to confirm its absence.
+// insert buffers a new row without reading it first; the primary key rejects a duplicate at commit.
+// Unlike with [Table.GetFresh], Op.Decide was never told that the row is absent, so an error from
+// Decide can be returned without first reading the row to confirm that.
 func (tx *Tx) insert(k Key, row Row) {
 	if tx.lookup(&k) != nil {
 		tx.put(k, row)

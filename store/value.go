@@ -23,9 +23,9 @@ const (
 // Value is the content of one column. Values are comparable with ==. The zero Value is NULL.
 type Value struct {
 	Kind Kind
-	// Int is the value of an Integer, 64 bits.
+	// Int holds the number if Kind is Integer.
 	Int int64
-	// Text is the value of a String, or the bytes of a Blob.
+	// Text holds the string if Kind is String, or the bytes if Kind is Blob.
 	Text string
 }
 

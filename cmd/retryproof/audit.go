@@ -131,7 +131,7 @@ func report(a payments.Audit) auditReport {
 	quiet := a.OutboxWaiting == 0 && a.OutboxDeadLetters == 0 && a.InboxDeadLetters == 0 &&
 		a.NotificationsPending == 0
 	disagree(quiet && a.CreditSum > a.SucceededSum, "merchants were credited more than buyers paid: %d credited, %d charged", a.CreditSum, a.SucceededSum)
-	disagree(a.WrongRefunded > 0, "%d payments whose refunded amount is not the sum of their refunds",
+	disagree(a.WrongRefunded > 0, "%d payments have a refunded amount that is not the sum of their refunds",
 		a.WrongRefunded)
 
 	disagree(a.Debits > r.Refunds, "the ledger has %d debits for %d succeeded refunds; expected at most one each", a.Debits, r.Refunds)
@@ -170,7 +170,7 @@ func (r auditReport) print(out cli.Output) {
 		{"notifications pending", r.NotificationsPending},
 		{"notifications sent", r.NotificationsSent},
 		{"notifications rejected", r.NotificationsRejected},
-		{"claims in progress", r.ClaimsInProgress},
+		{"idempotency keys in progress", r.ClaimsInProgress},
 	}
 
 	for _, row := range rows {

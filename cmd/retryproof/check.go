@@ -19,9 +19,10 @@ type checkCommand struct {
 	URL    checkurl.Command   `cmd:"" name:"url" help:"Test a running API with duplicate, concurrent, interrupted and modified requests. Exits 1 if it is not idempotent, and 3 if the result is inconclusive."`
 }
 
-// checkConfigCommand checks a configuration file.
+// checkConfigCommand checks that the timeouts, leases and retention periods in a configuration file
+// are safe in combination.
 type checkConfigCommand struct {
-	File string `arg:"" name:"FILE" help:"YAML or JSON file, or - for standard input. See examples/check/payments.json for all fields."`
+	File string `arg:"" name:"FILE" help:"YAML or JSON file with the system's timeouts, leases and retention periods, or - for standard input. See examples/check/payments.json for all fields."`
 	cli.FormatFlag
 }
 

@@ -61,7 +61,7 @@ type commandLine struct {
 	Bench    bench.Command    `cmd:"" help:"Measure throughput and CPU cost on this machine."`
 	Audit    auditCommand     `cmd:"" help:"Check that payments, ledger entries and notifications are consistent."`
 	Explore  explore.Command  `cmd:"" help:"Simulate crashes, lost responses and other random faults, and check that nothing is lost or takes effect twice."`
-	Story    storyCommand     `cmd:"" help:"Simulate one payment under scripted failures and compare alternative designs."`
+	Story    storyCommand     `cmd:"" help:"Simulate one payment under scripted failures, to show which designs prevent duplicates and which do not."`
 	Admin    admin.Command    `cmd:"" help:"Inspect and repair any service that uses the library or the proxy, through its database."`
 	Operator operator.Command `cmd:"" help:"Inspect, resolve and reconcile payments on a running server."`
 	Regions  regions.Command  `cmd:"" help:"List, add and remove Regions (deployments of the payment service that share one database), and move merchants between them."`

@@ -19,7 +19,7 @@ type generateFlags struct {
 	Features  []store.Feature `help:"Library features to create tables for: keys (idempotency keys), operations (external calls), outbox (publishing events), inbox (subscribing). Default: all." placeholder:"NAME"`
 	Payments  bool            `help:"Include every table that the payment service (retryproof serve) needs."`
 	Namespace string          `help:"PostgreSQL schema, or table name prefix for MySQL and SQLite. Set it if your store's configuration overrides the default." placeholder:"NAME"`
-	Dir       string          `help:"Your migration directory. A file with the next number is added for whatever its migrations lack. Default: print the initial migration to standard output." placeholder:"DIR"`
+	Dir       string          `help:"Your migration directory. If its migrations lack part of the required schema, a migration with the next number is added. Default: print the initial migration to standard output." placeholder:"DIR"`
 }
 
 func (g generateFlags) run(out cli.Output) error {

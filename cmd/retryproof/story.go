@@ -13,7 +13,7 @@ import (
 // storyCommand simulates one payment in virtual time under scripted failure scenarios, which are
 // called branches.
 type storyCommand struct {
-	List storyListCommand `cmd:"" help:"List the branches (scenarios) and their parameters."`
+	List storyListCommand `cmd:"" help:"List the failure scenarios (branches) that can be simulated, and their parameters."`
 	Run  storyRunCommand  `cmd:"" help:"Simulate one failure scenario (branch), or all of them. Exits 1 if a result differs from what its scenario predicts."`
 }
 
@@ -102,7 +102,8 @@ func (c *storyRunCommand) print(out cli.Output, results []story.Result) error {
 	if (c.Branch == "all" || c.Brief) && c.Format == "text" {
 		story.Summary(out.Stdout, results)
 		fmt.Fprintln(out.Stdout,
-			"✓ means the branch behaved as predicted, including predicted violations. It does not mean the design is safe.")
+			"✓ means the scenario behaved as predicted, even if a violation was predicted. "+
+				"It does not mean the design is safe.")
 		if !c.Brief {
 			fmt.Fprintln(out.Stdout, "--brief prints this table only.")
 		}

@@ -51,10 +51,11 @@ type Config struct {
 // key; see [retryproof.Once]. Other methods pass through. It returns an error if a name matches no
 // unary method that is linked into the program.
 //
-// The method gets the transaction from its context, through [retryproof.Client.Tx] or the driver's
-// Pool wrapper. An error rolls back, frees the key and reaches the client unchanged. The method
-// runs again after a serialization failure, so it must not call external services. A stream with a
-// key is rejected with UNIMPLEMENTED.
+// The method gets the transaction from its context, through [retryproof.Client.Tx] or by querying
+// through the store's Pool() handle, which joins the transaction in a context. An error rolls back,
+// frees the key and reaches the client unchanged. The method runs again after a serialization
+// failure, so it must not call external services. A stream with a key is rejected with
+// UNIMPLEMENTED.
 func Tx[T any](client *retryproof.Client[T], config Config) (connect.Interceptor, error) {
 	server, err := rpc.NewServer(client, rpc.Config(config))
 	if err != nil {
@@ -81,7 +82,7 @@ func Do[T, In, Reply, Out any](
 	return out, Error(err)
 }
 
-var errNoCall = retryproof.Reject(retryproof.CodePermanent, "retryconnect: the context must be that of a Connect handler", nil)
+var errNoCall = retryproof.Reject(retryproof.CodePermanent, "retryconnect: pass the Connect handler's context", nil)
 
 // Scope returns the scope of the current RPC: its method, its idempotency key and caller, which
 // must be the authenticated user or tenant ID. An error is an RPC error that can be returned to the
@@ -164,9 +165,9 @@ func (i interceptor[T]) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 // a type known at compile time.
 type replayed struct{ proto.Message }
 
-// divert empties from, the call's response header or trailer, before a method runs. The returned
-// function moves what the method added into to, and restores the earlier contents of from. A run
-// that rolls back therefore leaves no metadata behind.
+// divert captures the response headers or trailers that one run of an RPC method sets, so that a
+// run that rolls back leaves none behind. It empties the map from. The function that it returns
+// moves the method's additions into the map to, and restores the earlier contents of from.
 func divert(from, to http.Header) func() {
 	earlier := http.Header{}
 	move(from, earlier)

@@ -25,8 +25,8 @@ var errNoContext = retryproof.Reject(retryproof.CodePermanent,
 // Tx returns middleware that runs the handler in a transaction, once per idempotency key, as
 // [idempotency.Keys.Tx] does. The handler runs again after a serialization failure, and values
 // stored with c.Set survive such a rerun. It gets the transaction from c.Request().Context(),
-// through [retryproof.Client.Tx] or the driver's Pool wrapper. GET, HEAD, OPTIONS and TRACE pass
-// through.
+// through [retryproof.Client.Tx] or by querying through the store's Pool() handle, which joins the
+// transaction in a context. GET, HEAD, OPTIONS and TRACE pass through.
 //
 // A returned error always rolls back. If no response was written, the error then reaches earlier
 // middleware and Echo.HTTPErrorHandler as usual.

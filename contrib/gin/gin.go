@@ -41,8 +41,8 @@ var (
 
 // Tx returns middleware that runs the remaining handlers in a transaction, once per idempotency
 // key, as [idempotency.Keys.Tx] does. They run again after a serialization failure. They reach the
-// transaction through [retryproof.Client.Tx] or the driver's Pool wrapper. GET, HEAD, OPTIONS and
-// TRACE pass through.
+// transaction through [retryproof.Client.Tx] or by querying through the store's Pool() handle,
+// which joins the transaction in a context. GET, HEAD, OPTIONS and TRACE pass through.
 //
 // c.Error, c.Abort and their variants always roll back. If no response was written, earlier
 // middleware can render c.Errors as usual, and the status defaults to 500.
@@ -132,12 +132,13 @@ type request struct {
 	lastRun  *gin.Context // the copy of original on which the handlers last ran; nil if they never did
 
 	completed      bool // the last run of the handlers ended without an error or abort
-	innerCompleted bool // the chain was aborted by a nested retrygin handler that succeeded
+	innerCompleted bool // a nested retrygin handler succeeded, so its c.Abort is not a failure
 }
 
 type requestKey struct{}
 
-// use sets r as the Request of the original gin.Context until restore is called.
+// use temporarily makes r the Request of s.original, the gin.Context that earlier middleware holds.
+// Calling restore undoes that.
 func (s *request) use(r *http.Request) (restore func()) {
 	previous := s.original.Request
 	s.original.Request = r
@@ -173,8 +174,9 @@ func serve(c *gin.Context, h http.Handler) {
 	}
 }
 
-// runHandlers runs the remaining handlers and returns their context and last error. After an error,
-// a status that has not been written yet is at least 400.
+// runHandlers runs the rest of gin's handler chain on a copy of the gin.Context, and returns that
+// copy and the last error. After an error, it changes a status below 400 to 500, unless the status
+// was already written.
 func runHandlers(w http.ResponseWriter, r *http.Request) (*gin.Context, error) {
 	state, _ := r.Context().Value(requestKey{}).(*request)
 	run := fork(state.original)

@@ -49,9 +49,10 @@ type Config struct {
 // key; see [retryproof.Once]. Other methods pass through. It returns an error if a name matches no
 // unary method that is linked into the program.
 //
-// The method gets the transaction from its context, through [retryproof.Client.Tx] or the driver's
-// Pool wrapper. An error rolls back, frees the key and reaches the client unchanged. The method
-// runs again after a serialization failure, so it must not call external services.
+// The method gets the transaction from its context, through [retryproof.Client.Tx] or by querying
+// through the store's Pool() handle, which joins the transaction in a context. An error rolls back,
+// frees the key and reaches the client unchanged. The method runs again after a serialization
+// failure, so it must not call external services.
 func Tx[T any](client *retryproof.Client[T], config Config) (grpc.UnaryServerInterceptor, error) {
 	server, err := rpc.NewServer(client, rpc.Config(config))
 	if err != nil {

@@ -34,7 +34,7 @@ func (o *observer) gauges(s admin.Status) []gauge {
 		{"retryproof.outbox.waiting", "", "Events that are committed but not yet sent.", s.OutboxEvents},
 		{"retryproof.outbox.oldest_event_age", "s", "Age of the oldest unsent event, or 0.", age(s.OldestEventAt)},
 		{"retryproof.outbox.dead_letters", "", "Outbox events that could not be sent and were dead-lettered.", s.OutboxDeadLetters},
-		{"retryproof.inbox.waiting", "", "Unhandled messages of the slowest subscription.", s.ConsumerLag},
+		{"retryproof.inbox.waiting", "", "Messages waiting to be handled by the slowest subscription.", s.ConsumerLag},
 		{"retryproof.inbox.dead_letters", "", "Messages that could not be handled and were dead-lettered.", s.InboxDeadLetters},
 	}
 }

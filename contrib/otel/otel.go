@@ -91,7 +91,7 @@ type observer struct {
 	tracer   trace.Tracer
 	count    metric.Int64Counter
 	duration metric.Float64Histogram
-	labels   sync.Map // cache for labelsOf, from series to metric.MeasurementOption
+	labels   sync.Map // metric attributes cached by labelsOf; maps series to metric.MeasurementOption
 }
 
 var _ retryproof.SpanObserver = (*observer)(nil)

@@ -23,7 +23,7 @@ type Partners struct {
 func NewPartners(db *postgres.Store, endpoints map[string]webhook.Endpoint) (*Partners, error) {
 	publisher, err := webhook.New(db, webhook.Config{
 		Service:   "partners",
-		Transport: http.DefaultTransport, // we chose these URLs, so they may be internal
+		Transport: http.DefaultTransport, // allows internal addresses, since we configure these URLs
 		Endpoint: func(_ context.Context, partner string) (webhook.Endpoint, error) {
 			return endpoints[partner], nil
 		},

@@ -38,7 +38,7 @@ func defineTopUp(client *retryproof.Client[pgx.Tx], cards Cards) (*topUpRunner, 
 	})
 }
 
-const maxTopUp = 1_000_000 // cents
+const maxTopUp = 1_000_000 // largest top-up, in cents
 
 var topUpRoute = idempotency.Route[TopUp, Receipt]{
 	Decode: func(_ *http.Request, scope retryproof.Scope, body []byte) (TopUp, error) {

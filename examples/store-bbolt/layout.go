@@ -62,8 +62,9 @@ func prepare(tx *bbolt.Tx, t *store.Schema) error {
 	return nil
 }
 
-// zero, escaped and end encode strings for sorting: each zero byte becomes escaped, and end
-// terminates the string. A string then sorts before any longer one that starts with it.
+// zero, escaped and end are the byte sequences of the sortable string encoding. Each zero byte is
+// replaced with escaped, and end terminates the string, so it sorts before any longer string that
+// starts with it.
 var zero, escaped, end = []byte{0}, []byte{0, 0xff}, []byte{0, 1}
 
 // encode serializes values so that bytewise order matches store.Compare.

@@ -21,7 +21,7 @@ import (
 
 // Store is a bbolt store. It is safe for concurrent use.
 type Store struct {
-	store.DB // wraps file so that concurrent updates share one commit
+	store.DB // the bbolt file, wrapped so that concurrent updates share one commit
 	file     *file
 }
 
@@ -29,7 +29,7 @@ type Store struct {
 type file struct {
 	store.Instance // provides the ID method, which returns the installation ID
 	db             *bbolt.DB
-	writeToken     chan struct{} // write lock that can time out; holds a token while unlocked
+	writeToken     chan struct{} // write lock that supports a timeout; receive to lock, send to unlock
 }
 
 // Open opens or creates a file with the tables of package retryproof and any additional tables.

@@ -145,7 +145,7 @@ func logEvent(subscription string) func(context.Context, pgx.Tx, retryproof.Mess
 	return func(ctx context.Context, tx pgx.Tx, m retryproof.Message) error {
 		n, err := strconv.Atoi(m.Headers["number"])
 		if err != nil {
-			return retryproof.Reject(retryproof.CodePermanent, "the event has no valid number header", err)
+			return retryproof.Reject(retryproof.CodePermanent, `the event's "number" header is missing or invalid`, err)
 		}
 
 		const insert = "INSERT INTO applied (subscription, name, number) VALUES ($1, $2, $3)"

@@ -19,8 +19,8 @@ import (
 	"github.com/retryproof/retryproof/internal/httpx"
 )
 
-// maxBufferedBytes limits how much of a response body is buffered, inspected, or drained so that the
-// connection can be reused.
+// maxBufferedBytes limits how much of a response body the transport buffers or inspects, and how
+// much it drains in order to reuse the connection.
 const maxBufferedBytes = 64 << 10
 
 // call is the state of one RoundTrip, including its retries. Every attempt sends the same
@@ -32,7 +32,7 @@ type call struct {
 	*Transport
 	request *http.Request
 	body    replayBody
-	entry   Entry // the journal entry at the start of the call; its inDoubt includes this call
+	entry   Entry // the journal entry as of the start of the call, with this call counted in entry.inDoubt
 
 	inDoubt  bool                // an attempt of this call may have taken effect
 	complete bool                // the last response body was read to its end
@@ -193,7 +193,7 @@ func (c *call) unknownOutcome(err error) error {
 	return &retryproof.Error{
 		Outcome: retryproof.Unknown,
 		Code:    retryproof.CodeUnknown,
-		Message: "no final response was received; the key is kept for a retry",
+		Message: "no final response was received; the idempotency key is kept for a retry",
 		Hint:    "send the request again with the same WithIntent name",
 		Err:     err,
 	}
@@ -232,8 +232,8 @@ func redactURL(u *url.URL) string {
 	return shown.String()
 }
 
-// leavesDoubt reports whether the request may have taken effect, or still may. That holds for every
-// 5xx, which can come from a proxy that does not know the outcome.
+// leavesDoubt reports whether a response leaves it uncertain if the request has taken effect, or
+// still will. That holds for every 5xx, which can come from a proxy that does not know the outcome.
 func leavesDoubt(d disposition, status int) bool {
 	switch {
 	case d == dispositionDone || d == dispositionDeclined:

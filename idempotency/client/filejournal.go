@@ -132,7 +132,7 @@ const (
 	lockFiles = 32
 )
 
-// fileName returns the file name for an intent, without a suffix.
+// fileName returns the name, without a suffix, of the file that holds an intent's journal entry.
 func fileName(intent string) string { return string(retryproof.Derive("intent", intent)) }
 
 func (j *fileJournal) path(intent string) string {
@@ -219,7 +219,7 @@ func readEntry(path string) (Entry, error) {
 	case e.UnmarshalBinary(text) != nil:
 		return Entry{}, fmt.Errorf("%s is corrupt; check whether its request took effect before deleting it", path)
 	case fileName(e.Intent)+entrySuffix != filepath.Base(path):
-		return Entry{}, fmt.Errorf("%s contains an intent that does not match the file name", path)
+		return Entry{}, fmt.Errorf("%s contains the entry of another request; check whether the file was renamed", path)
 	}
 	return e, nil
 }

@@ -58,8 +58,8 @@ type Entry struct {
 	revision    int                    // counts writes under the current key, for compare-and-set
 
 	// inDoubt counts the RoundTrip calls with this key that are in flight or have an unknown
-	// outcome. While it is zero, a corrected request may reuse the key, and a rejection releases
-	// the key.
+	// outcome. While it is zero, nothing can have taken effect, so a request with a different body
+	// may reuse the key, and a rejection releases the key.
 	inDoubt int
 }
 
@@ -217,8 +217,8 @@ func saveEntry(ctx context.Context, j Journal, e Entry) (current Entry, saved bo
 }
 
 // disposable reports whether e can be deleted from the journal immediately, which is so for a
-// finished request that was sent without [WithIntent]. Its name is derived from its key, so no
-// later request can use that name with a different key.
+// finished request that was sent without [WithIntent]. Such an entry is named after its idempotency
+// key, so a retry already has the key and does not need the entry.
 func disposable(e Entry) bool { return !e.Pending() && isAnonymous(e.Intent) }
 
 // Pending implements [Journal]: it returns the entries that have no final response, oldest first.
@@ -228,7 +228,8 @@ func (m *memoryJournal) Pending(context.Context) ([]Entry, error) {
 	return pending(slices.Collect(maps.Values(m.entries))), nil // order: pending sorts
 }
 
-// pending returns the entries of all that have no final response, sorted by CreatedAt and Intent.
+// pending filters a list of entries to those without a final response, sorted by CreatedAt and
+// Intent.
 func pending(all []Entry) []Entry {
 	open := slices.DeleteFunc(all, func(e Entry) bool { return !e.Pending() })
 	slices.SortFunc(open, func(a, b Entry) int {

@@ -26,7 +26,7 @@ type Resolution struct {
 	// Status is the HTTP status of the last response, or 0 if there was none.
 	Status int
 
-	// RetryAfter is the delay that the server requested.
+	// RetryAfter is the delay in the last response's Retry-After header, or 0 if there was none.
 	RetryAfter time.Duration
 
 	// Body holds up to 64 KiB of the last response.
@@ -74,7 +74,7 @@ func (t *Transport) Resolve(ctx context.Context, intent string, query *http.Requ
 		}
 	}
 
-	// A final response applies to the key. Any other leaves earlier sends in doubt.
+	// A final response decides the outcome of every send with this key. Any other leaves it unknown.
 	c := &call{Transport: t, request: query, body: body, entry: entry, stored: true, inDoubt: true}
 	for try := 1; ; try++ {
 		got, err := c.resolveOnce()

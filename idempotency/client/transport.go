@@ -24,8 +24,8 @@ type Config struct {
 	// so that a retry does not use the connection on which the previous attempt timed out.
 	Base http.RoundTripper
 
-	// Journal stores the keys. Defaults to [NewMemoryJournal]. Use [OpenFileJournal] if keys must
-	// survive a crash.
+	// Journal stores each request's idempotency key before the request is sent. Defaults to
+	// [NewMemoryJournal]. Use [OpenFileJournal] if keys must survive a crash.
 	Journal Journal
 
 	// Methods lists the HTTP methods whose requests always get an idempotency key. A request with
@@ -80,7 +80,8 @@ type Config struct {
 	// Clock provides the time. Defaults to clock.System().
 	Clock clock.Clock
 
-	// Rand generates keys and jitter. It must be safe for concurrent use. Defaults to crypto/rand.
+	// Rand generates idempotency keys and jitter. It must be safe for concurrent use. Defaults to
+	// crypto/rand.
 	Rand rand.Source
 }
 
@@ -252,7 +253,8 @@ func notSent(code retryproof.Code, reason string, cause error) error {
 	return retryproof.Reject(code, reason+"; the request was not sent", cause)
 }
 
-// newEntry builds the journal entry for r, which is stored if r's intent has no entry yet.
+// newEntry builds a journal entry for r without storing it. The caller stores it unless r is a
+// retry of a request that is already in the journal.
 func (t *Transport) newEntry(r *http.Request, body replayBody) (Entry, error) {
 	key, err := t.keyOf(r)
 	if err != nil {
@@ -303,7 +305,7 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 			_, err = retryproof.ParseKey(string(have.Key)) // it becomes a header value
 		}
 		if err != nil {
-			return Entry{}, notSent(retryproof.CodeUnavailable, "the journal could not store the key", err)
+			return Entry{}, notSent(retryproof.CodeUnavailable, "the journal could not store the idempotency key", err)
 		}
 		if created {
 			return have, nil
@@ -326,8 +328,8 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 	}
 }
 
-// resume checks that request r, whose own entry would be want, matches the existing journal entry
-// have. It returns have, updated for the retry.
+// resume checks that r is a retry of the request in the existing journal entry, have, by comparing
+// it with want, the entry built from r. It returns have, updated for the retry.
 func resume(r *http.Request, have, want Entry) (Entry, error) {
 	if given := r.Header.Values(idempotency.HeaderKey); len(given) > 0 && have.Key != want.Key {
 		return Entry{}, keyMismatch()
@@ -360,7 +362,7 @@ func (t *Transport) anonymousKey(ctx context.Context, name string) (retryproof.K
 		return "", notSent(retryproof.CodeUnavailable, "the journal could not be read", err)
 	}
 	return "", notSent(retryproof.CodeInvalid,
-		fmt.Sprintf("intent names that start with %q are reserved for pending requests", anonymousPrefix), nil)
+		fmt.Sprintf("a WithIntent name that starts with %q must come from Transport.Pending", anonymousPrefix), nil)
 }
 
 // keyOf returns the idempotency key in r's header. If there is none, it returns the key of the

@@ -27,7 +27,7 @@ func Retry(ctx context.Context, c clock.Clock, r entropy.Source, retries int, at
 
 		retryable := core.CodeOf(err) == core.CodeConflict
 		if core.OutcomeOf(err) == core.Unknown {
-			// A function that ended its transaction would repeat the part that has committed.
+			// Do not retry a function that ended its own transaction: part of it may have committed.
 			unknown, retryable = err, !errors.Is(err, core.ErrEnded)
 			onUnknown()
 		} else if unknown != nil {

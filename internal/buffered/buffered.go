@@ -125,7 +125,7 @@ func (t *transaction) List(ctx context.Context, l store.List) ([]store.Row, erro
 	return out[:min(len(out), l.Limit)], nil
 }
 
-// matches reports whether row satisfies l, ignoring the limit.
+// matches reports whether row belongs in the result of the list query l, ignoring l.Limit.
 func matches(l store.List, row store.Row, order []int) bool {
 	indexed := l.Index == "" || row[order[0]].Kind != store.Null
 	afterCursor := l.After == nil || rowsort.ComparePrefix(row, l.After, order) > 0

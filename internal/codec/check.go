@@ -103,7 +103,7 @@ func (s *shape) checkFields(t reflect.Type, visited map[reflect.Type]bool) error
 	for _, field := range storedFields(t) {
 		promoted := field.Anonymous && field.Type.Kind() == reflect.Struct
 		if !field.IsExported() && !promoted {
-			return fmt.Errorf("field %v.%s would be lost; export it or tag it `json:\"-\"`", t, field.Name)
+			return fmt.Errorf("unexported field %v.%s would not be stored; export it or tag it `json:\"-\"`", t, field.Name)
 		}
 		if err := s.checkJSON(field.Type, visited); err != nil {
 			return err

@@ -50,7 +50,7 @@ func (s *Service) Submit(ctx context.Context, a *Action) error {
 		default:
 			a.Name, a.seenTries = g.Name, g.Tries
 			if inFlight(g, a, now) {
-				a.seenTries-- // its call may reach the provider after the decision
+				a.seenTries-- // the attempt in flight may call the provider after the operator's decision
 			}
 		}
 	}
@@ -59,7 +59,7 @@ func (s *Service) Submit(ctx context.Context, a *Action) error {
 	return err
 }
 
-// save writes the action a and reports whether it was written. It is not if the stored action has
+// save stores the action a and reports whether it did. It skips the write if the stored action has
 // ended or its execution count differs from runs, which means that another process has taken over.
 func (s *Service) save(ctx context.Context, a Action, runs int) (bool, error) {
 	ctx, cancel := s.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
@@ -75,8 +75,8 @@ func (s *Service) save(ctx context.Context, a Action, runs int) (bool, error) {
 	}, key)
 }
 
-// RunOnce executes the longest-due queued action that this process is able to run. It returns 1 if
-// it stored a result, and otherwise 0.
+// RunOnce executes the queued action that has been due the longest, among those that this process
+// is able to run. It returns 1 if it stored a result, and otherwise 0.
 func (s *Service) RunOnce(ctx context.Context) (int, error) {
 	a, err := s.nextDue(ctx)
 	if a == nil || err != nil {
@@ -249,8 +249,8 @@ func (s *Service) resolve(ctx context.Context, a *Action) error {
 	return op.Resolve(ctx, a)
 }
 
-// inFlight reports whether a request, a recovery attempt or another operator holds the lease on the
-// operation g, rather than the operator who submitted the action.
+// inFlight reports whether the operation g is leased by anything other than the operator who
+// submitted a: a request, a recovery attempt or another operator.
 func inFlight(g *engine.Guard, a *Action, now time.Time) bool {
 	return g.Owner != a.Actor && g.Until.After(now)
 }

@@ -4,7 +4,8 @@ import "context"
 
 type transactionKey struct{}
 
-// MarkTransaction returns a context for code that runs inside a database transaction.
+// MarkTransaction returns a copy of ctx that is marked as inside a database transaction, so that
+// retryproof.CheckExternalCall can reject external calls made with it.
 func MarkTransaction(ctx context.Context) context.Context {
 	return context.WithValue(ctx, transactionKey{}, true)
 }

@@ -13,10 +13,11 @@ type Field struct {
 	only              bool
 }
 
-// Text returns a string field. It is hashed byte for byte, without Unicode normalization.
+// Text returns a fingerprint [Field] for a string. It is hashed byte for byte, without Unicode
+// normalization.
 func Text(name, value string) Field { return Field{name: name, kind: "s", value: value, since: 1} }
 
-// Int returns an integer field.
+// Int returns a fingerprint [Field] for an integer.
 func Int(name string, value int64) Field {
 	return Field{name: name, kind: "i", value: strconv.FormatInt(value, 10), since: 1}
 }

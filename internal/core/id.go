@@ -35,13 +35,14 @@ func appendPart(text []byte, part string) []byte {
 	return append(binary.BigEndian.AppendUint64(text, uint64(len(part))), part...)
 }
 
-// Derive returns the ID for a list of parts. kind is a lowercase word that becomes its prefix.
+// Derive returns the [ID] that consists of kind, a lowercase word, and a digest of kind and parts.
 func Derive(kind string, parts ...string) ID {
 	sum := digest(kind, parts...)
 	return ID(kind + "_" + string(sum[:]))
 }
 
-// DeriveScoped returns the ID for the fields of a scope.
+// DeriveScoped returns an [ID] with the prefix kind and a digest of the endpoint, caller and
+// idempotency key in s.
 func DeriveScoped(kind string, s Scope) ID {
 	return Derive(kind, s.Endpoint, s.Caller, string(s.Key))
 }
@@ -52,7 +53,7 @@ func (id ID) Sub(parts ...string) string {
 	name := append(make([]byte, 0, 96), id...)
 	for _, p := range parts {
 		if p == "" || strings.ContainsRune(p, ':') {
-			panic("retryproof: ID.Sub: a part is empty or has a ':'")
+			panic("retryproof: ID.Sub: each argument must be non-empty and must not contain ':'")
 		}
 		name = append(append(name, ':'), p...)
 	}

@@ -121,7 +121,8 @@ func keyError(code Code, message, hint string) error {
 
 // Scope identifies one request. Equal keys of different callers or endpoints are unrelated.
 type Scope struct {
-	// Endpoint names the action, including the path and query parameters that affect it.
+	// Endpoint identifies what the request does, such as an HTTP method and path, including any query
+	// parameters that affect the result.
 	Endpoint string
 	// Caller is the authenticated user or tenant. Never take it from unverified input.
 	Caller string

@@ -78,8 +78,8 @@ func (s keyringSecret) form(f Fingerprint) string {
 	return strings.Join(parts, ",")
 }
 
-// StoredForm returns the first of the alternatives that [Keyring.Forms] combined in f: the one for
-// the current secret. Only that one may be stored or shown.
+// StoredForm returns the form of f that was computed with the current secret, which is the first of
+// the alternatives that [Keyring.Forms] combines. Only that form may be stored or shown.
 func StoredForm(f Fingerprint) Fingerprint {
 	first, _, _ := strings.Cut(string(f), formSeparator)
 	return Fingerprint(first)

@@ -97,7 +97,7 @@ func (e *Error) Unwrap() error { return e.Err }
 // if there is none. Joined errors are Unknown unless all have the same outcome, since one step that
 // had no effect does not show that the others had none.
 func OutcomeOf(err error) Outcome {
-	switch e := err.(type) { //nolint:errorlint // each layer is looked at by itself
+	switch e := err.(type) { //nolint:errorlint // each wrapped error is examined separately
 	case nil:
 		return Done
 	case *Error:

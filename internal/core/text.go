@@ -45,7 +45,7 @@ func EscapeID(s string) string {
 	if len(s) <= MaxIDBytes && IsText(s) && !strings.HasPrefix(s, `"`) {
 		return s
 	}
-	const most = MaxIDBytes / 2 // leaves room for names that are derived from it
+	const most = MaxIDBytes / 2 // leaves room for IDs that are derived from the result
 	quoted := strconv.QuoteToASCII(s)
 	if len(quoted) <= most {
 		return quoted

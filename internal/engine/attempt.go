@@ -60,7 +60,7 @@ func (e *Engine) call(ctx context.Context, a *attempt, g Guard, call Call) (Find
 	callCtx, cancel := c.WithTimeout(context.WithoutCancel(ctx), a.until.Sub(c.Now()))
 	defer cancel()
 
-	// If the process paused after the claim, another owner may be calling by now.
+	// If this process was paused beyond its lease, another owner may already be making the call.
 	f, err := Finding{}, errLeaseExpired
 	if !clock.TooLate(a.until, c.Now()) {
 		f, err = call(callCtx, g, a.inherited)
@@ -83,7 +83,8 @@ func (e *Engine) fail(ctx context.Context, a *attempt, cause error) (Decision, e
 			e.observe(ObservedReleased, a.request.GuardID)
 			return Decision{}, cause
 		}
-		// Abort failed, another owner took over, or there is evidence that something did happen.
+		// The guard remains: the Abort hook failed, another owner took over, or there is evidence that
+		// the call had an effect.
 	}
 
 	unknown := e.unknown(a)

@@ -320,7 +320,7 @@ func (e *Engine) finishClaim(ctx context.Context, a *attempt, d Decision) {
 	switch {
 	case !d.CompleteKey:
 	case d.Action == Busy && heldBy(d.Key, a.owner):
-		// The guard may yet be released, and a completed claim would then block the key.
+		// The guard's owner may still delete it, and a COMPLETE claim would then block the key.
 		e.undo(ctx, a)
 	case d.Action == Replay || d.Action == NotFinal:
 		ctx, cancel := e.writeContext(ctx)

@@ -29,7 +29,7 @@ const (
 	EvidenceAction     = "action"     // an operator acted without deciding the outcome
 )
 
-// Size limits of evidence, in bytes.
+// Size limits, in bytes, of the text fields of an [Evidence] entry.
 const (
 	maxEvidenceName   = 255
 	maxEvidenceDetail = 2 << 10
@@ -79,7 +79,8 @@ func ListEvidence(ctx context.Context, db store.DB, id core.ID) ([]*Evidence, er
 	return rows, err
 }
 
-// Conflict marks an operation whose conflict evidence an operator has not reviewed yet.
+// Conflict marks an operation whose record is contradicted by evidence, such as a provider's
+// report, that an operator has not reviewed yet.
 type Conflict struct {
 	Service   string
 	Operation string

@@ -20,12 +20,14 @@ type Finding struct {
 	// a finding is recorded as a conflict and does not decide the outcome.
 	Mismatch string
 
-	// Result is stored with the final state, unless Commit is set and computes it.
+	// Result is the encoded result to store with the operation's final state. If Commit, the
+	// application's commit step, is set, its return value is stored instead.
 	Result []byte
 	Commit func(ctx context.Context, g Guard) ([]byte, error)
 
 	// Save encodes the provider's reply for Guard.SavedReply, so that a failed Commit can be repeated
-	// without the provider. It returns nil if it cannot, and is required if Commit is set.
+	// without calling the provider again. It returns nil if encoding fails, and is required with
+	// Commit.
 	Save func() []byte
 }
 
@@ -47,7 +49,8 @@ func (f Finding) transition(id core.ID, by string, now time.Time) TransitionPara
 	return s
 }
 
-// conflict returns a TransitionParams.Note that yields evidence if f contradicts the guard.
+// conflict returns a function for TransitionParams.Note, which adds a conflict to the audit trail
+// if the finding f contradicts the stored operation.
 func (f Finding) conflict(by string, now time.Time) func(*Guard) *Evidence {
 	return func(g *Guard) *Evidence {
 		name, detail := f.contradiction(g)
@@ -67,11 +70,11 @@ func (f Finding) contradiction(g *Guard) (name, detail string) {
 	case g.State.Final() && f.State.Final() && ours != theirs:
 		return f.Reference + " " + string(f.State), fmt.Sprintf("%s, but the operation is %s", f, g.State)
 	case g.savedSuccessRefutes(f.State):
-		return f.Reference + " " + string(f.State), fmt.Sprintf("%s, but the provider has reported a success", f)
+		return f.Reference + " " + string(f.State), fmt.Sprintf("%s, but the provider earlier reported a success", f)
 	case f.Mismatch != "":
 		return f.Reference, fmt.Sprintf("%s reported %s: %s", f.Source, cmp.Or(f.Reference, "a mismatch"), f.Mismatch)
 	case ours && theirs && g.Reference != "" && f.Reference != "" && f.Reference != g.Reference:
-		return f.Reference + " duplicate", fmt.Sprintf("%s, but the operation succeeded as %s", f, g.Reference)
+		return f.Reference + " duplicate", fmt.Sprintf("%s, but the operation succeeded with reference %s", f, g.Reference)
 	}
 	return "", ""
 }

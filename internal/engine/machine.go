@@ -10,8 +10,8 @@ import (
 // Action is the next step for a request.
 type Action string
 
-// The actions that [Next] can return. The engine performs the last three itself and then calls Next
-// again.
+// The actions that [Next] can return. The engine handles Takeover, Abandon and Broken itself and
+// then calls Next again.
 const (
 	Run      Action = "run"       // the request owns the operation and may make the external call
 	Replay   Action = "replay"    // return the stored result
@@ -39,11 +39,11 @@ const (
 // Rerun controls whether a retry may repeat the call of an owner whose lease has expired.
 type Rerun int
 
-// The rerun policies. All but RerunNever require a provider that deduplicates by key.
+// The values of [Rerun]. All but RerunNever require a provider that deduplicates by key.
 const (
 	RerunNever   Rerun = iota // a retry never repeats the external call, and marks the operation UNKNOWN
-	RerunPending              // a retry reruns a PENDING operation; an UNKNOWN one is left to recovery
-	RerunAlways               // a retry reruns both PENDING and UNKNOWN operations
+	RerunPending              // a retry repeats the call only if the operation is PENDING, not UNKNOWN
+	RerunAlways               // a retry repeats the external call of a PENDING or UNKNOWN operation
 )
 
 // Policy holds the fields of [Config] that [Next] depends on.
@@ -74,8 +74,8 @@ type Decision struct {
 	// Response is the result cached in the claim, if any. It is set only if Action is [Replay].
 	Response *Response
 
-	// CompleteKey reports that this request should complete the [Claim] in Key. No other request
-	// will, because the claim belongs to this request or its lease has expired.
+	// CompleteKey reports that this request should mark the [Claim] in Key as COMPLETE. No other
+	// request will, because the claim belongs to this request or its lease has expired.
 	CompleteKey bool
 
 	// Ran reports that this request made the external call. Cause is the error, if any, that kept the
@@ -91,11 +91,12 @@ func (d Decision) Err() error {
 	case Run, Replay:
 		return nil
 	case Mismatch:
-		return core.Reject(core.CodeKeyReused, "this key was used for a different request; this one did not run", nil)
+		return core.Reject(core.CodeKeyReused, "this idempotency key was used for a different request; "+
+			"this request did not run", nil)
 	case Incomparable:
 		return core.ErrSecretMissing
 	case Voided:
-		return core.Reject(core.CodeVoid, "this key was voided; send the request with a new key", nil)
+		return core.Reject(core.CodeVoid, "this idempotency key was voided; send the request with a new key", nil)
 	case Busy:
 		return &core.Error{
 			Code:       core.CodeInProgress,
@@ -104,7 +105,7 @@ func (d Decision) Err() error {
 			RetryAfter: d.RetryAfter,
 		}
 	}
-	return retryable(core.CodeUnknown, "the outcome is not known yet", d.Cause)
+	return retryable(core.CodeUnknown, "the outcome of the request is not known yet", d.Cause)
 }
 
 // Next decides from an operation's stored records what the request with the given owner token and

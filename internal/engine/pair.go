@@ -62,8 +62,8 @@ func (r *claimRow) live(now time.Time) *Claim {
 	return &c
 }
 
-// end removes the [Claim] from r. If the request's scope has a [Guard], the emptied row remains as
-// the link to it; otherwise the row is deleted.
+// end removes the [Claim] from the row r. If a [Guard] exists for the same idempotency key, the
+// emptied row remains and maps the key to that guard; otherwise the row is deleted.
 func (r *claimRow) end(tx *store.Tx, t *store.Table[claimRow]) {
 	if !r.guarded {
 		t.Delete(tx, store.S(r.scope))
@@ -91,8 +91,8 @@ func (p *pair) snapshot(fingerprint core.Fingerprint) Snapshot {
 	return Snapshot{Key: c, Guard: p.getGuard().out()}
 }
 
-// putClaim writes c, a claim without a result. If the row already refers to a [Guard], that
-// reference is kept. A claim in progress is pruned keep after its lease ends.
+// putClaim writes c, a [Claim] without a result. If its row already refers to a [Guard], that
+// reference is kept. A claim in progress is pruned once its lease has been expired for keep.
 func (p *pair) putClaim(c Claim, keep time.Duration) {
 	row := &claimRow{scope: p.name, claim: c, prune: c.ExpiresAt}
 	if c.State == InProgress {
@@ -106,7 +106,7 @@ func (p *pair) putClaim(c Claim, keep time.Duration) {
 }
 
 var (
-	errOtherID = store.Invalid("this key is recorded under another operation ID; Operation.ID must never change")
+	errOtherID = store.Invalid("this idempotency key is recorded under another operation ID; Operation.ID must never change")
 	errIDTaken = store.Invalid("this ID belongs to another operation; Operation.ID must be unique in the database")
 )
 
@@ -172,7 +172,7 @@ func (p *pair) takeOver(a TakeOverParams) (allowed bool, err error) {
 func (p *pair) transition(s TransitionParams) (out TransitionResult) {
 	row := p.getGuard()
 	if !p.records.owns(row) {
-		// The message is not recorded either, so that a redelivery can still apply it.
+		// Do not record s.Inbox either, so that a redelivery of the message can still be applied.
 		return out
 	}
 
@@ -240,7 +240,8 @@ func (p *pair) complete(c Completion) bool {
 		next = *c.Response
 	}
 	if row.response.State != "" && row.response.State != next.State {
-		// Under [Strong] an owner stores the state first, and falls back to unknown if its commit fails.
+		// Under [Strong], an owner caches the state before its commit step runs, and may reset it to
+		// unknown if that step fails.
 		return next.State == "" && row.response.Body == nil
 	}
 	if row.response.Body != nil {

@@ -187,8 +187,8 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 		return r.transition(ctx, t, s)
 	}
 
-	// The input is stored, so a panic in the commit step would recur after every restart. It is
-	// recovered outside the transaction because row transactions use panics for control flow.
+	// Recover from a panic in the commit step: the input is stored, so it would recur after every
+	// restart. This happens outside the transaction because store.Tx uses panics for control flow.
 	defer func() {
 		if value := recover(); value != nil {
 			err = hookFailed(errors.New("panic: " + clip.Panic(value)))
@@ -196,7 +196,7 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 	}()
 
 	var result TransitionResult
-	var ran atomic.Bool // a row transaction runs on another goroutine
+	var ran atomic.Bool // the store may call the function below on another goroutine
 	opts := store.TxOptions{Name: t.op, Lock: string(s.ID), Now: s.Now, Reads: t.reads()}
 	err = r.Transact(ctx, opts, func(ctx context.Context, db store.DB) (err error) {
 		ran.Store(true)
@@ -236,10 +236,10 @@ func (r Records) halt(ctx context.Context, t target, s TransitionParams, cause e
 
 // commitFailed handles a rollback of the transaction that ran the application's commit step. Unless
 // the operation has finished concurrently, it returns a [HookError], which makes the caller save
-// the provider's reply. The step counts as the cause even if it returned nil, since it may have
-// violated a deferred constraint or ignored an error.
+// the provider's reply. The rollback is attributed to the commit step even if that returned nil,
+// since it may have violated a deferred constraint or ignored an error.
 func (r Records) commitFailed(ctx context.Context, t target, s TransitionParams, cause error) (TransitionResult, error) {
-	// The step may have failed only because it met the rows of a concurrent one that won.
+	// The step may have failed only because a concurrent run of it had already written the same rows.
 	if guard, _ := r.Find(ctx, s.ID); guard != nil && guard.State.Final() {
 		return r.transition(ctx, t, s.withoutMove())
 	}

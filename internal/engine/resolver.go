@@ -28,7 +28,7 @@ type Resolver struct {
 	Query func(ctx context.Context, g Guard) (Finding, error)
 
 	Rate    float64       // maximum number of calls of Query per second
-	Lease   time.Duration // how long one call of Query owns the operation and may run
+	Lease   time.Duration // length of the lease on an operation, and time limit, for one call of Query
 	Backoff backoff.Doubling
 
 	// AlertAfter is the number of inconclusive recovery attempts before an operator is alerted.
@@ -189,7 +189,7 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause err
 	s.NextAt = now.Add(r.Backoff.Drawn(g.Tries, e.config.Rand))
 	s.Cause, s.Halt = cause, errors.Is(cause, core.ErrEnded)
 	if g.noteWait(cause); g.Waiting(now) {
-		// Backoff has grown during the wait, and must not delay the attempts that end it.
+		// The backoff has grown during the expected wait; cap it, so that a check soon follows its end.
 		latest := now.Add(max(g.WaitUntil.Sub(now), waitGrace/10))
 		s.NextAt = slices.MinFunc([]time.Time{s.NextAt, latest}, time.Time.Compare)
 	}
@@ -197,7 +197,7 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause err
 		s.SavedState, s.SavedReply = f.State, f.Save()
 	}
 
-	// Tries includes the retries of clients, which do not back off.
+	// Require elapsed time too, because Tries includes client retries, which do not back off.
 	overdue := now.Sub(g.CreatedAt) >= r.Backoff.AtLeast(r.AlertAfter, r.Backoff.Max)
 
 	switch {
@@ -288,9 +288,9 @@ func (r *Resolver) RetryNow(ctx context.Context, id core.ID, by string) error {
 	return err
 }
 
-// leaseFor gives an operator the lease on an operation before a manual action. It leases a PENDING
-// operation whose lease has expired, which makes it UNKNOWN, and also an UNKNOWN one if exclusive
-// is set. Other states are left for the caller to reject.
+// leaseFor gives an operator the lease on an operation before a manual action, provided that the
+// previous lease has expired. It leases a PENDING operation, which thereby becomes UNKNOWN, and an
+// UNKNOWN one only if exclusive is set. The caller must reject the other states.
 func (r *Resolver) leaseFor(ctx context.Context, id core.ID, by string, exclusive bool) error {
 	e := r.Engine
 	ctx, cancel := e.writeContext(ctx)

@@ -43,8 +43,8 @@ func orNone(claim *Claim, err error) *Claim {
 	return claim
 }
 
-// record inserts the [Guard] unless another request holds the claim. If the insert fails, it
-// deletes this request's claim so that a retry is not blocked.
+// record inserts the operation's [Guard] unless another request holds its [Claim]. If the insert
+// fails, it deletes this request's claim so that a retry is not blocked.
 func (s split) record(ctx context.Context, b BeginParams, claim *Claim) (Snapshot, error) {
 	if claim != nil && !heldBy(claim, b.Owner) {
 		return s.withGuard(ctx, claim, b.get())

@@ -12,8 +12,8 @@ import (
 // State is the state of an operation, as stored in its [Guard].
 type State string
 
-// The states of an operation. VOID is either inserted before any request arrives, or set by an
-// operator who has established that the call was never made.
+// The states of an operation. It is VOID if its idempotency key was voided before any request
+// arrived, or if an operator has established that the external call was never made.
 const (
 	Pending   State = "PENDING"
 	Unknown   State = "UNKNOWN"

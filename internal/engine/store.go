@@ -81,7 +81,7 @@ func (b BeginParams) get() GetParams {
 	return GetParams{Scope: b.Scope, GuardID: b.GuardID, Now: b.Now}
 }
 
-// release returns the parameters that delete owner's claim without leaving a tombstone.
+// release returns the parameters that delete owner's [Claim] instead of marking it [Released].
 func (b BeginParams) release(owner string) ReleaseParams {
 	return ReleaseParams{Scope: b.Scope, GuardID: b.GuardID, Owner: owner, Now: b.Now}
 }
@@ -119,7 +119,7 @@ type TransitionParams struct {
 	From   []State
 	To     State
 	By     string // token of the attempt, resolver or operator; stored as Guard.ChangedBy
-	Fenced bool   // apply only if By holds the operation's lease; see Moves for the exception
+	Fenced bool   // apply only if By holds the operation's lease; the Moves method has one exception
 	Now    time.Time
 
 	// Manual marks an operator's decision, which clears Guard.Halted. Halt sets Guard.Halted, even if
@@ -157,9 +157,9 @@ type TransitionParams struct {
 	Note func(*Guard) *Evidence
 }
 
-// Moves reports whether the conditions for the state change s hold for g. A fenced change requires
-// g's lease, with one exception: the last attempt that made the external call may still finish an
-// UNKNOWN operation, since it knows the outcome.
+// Moves reports whether the conditions for the state change s hold for g. If s.Fenced is set, s.By
+// must hold g's lease, with one exception: the last attempt that made the external call may still
+// finish an UNKNOWN operation, since it knows the outcome.
 func (s *TransitionParams) Moves(g *Guard) bool {
 	if !slices.Contains(s.From, g.State) || !CanMove(g.State, s.To) {
 		return false
@@ -194,7 +194,7 @@ type TransitionResult struct {
 	Guard  *Guard // the stored record after the transition; nil if there is none
 	Moved  bool
 	Repeat bool      // TransitionParams.Inbox was already recorded, so this is a redelivery
-	Note   *Evidence // what TransitionParams.Note returned
+	Note   *Evidence // the audit trail entry that TransitionParams.Note returned, if any
 	Noted  bool      // Note was added to the audit trail, which did not contain it yet
 }
 
@@ -207,7 +207,7 @@ type Completion struct {
 	ExpiresAt time.Time
 }
 
-// from returns c with the result of g, if it has one.
+// from returns c with its Response set to the result of g, if that operation succeeded or failed.
 func (c Completion) from(g *Guard) Completion {
 	if g.State == Succeeded || g.State == Failed {
 		c.Response = &Response{State: g.State, Body: g.Result}
@@ -221,7 +221,7 @@ type ReleaseParams struct {
 	GuardID core.ID
 	Owner   string
 	Now     time.Time
-	Until   time.Time // when the claim's RELEASED tombstone expires; zero leaves no tombstone
+	Until   time.Time // when the [Released] claim left behind expires; zero deletes the claim instead
 	Abort   Hook      // optional; runs in the transaction that deletes the [Guard]
 }
 

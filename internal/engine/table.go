@@ -15,7 +15,7 @@ func Tables() []*store.Schema {
 // as long as its scope (endpoint, caller and key) has a [Guard]. That enforces one guard per scope.
 type claimRow struct {
 	scope    string
-	claim    Claim    // State is empty if there is no claim; Response is stored separately
+	claim    Claim    // its State is empty if the key has no claim; its Response is in response
 	response Response // the cached result; its State is empty if there is none
 	guarded  bool     // the [Guard] with the ID claim.GuardID exists in this database
 
@@ -61,13 +61,14 @@ func pruneClaim(tx *store.Tx, t *store.Table[claimRow], r *claimRow, now time.Ti
 type guardRow struct {
 	guard Guard
 
-	// queue ("service/operation") and due, the time of the next recovery attempt, index unfinished
-	// operations, so that a [Resolver] scans only its own. Both are NULL once the state is final.
+	// queue ("service/operation") and due (the time of the next recovery attempt) form an index of
+	// unfinished operations, so that a [Resolver] scans only those with its service and operation
+	// name. Both are NULL once the state is final.
 	queue []byte
 	due   time.Time
 
-	noted bool      // the operation has evidence, so its guard must not be deleted
-	prune time.Time // next cleanup: of a large result first, then at Guard.ExpiresAt
+	noted bool      // the operation has audit trail entries, so its [Guard] must not be deleted
+	prune time.Time // when cleanup is next due: to delete a large result, or at Guard.ExpiresAt
 }
 
 // maxSmallResult is the size in bytes of the largest result that a [Guard] keeps for its full

@@ -61,10 +61,11 @@ type Batch struct {
 	Overhead time.Duration
 }
 
-// Handler applies a batch atomically.
+// Handler processes a batch of messages in one transaction.
 type Handler func(ctx context.Context, b *Batch) error
 
-// ErrDryRun is the result of a successful [Batch.DryRun].
+// ErrDryRun is what a [Handler] returns after it has handled a [Batch.DryRun] batch successfully
+// and rolled it back.
 var ErrDryRun = errors.New("rolled back: the message was handled only to check for an outage")
 
 // ErrUnknownType marks a message that a newer release may understand. It is delivered
@@ -100,7 +101,7 @@ type Config struct {
 	Observe func(event string, d queue.Delivery)
 }
 
-// The events passed to Config.Observe.
+// The results of handling a message, as passed to Config.Observe.
 const (
 	ObservedApplied      = "applied"
 	ObservedDuplicate    = "duplicate"
@@ -141,7 +142,7 @@ type Consumer struct {
 	held     held
 
 	subscribed atomic.Bool
-	stalled    atomic.Bool // a message is near MaxAttempts, and no message has succeeded since
+	stalled    atomic.Bool // a message is near MaxAttempts and none has succeeded since; see round.probe
 
 	streaks streaks
 	slow    slowMessages
@@ -213,7 +214,7 @@ func (c *Consumer) receive(ctx context.Context) ([]queue.Delivery, error) {
 	defer cancel()
 	defer worker.OnShutdown(ctx, cancel)()
 
-	// A stalled consumer needs the messages behind the failing one; see round.probe.
+	// Receive enough messages for round.probe to find one behind the failing message.
 	limit := c.batchSize()
 	if c.stalled.Load() {
 		limit = c.config.MaxBatch

@@ -87,7 +87,7 @@ func Tables() []*store.Schema {
 	return []*store.Schema{messages.Schema, deadLetters.Schema, bodyParts.Schema, attempts.Schema}
 }
 
-// RowKey returns the key of a message's row.
+// RowKey returns the primary key of the inbox row that records the message k as handled.
 func RowKey(k core.InboxEntry) store.Key {
 	return messages.At(store.S(k.Consumer), store.S(k.Source), store.S(k.EventID), store.S(k.Type))
 }
@@ -176,7 +176,8 @@ func (r Records) findDeadLetter(ctx context.Context, id string) (*DeadLetter, er
 	return row.read(ctx, r.DB)
 }
 
-// DeadLetters returns a page of dead letters, oldest first. after is zero for the first page.
+// DeadLetters returns a page of dead letters, oldest first. after is the last dead letter of the
+// previous page, or the zero value for the first page.
 func (r Records) DeadLetters(ctx context.Context, after DeadLetter, limit int) ([]DeadLetter, error) {
 	service, subscription := store.S(r.Service), store.S(r.Subscription)
 	q := store.List{Index: "age", Prefix: []store.Value{service, subscription}, Limit: limit}
@@ -205,8 +206,8 @@ func CountDeadLetters(ctx context.Context, db store.DB, service string) (int64, 
 	return n, err
 }
 
-// NextWithDeadLetters returns the service's next subscription that has dead letters, or "". It also
-// finds the subscriptions of other processes and earlier releases.
+// NextWithDeadLetters returns the service's first subscription that has dead letters and a name
+// greater than after, or "". It also finds subscriptions of other processes and earlier releases.
 func NextWithDeadLetters(ctx context.Context, db store.DB, service, after string) (string, error) {
 	cursor := []store.Value{store.S(service), store.S(after)}
 	rows, err := deadLetters.Rows(ctx, db, store.List{Prefix: cursor[:1], After: cursor, Limit: 1})

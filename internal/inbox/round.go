@@ -18,7 +18,7 @@ type round struct {
 	*Consumer
 	began   time.Time
 	pending []queue.Delivery
-	suspect string // receipt of the delivery that made the last batch fail; it then runs alone
+	suspect string // receipt of the delivery that made the last batch fail, to be handled alone
 	settled int
 	errs    []error
 }
@@ -76,8 +76,8 @@ func (r *round) deliverBatch(ctx context.Context, n int) {
 	}
 }
 
-// attempt handles b in one transaction, and registers its deliveries with [Consumer.ExtendOnce]
-// meanwhile. It then updates the batch size and the outage detector.
+// attempt handles b in one transaction, during which [Consumer.ExtendOnce] may extend the
+// visibility timeout of its deliveries. It then updates the batch size and the outage detector.
 func (r *round) attempt(ctx context.Context, b *Batch) error {
 	now := r.config.Clock.Now()
 	defer r.held.add(b.Deliveries, r.began, now.Add(r.config.Timeout))()
@@ -105,7 +105,7 @@ func (r *round) deliver(ctx context.Context, d queue.Delivery) {
 
 	end, ok := r.slow.admit(r.records.contentDigest(d.Message), max(1, r.config.Concurrency/2))
 	if !ok {
-		r.noteFailure(d) // its first failure must not expire from the detector while it waits
+		r.noteFailure(d) // keeps its first failure from expiring in the outage detector while it waits
 		r.nack(ctx, d, r.backoff().After(d.Attempt))
 		return
 	}
@@ -173,9 +173,9 @@ func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
 	r.nack(ctx, d, r.retryDelay(d, cause))
 }
 
-// probe tests whether the failing message d is itself bad, for the case that it blocks all other
-// messages. It handles a later message of the same group and rolls back. If that succeeds, there is
-// no outage, and d may be dead-lettered.
+// probe tests whether the failing message d is itself bad, when d blocks all other messages and so
+// no success can rule out an outage. It handles a later message of the same ordering group and
+// rolls back. If that succeeds, there is no outage, and d may be dead-lettered.
 func (r *round) probe(ctx context.Context, d queue.Delivery) {
 	excess := d.Attempt - r.config.MaxAttempts
 	if excess >= -1 {
@@ -186,7 +186,7 @@ func (r *round) probe(ctx context.Context, d queue.Delivery) {
 		return
 	}
 
-	// Start at the far end, because bad messages often arrive together.
+	// Start with the group's last message, because bad messages often arrive together.
 	other := behind[len(behind)-1-excess%len(behind)]
 	began, dryRun := r.config.Poison.Begin(), &Batch{Deliveries: []queue.Delivery{other}, DryRun: true}
 	if !r.isHung(other) && errors.Is(r.applyWithTimeout(ctx, dryRun), ErrDryRun) {
@@ -230,7 +230,7 @@ func (r *round) nack(ctx context.Context, d queue.Delivery, delay time.Duration)
 		if ctx.Err() != nil {
 			r.pending = nil // letting them expire is faster than a timeout for each Nack
 		}
-	case r.features.MaxNackDelay > 0: // otherwise the worker has to pause instead
+	case r.features.MaxNackDelay > 0: // without delayed redelivery, the worker loop must pause instead
 		r.settled++
 	}
 }

@@ -46,7 +46,7 @@ func (s *slowMessages) end(succeeded bool) {
 	defer s.mu.Unlock()
 
 	s.running--
-	if succeeded { // the cause has probably passed, and the others should not wait for their turn
+	if succeeded { // the cause of the timeouts has probably passed, so stop limiting the others
 		clear(s.digests)
 	}
 }

@@ -20,13 +20,13 @@ type Case struct {
 	Parse func(text string)
 }
 
-// Repeat returns a generator that repeats text between head and tail.
+// Repeat returns a function for Case.Input that repeats text between head and tail.
 func Repeat(head, text, tail string) func(size int) string {
 	return func(size int) string { return head + strings.Repeat(text, size/len(text)) + tail }
 }
 
-// Count returns a generator like that of [Repeat], except that each repetition formats a decreasing
-// number with format.
+// Count returns a function for Case.Input that writes decreasing numbers, each formatted with
+// format, between head and tail.
 func Count(head, format, tail string) func(size int) string {
 	return func(size int) string {
 		var b strings.Builder
@@ -54,7 +54,8 @@ func Memory(t *testing.T, atMost float64, cases ...Case) {
 		before, after := c.memory(short), c.memory(short*factor)
 		t.Logf("%s: allocated %.1f (short) and %.1f (long) bytes per input byte", c.Name, before, after)
 		if after > atMost || after > 4*before+1 {
-			t.Errorf("%s: allocated %.1f B/B at size %d and %.1f B/B at size %d, want constant and <= %.0f",
+			t.Errorf("%s: allocated %.1f bytes per input byte at size %d and %.1f at size %d; "+
+				"want a constant ratio of at most %.0f",
 				c.Name, before, short, after, short*factor, atMost)
 		}
 	}

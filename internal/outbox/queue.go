@@ -256,8 +256,8 @@ func (q *Queue) rowsOf(deliveries ...queue.Delivery) []*Row {
 	return rows
 }
 
-// settle applies change to each row that is still leased under the given receipt, and reports
-// whether all of them were.
+// settle applies change to each of the rows whose stored delivery receipt still equals the one in
+// rows, and reports whether all receipts matched.
 func (q *Queue) settle(ctx context.Context, op string, rows []*Row, change func(*store.Tx, *Row)) (bool, error) {
 	keys := make([]store.Key, len(rows))
 	for i, row := range rows {

@@ -201,7 +201,7 @@ func (r Records) Finish(ctx context.Context, f FinishParams) ([]Row, error) {
 	return append(lost, more...), err
 }
 
-// of returns f restricted to the given rows.
+// of returns the part of the batch outcome f that concerns the given rows.
 func (f FinishParams) of(rows []Row) FinishParams {
 	other := func(row Row) bool { return !slices.ContainsFunc(rows, row.same) }
 	failed := func(d Failure) bool { return other(d.Row) }

@@ -79,7 +79,7 @@ type Config struct {
 	Rand  entropy.Source // for the lease token and jitter; defaults to crypto/rand
 }
 
-// The events passed to Config.Observe.
+// The results of sending an event, as passed to Config.Observe.
 const (
 	ObservedSent         = "sent"
 	ObservedFailed       = "failed" // the send was rejected, or its outcome is unknown
@@ -141,7 +141,7 @@ type Relay struct {
 	rejections map[string]int
 }
 
-// firstBatch is the batch size until the relay has measured the speed of its queue.
+// firstBatch is the batch size that a relay uses until it has measured how long a send takes.
 const firstBatch = 64
 
 // maxRejections is the size at which Relay.rejections is cleared. The map would otherwise grow

@@ -32,8 +32,8 @@ type Cursor struct {
 
 func (c Cursor) before(r *Row) bool { return c.Slot < r.Slot || c.Slot == r.Slot && c.Group < r.Group }
 
-// scan finds the rows of one service or subscription that are ready to send: those that are due and
-// have no earlier row in their ordering group that is not.
+// scan finds the rows of one service or subscription that are ready to send. A row is ready if it
+// and all earlier rows of its ordering group are due.
 type scan struct {
 	db      store.DB
 	table   *store.Table[Row]
@@ -52,7 +52,8 @@ func (s *scan) full() bool {
 	return len(s.rows) >= s.limit || s.bytes >= maxBatchBytes || s.skipped >= maxSkipped
 }
 
-// from returns the rows after start, and the position at which the next scan continues.
+// from returns the rows that are ready to send, beginning after start and wrapping around, and the
+// position at which the next scan continues.
 func (s *scan) from(ctx context.Context, start Cursor) ([]Row, Cursor, error) {
 	s.rows, s.bytes, s.skipped = nil, 0, 0
 
@@ -119,9 +120,9 @@ func (s *scan) collect(ctx context.Context, after []store.Value, stop func(*Row)
 	return nil
 }
 
-// confirm scans again and keeps each group's rows up to its last row in candidates, the result of a
-// first scan. This preserves order: a scan is not a snapshot and may list a new row but miss its
-// predecessor, whereas every predecessor of a candidate committed before the second scan began.
+// confirm repeats the scan that found candidates, and keeps each ordering group's rows up to its
+// last candidate. One scan is not a snapshot, so it may list a new row but miss that row's
+// predecessor. Every predecessor of a candidate committed before the second scan, which lists it.
 func (s *scan) confirm(ctx context.Context, start Cursor, candidates []Row) ([]Row, error) {
 	last := make(map[string]int64, len(candidates))
 	for _, row := range candidates {
@@ -135,7 +136,8 @@ func (s *scan) confirm(ctx context.Context, start Cursor, candidates []Row) ([]R
 	}), err
 }
 
-// loadBodies fetches the bodies that were too large to list, and drops rows that no longer exist.
+// loadBodies fetches the event bodies that the scan omitted because of their size, and drops the
+// rows that have been deleted meanwhile.
 func (s *scan) loadBodies(ctx context.Context, rows []Row) ([]Row, error) {
 	incomplete := func(r Row) bool { return r.Body == nil && r.size > 0 }
 
@@ -165,7 +167,7 @@ func (s *scan) loadBodies(ctx context.Context, rows []Row) ([]Row, error) {
 	return slices.DeleteFunc(rows, incomplete), nil
 }
 
-// byGroup splits the result of a scan into its groups.
+// byGroup splits the result of a scan into one slice per ordering group.
 func byGroup(rows []Row) (groups [][]Row) {
 	for start, i := 0, 1; i <= len(rows); i++ {
 		if i == len(rows) || rows[i].Group != rows[start].Group {

@@ -21,20 +21,21 @@ const (
 	// sendLanes sends at a time.
 	maxConcurrentSends = 32
 
-	// slowRetry is how long a relay may spend on a batch that contains retries before a copy of its
-	// loop starts to send the other events.
+	// slowRetry is how long a relay may spend on a batch that contains retries before a second
+	// goroutine starts to claim and send other events; see [worker.Substitute].
 	slowRetry = 100 * time.Millisecond
 )
 
-// lane is a part of a batch that is sent independently of the other parts.
+// lane is a subset of a batch's events that the relay sends independently of the rest, and the
+// results of those sends. See [lanesOf] for how a batch is divided.
 type lane struct {
 	rows  []Row // the events that have not been attempted yet
 	retry bool  // the first row has failed before, so it is sent alone
-	joint bool  // the lane combines groups whose only failures were CodeUnavailable
+	joint bool  // rows holds several ordering groups that failed only with CodeUnavailable
 
 	outcome FinishParams
 	err     error
-	elapsed time.Duration // time spent sending, for batch sizing; excludes single retries
+	elapsed time.Duration // time spent sending, for batch sizing; excludes retries sent alone
 }
 
 // lanesOf splits a batch into lanes, which are sent independently. New events share the first lane.
@@ -63,7 +64,7 @@ func lanesOf(batch []Row) []*lane {
 	return slices.DeleteFunc(lanes, func(l *lane) bool { return len(l.rows) == 0 })
 }
 
-// merge adds the results of other lanes to l.
+// merge adds to l the send results and unsent events of other parts of the same batch.
 func (l *lane) merge(others []*lane) {
 	for _, other := range others {
 		l.rows = append(l.rows, other.rows...)
@@ -186,9 +187,9 @@ func (r *Row) Message() queue.Message {
 	}
 }
 
-// record updates l with the result of sending its first n rows. If a row is dead-lettered, the
-// later rows of its group stay in l and are sent next. If it fails otherwise, they wait for a later
-// batch, to keep their order.
+// record updates l with the result of sending its first n events. If an event is dead-lettered, the
+// later events of its ordering group stay in l and are sent next. If it fails but will be retried,
+// they are left for a later batch, to keep their order.
 func (r *Relay) record(ctx context.Context, l *lane, n int, result error) {
 	_, itemized := errors.AsType[queue.SendErrors](result)
 

@@ -46,7 +46,7 @@ type Store interface {
 	// Stats counts events and dead letters.
 	Stats(ctx context.Context) (Stats, error)
 
-	// ListDeadLetters returns a page ordered by DeadLetteredAt and ID.
+	// ListDeadLetters returns one page of dead letters, ordered by DeadLetteredAt and ID.
 	ListDeadLetters(ctx context.Context, l ListDeadLetters) ([]DeadLetter, error)
 }
 
@@ -68,7 +68,7 @@ type FinishParams struct {
 	Failed      []Failure // events that stay in the outbox for a retry
 	DeadLetters []Failure // events to move to the dead letter table
 
-	keep []int // partitions that stay leased, because a later part of a split batch needs them
+	keep []int // outbox partitions that stay leased until the rest of a split batch is recorded
 }
 
 // Failure describes a failed attempt to send an event.

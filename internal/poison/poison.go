@@ -23,8 +23,8 @@ const (
 // results of [Detector.Begin] are equal.
 type Tick uint64
 
-// Detector records the successes and failures of one process. The zero value is ready to use, and
-// it is safe for concurrent use.
+// Detector distinguishes a bad message from an outage, using the successes and failures that one
+// process has recorded. The zero value is ready to use, and it is safe for concurrent use.
 type Detector struct {
 	mu          sync.Mutex
 	ticks       Tick
@@ -83,9 +83,9 @@ func (d *Detector) Remove(id string) {
 	delete(d.failing, id)
 }
 
-// IsPoison reports whether the failures of message id are its own fault rather than an outage. That
-// requires a success of work that began after id first failed, and that the most recent success is
-// later than after.
+// IsPoison reports whether the message id fails because of its content rather than an outage. That
+// is the case if work that began after its first failure has succeeded, and the most recent success
+// is later than the time after.
 func (d *Detector) IsPoison(id string, after time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

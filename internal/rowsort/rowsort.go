@@ -15,7 +15,8 @@ func By(order []int) func(a, b store.Row) int {
 	}
 }
 
-// ComparePrefix compares row with prefix, which holds values for the leading columns of order.
+// ComparePrefix compares the leading columns of row, at the positions listed in order, with the
+// values in prefix. It returns a negative number, zero or a positive number.
 func ComparePrefix(row store.Row, prefix []store.Value, order []int) int {
 	for i, v := range prefix {
 		if c := store.Compare(row[order[i]], v); c != 0 {

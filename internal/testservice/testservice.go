@@ -79,7 +79,8 @@ func MySQL(t testing.TB) string {
 	return need(t, EnvMySQL, "MariaDB")
 }
 
-// MySQLSpare is like [MySQL], for the one test that changes global settings.
+// MySQLSpare returns the mysql:// URL of a second server besides [MySQL], reserved for the one test
+// that changes global settings.
 func MySQLSpare(t testing.TB) string {
 	t.Helper()
 	return need(t, EnvMySQLSpare, "a spare MariaDB server")

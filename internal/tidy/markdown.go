@@ -54,7 +54,8 @@ func normalize(lines []string) string {
 	return b.String()
 }
 
-// hasExcerpt reports whether source contains the parts of block in order.
+// hasExcerpt reports whether source contains the code in block. A line "// ..." in block matches
+// any omitted code.
 func hasExcerpt(source, block string) bool {
 	for part := range strings.SplitSeq(block, "\n// ...\n") {
 		var found bool

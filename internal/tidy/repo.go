@@ -52,8 +52,8 @@ type Repo struct {
 	Fset  *token.FileSet
 	Files []*File // in the order of their paths
 
-	broken []Problem // Go files that do not parse
-	found  []Problem // reported by the current rule
+	broken []Problem // one problem for each Go file that does not parse
+	found  []Problem // the problems that the running rule has reported
 	types  *typeChecker
 }
 
@@ -125,12 +125,12 @@ func (r *Repo) read(p string, d fs.DirEntry) error {
 	return nil
 }
 
-// files returns the text files that keep accepts.
+// files returns the text files for which keep returns true.
 func (r *Repo) files(keep func(*File) bool) []*File {
 	return slices.DeleteFunc(slices.Clone(r.Files), func(f *File) bool { return !keep(f) })
 }
 
-// goFiles returns the Go files that parsed and that keep accepts.
+// goFiles returns the Go files without syntax errors for which keep returns true.
 func (r *Repo) goFiles(keep func(*File) bool) []*File {
 	return r.files(func(f *File) bool { return f.Go != nil && keep(f) })
 }
@@ -156,7 +156,7 @@ func (r *Repo) reportAt(f *File, pos token.Pos, format string, args ...any) {
 	r.report(f, r.line(pos), format, args...)
 }
 
-// inspect calls visit for every node of every file that keep accepts.
+// inspect calls visit for every syntax node of the Go files for which keep returns true.
 func (r *Repo) inspect(keep func(*File) bool, visit func(*File, ast.Node)) {
 	for _, f := range r.goFiles(keep) {
 		for n := range ast.Preorder(f.Go) {

@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// findGoStatements reports goroutines in simulated code, which the simulator cannot schedule.
+// findGoStatements reports go statements in code that runs in the deterministic simulator, which
+// cannot schedule goroutines.
 func findGoStatements(r *Repo) {
 	r.inspect(simulatedCode, func(f *File, n ast.Node) {
 		if g, ok := n.(*ast.GoStmt); ok {
@@ -18,8 +19,8 @@ func findGoStatements(r *Repo) {
 	})
 }
 
-// findChannels reports channels in simulated code. A select picks a ready case at random, and
-// a blocked receive never yields to the simulator.
+// findChannels reports channels in code that runs in the deterministic simulator. A select picks a
+// ready case at random, and a blocked receive never yields to the simulator.
 func findChannels(r *Repo) {
 	r.inspect(simulatedCode, func(f *File, n ast.Node) {
 		switch n := n.(type) {
@@ -39,9 +40,9 @@ func findChannels(r *Repo) {
 
 var orderComment = regexp.MustCompile(`//\s*order: \S`)
 
-// findMapOrder reports map iteration in simulated code. Use slices.Sorted(maps.Keys(m)), or
-// explain why order is irrelevant with "// order: <reason>" on that line or the one above.
-// Values of unknown type are treated as maps.
+// findMapOrder reports map iteration in code that runs in the deterministic simulator. Use
+// slices.Sorted(maps.Keys(m)), or explain why order is irrelevant with "// order: <reason>" on that
+// line or the one above. Values of unknown type are treated as maps.
 func findMapOrder(r *Repo) {
 	infos := map[string]*types.Info{}
 	for _, f := range r.goFiles(simulatedCode) {

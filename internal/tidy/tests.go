@@ -12,14 +12,15 @@ var skipCall = regexp.MustCompile(`^\w+\.Skip(f|Now)?$`)
 
 var skipReason = regexp.MustCompile(`services\.sh|RETRYPROOF_TEST_|apt-get|set (-\w+|[A-Z]+_[A-Z_]+)`)
 
-// findSilentSkips reports skips whose message does not explain how to enable the test.
+// findSilentSkips reports t.Skip calls whose message does not explain how to enable the test.
 // Conformance suites may skip features that a driver does not support.
 func findSilentSkips(r *Repo) {
 	isTest := func(f *File) bool { return f.Test && imports(f.Go)["testing"] != "" }
 	r.inspect(isTest, func(f *File, n ast.Node) {
 		call, ok := n.(*ast.CallExpr)
 		if ok && skipCall.MatchString(types.ExprString(call.Fun)) && !skipReason.MatchString(literals(call)) {
-			r.reportAt(f, call.Pos(), "skip through package %s, or explain in the skip message how to enable the test", servicePackage)
+			r.reportAt(f, call.Pos(), "use a helper from %s to skip this test, "+
+				"or explain in the skip message how to enable it", servicePackage)
 		}
 	})
 }
@@ -40,7 +41,7 @@ func literals(n ast.Node) string {
 func findSleeps(r *Repo) {
 	for _, f := range r.goFiles(func(f *File) bool { return f.Test || suite(f.Dir) }) {
 		names := imports(f.Go)
-		bounds := map[ast.Node]bool{} // receives of a select
+		bounds := map[ast.Node]bool{} // receives that are cases of a select, and thus timeouts
 		ast.Inspect(f.Go, func(n ast.Node) bool {
 			switch n := n.(type) {
 			case *ast.CallExpr:

@@ -27,9 +27,11 @@ func lockFile(f *File) bool {
 
 var machinePath = regexp.MustCompile(`(?:^|[^\w.~-])/(?:work|home|root|Users)/`)
 
-// findMachinePaths reports paths that exist on one machine only.
+// findMachinePaths reports absolute paths that exist only on a developer's machine, such as those
+// in a home directory.
 func findMachinePaths(r *Repo) {
-	r.findLines(func(f *File) bool { return !lockFile(f) }, machinePath, "this path exists on one machine only")
+	r.findLines(func(f *File) bool { return !lockFile(f) }, machinePath,
+		"this path exists on one machine only; use a relative path")
 }
 
 var sqlClock = regexp.MustCompile(`(?i)` + strings.Join([]string{

@@ -49,7 +49,8 @@ func (s *Signal) Expect(d time.Duration) {
 	}
 }
 
-// sleep pauses for d, unless the signal shortens that or ctx ends.
+// sleep pauses for d, or for less if [Signal.Notify] or [Signal.Expect] has been called or ctx
+// ends.
 func (s *Signal) sleep(ctx context.Context, c clock.Clock, d time.Duration) {
 	ctx, wake := context.WithCancel(ctx)
 	defer wake()
@@ -76,7 +77,8 @@ func (s *Signal) sleep(ctx context.Context, c clock.Clock, d time.Duration) {
 	delete(s.sleepers, &wake)
 }
 
-// Signals is a set of signals to notify later. The zero value is empty.
+// Signals collects [Signal] values so that they can be notified together later. The zero value is
+// an empty set.
 type Signals struct {
 	mu   sync.Mutex
 	list []*Signal

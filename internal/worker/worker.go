@@ -55,7 +55,7 @@ type Loop struct {
 	// MinBatch is the number of items that Step must process to be called again without a pause.
 	MinBatch int
 
-	// Wake ends a pause early. Optional.
+	// Wake, if set, interrupts the pause between calls of Step when it is notified of new work.
 	Wake *Signal
 }
 
@@ -148,11 +148,11 @@ type runner struct {
 // loop that is waiting to retry also reports neither work nor errors.
 const quietPeriod = 2 * time.Minute
 
-// pausePerPoll is the factor by which the pause of a loop with [Loop.Polls] exceeds the duration of
-// the preceding call that found no work.
+// pausePerPoll limits the load of a loop with [Loop.Polls]: after a call that found no work, the
+// loop pauses for this many times the duration of that call.
 const pausePerPoll = 20
 
-// run calls the step until ctx ends.
+// run calls Loop.Step until ctx ends, pausing whenever it finds too little work.
 func (c *runner) run(ctx context.Context) {
 	idle, limit := cmp.Or(c.Idle, 100*time.Millisecond), cmp.Or(c.MaxBackoff, 10*time.Second)
 	idleFailures := 0
@@ -180,8 +180,8 @@ func (c *runner) run(ctx context.Context) {
 	}
 }
 
-// once calls Loop.Step, logs whether it has started failing or has recovered, and starts a helper
-// goroutine if it found work.
+// once calls Loop.Step and logs whether it has started failing or has recovered. If it found work,
+// once starts another goroutine for the loop, up to Loop.Concurrency.
 func (c *runner) once() (int, error) {
 	if c.SlowAfter > 0 {
 		watched, stop := context.WithCancel(c.ctx)
@@ -213,8 +213,8 @@ func (c *runner) logHealth(n int, err error) {
 	}
 }
 
-// helpWhileSlow starts a helper goroutine that calls Loop.Step, once per Loop.SlowAfter, until ctx
-// is canceled.
+// helpWhileSlow starts one more concurrent call of Loop.Step each time Loop.SlowAfter elapses, up
+// to Loop.Concurrency, until ctx is canceled.
 func (c *runner) helpWhileSlow(ctx context.Context) {
 	for {
 		timer, cancel := c.config.Clock.WithTimeout(ctx, c.SlowAfter)
@@ -238,7 +238,7 @@ func (c *runner) startHelper() {
 	}
 }
 
-// help is the body of a helper goroutine: it calls Loop.Step until that finds no work.
+// help runs in an additional goroutine of the loop, and calls Loop.Step until that finds no work.
 func (c *runner) help() {
 	for c.ctx.Err() == nil {
 		if n, _ := c.once(); n == 0 {

@@ -351,7 +351,7 @@ func TestReport_SheddingLimitsOnlyServerQueue(t *testing.T) {
 
 	pickup(&c, 11980*ms, 0, 2*time.Second)
 	if err := c.Validate(); err == nil ||
-		!strings.Contains(err.Error(), "once server.wait_before_queue is stated") {
+		!strings.Contains(err.Error(), "until server.wait_before_queue is set") {
 		t.Errorf("got %v, want a hint about wait_before_queue", err)
 	}
 

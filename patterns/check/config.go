@@ -11,7 +11,7 @@ import (
 type Config struct {
 	// Client sends and retries requests.
 	Client Client `json:"client"`
-	// Server is the API that handles them.
+	// Server is the API that handles the client's requests.
 	Server Server `json:"server"`
 	// PSP is the external provider that the server calls with an idempotency key, such as a payment
 	// service provider (card processor).
@@ -22,9 +22,10 @@ type Config struct {
 	Relay *Relay `json:"relay"`
 	// Queue delivers messages from the relay to the worker.
 	Queue *Queue `json:"queue"`
-	// Worker consumes the messages.
+	// Worker consumes the messages that the queue delivers.
 	Worker *Worker `json:"worker"`
-	// Inbox records the IDs of applied messages.
+	// Inbox is the table in which the worker records the IDs of handled messages, to skip
+	// duplicates.
 	Inbox *Inbox `json:"inbox"`
 	// Cache is a Valkey or Redis server that stores keys or deduplication IDs.
 	Cache *Cache `json:"dedup_cache"`
@@ -42,9 +43,9 @@ type Client struct {
 
 // Server describes the API that handles requests.
 type Server struct {
-	// Stamp selects where the arrival time is recorded: "balancer" (by the load balancer's clock),
-	// "accept" (when the server has read the headers) or "pickup" (when a thread starts
-	// processing). Defaults to "accept".
+	// Stamp selects where a request's arrival time, from which Deadline and Lease count, is
+	// recorded: "balancer" (by the load balancer's clock), "accept" (when the server has read the
+	// headers) or "pickup" (when a thread starts processing). Defaults to "accept".
 	Stamp string `json:"stamp" enum:"balancer,accept,pickup"`
 	// WaitBeforeStamp is the longest delay between sending a request and its arrival timestamp. It
 	// covers the network if Stamp is "balancer", adds the balancer's queue for "accept", and adds
@@ -64,7 +65,8 @@ type Server struct {
 	// Lease is how long after its arrival a request owns its idempotency key, so that no retry can
 	// take over the work. Defaults to Deadline.
 	Lease time.Duration `json:"lease"`
-	// Margin is the extra delay before an expired lease is taken over. Defaults to 1 s.
+	// Margin is how long another process waits after a request's lease has expired before it takes
+	// over the request, to allow for clock skew. Defaults to 1 s.
 	Margin time.Duration `json:"margin"`
 	// ClockOffset is the maximum skew between any two clocks. Defaults to the larger of Margin and
 	// 1 s.
@@ -112,9 +114,10 @@ type Resolver struct {
 
 // Relay describes the background task that sends events from the transactional outbox to the queue.
 type Relay struct {
-	// Lease is how long a relay owns a claimed batch. Defaults to 15 s.
+	// Lease is how long one relay process has to send a batch of outbox events before another may
+	// take the batch over. Defaults to 15 s.
 	Lease time.Duration `json:"lease"`
-	// SendTimeout bounds one send. Defaults to 5 s or a third of Lease, whichever is
+	// SendTimeout limits one send to the queue. Defaults to 5 s or a third of Lease, whichever is
 	// shorter.
 	SendTimeout time.Duration `json:"send_timeout"`
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
-// Severity classifies a finding.
+// Severity is how serious a [Finding] is: [Error] or [Warn].
 type Severity string
 
 const (
-	// Error means that an operation can be duplicated or lost.
+	// Error marks settings under which an operation can be duplicated or lost.
 	Error Severity = "error"
 	// Warn means wasted time or work, spurious alerts, or a rule that could not be checked.
 	Warn Severity = "warn"
@@ -45,7 +45,8 @@ const (
 	CodeClockMargin = "clock-margin"
 	// CodeResponseTTL requires a stored response to outlive its request's lease.
 	CodeResponseTTL = "response-ttl"
-	// CodeShedding requires queued requests to be shed before the server's deadline rejects them.
+	// CodeShedding requires the limit on a request's time in the server's queue (Server.ShedAfter)
+	// to be shorter than the server's deadline. Otherwise load shedding has no effect.
 	CodeShedding = "shedding"
 	// CodeBalancerTimeout requires the load balancer's timeout to exceed the server's deadline.
 	CodeBalancerTimeout = "balancer-timeout"
@@ -60,8 +61,8 @@ const (
 	// CodeResolverLease requires a status query to the provider to end before the lease of the
 	// querying process does.
 	CodeResolverLease = "resolver-lease"
-	// CodeResolverRate requires recovery to leave half of the provider's rate limit for new
-	// requests.
+	// CodeResolverRate requires the background lookups of unknown outcomes to leave half of the
+	// provider's rate limit for new requests.
 	CodeResolverRate = "resolver-rate"
 	// CodeRelayLease requires the outbox relay's lease on a batch to be finite and to outlast a
 	// send.
@@ -121,7 +122,7 @@ type Report struct {
 	Findings []Finding `json:"findings"`
 	// Passed lists the rules that passed.
 	Passed []Result `json:"held"`
-	// NotDescribed lists the sections that were omitted and therefore not checked.
+	// NotDescribed lists the sections of the [Config] that were omitted and therefore not checked.
 	NotDescribed []string `json:"not_described"`
 }
 
@@ -184,7 +185,8 @@ func (b *builder) find(s Severity, code, formula, numbers, impact string) {
 	})
 }
 
-// invalid reports the out-of-range values in one section.
+// invalid adds a finding for each out-of-range value in section, the part of the [Config] named
+// hop.
 func (b *builder) invalid(hop string, section reflect.Value) {
 	const impact = "the value is out of range"
 	for f, v := range section.Fields() {
@@ -201,7 +203,7 @@ func (b *builder) invalid(hop string, section reflect.Value) {
 	}
 }
 
-// term is one setting in a formula.
+// term is the name and value of one setting in a rule's formula.
 type term struct {
 	field string
 	value time.Duration
@@ -262,7 +264,8 @@ type formula struct {
 	fails func() bool
 }
 
-// failing maps each operator to its negation.
+// failing maps each comparison operator to its negation, which a report shows for a rule that
+// failed.
 var failing = map[string]string{"≥": "<", ">": "≤", "<": "≥"}
 
 func (f formula) holds() bool {

@@ -15,7 +15,7 @@ func (b *builder) retention() {
 	switch {
 	case s.Guard == "none" && b.c.PSP == nil:
 		b.find(Error, CodeRetryHorizon, "server.guard_memory ≥ client.retry_horizon",
-			"server.guard is none and there is no psp", "every retry is executed again")
+			"server.guard is none and there is no psp section", "every retry is executed again")
 		return
 
 	case s.Guard == "none":
@@ -66,8 +66,9 @@ func (b *builder) offset() term {
 	return term{"server.clock_offset (assumed)", max(s.Margin, time.Second)}
 }
 
-// beforeStamp returns the longest delay before the arrival timestamp. Load shedding limits only the
-// server's own queue, so the delay before that queue is added.
+// beforeStamp returns the settings that add up to the longest delay between a client sending a
+// request and its arrival time being recorded. Load shedding limits only the wait in the server's
+// own queue, so the wait before that queue is added to Server.ShedAfter.
 func (b *builder) beforeStamp() side {
 	s := b.c.Server
 	all := term{"server.wait_before_stamp", s.WaitBeforeStamp}
@@ -96,7 +97,7 @@ func (b *builder) arrival() {
 	s, timeout, wait := b.c.Server, b.c.Client.Timeout, b.beforeStamp()
 	impact := "a request can start after its client has timed out and retried with a new key; timestamp at the load balancer, shed queued requests, or shorten the deadline"
 	if s.Stamp == "pickup" && s.ShedAfter > 0 && s.WaitBeforeQueue == 0 {
-		impact += "; server.shed_after counts only once server.wait_before_queue is stated, because it does not limit that wait"
+		impact += "; server.shed_after is ignored until server.wait_before_queue is set, as it limits only the server's queue"
 	}
 
 	left := append(side{{"server.deadline", s.Deadline}}, wait...)
@@ -175,7 +176,7 @@ func (b *builder) server() {
 	}
 }
 
-// requireFinite reports leases that never expire.
+// requireFinite adds a finding for each of the given lease settings that is unlimited.
 func (b *builder) requireFinite(code string, leases ...term) {
 	for _, l := range leases {
 		if l.value == deadline.Forever {

@@ -18,9 +18,10 @@ import (
 // Config selects which proxy timestamps to trust. The zero value trusts none, so the arrival time
 // of a request is the time at which this server accepted it.
 type Config struct {
-	// TrustedProxies lists the networks whose timestamps are used. They are matched against
-	// Request.RemoteAddr, never against a header. IPv4-mapped IPv6 addresses are compared as IPv4.
-	// Unix sockets are never trusted. Defaults to none.
+	// TrustedProxies lists the networks of the proxies whose timestamp headers are used as a
+	// request's arrival time. They are matched against Request.RemoteAddr, never against a header.
+	// IPv4-mapped IPv6 addresses are compared as IPv4. Unix sockets are never trusted. Defaults to
+	// none.
 	TrustedProxies []netip.Prefix
 
 	// Headers lists the timestamp headers that the proxies set. Do not list a header that they
@@ -32,15 +33,16 @@ type Config struct {
 	// retryproof.Config. Defaults to 1 s.
 	ClockSkew time.Duration
 
-	// MaxAge is the age above which a timestamp is reported as "old". The timestamp is still used.
+	// MaxAge is the age above which a proxy's timestamp is reported to Observe as "old", which
+	// usually indicates a wrong proxy clock. The timestamp is still used as the arrival time.
 	// Defaults to 1 h.
 	MaxAge time.Duration
 
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
 
-	// Observe receives the status of each request's timestamps, for metrics. It must not block.
-	// Optional.
+	// Observe receives, for metrics, whether each request's proxy timestamp was used and, if not,
+	// why. It must not block. Optional.
 	Observe func(Observation)
 }
 
@@ -53,7 +55,8 @@ type Header struct {
 	Parse func(value string) (time.Time, error)
 }
 
-// Observation is an event reported for metrics.
+// Observation describes, for metrics, how a request's timestamp header was treated or why a [Gate]
+// rejected the request.
 type Observation struct {
 	// What is one of the Observed constants.
 	What string
@@ -210,7 +213,8 @@ func (a *Arrivals) evaluate(r *http.Request) time.Time {
 	return stamp
 }
 
-// earliest returns the earliest valid timestamp and the name of its header.
+// earliest returns the earliest valid timestamp in the configured headers and the name of its
+// header, which is empty if there is none. malformed is true if any value could not be parsed.
 func (a *Arrivals) earliest(header http.Header) (stamp time.Time, in string, malformed bool) {
 	for _, h := range a.config.Headers {
 		for _, line := range header.Values(h.Name) {
@@ -229,7 +233,8 @@ func (a *Arrivals) earliest(header http.Header) (stamp time.Time, in string, mal
 	return stamp, in, malformed
 }
 
-// values returns the timestamps in one header line and their parser.
+// values splits one header line into its timestamps, and returns them with the function that parses
+// them.
 func (h Header) values(line string) ([]string, func(string) (time.Time, error)) {
 	switch {
 	case h.Parse != nil:

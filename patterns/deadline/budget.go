@@ -31,10 +31,10 @@ func Budget(ctx context.Context) (until time.Time, ok bool) {
 	return until, ok
 }
 
-// Allow checks that a side effect that takes need can still start. If less time remains until the
-// [Budget] of ctx, it returns an error with CodeTooLate and the outcome NotDone. Without a budget
-// it returns nil. Inside a database transaction it always fails; see
-// [retryproof.CheckExternalCall].
+// Allow checks that there is still time to start a side effect, such as an external call, whose
+// duration is need. If less time remains until the [Budget] of ctx, it returns an error with
+// CodeTooLate and the outcome NotDone. Without a budget it returns nil. Inside a database
+// transaction it always fails; see [retryproof.CheckExternalCall].
 //
 // The error describes only the side effect that was about to start. If the request has already
 // started another one, do not return the error unchanged: the earlier side effect determines the
@@ -54,8 +54,9 @@ func Allow(ctx context.Context, c clock.Clock, need time.Duration) error {
 		return &retryproof.Error{
 			Outcome: retryproof.NotDone,
 			Code:    retryproof.CodeTooLate,
-			Message: fmt.Sprintf("deadline: the call needs %v but only %v remains", need, max(left, 0)),
-			Hint:    "the call was not started; retry with the same key",
+			Message: fmt.Sprintf("deadline: the call needs %v but only %v of the time budget remains",
+				need, max(left, 0)),
+			Hint: "the call was not started; retry with the same key",
 		}
 	}
 	return nil

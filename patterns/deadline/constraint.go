@@ -14,9 +14,9 @@ const Forever time.Duration = math.MaxInt64
 type ConstraintError struct {
 	// Constraint is the inequality that must hold.
 	Constraint string
-	// Values shows the configured durations and their actual relation.
+	// Values shows the configured durations that violate Constraint, such as "1h < 24h".
 	Values string
-	// Risk describes the possible consequence.
+	// Risk describes what can go wrong with these settings.
 	Risk string
 }
 

@@ -10,7 +10,8 @@ import (
 // every retry (OASIS, "Repeatable Requests Version 1.0", §3).
 const HeaderFirstSent = "Repeatability-First-Sent"
 
-// headerRepeatable is the OASIS response header that reports whether the request was accepted.
+// headerRepeatable is the response header of the OASIS "Repeatable Requests" standard. A [Gate]
+// sets it to "rejected" if a request's first-sent time is malformed or too old.
 const headerRepeatable = "Repeatability-Result"
 
 var errFirstSent = errors.New("deadline: Repeatability-First-Sent must be one HTTP date, " +

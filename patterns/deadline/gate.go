@@ -42,8 +42,9 @@ type GateConfig struct {
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
 
-	// Observe receives ObservedShed, ObservedExpired and ObservedMalformed. It must not block.
-	// Optional.
+	// Observe is called for each rejected request, with ObservedShed (it waited too long),
+	// ObservedExpired (its key may have expired) or ObservedMalformed (its Repeatability-First-Sent
+	// header is invalid). It must not block. Optional.
 	Observe func(Observation)
 }
 
@@ -84,7 +85,8 @@ func NewGate(c GateConfig) (*Gate, error) {
 	return &Gate{config: c.withDefaults()}, nil
 }
 
-// Handler calls next or rejects the request with a problem document (RFC 9457).
+// Handler calls next unless the request has waited too long or its Repeatability-First-Sent header
+// is too old or malformed. It rejects those requests with a problem document (RFC 9457).
 func (g *Gate) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if p, rejected := g.evaluate(r); rejected {
@@ -136,7 +138,7 @@ func (g *Gate) evaluate(r *http.Request) (idempotency.Problem, bool) {
 		Title:  "The idempotency key may have expired",
 		Status: http.StatusPreconditionFailed,
 		Code:   CodeKeyExpired,
-		Detail: fmt.Sprintf("keys expire after %v; this attempt did not run, but an earlier one "+
+		Detail: fmt.Sprintf("idempotency keys expire after %v; this attempt did not run, but an earlier one "+
 			"may have (check its status before using a new key)", g.config.Retention),
 	}, true
 }

@@ -21,7 +21,7 @@ const (
 
 var (
 	errTraceID      = errors.New("deadline: invalid trace ID: want Self or Root=1-<8 hex digits>-<hex ID>")
-	errRequestStart = errors.New("deadline: invalid request start: want an RFC 3339 time, or " +
+	errRequestStart = errors.New("deadline: invalid X-Request-Start value: want an RFC 3339 time, or " +
 		"Unix seconds, milliseconds or microseconds with an optional t= prefix")
 )
 
@@ -64,7 +64,8 @@ func ParseTraceID(value string) (time.Time, error) {
 	return earliest, nil
 }
 
-// traceTime parses an ID of the form 1-67891233-abcdef.
+// traceTime returns the time in an AWS trace ID such as 1-67891233-abcdef, whose middle part is
+// Unix seconds in hexadecimal. It returns false if the ID is malformed.
 func traceTime(id string) (time.Time, bool) {
 	version, rest, _ := strings.Cut(id, "-")
 	stamp, unique, _ := strings.Cut(rest, "-")

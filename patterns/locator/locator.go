@@ -26,7 +26,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// MaxValueBytes is the maximum size of [Put.Value]. It is small because locators are long-lived.
+// MaxValueBytes is the maximum size of [Put.Value]. It is small because the value is stored for as
+// long as the item exists.
 const MaxValueBytes = 8 << 10
 
 // Name identifies an item permanently, for example kind "mail", owner "u1", ID "m9". Derive the ID
@@ -55,7 +56,8 @@ type Record struct {
 	Place string
 	// Revision starts at 1 and increases with every change.
 	Revision int64
-	// Fingerprint identifies the item's content. It is kept in a tombstone.
+	// Fingerprint is a hash of the item's content, which distinguishes a duplicate Put from another
+	// item with the same name. It is kept after the item is deleted.
 	Fingerprint retryproof.Fingerprint
 	// Value is the content, or the reference to it, that was stored by Put. It is nil if Put.Value
 	// was empty or the item was deleted.
@@ -87,7 +89,8 @@ type Move struct {
 	Now      time.Time
 }
 
-// Delete is a request to replace an item with a tombstone.
+// Delete is a request to delete an item. Its record remains as a tombstone, so that a duplicate Put
+// cannot recreate it.
 type Delete struct {
 	Name
 	Now time.Time
@@ -114,13 +117,14 @@ const (
 	Moved Status = "moved"
 	// AlreadyMoved means that Move found the item at its destination.
 	AlreadyMoved Status = "already_moved"
-	// Conflict means that Move found the item at a different place or revision.
+	// Conflict means that Move did nothing, because the item was not at Move.From or did not have
+	// Move.Revision.
 	Conflict Status = "conflict"
 	// Deleted means that this call deleted the item.
 	Deleted Status = "deleted"
 	// Gone means that the item was deleted earlier.
 	Gone Status = "gone"
-	// NotFound means that the name was never used.
+	// NotFound means that no item with this name was ever created.
 	NotFound Status = "not_found"
 	// Mismatch means that Put found an item with the same name and a different fingerprint.
 	Mismatch Status = "mismatch"
@@ -129,7 +133,7 @@ const (
 // Result is the outcome of a request and the resulting record.
 type Result struct {
 	Status Status
-	// Record is the current locator, or nil if Status is NotFound.
+	// Record is the item's record after the request, or nil if Status is NotFound.
 	Record *Record
 }
 

@@ -9,16 +9,18 @@ import (
 )
 
 const (
-	// ownedFor is how long a new notification is reserved for the process that stored it, which
-	// avoids writing a lease. That process starts sending within startWithin or not at all, so the
-	// send ends before another process may claim the notification.
+	// ownedFor is how long after a notification's creation other processes leave it to the one that
+	// stored it, which therefore need not write a lease. That process starts sending within
+	// startWithin or not at all, so its send ends before another process may claim the
+	// notification.
 	ownedFor    = 20 * time.Second
 	startWithin = ownedFor - sendTimeout - 3*time.Second
 
 	// maxHeld limits the notifications in memory. The rest wait in the database.
 	maxHeld = 10_000
 
-	// One recipient may use 1/recipientShare of the concurrency and of maxHeld.
+	// recipientShare limits one recipient to 1/recipientShare of the concurrent sends and of the
+	// notifications held in memory.
 	recipientShare = 8
 
 	loadBatch    = 100
@@ -193,8 +195,9 @@ func (d *dispatcher) claim(ctx context.Context) (int, error) {
 	return len(due), err
 }
 
-// enqueue adds a notification that was registered by hold to its recipient's queue, or releases it
-// if that queue is full. The caller must hold d.mu.
+// enqueue adds a notification to its recipient's in-memory queue. If that queue is full, it drops
+// the notification from memory, to be claimed from the database later. The caller must have called
+// hold for it and must hold d.mu.
 func (d *dispatcher) enqueue(j job) {
 	l := d.lanes[j.To]
 	if l == nil {

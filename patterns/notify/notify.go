@@ -62,9 +62,9 @@ type Config struct {
 	// eighth of it. Defaults to 256.
 	Concurrency int
 
-	// GiveUpAfter limits how long a failing notification is retried. Elapsed time is estimated
-	// from the attempt count and the minimum backoff, so downtime does not count and retries can
-	// last up to twice as long. Defaults to 24 h.
+	// GiveUpAfter limits how long a failing notification is retried. The time is not measured but
+	// computed as the sum of the shortest possible delays between the attempts so far. Downtime
+	// therefore does not count, and retries can last up to twice as long. Defaults to 24 h.
 	GiveUpAfter time.Duration
 
 	// Outdated is called before each attempt. If it returns true, the notification becomes
@@ -101,7 +101,8 @@ const maxRetryAfter = time.Hour
 // Finish then skips the recipient, and background sends go to it one at a time.
 const breakerThreshold = 3
 
-// breakerBackoff is how long the circuit breaker stays open.
+// breakerBackoff is how long a recipient's circuit breaker stays open after consecutive failed
+// sends.
 var breakerBackoff = backoff.Doubling{Min: time.Second, Max: time.Minute}
 
 // Notifier sends the notifications of one channel. It is safe for concurrent use.
@@ -151,10 +152,10 @@ func New(store Store, channel string, sender Sender, config Config) *Notifier {
 	return &Notifier{store: store, sender: sender, channel: channel, config: config, breakers: map[string]breaker{}}
 }
 
-// Finish sends the pending notification of an event, if there is one. It returns nil when the
-// event can be acknowledged: the provider accepted the notification, or RunOnce will handle it
-// because the attempt failed or the circuit breaker is open. An error means that the store failed;
-// call Finish again. k.Channel is set to the notifier's channel.
+// Finish sends the pending notification of an event, if there is one. It returns nil when the event
+// can be acknowledged: the provider accepted the notification, or RunOnce will send it later
+// because this attempt failed or recent sends to the recipient did. An error means that the store
+// failed; call Finish again. k.Channel is set to the notifier's channel.
 func (n *Notifier) Finish(ctx context.Context, k Key) error {
 	k.Channel = n.channel
 	notification, err := n.store.Get(ctx, k)
@@ -224,8 +225,8 @@ func (n *Notifier) claim(ctx context.Context, overdue, lease time.Duration, limi
 	return due, until, err
 }
 
-// attempt makes one attempt and records its outcome. It returns whether the notification reached a
-// final state, the provider's error (cause) and the store's error (err).
+// attempt sends a notification once and records the outcome. It returns whether the notification
+// reached a final state, the provider's error (cause) and the store's error (err).
 func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, cause, err error) {
 	replaceID := rec.ReplaceID
 	if replaceID != "" { // an empty ID replaces nothing

@@ -34,7 +34,8 @@ type Key struct {
 	Consumer string
 }
 
-// id returns the notification's ID at providers and in delivery records.
+// id returns the ID that identifies the notification to providers and in per-device delivery
+// records.
 func (k Key) id() string {
 	if k.Source == "" && k.Consumer == "" {
 		return k.EventID
@@ -54,7 +55,8 @@ type Record struct {
 	// screen, a notification replaces an earlier one with the same ReplaceID.
 	ReplaceID string
 
-	// Type is the kind of message, such as "receipt". It selects the delivery policy. Optional.
+	// Type is the kind of message, such as "receipt". Package delivery can use it to decide whether
+	// to send the message again after an unknown outcome. Optional.
 	Type string
 
 	// To is the recipient's ID.
@@ -64,7 +66,8 @@ type Record struct {
 	State State
 
 	// Retention is how long the notification is stored after it was sent, or after it was created
-	// if it was rejected. A later duplicate of its event is sent again. Defaults to 90 days.
+	// if it was rejected. If its event is redelivered after that, the notification is sent again.
+	// Defaults to 90 days.
 	Retention time.Duration
 
 	// Attempts counts recorded attempts. It excludes attempts interrupted by a crash.
@@ -127,7 +130,7 @@ type Failure struct {
 	Attempts int
 	// NextAt is when to try again.
 	NextAt time.Time
-	// Rejected moves the notification to REJECTED.
+	// Rejected stops further attempts by moving the notification to REJECTED.
 	Rejected bool
 	// Reason is the error text. It must be UTF-8 without NUL bytes.
 	Reason string
@@ -142,8 +145,9 @@ type Store interface {
 	// MarkSent moves a notification from PENDING to SENT and increments Attempts. It returns false
 	// if the notification was not PENDING.
 	MarkSent(ctx context.Context, k Key, now time.Time) (bool, error)
-	// Claim leases due PENDING notifications and returns their state before the lease, ordered by
-	// NextAt (or CreatedAt if unset) and then EventID. It skips rows held by a concurrent claim.
+	// Claim leases PENDING notifications that are due to be sent, and returns them as they were
+	// before the lease, ordered by NextAt (or CreatedAt if unset) and then EventID. It skips rows
+	// locked by a concurrent Claim.
 	Claim(ctx context.Context, c ClaimParams) ([]Record, error)
 	// Fail records a failed attempt and either schedules a retry or moves the notification to
 	// REJECTED. It returns false unless the notification is PENDING with exactly f.Attempts

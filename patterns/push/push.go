@@ -12,7 +12,8 @@ import (
 // Notification is a message for one recipient. Push providers have no idempotency keys; instead, a
 // duplicate with the same ReplaceID replaces the original on screen.
 type Notification struct {
-	// ID identifies the message across attempts, for providers that support lookups.
+	// ID is the same on every attempt to send this message. Providers that support status lookups
+	// find the message by it.
 	ID string
 	// Type is the kind of message, such as "receipt". It is not sent to the provider.
 	Type string
@@ -38,9 +39,9 @@ type Receipt struct {
 // ErrGone is wrapped by errors that mark a device address as permanently invalid.
 var ErrGone = errors.New("the address is no longer valid")
 
-// ShortID adapts a replace ID to a provider's limits. It returns id if that fits in maxBytes and
-// contains only ASCII letters, digits, '-' and '_'. Otherwise it returns a 32-byte digest, which
-// all providers accept.
+// ShortID adapts a Notification.ReplaceID to a provider's limits. It returns id if that fits in
+// maxBytes and contains only ASCII letters, digits, '-' and '_'. Otherwise it returns a
+// 32-character digest, which all providers accept.
 func ShortID(id string, maxBytes int) string {
 	plain := len(id) <= maxBytes
 	for _, r := range id {

@@ -29,7 +29,7 @@ type Entry struct {
 	At time.Time `json:"at"`
 }
 
-// Kind classifies a [Difference].
+// Kind is the way in which the application's records and the provider's differ in a [Difference].
 type Kind string
 
 const (
@@ -49,8 +49,8 @@ const (
 	RefMismatch Kind = "ref-mismatch"
 	// Duplicate means that the operation succeeded more than once at the provider.
 	Duplicate Kind = "duplicate"
-	// SettledLate means that the remote entry was created more than [Config].Late after the local
-	// one, by a delayed request or a retry.
+	// SettledLate means that the provider created its successful entry more than [Config].Late
+	// after the application created its own, because of a delayed request or a retry.
 	SettledLate Kind = "settled-late"
 	// Resolvable means that the application does not know the outcome and the provider has a final
 	// one, which Config.Settle can record locally.

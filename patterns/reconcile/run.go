@@ -20,24 +20,26 @@ type Remote interface {
 	List(ctx context.Context, from, to time.Time, after string) (page []Entry, next string, err error)
 }
 
-// Ledger reads and resolves the application's own records.
+// Ledger gives access to the application's own records: it reads them and stores the provider's
+// outcome in those whose outcome is unknown.
 type Ledger interface {
 	// List returns one page of the application's entries created in [from, to), in a stable order.
 	// Pass next as after to get the following page; it is empty on the last page.
 	List(ctx context.Context, from, to time.Time, after string) (page []Entry, next string, err error)
 	// Get returns the local entry with the given reference, from any period.
 	Get(ctx context.Context, reference string) (e Entry, found bool, err error)
-	// Settle records the remote outcome, as evidence, for a local entry that is not final. It
-	// reports false if the entry has become final in the meantime.
+	// Settle stores the outcome of the provider's entry, remote, in the application's entry with
+	// the given reference, whose outcome is not final. It reports false if that entry has become
+	// final in the meantime.
 	Settle(ctx context.Context, reference string, remote Entry) (bool, error)
 }
 
 // Config configures [Run]. The zero value only reports differences.
 type Config struct {
-	// Slack extends the period listed at the provider at both ends, because the application and the
-	// provider create their entries at different times. If the provider's entry is created even
-	// later, the local one is reported as MissingRemote or Unresolved; reconcile the earlier period
-	// again. Defaults to 1 hour.
+	// Slack is how far before and after the period the provider's entries are also listed, because
+	// the application and the provider create their entries at different times. If the provider's
+	// entry is created even later, the local one is reported as MissingRemote or Unresolved;
+	// reconcile the period again with a larger Slack. Defaults to 1 hour.
 	Slack time.Duration
 	// Late is how long after the local entry the provider's entry may be created before it is
 	// reported as SettledLate. Defaults to 1 minute.
@@ -74,9 +76,10 @@ func (r Report) Open() bool {
 	return slices.ContainsFunc(r.Differences, func(d Difference) bool { return !d.Settled })
 }
 
-// Run compares the entries created in [from, to). A remote entry in the period is also compared
-// with a local record outside it. In that case a decline resolves nothing, because other attempts
-// may lie outside the listed range.
+// Run compares the application's entries (ours) with the provider's (theirs) for the period [from,
+// to). A provider's entry in the period is also compared with its local record if that lies outside
+// the period. A decline then does not resolve an unknown outcome, because a successful attempt may
+// lie outside the listed range.
 //
 // Run returns an error, having changed nothing, if the period or config is invalid or a listing
 // fails. Errors from Ledger.Settle are reported in Difference.Error and do not stop the run.
@@ -178,7 +181,7 @@ func listAll(ctx context.Context, side Remote, from, to time.Time, name func(Ent
 			return out, nil
 		}
 		if next == after {
-			return nil, errors.New("the page cursor did not advance")
+			return nil, errors.New("the page cursor did not advance: List returned the cursor that it was given")
 		}
 		after = next
 	}

@@ -74,7 +74,7 @@ func (d Directory) Remove(ctx context.Context, name string) error {
 		case last:
 			return d.drop(ctx, callerHomes.Drop, caller)
 		case home == name:
-			message := fmt.Sprintf("Region %s is still the home of %q", name, caller)
+			message := fmt.Sprintf("Region %s is still the home of %q; move that caller first", name, caller)
 			return retryproof.Reject(retryproof.CodeStateChanged, message, nil)
 		}
 		return nil
@@ -120,9 +120,10 @@ func (d Directory) Heartbeat(ctx context.Context, name string, now time.Time) (t
 	}, members.At(store.S(name)))
 }
 
-// Move makes a listed Region the caller's home. It is one transaction and can be repeated. Once it
-// has returned nil, the previous home's [Fence] commits nothing more for the caller, even if that
-// Region is unreachable or paused. The error has CodeNotFound for an unlisted Region.
+// Move changes the caller's home to the given Region. It is one transaction and can be repeated.
+// Once it has returned nil, the previous home's [Fence] commits nothing more for the caller, even
+// if that Region is unreachable or paused. The error has CodeNotFound if the Region is not in the
+// directory.
 //
 // Regions that each write to their own replica must use [Fence.Leave] and [Fence.Enter] instead.
 func (d Directory) Move(ctx context.Context, caller, to string) error {

@@ -63,7 +63,8 @@ func Tables() []*store.Schema { return []*store.Schema{callerHomes.Schema, membe
 
 type callerKey struct{}
 
-// WithCaller returns a context whose writes a [Fence] attributes to caller.
+// WithCaller returns a context marked with caller, the ID of a user or account. A [Fence] rejects
+// writes made with that context unless its Region is the caller's home.
 func WithCaller(ctx context.Context, caller string) context.Context {
 	return context.WithValue(ctx, callerKey{}, caller)
 }
@@ -138,7 +139,7 @@ func (f Fence) checkHome(tx *store.Tx, caller string) (*homeRow, error) {
 func (f Fence) Leave(ctx context.Context, caller, to string) error {
 	if to == "" || to == f.Here {
 		return retryproof.Reject(retryproof.CodeInvalid,
-			"region: the destination must be another Region", nil)
+			"region: cannot move the caller: the destination Region is empty or is this Region", nil)
 	}
 
 	return f.DB.Update(ctx, store.Op{

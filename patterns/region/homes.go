@@ -5,8 +5,9 @@ import (
 	"encoding/binary"
 )
 
-// Homes maps callers to home Regions deterministically, so all processes with equal values agree.
-// With the zero value, every Region serves every caller.
+// Homes assigns each caller (a user or account) the home Region that executes its requests. The
+// assignment is deterministic, so all processes with the same Homes agree. With the zero value,
+// every Region serves every caller.
 type Homes struct {
 	// Regions lists the Regions across which callers are distributed by hash. Changing the list
 	// moves callers without the protection of a [Fence]. To populate a new Region, use Table or

@@ -44,13 +44,14 @@ const (
 	// Redirect responds with 307, which clients follow with the same method, body and key. Browser
 	// scripts cannot read the redirect target, so use Reject for web clients.
 	Redirect
-	// Reject responds with 409, the code other-region and the target URL in the "home" field.
+	// Reject responds with status 409 and the error code other-region. The body's "home" field
+	// holds the URL in the caller's home Region to which the client should send the request.
 	Reject
 )
 
 // Config configures a [Router]. The zero value serves every request locally.
 type Config struct {
-	// Here is the name of this Region. If empty, responses have no HeaderRegion.
+	// Here is the name of this Region. If empty, responses have no Retryproof-Region header.
 	Here string
 
 	// Regions maps each Region, including this one, to its base URL. Credentials are forwarded, so
@@ -84,7 +85,8 @@ type Config struct {
 	// Timeout limits a forwarded request, measured from its arrival. Defaults to 30 s.
 	Timeout time.Duration
 
-	// Transport sends forwarded requests. The default closes connections that have gone silent.
+	// Transport sends the requests that are forwarded to other Regions. The default closes its idle
+	// connections after a request times out.
 	Transport http.RoundTripper
 
 	// Clock is the time source. Defaults to clock.System().
@@ -209,8 +211,8 @@ type tripKey struct{}
 type trip struct {
 	to *url.URL
 	// connected is true once a connection to the home Region was obtained, so the request may have
-	// run. A dial error does not rule that out: http.Transport retries bodyless requests that have
-	// an idempotency key and returns only the last error.
+	// run there. That holds even if the final error is a dial error, because http.Transport retries
+	// a bodyless request that has an idempotency key and returns only the last error.
 	connected atomic.Bool
 }
 
@@ -261,8 +263,8 @@ func (r *Router) forwardTo(w http.ResponseWriter, in *http.Request, to *url.URL)
 	r.forward.ServeHTTP(w, in.WithContext(ctx))
 }
 
-// rewrite builds the forwarded request. It drops the browser's origin headers, which apply only to
-// this Region.
+// rewrite builds the request that is forwarded to the caller's home Region. It drops the browser's
+// Origin, Referer and Sec-Fetch headers, which apply only to this Region.
 func (r *Router) rewrite(p *httputil.ProxyRequest) {
 	target, _ := p.In.Context().Value(tripKey{}).(*trip)
 	p.SetURL(target.to)

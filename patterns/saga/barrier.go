@@ -80,8 +80,9 @@ func (m BarrierMove) Check() error {
 	return Barrier{Key: m.Key, State: m.To, Result: m.Result}.Check()
 }
 
-// Participant implements the contract of [Step.Cancel] for a service that cannot do so itself. A
-// compensation that arrives before its action stores a barrier, which rejects the delayed action.
+// Participant makes a step's action and compensation safe to retry and to receive out of order, as
+// [Step.Cancel] requires, for a called service that cannot ensure this itself. It stores a
+// [Barrier] per action, so an action that arrives after its compensation is rejected.
 //
 // Guarantees: an action does not start once its barrier is CANCELLED. Cancel returns nil only if
 // the action never ran or was undone, and can no longer run.
@@ -97,7 +98,8 @@ type Participant struct {
 	clock    clock.Clock
 }
 
-// NewParticipant returns a Participant that uses barriers. If c is nil, it uses clock.System().
+// NewParticipant returns a Participant that records the state of each action in barriers. If c is
+// nil, it uses clock.System().
 func NewParticipant(barriers Barriers, c clock.Clock) *Participant {
 	c = cmp.Or(c, clock.System())
 	return &Participant{barriers: barriers, clock: c}
@@ -160,7 +162,8 @@ func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
 		"saga: the action was compensated while it ran", nil)
 }
 
-// Cancel undoes the action if it ran and permanently blocks further attempts.
+// Cancel compensates the action identified by c.OriginalKey: it calls undo if the action ran, and
+// permanently blocks further attempts of the action.
 //
 // If an attempt has no recorded outcome, Cancel calls settle, which must retry the action with its
 // key or look it up. settle returns nil or Done if the action happened. It returns a [Permanent]
@@ -237,8 +240,8 @@ func (p *Participant) move(
 	})
 }
 
-// unknownOutcome wraps an error from the barrier store that follows an external call. That call may
-// have taken effect, so the outcome is Unknown even if the store wrote nothing.
+// unknownOutcome wraps an error from reading or writing a [Barrier] after an external call was
+// made. That call may have taken effect, so the outcome is Unknown even if the store wrote nothing.
 func unknownOutcome(err error) error {
 	return &retryproof.Error{
 		Code:    retryproof.CodeUnknown,

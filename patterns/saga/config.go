@@ -38,8 +38,8 @@ type Config struct {
 	// MaxBackoff is the maximum delay between attempts. Defaults to 15 min.
 	MaxBackoff time.Duration
 
-	// AlertAfter is the number of attempts after which Alert is called. Retries continue. Defaults
-	// to 10.
+	// AlertAfter is the number of unsuccessful attempts of one action or compensation after which
+	// Alert is called. Retries continue. Defaults to 10.
 	AlertAfter int
 
 	// Alert notifies an operator of a call that keeps failing, or of a saga whose stored log does
@@ -111,7 +111,8 @@ type Observation struct {
 	// ID and Saga are the saga's ID and definition name. Either may be empty.
 	ID   string
 	Saga string
-	// Step is the step name, or empty for saga-level events. Cancel marks a compensation.
+	// Step is the step's name, or empty if the event concerns the whole saga. Cancel is true if it
+	// concerns the step's compensation.
 	Step   string
 	Cancel bool
 }

@@ -55,11 +55,13 @@ type Call struct {
 	// Input is the input with which the saga was started.
 	Input []byte
 
-	// Attempt starts at 1 and includes attempts interrupted by a crash.
+	// Attempt is the number of this attempt of the call. It starts at 1 and counts attempts that
+	// were interrupted by a crash.
 	Attempt int
 
-	// StartedAt is the time of the first attempt. Once the provider's idempotency window (often 24
-	// h) has passed, look up the outcome instead of sending the key again.
+	// StartedAt is the time of the call's first attempt. Providers keep idempotency keys for a
+	// limited time, often 24 h. After that, look up the outcome instead of repeating the request,
+	// which could be executed twice.
 	StartedAt time.Time
 
 	log []Entry

@@ -19,9 +19,10 @@ const (
 	// Act means that the runner must record an attempt in the saga's log and then call the action
 	// or compensation of Decision.Step.
 	Act
-	// Compensate starts undoing the started actions.
+	// Compensate means that an action has failed, so the runner must move the saga to COMPENSATING
+	// and undo the actions that were started.
 	Compensate
-	// Finish records the final state Decision.To.
+	// Finish means that no call is left, so the runner must record the final state, Decision.To.
 	Finish
 	// Incompatible means that the saga's stored log does not match its definition, so an operator
 	// must intervene.
@@ -61,7 +62,7 @@ func Next(d Definition, r Record, now time.Time) Decision {
 	case Compensating:
 		next = backward(d, r)
 	default:
-		return Decision{Command: Incompatible, Problem: "invalid saga state"}
+		return Decision{Command: Incompatible, Problem: "the saga's stored state is not a valid State"}
 	}
 
 	if next.Command == Act && r.NextAt.After(now) {
@@ -131,7 +132,8 @@ func reasonOf(e Entry) string {
 	)
 }
 
-// begin returns a copy of r with a new STARTED attempt, and the index of its log entry.
+// begin returns a copy of r whose log records a new STARTED attempt of the call that next selects,
+// and the index of that log entry.
 func begin(d Definition, r Record, next Decision, now time.Time) (Record, int) {
 	r = r.Clone()
 	s := d.Steps[next.Step]
@@ -205,9 +207,9 @@ var transientCodes = []retryproof.Code{
 	retryproof.CodeUnknown,
 }
 
-// Permanent reports whether a retry cannot succeed: err is NotDone and has a code other than
-// conflict, in-progress, read-only, too-late, rate-limited, unavailable or unknown. Application
-// codes such as "card-declined" are permanent.
+// Permanent reports whether retrying a call that failed with err cannot succeed: err has the
+// outcome NotDone (no effect) and a code other than conflict, in-progress, read-only, too-late,
+// rate-limited, unavailable or unknown. Application codes such as "card-declined" are permanent.
 func Permanent(err error) bool {
 	return retryproof.OutcomeOf(err) == retryproof.NotDone &&
 		!slices.Contains(transientCodes, retryproof.CodeOf(err))

@@ -114,8 +114,8 @@ func (r *Runner) Read(ctx context.Context, id retryproof.ID) (*Record, error) {
 	return r.store.Read(ctx, id)
 }
 
-// RunOnce advances up to Config.Batch sagas as far as possible. It returns the number that made
-// progress, meaning a definite call outcome or a state change.
+// RunOnce advances up to Config.Batch sagas as far as possible. It returns the number of sagas that
+// made progress: a call succeeded or was permanently rejected, or the saga's state changed.
 func (r *Runner) RunOnce(ctx context.Context) (int, error) {
 	moved := 0
 	for n := 0; n < r.config.Batch && ctx.Err() == nil; n++ {

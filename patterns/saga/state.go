@@ -98,10 +98,10 @@ type Record struct {
 	// Reason explains why compensation started, or is empty.
 	Reason string
 
-	// Version starts at 1 and increases with every write, including leases.
+	// Version starts at 1 and increases with every write, including the one that acquires a lease.
 	Version int64
 
-	// Owner is the lease token of the current runner, or empty.
+	// Owner is the random token of the runner that holds the saga's lease, or empty.
 	Owner string
 
 	// Until is the end of the owner's lease; zero without an owner.

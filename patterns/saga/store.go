@@ -16,10 +16,12 @@ import (
 // Save are safe to retry with the same arguments. Implementations must read from the primary and
 // use the times passed in instead of their own clock.
 type Store interface {
-	// Start inserts an unleased, immediately due RUNNING saga with version 1, unless the ID
-	// exists. It returns the stored saga, whose name or fingerprint may differ.
+	// Start inserts a RUNNING saga with version 1 that any runner may lease immediately, unless the
+	// ID exists. It returns the stored saga, whose name or fingerprint may differ from those in s
+	// if it already existed.
 	Start(ctx context.Context, s Start) (Record, error)
-	// Lease acquires one due saga, or returns nil if there is none; see [Lease].
+	// Lease makes l.Owner the owner of one saga that matches l (see [Lease]) and returns it, or nil
+	// if there is none.
 	Lease(ctx context.Context, l Lease) (*Record, error)
 	// Save writes a saga's progress. It returns false, and writes nothing, if the saga has finished
 	// or its owner or version differs from s; see [Save].
@@ -45,8 +47,8 @@ type Start struct {
 //   - is unleased or has an expired lease (Until + ClockSkew < Now);
 //   - is due (NextAt ≤ Now) or, if ID is set, has that ID.
 //
-// Acquiring a saga sets Owner and Until, increments Version and clears SavedBy. An active lease
-// also blocks its own owner, which may not have received the response.
+// Acquiring a saga sets Owner and Until, increments Version and clears SavedBy. An unexpired
+// lease cannot be acquired again, even by its own owner after a lost response.
 type Lease struct {
 	// Names lists the saga definitions that the requesting runner can run. Other sagas are not
 	// leased.
@@ -76,11 +78,12 @@ type Save struct {
 	Log    []Entry
 	Reason string
 	NextAt time.Time
-	// Until renews the lease. A zero value or a final State releases it.
+	// Until is the new end of the owner's lease. If it is zero or State is final, the lease is
+	// released.
 	Until time.Time
 }
 
-// KeepsLease reports whether the owner still holds the lease after s.
+// KeepsLease reports whether the runner still holds the saga's lease once s has been written.
 func (s Save) KeepsLease() bool { return !s.State.Final() && !s.Until.IsZero() }
 
 // Query selects a page of sagas.

@@ -8,7 +8,8 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// Journal persists a device's counters so that they continue after a restart.
+// Journal stores the highest version number that each of a device's counters has issued, so that
+// numbering continues after a restart.
 type Journal interface {
 	// Load returns the highest number issued by a counter, or 0.
 	Load(ctx context.Context, id CounterID) (int64, error)

@@ -6,8 +6,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// markRow is the stored form of a [Mark], the latest write to a subject. rank is the negated
-// version, so that the index lists the highest version first.
+// markRow is the stored form of a [Mark], the latest write to one object (its subject). rank is the
+// negated version, so that the index lists the highest version first.
 type markRow struct {
 	Mark
 	rank int64

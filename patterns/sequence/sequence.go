@@ -69,7 +69,8 @@ type CounterID struct {
 	Device string
 }
 
-// Write is one action of a device. Its Value must be the complete resulting state, never a delta.
+// Write is one numbered change that a device makes to an object. Its Value must be the object's
+// complete resulting state, never a delta.
 type Write struct {
 	CounterID
 
@@ -81,7 +82,8 @@ type Write struct {
 	// Version is the number from [Counter.Next], at least 1.
 	Version int64
 
-	// Action identifies the action, for example by operation ID. It is not secret.
+	// Action is the ID of the device's action, such as an operation ID. It must be the same on
+	// every retry. It is not treated as a secret.
 	Action string
 
 	// Fingerprint identifies the action's content. Defaults to the fingerprint of Value.
@@ -94,8 +96,8 @@ type Write struct {
 	Now time.Time
 }
 
-// Mark is a high-water mark: the write with the highest version that was applied to
-// a subject.
+// Mark is a high-water mark: the write with the highest version that was applied to a subject, the
+// object being changed. Writes with a lower version are not applied.
 type Mark struct {
 	CounterID
 	Subject     string
@@ -114,12 +116,13 @@ type Status string
 const (
 	// Applied means that this call stored the write.
 	Applied Status = "applied"
-	// Duplicate means that the same write was already stored; see Result.Mark.
+	// Duplicate means that the same write was already stored. Result.Mark holds it.
 	Duplicate Status = "duplicate"
-	// Stale means that a newer write was already applied; see Result.Mark.
+	// Stale means that the write was ignored, because a newer one was already applied. Result.Mark
+	// holds the newer one.
 	Stale Status = "stale"
-	// Mismatch means that the latest write has the same version but different content. The
-	// device's counter is wrong; see [Counter.Restore].
+	// Mismatch means that the latest stored write has the same version but different content: the
+	// device has reused a version number. [Counter.Restore] repairs its counter.
 	Mismatch Status = "mismatch"
 )
 

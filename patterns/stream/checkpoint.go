@@ -17,8 +17,8 @@ type checkpoint struct {
 	job string
 	// generation is the fencing token of the process that runs the job. Each takeover increases it.
 	generation int64
-	// tag is the value that [Results.Barrier] returned for this checkpoint. Restoring the
-	// checkpoint rolls back the results written since that call.
+	// tag is the value that [Results.Barrier] returned at the start of this checkpoint. Restoring
+	// the checkpoint uses it to find and roll back the result rows written afterwards.
 	tag       Tag
 	watermark time.Time
 	position  Position
@@ -40,7 +40,7 @@ var checkpoints = store.NewTable("stream_checkpoints", func(p *checkpoint, c *st
 	c.Time("lease_expires_at", &p.leasedTo)
 })
 
-// chunk is a batch of processed event IDs.
+// chunk is a stored batch of the IDs of counted events, kept to detect duplicates after a restart.
 type chunk struct {
 	job string
 	n   int
@@ -78,7 +78,8 @@ func Last(ctx context.Context, db store.DB, job string) (Checkpoint, error) {
 	return Checkpoint{p.savedAt, p.watermark}, nil
 }
 
-// start takes over the job, unless another process holds its lease, and restores the checkpoint.
+// start makes this process run the job and restores the last checkpoint. It returns false if
+// another process holds the job's lease.
 func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 	job := store.S(j.config.Job)
 	current, err := checkpoints.Find(ctx, j.db, job)

@@ -44,10 +44,12 @@ type Source[E any] interface {
 // events produces the same results.
 type Program[R comparable, E any] struct {
 	Tables *Tables[R]
-	// Row returns the result that an event affects, with only its key fields set. Return
-	// [ErrIgnored] to skip the event; any other error stores it as a dead letter.
+	// Row returns the result row that an event affects, with only its key fields set, such as the
+	// merchant and day. Return [ErrIgnored] to skip the event; any other error stores it as a dead
+	// letter.
 	Row func(E) (R, error)
-	// Step applies an event to a result.
+	// Step returns a result row updated with one event, for example with its amount added to a
+	// total.
 	Step func(R, E) R
 	// Fingerprint hashes an event's content to detect an ID that is reused for a different event.
 	// If nil, reuse is not detected.
@@ -74,7 +76,8 @@ type Config struct {
 	// Batch is the maximum number of events per read. Defaults to 1,000.
 	Batch int
 
-	// WriteEvery is the minimum interval between result writes. Defaults to 500 ms.
+	// WriteEvery is the minimum interval between writes of changed results to the table that
+	// readers query. Defaults to 500 ms.
 	WriteEvery time.Duration
 
 	// CheckpointEvery is the minimum interval between checkpoints. Defaults to 2 s.
@@ -84,8 +87,8 @@ type Config struct {
 	// Correctness does not depend on it, because a replaced process cannot write. Defaults to 6 s.
 	Lease time.Duration
 
-	// SingleProcess declares that no other process runs the job, so a restart does not wait for
-	// the previous lease. Defaults to false.
+	// SingleProcess declares that no other process runs the job, so a restarted process does not
+	// wait for its earlier lease on the job to expire. Defaults to false.
 	SingleProcess bool
 
 	// Clock is the time source. Defaults to clock.System().
@@ -95,15 +98,16 @@ type Config struct {
 	// crypto/rand.
 	Rand rand.Source
 
-	// Observe receives one of the Observed constants and the event ID. Optional.
+	// Observe is called for each event that is a duplicate, reuses an ID, is late or is
+	// dead-lettered, with the matching Observed constant and the event's ID. Optional.
 	Observe func(what, id string)
 }
 
 // Events reported to Config.Observe.
 const (
 	ObservedDuplicate  = "duplicate"   // an event with this ID was already counted
-	ObservedReused     = "reused"      // a known ID has new content; its result needs a recount
-	ObservedLate       = "late"        // older than Config.Horizon allows; its result needs a recount
+	ObservedReused     = "reused"      // the ID was reused with other content; recompute the result
+	ObservedLate       = "late"        // the event is beyond Config.Horizon; recompute its result
 	ObservedDeadLetter = "dead_letter" // Program.Row returned an error; the event is stored
 )
 
@@ -134,14 +138,15 @@ func (c Config) Validate() error {
 	}
 	if c.Lease < 2*c.CheckpointEvery {
 		errs = append(errs, fmt.Errorf(
-			"stream: Lease (%v) must be at least twice CheckpointEvery (%v) to avoid takeovers",
+			"stream: Lease (%v) must be at least twice CheckpointEvery (%v), or it can expire between renewals",
 			c.Lease, c.CheckpointEvery))
 	}
 	return errors.Join(errs...)
 }
 
-// Job computes results from a source. It is not safe for concurrent use. Several processes may run
-// the same job: one holds the lease and the others stand by.
+// Job aggregates the events of a [Source] into result rows of type R, such as daily totals. It is
+// not safe for concurrent use. Several processes may run the same job: one holds the lease and the
+// others stand by.
 type Job[R comparable, E any] struct {
 	db      store.DB
 	source  Source[E]
@@ -166,7 +171,7 @@ type Job[R comparable, E any] struct {
 	position  Position
 	watermark time.Time
 	seen      seen
-	chunks    []*chunk // the stored batches of event IDs, without the IDs, which are in seen
+	chunks    []*chunk // the stored batches of event IDs; the IDs themselves are in seen
 
 	// confirmed is true once the position of the last checkpoint was passed to Source.Confirm.
 	confirmed bool
@@ -185,7 +190,8 @@ type Job[R comparable, E any] struct {
 	touched []touched[R]
 }
 
-// cell is one result row cached in memory, with flags for where its changes have been stored.
+// cell is one result row cached in memory, with flags that track whether its changes have reached
+// the results table and a checkpoint.
 type cell[R any] struct {
 	saved[R]
 	unwritten, unsaved, published bool
@@ -236,7 +242,8 @@ func (j *Job[R, E]) RunOnce(ctx context.Context) (int, error) {
 	return n, err
 }
 
-// Running reports whether this process runs the job.
+// Running reports whether this process is the one that currently runs the job, rather than a
+// standby.
 func (j *Job[R, E]) Running() bool { return j.running }
 
 // TrackedIDs returns the number of event IDs held in memory for deduplication.

@@ -7,9 +7,9 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// indexLag is how long a result must have been marked for a recount before it is recomputed. It
-// allows an eventually consistent index, which the application may read for that, to include the
-// late event.
+// indexLag is how long after a late event its result is first offered for recomputation. The
+// application may recompute from an eventually consistent index, which needs that time to include
+// the late event.
 const indexLag = time.Minute
 
 // Recounts returns the results that the application must recompute, because of a late event or a

@@ -16,7 +16,7 @@ import (
 type Tag int64
 
 // barrierBits is the number of low bits of a Tag that hold the checkpoint number. The high bits
-// hold the writer's generation.
+// hold the writer's generation, which increases whenever a writer takes over the job.
 const barrierBits = 40
 
 func (t Tag) barrier() int64 { return int64(t) & (1<<barrierBits - 1) }
@@ -89,10 +89,11 @@ func Replaced(err error) bool { return retryproof.CodeOf(err) == retryproof.Code
 var errReplaced = retryproof.Reject(retryproof.CodeStateChanged,
 	"stream: a newer run has taken over the job, so this process can no longer write its results", nil)
 
-// Start makes w the writer of the job's results. run identifies one start of the job, and attempt
-// counts its restarts. A new run permanently replaces the previous one. Within a run, a higher
-// attempt replaces lower ones, and writers of the same attempt share the table. A replaced writer
-// gets an error; see [Replaced]. Start is idempotent.
+// Start makes w the writer of the job's results. run is a unique ID for one launch of the job, and
+// attempt counts the restarts within that launch. A new run permanently replaces the previous one.
+// Within a run, a higher attempt replaces lower ones, and writers of the same attempt share the
+// table. A replaced writer's calls fail with an error that satisfies [Replaced]. Start is
+// idempotent.
 func (w *Results[R]) Start(ctx context.Context, run string, attempt int, now time.Time) error {
 	db := store.Named(w.db, "stream.start")
 	generation, err := store.UpdateResult(ctx, db, now, func(tx *store.Tx) (int64, error) {
@@ -160,7 +161,7 @@ func (w *Results[R]) Write(ctx context.Context, rows []R, now time.Time) error {
 // writeBatch limits the rows per transaction, to keep lock times short.
 const writeBatch = 500
 
-// change writes rows, except that it deletes those listed in gone.
+// change writes rows to the results table, except that it deletes those listed in gone.
 func (w *Results[R]) change(ctx context.Context, rows []R, gone map[R]bool, now time.Time) error {
 	t := w.tables.results
 	for part := range slices.Chunk(rows, writeBatch) {
@@ -210,8 +211,8 @@ type State[R comparable] interface {
 // after Start and before any write, and again after an error. The zero Tag means that there is no
 // checkpoint.
 //
-// The cost is proportional to the writes since the barrier. All rows are rewritten only if the
-// table never saw the barrier, for example because it is empty, or has since continued from
+// The cost is proportional to the writes since that Barrier call. All rows are rewritten only if
+// the table has no record of the call, for example because it is empty, or has since continued from
 // another checkpoint and may have lost rows.
 func (w *Results[R]) Restore(
 	ctx context.Context,

@@ -31,9 +31,9 @@ type saved[R any] struct {
 	recount time.Time
 }
 
-// NewTables declares the tables stream_NAME and stream_NAME_state. As in [store.NewTable], columns
-// must map every field of R: up to three key columns, then calls to Key and Changes, then the
-// computed columns.
+// NewTables declares the tables stream_NAME (latest results) and stream_NAME_state (results at the
+// last checkpoint). columns must map every field of R to a column, as in [store.NewTable]: first
+// declare up to three key columns, then call Key and Changes, then declare the computed columns.
 func NewTables[R comparable](name string, columns func(*R, *store.Columns)) *Tables[R] {
 	return &Tables[R]{
 		results: store.NewTable("stream_"+name, func(r *result[R], c *store.Columns) {
@@ -91,8 +91,8 @@ func (t *Tables[R]) Each(
 	return t.results.Each(ctx, db, l, func(r *result[R]) bool { return f(r.row) })
 }
 
-// Get returns the published result for each key, a row with only key fields set. For a missing
-// result it returns the key itself.
+// Get returns the latest written result for each of keys, which are rows with only their key fields
+// set. For a missing result it returns the key itself.
 func (t *Tables[R]) Get(ctx context.Context, db store.DB, job string, keys []R) ([]R, error) {
 	found, err := t.read(ctx, db, t.results.Schema, job, keys)
 	if err != nil {

@@ -18,9 +18,9 @@ import (
 type delivery struct {
 	id      string // the webhook-id header, which is the same on every attempt
 	service string
-	event   retryproof.Event // its Group is the endpoint's name
+	event   retryproof.Event // the event to send; its Group is the endpoint's name
 
-	attempts int       // attempts started so far; a failure is stored only if this is unchanged
+	attempts int       // attempts started so far; identifies the latest attempt
 	nextAt   time.Time // when the next attempt is due; during an attempt, the end of its lease
 	reason   string    // the error of the last failed attempt
 }

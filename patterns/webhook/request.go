@@ -47,7 +47,7 @@ func (e Endpoint) keys() ([][]byte, error) {
 	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil:
 		return nil, errors.New("webhook: the URL must start with https:// or http://, and have a host and no credentials")
 	case len(e.Secrets) == 0:
-		return nil, errors.New("webhook: a secret is required")
+		return nil, errors.New("webhook: the endpoint needs at least one signing secret")
 	}
 
 	keys := make([][]byte, len(e.Secrets))
@@ -81,7 +81,8 @@ type payload struct {
 	Data      json.RawMessage `json:"data"`
 }
 
-// maxDrained is how much of a response is read so that its connection can be reused.
+// maxDrained is the number of response body bytes that are read and discarded, so that the
+// connection can be reused.
 const maxDrained = 64 << 10
 
 // post makes one request and returns nil if the endpoint acknowledged it.

@@ -16,13 +16,15 @@ const (
 	maxRequests    = 1024
 	sharedRequests = 256
 
-	// After failureThreshold consecutive failures, an endpoint gets one request at a time and a pause
-	// after each. Its backlog then costs one attempt per second, however large it is.
+	// After failureThreshold consecutive failures, an endpoint gets one request at a time, with a
+	// pause of failurePause after each. It then gets at most one attempt per second, however many
+	// events are waiting for it.
 	failureThreshold = 5
 	failurePause     = time.Second
 
-	// maxFailing caps the number of endpoints whose failure counts are kept in memory. A count is
-	// otherwise never removed if another process delivers the endpoint's last event.
+	// maxFailing caps the number of endpoints whose failure counts are kept in memory. Only a
+	// successful request from this process removes a count, so without a cap the count would stay
+	// forever if another process delivered the endpoint's last event.
 	maxFailing = 10_000
 
 	// One scan for due deliveries reads at most maxPages pages of pageSize rows.
@@ -30,7 +32,8 @@ const (
 	maxPages = 32
 )
 
-// scheduler decides which deliveries this process may start.
+// scheduler decides which webhook deliveries this process may start, within its concurrency limits
+// per endpoint and in total.
 type scheduler struct {
 	concurrency int // maximum concurrent requests per endpoint
 
@@ -117,9 +120,10 @@ func (s *scheduler) swapCursor(next string) (previous string) {
 	return previous
 }
 
-// findDue returns the due deliveries that the scheduler admits; the caller must attempt each one.
-// Each page of the scan begins with a new endpoint and its earliest deliveries, so one endpoint's
-// backlog costs at most two queries, whatever its size.
+// findDue returns the due deliveries that fit within the concurrency limits. They already count as
+// in progress, so the caller must attempt each one. Each page of the scan begins with a new
+// endpoint and its earliest deliveries, so one endpoint's backlog costs at most two queries,
+// whatever its size.
 func (p *Publisher) findDue(ctx context.Context) (due []*delivery, _ error) {
 	ctx, cancel := p.config.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()

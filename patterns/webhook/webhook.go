@@ -43,8 +43,9 @@ type Config struct {
 	// Required.
 	Service string
 
-	// Endpoint returns the endpoint that an event's Group names. It is called for every attempt, so
-	// a new URL or secret also applies to waiting events. An error fails the attempt. Required.
+	// Endpoint returns the URL and signing secrets of the endpoint called name, which is the Group
+	// of the event being sent. It is called for every attempt, so a new URL or secret also applies
+	// to waiting events. An error fails the attempt. Required.
 	Endpoint func(ctx context.Context, name string) (Endpoint, error)
 
 	// Transport sends the requests. The default connects only to public IP addresses and ignores

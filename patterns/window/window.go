@@ -12,8 +12,8 @@
 // window fails open and reports it. Work that must not happen twice also needs an idempotency key;
 // see retryproof.Once.
 //
-// A request is counted once, however often it is retried. After a crash its slot stays reserved
-// for the retry.
+// A request is counted once, however often it is retried. After a crash it still counts toward
+// the limit, and its retry is admitted.
 package window
 
 import (
@@ -54,7 +54,7 @@ const (
 type Entry struct {
 	// Key groups the requests that share a limit, for example by buyer and order.
 	Key string
-	// Request identifies the request. It must be unique and stable across retries.
+	// Request is the request's ID. It must differ between requests and be the same on every retry.
 	Request string
 	// Limit is how many requests with this Key are admitted at a time. Defaults to 1.
 	Limit int

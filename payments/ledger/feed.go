@@ -19,14 +19,17 @@ type Feed struct {
 	fence func(*store.Tx) error
 }
 
-// NewFeed returns a Feed that starts at the oldest unconfirmed change.
+// NewFeed returns a [Feed] that starts at the oldest merchant posting that [Feed.Confirm] has not
+// deleted yet.
 func NewFeed(db store.DB) *Feed { return &Feed{db: db} }
 
-// SetFence sets a check that runs in each transaction of [Feed.Confirm]. If it returns an error,
-// that transaction deletes no changes.
+// SetFence sets a check that runs in each transaction of [Feed.Confirm], for example that the
+// reader still holds its lease. If it returns an error, that transaction deletes nothing from the
+// feed.
 func (f *Feed) SetFence(fence func(*store.Tx) error) { f.fence = fence }
 
-// Read returns up to limit changes, or none when the feed has caught up.
+// Read returns up to limit merchant postings that follow those already read, or none if there are
+// no more. They stay in the feed until [Feed.Confirm] is called.
 func (f *Feed) Read(ctx context.Context, limit int) ([]*Change, error) {
 	list, err := changes.Rows(ctx, f.db, store.List{After: f.after, Limit: limit})
 	if err != nil || len(list) == 0 {
@@ -46,7 +49,7 @@ func (f *Feed) Take(row map[string]string) (*Change, error) {
 	c := &Change{Posting: Posting{Account: row["account"], Currency: row["currency"], Ref: row["ref"]}}
 	var at int64
 	if _, err := fmt.Sscan(row["seq"]+" "+row["amount"]+" "+row["at"], &c.seq, &c.Amount, &at); err != nil {
-		return nil, fmt.Errorf("ledger: malformed change row: %w", err)
+		return nil, fmt.Errorf("ledger: cannot parse a row of the ledger_changes table: %w", err)
 	}
 	c.At = time.UnixMicro(at).UTC()
 	f.read = append(f.read, c)
@@ -57,8 +60,9 @@ func (c *Change) key() []store.Value {
 	return []store.Value{store.N(c.seq), store.S(c.Ref), store.S(c.Account)}
 }
 
-// Confirm deletes the changes that were read and resets the cursor. After an error some of them
-// may remain; the next Confirm deletes those.
+// Confirm acknowledges the postings read so far by deleting them from the feed, and makes the next
+// Read start at the oldest remaining one. After an error some of them may remain; the next Confirm
+// deletes those.
 func (f *Feed) Confirm(ctx context.Context) error {
 	if len(f.read) == 0 {
 		f.Restart()
@@ -84,10 +88,12 @@ func (f *Feed) Confirm(ctx context.Context) error {
 	return err
 }
 
-// Restart resets the cursor, so that Read returns all unconfirmed changes again.
+// Restart moves the read position back to the start, so that Read returns again every posting that
+// [Feed.Confirm] has not deleted.
 func (f *Feed) Restart() { f.after, f.read = nil, nil }
 
-// Waiting returns when the oldest unconfirmed change was written, or the zero time if there is none.
+// Waiting returns when the oldest posting that is still in the feed was written, or the zero time
+// if the feed is empty.
 func (f *Feed) Waiting(ctx context.Context) (time.Time, error) {
 	list, err := changes.Rows(ctx, f.db, store.List{Limit: 1})
 	if err != nil || len(list) == 0 {

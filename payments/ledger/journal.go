@@ -33,8 +33,9 @@ var postings = store.NewTable("postings", func(l *line, c *store.Columns) {
 	c.Time("merchant_at", &l.merchantAt)
 }, store.Index{Name: "merchants", By: []string{"merchant_at"}})
 
-// balances holds running balances for merchant accounts only. A system account appears in every
-// entry, so a balance row for it would serialize all payments.
+// balances holds running balances for merchant accounts only. The other accounts, such as the
+// processor's, are shared by all payments, so updating a balance row for them would make all
+// payments wait for the same row lock.
 var balances = store.NewTable("balances", func(p *Posting, c *store.Columns) {
 	store.Text(c, "account", &p.Account)
 	store.Text(c, "currency", &p.Currency)
@@ -48,7 +49,7 @@ func keepsBalance(account string) bool { return strings.HasPrefix(account, "merc
 // Change is a posting to a merchant account, as delivered by a [Feed].
 type Change struct {
 	Posting
-	// At is the date that was passed to Post.
+	// At is the posting's date, as passed to [Post].
 	At time.Time
 
 	seq int64

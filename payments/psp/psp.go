@@ -102,7 +102,8 @@ type Charge struct {
 	DeclineCode string
 	// Confirmable reports that a Declined or Failed charge can still succeed, if the cardholder has
 	// its client secret and tries another card. Canceling the charge rules that out. It is false if
-	// the ChargeRequest itself was declined, because no client secret was then ever returned.
+	// the card was declined in the response to the original request, because the client secret was
+	// then never given out.
 	Confirmable bool
 	// ClientSecret lets the cardholder's browser or app complete the charge. It is set if State is
 	// RequiresAction, and must not be logged.

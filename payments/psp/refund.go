@@ -18,15 +18,17 @@ const (
 
 // RefundRequest is a request to refund all or part of a charge. Retries must use identical fields.
 type RefundRequest struct {
-	// Key is the PSP idempotency key. Derive it from the identity of the refund, for example
-	// payment ID + ":cancel:refund". Never base it on a running total or regenerate it for a retry.
+	// Key is the PSP idempotency key. Derive it from the identity of the refund, for example payment
+	// ID + ":cancel:refund". Never base it on the total refunded so far, or generate a new one for a
+	// retry.
 	Key string
 	// Reference is the caller's refund ID. The PSP stores it with the refund, so the refund can
 	// be looked up after the idempotency key expires.
 	Reference string
 	// ChargeID is Charge.ID of the charge to refund.
 	ChargeID string
-	// Payment is ChargeRequest.Reference of that charge, stored with the refund.
+	// Payment is the [ChargeRequest].Reference of the charge to refund. The PSP stores it with the
+	// refund.
 	Payment string
 	// Amount is in minor units of Currency and must be positive. It is required even for a full
 	// refund, so that a retry cannot refund a different amount.

@@ -16,13 +16,13 @@ THB TJS TND TOP TRY TTD TWD TZS UAH UGX USD UYU UZS VND VUV WST XAF XCD XOF XPF 
 	stripeZeroDecimal = "BIF CLP DJF GNF JPY KMF KRW MGA PYG RWF VND VUV XAF XOF XPF"
 	// stripeThreeDecimal lists the currencies with three decimal places, of which the last must be 0.
 	stripeThreeDecimal = "BHD JOD KWD OMR TND"
-	// stripeWholeUnits lists the currencies with two decimal places that must be 00. HUF and TWD have
-	// this rule only for payouts.
+	// stripeWholeUnits lists the currencies whose amounts have two decimal places but must end in 00.
+	// HUF and TWD are not listed, because they have this rule only for payouts.
 	stripeWholeUnits = "ISK UGX"
 )
 
-// stripeMaximums lists maximum amounts above eight digits. Some cards have a lower limit, which
-// Stripe enforces.
+// stripeMaximums lists the maximum charge, in minor units, for the currencies that allow more than
+// the usual eight digits. Some cards have a lower limit, which Stripe enforces.
 var stripeMaximums = map[string]int64{
 	"IDR": 999_999_999_999,
 	"LBP": 999_999_999_999,
@@ -32,8 +32,9 @@ var stripeMaximums = map[string]int64{
 	"INR": 999_999_999,
 }
 
-// stripeMinimums lists the minimum charge per settlement currency. A converted charge must meet the
-// minimum of the account's settlement currency, which only Stripe can check.
+// stripeMinimums lists Stripe's minimum charge in each currency that an account can be paid out in
+// (its settlement currency). A charge in another currency is converted and must meet the settlement
+// currency's minimum, which only Stripe can check.
 var stripeMinimums = map[string]int64{
 	"USD": 50,
 	"AED": 200,

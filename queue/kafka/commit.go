@@ -17,9 +17,9 @@ import (
 // broker's default offset.metadata.max.bytes.
 const maxMetadata = 4096
 
-// checkpointAt returns the checkpoint stored in a committed offset's metadata. If the metadata
-// belongs to a different offset, only the offset is used, so that an operator's offset reset takes
-// effect.
+// checkpointAt returns the checkpoint (acknowledgements and delivery counts) stored in a committed
+// offset's metadata. If the checkpoint was written for a different offset, only the offset is used,
+// so that an operator's offset reset takes effect.
 func checkpointAt(offset int64, metadata *string) broker.Checkpoint {
 	if metadata != nil {
 		if c := broker.ParseCheckpoint(*metadata); c.Floor() == offset {

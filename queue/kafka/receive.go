@@ -175,7 +175,8 @@ func (m *member) dropAll() {
 	clear(m.owned)
 }
 
-// buffer passes fetched records to the receiver and pauses the partition while the buffer is full.
+// buffer adds one partition's fetched records to this process's read-ahead buffer, and pauses
+// fetching from that partition while the buffer is full.
 func (m *member) buffer(ctx context.Context, fetched kgo.FetchTopicPartition) {
 	records := append(fetched.Records, m.handleError(fetched)...)
 

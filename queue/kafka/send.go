@@ -81,8 +81,9 @@ func produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, recor
 
 // sendError converts a record's produce error to one with the outcome NotDone (not stored) or
 // Unknown. A timeout is NotDone, because the idempotent producer expires a record only if no broker
-// can have stored it. A broker's rejection may follow an unconfirmed attempt, so it is NotDone only
-// if its cause would have failed every attempt.
+// can have stored it. A broker's rejection is usually Unknown, because an earlier attempt by the
+// client may have been stored. It is NotDone only if its cause, such as a missing topic, would have
+// failed every attempt.
 func sendError(err error) error {
 	switch {
 	case err == nil:

@@ -146,7 +146,8 @@ func (c Config) verify(t kadm.TopicDetail, settings map[string]string) error {
 	p.Check(settings[cleanupPolicy] == "delete",
 		"%s is %q, which keeps only the last message of a group; set it to delete", cleanupPolicy, settings[cleanupPolicy])
 	p.Check(number(settings, retentionBytes) == -1,
-		"%s is %s, which can delete unacknowledged messages; set -1", retentionBytes, settings[retentionBytes])
+		"%s is %s, which can delete unacknowledged messages; set it to -1 (unlimited)",
+		retentionBytes, settings[retentionBytes])
 	p.Check(kept == -1 || kept >= minRetention.Milliseconds(),
 		"%s is %d, which can delete messages during retries; set at least %d",
 		retentionMillis, kept, minRetention.Milliseconds())

@@ -173,8 +173,9 @@ func (q *Queue) Close() error {
 	return nil
 }
 
-// request runs call with a deadline. The client can block on a stalled socket regardless of the
-// context, so call runs in its own goroutine.
+// request runs call, a request to NATS, with a deadline, and prefixes its error with action. The
+// NATS client can block on a stalled socket regardless of the context, so call runs in its own
+// goroutine.
 func request[T any](ctx context.Context, action string, call func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
 	defer cancel()

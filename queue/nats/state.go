@@ -17,7 +17,8 @@ import (
 // state is a subscription's entry in the key-value bucket: the processes that share the
 // subscription, and each partition's owner and checkpoint. It is updated by compare-and-swap.
 type state struct {
-	// Stream is the creation time of the stream that the checkpoints refer to.
+	// Stream is the creation time of the stream that the checkpoints refer to. It shows whether the
+	// stream has since been recreated, which makes them invalid.
 	Stream     time.Time        `json:"stream_created"`
 	Members    []string         `json:"members"`
 	Partitions []partitionState `json:"partitions"`
@@ -56,9 +57,9 @@ func (l landmark) lostFrom(ctx context.Context, stream jetstream.Stream) (bool, 
 
 func stateKey(subscription string) string { return broker.SafeName(subscription, 100) }
 
-// rebalance returns s after the changes that the process with ID self may make: it joins the
-// subscription, removes the members in gone, releases the partitions that round-robin assignment
-// gives to others, and takes the unowned ones that it gives to self.
+// rebalance returns s as updated by the process with ID self. That process joins the subscription
+// and removes the members in gone. Partitions are assigned to members round-robin: it releases
+// those assigned to others, and takes its own once they have no owner.
 func (s state) rebalance(self string, gone []string) state {
 	s.Members, s.Partitions = slices.Clone(s.Members), slices.Clone(s.Partitions)
 	if !slices.Contains(s.Members, self) {

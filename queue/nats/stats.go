@@ -11,7 +11,7 @@ import (
 // Lag implements [queue.Queue]: it counts the stream's messages that are unacknowledged according
 // to the subscription's saved checkpoints.
 func (q *Queue) Lag(ctx context.Context, subscription string) (int64, error) {
-	return request(ctx, "read lag of "+subscription, func(ctx context.Context) (lag int64, err error) {
+	return request(ctx, "read lag of subscription "+subscription, func(ctx context.Context) (lag int64, err error) {
 		s, err := q.load(ctx, stateKey(subscription))
 		if err != nil {
 			return 0, err

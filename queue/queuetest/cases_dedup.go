@@ -101,8 +101,8 @@ func dedupWindowExtends(r *run) {
 	r.quiet()
 }
 
-// quietWithin calls Receive once and asserts that it returns nothing. The assertion is skipped if
-// the call began after the elapsed time until.
+// quietWithin calls Receive once and asserts that it returns nothing, because a duplicate must have
+// been dropped. It asserts nothing if run.elapsed had already reached until.
 func (r *run) quietWithin(until time.Duration) {
 	r.Helper()
 	if ds := r.receive(10); len(ds) > 0 && r.polledAt < until {

@@ -113,7 +113,7 @@ func (r *run) othersProceed() {
 	}
 }
 
-// orderChecker verifies ordering across concurrent receivers.
+// orderChecker verifies that concurrent receivers get the messages of each group in order.
 type orderChecker struct {
 	order    queue.Order
 	mu       sync.Mutex

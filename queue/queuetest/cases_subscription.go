@@ -80,7 +80,7 @@ func subscriptionReplicasShare(r *run) {
 			return
 		}
 	}
-	r.Errorf("two clients of one subscription never split a batch of messages without duplicates")
+	r.Errorf("two clients of one subscription: no batch was split between both without duplicates, want at least one")
 }
 
 func subscriptionNoneLosesNothing(r *run) {

@@ -29,7 +29,8 @@ type run struct {
 
 	// short is set if the test case uses short timeouts, which a slow machine can miss.
 	short bool
-	// looked is the time that run.elapsed last returned, for measuring stall.
+	// looked is the time that run.elapsed last returned. The gaps between its calls show whether
+	// the machine has stalled.
 	looked time.Duration
 	// stall is the longest gap between two calls of run.elapsed. A long gap indicates a slow
 	// machine.
@@ -233,7 +234,7 @@ func (r *run) next(id string) queue.Delivery {
 }
 
 // nextAt returns the next delivery. It asserts that the delivery has the given ID and does not
-// arrive before the elapsed time due.
+// arrive before due, which is measured from when the driver was opened.
 func (r *run) nextAt(due time.Duration, id string) queue.Delivery {
 	r.Helper()
 	until := max(due, r.elapsed()) + r.tr.Patience + r.tr.Slack
@@ -265,7 +266,7 @@ func (r *run) step(due time.Duration) time.Duration {
 	return max(due-now, clock.Precision)
 }
 
-// quietUntil asserts that nothing is delivered before until.
+// quietUntil asserts that no message is delivered until run.elapsed reaches until.
 func (r *run) quietUntil(until time.Duration) {
 	r.Helper()
 	for {
@@ -312,7 +313,8 @@ func (r *run) drain(want int) (out []queue.Delivery) {
 	}
 }
 
-// receiveWithin returns the first batch that arrives within wait.
+// receiveWithin polls Receive and returns the first batch of deliveries, or none if wait passes
+// first.
 func (r *run) receiveWithin(wait time.Duration) []queue.Delivery {
 	r.Helper()
 	for until := r.elapsed() + wait; ; r.pass(until - r.elapsed()) {

@@ -39,9 +39,10 @@ type tracked struct {
 
 var errTaken = errors.New("partition is owned by another process")
 
-// claim locks a partition by declaring the exclusive queue name, which it holds until ch closes. It
-// returns errTaken if another process has the lock. Without it, two processes could pick the same
-// partition, and the one on standby would leave another partition without a consumer.
+// claim locks a partition for this process by declaring an exclusive queue called name, and holds
+// the lock until ch closes. It returns errTaken if another process has the lock. Without the lock,
+// two processes could pick the same partition; RabbitMQ would keep one of them idle, while another
+// partition had no consumer.
 func claim(ch *amqp.Channel, name string) error {
 	_, err := ch.QueueDeclare(name, false, true, true, false, nil)
 	if err == nil {
@@ -120,9 +121,9 @@ func (c *consumer) add(d amqp.Delivery) {
 	c.partition.Add(e) // the prefetch limit bounds the buffer
 }
 
-// save publishes the partition's delivery counts to the queue destination if they have changed, so
-// that they survive a crash. First deliveries of new messages are left out, so a healthy
-// subscription publishes nothing.
+// save publishes the partition's delivery counts, if they have changed, to the queue named
+// destination, so that they survive a crash. First deliveries of new messages are left out, so a
+// healthy subscription publishes nothing.
 func (c *consumer) save(ctx context.Context, q *Queue, destination string) error {
 	counts := progress{}
 	c.mu.Lock()

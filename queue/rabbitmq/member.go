@@ -17,9 +17,9 @@ import (
 // a subscription's partitions.
 const balanceInterval = 2 * time.Second
 
-// member represents this process among those that share one subscription. The server guarantees one
-// active consumer per partition, but would give all partitions to the first process, so each member
-// consumes only its share.
+// member represents this process among those that share one subscription. RabbitMQ keeps one
+// consumer per partition active. If every process consumed every partition, the first process would
+// get all the work, so each member consumes only its share.
 type member struct {
 	q        *Queue
 	topology topology

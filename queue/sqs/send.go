@@ -168,7 +168,7 @@ func (r entryResults) inOrder(n int) error {
 	for i := range results {
 		var found bool
 		if results[i], found = r[*entryID(i)]; !found {
-			results[i] = broker.Unknown("AWS omitted the message from its response", nil)
+			results[i] = broker.Unknown("AWS returned no result for the message in its batch response", nil)
 		}
 	}
 	return results.Err()

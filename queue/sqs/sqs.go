@@ -8,9 +8,9 @@
 // SQS drops duplicates for 5 minutes. A body that is not valid SQS text is sent as base64. Headers
 // beyond the limit of ten attributes are sent as JSON in the attribute "retryproof-headers".
 //
-// SQS counts a receive for every message of a batch, including those that wait behind a failing
-// one. The driver reports an Attempt of at most 2 for them, but the full count once they are first
-// in their group.
+// SQS raises the receive count of every message in a batch, even of those that only wait behind a
+// failing message of their group. For such messages the driver caps Delivery.Attempt at 2. It
+// reports SQS's full count once they are first in their group.
 //
 // The driver is tested against the emulators ElasticMQ and moto. It has never been run against AWS.
 package sqs

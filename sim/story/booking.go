@@ -58,7 +58,8 @@ func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner) {
 	return p, r
 }
 
-// observe adds a saga runner's event to the timeline.
+// observe adds the progress that the saga runner reports, such as a started or compensated step, to
+// the timeline.
 func (f *flight) observe(tag string, o saga.Observation) {
 	what := map[string]string{
 		saga.ObservedCalled:       "STARTED, before the call",

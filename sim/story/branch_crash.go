@@ -26,7 +26,10 @@ func retryConstraints(p Params) []constraint {
 			p.ClientTimeout > p.Deadline+p.Margin,
 			"deadline + margin < client_timeout: the first attempt's lease must expire before the retry",
 		},
-		{2*p.PSPLatency < p.Deadline, "2·psp_latency < deadline"},
+		{
+			2*p.PSPLatency < p.Deadline,
+			"2·psp_latency < deadline: the payment provider must respond before the deadline",
+		},
 		{
 			2*p.Network+2*p.PSPLatency < p.WebhookAt,
 			"2·network + 2·psp_latency < webhook_at: the response must precede the webhook",
@@ -38,21 +41,26 @@ func retryConstraints(p Params) []constraint {
 // attempt's lease has expired and before the phone retries.
 func sweepConstraints(p Params) []constraint {
 	return append(retryConstraints(p),
-		constraint{p.SweepAt > p.Network+p.Deadline+p.Margin, "network + deadline + margin < sweep_at"},
+		constraint{
+			p.SweepAt > p.Network+p.Deadline+p.Margin,
+			"network + deadline + margin < sweep_at: the first attempt's lease must expire before recovery runs",
+		},
 		constraint{
 			p.SweepAt+2*p.PSPLatency < p.ClientTimeout,
-			"sweep_at + 2·psp_latency < client_timeout",
+			"sweep_at + 2·psp_latency < client_timeout: recovery must finish before the phone retries",
 		},
 		constraint{
 			takeoverDoneAt(p) < p.WebhookAt,
-			"client_timeout + network + 2·psp_latency < webhook_at",
+			"client_timeout + network + 2·psp_latency < webhook_at: " +
+				"the phone's retry must finish before the webhook arrives",
 		})
 }
 
 func wakeConstraints(p Params) []constraint {
 	return append(retryConstraints(p), constraint{
 		p.WakeAt > takeoverDoneAt(p),
-		"client_timeout + network + 2·psp_latency < wake_at",
+		"client_timeout + network + 2·psp_latency < wake_at: " +
+			"the phone's retry must finish before the paused server resumes",
 	})
 }
 
@@ -98,7 +106,8 @@ func crashBranches() []scenario {
 		constraints: func(p Params) []constraint {
 			return append(retryConstraints(p), constraint{
 				p.CopyAt > p.Network && p.CopyAt < p.Network+p.Deadline,
-				"network < copy_at < network + deadline",
+				"network < copy_at < network + deadline: " +
+					"the duplicate must arrive while the first request holds its lease",
 			})
 		},
 		world: func(Params) environment { return environment{separateKeys: true} },

@@ -213,8 +213,8 @@ func compareDesigns(st *stage) {
 	st.baseline = &r
 }
 
-// run simulates a payment under this design, in which the provider's first response is lost, and
-// adds the outcome to parent's comparison table.
+// run simulates one payment under this design, with the provider's first response lost, and adds
+// the outcome to parent's comparison table.
 func (w design) run(st, parent *stage) {
 	n, p := newNaive(st), st.p
 	st.w.LoseReplies(sim.OpPSPCharge, 1)

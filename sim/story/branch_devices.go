@@ -44,8 +44,8 @@ func (st *stage) reinstall() {
 		"the app is reinstalled and loses its journal, key K1 and its counter")
 }
 
-// restoreDevice restores the reinstalled app's state, including its sequence counter, from the
-// server's response to GET /devices/{id}/last-action.
+// restoreDevice restores the reinstalled phone app's state, including the counter that numbers its
+// actions, from the server's response to GET /devices/{id}/last-action.
 func (st *stage) restoreDevice(a Response, body responseBody) {
 	if a.Status != http.StatusOK {
 		return
@@ -150,7 +150,11 @@ func deviceBranches() []scenario {
 			"sequence number lets the server discard it.",
 		constraints: func(p Params) []constraint {
 			return []constraint{
-				{p.UnlikeAt != p.ClientTimeout && p.UnlikeAt > 0, "0 < unlike_at ≠ client_timeout"},
+				{
+					p.UnlikeAt != p.ClientTimeout && p.UnlikeAt > 0,
+					"unlike_at > 0 and unlike_at ≠ client_timeout: " +
+						"the unlike must not coincide with the like or its retry",
+				},
 				{p.ClientTimeout > 0, "client_timeout > 0"},
 			}
 		},
@@ -163,9 +167,18 @@ func deviceBranches() []scenario {
 			"action, and the app looks it up before the buyer can pay again.",
 		constraints: func(p Params) []constraint {
 			return []constraint{
-				{p.ReinstallAt > p.Network, "network < reinstall_at: A1 has arrived"},
-				{2*p.PSPLatency < p.Deadline, "2·psp_latency < deadline"},
-				{2*p.Network+2*p.PSPLatency < p.WebhookAt, "2·network + 2·psp_latency < webhook_at"},
+				{
+					p.ReinstallAt > p.Network,
+					"network < reinstall_at: the payment request must arrive before the app is reinstalled",
+				},
+				{
+					2*p.PSPLatency < p.Deadline,
+					"2·psp_latency < deadline: the payment provider must respond before the deadline",
+				},
+				{
+					2*p.Network+2*p.PSPLatency < p.WebhookAt,
+					"2·network + 2·psp_latency < webhook_at: the response must precede the webhook",
+				},
 				{
 					p.ReinstallAt != p.Network+2*p.PSPLatency,
 					"reinstall_at ≠ network + 2·psp_latency: simultaneous events have no defined order",

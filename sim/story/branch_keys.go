@@ -79,7 +79,8 @@ func webhookBranches() []scenario {
 			return append(mainConstraints(p),
 				notAtSettlement(p, p.ResolveAt+stepGap, "resolve_at + 0.45"), constraint{
 					p.WebhookAgainAt > p.WebhookAt+2*p.Network,
-					"webhook_at + 2·network < webhook_again_at",
+					"webhook_at + 2·network < webhook_again_at: " +
+						"the webhook must be acknowledged before it is redelivered",
 				})
 		},
 		steps: func(p Params) []step {
@@ -156,7 +157,7 @@ func expectNoGuard(p Params, r *Result, c *checks) {
 	c.chosen("invariant violation", r.Violation, violation)
 }
 
-// expectWebhookFirst checks that the webhook settled the payment.
+// expectWebhookFirst checks that the provider's webhook, not recovery, settled the payment.
 func expectWebhookFirst(p Params, r *Result, c *checks) {
 	q := predict(p, byID)
 	expectSettlement(p, r, c, q)

@@ -47,9 +47,12 @@ func lateConstraints(p Params) []constraint {
 		},
 		{
 			p.QueuedUntil+p.HandOver != p.ClientTimeout+p.Network,
-			"queued_until + hand_over ≠ client_timeout + network",
+			"queued_until + hand_over ≠ client_timeout + network: simultaneous events have no defined order",
 		},
-		{p.Network < p.Deadline && p.Network < p.ClientTimeout, "network < deadline and client_timeout"},
+		{
+			p.Network < p.Deadline && p.Network < p.ClientTimeout,
+			"network < deadline and network < client_timeout: a request must arrive before it times out",
+		},
 		{
 			2*p.PSPLatency+p.HandOver < p.Deadline,
 			"2·psp_latency + hand_over < deadline: a request that starts must finish in time",
@@ -242,19 +245,23 @@ func raceSteps(p Params) []step {
 func raceConstraints(p Params) []constraint {
 	claim, row, settled := raceTimes(p)
 	return []constraint{
-		{p.QueuedUntil > p.Network, "network < queued_until"},
+		{
+			p.QueuedUntil > p.Network,
+			"network < queued_until: a request cannot leave the server's queue before it arrives",
+		},
 		{
 			p.StatusCheckAt != claim && p.StatusCheckAt != row,
-			"ask_at ≠ queued_until, and ≠ queued_until + row_after: simultaneous events " +
+			"ask_at ≠ queued_until and ask_at ≠ queued_until + row_after: simultaneous events " +
 				"have no defined order",
 		},
 		{
 			p.StatusCheckAt > 0 && p.StatusCheckAt < settled,
-			"0 < ask_at < queued_until + row_after + 2·psp_latency",
+			"0 < ask_at < queued_until + row_after + 2·psp_latency: " +
+				"the status check must come before the first request finishes",
 		},
 		{
 			p.RowAfter < 5*time.Second && p.RowAfter+2*p.PSPLatency < p.Deadline,
-			"row_after + 2·psp_latency < deadline, and row_after < 5",
+			"row_after + 2·psp_latency < deadline and row_after < 5 s: the first request must finish in time",
 		},
 		{
 			2*p.Network+2*p.PSPLatency < p.WebhookAt,

@@ -203,11 +203,12 @@ func mailBranches() []scenario {
 			return []constraint{
 				{
 					p.ParseAt > 0 && p.ParseAt < p.MoveAt && p.MoveAt < p.DeleteAt,
-					"0 < parse_at < move_at < delete_at",
+					"0 < parse_at < move_at < delete_at: the email must be parsed, then moved, then deleted",
 				},
 				{
 					p.MoveAt != t[1] && p.MoveAt != t[2] && p.DeleteAt != t[1] && p.DeleteAt != t[2],
-					"move_at and delete_at ≠ parse_at + 1 or 2 times visibility",
+					"move_at and delete_at to differ from the redelivery times, parse_at + visibility and " +
+						"parse_at + 2·visibility",
 				},
 			}
 		},

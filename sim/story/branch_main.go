@@ -104,7 +104,10 @@ var mainNumbers = []eventRule{
 func mainConstraints(p Params) []constraint {
 	return []constraint{
 		{p.CopyAt > p.Network, "network < copy_at: a duplicate cannot arrive before its original"},
-		{p.ClientTimeout > p.CopyAt, "copy_at < client_timeout"},
+		{
+			p.ClientTimeout > p.CopyAt,
+			"copy_at < client_timeout: the network's duplicate must arrive before the phone retries",
+		},
 		{
 			p.ClientTimeout != p.Deadline && p.CopyAt != p.Network+p.Deadline,
 			"client_timeout ≠ deadline and copy_at ≠ network + deadline: simultaneous " +
@@ -113,18 +116,26 @@ func mainConstraints(p Params) []constraint {
 		{p.Deadline > p.PSPLatency, "psp_latency < deadline: the charge must precede the deadline"},
 		{
 			p.RelayAt < p.RelayAgainAt && p.RelayAgainAt < p.RelayLastAt,
-			"relay_at < relay_again_at < relay_last_at",
+			"relay_at < relay_again_at < relay_last_at: the outbox relay's three sends must be in order",
 		},
-		{p.WorkAt > 0 && p.WorkAt < p.RelayLastAt, "work_at < relay_last_at"},
+		{
+			p.WorkAt > 0 && p.WorkAt < p.RelayLastAt,
+			"0 < work_at < relay_last_at: the first worker must run before the relay's last send",
+		},
 		{
 			p.WebhookAt > 2*p.Network+p.PSPLatency,
 			"2·network + psp_latency < webhook_at: the webhook follows the charge",
 		},
 		{
 			p.Network+p.Deadline != p.ResolveAt && p.Network+p.Deadline < p.WebhookAt,
-			"network + deadline < webhook_at, and ≠ resolve_at",
+			"network + deadline < webhook_at and network + deadline ≠ resolve_at: " +
+				"the first request must time out before the webhook arrives, and not just as recovery runs",
 		},
-		{p.RetryAt > p.RelayLastAt || p.RetryAt > p.ResolveAt, "resolve_at < retry_at, or relay_last_at < retry_at"},
+		{
+			p.RetryAt > p.RelayLastAt || p.RetryAt > p.ResolveAt,
+			"resolve_at < retry_at, or relay_last_at < retry_at: " +
+				"the buyer's last retry must follow recovery or the relay's last send",
+		},
 		{
 			2*p.PSPLatency < 5*time.Second,
 			"2·psp_latency < 5: the PSP must respond before the resolver times out",
@@ -140,7 +151,7 @@ func mainConstraints(p Params) []constraint {
 func notAtSettlement(p Params, sent time.Duration, what string) constraint {
 	return constraint{
 		sent+p.Network != predict(p, byID).settledAt,
-		what + " + network ≠ settlement time: simultaneous events have no defined order",
+		what + " + network ≠ the time the payment succeeds: simultaneous events have no defined order",
 	}
 }
 
@@ -166,7 +177,8 @@ func mainBranches() []scenario {
 	}}
 }
 
-// expectSettlement checks for one charge and a correct response to every request.
+// expectSettlement checks that the card was charged once and that every request got the response
+// predicted in q.
 func expectSettlement(p Params, r *Result, c *checks, q prediction) {
 	c.given("charges", chargeList(r.Charges),
 		fmt.Sprintf("ch_1 (pay_7:charge) %s at %s", amount(p.Amount), Seconds(q.chargedAt)))
@@ -224,7 +236,8 @@ func expectKeys(p Params, r *Result, c *checks, q prediction) {
 	}
 }
 
-// expectDelivery checks the outbox, the queue, the credit and the notification.
+// expectDelivery checks the delivery of the payment's event against the prediction q: the outbox
+// rows, the queue's messages, the merchant's credit and the buyer's notification.
 func expectDelivery(p Params, r *Result, c *checks, q prediction) {
 	p3, p4, last := r.snapshot("P3"), r.snapshot("P4"), r.snapshot("after 19")
 	sent, stored := countUntil(q.sends, p.RelayAgainAt), countUntil(q.stored, p.RelayAgainAt)
@@ -269,8 +282,8 @@ func expectEnd(p Params, r *Result, c *checks) {
 	c.given("notifications on the screen", r.Notifications.Shown, 1)
 }
 
-// outboxRows returns the expected number of outbox rows at the given time, which must precede the
-// relay's third send, when the row is deleted.
+// outboxRows returns the expected number of outbox rows at the given time. That time must precede
+// the relay's third send of the payment's event, after which the row is deleted.
 func outboxRows(q prediction, at time.Duration) int {
 	if q.settledAt <= at {
 		return 1

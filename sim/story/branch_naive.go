@@ -24,12 +24,12 @@ type server struct {
 	d    payments.Deps
 }
 
-// naive is the harness for designs that do not use the payment service: two servers, the payment
-// provider and a phone.
+// naive is the harness for alternative designs, which charge the card without the payment service.
+// It simulates two servers, the payment provider and a phone.
 type naive struct {
 	st      *stage
 	servers []server
-	// ordered reports whether an order was created.
+	// ordered reports whether the design under test created the buyer's order.
 	ordered bool
 	// records is the number of records in the Kafka-like log of the "exactly-once broker" design.
 	records int
@@ -140,15 +140,22 @@ func runNaive(st *stage) {
 // naiveConstraints require parameters under which the server times out before the phone does.
 func naiveConstraints(p Params) []constraint {
 	return []constraint{
-		{p.QueuedUntil > p.Network, "network < queued_until"},
-		{2*p.PSPLatency < p.Deadline, "2·psp_latency < deadline"},
+		{
+			p.QueuedUntil > p.Network,
+			"network < queued_until: a request cannot leave the server's queue before it arrives",
+		},
+		{
+			2*p.PSPLatency < p.Deadline,
+			"2·psp_latency < deadline: the payment provider must respond before the deadline",
+		},
 		{
 			p.Network+p.Deadline < p.ClientTimeout,
 			"network + deadline < client_timeout: the server must time out before the phone",
 		},
 		{
 			p.QueuedUntil+p.HandOver+2*p.PSPLatency+p.Network != p.ClientTimeout,
-			"queued_until + hand_over + 2·psp_latency + network ≠ client_timeout",
+			"queued_until + hand_over + 2·psp_latency + network ≠ client_timeout: " +
+				"simultaneous events have no defined order",
 		},
 	}
 }
@@ -165,7 +172,7 @@ func naiveBranches() []scenario {
 	}}
 }
 
-// expectNaive checks the number and times of the charges.
+// expectNaive checks the number and times of the charges in the scenario without idempotency keys.
 func expectNaive(p Params, r *Result, c *checks) {
 	late := p.QueuedUntil + p.HandOver
 	charges := []Charge{{At: Seconds(late + p.PSPLatency), Amount: p.Amount}}

@@ -138,27 +138,34 @@ func refundConstraints(p Params) []constraint {
 		},
 		{
 			2*p.Network+2*p.PSPLatency < min(p.WebhookAt, p.CancelAt),
-			"2·network + 2·psp_latency < webhook_at and cancel_at: the request must settle " +
+			"2·network + 2·psp_latency < min(webhook_at, cancel_at): the request must settle " +
 				"the payment before it is cancelled",
 		},
 		{
 			max(p.RelayAt, p.Network+2*p.PSPLatency+stepGap)+stepGap < p.CancelAt &&
 				p.WorkAt < p.CancelAt,
-			"relay_at + 0.45 and work_at < cancel_at: the merchant must be credited first",
+			"max(relay_at + 0.45, work_at) < cancel_at: " +
+				"the merchant must be credited before the payment is cancelled",
 		},
 		{
 			p.RecoveryInterval > recoveryTimeout+pause,
-			fmt.Sprintf("ask_every > %s: the resolver's backoff must have elapsed",
+			fmt.Sprintf("ask_every > %s: recovery's backoff must elapse between two retries of the refund",
 				Seconds(recoveryTimeout+pause)),
 		},
-		{p.RecoveryInterval > p.Network+p.Deadline+p.Margin, "network + deadline + margin < ask_every"},
+		{
+			p.RecoveryInterval > p.Network+p.Deadline+p.Margin,
+			"network + deadline + margin < ask_every: " +
+				"the refund request's lease must expire before recovery retries it",
+		},
 		{
 			last[len(last)-1]+recoveryTimeout < p.ReconcileAt-time.Millisecond,
-			"last resolver run < reconcile_at",
+			"cancel_at + (retry_budget + 1)·ask_every + 15 s < reconcile_at: " +
+				"recovery's last retry of the refund must end before the reconciliation",
 		},
 		{
 			last[len(last)-1] < p.KeyMemory-time.Hour,
-			"last resolver run < key_memory − 1 h: the PSP must still have the key",
+			"cancel_at + (retry_budget + 1)·ask_every < key_memory − 1 h: " +
+				"the provider must still have the refund's idempotency key at recovery's last retry",
 		},
 	}
 }

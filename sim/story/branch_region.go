@@ -24,29 +24,37 @@ func failConstraints(p Params) []constraint {
 	return append(mainConstraints(p),
 		constraint{
 			p.ResolveAt < p.WebhookAt && p.ResolveAt > p.Network+p.Deadline,
-			"network + deadline < resolve_at < webhook_at: recovery in R1 must settle the payment",
+			"network + deadline < resolve_at < webhook_at: recovery in the first Region must settle the payment",
 		},
 		constraint{
 			settled < p.RelayAt && p.RelayAt < p.FailAt && p.FailAt < p.WorkAt,
-			"settled < relay_at < fail_at < work_at",
+			"the time the payment succeeds < relay_at < fail_at < work_at: " +
+				"the first Region must fail after the event is sent and before it is consumed",
 		},
 		constraint{
 			p.FailAt != settled+p.Lag && p.FailAt != p.RelayAt+p.Lag && p.FailAt != p.ResolveAt+p.Lag,
-			"fail_at ≠ commit time + lag: simultaneous events have no defined order",
+			"fail_at − lag to differ from resolve_at, relay_at and the time the payment succeeds: " +
+				"the Region must not fail just as a commit is replicated",
 		},
 		constraint{
 			p.FailAt-p.Lag > p.Network+p.Deadline,
-			"network + deadline + lag < fail_at: the UNKNOWN state must have reached R2",
+			"network + deadline + lag < fail_at: " +
+				"the payment's UNKNOWN state must reach the second Region before the first fails",
 		},
 		constraint{
 			p.TakeoverAt > p.ResolveAt+recoveryTimeout+p.Margin && p.TakeoverAt > p.FailAt,
-			"resolve_at + 15 + margin < takeover_at: R1's leases must have expired",
+			"max(resolve_at + 15 s + margin, fail_at) < takeover_at: " +
+				"the first Region must have failed and its leases expired",
 		},
 		constraint{
 			p.BackAt > p.TakeoverAt+2*p.PSPLatency+2*stepGap,
-			"takeover_at + 2·psp_latency + 0.90 < back_at",
+			"takeover_at + 2·psp_latency + 0.90 < back_at: " +
+				"the second Region must finish the payment before the first Region's queue is reachable again",
 		},
-		constraint{p.RetryAt > p.BackAt, "back_at < retry_at"})
+		constraint{
+			p.RetryAt > p.BackAt,
+			"back_at < retry_at: the failed Region's queue must be back before the buyer's last retry",
+		})
 }
 
 // failSteps returns the main scenario's steps until the relay first sends the event, followed by a
@@ -270,15 +278,18 @@ func windowConstraints(p Params) []constraint {
 		constraint{
 			predict(p, byID).settledAt < p.RelayAt && p.RelayAt+p.RelayLease < p.RelayAgainAt &&
 				p.RelayAgainAt < p.WorkAt,
-			"settled < relay_at, relay_at + relay_lease < relay_again_at < work_at",
+			"the time the payment succeeds < relay_at and relay_at + relay_lease < relay_again_at < work_at: " +
+				"the event must be sent twice before it is consumed",
 		},
 		constraint{
 			p.WorkAt+2*stepGap+p.Lag < p.FailAt,
-			"work_at + 0.90 + lag < fail_at: the credit must have reached R2",
+			"work_at + 0.90 + lag < fail_at: " +
+				"the merchant's credit must reach the second Region before the first fails",
 		},
 		constraint{
 			p.TakeoverAt > max(p.FailAt, p.RelayAgainAt+p.RelayLease+p.Lag),
-			"fail_at and relay_again_at + relay_lease + lag < takeover_at",
+			"max(fail_at, relay_again_at + relay_lease + lag) < takeover_at: " +
+				"the first Region must have failed and its relay's lease expired",
 		})
 }
 

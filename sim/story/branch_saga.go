@@ -20,7 +20,7 @@ func sagaConstraints(p Params) []constraint {
 	return []constraint{
 		{
 			2*p.Network < p.Deadline && 2*p.PSPLatency < p.Deadline,
-			"2·network and 2·psp_latency < deadline",
+			"max(2·network, 2·psp_latency) < deadline: the airline and the payment provider must respond in time",
 		},
 		{
 			leaves+p.Deadline+2*p.Network < p.ClientTimeout,
@@ -28,7 +28,8 @@ func sagaConstraints(p Params) []constraint {
 		},
 		{
 			leaves+2*p.PSPLatency+3*p.Network < p.ClientTimeout,
-			"6·network + 2·psp_latency < client_timeout",
+			"6·network + 2·psp_latency < client_timeout: " +
+				"a booking without faults must finish before the phone times out",
 		},
 	}
 }
@@ -151,7 +152,7 @@ func sagaFaultBranches() []scenario {
 			leaves, _ := chargeStepTimes(p)
 			return append(sagaConstraints(p), constraint{
 				p.ResumeAt > leaves+p.Deadline+sagaWriteTimeout+p.Margin,
-				"3·network + deadline + 1 + margin < resume_at: the lease must have expired",
+				"3·network + deadline + 1 s + margin < resume_at: the crashed server's lease must have expired",
 			})
 		},
 		program: runSagaCrash,
@@ -169,7 +170,8 @@ func sagaFaultBranches() []scenario {
 			over := p.Network + p.Deadline + p.Network // the call has timed out and the release has arrived
 			return append(sagaConstraints(p), constraint{
 				p.LateAt != over && p.LateAt != p.Network+p.Deadline && p.LateAt > p.Network,
-				"network < late_at ≠ network + deadline, and ≠ 2·network + deadline",
+				"late_at > network, late_at ≠ network + deadline and late_at ≠ 2·network + deadline: " +
+					"the delayed reservation must not coincide with its timeout or its cancellation",
 			})
 		},
 		program: runSagaLate,

@@ -96,10 +96,10 @@ func streamConstraints(p Params) []constraint {
 	return append(mainConstraints(p),
 		constraint{
 			p.StreamDelay <= p.CheckpointAt && p.CheckpointAt < readAt(p),
-			"stream_delay ≤ checkpoint_at < the time pay_7 is read: the first checkpoint must hold " +
-				"only the opening balance",
+			"stream_delay ≤ checkpoint_at < the time the stream job reads the payment: " +
+				"the first checkpoint must hold only the opening balance",
 		},
-		constraint{p.CheckpointEvery > 0 && p.Horizon > 0, "checkpoint_every and horizon > 0"})
+		constraint{p.CheckpointEvery > 0 && p.Horizon > 0, "checkpoint_every > 0 and horizon > 0"})
 }
 
 func restoreConstraints(p Params) []constraint {
@@ -107,11 +107,12 @@ func restoreConstraints(p Params) []constraint {
 	return append(streamConstraints(p),
 		constraint{
 			p.ResolveAt < p.DeclineAt && 2*p.PSPLatency < p.Deadline,
-			"resolve_at < decline_at, 2·psp_latency < deadline",
+			"resolve_at < decline_at and 2·psp_latency < deadline: " +
+				"the declined payment must follow recovery of the first one, and must not time out",
 		},
 		constraint{
 			last < p.CrashAt && p.CrashAt < p.RestoreAt,
-			"the time the last change is read < crash_at < restore_at",
+			"the time the stream job has read both payments < crash_at < restore_at",
 		},
 		constraint{
 			p.RestoreAt+2*pollDelay < p.CheckpointAt+p.CheckpointEvery,
@@ -120,8 +121,8 @@ func restoreConstraints(p Params) []constraint {
 		constraint{p.Horizon > p.RestoreAt, "restore_at < horizon: no event may be rejected as too old"})
 }
 
-// copySteps returns the steps that deliver a late duplicate of the payment's change just after the
-// stream job has restarted from a checkpoint.
+// copySteps returns the steps that deliver a late duplicate of the payment's ledger change to the
+// stream job, just after the job has restarted from a checkpoint.
 func copySteps(p Params) []step {
 	return append(paidSteps(p), pollStep(p.LateCopyAt-time.Second, "before"),
 		startStep(p.LateCopyAt-pollDelay, "restored"), duplicateStep(p.LateCopyAt),
@@ -140,7 +141,8 @@ func copyConstraints(p Params) []constraint {
 		constraint{
 			p.LateCopyAt-time.Second >= p.CheckpointAt+p.CheckpointEvery &&
 				p.LateCopyAt > readAt(p)+2*time.Second,
-			"checkpoint_at + checkpoint_every + 1 ≤ late_copy_at: a checkpoint must include pay_7",
+			"checkpoint_at + checkpoint_every + 1 s ≤ late_copy_at: " +
+				"a checkpoint must include the payment before its duplicate arrives",
 		})
 }
 
@@ -240,8 +242,8 @@ func horizonBranches() []scenario {
 }
 
 // expectRestore checks the stream job's output totals at each step of a crash and restore. If rule
-// names a disabled safeguard, it checks only the final totals: those of the job without the
-// safeguard must equal the naive argument.
+// names a disabled safeguard, it checks only the final totals; naive is then the expected output of
+// the job without that safeguard.
 func expectRestore(p Params, r *Result, c *checks, rule, naive string) {
 	before, right := "m1 "+amount(p.Opening), "m1 "+amount(p.Opening+p.Amount)
 	if rule != "" {
@@ -288,9 +290,14 @@ func outageBranch() scenario {
 			return append(streamConstraints(p),
 				constraint{
 					saved(p)+pollDelay < p.RestoreAt,
-					"checkpoint_at + checkpoint_every < restore_at: a checkpoint must include pay_7",
+					"checkpoint_at + checkpoint_every < restore_at: " +
+						"a checkpoint must include the payment before the stream job restarts",
 				},
-				constraint{p.Horizon > saved(p), "checkpoint_at + checkpoint_every < horizon"})
+				constraint{
+					p.Horizon > saved(p),
+					"checkpoint_at + checkpoint_every < horizon: " +
+						"no event may be too old for the stream job at its second checkpoint",
+				})
 		},
 		steps: func(p Params) []step {
 			return append(paidSteps(p), pollStep(saved(p), "saved"),

@@ -9,7 +9,8 @@ import (
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
-// deadlinePolicy is a way to limit how late a request may start.
+// deadlinePolicy is one way for a server to reject a request that has waited too long, such as a
+// deadline counted from the load balancer's timestamp.
 type deadlinePolicy struct {
 	approach string
 	// wait returns the longest time that a request can wait before its deadline starts counting.
@@ -92,8 +93,8 @@ func compareDeadlines(st *stage) {
 	}
 }
 
-// guard describes which record deduplicates an idempotency key in the scenario named id. memory is
-// how long that record is kept.
+// guard describes one way to deduplicate an idempotency key: approach names the database record
+// that does it, memory is how long that record is kept, and id is the scenario that uses it.
 type guard struct {
 	id, approach string
 	memory       time.Duration
@@ -155,8 +156,9 @@ func formulaBranches() []scenario {
 	}}
 }
 
-// guarantee formats the expected outcome of a design whose timing inequality holds or fails. If it
-// holds there must be one charge; otherwise the given number.
+// guarantee formats the expected outcome of a design, given whether its timing condition, such as
+// "retention ≥ retry horizon", holds. If it does there must be one charge; otherwise the given
+// number.
 func guarantee(holds bool, charges int) string {
 	if holds {
 		return "holds; charges: 1"
@@ -164,8 +166,8 @@ func guarantee(holds bool, charges int) string {
 	return fmt.Sprintf("fails; charges: %d", charges)
 }
 
-// observedGuarantee formats whether the design's timing inequality held and how many charges it
-// made, for comparison with the result of [guarantee].
+// observedGuarantee formats whether the design's timing condition, such as "retention ≥ retry
+// horizon", held and how many charges it made, for comparison with the result of [guarantee].
 func (w Variant) observedGuarantee() string {
 	word := choose(strings.HasSuffix(w.Why, " holds"), "holds", "fails")
 	return fmt.Sprintf("%s; charges: %d", word, len(w.Charges))

@@ -13,10 +13,12 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// reminder is the deduplication key of a reminder: recipient, template and business key.
+// reminder is the deduplication key of an overdue-invoice reminder. It consists of the recipient,
+// the message template and the order.
 const reminder = "u1:overdue:order-42"
 
-// capLength is how long a reminder counts against the recipient's frequency cap.
+// capLength is the period over which reminders count towards the limit on how many one recipient
+// may get (the frequency cap).
 const capLength = 7 * 24 * time.Hour
 
 // unreachableDB is a database whose every call fails.
@@ -108,11 +110,11 @@ func reminderBranches() []scenario {
 			return []constraint{
 				{
 					p.RemindAgainAt > 0 && p.RemindWindow > 0 && p.RemindAgainAt != p.RemindWindow,
-					"0 < remind_again_at ≠ remind_window > 0",
+					"remind_again_at > 0, remind_window > 0 and remind_again_at ≠ remind_window",
 				},
 				{
 					p.RemindAgainAt < capLength-time.Minute,
-					"remind_again_at < 7 days: the cap is per week",
+					"remind_again_at < 7 days: both reminders must count towards the recipient's weekly limit",
 				},
 			}
 		},

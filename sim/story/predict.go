@@ -17,7 +17,8 @@ type prediction struct {
 	settledBy string
 	// expires is when the record of the payment's idempotency key expires.
 	expires time.Duration
-	// pspRequests counts the provider requests with the charge's key.
+	// pspRequests counts the requests that the payment provider receives with the charge's
+	// idempotency key.
 	pspRequests int
 	// sends are the times at which the relay sends the payment's event. stored are those of the
 	// sends that the queue does not drop as duplicates.

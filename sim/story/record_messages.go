@@ -12,8 +12,8 @@ import (
 )
 
 // instrument applies the scenario's environment to a process and adds its queue and push calls to
-// the timeline. It detects sends from the counters of the queue and the push provider, because a
-// process that crashes during a call never sees its result.
+// the timeline. It detects a send by watching the counters of the queue and the push provider,
+// because a process that crashes during a call never sees the call's result.
 func (st *stage) instrument(l *sim.Incarnation) {
 	p := l.Process()
 	l.Queue = recordedQueue{l.Queue, st, p}

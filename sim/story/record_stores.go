@@ -14,7 +14,7 @@ import (
 
 // The names of the database calls that appear in the timeline.
 const (
-	opClaim            = "claim.begin" // occurs only if key records are in a separate database
+	opClaim            = "claim.begin" // claims an idempotency key, if keys are in a separate database
 	opCompleteClaim    = "claim.complete"
 	opBegin            = "operation.begin"
 	opTakeover         = "operation.takeover"
@@ -124,7 +124,8 @@ func (st *stage) recordClaim(claim access) {
 	}
 }
 
-// recordCompletion records that a response was stored in a payment's key record.
+// recordCompletion adds to the timeline that a response was stored in the record of a payment's
+// idempotency key.
 func (st *stage) recordCompletion(claim access) {
 	if claim.written && claim.text("endpoint") == scopeK1.Endpoint {
 		st.addLine("keys", st.tag(), "complete", st.decodeClaim(claim.row).String())
@@ -179,7 +180,8 @@ func (st *stage) addOperation(op row, by string) {
 	}
 }
 
-// recordTakeover records that a retry or the resolver has acquired an expired lease.
+// recordTakeover adds to the timeline that a retry or recovery (the resolver) has taken over an
+// operation whose lease expired.
 func (st *stage) recordTakeover(call sim.StoreCall) {
 	op := accessTo(call, operationsTable)
 	if !op.written {
@@ -294,7 +296,8 @@ func (st *stage) recordOutboxDeletes(call sim.StoreCall) {
 	}
 }
 
-// recordInbox records a consumer's transaction: the inbox row, the credit and the notification.
+// recordInbox adds to the timeline the transaction in which a consumer handles an event: it writes
+// the inbox row, the merchant's credit and the buyer's notification.
 func (st *stage) recordInbox(call sim.StoreCall) {
 	message := accessTo(call, inboxTable)
 	event := st.names.show(message.text("event_id"))

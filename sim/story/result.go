@@ -90,7 +90,7 @@ type Result struct {
 	// Violation is the first invariant violation that the simulator detected, or "none".
 	Violation string  `json:"harm"`
 	Checks    []Check `json:"checks"`
-	// Hash identifies the trace. Runs with equal parameters have equal hashes.
+	// Hash is the hash of the simulator's event trace. Runs with equal parameters have equal hashes.
 	Hash string `json:"hash"`
 
 	lines  []Line
@@ -206,7 +206,7 @@ type Webhook struct {
 	Result string  `json:"result"`
 }
 
-// Queue holds the queue's counters.
+// Queue counts the messages that the simulated queue has accepted, dropped and delivered.
 type Queue struct {
 	// Sends counts the sends that the queue accepted. Each was either stored (Stored) or dropped as
 	// a duplicate (Dropped).
@@ -225,7 +225,8 @@ type Event struct {
 	What  string  `json:"what"`
 }
 
-// Snapshot is the state of every component at one point in time.
+// Snapshot is the state of the ledger, the idempotency key's record, the payment provider, the
+// queue and the phone at one point in a scenario.
 type Snapshot struct {
 	At            Seconds          `json:"at"`
 	Ledger        string           `json:"ledger"`
@@ -253,8 +254,8 @@ type KeyRecord struct {
 	// record itself expires.
 	Until     Seconds `json:"in_progress_until,omitempty"`
 	ExpiresAt Seconds `json:"expires_at,omitempty"`
-	// Holds is set once the record is COMPLETE: "final response", or "pending response" if
-	// retries are served from the payment's current state.
+	// Holds is what a COMPLETE record stores: "final response", or "pending response" if retries are
+	// served from the payment's current state. It is empty in other states.
 	Holds string `json:"holds,omitempty"`
 }
 
@@ -279,8 +280,8 @@ type Variant struct {
 	Approach     string   `json:"approach"`
 	Charges      []Charge `json:"charges"`
 	ChargedTotal int64    `json:"charged_total"`
-	// LastResponse is the last response the buyer saw. Order reports whether an order
-	// exists.
+	// LastResponse is the last response that the buyer saw. Order reports whether the design created
+	// the buyer's order.
 	LastResponse string `json:"told"`
 	Order        bool   `json:"order"`
 	// Records counts the records in the design's Kafka-like log, if it has one.
@@ -295,7 +296,8 @@ type Name struct {
 	ID   string `json:"id"`
 }
 
-// Check is one expectation. Want is computed from the parameters, and Got is observed.
+// Check compares one value that a scenario is expected to produce (Want, computed from the
+// parameters) with the observed one (Got).
 type Check struct {
 	What string `json:"what"`
 	// Given reports whether the project's acceptance specification (the reference scenario)

@@ -65,16 +65,15 @@ func (r row) state() retryproof.State { return retryproof.State(r.text("state"))
 func (r row) isRefund() bool          { return r.text("name") == "refund" }
 
 // access is a row that a database call read or wrote. The embedded row is its value after the call,
-// and before its earlier value.
+// and the field before is its earlier value.
 type access struct {
 	row
 	before  row
 	written bool
 }
 
-// inserted reports whether the call created the row. written alone cannot tell a message's first
-// delivery from a duplicate, because a duplicate also writes its inbox row, to extend the
-// retention.
+// inserted reports whether the call created the row. The field written is not enough to recognize a
+// message's first delivery, because a duplicate also writes the inbox row, to extend its retention.
 func (a access) inserted() bool { return a.written && !a.before.exists() }
 
 // accesses returns the rows of one table that a call read or wrote.

@@ -30,7 +30,7 @@ type scenario struct {
 	// program, if set, runs instead of steps, for scenarios that do not drive the payment service
 	// directly.
 	program func(*stage)
-	// numbers groups timeline lines into numbered events.
+	// numbers holds the rules that group the timeline's lines into numbered events.
 	numbers []eventRule
 	// expect computes the expected outcome and compares the result with it.
 	expect func(Params, *Result, *checks)
@@ -59,7 +59,8 @@ type environment struct {
 	// twoKeys is set if the phone may abandon its first idempotency key (K1) and pay again with a
 	// second (K2).
 	twoKeys bool
-	// unstamped ignores the load balancer's arrival timestamp. sheds enables load shedding.
+	// unstamped makes the API servers ignore the load balancer's arrival timestamp. sheds makes them
+	// reject requests that have waited longer than Params.ShedAfter.
 	unstamped, sheds bool
 	// webhookTwice redelivers the payment provider's charge webhook at Params.WebhookAgainAt.
 	webhookTwice bool
@@ -103,15 +104,16 @@ type step struct {
 	// display for a snapshot step.
 	tag   string
 	shown time.Duration
-	// amount, body, lost and held apply to steps that send a request. lost drops the response, and
-	// held marks a request that is delayed on the server.
+	// amount, body, lost and held apply to steps that send a request. amount is the payment amount,
+	// and body, if set, replaces the default JSON body. lost drops the response, and held marks a
+	// request that is delayed on the server.
 	amount int64
 	body   string
 	lost   bool
 	held   bool
 	// key is the request's idempotency key. Defaults to keyK1.
 	key retryproof.Key
-	// queued is how long the request waits behind the load balancer.
+	// queued is how long the request waits between the load balancer and its handler.
 	queued time.Duration
 	// ifUnused and ifPending are the steps that may follow a status check. ifUnused runs
 	// immediately if the key is unknown or void. ifPending runs at its own time if the payment is
@@ -258,7 +260,7 @@ func (s scenario) params(set []string) (Params, error) {
 
 	if len(broken) > 0 {
 		return p, misuse("branch %s cannot run with these parameters: it requires %s", s.id,
-			strings.Join(broken, " and "))
+			strings.Join(broken, "; it also requires "))
 	}
 	return p, nil
 }
@@ -271,13 +273,18 @@ func commonConstraints(p Params) []constraint {
 		{
 			p.Deadline > 0 && p.Margin > 0 && p.KeyWindow > 0 && p.QueueWindow > 0 &&
 				p.Visibility > 0 && p.RelayLease > 0,
-			"deadline, margin, key_window, queue_window, visibility and relay_lease > 0",
+			"deadline, margin, key_window, queue_window, visibility and relay_lease to be greater than 0",
 		},
 		{
 			p.KeyWindow >= p.Deadline+p.Margin,
-			"deadline + margin ≤ key_window: the service's minimum retention",
+			"deadline + margin ≤ key_window: " +
+				"the service must keep a response at least as long as a request can run",
 		},
-		{p.KeyMemory > time.Hour+p.Deadline+p.Margin, "key_memory > 1 h + deadline + margin"},
+		{
+			p.KeyMemory > time.Hour+p.Deadline+p.Margin,
+			"key_memory > 1 h + deadline + margin: " +
+				"the provider must keep idempotency keys long enough for a safe retry",
+		},
 	}
 }
 

@@ -11,7 +11,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// snapshot captures the current state of every component.
+// snapshot captures the current state of the ledger, the idempotency key's record, the payment
+// provider, the queue and the phone. shown is the time to display for it.
 func (st *stage) snapshot(shown time.Duration) *Snapshot {
 	out := &Snapshot{
 		At:            Seconds(shown),
@@ -130,7 +131,7 @@ func (st *stage) charges() []Charge {
 	return out
 }
 
-// result collects the outcome of the run.
+// result collects the outcome of the finished scenario.
 func (st *stage) result() Result {
 	if st.baseline != nil {
 		r := *st.baseline

@@ -60,9 +60,9 @@ type stage struct {
 	deps map[string]*payments.Deps
 	// tags maps a process name to the label of the step that it is executing.
 	tags        map[string]string
-	tasks       map[any]string    // step label by simulated task
-	owners      map[string]string // request label by lease owner token
-	from        map[string]string // Response.From by request label
+	tasks       map[any]string    // label of the scenario step that each simulated task belongs to
+	owners      map[string]string // label of the request, such as "A1", that owns each lease token
+	from        map[string]string // source of each request's response (Response.From), by label
 	responses   []Response
 	credits     []Credit
 	transitions map[retryproof.ID][]Transition
@@ -80,11 +80,11 @@ type stage struct {
 	finals       []Final
 	// declineNext is set while the provider is due to decline the next charge.
 	declineNext bool
-	// declined counts the provider's decline responses.
+	// declined counts the payment provider's responses that decline a card, including replays.
 	declined     int
 	totals       []*totals
-	localWindows map[string]*localWindows // deduplication state by Region name
-	// counter generates the device's sequence numbers.
+	localWindows map[string]*localWindows // each Region's unreplicated deduplication state, by name
+	// counter generates the sequence numbers with which the phone numbers its actions.
 	counter *sequence.Counter
 	// collected is the number of trace events already converted to timeline lines.
 	collected int
@@ -234,7 +234,7 @@ func (st *stage) scheduleWebhooks() error {
 	return st.w.Processor().AddFaults(faults...)
 }
 
-// recordErr keeps the first non-nil error, which fails the run.
+// recordErr keeps the first non-nil error, which [Run] returns when the scenario ends.
 func (st *stage) recordErr(err error) { st.err = cmp.Or(st.err, err) }
 
 // runSteps runs the steps in chronological order.

@@ -34,8 +34,8 @@ var turnovers = stream.NewTables("turnovers", func(t *turnover, c *store.Columns
 	store.Int(c, "total", &t.total)
 })
 
-// turnoversJob sums payments by merchant. Version 1 has a bug: it includes declined
-// payments.
+// turnoversJob returns a stream job that sums payments by merchant. Version 1 has a deliberate bug:
+// it includes declined payments.
 func turnoversJob(version int) stream.Program[turnover, change] {
 	return stream.Program[turnover, change]{
 		Tables: turnovers,

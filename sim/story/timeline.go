@@ -9,7 +9,8 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// Line is one line of the timeline. An [Event] consists of one or more lines.
+// Line is one line of a scenario's timeline: one action of one actor, such as the phone or a
+// server. An [Event] consists of one or more lines.
 type Line struct {
 	// N is the number of the [Event] that the line belongs to.
 	N     int     `json:"n"`
@@ -83,7 +84,8 @@ func (st *stage) collect() {
 	st.collected = len(events)
 }
 
-// fromTrace converts a trace event to a line, and reports whether the timeline shows it.
+// fromTrace converts an event of the simulator's trace to a timeline line. It returns false if the
+// timeline omits that kind of event.
 func (st *stage) fromTrace(e sim.Event) (Line, bool) {
 	l := Line{At: Seconds(e.At), place: 2 * e.N, Where: e.Process, Tag: st.tagOf(e.Process)}
 
@@ -205,7 +207,8 @@ func (st *stage) events() []Event {
 	return out
 }
 
-// text returns the line's description, prefixed with its actor if that differs from where.
+// text returns the line's description. It is prefixed with the line's actor (l.Where), unless that
+// is the actor where.
 func (l Line) text(where string) string {
 	if l.Where == where || strings.HasPrefix(l.What, l.Where) {
 		return l.What

@@ -40,7 +40,8 @@ var (
 	ErrNoTransaction = errors.New("topic: the producer has no open transaction to commit or abort")
 )
 
-// Session identifies a producer between two restarts.
+// Session identifies one run of a producer, from [Topic.Open] until the producer restarts or is
+// fenced.
 type Session struct {
 	// ProducerID is assigned by the broker. It survives restarts only for a producer with a
 	// transactional ID.

@@ -139,7 +139,8 @@ func notDone(err error) error {
 	return store.Unavailable(err)
 }
 
-// retryBusy retries do with jittered backoff while it returns errBusy, for at most wait.
+// retryBusy calls do, and retries it with jittered backoff for at most wait while it returns
+// errBusy (a conflict or throttling). The argument busy is true on retries.
 func (d *database) retryBusy(ctx context.Context, wait time.Duration, do func(busy bool) error) error {
 	until := d.config.Clock.Now().Add(wait)
 	pauses := backoff.Doubling{Min: 4 * time.Millisecond, Max: 250 * time.Millisecond}

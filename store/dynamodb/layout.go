@@ -53,7 +53,8 @@ func number(n int64) *types.AttributeValueMemberN {
 	return &types.AttributeValueMemberN{Value: strconv.FormatInt(n, 10)}
 }
 
-// partition returns partition key n of a table or index.
+// partition returns the DynamoDB partition key for partition number n of t or of one of its
+// indexes, such as "payments#3" or "payments/due#3".
 func partition(t *store.Schema, index string, n int) string {
 	if index != "" {
 		index = "/" + index
@@ -61,7 +62,7 @@ func partition(t *store.Schema, index string, n int) string {
 	return fmt.Sprintf("%s%s#%d", t.Name, index, n)
 }
 
-// partitionFor returns the partition number for a sort key.
+// partitionFor hashes the sort key at to the number of the partition that stores the item.
 func (d *database) partitionFor(at string) int {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(at))
@@ -102,17 +103,18 @@ func indexed(t *store.Schema, index string, row store.Row) (string, bool) {
 	return encode(at), at[0].Kind != store.Null
 }
 
-// Sort keys are limited to 1,024 bytes, but an index may have four 512-byte strings. A long string
-// is therefore replaced by a prefix and its digest. Distinct strings stay distinct, but those that
-// share the prefix sort by digest.
+// DynamoDB limits sort keys to 1,024 bytes, but an index may have four 512-byte strings. A long
+// string is therefore replaced by its first bytes and a SHA-256 digest of the whole string.
+// Distinct strings stay distinct, but those that share these first bytes sort by digest.
 const (
 	maxSort    = 1023 // longest sort key in bytes; List appends one more to end a range
 	maxString  = 240
 	keptPrefix = maxString - sha256.Size
 )
 
-// In an encoded key, each zero byte of a string is replaced by escaped, and the string is
-// terminated by end. The terminator therefore sorts before any content.
+// These byte sequences encode a string in a sort key. Each zero byte (zero) becomes 00 FF
+// (escaped), and 00 01 (end) terminates the string, so a string sorts before any longer one that
+// starts with it.
 var zero, escaped, end = []byte{0}, []byte{0, 0xff}, []byte{0, 1}
 
 // encode serializes values so that bytewise order matches store.Compare.

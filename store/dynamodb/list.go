@@ -15,7 +15,8 @@ import (
 // rangeEnd is the upper bound of a prefix range. It exceeds the first byte of every encoded value.
 const rangeEnd = "\xff"
 
-// List queries all partitions concurrently and merges the results.
+// List implements [store.DB]: it queries all partitions of the table or index concurrently and
+// merges the results in key order.
 func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	c := d.cursor(l)
 	var rows []store.Row

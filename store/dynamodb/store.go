@@ -71,7 +71,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	if err != nil {
 		return nil, store.Unavailable(fmt.Errorf("dynamodb: load AWS configuration: %w", err))
 	}
-	if configured, ok := from.HTTPClient.(*awshttp.BuildableClient); ok { // It may have a custom CA by now.
+	if configured, ok := from.HTTPClient.(*awshttp.BuildableClient); ok { // The SDK may have added a custom CA.
 		from.HTTPClient = &http.Client{
 			Transport:     httppool.DropIdleOnTimeout(configured.GetTransport()),
 			Timeout:       configured.GetTimeout(),

@@ -129,7 +129,8 @@ func (d *database) migrate(ctx context.Context) error {
 	return nil
 }
 
-// create creates the table and waits for it. Several processes may call it concurrently.
+// create creates the DynamoDB table and waits until it is active. Several processes may call it
+// concurrently.
 func (d *database) create(ctx context.Context) error {
 	_, err := d.client.CreateTable(ctx, &dynamodb.CreateTableInput{
 		TableName:   &d.config.Table,
@@ -200,7 +201,8 @@ func (d *database) initLayout(ctx context.Context) error {
 	return notDone(err)
 }
 
-// fillIndex backfills an index page by page. Each entry is conditional on its row being unchanged.
+// fillIndex writes the entries of the index ix for the existing rows of t, page by page. Each entry
+// is written only if its row has not changed since it was read.
 func (d *database) fillIndex(ctx context.Context, t *store.Schema, ix store.Index) error {
 	l := store.List{Table: t, Limit: maxActions / 2}
 	for {

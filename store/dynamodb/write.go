@@ -72,7 +72,8 @@ func (e *expression) unchanged(t *store.Schema, old item) string {
 // transaction collects the actions of one TransactWriteItems.
 type transaction struct {
 	d *database
-	// seen holds the items that were read and that no action checks for changes yet.
+	// seen holds the items that were read and still need a condition in this transaction to verify
+	// that they are unchanged.
 	seen map[itemKey]item
 	// tables holds the schema of each item in seen.
 	tables  map[itemKey]*store.Schema
@@ -84,7 +85,8 @@ type transaction struct {
 	err   error
 }
 
-// addSize checks an item against the size limits and adds it to the total.
+// addSize checks an item against DynamoDB's size limits and adds its size to the transaction's
+// total.
 func (tx *transaction) addSize(p itemKey, columns item) {
 	size := len(p.partition) + len(p.sort) + len(partitionKey) + len(sortKey)
 	for name, v := range columns { // order: sizes commute
@@ -166,7 +168,7 @@ func (tx *transaction) remove(p itemKey, condition *string, e expression) {
 
 func (tx *transaction) reject(err error) { tx.err = cmp.Or(tx.err, err) }
 
-// write adds the actions for a row and its index entries.
+// write adds the DynamoDB actions that apply w to a row and to its index entries.
 func (tx *transaction) write(w store.Write) {
 	t, at := w.Key.Table, tx.d.itemKeys(w.Key)
 	if t.Sums { // Counter rows are deleted unconditionally.
@@ -305,7 +307,8 @@ func (tx *transaction) checkLimits() error {
 	case tx.err != nil:
 		return tx.err
 	case len(tx.actions) > maxActions:
-		return store.TooLarge(fmt.Sprintf("dynamodb: transaction has %d items including indexes and conditions; the limit is %d",
+		return store.TooLarge(fmt.Sprintf(
+			"dynamodb: transaction has %d items, counting index entries and condition checks; the limit is %d",
 			len(tx.actions), maxActions))
 	case tx.bytes > maxBytes:
 		return store.TooLarge(fmt.Sprintf("dynamodb: transaction has %d bytes; the limit is %d", tx.bytes, maxBytes))

@@ -64,7 +64,7 @@ type cluster struct {
 	timeout time.Duration
 
 	mu            sync.Mutex
-	lease         clientv3.LeaseID // the latest etcd lease, shared by rows that expire with it
+	lease         clientv3.LeaseID // the latest etcd lease; rows with similar expiry times share it
 	leaseExpiry   time.Time
 	grantFailedAt time.Time
 }
@@ -84,7 +84,8 @@ const cooldown = 5 * time.Second
 
 var _ store.DB = (*DB)(nil)
 
-// Open validates the configuration. It connects lazily, so it succeeds while the cluster is down.
+// Open validates c and returns a store for the etcd cluster. It connects lazily, so it succeeds
+// while the cluster is down.
 func Open(c Config) (*DB, error) {
 	u, err := url.Parse(cmp.Or(c.URL, "etcd://127.0.0.1:2379"))
 	if err != nil || u.Scheme != "etcd" && u.Scheme != "etcds" || u.Host == "" || strings.Trim(u.Path, "/") != "" {
@@ -120,7 +121,8 @@ func Open(c Config) (*DB, error) {
 	}
 	db.Start(clock.System().Now())
 
-	// Use speculation without batching. Between Regions, waiting for another commit is too slow.
+	// Use GroupCommit only for its row cache, with one update per transaction. Between Regions,
+	// waiting for another commit is too slow.
 	return &DB{store.GroupCommit(db, store.GroupConfig{
 		Lanes:            1000,
 		Max:              1,
@@ -234,7 +236,8 @@ func (c *cluster) leaseFor(ctx context.Context, ttl time.Duration) (clientv3.Lea
 	defer c.mu.Unlock()
 	now := clock.System().Now()
 	if now.Sub(c.grantFailedAt) < time.Second { // Callers queued behind a failed grant fail immediately.
-		return 0, store.Unavailable(errors.New("etcd: not writing the row: requesting a lease for its expiry failed less than a second ago"))
+		return 0, store.Unavailable(errors.New(
+			"etcd: cannot set the row's TTL, because a lease request failed less than a second ago"))
 	}
 	end := now.Add(ttl)
 	if !c.leaseExpiry.IsZero() && !end.After(c.leaseExpiry) && c.leaseExpiry.Sub(end) <= ttl/5 {

@@ -87,7 +87,7 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 		}
 		name := s.prefix + kv.Key(w.Key)
 		if _, read := s.found[w.Key]; !read {
-			s.found[w.Key] = "" // Assume that it is absent. Otherwise the next attempt reads it.
+			s.found[w.Key] = "" // Assume that the row is absent. If it exists, the next attempt reads it.
 		}
 		if w.Row == nil {
 			puts = append(puts, clientv3.OpDelete(name))

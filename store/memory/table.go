@@ -71,7 +71,8 @@ func (t *table) put(key *store.Key, row store.Row) {
 	}
 }
 
-// replace removes old and adds row. Rows that are nil, or NULL in the first column, are not indexed.
+// replace removes old from the index and adds row. It skips either one if it is nil or its first
+// indexed column is NULL.
 func (x *rowIndex) replace(old, row store.Row) {
 	if old != nil && old[x.order[0]].Kind != store.Null {
 		x.remove(old)

@@ -42,7 +42,8 @@ type Backfills struct {
 	// the time for which two releases run side by side. Defaults to 1 hour.
 	Rollout time.Duration
 
-	// Clock times the Rollout pause. Defaults to the system clock.
+	// Clock measures the pause between a backfill's two passes (Rollout). Defaults to the system
+	// clock.
 	Clock clock.Clock
 }
 
@@ -92,8 +93,9 @@ func (b Backfills) Status(ctx context.Context) ([]Progress, error) {
 	return list, nil
 }
 
-// RunOnce runs one batch of the first backfill that is due, and returns 1 if there was one. Use it as
-// the RunOnce of a retryproof.Task. A backfill starts once those before it have made their first pass.
+// RunOnce runs one batch of the first backfill that is due, and returns 1, or 0 if none is due. Use
+// it as the RunOnce of a retryproof.Task. A backfill starts once those before it have completed
+// their first pass over the data.
 func (b Backfills) RunOnce(ctx context.Context) (int, error) {
 	list, err := b.Status(ctx)
 	if err != nil {

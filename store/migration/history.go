@@ -8,10 +8,11 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// history summarizes a migration directory.
+// history summarizes the existing migrations in a directory: the highest migration number, and the
+// tables, columns and indexes that generated migrations have created.
 type history struct {
 	version uint64 // highest migration number in the directory
-	digits  int    // digits in that migration number, including leading zeros
+	digits  int    // digits in the highest migration number, including leading zeros
 	found   sqltable.Found
 }
 

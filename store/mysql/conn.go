@@ -35,7 +35,8 @@ func (d *database) acquire(ctx context.Context) (*conn, error) {
 	return &conn{executor: executor{db: d, target: raw}, raw: raw}, nil
 }
 
-// release returns the connection to the pool in its original state, or else closes it.
+// release restores the connection's session variables and returns it to the pool. It closes the
+// connection instead if that fails, a transaction may be open, or the server is read-only.
 func (c *conn) release(ctx context.Context) {
 	// Enabling autocommit would commit an open transaction.
 	if c.open || errors.Is(c.failure, errReadOnly) || c.restore(ctx) != nil {
@@ -103,8 +104,9 @@ func (c *conn) userLock(name string) string {
 	return quoted
 }
 
-// begin starts a transaction by disabling autocommit. Unlike START TRANSACTION, this shares a round
-// trip with the other settings, and stays in effect if the server rolls back by itself.
+// begin starts a transaction by disabling autocommit. Unlike START TRANSACTION, that fits in the
+// SET statement for the other session variables, and stays in effect if the server rolls back by
+// itself.
 func (c *conn) begin(ctx context.Context, isolation store.Isolation) error {
 	if s := c.db.settings; isolation != s.isolation {
 		assign := "SESSION " + s.isolationVariable + " = '"
@@ -137,7 +139,7 @@ func (c *conn) Commit(ctx context.Context, writes []store.Write) error {
 		return err
 	}
 
-	// The options override completion_type.
+	// NO CHAIN NO RELEASE overrides the server's completion_type setting.
 	err := c.Exec(ctx, "COMMIT AND NO CHAIN NO RELEASE")
 	c.open = err != nil
 	return commitError(err)

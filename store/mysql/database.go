@@ -24,7 +24,8 @@ type database struct {
 	sweep    sweep.Trigger
 }
 
-// bound limits a call to Config.Timeout plus the time that it may wait for locks.
+// bound returns a context that expires after Config.Timeout plus wait, the time that the call may
+// spend waiting for locks.
 func (d *database) bound(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {
 	limit := d.config.Timeout + wait
 	if deadline, ok := ctx.Deadline(); ok && deadline.Sub(clock.System().Now()) <= limit {

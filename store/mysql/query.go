@@ -164,7 +164,8 @@ func (d *database) writeStatements(writes []store.Write) (statements []string, e
 	return statements, nil
 }
 
-// batchLength returns the number of leading writes that can share a statement.
+// batchLength returns how many writes at the start of the slice fit in one SQL statement. Only
+// inserts into one table, or deletes from one table, are combined.
 func batchLength(writes []store.Write) int {
 	const maxBytes = 256 << 10
 
@@ -192,7 +193,8 @@ func (t *table) check(row store.Row) error {
 	return nil
 }
 
-// write returns the statement for a batch, or "" if it changes nothing.
+// write returns the single SQL statement that applies all writes in batch, or "" if they change
+// nothing.
 func (t *table) write(batch []store.Write) string {
 	switch w := batch[0]; {
 	case w.Row == nil:

@@ -92,7 +92,8 @@ func (e *executor) read(ctx context.Context, keys []store.Key, suffix string) ([
 	return rows, nil
 }
 
-// readLength returns the number of leading keys that can share a statement.
+// readLength returns how many keys at the start of the slice one SELECT can read: those of the same
+// table, up to maxBatch.
 func readLength(keys []store.Key) (n int) {
 	for n < min(len(keys), maxBatch) && keys[n].Table == keys[0].Table {
 		n++

@@ -58,11 +58,11 @@ var requirements = []requirement{
 	},
 	{name: "autocommit", safe: []string{"ON"}, risk: "pooled connections stay in a transaction and read stale data"},
 	{name: "unique_checks", safe: []string{"ON"}, risk: "duplicate keys may go undetected"},
-	{name: "wsrep_on", safe: []string{"OFF"}, risk: "row locks do not cover other Galera nodes and cannot exclude duplicates there"},
+	{name: "wsrep_on", safe: []string{"OFF"}, risk: "row locks do not stop a duplicate request on another Galera node"},
 	{
 		name: "group_replication_single_primary_mode",
 		safe: []string{"ON"},
-		risk: "row locks do not cover other primaries and cannot exclude duplicates there",
+		risk: "row locks do not stop a duplicate request on another primary",
 	},
 }
 

@@ -86,7 +86,8 @@ func (s *Store) checkTables(ctx context.Context) error {
 
 	errs := []error{sqltable.Missing(steps, `set Config.Migrate or apply the output of "retryproof migrate generate"`)}
 	for _, row := range tables {
-		problem := fmt.Sprintf("table %s uses the %s engine, so a retry could repeat writes to it", row[0], row[1])
+		problem := fmt.Sprintf("table %s uses the %s engine, so its writes may survive a rollback and repeat on retry",
+			row[0], row[1])
 		switch {
 		case s.db.declared(row[0]) != nil:
 			errs = append(errs, unsafeSetup(problem, "convert it to InnoDB"))

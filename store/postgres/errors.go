@@ -27,10 +27,10 @@ var (
 		Outcome: retryproof.NotDone,
 		Code:    retryproof.CodeReadOnly,
 		Message: "postgres: the server is a former primary; another host has been promoted",
-		Hint:    "rejoin this server as a standby of the new primary; if it was restored on purpose, restart this process",
+		Hint:    "rejoin this server as a standby of the new primary; if it is meant to be the primary, restart the app",
 	}
 
-	errAborted = apptx.Aborted("an earlier statement failed; return its error or use a savepoint")
+	errAborted = apptx.Aborted("an earlier statement in the transaction failed; return its error or use a savepoint")
 )
 
 // redactedError wraps a PostgreSQL error and prints its SQLSTATE. By default it omits the server's
@@ -110,7 +110,8 @@ func notDone(err error) error {
 	}
 
 	switch {
-	case errors.Is(err, store.ErrRaced), state == "23505", state == "22012": // duplicate key; forms.check
+	case errors.Is(err, store.ErrRaced), state == "23505", state == "22012":
+		// 23505 is a duplicate key. 22012 is the division by zero of a failed forms.check.
 		return store.ErrRaced
 	case state == "22P02" && strings.Contains(err.Error(), formerPrimary):
 		return errFormerPrimary
@@ -136,9 +137,10 @@ func notDone(err error) error {
 	return retryproof.Reject(code, "postgres: "+message, redactError(err))
 }
 
-// withOtherHosts returns known, the store's reason for rejecting a host, unless err is a failure to
-// connect to several hosts. It then returns an error that covers all of them: a standby is always
-// rejected, so the operator needs to see why the other hosts failed.
+// withOtherHosts chooses the error to report when the store has rejected a server, for example as a
+// replica. Normally that is known, the reason for the rejection. If err is a failure to connect to
+// several hosts, it returns an error that lists them all, because rejecting a standby is expected
+// and the operator needs to see why the other hosts failed.
 func withOtherHosts(known *retryproof.Error, err error) error {
 	connect, ok := errors.AsType[*pgconn.ConnectError](err)
 	if !ok || known.Err != nil || len(listHosts(&pgx.ConnConfig{Config: *connect.Config})) == 1 {

@@ -115,7 +115,8 @@ func (d *database) probe(ctx context.Context, config *pgx.ConnConfig, list []hos
 			defer d.probing.Delete(h)
 			found := d.identifyAddresses(context.WithoutCancel(ctx), only)
 
-			// A name that moves between servers, or has several addresses, identifies none of them.
+			// Associate h with a server only if the URL lists several hosts and h leads to exactly one
+			// server. A single name may move between servers.
 			fixed := several && len(found) == 1
 			for _, s := range found {
 				if fixed {

@@ -74,7 +74,8 @@ func (d *database) sweepPool(ctx context.Context, pool *pgxpool.Pool) {
 	pings.Wait()
 }
 
-// bound limits a call to Config.Timeout plus the time that it may wait for locks.
+// bound returns a context that expires after Config.Timeout plus wait, the time that the call may
+// spend waiting for locks.
 func (d *database) bound(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {
 	limit := d.config.Timeout + wait
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= limit {
@@ -84,7 +85,7 @@ func (d *database) bound(ctx context.Context, wait time.Duration) (context.Conte
 }
 
 // acquire returns a connection from pool. If an earlier commit had an unknown outcome, it first
-// waits for replication. Its errors have the outcome NotDone.
+// waits for that commit to reach the synchronous standby. Its errors have the outcome NotDone.
 func (d *database) acquire(ctx context.Context, pool *pgxpool.Pool) (*pgxpool.Conn, error) {
 	conn, err := pool.Acquire(ctx)
 	if err != nil {
@@ -107,8 +108,8 @@ func (d *database) release(ctx context.Context, conn *pgxpool.Conn, err error) {
 	conn.Release()
 }
 
-// observe triggers the background checks after a call: one for a promoted primary, and a ping of
-// the idle connections if the call timed out or reached a read-only server.
+// observe runs after each call and triggers a background check for a newly promoted primary. If the
+// call timed out or reached a read-only server, it also triggers a ping of all idle connections.
 func (d *database) observe(ctx context.Context, err error) {
 	d.monitor.probe.Request()
 	if err != nil && (readOnly(err) || errors.Is(context.Cause(ctx), context.DeadlineExceeded)) {

@@ -25,8 +25,8 @@ type primary struct {
 	// an older timeline. The failure also stops the statements pipelined after it.
 	check string
 
-	// enter is the first query of an application transaction. It verifies the primary as check does,
-	// sets the timeouts and tries the advisory lock; see [enterColumns].
+	// enter is the first query of an application transaction. It fails unless the server is the
+	// current primary, sets the timeouts and tries the advisory lock; see [enterColumns].
 	enter string
 
 	// host is the address at which this primary was found, if the URL lists several hosts. It is nil
@@ -38,7 +38,8 @@ const (
 	// currentTimeline is an SQL expression for a primary's WAL timeline ID, in hexadecimal.
 	currentTimeline = "left(pg_walfile_name(pg_current_wal_lsn()), 8)"
 
-	// formerPrimary appears in the server's error when primary.check finds an older timeline.
+	// formerPrimary is the text that the query primary.check puts into its error on a server with an
+	// older WAL timeline, so that the store can tell a former primary from a replica.
 	formerPrimary = "a former primary"
 )
 
@@ -128,9 +129,9 @@ func (d *database) replacePrimary(known, next *primary) bool {
 	return true
 }
 
-// detectRewind accepts an older WAL timeline again if h, the host of the current primary, now
-// reports one. The cluster has then discarded the newer timeline, after a restore or because the
-// former primary became the leader again. A host that is merely unreachable does not prove that.
+// detectRewind makes the store accept an older WAL timeline if h, the host of the current primary,
+// now reports one. That proves that the cluster has discarded the newer timeline, after a restore
+// or because the former primary became the leader again. An unreachable host is no such proof.
 func (d *database) detectRewind(h host, found server) {
 	known := d.primary.Load()
 	if at, ok := known.seenAt(); ok && at == h && found.cluster == known.cluster && found.timeline < known.timeline {

@@ -37,9 +37,9 @@ func chainOnNotice(previous pgconn.NoticeHandler) pgconn.NoticeHandler {
 	}
 }
 
-// checkReplicated returns err, the store error or nil that a COMMIT produced. It replaces nil with
-// an Unknown outcome if the synchronous standby did not confirm the commit. conn is nil for drivers
-// other than pgx.
+// checkReplicated takes err, the result of a COMMIT, and returns it unchanged, except that a
+// success becomes an Unknown outcome if the synchronous standby did not confirm the commit. conn is
+// nil for drivers other than pgx.
 func (d *database) checkReplicated(conn *pgx.Conn, err error) error {
 	var marks map[string]any
 	if conn != nil {

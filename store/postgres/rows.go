@@ -185,7 +185,8 @@ type sender interface {
 	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
 }
 
-// send executes a batch that does not commit any writes.
+// send executes a batch that does not commit any writes, so its errors never have an unknown
+// outcome.
 func send(ctx context.Context, to sender, b *pgx.Batch) error {
 	return notDone(to.SendBatch(ctx, b).Close())
 }

@@ -101,7 +101,7 @@ type session struct {
 	db          *database
 	conn        *pgxpool.Conn
 	next        *pgx.Batch // statements for the next round trip
-	speculative bool       // the writes are based on cached rows, so they check row versions
+	speculative bool       // writes are based on cached rows, so UPDATEs check the row version
 	err         error      // error of the last round trip
 }
 

@@ -37,11 +37,16 @@ type database struct {
 	settings settings
 	tables   sync.Map // maps each *store.Schema to its generated *statements
 
-	hiddenRoles atomic.Bool  // the application switches roles unnoticed; see apptx.Config
-	unconfirmed atomic.Int64 // counts unknown commits that a standby may lack; see awaitReplication
+	// hiddenRoles is set once the application has switched database roles in a way that its SQL text
+	// does not reveal. The store then always restores its own role for its statements.
+	hiddenRoles atomic.Bool
 
-	original  *pgxpool.Config // unmodified pool configuration, for checking hosts
-	connected atomic.Bool     // pool has been assigned, so background host checks may use it
+	// unconfirmed counts commits with an unknown outcome, which the synchronous standby may not have
+	// received. While it is nonzero, calls first wait for replication (awaitReplication).
+	unconfirmed atomic.Int64
+
+	original  *pgxpool.Config // unmodified pool configuration, used to check hosts for a promotion
+	connected atomic.Bool     // the pool field is set, so background goroutines may read it
 	primary   atomic.Pointer[primary]
 	probing   sync.Map // hosts that are being checked for a promotion
 	monitor   monitor
@@ -291,7 +296,7 @@ func (s *settings) scan(row pgx.Row) error {
 func behindPooler(ctx context.Context, pool *pgxpool.Config) (bool, error) {
 	config := pool.ConnConfig.Copy()
 	config.DefaultQueryExecMode = pgx.QueryExecModeExec
-	if pool.BeforeConnect != nil { // It may supply the credentials.
+	if pool.BeforeConnect != nil { // The hook may supply the credentials.
 		if err := pool.BeforeConnect(ctx, config); err != nil {
 			return false, err
 		}

@@ -87,8 +87,9 @@ func isolationOf(level pgx.TxIsoLevel) store.Isolation {
 	}
 }
 
-// checkLock returns a CodeInProgress error if the advisory lock of TxOptions.Lock was not acquired.
-// The lock is not needed if rows, the rows of TxOptions.Reads, all exist.
+// checkLock returns a CodeInProgress error if the advisory lock of TxOptions.Lock was not acquired,
+// unless all rows (those of TxOptions.Reads) exist. The request has then already completed, and
+// duplicates may read its stored result without the lock.
 func checkLock(acquired bool, rows []store.Row) error {
 	absent := func(row store.Row) bool { return row == nil }
 	if acquired || len(rows) > 0 && !slices.ContainsFunc(rows, absent) {
@@ -130,7 +131,7 @@ func (d *database) asStoreRole(ctx context.Context, swap func(context.Context, s
 type pgxConn struct {
 	txRows
 	conn         *pgx.Conn
-	largeObjects pgx.Tx // dummy transaction for large objects; see managedTx.LargeObjects
+	largeObjects pgx.Tx // dummy pgx.Tx that exists only to provide pgx's large object API
 }
 
 // begin starts the transaction, tries the advisory lock, if there is one, and returns the rows for

@@ -104,7 +104,8 @@ func (t *managedTx) Prepare(ctx context.Context, name, sql string) (prepared *pg
 }
 
 func (t *managedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	// The Tx of a batch that begins one would commit the real transaction.
+	// Reject a batch that uses Batch.BeginTx, because committing its Tx would commit the real
+	// transaction.
 	if failed := pgx.FailedBatchResults(b, errBatchBegin); failed.Tx() != nil {
 		return failed
 	}

@@ -16,8 +16,8 @@ import (
 // Config configures a store.
 type Config struct {
 	// Path is the database file, optionally prefixed with "sqlite:" or "file:". Its directory must
-	// exist. ":memory:" is a private database that is discarded on Close. [Open] requires it, and
-	// [New] rejects it.
+	// exist. ":memory:" is a private database that is discarded on Close. [Open] requires Path, and
+	// [New] requires it to be empty.
 	Path string
 
 	// Features limits the library's tables that are required and created to those of the listed

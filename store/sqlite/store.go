@@ -89,7 +89,8 @@ func checkHandle(ctx context.Context, db *sql.DB, singleConn bool) error {
 	case inMemory && !singleConn:
 		return store.Invalid("sqlite: an in-memory database requires db.SetMaxOpenConns(1)")
 	case journal == "off", !inMemory && (journal == "memory" || synchronous == 0):
-		return store.Invalid("sqlite: the handle is not crash-safe; use journal_mode=WAL and synchronous=FULL")
+		return store.Invalid(
+			"sqlite: with the *sql.DB's settings, a crash can corrupt the database; use journal_mode=WAL and synchronous=FULL")
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ func deferredInsert(t *thing) store.Op {
 	}}
 }
 
-// withOptions runs a transaction, with opts if the Database supports them.
+// withOptions runs fn in a transaction. It applies opts only if d was created by [FromTransactor].
 func (d Database) withOptions(ctx context.Context, opts store.TxOptions, fn func(store.DB) error) error {
 	if d.transact == nil {
 		return d.Within(ctx, fn)
@@ -61,9 +61,10 @@ func deferredVisible(fx *fixture) {
 	}
 }
 
-// deferredDuplicate tests that a deferred insert of an existing key never commits. A driver may
-// report the duplicate immediately or as a conflict at commit. If the row is listed in
-// TxOptions.Reads it must do so immediately, or retries would never end.
+// deferredDuplicate tests that an insert that is held back until COMMIT (Op.Deferred) never commits
+// if its key exists. A driver may report the duplicate immediately or as a conflict at commit. If
+// the row is listed in TxOptions.Reads, it must report it immediately, or the caller would retry
+// the conflict forever.
 func deferredDuplicate(fx *fixture) {
 	ctx := fx.Context()
 	fx.mustUpdate(putAll(&thing{kind: "key", size: 1}))

@@ -177,7 +177,7 @@ func countTrue(all []bool) (n int) {
 	return n
 }
 
-// key returns the key in the things table for the given kind and number 0.
+// key returns the primary key of the test row (a [thing]) with the given kind and the number 0.
 func key(kind string) store.Key { return things.At(store.S(kind), store.N(0)) }
 
 func (fx *fixture) read(db store.DB, keys ...store.Key) []store.Row {

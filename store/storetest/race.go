@@ -79,7 +79,7 @@ func insertRace(fx *fixture) {
 	exists := concurrently(fx, 24, func(ctx context.Context, i int, db Database) (bool, error) {
 		return insertIfAbsent(ctx, db, "one", int64(i))
 	})
-	check(fx, "losers", countTrue(exists), 23)
+	check(fx, "inserts that reported a duplicate", countTrue(exists), 23)
 	check(fx, "stored row came from an insert that reported a duplicate", exists[fx.thing("one", 0).size], false)
 }
 
@@ -108,7 +108,8 @@ func snapshotRead(fx *fixture) {
 	fx.mustUpdate(putAll(&thing{kind: "x"}, &thing{kind: "y"}))
 	torn := concurrently(fx, 12, func(ctx context.Context, i int, db Database) (bool, error) {
 		for round := range 10 {
-			if (i+round)%3 == 0 { // Dedicated writers could finish before the first read.
+			// Every goroutine also writes, because separate writers could finish before the first read.
+			if (i+round)%3 == 0 {
 				err := db.Update(ctx, op(func(tx *store.Tx) { grow(tx, "x"); grow(tx, "y") }))
 				if err != nil && retryproof.CodeOf(err) != retryproof.CodeConflict {
 					return false, err

@@ -30,7 +30,8 @@ func roundTrip(fx *fixture) {
 	// An oversized value may be rejected, but never truncated.
 	large := &thing{kind: "large", note: []byte(strings.Repeat("0123456789abcde\xff", 8<<16))}
 	err := fx.update(fx.DB, putAll(large))
-	check(fx, "8 MiB row succeeds or is NotDone", err == nil || retryproof.OutcomeOf(err) == retryproof.NotDone, true)
+	check(fx, "8 MiB write succeeds or fails as NotDone",
+		err == nil || retryproof.OutcomeOf(err) == retryproof.NotDone, true)
 	check(fx, "8 MiB row is stored intact", describe(fx.thing("large", 0)) == describe(large), err == nil)
 }
 
@@ -120,7 +121,7 @@ func addToSums(n int64) store.Op {
 func overflow(fx *fixture) {
 	fx.mustUpdate(addToSums(math.MaxInt64 - 1))
 	fx.wantInvalid("overflow", fx.update(fx.DB, addToSums(2)))
-	check(fx, "other counter of the update that overflowed", fx.sum("before"), 1)
+	check(fx, "second counter, after an update that overflowed the first", fx.sum("before"), 1)
 	check(fx, "other row", fx.thing("beside", 0).size, math.MaxInt64-1)
 	fx.mustUpdate(addToSums(1))
 	check(fx, "counter raised to the int64 maximum", fx.sum("full"), math.MaxInt64)

@@ -131,7 +131,8 @@ func everyTable(fx *fixture) {
 	}
 }
 
-// checkRoundTrip writes rows and checks them by key and through every index.
+// checkRoundTrip writes rows to t and checks that they read back unchanged, both by key and through
+// every index.
 func (fx *fixture) checkRoundTrip(t *store.Table[store.Row], rows []store.Row) {
 	fx.Helper()
 	same := func(a, b store.Row) bool { // Ignores the version, which package store assigns.

@@ -54,7 +54,8 @@ type DB struct {
 
 var _ store.DB = (*DB)(nil)
 
-// Open validates the configuration. It connects lazily, so it succeeds while the server is down.
+// Open validates c and returns a store for the server. It connects lazily, so it succeeds while the
+// server is down.
 func Open(c Config) (*DB, error) {
 	// go-redis does not recognize the valkey schemes.
 	url := regexp.MustCompile(`^valkey(s?)://`).ReplaceAllString(cmp.Or(c.URL, "valkey://127.0.0.1:6379"), "redis$1://")

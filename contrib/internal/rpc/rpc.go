@@ -17,8 +17,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Config configures a [Server]. retrygrpc.Config and retryconnect.Config are converted to it, and
-// document its fields.
+// Config configures a [Server]. Its fields are the same as those of retrygrpc.Config and
+// retryconnect.Config, where they are documented.
 type Config struct {
 	Caller        func(ctx context.Context) (string, error)
 	Methods       []string
@@ -58,7 +58,7 @@ type Response struct {
 	Replayed        bool
 }
 
-// storedResponse is the part of a Response that duplicates receive.
+// storedResponse is the part of an RPC's Response that is stored and replayed to duplicate calls.
 type storedResponse struct {
 	Body   []byte              `json:"body,omitempty"`
 	Header map[string][][]byte `json:"header,omitempty"` // values are bytes because metadata may be binary
@@ -124,7 +124,7 @@ func (s *Server[Tx]) Serve(ctx context.Context, r Request, input any, method fun
 // unauthorized caller cannot learn whether a key exists.
 func (s *Server[Tx]) scope(ctx context.Context, r Request) (retryproof.Scope, error) {
 	if ctx.Err() != nil {
-		return retryproof.Scope{}, retryproof.Reject(retryproof.CodeUnavailable, "the call was canceled before it ran", nil)
+		return retryproof.Scope{}, retryproof.Reject(retryproof.CodeUnavailable, "the RPC was canceled before it ran", nil)
 	}
 
 	caller, err := s.config.Caller(ctx)
@@ -159,7 +159,7 @@ func (s *Server[Tx]) toStore(response Response) (storedResponse, error) {
 	message, _ := response.Message.(proto.Message)
 	body, err := proto.Marshal(message)
 	if err != nil {
-		return storedResponse{}, retryproof.Reject(retryproof.CodePermanent, "cannot encode the response", err)
+		return storedResponse{}, retryproof.Reject(retryproof.CodePermanent, "cannot encode the RPC response", err)
 	}
 
 	stored := storedResponse{Body: body, Header: map[string][][]byte{}}
@@ -199,8 +199,8 @@ func rolledBackByMethod(err error) bool {
 func (s *Server[Tx]) publicError(ctx context.Context, r Request, id retryproof.ID, err error) error {
 	public := &retryproof.Error{
 		Code:    retryproof.CodeUnavailable,
-		Message: "the call failed and its transaction was rolled back",
-		Hint:    "retry with the same key",
+		Message: "the RPC failed and its transaction was rolled back",
+		Hint:    "retry with the same idempotency key",
 	}
 
 	switch code := retryproof.CodeOf(err); {
@@ -208,11 +208,11 @@ func (s *Server[Tx]) publicError(ctx context.Context, r Request, id retryproof.I
 		code == retryproof.CodeResultExpired:
 		return err
 	case retryproof.OutcomeOf(err) != retryproof.NotDone:
-		public.Code, public.Message = retryproof.CodeUnknown, "the call may have been committed"
+		public.Code, public.Message = retryproof.CodeUnknown, "the RPC's transaction may have been committed"
 	case code == retryproof.CodeConflict:
 		public.Code = code
 	}
 
-	s.client.Config().Logger.ErrorContext(ctx, "idempotent call failed", "method", r.Method, "id", id, "error", err)
+	s.client.Config().Logger.ErrorContext(ctx, "idempotent RPC failed", "method", r.Method, "id", id, "error", err)
 	return public
 }

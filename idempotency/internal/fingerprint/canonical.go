@@ -156,7 +156,8 @@ func (c *canonicalizer) syntaxError(format string, args ...any) error {
 	return retryproof.Reject(retryproof.CodeInvalid, position+fmt.Sprintf(format, args...), nil)
 }
 
-// next skips to the next value, name or closing bracket and returns its first byte.
+// next skips whitespace, commas and colons in the JSON input, and returns the first byte of the
+// next value, name or closing bracket.
 func (c *canonicalizer) next() byte {
 	for b := c.src[c.at]; b <= ' ' || b == ',' || b == ':'; b = c.src[c.at] {
 		c.at++
@@ -293,7 +294,8 @@ func (c *canonicalizer) sort(start int, members []member) error {
 	return nil
 }
 
-// findDuplicate finds a duplicate name in a sorted list of members.
+// findDuplicate returns a name that occurs twice among the members of one JSON object, or false if
+// there is none. members must be sorted by their folded names.
 func findDuplicate(members []member) (string, bool) {
 	var seen map[string]bool // allocated only in the rare case that folded names are equal
 	for i := 1; i < len(members); i++ {

@@ -37,7 +37,7 @@ func Run(t *testing.T, transport *http.Transport) {
 
 		client := transport.Clone()
 		client.Proxy, client.DialContext, client.Protocols = nil, network.dial, protocols
-		client.TLSNextProto = nil // It refers to the connection pool of the original.
+		client.TLSNextProto = nil // it would share the connection pool of the original transport
 		if err := get(t.Context(), client); err != nil {
 			t.Fatal(err)
 		}

@@ -14,7 +14,8 @@ const maxStalledCalls = 48
 var errStalled = retryproof.Reject(retryproof.CodeUnavailable,
 	"delivery: calls to the provider are timing out; the device will be retried", nil)
 
-// bulkhead keeps an unresponsive provider from occupying all of the notifier's concurrency.
+// bulkhead limits the concurrent calls to a provider whose last call timed out, so that it cannot
+// delay the notifications sent through other providers.
 type bulkhead struct {
 	calls   atomic.Int64
 	stalled atomic.Bool

@@ -89,7 +89,8 @@ func (c Channel) policyFor(n push.Notification) Policy {
 type Config struct {
 	// DB is the database. It must contain [Tables]. Required.
 	DB store.DB
-	// Channels are the providers by name. Required.
+	// Channels maps a provider's name, as used in Device.Provider, to that provider and its
+	// delivery settings. Required.
 	Channels map[string]Channel
 	// Timeout limits one notification across all devices. Each device gets an equal share, at
 	// least 1 s; devices not reached in time wait for the next attempt. Defaults to 4 s, so that
@@ -107,7 +108,8 @@ type Sender struct {
 	bulkheads map[string]*bulkhead // limits on concurrent calls, by provider name
 }
 
-// minTimeout is the minimum timeout of a provider call.
+// minTimeout is the least time that the provider call for one device is given, however many devices
+// share Config.Timeout.
 const minTimeout = time.Second
 
 // lease is how long a delivery in the SENDING state blocks other attempts for the same message and
@@ -266,8 +268,9 @@ var (
 	}
 )
 
-// maybeSent wraps an error that occurred after the provider may have accepted the message. Such an
-// error is Unknown even if the failed step itself did nothing. It returns nil if err is nil.
+// maybeSent wraps an error that occurred after the provider may have accepted the message. The
+// result has the outcome Unknown, even if err itself, such as a failed database write, had no
+// effect. It returns nil if err is nil.
 func maybeSent(err error) error {
 	if err == nil {
 		return nil
@@ -279,7 +282,8 @@ func maybeSent(err error) error {
 	}
 }
 
-// finished reports whether a device needs no further attempt.
+// finished reports whether n must not be sent to the device d again, given its delivery record b:
+// it was sent or rejected, or its outcome is unknown under the AtMostOnce policy.
 func (s *Sender) finished(n push.Notification, b Send, d Device) bool {
 	if b.State == Unknown {
 		return s.Channels[d.Provider].policyFor(n) == AtMostOnce

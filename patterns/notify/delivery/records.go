@@ -45,8 +45,9 @@ type Send struct {
 	Device   string
 	Provider string
 	State    State
-	// MessageID is the ID that the provider assigned, and Replaces is the replace ID as it was
-	// sent. Both are copied from the provider's [push.Receipt].
+	// MessageID is the ID that the provider assigned. Replaces is the ID, as sent to the provider,
+	// by which this notification replaces an earlier one on the device. Both are copied from the
+	// provider's [push.Receipt].
 	MessageID, Replaces string
 	Reason              string
 	// At is when the state was written.
@@ -156,7 +157,8 @@ func register(ctx context.Context, db store.DB, d Device) error {
 	})
 }
 
-// removeDevice deletes a device. If its address has changed, it does nothing and returns false.
+// removeDevice deletes the device d. If the device has registered another address since d was read,
+// it does nothing and returns false.
 func removeDevice(tx *store.Tx, d Device) bool {
 	current := devices.Get(tx, d.at().Values()...)
 	if current != nil && (current.Provider != d.Provider || current.Address != d.Address) {

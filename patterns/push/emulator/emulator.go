@@ -67,7 +67,8 @@ type Shown struct {
 type Totals struct {
 	// Shown is the number of notifications displayed on all emulated devices.
 	Shown int64
-	// Alerts is the number of accepted sends.
+	// Alerts is how many times the devices alerted their users: once per accepted send, even if it
+	// replaced a displayed notification.
 	Alerts int64
 }
 
@@ -194,8 +195,9 @@ func (e *Emulator) accept(ctx context.Context, n push.Notification) error {
 	return nil
 }
 
-// apply displays an accepted send on its recipient's screen. The result does not depend on the
-// order of calls, because concurrent sends may be written to the journal out of sequence.
+// apply displays an accepted notification on its recipient's screen. Calls may come in any order
+// with the same result, which matters because concurrent sends can be stored, and so replayed after
+// a restart, out of sequence.
 func (e *Emulator) apply(r record) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

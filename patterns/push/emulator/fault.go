@@ -12,15 +12,16 @@ import (
 type FaultKind string
 
 const (
-	// FaultLoseReply accepts the notification and drops the response.
+	// FaultLoseReply makes the emulator accept the notification but drop its response, so that the
+	// sender cannot know the outcome.
 	FaultLoseReply FaultKind = "lose_reply"
-	// FaultReject rejects the notification.
+	// FaultReject makes the emulator reject the notification with a retryable error.
 	FaultReject FaultKind = "reject"
 	// FaultDelay accepts the notification after a delay.
 	FaultDelay FaultKind = "delay"
 )
 
-// maxDelay keeps a mistyped delay from blocking a device indefinitely.
+// maxDelay is the longest Fault.Delay, so that a mistyped value cannot block a send indefinitely.
 const maxDelay = 10 * time.Minute
 
 // Fault is a failure injected into upcoming sends. Faults are consumed in the order added, one per

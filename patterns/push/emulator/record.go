@@ -10,7 +10,7 @@ import (
 
 const recordVersion = 1
 
-// record is one accepted send in the journal.
+// record is the stored form of one accepted notification in the [Journal].
 type record struct {
 	Version   int       `json:"v"`
 	Seq       int64     `json:"seq"`

@@ -28,7 +28,8 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-// Limits in bytes. Replace IDs use the APNs limit because FCM forwards them to iOS devices.
+// Limits in bytes of an FCM message and of its Notification.ReplaceID. The latter is the APNs
+// limit, because FCM forwards the ID to iOS devices.
 const (
 	maxMessage   = 4096
 	maxReplaceID = 64
@@ -103,7 +104,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	case err != nil:
 		return push.Receipt{}, c.classify(err, service)
 	case got.Name == "":
-		return push.Receipt{}, push.StatusError(http.StatusOK, nil, "the response has no message name")
+		return push.Receipt{}, push.StatusError(http.StatusOK, nil, "the response has no message ID (name field)")
 	}
 
 	return push.Receipt{

@@ -20,7 +20,7 @@ const Android = "bk3RNwTe3H0:CI2k_HHwgIpoDKCIZvvDMExUdFQ3P1"
 // Google is a fake OAuth token server for service accounts of the project "shop".
 type Google struct {
 	*httptest.Server
-	// Issued counts issued tokens. While Rejects is set, token requests fail.
+	// Issued counts the access tokens issued. While Rejects is true, token requests fail.
 	Issued  atomic.Int64
 	Rejects atomic.Bool
 }

@@ -24,7 +24,7 @@ type Driver interface {
 	Send(ctx context.Context, n push.Notification) (push.Receipt, error)
 }
 
-// Message is a notification decoded from a request.
+// Message is a notification as the fake provider decoded it from the driver's HTTP request.
 type Message struct {
 	// Tag is the replace ID: a message replaces a displayed one with the same Tag.
 	Tag   string `json:"tag"`
@@ -39,7 +39,8 @@ type Response struct {
 	Body   string
 }
 
-// Rejection is an error response and the classification expected from the driver.
+// Rejection is a test case: an error response from the provider, and the error that the driver must
+// return for it.
 type Rejection struct {
 	Response
 	Outcome    retryproof.Outcome
@@ -48,13 +49,14 @@ type Rejection struct {
 	RetryAfter time.Duration
 }
 
-// Provider describes a provider's protocol and its driver.
+// Provider describes the push service to test: how to open its driver, and how the fake server
+// reads requests and responds to them.
 type Provider struct {
 	// Open returns a driver connected to s and a valid device address.
 	Open func(t *testing.T, s *httptest.Server) (d Driver, to string)
 	// Read decodes a request and reports every violation of the provider's requirements.
 	Read func(r *http.Request) (Message, error)
-	// Accepted is the success response.
+	// Accepted is the response that the fake provider sends when it accepts a message.
 	Accepted Response
 	// Rejections lists the error responses to test.
 	Rejections []Rejection
@@ -170,13 +172,13 @@ func (s *Server) Screen() []Message {
 // Run runs the conformance suite for a driver.
 func Run(t *testing.T, p Provider) {
 	for name, test := range map[string]func(*testing.T, *Server, Driver, push.Notification){ // order: parallel
-		"duplicate replaces the original":  duplicate,
-		"lost response is unknown":         lostResponse,
-		"timeout is unknown":               hangs,
-		"unreachable provider is not done": unreachable,
-		"error responses are classified":   rejections,
-		"long body is truncated":           longText,
-		"long replace IDs stay distinct":   longIDs,
+		"duplicate replaces the original":              duplicate,
+		"lost response has an unknown outcome":         lostResponse,
+		"timeout has an unknown outcome":               hangs,
+		"unreachable provider has the outcome NotDone": unreachable,
+		"error responses are classified":               rejections,
+		"long body is truncated":                       longText,
+		"long replace IDs stay distinct":               longIDs,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -204,7 +206,7 @@ func send(t *testing.T, d Driver, n push.Notification) push.Receipt {
 func duplicate(t *testing.T, s *Server, d Driver, n push.Notification) {
 	got := send(t, d, n)
 	if got.MessageID == "" || got.Replaces == "" {
-		t.Errorf("got %+v, want MessageID and Replaces", got)
+		t.Errorf("got receipt %+v, want MessageID and Replaces to be set", got)
 	}
 
 	send(t, d, n)

@@ -25,7 +25,8 @@ import (
 )
 
 const (
-	// maxTopic is the Topic limit in base64url characters (RFC 8030 §5.4).
+	// maxTopic is the maximum length, in base64url characters, of the Topic header, by which a
+	// message replaces a queued one (RFC 8030 §5.4).
 	maxTopic = 32
 	// maxMessage is the largest plaintext, in bytes: a 4096-byte encrypted record minus its header,
 	// authentication tag and padding delimiter.
@@ -169,7 +170,8 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	return push.Receipt{}, push.StatusError(resp.StatusCode, resp.Header, "")
 }
 
-// messageID returns the last path segment of the Location header.
+// messageID returns the ID that the push service assigned to a message: the last path segment of
+// its response's Location header.
 func messageID(location string) string {
 	if location == "" {
 		return ""

@@ -55,7 +55,8 @@ const (
 	maxBatch = 64 << 20
 	// sourceWait is how long Read waits for the broker.
 	sourceWait = 250 * time.Millisecond
-	// maxBuffered is the number of buffered events at which a partition is paused.
+	// maxBuffered is the number of a partition's events held in memory at which fetching from that
+	// partition is paused.
 	maxBuffered = 10_000
 )
 

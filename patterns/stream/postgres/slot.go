@@ -129,8 +129,8 @@ func (c Config) Inspect(ctx context.Context) (s Slot, err error) {
 	return s, err
 }
 
-// Database returns an identifier of the database that is independent of the address, pooler and
-// role in URL.
+// Database returns an identifier of the database that URL connects to: its name and its cluster's
+// system identifier. It does not depend on the address, pooler or role in URL.
 func (c Config) Database(ctx context.Context) (name string, err error) {
 	err = c.withConn(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		return conn.QueryRow(
@@ -246,7 +246,7 @@ func (c Config) inspect(ctx context.Context, conn *pgx.Conn) (s Slot, err error)
 	}
 	if other != "" { // slot names are cluster-wide; do not disconnect another database's reader
 		return Slot{}, unavailable(
-			"the replication slot "+c.Slot+" belongs to the database "+other+" of this server",
+			"the replication slot "+c.Slot+" belongs to the database "+other+" of this server; use another slot name",
 			nil,
 		)
 	}
@@ -266,7 +266,7 @@ func (c Config) create(ctx context.Context, conn *pgx.Conn) (Slot, error) {
 		return Slot{}, &retryproof.Error{
 			Outcome: retryproof.NotDone,
 			Code:    retryproof.CodePermanent,
-			Message: "missing publication " + c.Publication,
+			Message: "missing PostgreSQL publication " + c.Publication,
 			Hint:    "CREATE PUBLICATION " + c.Publication + " FOR TABLE … WITH (publish = 'insert')",
 		}
 	}

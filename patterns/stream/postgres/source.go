@@ -232,7 +232,7 @@ func (s *Source) Read(ctx context.Context, limit int) ([]stream.Event[Row], stre
 
 func (s *Source) read(ctx context.Context, limit int) (out []stream.Event[Row], err error) {
 	if s.log == nil {
-		return nil, errors.New("the source is closed")
+		return nil, errors.New("the source is not connected; call Seek before Read")
 	}
 	// Never confirm more than the checkpoint contains. The update also serves as a keepalive.
 	status := pglogrepl.StandbyStatusUpdate{WALWritePosition: s.confirmed}
@@ -319,8 +319,8 @@ func (s *Source) row(m *pglogrepl.InsertMessage) Row {
 	return row
 }
 
-// Confirm implements [stream.Source]. The next Read or Seek reports the position to the server,
-// which may then discard earlier WAL.
+// Confirm implements [stream.Source]: it records that the job has checkpointed everything before
+// at. The next Read reports that position to the server, which may then discard earlier WAL.
 func (s *Source) Confirm(_ context.Context, at stream.Position) error {
 	confirmed, err := parse(at)
 	s.confirmed = max(s.confirmed, confirmed)

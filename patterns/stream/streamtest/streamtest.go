@@ -17,7 +17,8 @@ var script []byte
 // formatted as "merchant day currency total count". Once another writer has taken over, its errors
 // must satisfy Table.Replaced.
 type Writer interface {
-	// Start takes over the results table.
+	// Start makes this writer the owner of the results table, like stream.Results.Start. run
+	// identifies one launch of the job, and attempt counts the restarts within it.
 	Start(run string, attempt int) error
 	// Restore rolls the results table back to a checkpoint. checkpoint is a value returned by
 	// Barrier, or 0 for none, and state holds all rows of that checkpoint.
@@ -34,7 +35,7 @@ type Table interface {
 	Writer() Writer
 	// Rows returns the published rows, sorted.
 	Rows() []string
-	// Empty deletes all results and writer registrations.
+	// Empty deletes all results and all records of earlier writers, as if the table were new.
 	Empty()
 	// Replaced reports whether err means that another writer has taken over the table.
 	Replaced(err error) bool
@@ -110,7 +111,8 @@ func (p play) step(n int, s step) {
 	}
 
 	if s.Replaced && !p.table.Replaced(err) {
-		p.Errorf("step %d: %s %s: got %v, want a Replaced error", n, s.Writer, s.Do, err)
+		p.Errorf("step %d: writer %s, action %s: got %v, want an error that satisfies Table.Replaced",
+			n, s.Writer, s.Do, err)
 	}
 	if !s.Replaced && err != nil {
 		p.Fatalf("step %d: %s %s: %v", n, s.Writer, s.Do, err)

@@ -10,9 +10,9 @@ type accountRecord struct {
 	ID string `json:"id"`
 }
 
-// Account returns the account ID, or "" before [Core.OpenAccount]. The ID is stored in the
-// journal, so a caller that saves it can detect the loss of the journal and of the idempotency
-// keys in it.
+// Account returns the emulator's account ID, or "" before [Core.OpenAccount]. The ID is stored in
+// the journal, so a caller that finds it missing or changed after a restart knows that the journal,
+// and with it every stored idempotency key, was lost.
 func (c *Core) Account() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -46,7 +46,7 @@ func (c *Core) OpenDispute(ctx context.Context, payment string, amount int64) (i
 		amount = cmp.Or(amount, i.Amount-i.refunded(now))
 		switch {
 		case i.status(now) != statusSucceeded || i.Dispute != nil:
-			return fmt.Errorf("emulator: %s is not charged, or is already disputed", payment)
+			return fmt.Errorf("emulator: cannot dispute %s: it has no successful charge, or is already disputed", payment)
 		case amount < 1 || amount > i.Amount:
 			return fmt.Errorf("emulator: the disputed amount must be from 1 to %d", i.Amount)
 		}
@@ -58,7 +58,8 @@ func (c *Core) OpenDispute(ctx context.Context, payment string, amount int64) (i
 	return id, err
 }
 
-// CloseDispute decides an open dispute. If it is won, the funds are reinstated.
+// CloseDispute closes an open dispute as won or lost by the merchant. If it is won, the withdrawn
+// funds are returned.
 func (c *Core) CloseDispute(ctx context.Context, id string, won bool) error {
 	c.mu.Lock()
 	intentID := cmp.Or(c.disputed[id], id)
@@ -107,7 +108,8 @@ func (c *Core) Balance() map[string]int64 {
 	return balance
 }
 
-// intentOf returns the ID of the latest PaymentIntent of a payment, or payment itself if there is none.
+// intentOf returns the ID of the latest PaymentIntent whose payment_id metadata is payment. It
+// returns payment unchanged if that is already a PaymentIntent ID or nothing matches.
 func (c *Core) intentOf(payment string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -21,7 +21,7 @@ const (
 const (
 	apiVersion     = "2026-03-25.dahlia" // the api_version field of webhook events
 	webhookTimeout = 10 * time.Second    // the time limit of one webhook delivery
-	webhookBatch   = 100                 // maximum deliveries per RunOnce
+	webhookBatch   = 100                 // the most webhooks that one call of Core.RunOnce sends
 )
 
 // webhookBackoff returns the delay after n >= 1 consecutive failed deliveries.
@@ -93,7 +93,8 @@ type Core struct {
 	methods map[string]string
 	// These lists hold object IDs sorted by sequence number, which defines the order of list results.
 	intentOrder, refundOrder, disputeOrder, eventOrder []numbered
-	// undelivered holds events that may still need delivery. Core.due removes finished ones.
+	// undelivered holds the webhook events that may still need delivery. Core.due removes those that
+	// no longer do.
 	undelivered []numbered
 	// byReference indexes PaymentIntents by payment_id metadata, the most common search.
 	byReference map[string][]numbered
@@ -165,8 +166,8 @@ func (c *Core) lookupKey(key string, now time.Time) *storedKey {
 	return k
 }
 
-// keyUse identifies one use of an idempotency key, which can be used again after it expires, by the
-// time at which that use began.
+// keyUse is an idempotency key and the time of its first request. The time distinguishes this use
+// of the key from a later one after the key has expired.
 type keyUse struct {
 	key   string
 	since time.Time

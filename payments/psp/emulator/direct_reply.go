@@ -75,7 +75,7 @@ func (d Direct) send(ctx context.Context, r Request) (reply, error) {
 	return a, nil
 }
 
-// get performs a lookup. Any status other than 200 is an error.
+// get sends a GET request to the emulator. Any status other than 200 is an error.
 func (d Direct) get(ctx context.Context, path string, form url.Values) (reply, error) {
 	a, err := d.send(ctx, Request{Method: http.MethodGet, Path: path, Form: form})
 	if err == nil && a.status != http.StatusOK {
@@ -114,7 +114,7 @@ func (a reply) writeError() *retryproof.Error {
 		out.Code, out.RetryAfter = retryproof.CodeRateLimited, time.Second
 	case a.status >= 500:
 		out.Outcome, out.Code = retryproof.Unknown, retryproof.CodeUnknown
-		out.Hint = "retries will replay this error: look up the outcome by reference"
+		out.Hint = "retries get the same stored error: look up the outcome by the payment's or refund's reference"
 	}
 	return out
 }

@@ -27,8 +27,8 @@ const (
 type Action string
 
 // The failures that can be injected. LoseRequest, LoseReply, Delay and RateLimited apply to any
-// request. The others apply only to requests that execute, so a replayed response does not use them
-// up.
+// request. The others apply only to requests that execute: a retry that gets a stored response
+// neither triggers them nor counts toward Fault.Count.
 const (
 	LoseRequest Action = "lose_request" // close the connection without executing the request
 	LoseReply   Action = "lose_reply"   // execute the request, then close the connection without a response

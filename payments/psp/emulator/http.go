@@ -202,7 +202,8 @@ func (h *Handler) setMethod(w http.ResponseWriter, r *http.Request) {
 	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&in); err != nil || in.Method == "" {
-		reject(w, errors.New(`emulator: send {"method": "pm_9", "decline_code": "insufficient_funds"}, or "" to approve charges`))
+		reject(w, errors.New(`emulator: the body must be JSON such as {"method": "pm_9", "decline_code": "lost_card"}; `+
+			`an empty decline_code approves charges`))
 		return
 	}
 	if err := h.core.SetMethod(context.WithoutCancel(r.Context()), in.Method, in.DeclineCode); err != nil {

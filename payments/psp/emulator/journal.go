@@ -110,7 +110,8 @@ func (c *Core) rebuild(b []byte) error {
 		return fmt.Errorf("emulator: corrupt journal record: %w", err)
 	}
 	if r.Version != recordVersion || (r.Write == nil && r.Webhook == nil && r.Method == nil && r.Account == nil) {
-		return fmt.Errorf("emulator: a journal record has version %d or an unknown kind; this program reads version %d", r.Version, recordVersion)
+		return fmt.Errorf("emulator: a journal record's version (%d) or kind is unsupported; this program reads version %d",
+			r.Version, recordVersion)
 	}
 	c.apply(r)
 	return nil
@@ -184,8 +185,8 @@ func (c *Core) applyWrite(w *writeRecord) {
 	}
 }
 
-// insertOrdered inserts a new ID in sequence order. Records for different objects can reach the journal
-// out of order, which must not affect list results.
+// insertOrdered adds id to order, which is sorted by sequence number, if isNew is set. Records for
+// different objects can reach the journal out of sequence, which must not affect list results.
 func insertOrdered(order []numbered, isNew bool, seq int64, id string) []numbered {
 	if !isNew {
 		return order

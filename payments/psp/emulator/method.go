@@ -13,7 +13,7 @@ const defaultDecline = "generic_decline"
 // card is the behavior of a payment method. The zero value approves every charge.
 type card struct {
 	decline   string // the issuer's decline code, or "" to approve charges
-	challenge bool   // 3-D Secure is required, before any decline
+	challenge bool   // the card requires 3-D Secure, and any decline follows the challenge
 	dispute   string // if set, each charge is disputed with this reason
 	inquiry   bool   // the card's disputes are inquiries, which move no money
 	refunds   Action // the fault applied to the card's refunds: Processing, FailLater or none
@@ -23,9 +23,9 @@ type card struct {
 // refunds stay pending or fail later.
 const cardRefundDelay = 2 * time.Second
 
-// cards lists the supported payment methods. Those that start with pm_card_ are Stripe's
-// (docs.stripe.com/testing). Other test cards are rejected, because approving one would hide the
-// behavior that its name promises.
+// cards lists the supported payment methods. Those that start with pm_card_ are Stripe's test cards
+// (docs.stripe.com/testing). Stripe's other test cards are rejected, because simply approving one
+// would mislead a test that expects its special behavior.
 var cards = map[string]card{
 	"pm_declined":           {decline: defaultDecline},
 	"pm_insufficient_funds": {decline: "insufficient_funds"},
@@ -60,8 +60,9 @@ var cards = map[string]card{
 	"pm_card_refundFail":    {refunds: FailLater},
 }
 
-// lookupMethod returns the behavior of a payment method, and whether it exists. pm_1, pm_2 and so on
-// always do. [Core.SetMethod] overrides the built-in methods. c.mu must be held.
+// lookupMethod returns the behavior of a payment method, and whether the method exists. Numbered
+// methods such as pm_1 always exist and approve every charge. [Core.SetMethod] overrides the
+// built-in behavior. c.mu must be held.
 func (c *Core) lookupMethod(method string) (card, bool) {
 	if code, ok := c.methods[method]; ok {
 		return card{decline: code}, true

@@ -44,8 +44,9 @@ type intent struct {
 	// Attempts counts confirmations. Charge and event IDs are derived from it.
 	Attempts int      `json:"attempts,omitempty"`
 	Declined *decline `json:"declined,omitempty"`
-	// ChargeID, ChargeKey and ChargedAt are set once the card is charged. A time in
-	// the future means that the charge is still processing.
+	// ChargeID and ChargedAt are set once the card is charged; a ChargedAt in the future means that
+	// the charge is still processing. ChargeKey is the idempotency key of the latest attempt to
+	// charge.
 	ChargeID  string    `json:"charge_id,omitempty"`
 	ChargeKey string    `json:"charge_key,omitempty"`
 	ChargedAt time.Time `json:"charged_at,omitzero"`
@@ -94,9 +95,9 @@ func (i *intent) refunded(now time.Time) int64 {
 	return total
 }
 
-// newID derives an object ID from the idempotency key and its generation, which counts the key's
-// reuses after expiry, so that every process produces the same ID. Without a key it uses the
-// sequence number and time.
+// newID derives an object ID from the idempotency key and its generation, which increases each time
+// the key is reused after expiring. Every process therefore produces the same ID for the same
+// request. Without a key, it derives the ID from seq and at.
 func newID(kind, key string, generation int, seq int64, at time.Time) string {
 	if key != "" {
 		return string(retryproof.Derive(kind, "key", key, strconv.Itoa(generation)))

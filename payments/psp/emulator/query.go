@@ -13,7 +13,7 @@ type clause struct {
 	value    string
 }
 
-// maxClauses is Stripe's limit (docs.stripe.com/search).
+// maxClauses is Stripe's limit on the conditions in one search query (docs.stripe.com/search).
 const maxClauses = 10
 
 // parseQuery parses the supported subset of Stripe's search query language:

@@ -217,8 +217,8 @@ func (c *Core) applyRefundFault(k *call, r *refund, method string) {
 	}
 }
 
-// queueRefundEvents queues the webhooks for a refund. refund.created comes first so that a
-// single-use webhook fault affects an event that identifies the refund.
+// queueRefundEvents queues the webhooks for a refund. refund.created comes first, so that an
+// injected fault that affects only one webhook applies to an event that identifies the refund.
 func (c *Core) queueRefundEvents(k *call, w *writeRecord, now time.Time) {
 	c.queueEvent(k, w, "refund.created", w.Refund.render(now), now)
 	if at := w.Refund.SettlesAt; !at.IsZero() {

@@ -68,8 +68,8 @@ type call struct {
 	early       []string   // IDs of webhooks to deliver before responding
 }
 
-// Do serves one request. ctx should span the emulator's lifetime and exclude the client's
-// deadline, because a real processor keeps working after its client disconnects.
+// Do serves one API request. ctx should last as long as the emulator and must not carry the
+// client's deadline, because a real processor keeps working after its client disconnects.
 //
 // Do returns an error only if there is no response: [ErrRequestLost], [ErrReplyLost], or
 // cancellation of ctx during a delay. API errors are returned as a Response.
@@ -233,7 +233,7 @@ func (c *Core) replay(k *call) Response {
 	return Response{ID: k.id, Status: k.stored.Status, Body: k.stored.Body, Replayed: true}
 }
 
-// execute runs a write and persists its changes and response in one record.
+// execute runs a POST request and stores its state changes and its response in one journal record.
 func (c *Core) execute(ctx context.Context, k *call) Response {
 	now := c.clock.Now()
 	w, fail := c.plan(k, now)
@@ -249,8 +249,9 @@ func (c *Core) execute(ctx context.Context, k *call) Response {
 	return Response{ID: k.id, Status: w.Status, Body: w.Body}
 }
 
-// plan builds the journal record for a write without applying it. A returned failure is not
-// stored under the idempotency key.
+// plan builds the journal record of a POST request's changes and response, without applying it. If
+// it returns a failure, that error response is not stored under the idempotency key, so a retry
+// runs again.
 func (c *Core) plan(k *call, now time.Time) (*writeRecord, *failure) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

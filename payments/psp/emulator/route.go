@@ -175,7 +175,8 @@ func listIntents(c *Core, k *call, now time.Time) ([]byte, *failure) {
 	}.page(k)
 }
 
-// listing is a filtered list of objects. all and candidates are sorted oldest first.
+// listing is the input of a list endpoint: all objects of one kind, and the candidates among them
+// to which the matches filter is applied. Both are sorted oldest first.
 type listing struct {
 	kind            string
 	all, candidates []numbered
@@ -224,7 +225,8 @@ func (l listing) page(k *call) ([]byte, *failure) {
 	return encode(out), nil
 }
 
-// position returns the number of candidates that are older than the object with the given ID.
+// position returns where a page cursor, an object ID, falls in l.candidates: the number of
+// candidates older than that object. found is false if l.all has no such object.
 func (l listing) position(id string) (at int, found bool) {
 	for i := len(l.all) - 1; i >= 0 && id != ""; i-- {
 		if l.all[i].id == id {

@@ -204,7 +204,7 @@ func (c *Core) RunOnce(ctx context.Context) (n int, err error) {
 		}
 	}
 	if failed > maxReported {
-		errs = append(errs, fmt.Errorf("emulator: %d more deliveries failed", failed-maxReported))
+		errs = append(errs, fmt.Errorf("emulator: webhooks: %d more deliveries failed", failed-maxReported))
 	}
 	return n, errors.Join(errs...)
 }
@@ -263,7 +263,7 @@ func (c *Core) deliver(ctx context.Context, id string) (bool, error) {
 	payload, count := e.Payload, e.delivered+1
 	c.mu.Unlock()
 
-	err := errors.New("emulator: the deliverer panicked")
+	err := errors.New("emulator: the webhook deliverer panicked")
 	defer func() { c.finishDelivery(id, err) }()
 	err = c.send(ctx, payload)
 	if err == nil {

@@ -166,8 +166,9 @@ func noRetryClient(c *http.Client, prefix string) *http.Client {
 	return out
 }
 
-// defaultTransport returns a transport that closes a connection after 20 seconds of silence. Under
-// HTTP/2 a deadline cancels only the stream, and later requests would use the same connection.
+// defaultTransport returns a transport that probes its connections and closes one that has not
+// responded for 20 seconds. Otherwise later requests would keep using a dead HTTP/2 connection,
+// because a request's deadline cancels only its own stream.
 func defaultTransport() http.RoundTripper {
 	const probe = 10 * time.Second
 
@@ -187,12 +188,14 @@ func defaultTransport() http.RoundTripper {
 	return t
 }
 
-// noRetryTransport stops net/http from retrying writes. http.Transport silently retries a POST with an
-// Idempotency-Key header if a reused connection breaks. A dial error could then come from the
-// second attempt after the first had arrived, and reporting NotDone would be wrong.
+// noRetryTransport stops net/http from retrying writes. http.Transport silently retries a POST with
+// an Idempotency-Key header if a reused connection breaks. A dial error could then come from the
+// second attempt after the first had arrived, and the client would wrongly report that the request
+// had no effect (NotDone).
 //
-// The transport checks only the canonical spelling, so this type lower-cases the header, which
-// is equivalent on the wire. A request that was never written is still retried, which is safe.
+// http.Transport recognizes only the canonical spelling of the header name, so this type
+// lower-cases it, which is equivalent on the wire. A request that was never written is still
+// retried, which is safe.
 type noRetryTransport struct {
 	base http.RoundTripper
 	// prefix is the escaped path of Config.BaseURL, without a trailing slash.

@@ -125,7 +125,7 @@ func classifyResponse(e *stripesdk.Error) *retryproof.Error {
 	case status == http.StatusBadRequest && e.Type == stripesdk.ErrorTypeInvalidRequest:
 		notDone(retryproof.CodeInvalid)
 	case status >= 500:
-		out.Hint = "retries will replay this error: look up the outcome by reference"
+		out.Hint = "retries get the same stored error: look up the outcome by the payment's or refund's reference"
 	}
 	return out
 }

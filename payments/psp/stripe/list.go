@@ -40,7 +40,8 @@ func (c *Client) ListRefunds(ctx context.Context, from, to time.Time, after stri
 		func(r psp.Refund) string { return r.ID })
 }
 
-// listParams validates and builds list parameters. The range is nil if the interval is empty.
+// listParams returns the paging parameters and the creation-time filter of a list request. The
+// filter is nil if [from, to) is empty at Stripe's resolution of one second.
 func listParams(ctx context.Context, from, to time.Time, after string, limit int) (stripesdk.ListParams, *stripesdk.RangeQueryParams, error) {
 	var params stripesdk.ListParams
 	if err := checkLookup(ctx, "a window", ""); err != nil {
@@ -65,7 +66,8 @@ func listParams(ctx context.Context, from, to time.Time, after string, limit int
 	return params, &stripesdk.RangeQueryParams{GreaterThanOrEqual: first, LesserThan: end}, nil
 }
 
-// page converts the first page of l and returns the next cursor.
+// page converts the items on the first page of l with read. It also returns the cursor of the next
+// page, which is the last item's ID, or "" if there are no more pages.
 func page[From, To any](ctx context.Context, l *stripesdk.V1List[From], read func(From) To, id func(To) string) ([]To, string, error) {
 	if err := l.Err(); err != nil {
 		return nil, "", lookupError(classify(ctx, err))

@@ -18,8 +18,9 @@ const saveDelay = 200 * time.Millisecond
 // Feed is the driver-specific source of a [Receiver]'s messages. It takes ownership of broker
 // partitions for this process and adds their messages to the Receiver.
 //
-// Exclusive ownership of a partition only avoids duplicate work. If two processes own one for a
-// moment, each delivers every group in order and saves only progress that was really made.
+// Correctness does not depend on exclusive ownership of a partition, which only avoids duplicate
+// work. If two processes own one for a moment, each delivers every group in order and saves as
+// acknowledged only messages that really were.
 type Feed interface {
 	// Save stores at the broker the [Checkpoint] of each partition that this process owns. Calls do
 	// not overlap.
@@ -32,8 +33,9 @@ type Feed interface {
 type Receiver struct {
 	name   string
 	feed   Feed
-	saving chan struct{} // a lock that guards saved and serializes Feed.Save
-	// saved is the value of version at the last successful Feed.Save.
+	saving chan struct{} // a lock that serializes Feed.Save and guards the field saved
+	// saved is the value of the change counter, version, at the last successful Feed.Save. If it is
+	// lower than version, there are unsaved checkpoints.
 	saved uint64
 
 	mu        sync.Mutex
@@ -90,9 +92,9 @@ func (r *Receiver) receive(ctx context.Context, limit int, wait time.Duration) (
 }
 
 // take starts up to limit deliveries. mustSave is true if their delivery counts must be stored at
-// the broker before they are handled, so that a message that crashes the process is still counted.
-// A new message's first delivery skips that round trip: after a crash, the process that takes over
-// the partition starts counting.
+// the broker before they are handled, so that a delivery that crashes the process is still counted.
+// A new message's first delivery skips that round trip; if it causes a crash, counting starts in
+// the process that takes over the partition.
 func (r *Receiver) take(limit int) (out []queue.Delivery, mustSave bool) {
 	out = r.scheduler.Take(limit)
 	for _, d := range out {
@@ -250,7 +252,7 @@ func (s *Signal) Next() <-chan struct{} {
 	return s.next
 }
 
-// Notify wakes the waiters.
+// Notify wakes every goroutine that waits on a channel from Next.
 func (s *Signal) Notify() {
 	if s.next != nil {
 		close(s.next)

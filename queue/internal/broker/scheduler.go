@@ -12,13 +12,15 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// Entry is an unacknowledged message. Its Attempt is the number of deliveries so far.
+// Entry is an unacknowledged message in a [Scheduler]. Its Attempt is the number of deliveries so
+// far.
 type Entry struct {
 	queue.Delivery
 
 	// Offset is the message's position. It increases within a partition and may have gaps.
 	Offset int64
-	// Inherited reports that a previous owner of the partition may have delivered the message.
+	// Inherited reports that the process that previously consumed the partition may already have
+	// delivered the message.
 	Inherited bool
 	// OnAck, if set, forwards the acknowledgement to the broker.
 	OnAck func() error
@@ -47,8 +49,8 @@ type group struct {
 	// inFlight is the number of entries, from the front, that are delivered and await an Ack.
 	inFlight int
 	until    time.Time // when the visibility timeout or the Nack delay ends
-	// turn orders groups that have the same until: the one that was blocked first is released
-	// first.
+	// turn breaks ties between groups whose timeout or delay ends at the same time: the one that
+	// was blocked first becomes ready first.
 	turn uint64
 	at   int // position in the Scheduler.blocked heap
 }
@@ -58,8 +60,9 @@ type groupKey struct {
 	name      string
 }
 
-// maxReach limits how far apart in their partition the messages of one group's batch may be. The
-// checkpoint must list every unacknowledged message between them, so this bounds its size.
+// maxReach limits the distance, in messages of the partition, between the first and the last
+// message of one group that are delivered together. A saved [Checkpoint] lists every unacknowledged
+// message before the last delivered one, so this limits its growth.
 const maxReach = 1000
 
 // Scheduler decides which messages of a subscription to deliver next, with the semantics of
@@ -114,9 +117,9 @@ func (s *Scheduler) Add(e *Entry, name string) {
 }
 
 // Take delivers up to limit messages. A redelivery is returned alone, so that a message that
-// crashes its receiver does not raise the delivery counts of others. The exception is a redelivery
-// after a Nack, which rules out a crash: it comes with the later messages of its group, which the
-// inbox tries in order to tell whether only the first one fails.
+// crashes its receiver does not raise the delivery counts of others. After a Nack, which rules out
+// a crash, the redelivery comes with the later messages of its group instead, so that the inbox can
+// try them to find out whether only the first message fails.
 func (s *Scheduler) Take(limit int) []queue.Delivery {
 	var out []queue.Delivery
 	for len(s.ready) > 0 && len(out) < limit {
@@ -237,7 +240,8 @@ func (s *Scheduler) drop(p *Partition) {
 	}
 }
 
-// revoke invalidates the group's receipts from index i on.
+// revoke invalidates the receipts of the group's in-flight messages from index i on, so that those
+// messages can be delivered again.
 func (s *Scheduler) revoke(g *group, i int) {
 	for _, e := range g.entries[i:g.inFlight] {
 		delete(s.receipts, e.Receipt)

@@ -10,9 +10,9 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// HeaderRoom is the number of bytes that a driver reserves in each message for metadata. It fits
-// the encoded form of the 3,000 bytes of attributes and headers that Features.MaxMessageBytes
-// promises room for.
+// HeaderRoom is the number of bytes of a broker's message size limit that a driver reserves for
+// metadata. queue.Features.MaxMessageBytes promises room for 3,000 bytes of attributes and headers,
+// and they are larger once encoded.
 const HeaderRoom = 10_000
 
 // Binding maps a message's CloudEvents attributes to broker headers and back (a CloudEvents

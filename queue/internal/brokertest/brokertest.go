@@ -100,7 +100,8 @@ func Send(t testing.TB, q queue.Queue, messages ...queue.Message) {
 	Check(t, q.Send(ctx, messages...))
 }
 
-// Eventually polls done until it returns true.
+// Eventually polls done until it returns true. If that takes too long, it stops the test and
+// reports what, the description of the awaited condition.
 func Eventually(t testing.TB, what string, done func() bool) {
 	t.Helper()
 	ticker := time.NewTicker(20 * time.Millisecond)

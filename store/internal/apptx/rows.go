@@ -145,7 +145,8 @@ func (t *transaction) canDefer(writes []store.Write) bool {
 }
 
 // lazySession is a store.Session that opens a real session only when it needs the database. An
-// update that reads only prefetched absent rows and defers its inserts costs no round trip.
+// update therefore costs no round trip if the rows that it reads were found absent when the
+// transaction began and its inserts are held back until COMMIT.
 type lazySession struct {
 	tx         *transaction
 	deferrable bool

@@ -21,8 +21,8 @@ type Scope struct {
 	shared    bool   // rolling back this scope would also undo a write of an outer scope
 }
 
-// noteWrite records that a write through s succeeded. It marks every savepoint set after s as
-// shared, because rolling one of them back would also undo that write.
+// noteWrite records that a write through s succeeded. It sets Scope.shared on every scope nested in
+// s, because rolling back to one of their savepoints would also undo that write.
 func (t *transaction) noteWrite(s *Scope) {
 	s.wrote = true
 	for _, inner := range t.scopes[slices.Index(t.scopes, s)+1:] {
@@ -30,7 +30,8 @@ func (t *transaction) noteWrite(s *Scope) {
 	}
 }
 
-// locked runs f with exclusive use of the connection, provided that the scope is still usable.
+// locked runs f with exclusive use of the transaction's connection. It returns an error instead if
+// the scope has ended or the transaction has failed.
 func (s *Scope) locked(ctx context.Context, f func(t *transaction) error) error {
 	t := s.tx
 	if ctx.Err() != nil {

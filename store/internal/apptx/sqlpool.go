@@ -51,8 +51,9 @@ var errLimited = misuse(
 	"call SetMaxOpenConns on the original *sql.DB, not on Pool() or GORM's DB()",
 )
 
-// NewSQLPool returns a pool whose calls join the transaction of the store owner that their context
-// carries, and otherwise use a connection from acquire. Only [SQLPool.Within] uses tables.
+// NewSQLPool returns the pool for owner, a store. A call on the pool joins the transaction of owner
+// that its context carries, and otherwise uses a connection from acquire. tables is used only by
+// [SQLPool.Within].
 func NewSQLPool(owner store.DB, tables *sqltable.DB, acquire Acquire) *SQLPool {
 	p := &SQLPool{owner: owner, tables: tables, acquire: acquire}
 	p.DB = sql.OpenDB(connector{p})
@@ -99,7 +100,8 @@ func (p *SQLPool) Within(tx *sql.Tx) store.DB {
 	return Unmanaged(&p.tables.Instance, sqltable.Tx{DB: p.tables, Query: tx})
 }
 
-// Scope returns the root scope of tx if it is a running transaction of this pool.
+// Scope returns the outermost [Scope] of tx. It returns false unless tx is an open transaction that
+// [SQLPool.Run] passed to the application.
 func (p *SQLPool) Scope(tx *sql.Tx) (*Scope, bool) {
 	root, ok := p.running.Load(tx)
 	if !ok {

@@ -16,7 +16,7 @@ const (
 	setsRole
 )
 
-// inspect reports whether PostgreSQL or SQLite text, which may hold several statements, ends the
+// inspect reports whether sql, which holds one or more PostgreSQL or SQLite statements, ends the
 // transaction, sets a savepoint or switches roles. It looks at the leading keywords of each
 // statement, so it guards against mistakes and is not a security boundary.
 func inspect(sql string) (found traits) {
@@ -109,7 +109,8 @@ func wordLength(s string) int {
 	return len(s)
 }
 
-// skipEscapeString skips the remainder of an E'...' literal.
+// skipEscapeString returns the text after the closing quote of a PostgreSQL E'...' literal. s
+// starts inside the literal.
 func skipEscapeString(s string) string {
 	for i := 0; i < len(s); i++ {
 		if s[i] == '\\' || strings.HasPrefix(s[i:], "''") {

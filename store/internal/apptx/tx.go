@@ -29,8 +29,9 @@ type Conn interface {
 	// Commit applies writes, which are sorted by key, and commits the transaction.
 	Commit(ctx context.Context, writes []store.Write) error
 
-	// Rollback rolls back the transaction, even if ctx is canceled. It then returns the current rows
-	// for the sorted keys, so that the caller can detect a concurrent commit.
+	// Rollback rolls back the transaction, even if ctx is canceled. It then reads and returns the rows
+	// for keys, which are sorted, so that the caller can detect whether a concurrent transaction
+	// changed them.
 	Rollback(ctx context.Context, keys []store.Key) ([]store.Row, error)
 
 	// Check returns an error if the transaction has ended on the server. afterError is true if a
@@ -70,7 +71,7 @@ type Config struct {
 // ErrClosed is returned for a call on a transaction or savepoint that has ended.
 var ErrClosed = misuse(
 	"store: transaction has already ended",
-	"work that outlives a handler needs a context that is not derived from the handler's",
+	"for work that outlives the transaction, use a context that is not derived from the handler's",
 )
 
 // ErrForeign is returned by a store's Pool when the context carries a transaction of a type that
@@ -120,12 +121,12 @@ type transaction struct {
 	failure    error    // if set, the transaction must roll back
 	conflicted bool     // a statement hit a serialization failure or deadlock
 	unchecked  bool     // a statement failed since the last Conn.Check
-	roleSet    bool     // the application may have switched roles
+	roleSet    bool     // the application may have switched database roles (SET ROLE)
 	untracked  bool     // the application may have set savepoints with its own SQL statements
 
 	deferred   []store.Write
 	prefetched map[store.Key]store.Row
-	existing   map[store.Key]bool // rows known to exist; inserting one must not wait until COMMIT
+	existing   map[store.Key]bool // rows known to exist; a duplicate insert must fail before COMMIT
 }
 
 // Run calls f with a [Scope] for the transaction that config describes. It commits if f returns
@@ -171,8 +172,9 @@ func (t *transaction) finish(ctx context.Context, err error) error {
 		return err
 	}
 
-	// A duplicate may have committed between the prefetch and BEGIN. The application then saw its
-	// writes but not its idempotency key, so an error such as "already exists" must not be reported.
+	// A duplicate request may have committed between the prefetch and BEGIN. The application then saw
+	// the duplicate's writes but not its idempotency key, so a resulting error such as "already
+	// exists" must be replaced by a retryable conflict.
 	var keys []store.Key
 	if t.Stale {
 		keys = t.Keys
@@ -226,8 +228,8 @@ func (t *transaction) check(ctx context.Context) {
 	t.unchecked = false
 }
 
-// observe records whether a statement failed, and whether with a serialization failure or deadlock.
-// It returns err unchanged.
+// observe records that a statement failed if err is not nil, and whether the cause was a
+// serialization failure or deadlock. It returns err unchanged.
 func (t *transaction) observe(err error) error {
 	if err != nil {
 		t.unchecked = true

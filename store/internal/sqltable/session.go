@@ -185,7 +185,7 @@ func (d *DB) selectList(t *store.Schema) []string {
 // statements holds the SQL for one table.
 type statements struct {
 	read, insert, update, remove, add string
-	check                             string // UPDATE that also takes the expected row version
+	check                             string // UPDATE conditional on the expected row version
 	number                            string // INSERT that omits the auto-numbered column
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Dialect describes the differences between databases.
+// Dialect describes the column types and SQL syntax that differ between databases.
 type Dialect struct {
 	// Types maps each kind of store value to its SQL column type.
 	Types map[store.Kind]string
@@ -104,7 +104,8 @@ type Step struct {
 	Undo string
 }
 
-// Found is the existing schema: column names by unprefixed table name, and index names.
+// Found describes the schema that already exists: the column names of each table, keyed by table
+// name without its prefix, and the names of all indexes.
 type Found struct {
 	Columns map[string][]string
 	Indexes []string
@@ -190,7 +191,8 @@ func Missing(steps []Step, hint string) error {
 	return nil
 }
 
-// List returns the statement and arguments that select columns for a range query.
+// List returns the SELECT statement and its arguments for the range query l, with columns as the
+// select list.
 func (d Dialect) List(l store.List, columns []string) (sql string, args []store.Value) {
 	order, where := Order(l.Table, l.Index), []string(nil)
 	if l.Index != "" {

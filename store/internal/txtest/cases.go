@@ -54,7 +54,7 @@ func poolJoins(t *testing.T, fx Fixture) {
 			nested, err := fx.Begin(ctx, false)
 			Must(t, err)
 			Must(t, nested.Exec(ctx, Insert(10+id)), nested.Commit(ctx))
-			_ = nested.Rollback(ctx) // The usual deferred call.
+			_ = nested.Rollback(ctx) // as "defer Rollback" would after Commit
 			return result
 		})
 		wantError(t, err, result)
@@ -204,7 +204,7 @@ func commitPostponed(t *testing.T, fx Fixture) {
 	for id, result := range []error{errHandler, nil} {
 		err := fx.Run(t, func(ctx context.Context, tx Tx) error {
 			Must(t, tx.Exec(ctx, Insert(id)), tx.Commit(ctx))
-			_ = tx.Rollback(ctx) // The usual deferred call.
+			_ = tx.Rollback(ctx) // as "defer Rollback" would after Commit
 			Must(t, Publish(ctx, tx, id))
 			return result
 		})

@@ -18,7 +18,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// patience replaces the default timeouts, so that a slow machine does not change any outcome.
+// patience is the long timeout that these tests use in place of the default ones, so that a slow
+// machine does not change any outcome.
 const patience = time.Minute
 
 // awkward is a payload that text encodings of bytea and arrays must escape.
@@ -123,8 +124,9 @@ func (s service[T]) unrelatedOperations(t *testing.T) {
 	s.wantRows(t, 100, keys)
 }
 
-// keepsReply tests that an operation keeps the provider's response when its Commit transaction
-// fails. Without RetryFor and Lookup, that response is the only evidence that the call succeeded.
+// keepsReply tests that an external call's response is kept when the transaction that records it
+// (Operation.Commit) fails. For an operation that can neither be retried (RetryFor) nor looked up
+// (Lookup), that response is the only evidence that the call succeeded.
 func (s service[T]) keepsReply(t *testing.T) {
 	faults := []func(context.Context) error{
 		s.insertOrphan,
@@ -179,7 +181,8 @@ func (s service[T]) racingReports(t *testing.T) {
 			}
 			return 0, nil
 		},
-		// The loser of the race must not see the winner's row as a unique violation.
+		// The call and both reports race to run Commit. Those that lose must not get a unique violation
+		// from the winner's row.
 		Commit: func(ctx context.Context, _ T, id, _ int) (int, error) {
 			return int(runs.Add(1)), s.insert(ctx, 300+id)
 		},

@@ -24,11 +24,11 @@ type Command struct {
 	Status      statusCommand      `cmd:"" help:"Count what may need attention: calls with an unknown outcome, conflicts with a provider's records, dead letters and unsent events."`
 	Unknown     unknownCommand     `cmd:"" help:"List operations (calls to external services) that may or may not have taken effect."`
 	Conflicts   conflictsCommand   `cmd:"" help:"List conflicts: operations whose stored record contradicts what the provider reported."`
-	DeadLetters deadLettersCommand `cmd:"" help:"List messages that could not be sent or handled."`
+	DeadLetters deadLettersCommand `cmd:"" help:"List dead letters: messages that could not be sent or handled and are no longer retried."`
 	Log         logCommand         `cmd:"" help:"List operator actions and their results, newest first."`
-	Find        findCommand        `cmd:"" help:"Find requests by key, ID or caller."`
+	Find        findCommand        `cmd:"" help:"Find stored requests by idempotency key, request ID or caller."`
 	Show        showCommand        `cmd:"" help:"Print a request with its input, last error and history as JSON."`
-	Retry       actionCommand      `cmd:"" help:"Make the service try now to recover operations with an unknown outcome, instead of at its next scheduled attempt."`
+	Retry       actionCommand      `cmd:"" help:"Make the service try now, instead of at its next scheduled attempt, to resolve operations listed by 'admin unknown' (external calls with an unknown outcome)."`
 	Resolve     resolveCommand     `cmd:"" help:"Manually record the outcome of operations listed by 'admin unknown', after checking with the provider."`
 	Dismiss     actionCommand      `cmd:"" help:"Close conflicts listed by 'admin conflicts', after you have corrected the mismatch with the provider's records."`
 	Redrive     actionCommand      `cmd:"" help:"Retry dead letters (messages that could not be sent or handled) after fixing their cause."`

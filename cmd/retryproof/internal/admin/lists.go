@@ -37,9 +37,9 @@ var (
 )
 
 type filterFlags struct {
-	Name     string `help:"List only items of the operation or subscription with this name."`
+	Name     string `help:"List only items of the operation (external call) or event subscription with this name."`
 	Contains string `help:"List only items whose ID, caller, type, reason or error contains this text, ignoring case."`
-	After    string `help:"Continue a list from this cursor, which is printed after each page that has a next one."`
+	After    string `help:"Fetch the next page: pass the cursor that was printed after the previous page."`
 	Limit    int    `help:"Items per page, at most 500." default:"50"`
 }
 
@@ -82,7 +82,7 @@ type findCommand struct {
 	Key      string `arg:"" optional:"" help:"Idempotency key or request ID. To find a key used with retryproof.Once or a transactional HTTP handler, also set --caller and --endpoint: only a hash of the three is stored."`
 	Caller   string `help:"Find requests made by this authenticated user or tenant."`
 	Endpoint string `help:"Find requests to this endpoint, such as 'POST /orders'."`
-	After    string `help:"Continue a list from this cursor, which is printed after each page that has a next one."`
+	After    string `help:"Fetch the next page: pass the cursor that was printed after the previous page."`
 }
 
 // Run prints the first page of matching requests. One search call scans a limited number of rows,

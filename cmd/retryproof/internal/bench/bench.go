@@ -22,7 +22,7 @@ import (
 // Command runs one benchmark. Most benchmarks also measure a baseline of single-row commits on the
 // same database and report the ratio of the two, which is comparable across machines.
 type Command struct {
-	What     string        `arg:"" enum:"e2e,payments,once,operations,duplicates,replays,relay,inbox,dedup,workers,stream,proxy,sim" help:"Benchmark to run: e2e (serve over HTTP, from request to notification), payments (POST /payments), once (retryproof.Once), operations (Runner.Do without HTTP), duplicates (operations, with every fifth call a duplicate on a second client), replays (stored responses), relay (outbox to queue), inbox (a subscriber that posts to the ledger), dedup (a subscriber that writes nothing), workers (queue to merchant credit), stream (daily totals, one core), proxy (compared with a plain reverse proxy) or sim (simulated payments, one core)."`
+	What     string        `arg:"" enum:"e2e,payments,once,operations,duplicates,replays,relay,inbox,dedup,workers,stream,proxy,sim" help:"Benchmark to run: e2e (a serve process, from HTTP request to notification), payments (POST /payments), once (retryproof.Once), operations (external calls through Runner.Do, without HTTP), duplicates (operations, with every fifth call a duplicate on a second client), replays (retries that get a stored response), relay (sending outbox events to the queue), inbox (a subscriber that posts to the ledger), dedup (a subscriber that writes nothing), workers (crediting merchants from queued events), stream (computing merchants' daily totals, one core), proxy (retryproof proxy compared with a plain reverse proxy) or sim (simulated payments, one core)."`
 	Store    string        `type:"address" help:"URL of an empty database to benchmark on: postgres://…, sqlite:PATH or memory. Default: a temporary SQLite file, or memory for the stream and sim benchmarks." placeholder:"URL"`
 	Queue    string        `type:"address" help:"URL of an empty queue for the e2e, relay and workers benchmarks, in the same format as serve --queue. Default: memory (embedded NATS for e2e)." placeholder:"URL"`
 	Clients  int           `help:"Number of concurrent clients." default:"64"`
@@ -155,7 +155,7 @@ func (c *Command) print(out cli.Output, kind string, raw, run speed) error {
 
 	beside := "no commit baseline for this store (single-row commits are measured only on SQLite and PostgreSQL)"
 	if r.RawPerSecond > 0 {
-		beside = fmt.Sprintf("one-row commits: %.0f/s, %.0f µs of CPU; ratio %.2f, CPU ratio %.2f",
+		beside = fmt.Sprintf("baseline of one-row commits: %.0f/s, %.0f µs of CPU; throughput ratio %.2f, CPU ratio %.2f",
 			r.RawPerSecond, r.RawCPU, r.Ratio, r.CPURatio)
 	}
 

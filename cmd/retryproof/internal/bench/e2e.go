@@ -80,7 +80,8 @@ func (c *Command) e2e(ctx context.Context, out cli.Output, store open.OpenedStor
 		return out.JSON(r)
 	}
 	_, err = fmt.Fprintf(out.Stdout, "e2e on %s: %.0f payments/s, notified after %.0f ms (p50), %.0f ms (p99)\n"+
-		"CPU: %.0f µs each, or %.1f one-row commits; %d requests rejected\nby quarter: backlog %v, memory %v MB\n",
+		"CPU: %.0f µs per payment, as much as %.1f one-row commits; %d requests rejected\n"+
+		"after each quarter of the run: backlog %v, memory %v MB\n",
 		store.Kind, r.PerSecond, r.P50ms, r.P99ms, r.CPU, r.CPURatio, r.Rejected, r.Backlog, r.MemoryMB)
 	return err
 }

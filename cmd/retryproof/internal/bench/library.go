@@ -72,9 +72,9 @@ func (r *rig) once() (operation, error) {
 	}), err
 }
 
-// operations measures Runner.Do: two transactions per call. If duplicates is true, every fifth call
-// repeats the previous request through a second retryproof.Client, as a retry to another server
-// would.
+// operations returns the benchmark of retryproof.Runner.Do, which commits one transaction before an
+// external call and one after it. If duplicates is true, every fifth call repeats the previous
+// request through a second retryproof.Client, as a retry to another server would.
 func (r *rig) operations(duplicates bool) (operation, error) {
 	first, err := defineCharge(r.db)
 	if err != nil {

@@ -71,7 +71,9 @@ func (c *Command) sim(ctx context.Context, out cli.Output) error {
 		return out.JSON(r)
 	}
 
-	_, err = fmt.Fprintf(out.Stdout, "sim on %s, one core: %.0f payments/s in %d seeds (%.0f calls and %.0f switches each); bare switches: %.1f M/s; ratio %.2f; %.0f MiB live heap\n",
+	_, err = fmt.Fprintf(out.Stdout, "sim on %s, one core: %.0f payments/s in %d seeds "+
+		"(%.0f I/O calls and %.0f task switches per payment); "+
+		"baseline of switches without work: %.1f M/s; ratio to baseline %.2f; %.0f MiB live heap\n",
 		r.Store, r.PerSecond, r.Seeds, r.Calls, r.Steps, r.SwitchesPerSecond/1e6, r.Ratio, r.HeapMiB)
 	return err
 }

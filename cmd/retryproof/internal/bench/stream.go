@@ -92,7 +92,7 @@ func totalsJob(db store.DB, source *syntheticSource, name string, horizon, check
 func (c *Command) stream(ctx context.Context, out cli.Output, opened open.OpenedStore) error {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	r := streamResult{Store: opened.Kind}
-	fmt.Fprintf(out.Stderr, "measuring events on %s for %v, after a warm-up of one million IDs …\n",
+	fmt.Fprintf(out.Stderr, "measuring the daily totals job on %s for %v, after a warm-up of over a million events …\n",
 		opened.Kind, c.Duration)
 
 	if err := c.streamSpeed(ctx, opened.DB, &r); err != nil {
@@ -107,7 +107,8 @@ func (c *Command) stream(ctx context.Context, out cli.Output, opened open.Opened
 		{20_000, 10_000},
 		{200_000, 10_000},
 	} {
-		fmt.Fprintf(out.Stderr, "measuring a restore: %d results, %d of them written since the checkpoint …\n",
+		fmt.Fprintf(out.Stderr, "measuring a restore after a crash: %d daily totals, "+
+			"%d of them written since the last checkpoint …\n",
 			n.total, n.since)
 		ms, err := restoreTime(ctx, opened.DB, n.total, n.since)
 		if err != nil {
@@ -123,7 +124,7 @@ func (c *Command) stream(ctx context.Context, out cli.Output, opened open.Opened
 	fmt.Fprintf(out.Stdout, "totals on %s, one core: %.0f events per CPU second with %d deduplication IDs of %.0f bytes each; startup takes %.0f ms\n",
 		r.Store, r.PerSecond, r.OpenIDs, r.BytesOfID, r.LoadMS)
 	for _, m := range r.Restores {
-		fmt.Fprintf(out.Stdout, "restore: %7d results in total, %6d since the checkpoint: %6.1f ms\n",
+		fmt.Fprintf(out.Stdout, "restore: %7d daily totals, %6d written since the last checkpoint: %6.1f ms\n",
 			m.Total, m.Since, m.MS)
 	}
 

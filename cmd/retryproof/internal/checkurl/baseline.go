@@ -98,9 +98,9 @@ func (p *prober) takeSample(ctx context.Context) (s sample, err error) {
 	return s, err
 }
 
-// sendSample sends one ordinary request of the baseline, and returns a fatal error unless it
-// succeeds. If the server rejects the first request as malformed, it tries again with a quoted
-// idempotency key and keeps that form if it works.
+// sendSample sends one of the ordinary requests that precede the experiments, and returns a fatal
+// error unless it succeeds. If the server rejects the first request as malformed, it tries again
+// with a quoted idempotency key and keeps that form if it works.
 func (p *prober) sendSample(ctx context.Context, r *request) (response, error) {
 	first := p.latency == 0
 	patience := p.wait()
@@ -145,7 +145,7 @@ func (p *prober) hint(got response) string {
 	case got.status == 0:
 		return "check the URL and that the server is running"
 	case got.unauthenticated() || got.status == http.StatusForbidden:
-		return "check the credentials in -H, and whether they expired"
+		return "check that the credentials in the request headers (-H) are correct and have not expired"
 	case got.status == http.StatusTooManyRequests:
 		return "raise the server's rate limit for this run"
 	case got.status/100 == 3:
@@ -153,15 +153,15 @@ func (p *prober) hint(got response) string {
 	case got.status >= 500:
 		return "check the server's log"
 	case p.latency > 0 && !p.contains(uniqueMark):
-		return "if a field must be unique, put {unique} in it"
+		return "if a request field must differ between orders, put the {unique} placeholder in it"
 	case p.latency > 0 && got.status >= 400:
-		return "check whether stock, funds or a quota ran out"
+		return "earlier requests succeeded, so check whether they used up stock, funds or a quota"
 	}
 	return "correct the request, or pass --success if this response means success"
 }
 
 // measureStep waits for the side effects of the request in s, and returns how much the side effect
-// counter has changed since the reading before.
+// counter has changed from before, its reading before that request.
 func (p *prober) measureStep(ctx context.Context, s sample, before reading) (float64, error) {
 	unique := s.request.unique
 	patience := p.shortWait()
@@ -295,7 +295,8 @@ func (p *prober) learnDuplicates(ctx context.Context, s sample) error {
 }
 
 // summary returns the report's "baseline" line: the status and latency of an ordinary request,
-// where its record ID is, and how it changes the counter. It lets the user spot a wrong guess.
+// where its record ID is, and how it changes the side effect counter. It lets the user see whether
+// the checker detected these correctly.
 func (p *prober) summary() string {
 	parts := []string{fmt.Sprintf("%d in %v", p.sample.status, round(p.latency))}
 	switch {

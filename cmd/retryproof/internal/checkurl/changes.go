@@ -113,12 +113,13 @@ func otherBody(ctx context.Context, t *trial) error {
 	}
 
 	if len(invalid) > 0 {
-		what := "the server rejected the changed value even with a new key for " + strings.Join(invalid, ", ")
+		what := "key reuse could not be tested for these fields, because the server rejected their changed values " +
+			"even with a new key: " + strings.Join(invalid, ", ")
 		t.gaps = append(t.gaps, gap{What: what, Flag: "--other-body"})
 	}
 	if len(ignored) > 0 {
-		return violation(notExecuted, "a used key with a changed %s returned the first request's success: %s "+
-			"(if a field has no effect, use --ignore-field)", strings.Join(ignored, " or "), example)
+		return violation(notExecuted, "a request with a reused key and a changed %s returned the first request's "+
+			"success: %s (if a field has no effect, use --ignore-field)", strings.Join(ignored, " or "), example)
 	}
 	if len(detected) == 0 {
 		return nil
@@ -127,11 +128,12 @@ func otherBody(ctx context.Context, t *trial) error {
 	return reuseKeyConcurrently(ctx, t, detected[0])
 }
 
-// reuseKey sends a request and then a changed one (v) with the same idempotency key, whose response
-// it returns. If that is rejected, it retries the original. unnoticed is true if the server
-// reported success for a significant change without executing it.
+// reuseKey sends a request, then sends it again with the change v and the same idempotency key, and
+// returns the second response. If the server rejects the changed request, the original must still
+// be replayed. unnoticed is true if the server reported success for a significant change without
+// executing it.
 func reuseKey(ctx context.Context, t *trial, v variant) (got response, unnoticed bool, err error) {
-	when := "a used key with a changed " + v.name
+	when := "a request with a reused key and a changed " + v.name
 	r := t.request()
 	first, err := t.create(ctx, r)
 	if err == nil {
@@ -163,7 +165,7 @@ func reuseKey(ctx context.Context, t *trial, v variant) (got response, unnoticed
 	case !executed:
 		return got, t.significant(v, first, got), nil
 	case v.query:
-		t.note("the same key counts as a new request when the query parameter %s differs", v.name)
+		t.note("a request with a reused key is executed again if its query parameter %s differs", v.name)
 	case v.unique && ignoresKey(ctx, t, r, first):
 		t.warn(paidTwice, "%s was executed as a second request (if that field is the idempotency key, put {key} in it)", when)
 	default:
@@ -182,19 +184,20 @@ func ignoresKey(ctx context.Context, t *trial, r request, first response) bool {
 	return err == nil && got.ok() && (same || !known)
 }
 
-// significant reports whether it is an error that the server ignored the change v and replayed the
-// first result. For changes that may be harmless, such as a new timestamp, it records a note or a
-// warning and returns false.
+// significant reports whether the server was wrong to ignore the change v to a request and replay
+// the first result. For changes that may be harmless, such as a new timestamp, it records a note
+// and returns false.
 func (t *trial) significant(v variant, first, got response) bool {
 	echoed := slices.ContainsFunc(first.fields, func(f field) bool { return f.name == v.field.name })
 	switch {
 	case v.field.perAttempt() && !v.unique:
-		t.note("a retry may change %s without being rejected; the name suggests that it varies between attempts", v.name)
-	case t.Method == http.MethodPut && !slices.Equal(first.body, got.body):
-		t.note("a PUT with a used key updates the record")
-	case v.query && !echoed && presentationParameter.MatchString(snakeCase(v.field.name)):
-		t.note("the query parameter %s is not fingerprinted; its name suggests that it does not change the order",
+		t.note("the server accepts a retry with a changed %s; the field's name suggests that it may vary between attempts",
 			v.name)
+	case t.Method == http.MethodPut && !slices.Equal(first.body, got.body):
+		t.note("a PUT with a reused key and changed content updates the record")
+	case v.query && !echoed && presentationParameter.MatchString(snakeCase(v.field.name)):
+		t.note("the server ignores a change to the query parameter %s in a retry; "+
+			"its name suggests that it does not affect the result", v.name)
 	default:
 		return true
 	}
@@ -221,9 +224,10 @@ func reuseKeyConcurrently(ctx context.Context, t *trial, v variant) error {
 	return t.reset(ctx)
 }
 
-// overlap sends a request at the same time as a changed copy, which must not share its result. It
-// catches a server that stores results correctly but merges concurrent requests by too little, for
-// example by body alone. If counted is set, both requests must show in the counter.
+// overlap sends a request at the same time as a changed copy, and verifies that they get different
+// records. It catches a server that stores results correctly but wrongly merges concurrent
+// requests, for example because their bodies are equal. If counted is set, it also verifies that
+// there were two side effects.
 func overlap(ctx context.Context, t *trial, change func(request) request, counted bool, what string) error {
 	when := what + ", sent while the first request was running"
 
@@ -243,7 +247,7 @@ func overlap(ctx context.Context, t *trial, change func(request) request, counte
 			continue
 		}
 		if same, _ := t.sameRecord(ctx, a, b); same {
-			return violation("", "%s, returned the same record: %s", when, b)
+			return violation("", "%s, returned the same record as that request: %s", when, b)
 		}
 
 		if counted {
@@ -290,11 +294,13 @@ func newKey(ctx context.Context, t *trial) error {
 	case err != nil:
 		return err
 	case business && got.accepted():
-		t.warn("", "%s returned the first record; the server appears to deduplicate by the field that holds {unique}", when)
+		t.warn("", "%s returned the first request's record; "+
+			"the server appears to deduplicate by the field that holds {unique}", when)
 	case business:
 		t.note("%s is rejected, because the server requires the field that holds {unique} to be unique", when)
 	case got.accepted():
-		return violation("", "%s returned the first record: %s (if that is intended, use --skip new-key)", when, got)
+		return violation("", "%s returned the first request's record: %s (if that is intended, use --skip new-key)",
+			when, got)
 	default:
 		t.warn("the customer cannot place the same order twice", "%s returned %s", when, got)
 	}
@@ -391,7 +397,8 @@ func corrected(ctx context.Context, t *trial) error {
 	}
 
 	if !tested {
-		t.gaps = append(t.gaps, gap{What: "the server rejected none of the deliberately invalid bodies, so there was nothing to correct"})
+		t.gaps = append(t.gaps, gap{What: "the server rejected none of the deliberately invalid bodies, " +
+			"so resending a corrected request with the same key could not be tested"})
 	}
 
 	return nil

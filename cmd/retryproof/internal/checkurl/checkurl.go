@@ -41,8 +41,8 @@ type Command struct {
 	Success      []string      `sep:"none" placeholder:"RULE" help:"Responses to treat as success, by status and an optional body condition, such as '200,201' or '200 $.ok == true'. If a rule covers a 2xx status, other 2xx responses no longer count as success. Repeatable."`
 	InProgress   []string      `sep:"none" placeholder:"RULE" help:"Responses to treat as 'still running, retry later', in addition to 409, 423, 425 and 429. Same syntax as --success. Repeatable."`
 	Rejected     []string      `sep:"none" placeholder:"RULE" help:"Responses to treat as final rejections without a side effect, in addition to 4xx statuses that are not retried. Same syntax as --success. Repeatable."`
-	IgnoreFields []string      `name:"ignore-field" placeholder:"NAME" help:"Request or response field that may differ between a request and its retry, and is therefore neither changed nor compared. Repeatable."`
-	Wait         time.Duration `help:"How long to keep retrying a request that is still in progress, and to wait for its record to appear. Default: 30s, and 2m after --restart."`
+	IgnoreFields []string      `name:"ignore-field" placeholder:"NAME" help:"Request or response field that may differ between a request and its retry, such as a timestamp. The checker does not test changes to it or compare it between responses. Repeatable."`
+	Wait         time.Duration `help:"How long to keep retrying a request that is still in progress, and to wait for its record to appear. Default: 30s, or 2m after the --restart command has killed the server."`
 
 	OtherBody   string        `help:"Body of a different valid request. It is sent with an already used idempotency key, in addition to the automatic tests that change one field at a time."`
 	OtherURL    string        `name:"other-url" help:"Path of another resource that accepts the same body. Enables the other-url experiment, which tests that a key reused there does not replay the first response."`
@@ -51,15 +51,15 @@ type Command struct {
 	Outage      string        `help:"Shell command that makes the server return 5xx, for example by stopping its database. Enables the server-error experiment, which retries requests that failed during the outage. Requires --repair."`
 	Repair      string        `help:"Shell command that ends the failure caused by --outage, for example by starting the database again."`
 	Restart     string        `help:"Shell command that kills and restarts the server. Enables the server-killed experiment, which runs it during a request and then retries that request."`
-	Lifetime    time.Duration `help:"How long the server stores responses. The checker waits this long, then verifies that a retry is still deduplicated."`
+	Lifetime    time.Duration `help:"How long the server stores responses for replay. Enables the retry-horizon experiment, which waits until they have expired and then tests that a retry is still not executed again."`
 
 	Only        []string `help:"Run only the experiments (idempotency tests) with these names; see --list."`
 	Skip        []string `help:"Do not run the experiments (idempotency tests) with these names; see --list."`
 	Strict      bool     `help:"Exit with status 1 for warnings as well as errors."`
 	List        bool     `help:"List the experiments (idempotency tests) and the requests that each sends, then exit."`
 	DryRun      bool     `help:"Validate the settings, and print the request and the experiments without sending anything."`
-	IOwnThis    string   `name:"i-own-this" help:"Origin of a remote target, such as https://api.example.com. Required outside loopback, because the requests have real side effects." placeholder:"URL"`
-	MaxRequests int      `help:"Maximum number of requests to send, not including those that read --count." default:"1000"`
+	IOwnThis    string   `name:"i-own-this" help:"Origin of a remote target, such as https://api.example.com. Confirms that you own it. Required unless the host is localhost or a loopback address, because the requests have real side effects." placeholder:"URL"`
+	MaxRequests int      `help:"Maximum number of test requests to send. Requests to the --count URL are not included." default:"1000"`
 	Format      string   `help:"Output format: text, json or junit." enum:"text,json,junit" default:"text"`
 
 	curlFlags

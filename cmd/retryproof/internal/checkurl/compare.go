@@ -91,11 +91,13 @@ func (t *trial) compare(ctx context.Context, first, got response, when string) e
 
 	case first.id != "" && !known:
 		if slices.ContainsFunc(got.fields, func(f field) bool { return f.identifier() && f.value == first.id }) {
-			t.warnAltered("body", "%s returned the record in another format: %s, after %s", when, got, first)
+			t.warnAltered("body", "%s returned the record in another format: %s; the first response was %s",
+				when, got, first)
 			return nil
 		}
-		return alteredReplay("body", "%s returned a success without the record's ID: %s, after %s "+
-			"(if it means something else, describe it with --in-progress or --rejected)", when, got, first)
+		return alteredReplay("body", "%s returned a success without the record's ID: %s; the first response was %s "+
+			"(if the retry's response does not mean success, describe it with --in-progress or --rejected)",
+			when, got, first)
 	case same && got.id == "" && len(got.body) == 0: // only a Location
 		return nil
 	}
@@ -110,10 +112,12 @@ func (t *trial) compare(ctx context.Context, first, got response, when string) e
 	return t.compareFields(first, got, when)
 }
 
-// replayUnchanged is the fix for a replay that has the right record but other content.
+// replayUnchanged is the fix that the report recommends when a retry returns the right record but
+// its response differs from the first one.
 const replayUnchanged = "store the status, body and Location of the first response, and replay them unchanged"
 
-// alteredReplay returns the error for a replay in which part differs from the first response.
+// alteredReplay returns the finding for a retry whose response differs from the first response.
+// part names what differs: a header, "body" or the path of a JSON field.
 func alteredReplay(part, format string, args ...any) *finding {
 	return &finding{
 		severity: check.Error,
@@ -123,8 +127,9 @@ func alteredReplay(part, format string, args ...any) *finding {
 	}
 }
 
-// warnAltered is [alteredReplay] for a difference that a careful client can work around. Most
-// experiments replay a request, so only the first one that sees a difference reports it.
+// warnAltered records a warning that part of a retry's response differs from the first response in
+// a way that a careful client can work around. Most experiments retry a request, so only the first
+// experiment that sees the difference reports it.
 func (t *trial) warnAltered(part, format string, args ...any) {
 	if t.reportedParts[part] {
 		return
@@ -135,7 +140,8 @@ func (t *trial) warnAltered(part, format string, args ...any) {
 	t.warnings = append(t.warnings, f)
 }
 
-// idHint names the field that was taken for the record's ID, if that was a guess.
+// idHint returns a hint for the user that names the response field which the checker guessed to be
+// the record's ID. It is empty if no field was guessed or the field is simply called id.
 func (p *prober) idHint() string {
 	if p.idField == "" || strings.EqualFold(p.idField, "id") {
 		return ""
@@ -149,23 +155,24 @@ func (t *trial) compareHeaders(first, got response, when string) error {
 	switch {
 	case before == "" || before == after:
 	case after == "":
-		t.warnAltered("Location", "%s returned no Location header, after %s", when, before)
+		t.warnAltered("Location", "%s returned no Location header; in the first response it was %s", when, before)
 	case !locates(got, first):
-		return alteredReplay("Location", "%s returned Location %s, after %s", when, after, before)
+		return alteredReplay("Location", "%s returned Location %s; in the first response it was %s", when, after, before)
 	}
 
 	before, _, _ = mime.ParseMediaType(first.header.Get("Content-Type"))
 	after, _, _ = mime.ParseMediaType(got.header.Get("Content-Type"))
 	if before != after && len(got.body) > 0 && len(first.body) > 0 {
-		t.warnAltered("Content-Type", "%s returned Content-Type %q, after %q", when, after, before)
+		t.warnAltered("Content-Type", "%s returned Content-Type %q; in the first response it was %q",
+			when, after, before)
 	}
 
 	return nil
 }
 
 // compareText compares a retry's body with the first response's when they are not both JSON. Pages
-// often embed a time or a CSRF token, so a difference is at most a warning, unless the retry has
-// lost every number or is no longer JSON.
+// often embed a time or a CSRF token, so a difference is at most a warning, unless the retry is no
+// longer JSON or contains none of the first body's numbers, such as the order number.
 func (t *trial) compareText(first, got response, when string) error {
 	if len(first.body) == 0 || bytes.Equal(bytes.TrimSpace(first.body), bytes.TrimSpace(got.body)) {
 		return nil
@@ -180,9 +187,9 @@ func (t *trial) compareText(first, got response, when string) error {
 
 	switch {
 	case first.fields != nil && len(got.body) > 0, len(numbers) > 0 && !kept && got.id == "":
-		return violation(wrongResult, "%s returned %s, but the first response was %s", when, got, first)
+		return violation(wrongResult, "%s returned %s; the first response was %s", when, got, first)
 	case len(numbers) > 0:
-		t.warnAltered("body", "%s returned a different body: %s, after %s", when, got, first)
+		t.warnAltered("body", "%s returned a different body: %s; the first response was %s", when, got, first)
 	}
 
 	return nil
@@ -220,19 +227,19 @@ func (t *trial) compareFields(first, got response, when string) error {
 
 		switch {
 		case mutable && !essential && (!unfinished.MatchString(again.value) || unfinished.MatchString(f.value)):
-			t.note("%s differs in a retry", f.path)
+			t.note("the response field %s differs between the first response and a retry", f.path)
 		case !present && (first.id == "" && essential || secretField.MatchString(path)):
-			return alteredReplay(f.path, "%s returned no %s: %s, after %s (if clients can fetch it later, "+
-				"use --ignore-field)", when, f.path, got, first)
+			return alteredReplay(f.path, "%s returned no field %s: %s; the first response was %s "+
+				"(if clients can fetch the field later, use --ignore-field)", when, f.path, got, first)
 		case !present:
-			t.warnAltered(f.path, "%s returned no %s: %s, after %s", when, f.path, got, first)
+			t.warnAltered(f.path, "%s returned no field %s: %s; the first response was %s", when, f.path, got, first)
 
 		case essential && !mutable:
-			return alteredReplay(f.path, "%s returned %s %.100q, after %.100q (if it may change, use --ignore-field)",
-				when, f.path, again.value, f.value)
+			return alteredReplay(f.path, "%s returned %s %.100q; in the first response it was %.100q "+
+				"(if the field may change, use --ignore-field)", when, f.path, again.value, f.value)
 		default:
-			t.warnAltered(f.path, "%s returned %s %.100q, after %.100q (if it may change, use --ignore-field)",
-				when, f.path, again.value, f.value)
+			t.warnAltered(f.path, "%s returned %s %.100q; in the first response it was %.100q "+
+				"(if the field may change, use --ignore-field)", when, f.path, again.value, f.value)
 		}
 	}
 
@@ -272,8 +279,8 @@ func trimZeros(number string) string {
 	return strings.TrimSuffix(strings.TrimRight(number, "0"), ".")
 }
 
-// executed reports whether the server executed the request that returned got, instead of replaying
-// the response first. It compares record IDs, or else looks for an extra side effect, so the caller
+// executed reports whether got comes from a new execution and is not a replay of the earlier
+// response, first. It compares record IDs, or else looks for an extra side effect, so the caller
 // must have verified all earlier side effects.
 func (t *trial) executed(ctx context.Context, first, got response) (bool, error) {
 	if same, known := t.sameRecord(ctx, first, got); known {

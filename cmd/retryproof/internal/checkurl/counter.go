@@ -30,11 +30,11 @@ const (
 	// byTotal compares the total number of records before and after a request, so traffic from
 	// other clients disturbs it.
 	byTotal
-	// byRecord counts the listed records that contain the value that a request sent for the
-	// {unique} placeholder.
+	// byRecord attributes side effects to a request by counting the records in the --count list
+	// that contain the value that the request sent for the {unique} placeholder.
 	byRecord
-	// byFilter reads a count that the user's URL, selector or command filters by the value that a
-	// request sent for the {unique} placeholder.
+	// byFilter attributes side effects to a request by substituting its {unique} value in --count,
+	// --select or --count-command, which then count only that request's records.
 	byFilter
 )
 

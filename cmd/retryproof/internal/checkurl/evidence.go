@@ -14,8 +14,8 @@ import (
 const maxRuns = 4
 
 // try runs an experiment. Before it reports a wrong number of side effects as a server defect, it
-// verifies that the counter is reliable, and repeats the experiment if other traffic or a delay
-// could explain the number.
+// verifies that the counter (--count or --count-command) is reliable, and repeats the experiment if
+// other traffic or a delay could explain the number.
 func (p *prober) try(ctx context.Context, e experiment) (*trial, error) {
 	var suspects []*miscount
 	var suspected time.Time // when the first run with a miscount began
@@ -56,9 +56,10 @@ func (p *prober) try(ctx context.Context, e experiment) (*trial, error) {
 	}
 }
 
-// reproduces reports whether earlier runs of the experiment confirm the wrong count m. They must be
-// wrong in the same direction. Traffic from other clients disturbs random steps, so confirmation
-// takes one earlier wrong count at the same step, or two at any steps.
+// reproduces reports whether earlier runs of the experiment confirm the wrong side effect count m.
+// Their counts must be too high or too low like m's. Traffic from other clients disturbs the
+// experiment at random steps, so confirmation takes one earlier wrong count at the same step, or
+// two at any steps.
 func (m *miscount) reproduces(earlier []*miscount) bool {
 	alike := 0
 	for _, e := range earlier {
@@ -89,9 +90,10 @@ func (t *trial) run(ctx context.Context, e experiment) error {
 	return t.finish(ctx)
 }
 
-// confirm double-checks err if it is a defect inferred from responses, and returns the error to
-// report. It adds any extra side effects to the description. A failed retry is not reported as a
-// defect if an ordinary request fails too, for example because a token has expired.
+// confirm double-checks err if it is a server defect inferred from responses, and returns the error
+// to report. If too many side effects were counted, it adds their number to the defect's
+// description. A failed retry is not reported as a defect if an ordinary request fails too, for
+// example because a token has expired.
 func (t *trial) confirm(ctx context.Context, err error) error {
 	var f *finding
 	if !errors.As(err, &f) {
@@ -161,17 +163,19 @@ func (p *prober) checkCounter(ctx context.Context, m *miscount, recurrence time.
 		return nil
 	}
 
-	// A record that is missing from a full page may be on another, unless this one has the newest.
+	// A record that is missing from a full page may be on another page, unless this page lists the
+	// newest records.
 	after, err := p.read(ctx, "")
 	if err == nil && after.total <= before.total && !t.listsNewest(after.records) {
-		return unreliable("has stopped growing")
+		return unreliable("no longer grows when a record is created")
 	}
 
 	return err
 }
 
 // listsNewest reports whether a page of the --count list shows the newest records, and enough of
-// them for one experiment: it has at least ten, and this trial created the first or the last.
+// them for one experiment: the page has at least ten records, and this trial created its first or
+// last one.
 func (t *trial) listsNewest(records []string) bool {
 	const minPage = 10
 	if len(records) < minPage {

@@ -8,7 +8,8 @@ import (
 	"github.com/retryproof/retryproof/patterns/check"
 )
 
-// experiment is one idempotency test. Its code names a section of docs/findings.md.
+// experiment is one idempotency test. Code is its name, which is also a section of
+// docs/findings.md, and Sent describes the requests that it sends.
 type experiment struct {
 	Code string `json:"code"`
 	Sent string `json:"sent"`
@@ -67,7 +68,7 @@ var experiments = []experiment{
 	},
 	{
 		Code:   codeNewKey,
-		Sent:   "the same body with a new key",
+		Sent:   "a request, then the same body with a new key",
 		Impact: "a customer who orders the same thing twice sees two successes and gets one order",
 		Fix:    "identify retries by their key, not by their content",
 		Source: draft + "#section-2.6",
@@ -87,13 +88,13 @@ var experiments = []experiment{
 		Code:   "other-headers",
 		Sent:   "a retry with new tracing and User-Agent headers",
 		Impact: paidTwice,
-		Fix:    "exclude headers that vary between retries from the stored key and the request fingerprint",
+		Fix:    "ignore headers that vary between retries when looking up the key and fingerprinting the request",
 		Source: draft + "#section-2.4",
 		run:    otherHeaders,
 	},
 	{
 		Code:   "other-url",
-		Sent:   "a used key and the same body on another URL",
+		Sent:   "a request, then the same key and body to another URL",
 		Impact: notExecuted,
 		Fix:    "include the method and path in the stored key or the request fingerprint",
 		Source: draft + "#section-2.4",
@@ -121,7 +122,7 @@ var experiments = []experiment{
 	{
 		Code:   "anonymous",
 		Sent:   "a retry without credentials",
-		Impact: "anyone who learns a key can read its response",
+		Impact: "anyone who learns an idempotency key can read the response stored for it",
 		Fix:    "authenticate the request before looking up its key",
 		Source: draft + "#section-5",
 		run:    anonymous,
@@ -146,8 +147,8 @@ var experiments = []experiment{
 	},
 	{
 		Code:   "key-long",
-		Sent:   "keys of 36 to 1100 characters that differ only in the last one",
-		Impact: "the second order is treated as a duplicate and lost",
+		Sent:   "pairs of keys, 36 to 1100 characters long, that differ only in the last character",
+		Impact: "an order with a similar key is treated as a duplicate and lost",
 		Fix:    "reject keys that are too long to store",
 		Source: stripeDoc,
 		run:    keyLong,
@@ -155,14 +156,14 @@ var experiments = []experiment{
 	{
 		Code:   "key-case",
 		Sent:   "two keys that differ only in case",
-		Impact: "the second order is treated as a duplicate and lost",
+		Impact: "an order with a similar key is treated as a duplicate and lost",
 		Fix:    "compare keys byte by byte, with a binary collation in MySQL",
 		Source: draft + "#section-2.2",
 		run:    keyCase,
 	},
 	{
 		Code:   "key-quoted",
-		Sent:   "one key, first quoted as in the IETF draft and then unquoted",
+		Sent:   "one key, first in quotes as the IETF Idempotency-Key draft requires, then without them",
 		Impact: "the customer pays twice if a client update changes how keys are quoted",
 		Fix:    "strip the quotes before comparing keys",
 		Source: draft + "#section-2.1",
@@ -172,7 +173,7 @@ var experiments = []experiment{
 	{
 		Code:   "key-doubled",
 		Sent:   "a request with two key headers",
-		Impact: "proxies may change which of the two keys the server uses",
+		Impact: "a proxy may change which of the two key headers the server uses, so a retry may be executed again",
 		Fix:    "return 400 for multiple key headers",
 		Source: draft + "#section-2.1",
 		run:    keyDoubled,
@@ -190,7 +191,7 @@ var experiments = []experiment{
 		Code:   "server-error",
 		Sent:   "requests during --outage, then retries after --repair",
 		Impact: "the order is never accepted; with a new key the customer may pay twice",
-		Fix:    "roll back and release the key, or look up the outcome; never store a 5xx response",
+		Fix:    "after a failure, roll back and release the key, or look up the outcome; never replay a 5xx response",
 		Source: draft + "#section-2.6",
 		run:    serverError,
 		needs:  needsOutage,
@@ -208,7 +209,7 @@ var experiments = []experiment{
 		Code:   check.CodeRetryHorizon,
 		Sent:   "a request, then a retry after --lifetime",
 		Impact: paidTwice,
-		Fix:    "keep a unique (caller, key) row for as long as the record it protects",
+		Fix:    "keep each key, under a unique (caller, key) constraint, for as long as the record that it created",
 		Source: stripeDoc,
 		run:    afterLifetime,
 		needs:  needsLifetime,
@@ -231,12 +232,12 @@ func needsFields(r *recipe) *gap {
 func needsCreation(r *recipe) *gap {
 	naturallyIdempotent := r.Method == http.MethodPut || r.Method == http.MethodDelete
 	return unless(!naturallyIdempotent || strings.Contains(r.URL, keyMark),
-		"a "+r.Method+" is idempotent by definition, so a new key need not cause a second effect", "")
+		"a "+r.Method+" is idempotent by definition, so resending it with a new key need not have a second effect", "")
 }
 
 func needsEncoding(r *recipe) *gap {
 	return unless(reverseMembers(r.Body) != r.Body || strings.Contains(r.Body, boundary),
-		"the body is neither a JSON object nor from --form", "")
+		"the body has no encoding to vary: that needs a JSON object or a multipart form (--form)", "")
 }
 
 func needsBody(r *recipe) *gap { return unless(r.Body != "", "the request has no body", "") }

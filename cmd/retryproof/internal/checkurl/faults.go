@@ -103,8 +103,8 @@ func serverError(ctx context.Context, t *trial) error {
 }
 
 // isExcess reports whether err means that more side effects were counted than expected. Callers
-// ignore such an error while another request, whose outcome is unknown, could account for the
-// extra.
+// ignore such an error while another request, whose outcome is unknown, could have caused the extra
+// side effect.
 func isExcess(err error) bool {
 	var m *miscount
 	return errors.As(err, &m) && m.excess()

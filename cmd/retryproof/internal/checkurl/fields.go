@@ -13,7 +13,7 @@ import (
 // field is a scalar value in a body or a query string, and its position in that text.
 type field struct {
 	path       string // where the value is in the document, such as items[0].sku
-	name       string // the last member name in path
+	name       string // the last JSON member name in path, such as sku
 	value      string // the value with JSON or URL escaping removed
 	literal    bool   // the value is a JSON number, boolean or null, not a string
 	start, end int
@@ -205,9 +205,9 @@ func snakeCase(name string) string {
 	return strings.Trim(nonWord.ReplaceAllString(name, "_"), "_")
 }
 
-// A server's behaviour cannot show whether a field describes the order or only one attempt to place
-// it, so the checker decides by these conventional field names. Users can add other per-attempt
-// fields with --ignore-field.
+// Patterns that classify fields by their conventional names. The checker needs them because a
+// server's behaviour cannot show whether a field describes the order itself or only one attempt to
+// place it. Users can add other per-attempt fields with --ignore-field.
 var (
 	// perAttempt matches the names of fields, such as request_id or timestamp, that may differ
 	// between a request and its retry, or between their responses.
@@ -219,13 +219,14 @@ var (
 		`took|elapsed|latency|duration_ms|served_by|replay\w*|cached` +
 		`)(_ms)?$`)
 
-	// presentationParameter matches query parameters that shape the response or track its origin.
+	// presentationParameter matches query parameters that only affect the response's format, such
+	// as expand, or track where a visitor came from, such as utm_source.
 	presentationParameter = regexp.MustCompile(`^(` +
 		`(expand|include|embed|fields|select)(\W.*)?|format|alt|pretty\w*|verbose|debug|callback|` +
 		`locale|lang(uage)?|hl|tz|time_?zone|v|(api.)?version|utm_\w+|gclid|fbclid|_?` +
 		`)$`)
 
-	// identifier matches fields that can identify a record.
+	// identifier matches the names of fields that can identify a record, such as order_id.
 	identifier = regexp.MustCompile(`(^|_)(id|uuid|guid|pk|number|no|ref|reference)$`)
 )
 

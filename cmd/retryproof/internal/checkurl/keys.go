@@ -86,7 +86,7 @@ func keyMissing(ctx context.Context, t *trial) error {
 func keyLong(ctx context.Context, t *trial) error {
 	// The lengths straddle common column sizes. The shortest is a valid UUID.
 	for _, length := range []int{36, 64, 128, 255, 300, 1100} {
-		when := fmt.Sprintf("two %d-character keys that differ in the last character", length)
+		when := fmt.Sprintf("two requests whose %d-character keys differ in the last character", length)
 		prefix := (uuid.NewString() + strings.Repeat("a", length))[:length-1]
 		a, b := t.request().withKey(prefix+"1"), t.request().withKey(prefix+"2")
 
@@ -127,7 +127,7 @@ func keyCase(ctx context.Context, t *trial) error {
 	key := "key" + strings.ReplaceAll(uuid.NewString(), "-", "")[:24]
 	a, b := t.request().withKey(key), t.request().withKey(strings.ToUpper(key))
 
-	got, err := t.attempt(ctx, t.request().withKey("X"+b.key[1:]), "an uppercase key")
+	got, err := t.attempt(ctx, t.request().withKey("X"+b.key[1:]), "a request with an uppercase key")
 	if err != nil || !got.accepted() {
 		return err
 	}
@@ -135,7 +135,7 @@ func keyCase(ctx context.Context, t *trial) error {
 		return err
 	}
 
-	_, collision, err := collide(ctx, t, a, b, "two keys that differ in case")
+	_, collision, err := collide(ctx, t, a, b, "two requests whose keys differ only in case")
 	if collision != "" {
 		t.warn("", "%s", collision)
 		return t.reset(ctx)
@@ -145,7 +145,7 @@ func keyCase(ctx context.Context, t *trial) error {
 }
 
 func keyQuoted(ctx context.Context, t *trial) error {
-	const when = "the key without its quotes"
+	const when = "a retry with the quotes removed from its key"
 
 	r := t.request()
 	bare := strings.Trim(t.Headers[t.KeyHeader], `"`)
@@ -177,7 +177,7 @@ func keyDoubled(ctx context.Context, t *trial) error {
 	r := t.request()
 	r.header.Add(t.KeyHeader, strings.ReplaceAll(t.Headers[t.KeyHeader], keyMark, uuid.NewString()))
 
-	got, err := t.attempt(ctx, r, "two key headers")
+	got, err := t.attempt(ctx, r, "a request with two key headers")
 	if err == nil && got.accepted() {
 		t.expect(r)
 		t.warn("", "a request with two idempotency key headers was accepted with status %d", got.status)

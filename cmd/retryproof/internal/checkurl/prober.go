@@ -40,8 +40,8 @@ type prober struct {
 	conventions
 	counter counter
 
-	// reportedParts holds the parts of a replay that an earlier experiment found to differ from the
-	// first response.
+	// reportedParts holds the parts of a response, such as a header or a JSON field, that an
+	// earlier experiment warned about because they differed in a retry. Each is reported only once.
 	reportedParts map[string]bool
 }
 

@@ -44,7 +44,7 @@ func TestRecipe_ErrorIsOneLineWithPosition(t *testing.T) {
 		{"select: $.total", "2:9: select: requires count"},
 		{"count: ftp://host/", "2:8: count: "},
 		{"count: /orders?item={unique}", "2:8: count: uses {unique}, but the request does not"},
-		{"count: /orders?key={key}", "2:8: count: a count by {key} can hide duplicates"},
+		{"count: /orders?key={key}", "2:8: count: filtering by {key} can hide duplicates"},
 		{"count: /orders\ncount_command: wc -l", "3:16: count_command: cannot be combined"},
 		{"id: id", "2:5: id: "},
 		{"success:\n  - 201\n  - 2000", `4:5: success: invalid rule "2000"`},

@@ -105,7 +105,7 @@ type report struct {
 	NotTested []gap    `json:"not_tested"`
 
 	failed  []string // the names of the experiments that make the check fail
-	printed int      // how many of Results printNew has already processed
+	printed int      // the number of Results that printNew has already processed
 }
 
 func (r *report) add(res result) {
@@ -116,8 +116,8 @@ func (r *report) add(res result) {
 	}
 }
 
-// skip lists an experiment as not tested. If --only and --skip selected it, it also gets a result
-// with the outcome "skipped".
+// skip lists an experiment in the report's "not tested" section. Unless --only or --skip excluded
+// the experiment, it also gets a result with the outcome "skipped".
 func (r *report) skip(e experiment, why gap, selected bool) {
 	why.Code = e.Code
 	r.NotTested = append(r.NotTested, why)

@@ -17,7 +17,7 @@ type outcome int
 
 const (
 	failed     outcome = iota // a 5xx or no response: the request may or may not have taken effect
-	inProgress                // the client should retry later
+	inProgress                // the request is still running or was throttled, so the client should retry
 	rejected                  // the request was permanently rejected and had no side effect
 	succeeded
 )
@@ -56,7 +56,8 @@ func (r response) location() string { return r.header.Get("Location") }
 
 func (r response) ok() bool { return r.outcome == succeeded }
 
-// accepted reports whether a client that sent a new request would consider it executed.
+// accepted reports whether r, as the response to a new request, means that the request was
+// executed. Unlike ok, it is false for a 4xx that only identifies an earlier request's record.
 func (r response) accepted() bool { return r.ok() && (!r.duplicate || r.status < 400) }
 
 func (r response) mentions(text string) bool { return bytes.Contains(r.body, []byte(text)) }

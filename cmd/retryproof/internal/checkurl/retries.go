@@ -312,8 +312,8 @@ func interrupt(ctx context.Context, t *trial, how delivery, when string, later b
 }
 
 // equivalent sends a request and retries it with a change that should not matter, such as new
-// tracing headers. The retry must return the same record. Its rejection is an error if severe is
-// set, and otherwise a warning.
+// tracing headers. The retry must return the same record. If the retry fails, that is an error if
+// severe is set, and otherwise a warning.
 func equivalent(ctx context.Context, t *trial, change func(request) request, when string, severe bool) error {
 	r := t.request()
 	first, err := t.create(ctx, r)
@@ -351,7 +351,8 @@ func reordered(ctx context.Context, t *trial) error {
 	}, "a retry with the same fields in another encoding", false)
 }
 
-// reverseMembers reverses the members of a JSON object and of the objects nested in it.
+// reverseMembers reverses the order of the members of a JSON object and of the objects nested in
+// it. Other text is returned unchanged.
 func reverseMembers(text string) string {
 	members, err := idempotency.ObjectMembers([]byte(text))
 	if err != nil {

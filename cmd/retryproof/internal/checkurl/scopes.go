@@ -8,9 +8,9 @@ import (
 
 // This file has the experiments that use one key as another caller or on another URL.
 
-// control verifies that the request is still valid after change, such as another caller's
-// credentials, by sending it with a new idempotency key. counted reports whether its side effect
-// shows in the counter, which may list only one caller's records.
+// control verifies that the request is still valid after change, such as the use of another
+// caller's credentials, by sending it with a new idempotency key. counted reports whether --count
+// or --count-command saw its side effect; they may cover only one caller's records.
 func (t *trial) control(ctx context.Context, change func(request) request, flag string) (counted bool, err error) {
 	got, err := t.attempt(ctx, change(t.request()), "a request with "+flag)
 	if err != nil {
@@ -60,7 +60,7 @@ func (s scope) separate(ctx context.Context, t *trial) error {
 
 	switch same, known := t.sameRecord(ctx, first, got); {
 	case !got.accepted():
-		t.note("%s is rejected with %d", when, got.status)
+		t.note("%s is rejected with status %d", when, got.status)
 		if s.stranger {
 			if err := t.checkDisclosure(r, first, got, when); err != nil {
 				return err
@@ -93,9 +93,10 @@ func (s scope) separate(ctx context.Context, t *trial) error {
 	return overlap(ctx, t, change, counted, when)
 }
 
-// checkDisclosure verifies that got, the rejection of a stranger who reused r's idempotency key,
-// does not reveal the record that r created. It looks for the record's ID; an echo of the {unique}
-// value alone proves nothing, because the rejected request contains that too.
+// checkDisclosure verifies that got, the rejection sent to another or an anonymous caller who
+// reused r's idempotency key, does not reveal the record that r created. It looks for the record's
+// ID; an echo of the {unique} value alone proves nothing, because the rejected request contains
+// that too.
 func (t *trial) checkDisclosure(r request, first, got response, when string) error {
 	const impact = "anyone who learns a key can read another customer's order"
 
@@ -103,10 +104,10 @@ func (t *trial) checkDisclosure(r request, first, got response, when string) err
 	switch {
 	case first.id == "" || !slices.ContainsFunc(got.fields, isID) && !locates(got, first):
 	case got.mentions(r.unique):
-		return violation(impact, "%s was rejected with the first request's record: %s", when, got)
+		return violation(impact, "%s was rejected, but the response reveals the first request's record: %s", when, got)
 	default:
 		t.warn("anyone who learns a key can learn the ID of another customer's order",
-			"%s was rejected with the ID of the first request's record: %s", when, got)
+			"%s was rejected, but the response reveals the ID of the first request's record: %s", when, got)
 	}
 
 	return nil
@@ -116,7 +117,7 @@ func otherCaller(ctx context.Context, t *trial) error {
 	return scope{
 		change:   func(r request) request { return r.withHeaders(t.OtherCaller) },
 		flag:     "--other-caller",
-		when:     "a used key from another caller",
+		when:     "another caller's request with the same key",
 		stranger: true,
 	}.separate(ctx, t)
 }
@@ -126,7 +127,7 @@ func otherURL(ctx context.Context, t *trial) error {
 		r.url = t.OtherURL
 		return r
 	}
-	return scope{change: change, flag: "--other-url", when: "a used key on another URL"}.separate(ctx, t)
+	return scope{change: change, flag: "--other-url", when: "a request to another URL with the same key"}.separate(ctx, t)
 }
 
 // credentials returns a map from the name of each header that authenticates the request to "".

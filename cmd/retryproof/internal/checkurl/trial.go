@@ -15,7 +15,7 @@ import (
 const (
 	paidTwice   = "the customer pays twice"
 	notExecuted = "the customer sees success for a request that was not executed"
-	neverLearns = "the customer never sees the success and retries with a new key"
+	neverLearns = "the customer never learns that the request succeeded, and retries with a new key"
 	wrongResult = "a client that lost the first response acts on a wrong or incomplete result"
 )
 
@@ -25,7 +25,9 @@ const (
 type finding struct {
 	severity check.Severity
 	observed string
-	impact   string // empty for the experiment's own
+	// impact is what the defect means for a customer. If it is empty, the report uses
+	// experiment.Impact.
+	impact string
 
 	// altered is the part of a replay that differs from the first response, such as a field's path.
 	// It is empty for other findings.
@@ -39,7 +41,7 @@ func violation(impact, format string, args ...any) error {
 }
 
 // miscount is the error for a wrong number of side effects. It is reported as a server defect only
-// after the counter that measured it has been verified.
+// after the counter that measured it (--count or --count-command) has proved reliable.
 type miscount struct {
 	when string
 	made float64
@@ -63,11 +65,11 @@ type trial struct {
 	// verify wait longer for them.
 	patient bool
 
-	// base is the counter's total at the last reset. It is used only if the counter's kind is
-	// byTotal.
+	// base is the side effect counter's total at the last reset. It is used only if side effects
+	// are counted by comparing totals (byTotal).
 	base float64
 	// seen holds the side effects counted for each request, keyed by its {unique} value. The counts
-	// are used only if the counter's kind is byRecord or byFilter.
+	// are used only if the counter can attribute side effects to requests (byRecord or byFilter).
 	seen map[string]float64
 	// unread holds the {unique} values of the requests sent since the last successful verify, whose
 	// side effects must be counted again.
@@ -107,8 +109,8 @@ func (t *trial) reset(ctx context.Context) error {
 	return err
 }
 
-// watch includes r's side effects, identified by its {unique} value, in this trial's count, without
-// expecting any.
+// watch makes the trial count any side effects of r, which it recognizes by r's {unique} value.
+// Unlike expect, it does not raise the expected number.
 func (t *trial) watch(r request) {
 	t.seen[r.unique] += 0
 	if !slices.Contains(t.unread, r.unique) {
@@ -301,8 +303,8 @@ func (t *trial) warnTemporary(got response, when string) {
 }
 
 // finish ends a trial by sending one more ordinary request and verifying the count of side effects.
-// That shows that the counter still works, and exposes duplicates that were still waiting in the
-// server's job queue.
+// That shows that --count or --count-command still works, and exposes duplicates that were still
+// waiting in the server's job queue.
 func (t *trial) finish(ctx context.Context) error {
 	if t.counter.kind == noCounter {
 		return nil
@@ -324,8 +326,8 @@ func (t *trial) finish(ctx context.Context) error {
 	return err
 }
 
-// attempt sends a request that the server may reject. It retries only responses that are
-// evidently temporary.
+// attempt sends a request that the server may legitimately reject, and returns the last response.
+// It retries only after responses that appear temporary, such as 429 or 503.
 func (t *trial) attempt(ctx context.Context, r request, what string) (response, error) {
 	t.watch(r)
 	began := now()

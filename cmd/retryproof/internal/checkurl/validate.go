@@ -217,7 +217,7 @@ func (r *recipe) validateCounter() error {
 			return r.errorf(f[0], "%w", err)
 		}
 		if strings.Contains(f[1], keyMark) {
-			return r.errorf(f[0], "a count by %s can hide duplicates; filter by %s", keyMark, uniqueMark)
+			return r.errorf(f[0], "filtering by %s can hide duplicates; filter by %s instead", keyMark, uniqueMark)
 		}
 		if strings.Contains(f[1], uniqueMark) && !r.contains(uniqueMark) {
 			return r.errorf(f[0], "uses %s, but the request does not; put it in a field that the server stores", uniqueMark)

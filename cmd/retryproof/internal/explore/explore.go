@@ -28,7 +28,7 @@ type Command struct {
 	From       uint64   `help:"Random seed of the first simulation. Each further simulation uses the next number, and a seed always gives the same result." default:"1"`
 	KeepGoing  bool     `name:"keep-going" help:"Run the remaining simulations after one violates a guarantee, instead of stopping."`
 	Store      string   `type:"address" help:"Database for the simulations: memory, sqlite, or the postgres:// URL of an empty database." default:"memory"`
-	Without    []string `help:"Disable one of the service's safeguards, such as inbox, to see the failure that it prevents. An unknown name lists the valid ones. Repeatable." placeholder:"SAFEGUARD"`
+	Without    []string `help:"Disable one of the service's safeguards, such as inbox (deduplication of messages), to see the failure that it prevents. An unknown name prints the list of valid ones. Repeatable." placeholder:"SAFEGUARD"`
 	Exhaustive bool     `help:"Instead of random faults, try each kind of fault at every I/O call of a fixed payment, refund and failover scenario. Cannot be combined with --seeds, --twice or --store."`
 	Twice      bool     `help:"Run every simulation twice and fail if its events differ, to check that simulations are deterministic."`
 	Workers    int      `help:"Number of concurrent simulations. Always 1 on PostgreSQL." default:"2"`
@@ -123,17 +123,19 @@ func (c *Command) seeds() int {
 	return *c.Seeds
 }
 
-// cleanSummary returns the last line of a report without violations. With --without a violation was
-// expected, so the line says so and includes tried, which describes what was simulated.
+// cleanSummary returns the last line of a report that has no violations. If --without disabled a
+// safeguard, a violation was expected, so the line points that out and includes tried, which
+// describes what was simulated.
 func (c *Command) cleanSummary(tried string) string {
 	if len(c.Without) == 0 {
 		return "no violations found"
 	}
-	return fmt.Sprintf("expected violation NOT found without %s in %s", strings.Join(c.Without, " and "), tried)
+	return fmt.Sprintf("expected violation NOT found without %s (disabled by --without) in %s",
+		strings.Join(c.Without, " and "), tried)
 }
 
-// explore runs the seeds concurrently and returns their results in seed order. Without --keep-going,
-// it stops at the first violation.
+// explore runs one simulation per random seed, concurrently, and returns the results in seed order.
+// Without --keep-going, it stops at the first violation of a guarantee.
 func (c *Command) explore(ctx context.Context, out cli.Output, mutants []sim.Mutant) ([]sim.Result, error) {
 	workers := min(c.Workers, c.seeds())
 	if open.IsPostgres(c.Store) {
@@ -166,7 +168,7 @@ func (c *Command) explore(ctx context.Context, out cli.Output, mutants []sim.Mut
 				}
 				select {
 				case <-progress:
-					fmt.Fprintf(out.Stderr, "… %d of %d seeds\n", i, len(results))
+					fmt.Fprintf(out.Stderr, "… %d of %d seeds simulated\n", i, len(results))
 				default:
 				}
 			}
@@ -244,7 +246,8 @@ func (c *Command) print(out cli.Output, r Report) error {
 func (c *Command) conclude(out cli.Output, results []sim.Result, mutants []sim.Mutant, r Report) error {
 	if len(r.Violations) == 0 {
 		if missing := r.Counts.Missing(); len(missing) > 0 && r.Seeds >= 1000 && len(mutants) == 0 && !c.orders() {
-			return fmt.Errorf("explore: no violations, but the run never exercised: %s", strings.Join(missing, ", "))
+			return fmt.Errorf("explore: no violations, but coverage is incomplete; the simulations never exercised: %s",
+				strings.Join(missing, ", "))
 		}
 		if c.Format == "text" {
 			fmt.Fprintln(out.Stdout, c.cleanSummary(fmt.Sprintf("%d seeds; try more --seeds or a different --from", r.Seeds)))
@@ -263,7 +266,7 @@ func (c *Command) conclude(out cli.Output, results []sim.Result, mutants []sim.M
 		len(r.Violations), r.Seeds, first, c.command(first.Seed))
 }
 
-// command returns the command line that reproduces a seed.
+// command returns the command line that repeats the simulation with the given random seed.
 func (c *Command) command(seed uint64) string {
 	s := fmt.Sprintf("retryproof explore --from %d --seeds 1", seed)
 	if c.orders() {
@@ -337,10 +340,11 @@ func (c *Command) exhaust(ctx context.Context, out cli.Output, mutants []sim.Mut
 		err = out.JSON(r)
 	} else {
 		for i, scenario := range []string{"payment", "refund", "failover"} {
-			fmt.Fprintf(out.Stdout, "%s scenario: %d calls, %d with a lost processor response\n",
+			fmt.Fprintf(out.Stdout, "%s scenario: %d calls, or %d when a card processor response is lost\n",
 				scenario, e.Calls[2*i], e.Calls[2*i+1])
 		}
-		fmt.Fprintln(out.Stdout, "faults at each call: crash before, crash after, lost response, rejection; for failover, a Region failure")
+		fmt.Fprintln(out.Stdout, "faults at each call: crash before it, crash after it, lost response, rejection; "+
+			"in the failover scenario, a Region failure")
 		fmt.Fprintf(out.Stdout, "%d runs in %.1f s\n", e.Runs, r.Seconds)
 		if len(e.Violations) == 0 {
 			tried := fmt.Sprintf("%d single-fault runs; some violations need several faults, so try without --exhaustive", e.Runs)

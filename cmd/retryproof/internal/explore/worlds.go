@@ -67,7 +67,8 @@ func OpenWorlds(ctx context.Context, url string) (w Worlds, err error) {
 	return w, nil
 }
 
-// Run simulates one seed and empties the database afterwards.
+// Run runs the simulation for one random seed, with the safeguards in mutants disabled, and empties
+// the database afterwards.
 func (w Worlds) Run(ctx context.Context, seed uint64, mutants []sim.Mutant) (sim.Result, error) {
 	p := sim.PlanOf(seed)
 	p.Mutants = mutants

@@ -62,7 +62,7 @@ func (v *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 // redriveCommand retries a dead letter (an event, message or webhook that kept failing), or
 // dismisses a conflict with the provider's records.
 type redriveCommand struct {
-	Hop string `arg:"" name:"HOP" help:"Kind of entry, from the hop column of 'operator dead-letters'. Retried: outbox (unsent event), inbox (unapplied message), webhook (to a merchant). Dismissed: processor (a charge or refund that only the provider has), conflict." enum:"outbox,inbox,webhook,processor,conflict"`
+	Hop string `arg:"" name:"HOP" help:"Kind of entry, from the hop column of 'operator dead-letters'. These are retried: outbox (an unsent event), inbox (an unapplied message) and webhook (to a merchant). These are dismissed: processor (a charge or refund that only the provider has) and conflict (a payment or refund with contradictory outcomes)." enum:"outbox,inbox,webhook,processor,conflict"`
 	ID  string `arg:"" name:"ID" help:"ID of the dead letter or conflict, as listed by 'operator dead-letters'."`
 }
 
@@ -75,7 +75,7 @@ func (r *redriveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 		"/operator/dead-letters/"+r.Hop+"/"+url.PathEscape(r.ID)+"/redrive", nil)
 	if err == nil {
 		done := map[string]string{"inbox": "applied:", "outbox": "returned to the outbox:", "webhook": "queued for delivery:"}[r.Hop]
-		fmt.Fprintln(out.Stdout, cmp.Or(done, "dismissed under your name:"), clip.Line(r.ID))
+		fmt.Fprintln(out.Stdout, cmp.Or(done, "dismissed (recorded under your name):"), clip.Line(r.ID))
 	}
 	return err
 }

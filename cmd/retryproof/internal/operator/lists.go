@@ -57,7 +57,7 @@ func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 	}
 
 	if len(list.Unknown) >= list.Limit {
-		fmt.Fprintf(t, "… more may exist: the list is limited to %d per kind\n", list.Limit)
+		fmt.Fprintf(t, "… more may exist: the list is limited to %d payments and as many refunds\n", list.Limit)
 	}
 
 	return t.Flush()
@@ -97,7 +97,7 @@ func (p *deadLettersCommand) Run(ctx context.Context, c *Command, out cli.Output
 	}
 
 	if len(list.DeadLetters) >= list.Limit {
-		fmt.Fprintf(t, "… more may exist: the list is limited to %d per hop\n", list.Limit)
+		fmt.Fprintf(t, "… more may exist: the list is limited to %d for each value in the hop column\n", list.Limit)
 	}
 
 	return t.Flush()
@@ -144,7 +144,7 @@ func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 	}
 
 	if len(list.Found) >= list.Limit {
-		fmt.Fprintf(t, "… more may exist: the list is limited to %d per matched field\n", list.Limit)
+		fmt.Fprintf(t, "… more may exist: the list is limited to %d for each field that was searched\n", list.Limit)
 	}
 
 	return t.Flush()

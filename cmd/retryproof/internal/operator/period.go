@@ -87,7 +87,8 @@ func (r *reconcileCommand) Run(ctx context.Context, c *Command, out cli.Output) 
 // replayCommand applies the payment and refund events of a period that the queue has lost.
 type replayCommand struct{ periodFlags }
 
-// Run makes the server apply the period's lost events, and prints how many it checked and applied.
+// Run makes the server rebuild the period's events from the payment records and apply those that
+// the queue lost. It prints how many were checked and applied.
 func (r *replayCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	from, to, err := r.period()
 	if err != nil {

@@ -36,7 +36,7 @@ type attempt struct {
 	busyUntil time.Time
 	sentAt    time.Time
 	graphQL   bool
-	found     *idempotency.Response // result that the route's lookup found after a failed forward
+	found     *idempotency.Response // result fetched from the upstream after forwarding failed
 	connected atomic.Bool           // true once the request may have reached the upstream
 }
 
@@ -191,12 +191,14 @@ func (a *attempt) inspect(resp *http.Response) error {
 	result := classify(a.rules, received)
 
 	if result == succeeded && isAmbiguousLogin(a.rules, received) {
-		a.proxy.warn("a redirect to a login page was stored as a success; add a rule for it to the route's outcomes, "+
-			"with outcome: rejected if the redirect means that the session has expired", "route", a.text, "location", received.location.Path)
+		a.proxy.warn("a redirect to a login page was stored as a success; add a rule for it to the route's outcomes "+
+			"setting (use outcome: rejected if the redirect means that the session has expired)",
+			"route", a.text, "location", received.location.Path)
 	}
 
-	// A resent request cannot release its key, so a 400 is stored as a final failure. That is safe
-	// because the lookup has shown that the earlier attempts had no effect.
+	// A resent request cannot release its idempotency key for another try, so a 400 is stored as a
+	// final failure. That is safe because the lookup has shown that the earlier attempts had no
+	// effect.
 	if result == byStatus && a.claim.Rerun && a.lookup != nil && resp.StatusCode == http.StatusBadRequest {
 		result = failed
 	}
@@ -269,7 +271,7 @@ func (a *attempt) handleError(w http.ResponseWriter, r *http.Request, cause erro
 	if a.found == nil && ctx.Err() != nil && time.Since(a.sentAt) >= p.config.Upstream.Deadline {
 		later := time.Now().Add(overduePeriods * p.config.Upstream.Deadline)
 		err := p.state.advance(ctx, markBusyUntil, string(a.claim.ID), later)
-		p.log.Error("upstream exceeded upstream.deadline; raise it, or the request may run twice",
+		p.log.Error("upstream did not respond within upstream.deadline; raise that setting, or requests may run twice",
 			"route", a.text, "id", a.claim.ID)
 		a.writeUnknown(w, "overdue", err)
 		return

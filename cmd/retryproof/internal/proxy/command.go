@@ -27,7 +27,7 @@ type Command struct {
 	Config string `help:"YAML configuration file; see docs/reference/proxy.md." placeholder:"FILE"`
 	Check  bool   `help:"Validate the configuration and exit, without opening the store or a port."`
 	Listen string `help:"Address to listen on. Overrides the --config file. Default: 127.0.0.1:8088." placeholder:"HOST:PORT"`
-	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database for keys and responses, shared by all instances: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Overrides the --config file. Default without --config: sqlite:retryproof-proxy.db." placeholder:"URL"`
+	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database for idempotency keys and responses, shared by all instances: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Overrides the --config file. Default without --config: sqlite:retryproof-proxy.db." placeholder:"URL"`
 
 	Upstream  string   `group:"To try it without --config" help:"URL of the service to forward requests to, such as http://127.0.0.1:3000." placeholder:"URL"`
 	Route     []string `group:"To try it without --config" sep:"none" help:"Method and path to deduplicate, such as 'POST /orders/{id}/pay'. Repeatable." placeholder:"ROUTE"`
@@ -235,7 +235,7 @@ func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(c.lease(), 20*time.Second))
 	defer cancel()
 	if s.front.Shutdown(drain) != nil {
-		s.log.Warn("some requests did not finish; those on deduplicated routes are recovered as after a crash")
+		s.log.Warn("some requests did not finish before shutdown; those on deduplicated routes are recovered as after a crash")
 	}
 	return nil
 }

@@ -182,7 +182,7 @@ func (c *Config) validateUpstream() {
 		return
 	}
 	require(strings.Trim(c.upstream.Path, "/") == "" && c.upstream.RawQuery == "", "upstream.url",
-		"must have no path or query, because those of each request are forwarded unchanged")
+		"must have no path or query, because each request's own path and query are forwarded unchanged")
 
 	require(serviceName.MatchString(u.Name), "upstream.name",
 		"expected 1 to 58 letters, digits, '.', '_' or '-'; stored idempotency keys are looked up under this name, so it must never change")
@@ -224,7 +224,8 @@ func (c *Config) validateLimits() {
 	l, require := c.Limits, c.source.require
 
 	require(c.ClockSkew >= 100*time.Millisecond, "clock_skew", "must be at least 100ms")
-	require(c.Retention >= c.lease()+c.ClockSkew, "retention", "must be at least %v", c.lease()+c.ClockSkew)
+	require(c.Retention >= c.lease()+c.ClockSkew, "retention",
+		"must be at least %v, so that an idempotency key is kept until its request has ended", c.lease()+c.ClockSkew)
 
 	wait, status := c.Duplicates.Wait, c.Duplicates.Status
 	require(wait >= 0 && wait <= maxWait && wait%time.Second == 0, "duplicates.wait",
@@ -269,7 +270,7 @@ func (c *Config) callerMethods() int {
 func (c *Config) validateCaller() {
 	s, require := c.Caller, c.source.require
 	name := func(path, value string) {
-		require(value == "" || headerName.MatchString(value), path, "%q is not a valid name", value)
+		require(value == "" || headerName.MatchString(value), path, "%q is not a valid header or cookie name", value)
 	}
 
 	require(c.callerMethods() <= 1, "caller", "set only one of jwt, forward_auth, cookie, header and api_key")

@@ -23,7 +23,7 @@ type exchange struct {
 
 	relayedStatus int  // status of the upstream's response to this request, or 0 if there is none
 	addedWait     bool // true if the proxy, not the client, set the "Prefer: wait" header
-	inProgress    bool // the response is a 409 for a concurrent duplicate; Write applies duplicates.status
+	inProgress    bool // a duplicate's 409 is held back, for Write to send with the configured status
 }
 
 type exchangeKey struct{}
@@ -123,16 +123,17 @@ func (x *exchange) WriteHeader(status int) {
 		h.Del("Preference-Applied")
 	}
 
-	// Stock clients retry 503. They would take 409 for a failure, and start over with a new key.
+	// Standard HTTP clients retry a 503, but treat a 409 as a failure and start over with a new
+	// key.
 	x.inProgress = status == http.StatusConflict && !relayed && !replayed && h.Get("Retry-After") != ""
 	if !x.inProgress {
 		x.ResponseWriter.WriteHeader(status)
 	}
 }
 
-// Write implements http.ResponseWriter. It rewrites the error for a concurrent duplicate to use
-// duplicates.status, and passes other bodies through. It relies on the idempotency middleware
-// calling WriteHeader first and writing an error body in one call.
+// Write implements http.ResponseWriter. It gives the error for a concurrent duplicate the HTTP
+// status set in duplicates.status, and passes other bodies through. It relies on the idempotency
+// middleware calling WriteHeader first and writing an error body in one call.
 func (x *exchange) Write(body []byte) (int, error) {
 	if !x.inProgress {
 		return x.ResponseWriter.Write(body)

@@ -58,7 +58,7 @@ func (c *Config) newLookup(at string, p pattern, s lookupSettings) *lookup {
 	require(!strings.Contains(s.Select, "{key}"), at+".select", "cannot contain {key}; put {key} in the lookup's path, so that the upstream filters by it")
 	for name, value := range s.Headers {
 		require(headerName.MatchString(name) && !strings.ContainsAny(value, "\r\n"), at+".headers."+name,
-			"is not a valid header")
+			"is not a valid header name and value")
 	}
 
 	id := sha256.Sum256(fmt.Appendf(nil, "%q", []string{p.text, s.Path, s.Select, c.Upstream.KeyHeader}))
@@ -114,7 +114,7 @@ func (l *lookup) record(value any) ([]byte, error) {
 		return nil, nil
 	}
 	if reportsError(value) {
-		return nil, errors.New("the lookup returned an error with the status 200")
+		return nil, errors.New("the lookup returned HTTP status 200, but its body reports an error")
 	}
 
 	var text bytes.Buffer
@@ -144,8 +144,8 @@ func absenceOf(status int, header http.Header) absence {
 	return absence(fmt.Sprintf("%d %.64s", status, mediaType))
 }
 
-// subject returns the database key under which markLookupPassed records that this lookup, with none
-// as its kind of empty response, has passed verification.
+// subject returns the database key of the timestamp (markLookupPassed) at which this lookup last
+// passed verification. There is one key for each kind of empty response, given by none.
 func (l *lookup) subject(none absence) string { return l.id + " " + string(none) }
 
 // search runs a route's [lookup] for one request: it queries the upstream for the record that has
@@ -195,7 +195,7 @@ func (s search) query(ctx context.Context, key string) ([]byte, absence, error) 
 var (
 	errIgnoresKey = errors.New("the lookup finds a record for a key that was never sent; " +
 		"check that the upstream filters by the whole key, and that lookup.select picks one record")
-	errMissesSuccess = errors.New("the lookup does not find a request that succeeded; " +
+	errMissesSuccess = errors.New("the lookup does not find a request that is known to have succeeded; " +
 		"check lookup.path and lookup.select, and that the upstream stores the idempotency key that it receives")
 )
 
@@ -257,9 +257,9 @@ const (
 	// lookup.
 	verifyInterval = 5 * time.Second
 
-	// distrustPeriod is how long after a failed verification a lookup must pass again before its
-	// empty results are trusted. A lookup that works only sometimes, as on a lagging replica, thus
-	// stays untrusted.
+	// distrustPeriod is how long a lookup's empty results stay untrusted after it fails
+	// verification. Only a verification that passes after this period restores trust, so a lookup
+	// that works only sometimes, as on a lagging replica, stays untrusted.
 	distrustPeriod = 10 * time.Minute
 )
 
@@ -296,8 +296,9 @@ func (s search) verifyLater(busyUntil time.Time) {
 	})
 }
 
-// distrust records in the database that the lookup failed verification. No instance then resends
-// requests on this route until the lookup passes again, at least distrustPeriod later.
+// distrust records in the database that the route's lookup returned a wrong result. No proxy
+// instance then resends requests on this route until the lookup passes verification again, at least
+// distrustPeriod later.
 func (s search) distrust(ctx context.Context, cause error) {
 	p := s.proxy
 	if err := p.state.advance(ctx, markLookupFailed, s.lookup.id, time.Now()); err != nil {

@@ -111,8 +111,8 @@ func classify(rules []rule, result upstreamResult) outcome {
 }
 
 // classifyRedirect returns the outcome of a redirect. It is normally succeeded, as after a form
-// submission. A 301 to the request's own path, or a redirect to a login page that links back to it,
-// means that the handler never ran, and is rejected.
+// submission. It is rejected (the upstream's handler never ran) for a 301 to the request's own
+// path, and for a redirect to a login page that has that path as a parameter.
 func classifyRedirect(result upstreamResult) outcome {
 	if result.location == nil {
 		return unknown
@@ -151,10 +151,10 @@ func isLoginPage(path string) bool {
 	return strings.Contains(path, "login") || strings.Contains(path, "signin")
 }
 
-// classifyErrors returns the outcome of a 200 response, which is succeeded unless the body is a
-// GraphQL error. GraphQL omits "data" only if execution never began, so that case is rejected. If
-// "data" or all its fields are null, a mutation may have failed halfway, and the outcome is
-// unknown.
+// classifyErrors returns the outcome of a 200 response: succeeded, unless the body is a GraphQL
+// error. GraphQL omits "data" only if execution never began, so the outcome is then rejected (no
+// effect). If "data" or all its fields are null, a mutation may have failed halfway, and the
+// outcome is unknown.
 func classifyErrors(result upstreamResult) outcome {
 	if !bytes.Contains(result.body, []byte(`"errors"`)) {
 		return succeeded

@@ -47,9 +47,9 @@ type Proxy struct {
 	background sync.WaitGroup
 }
 
-// operationName is the library operation under which the proxy records forwarded requests. It is
-// part of every stored key and must not change. All routes share it, so that editing a route does
-// not discard that route's keys.
+// operationName is the name of the retryproof.Operation under which the proxy records forwarded
+// requests. It is part of every stored key and must not change. All routes share it, so that
+// editing a route does not discard that route's keys.
 const operationName = "forward"
 
 const (

@@ -36,7 +36,8 @@ func (c *Config) addRoute(at string, s routeSettings) {
 
 	require(s.Anonymous || c.callerMethods() > 0, at,
 		"no caller is configured; set caller to define how users are identified, or set anonymous: true if the route has no users")
-	require(!s.Rerun || s.Lookup == nil, at+".rerun", "cannot be combined with lookup, which already resends a request once it shows that the request had no effect")
+	require(!s.Rerun || s.Lookup == nil, at+".rerun", "cannot be combined with lookup: "+
+		"the proxy already resends a request once the lookup shows that it had no effect")
 
 	r := &route{pattern: p, anonymous: s.Anonymous, optionalKey: s.OptionalKey, rerun: s.Rerun}
 	if s.Lookup != nil {

@@ -42,7 +42,8 @@ type state struct {
 
 const stateTimeout = 5 * time.Second
 
-// get returns the stored timestamp for kind and subject, or the zero time if there is none.
+// get returns the shared timestamp of the given kind, such as markBusyUntil, for subject (a request
+// or lookup). It returns the zero time if there is none.
 func (s state) get(ctx context.Context, kind, subject string) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()

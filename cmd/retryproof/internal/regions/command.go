@@ -43,7 +43,7 @@ func withDirectory(ctx context.Context, url string, fn func(region.Directory) er
 
 	db, err := open.Store(ctx, url, region.Tables(), open.RequireSchema)
 	if err != nil {
-		return fmt.Errorf("%w; all Regions must use one database, which retryproof migrate up has prepared", err)
+		return fmt.Errorf("%w; all Regions must use one database, with its tables created by retryproof migrate up", err)
 	}
 	defer func() { _ = db.Close() }()
 
@@ -132,7 +132,7 @@ func (c *listCommand) printHomes(ctx context.Context, d region.Directory, out cl
 }
 
 type addCommand struct {
-	Name string `arg:"" help:"The Region's name, as in serve --region."`
+	Name string `arg:"" help:"Name of the Region. Its servers must be started with this name in serve --region."`
 	URL  string `arg:"" help:"The https URL at which other Regions and clients reach this Region."`
 }
 
@@ -141,7 +141,7 @@ func (c *addCommand) Run(ctx context.Context, parent *Command, out cli.Output) e
 		if err := d.Add(ctx, c.Name, c.URL); err != nil {
 			return err
 		}
-		fmt.Fprintf(out.Stdout, "%s is a Region of installation %s\n", c.Name, d.DB.ID())
+		fmt.Fprintf(out.Stdout, "Region %s is registered in installation %s\n", c.Name, d.DB.ID())
 		return nil
 	})
 }
@@ -157,7 +157,7 @@ func (c *removeCommand) Run(ctx context.Context, parent *Command, out cli.Output
 			return err
 		}
 		if running(find(members, c.Name)) {
-			return fmt.Errorf("%s was running within the last %v: stop it first", c.Name, stoppedAfter)
+			return fmt.Errorf("cannot remove Region %s: it was running within the last %v; stop it first", c.Name, stoppedAfter)
 		}
 
 		err = d.Remove(ctx, c.Name)
@@ -165,7 +165,7 @@ func (c *removeCommand) Run(ctx context.Context, parent *Command, out cli.Output
 			return fmt.Errorf("%w: run retryproof regions move --from %s --to REGION first", err, c.Name)
 		}
 		if err == nil {
-			fmt.Fprintf(out.Stdout, "%s is not a Region of installation %s\n", clip.Line(c.Name), d.DB.ID())
+			fmt.Fprintf(out.Stdout, "Region %s is no longer registered in installation %s\n", clip.Line(c.Name), d.DB.ID())
 		}
 		return err
 	})
@@ -199,11 +199,11 @@ func (c *moveCommand) Run(ctx context.Context, parent *Command, out cli.Output) 
 				return err
 			}
 			moved++
-			_, err := fmt.Fprintf(out.Stdout, "%s is at home in %s\n", clip.Line(merchant), c.To)
+			_, err := fmt.Fprintf(out.Stdout, "merchant %s is now handled by Region %s\n", clip.Line(merchant), c.To)
 			return err
 		})
 		if err != nil {
-			return fmt.Errorf("stopped after %d merchants; repeat the command to continue: %w", moved, err)
+			return fmt.Errorf("stopped after moving %d merchants; repeat the command to continue: %w", moved, err)
 		}
 
 		fmt.Fprintf(out.Stdout, "merchants moved: %d\n", moved)
@@ -228,7 +228,8 @@ func (c *moveCommand) checkRegions(ctx context.Context, d region.Directory) erro
 	case c.Force:
 		return nil
 	case !running(to):
-		return fmt.Errorf("%s is not running: start serve --region %[1]s, or add --force", c.To)
+		return fmt.Errorf("cannot move the merchants, because Region %s is not running: "+
+			"start serve --region %[1]s, or add --force", c.To)
 	}
 
 	// The URL may be unreachable from here, and the heartbeat has shown that the Region runs.
@@ -257,8 +258,9 @@ func (c *moveCommand) each(ctx context.Context, d region.Directory, f func(merch
 	})
 }
 
-// move makes the Region named to the merchant's home. It retries with backoff, because the
-// merchant's concurrent payments compete for the database row that records the home.
+// move makes the Region "to" the merchant's home, the Region that handles its payments. It retries
+// with backoff, because the merchant's concurrent payments compete for the database row that
+// records the home.
 func move(ctx context.Context, d region.Directory, merchant, to string) error {
 	const retries, timeout = 20, 30 * time.Second
 

@@ -143,9 +143,9 @@ func (n *Node) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	_ = json.NewEncoder(w).Encode(d) // fails only if the client has disconnected
 }
 
-// Join repeats the comparison with the other Regions that [Admit] made, and starts the heartbeats.
-// Call it once [Node.ServeHTTP] is reachable: of two Regions that start together, at least one then
-// sees the other.
+// Join compares this node's database and settings with those of the other Regions, as [Admit] did
+// earlier, and starts the heartbeats. Call it once [Node.ServeHTTP] is reachable: if two Regions
+// start together, at least one of them then sees the other.
 func (n *Node) Join(ctx context.Context) error {
 	n.serving.Store(true)
 
@@ -170,7 +170,8 @@ func (n *Node) Tasks() []retryproof.Task {
 	}
 }
 
-// beat records a heartbeat and reloads the list of Regions.
+// beat writes the current time to the database to show that this Region is running (a heartbeat),
+// and reloads the list of Regions.
 func (n *Node) beat(ctx context.Context) (int, error) {
 	if !n.joined.Load() {
 		return 0, nil
@@ -254,8 +255,8 @@ func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 }
 
 // cannotStart returns an error if any of the mismatches in found must keep this node from starting.
-// A listed URL that leads to the wrong server does so only on this Region's first start, so that
-// one mistyped URL cannot keep existing Regions from restarting.
+// All of them do, with one exception: if this node's Region has run before, a listed URL that leads
+// to the wrong server is tolerated, so that one mistyped URL cannot block restarts.
 func (n *Node) cannotStart(found []disagreement) error {
 	isNew := find(*n.members.Load(), n.config.Name).SeenAt.IsZero()
 	for _, d := range found {
@@ -269,6 +270,6 @@ func (n *Node) cannotStart(found []disagreement) error {
 func (n *Node) report(found []disagreement) {
 	n.disagreements.Store(int64(len(found)))
 	for _, d := range found {
-		n.config.Logger.Error("Regions disagree; correct their configuration", "error", d.error)
+		n.config.Logger.Error("Regions disagree on their configuration; correct the mismatch", "error", d.error)
 	}
 }

@@ -109,7 +109,9 @@ func (d description) agrees(m region.Member, settings Settings) error {
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		// A setting that the peer does not report was added in a later release.
 		if theirs, ok := d.Settings[name]; ok && theirs != settings[name] {
-			return fmt.Errorf("%s: %s here, but %s in %s: this setting must be the same in all Regions; to change it, stop them all first",
+			return fmt.Errorf("%s: %s here, but %s in %s: this setting must be the same in all Regions; "+
+				"to change it, stop them all first (merchant homes is on unless --cross-region is local, "+
+				"strong claims is on if --keys is etcd, and live processor key is on if STRIPE_API_KEY is live)",
 				name, settings[name], theirs, m.Name)
 		}
 	}

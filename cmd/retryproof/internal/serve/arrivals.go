@@ -15,9 +15,9 @@ import (
 // when it received a request, so that time spent waiting there counts toward the request's
 // deadline.
 type arrivalFlags struct {
-	TrustedProxies []string      `name:"trusted-proxies" help:"Load balancers, such as 10.0.0.0/8, that are trusted to report in --arrival-header when they received a request. Its --deadline then counts from that time, instead of from when this server accepts it." placeholder:"CIDR"`
+	TrustedProxies []string      `name:"trusted-proxies" help:"Addresses of load balancers, such as 10.0.0.0/8, that are trusted to report in --arrival-header when they received a request. The request's --deadline then counts from that time, instead of from when this server accepts it." placeholder:"CIDR"`
 	ArrivalHeader  string        `name:"arrival-header" help:"Header in which a trusted load balancer reports when it received the request: X-Request-Start (nginx: t=$${msec}), X-Amzn-Trace-Id (AWS), or another with the same format." placeholder:"NAME"`
-	MaxWait        time.Duration `name:"max-wait" help:"Reject requests that a load balancer received longer ago than this, according to --arrival-header. With 0, only --deadline applies." default:"0"`
+	MaxWait        time.Duration `name:"max-wait" help:"Reject requests that have waited longer than this since a load balancer received them, according to --arrival-header. With 0, only --deadline applies." default:"0"`
 }
 
 // openArrivals makes each request's deadline start when a load balancer received it, if

@@ -56,8 +56,8 @@ func databasePath(data, store string) (string, bool) {
 }
 
 // startedMarker names a file in the data directory that holds the path of the SQLite database last
-// opened. With an external queue and real providers, it is the only sign there that a database
-// existed.
+// opened. It lets serve detect that the database has been lost, even if the directory has no
+// embedded queue or emulator files to show that it was used before.
 const startedMarker = "initialized"
 
 func lastDatabase(data string) string {

@@ -81,10 +81,10 @@ func (s *service) warnUnusedSlot(ctx context.Context) {
 // ledgerSchema is the PostgreSQL schema that holds the payment service's tables.
 const ledgerSchema = "retryproof"
 
-// staleAfter is the age beyond which a commit read from the WAL is ignored, and the ledger's table
-// of uncounted postings is scanned instead. A replication slot that was idle can return postings
-// that a recount of the daily totals has already included. A recount does not record their IDs, so
-// they would be counted twice.
+// staleAfter is the age beyond which a ledger posting read from the WAL is ignored, and the table
+// of postings not yet in the daily totals is scanned instead. An idle replication slot can return
+// old postings that the totals already include because they were recounted from the ledger. A
+// recount does not record posting IDs for deduplication, so they would be counted twice.
 const staleAfter = time.Minute
 
 // walSource feeds the daily totals job with ledger postings. It reads inserts into the ledger's
@@ -99,16 +99,17 @@ type walSource struct {
 	list   *ledger.Feed
 	log    *slog.Logger
 	clock  clock.Clock
-	// at is the WAL position read so far. lost is the checkpointed position in a replication slot
-	// that had to be recreated. It may come from another server, so it is never confirmed to the
-	// new slot.
+	// at is the WAL position read so far. lost is the position that Seek could not resume from,
+	// which made it recreate the replication slot. lost may be a position on another server, so
+	// Confirm never passes it to the new slot.
 	at, lost stream.Position
-	// listing is true while Read takes postings from the ledger's changes table instead of the WAL.
+	// listing is true while Read scans the table of uncounted postings instead of reading the WAL.
 	listing bool
 }
 
-// Seek implements stream.Source: it resumes at a WAL position and starts a scan of the ledger's
-// changes table. If the replication slot no longer has that position, Seek recreates the slot.
+// Seek implements stream.Source: it resumes at a WAL position and starts a scan of the table of
+// ledger postings not yet in the daily totals. If the replication slot no longer has that position,
+// Seek recreates the slot.
 func (d *walSource) Seek(ctx context.Context, at stream.Position) error {
 	d.at = at
 	d.rescan()
@@ -131,8 +132,9 @@ func (d *walSource) rescan() {
 	d.listing = true
 }
 
-// Read implements stream.Source: it returns up to limit ledger postings, from the changes table
-// while a scan of it is in progress, and otherwise from the WAL.
+// Read implements stream.Source: it returns up to limit ledger postings for the daily totals. They
+// come from the table of uncounted postings while a scan of it is in progress, and otherwise from
+// the WAL.
 func (d *walSource) Read(ctx context.Context, limit int) (out []stream.Event[payments.Movement], _ stream.Position, _ error) {
 	add := func(c *ledger.Change) {
 		out = append(out, stream.Event[payments.Movement]{
@@ -169,8 +171,9 @@ func (d *walSource) Read(ctx context.Context, limit int) (out []stream.Event[pay
 	return out, at, err
 }
 
-// Confirm implements stream.Source: it deletes the checkpointed postings from the ledger's changes
-// table, and lets PostgreSQL discard the WAL up to at.
+// Confirm implements stream.Source. Once a checkpoint of the daily totals includes the postings
+// read so far, it deletes them from the table of uncounted postings, and lets PostgreSQL discard
+// the WAL up to at.
 func (d *walSource) Confirm(ctx context.Context, at stream.Position) error {
 	if err := d.list.Confirm(ctx); err != nil || at == d.lost {
 		return err

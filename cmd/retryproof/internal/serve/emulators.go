@@ -33,8 +33,8 @@ type emulators struct {
 	webPushKey string
 }
 
-// loadTimeout is how long startup waits for the emulators to load their journals. Larger journals
-// continue loading in the background, and calls get a retryable error until then.
+// loadTimeout is how long startup waits for the provider emulators to load their saved state. After
+// that, loading continues in the background, and calls get a retryable error until it ends.
 const loadTimeout = time.Second
 
 // awaitEmulators waits up to loadTimeout for the emulators to load.
@@ -60,7 +60,8 @@ type loader[T any] struct {
 	err    error
 }
 
-// startLoader calls read in a goroutine.
+// startLoader calls read in a goroutine to load a provider emulator, and returns the loader that
+// will hold the result.
 func startLoader[T any](ctx context.Context, read func(context.Context) (T, error)) *loader[T] {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) //nolint:gosec // called by stop
 	c := &loader[T]{ready: make(chan struct{}), cancel: cancel}

@@ -26,8 +26,8 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// pushProviders maps --push names to their constructors. Email is sent at least once, because a
-// duplicate receipt is better than none.
+// pushProviders maps --push names to their constructors. By default smtp resends an email whose
+// outcome is unknown, because a duplicate receipt is better than none.
 var pushProviders = map[string]func(o *emulators, s *secrets) (delivery.Channel, error){
 	"apns": func(_ *emulators, s *secrets) (delivery.Channel, error) {
 		c, err := apns.New(apns.Config{
@@ -102,7 +102,8 @@ func checkPush(names []string) error {
 			continue
 		}
 		if _, err := cli.WebURL("push", name); err != nil {
-			errs = append(errs, fmt.Errorf("%w, or one of apns, fcm, webpush, smtp, gateway, emulator, or none alone", err))
+			errs = append(errs, fmt.Errorf("%w, or one of apns, fcm, webpush, smtp, gateway, emulator, "+
+				"or none (as the only value)", err))
 		}
 	}
 
@@ -127,11 +128,11 @@ func checkPolicies(policies map[string]string, providers []string) error {
 		case pushProviders[provider] == nil || !slices.Contains(providers, provider):
 			problem = "the provider must be in --push, and not an emulator"
 		case byType && kind != payments.EventSucceeded && kind != payments.EventRefunded:
-			problem = "the type must be " + payments.EventSucceeded + " or " + payments.EventRefunded
+			problem = "the event type must be " + payments.EventSucceeded + " or " + payments.EventRefunded
 		case !known:
 			problem = "the policy must be at-least-once, at-most-once or lookup"
 		case policy == delivery.Lookup && provider != "gateway":
-			problem = "only gateway supports lookup"
+			problem = "the lookup policy is supported only by the gateway provider"
 		default:
 			continue
 		}

@@ -60,7 +60,8 @@ func (c *Command) admitRegion(ctx context.Context, log *slog.Logger) error {
 	return nil
 }
 
-// requireRegion rejects a process without --region on a database that Regions use.
+// requireRegion returns an error if --region is not set although servers have run on this database
+// with --region.
 func (s *service) requireRegion(ctx context.Context) error {
 	if s.flags.Region != "" {
 		return nil
@@ -125,7 +126,7 @@ func (s *service) checkAccount(ctx context.Context) error {
 		return nil
 	}
 
-	return fmt.Errorf("the processor does not know this installation's charge %s: "+
+	return fmt.Errorf("the card processor cannot find charge %s, which this database records: "+
 		"set --psp and STRIPE_API_KEY to the same processor account in all Regions", missing)
 }
 
@@ -146,8 +147,9 @@ func (s *service) inRegion(next http.Handler) http.Handler {
 	})
 }
 
-// joinRegions compares this server with the other Regions once more and starts its heartbeats. The
-// listener must already be serving, so that the others can query this Region.
+// joinRegions compares this server's database and settings with those of the other Regions, and
+// starts its heartbeats. The listener must already be serving, so that the others can query this
+// Region.
 func (s *service) joinRegions(ctx context.Context) error {
 	if s.region == nil {
 		return nil

@@ -29,12 +29,12 @@ type Command struct {
 	Listen       string            `help:"Address to listen on, host:port." default:"127.0.0.1:8080"`
 	Data         string            `help:"Directory for the embedded database, the embedded queue and the saved state of the provider emulators." default:".retryproof" type:"path"`
 	Store        string            `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Default: embedded SQLite." placeholder:"URL"`
-	Queue        string            `type:"address" env:"RETRYPROOF_QUEUE" help:"Queue URL: nats://…, kafka://HOST:PORT/TOPIC, amqp://… (RabbitMQ), sns://REGION/TOPIC, sqs://REGION/QUEUE or memory. Accepts file:PATH. Default: embedded NATS JetStream." placeholder:"URL"`
+	Queue        string            `type:"address" env:"RETRYPROOF_QUEUE" help:"Queue URL: nats://…, kafka://HOST:PORT/TOPIC, amqp://… (RabbitMQ), sns://REGION/TOPIC, sqs://REGION/QUEUE or memory. Use file:PATH to read the URL from a file. Default: embedded NATS JetStream." placeholder:"URL"`
 	Stream       string            `help:"Name of the JetStream stream, RabbitMQ or SQS queue, or Kafka topic and consumer group. Default: derived from the database's random installation ID." placeholder:"NAME"`
-	Window       string            `type:"address" env:"RETRYPROOF_WINDOW" help:"Valkey or Redis URL (valkey://…, redis://…) used to decline an order that is paid again with a different idempotency key within 10 minutes. Accepts file:PATH. Default: disabled." placeholder:"URL"`
-	Keys         string            `type:"address" env:"RETRYPROOF_KEYS" help:"Separate store for idempotency keys and responses. valkey://… or redis://… is only a cache, and --store still detects duplicates. With etcd://HOST:PORT,…, etcd itself detects duplicates, across all Regions. Accepts file:PATH. Default: --store." placeholder:"URL"`
+	Window       string            `type:"address" env:"RETRYPROOF_WINDOW" help:"Valkey or Redis URL (valkey://…, redis://…) used to decline an order that is paid again with a different idempotency key within 10 minutes. Use file:PATH to read the URL from a file. Default: disabled." placeholder:"URL"`
+	Keys         string            `type:"address" env:"RETRYPROOF_KEYS" help:"Separate store for idempotency keys and responses. Valkey or Redis (valkey://…, redis://…) is only a cache, and --store still detects duplicates. etcd (etcd://HOST:PORT,…) detects duplicates itself, across all Regions, and payments fail while it is down. Use file:PATH to read the URL from a file. Default: --store." placeholder:"URL"`
 	PSP          string            `name:"psp" help:"Payment provider: https://api.stripe.com, a compatible URL, or emulator (charges no cards; the demo default). Credentials are read from STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET." placeholder:"URL"`
-	Push         []string          `help:"Notification providers: apns, fcm, webpush, smtp, gateway, emulator (the demo default), none (the default without --tokens), or another server's /outside/push URL. Credentials are read from the environment." placeholder:"NAME,…"`
+	Push         []string          `help:"Notification providers: apns, fcm, webpush, smtp, gateway (your own email or SMS service), emulator (the demo default), none (the default without --tokens), or the URL of another server's push emulator (/outside/push). Credentials are read from the environment." placeholder:"NAME,…"`
 	PushPolicy   map[string]string `name:"push-policy" help:"What to do when it is unknown whether a notification was sent: at-least-once (send again), at-most-once (do not) or lookup (query the provider first). Set per provider and optionally per event type, as in smtp/refund.succeeded=at-most-once. Default: lookup for gateway, otherwise at-least-once." mapsep:"," placeholder:"PROVIDER[/TYPE]=POLICY"`
 	TLSCert      string            `name:"tls-cert" help:"PEM certificate chain. With it, --listen serves HTTPS, and so does --admin-listen unless it is on loopback. Reloaded on change." placeholder:"FILE"`
 	TLSKey       string            `name:"tls-key" help:"PEM private key for --tls-cert." placeholder:"FILE"`
@@ -50,10 +50,10 @@ type Command struct {
 	regionFlags
 	Deadline       time.Duration `help:"Time limit for processing a request. All durations accept ms, s, m, h or d." default:"5s"`
 	Margin         time.Duration `help:"Maximum clock skew between servers. A server waits this much longer before it takes over work that another server did not finish in time." default:"1s"`
-	ResponseTTL    time.Duration `name:"response-ttl" help:"How long responses are stored for replay, such as 30d. Later retries get a response rebuilt from the payment." default:"24h"`
+	ResponseTTL    time.Duration `name:"response-ttl" help:"How long a response is stored so that retries receive it again, such as 30d. Later retries get a response rebuilt from the payment record." default:"24h"`
 	Workers        int           `help:"Number of queue messages processed concurrently." default:"16"`
 	Relays         int           `help:"Number of concurrent outbox relays, the background tasks that send committed events from the database to the queue." default:"2"`
-	MaxBacklog     int           `name:"max-backlog" help:"Reject new payments with 503 while this many events wait in the outbox and the queue." default:"100000"`
+	MaxBacklog     int           `name:"max-backlog" help:"Reject new payments with 503 while this many events wait in the outbox (unsent, in the database) and the queue." default:"100000"`
 	MaxLag         time.Duration `name:"max-lag" help:"Reject new payments with 429 or 503 while messages wait longer than this in the queue." default:"30s"`
 	MaxConnections int           `name:"max-connections" help:"Maximum open connections. Unauthenticated clients may use 25% of them. At the limit, the server closes one connection of the caller that has the most." default:"2000"`
 	AccessLog      bool          `name:"access-log" help:"Log every request on --listen, without its query, headers or body."`
@@ -224,7 +224,8 @@ func (c *Command) check() error {
 
 	if c.Store == "memory" && c.Queue != "memory" {
 		errs = append(errs,
-			errors.New("--store memory loses payments on exit, and a durable --queue would drop later events as duplicates: set --queue memory too, or use a durable store"))
+			errors.New("--store memory loses payments on exit, and after a restart a durable --queue "+
+				"would drop later events as duplicates: set --queue memory too, or use a durable store"))
 	}
 	if !regexp.MustCompile(`^[\w-]{0,75}$`).MatchString(c.Stream) {
 		errs = append(errs, fmt.Errorf("--stream %q: use up to 75 letters, digits, '-' or '_'", c.Stream))

@@ -222,9 +222,9 @@ func (s *service) openValkey(ctx context.Context, flag, url string) (store.DB, e
 	return db, nil
 }
 
-// run serves until ctx is cancelled, then shuts down in order: emulator webhooks (while the
-// listener is still open), in-flight requests, and finally the background tasks, which can then
-// pick up what those requests left.
+// run serves until ctx is cancelled, then shuts down in order: it stops the payment emulator's
+// webhooks (while the listener is still open), waits for in-flight requests, and stops the
+// background tasks last, so that they can still process the work that those requests created.
 func (s *service) run(ctx context.Context, listener net.Listener, handler http.Handler) (err error) {
 	stopTasks := cli.Background(ctx, s.system.Run)
 	stopEmulators := cli.Background(ctx, s.deliverWebhooks)

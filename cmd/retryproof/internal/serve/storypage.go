@@ -77,7 +77,7 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 
 	id, settings, problem := storySettings(r.URL.RawQuery)
 	if name, longest, err := story.Longest(settings...); problem == "" && err == nil && longest > maxStoryTime {
-		problem = name + " is more than the 100000 s limit: use retryproof story run for longer durations"
+		problem = name + " is more than this page's 100000 s limit: use retryproof story run for longer durations"
 	}
 	if problem != "" {
 		writeStoryError(w, http.StatusBadRequest, problem)

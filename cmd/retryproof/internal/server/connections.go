@@ -152,8 +152,8 @@ func (l *connLimiter) hold(r *http.Request, n int) {
 }
 
 // authenticate wraps next so that a request with a valid bearer token marks its connection as
-// authenticated. It also extends the read and write deadlines: by buyers for a buyer's token, and
-// by others for any other role.
+// authenticated. It also resets the read and write deadlines: the timeout is the buyers parameter
+// for a buyer's token, and the others parameter for any other role.
 func (l *connLimiter) authenticate(tokens *Tokens, buyers, others time.Duration, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		who, known := tokens.Bearer(r)

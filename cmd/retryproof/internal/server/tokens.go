@@ -211,7 +211,7 @@ func parseTokens(text []byte, role Role, name string) (tokenList, error) {
 		case strings.ContainsFunc(m.Name, func(r rune) bool { return r <= ' ' || r >= 0x7f }):
 			return nil, fmt.Errorf("token %d must contain only visible ASCII characters, without spaces", i+1)
 		case caller == "" || len(caller) > maxName || strings.ContainsFunc(caller, unicode.IsControl):
-			return nil, fmt.Errorf("token %d requires a %s of 1 to %d bytes without control characters",
+			return nil, fmt.Errorf("token %d must map to a %s of 1 to %d bytes without control characters",
 				i+1, name, maxName)
 		}
 

@@ -33,11 +33,12 @@ type steps struct {
 	write func(next state, w store.Write) error
 	// commit makes next the current snapshot, unless err reports that a write failed.
 	commit func(ctx context.Context, d *driver, next state, err error) error
-	// open returns the DB that an application transaction uses.
+	// open returns the DB passed to an application transaction's function. The correct one is tx,
+	// which holds the transaction's private copy of the rows of d.
 	open func(d, tx *driver) store.DB
 	// rollback ends a failed application transaction.
 	rollback func(d, tx *driver)
-	// reopen returns the data that another process sees.
+	// reopen returns the data that a second or restarted process sees. The correct result is d.
 	reopen func(d *data) *data
 	// id returns the installation ID.
 	id func(instance *store.Instance) retryproof.InstallationID

@@ -26,7 +26,7 @@ type fault struct {
 var faults = slices.Concat(writeFaults, valueFaults, readFaults, listFaults, withinFaults)
 
 var writeFaults = []fault{
-	{"unchecked", "reads are not validated at commit", "Update_PreventsWriteSkew",
+	{"unchecked", "commit does not check that the rows read are unchanged", "Update_PreventsWriteSkew",
 		func(d *driver) { d.same = func(_, _ store.Row) bool { return true } }},
 	{"upsert", "an insert overwrites an existing row", "GetFresh_FindsExistingRow",
 		mutateWrites(func(next state, w *store.Write) { w.Insert = false })},
@@ -34,7 +34,7 @@ var writeFaults = []fault{
 		func(d *driver) {
 			d.commit = func(_ context.Context, d *driver, next state, err error) error { d.now = next; return err }
 		}},
-	{"swallowed", "a stale write is silently dropped", "Update_NoLostUpdates",
+	{"swallowed", "a write based on an outdated row is silently dropped", "Update_NoLostUpdates",
 		func(d *driver) {
 			d.same = func(_, _ store.Row) bool { return true }
 			d.write = func(next state, w store.Write) error {
@@ -216,14 +216,14 @@ var readFaults = []fault{
 				return out
 			}
 		}},
-	{"unstable-id", "the installation ID changes", "ID_StableAndUnique",
+	{"unstable-id", "the installation ID changes on every call", "ID_StableAndUnique",
 		func(d *driver) {
 			var calls atomic.Int64
 			d.id = func(*store.Instance) retryproof.InstallationID {
 				return core.NewInstallationID(fmt.Sprint(calls.Add(1)))
 			}
 		}},
-	{"shared-id", "all databases have the same ID", "ID_StableAndUnique",
+	{"shared-id", "all databases have the same installation ID", "ID_StableAndUnique",
 		func(d *driver) {
 			d.id = func(*store.Instance) retryproof.InstallationID {
 				return core.NewInstallationID("constant installation identifier")
