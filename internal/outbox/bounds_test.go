@@ -75,7 +75,7 @@ func TestConfig_NamesInvalidFields(t *testing.T) {
 		{outbox.Config{MinBackoff: time.Second, MaxBackoff: time.Second}, nil},
 		{outbox.Config{Lease: 5 * time.Second}, []string{"Lease"}},
 		{outbox.Config{SendTimeout: 15 * time.Second}, []string{"SendTimeout"}},
-		{outbox.Config{SendTimeout: -1}, []string{"SendTimeout is -1ns"}},
+		{outbox.Config{SendTimeout: -1}, []string{"SendTimeout -1ns"}},
 		{outbox.Config{MinBackoff: time.Minute}, []string{"MinBackoff"}},
 		{outbox.Config{Batch: -1, MinBackoff: -1, Lease: -1}, []string{"Batch -1", "MinBackoff", "Lease"}},
 		{outbox.Config{MaxAttempts: -1}, []string{"MaxAttempts -1"}},

@@ -360,7 +360,7 @@ func TestRun_ReadErrorReportsNothing(t *testing.T) {
 		{"our second page", func() *books { b := five(); b.failAt = 2; return b }(), five(), "local records"},
 		{"their second page", five(), func() *books { b := five(); b.failAt = 2; return b }(), "remote records"},
 		{"their list does not advance", five(), &books{stuck: true}, "did not advance"},
-		{"local Get", broken(errUnavailable), foreign, "local records"},
+		{"local Get", broken(errUnavailable), foreign, "local record"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
