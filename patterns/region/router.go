@@ -167,7 +167,7 @@ func New(c Config) (*Router, error) {
 	r.forward = httputil.ReverseProxy{
 		Rewrite:      r.rewrite,
 		ErrorHandler: forwardError,
-		Transport:    c.Transport,
+		Transport:    r.config.Transport,
 		ErrorLog:     log.New(io.Discard, "", 0),
 	}
 	return r, nil

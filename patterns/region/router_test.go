@@ -214,6 +214,51 @@ func TestRouter_DialErrorAfterSendIsUnknown(t *testing.T) {
 	}
 }
 
+// http.DefaultTransport keeps only two idle connections per host, and reuses one that went silent.
+func TestRouter_DefaultTransportKeepsConcurrentConnections(t *testing.T) {
+	t.Parallel()
+	const concurrent = 8
+
+	var arrived sync.WaitGroup
+	var connections sync.Map
+	home := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		connections.Store(r.RemoteAddr, true)
+		arrived.Done()
+		arrived.Wait() // so that each request needs its own connection
+	}))
+	t.Cleanup(home.Close)
+
+	router, err := region.New(region.Config{
+		Here:    "R2",
+		Homes:   atR1,
+		Regions: map[string]string{"R1": home.URL, "R2": "https://r2.example"},
+		Caller:  func(*http.Request) (string, error) { return "ann", nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	handler := router.Handler(http.NotFoundHandler())
+	for range 2 {
+		arrived.Add(concurrent)
+		var sent sync.WaitGroup
+		for range concurrent {
+			sent.Go(func() {
+				handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", nil))
+			})
+		}
+		sent.Wait()
+	}
+
+	opened := 0
+	for range connections.Range {
+		opened++
+	}
+	if opened != concurrent {
+		t.Errorf("got %d connections, want the first %d to be reused", opened, concurrent)
+	}
+}
+
 func TestRouter_UnreachableHomeIsUnavailable(t *testing.T) {
 	t.Parallel()
 	const gone = "http://127.0.0.1:1" // a closed server's port could be reused by another test
