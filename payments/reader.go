@@ -102,8 +102,8 @@ type Query struct {
 	From, To time.Time
 	// Caller, MerchantID and OrderID together select one buyer's payments for one order, and Caller
 	// alone selects all payments of a buyer. OrderID without Caller selects that order's payments by
-	// any buyer, as a single page that ignores From and To and is not in time order. MerchantID is
-	// ignored without OrderID.
+	// any buyer, as a single page that ignores From and To and is not in time order. MerchantID
+	// requires OrderID.
 	Caller, MerchantID, OrderID string
 	// Key selects by idempotency key. It cannot be combined with Caller, MerchantID or OrderID.
 	Key string
@@ -128,6 +128,12 @@ func (r Reader) Payments(ctx context.Context, q Query) ([]Payment, error) {
 func (r Reader) paymentRows(ctx context.Context, q Query) ([]Payment, error) {
 	if q.Limit <= 0 {
 		return nil, invalid("payments: Query.Limit must be positive")
+	}
+	if q.MerchantID != "" && q.OrderID == "" {
+		return nil, invalid("payments: Query.MerchantID requires Query.OrderID")
+	}
+	if q.Key != "" && (q.Caller != "" || q.OrderID != "") {
+		return nil, invalid("payments: Query.Key cannot be combined with Caller or OrderID")
 	}
 
 	list := store.List{Index: "created", Limit: q.Limit}

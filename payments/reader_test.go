@@ -222,6 +222,20 @@ func TestReader_PagesByCreationTimeAndID(t *testing.T) {
 	}
 }
 
+func TestReader_RejectsFilterThatItCannotApply(t *testing.T) {
+	t.Parallel()
+	reader := listFixture(t)
+	for _, q := range []payments.Query{
+		{Limit: 1, MerchantID: "m1"},
+		{Limit: 1, Key: "k", Caller: "u1"},
+		{Limit: 1, Key: "k", OrderID: "7"},
+	} {
+		if _, err := reader.Payments(t.Context(), q); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+			t.Errorf("%+v: got %v, want CodeInvalid", q, err)
+		}
+	}
+}
+
 func TestReader_RequiresLimit(t *testing.T) {
 	t.Parallel()
 	reader := listFixture(t)
