@@ -38,7 +38,9 @@ const (
 	// requests have finished. It equals the default of reconcile.Config.Slack.
 	dailyDelay = time.Hour
 	// dailyLease is how long other processes are kept from reconciling a day after one has started to.
-	// It is also the delay before a failed reconciliation is retried.
+	// It is also the delay before a failed reconciliation is retried. It is shorter than dailyTimeout
+	// so that a crash costs little time. If a slow run outlasts it, a second run repeats its work,
+	// which is safe because every repair is a conditional write.
 	dailyLease = time.Hour
 	// dailyTimeout limits one daily reconciliation. It is long enough to list several million
 	// records.

@@ -64,7 +64,7 @@ func (f *flight) observe(tag string, o saga.Observation) {
 	what := map[string]string{
 		saga.ObservedCalled:       "STARTED, before the call",
 		saga.ObservedDone:         "DONE",
-		saga.ObservedRejected:     "UNKNOWN",
+		saga.ObservedRejected:     "REJECTED",
 		saga.ObservedUnknown:      "UNKNOWN",
 		saga.ObservedInterrupted:  "was STARTED by a server that crashed",
 		saga.ObservedCompensating: "compensates the started steps in reverse order",

@@ -138,7 +138,7 @@ func mainConstraints(p Params) []constraint {
 		},
 		{
 			2*p.PSPLatency < 5*time.Second,
-			"2·psp_latency < 5: the PSP must respond before the resolver times out",
+			"2·psp_latency < 5: the PSP must respond well within one recovery attempt",
 		},
 		{p.RetryAt < 24*time.Hour, "retry_at < 24 h"},
 		notAtSettlement(p, p.ClientTimeout, "client_timeout"),

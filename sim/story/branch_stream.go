@@ -141,8 +141,8 @@ func copyConstraints(p Params) []constraint {
 		constraint{
 			p.LateCopyAt-time.Second >= p.CheckpointAt+p.CheckpointEvery &&
 				p.LateCopyAt > readAt(p)+2*time.Second,
-			"checkpoint_at + checkpoint_every + 1 s ≤ late_copy_at: " +
-				"a checkpoint must include the payment before its duplicate arrives",
+			"checkpoint_at + checkpoint_every + 1 s ≤ late_copy_at, over 2 s after the job reads the " +
+				"payment: a checkpoint must include the payment before its duplicate arrives",
 		})
 }
 

@@ -75,11 +75,16 @@ func (s *Server[Tx]) Serve(ctx context.Context, r Request, input any, method fun
 		return Response{}, err
 	}
 
-	message, ok := input.(proto.Message)
-	if _, nested := s.client.Tx(ctx); nested || !ok {
-		const problem = "the method must use protobuf messages and have only one transactional interceptor"
+	if _, nested := s.client.Tx(ctx); nested {
+		const problem = "the method already runs in a transaction; give it only one transactional interceptor"
 		return Response{}, retryproof.Reject(retryproof.CodePermanent, problem, nil)
 	}
+	message, ok := input.(proto.Message)
+	if !ok {
+		const problem = "the request is not a protobuf message, which the idempotency interceptor requires"
+		return Response{}, retryproof.Reject(retryproof.CodePermanent, problem, nil)
+	}
+
 	fingerprint, err := canonical(message)
 	if err != nil {
 		return Response{}, retryproof.Reject(retryproof.CodeInvalid, "the request message cannot be encoded as JSON for comparison with its retries", err)

@@ -59,8 +59,11 @@ var pushProviders = map[string]func(o *emulators, s *secrets) (delivery.Channel,
 	},
 	"gateway": func(_ *emulators, s *secrets) (delivery.Channel, error) {
 		c := &gateway.Client{URL: s.need("GATEWAY_URL"), Token: s.get("GATEWAY_TOKEN")}
-		_, err := cli.WebURL("push gateway: GATEWAY_URL", c.URL)
-		return delivery.Channel{Provider: c, Policy: delivery.Lookup, Direct: true}, err
+		if _, err := cli.WebURL("push", c.URL); err != nil {
+			return delivery.Channel{}, fmt.Errorf(
+				"GATEWAY_URL %q must be an http or https URL without a user, query or fragment", cli.Redacted(c.URL))
+		}
+		return delivery.Channel{Provider: c, Policy: delivery.Lookup, Direct: true}, nil
 	},
 }
 
