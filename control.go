@@ -53,10 +53,10 @@ func (r *Runner[Tx, In, Reply, Out]) resolveAction(ctx context.Context, a *contr
 	switch resolution.State {
 	case StateSucceeded:
 		if err := codec.DecodeStrict(a.Reply, &resolution.Reply); err != nil {
-			return invalid("the provider reply given in the resolution is not a valid %T: %v", resolution.Reply, err)
+			return invalid("the provider reply in the operator's manual resolution is not a valid %T: %v", resolution.Reply, err)
 		}
 		if r.op.Reference != nil && r.op.Reference(resolution.Reply) == "" {
-			return invalid("the reply must contain the provider's reference, such as a charge ID")
+			return invalid("the reply in a manual resolution must contain the provider's reference, such as a charge ID")
 		}
 	case StateFailed:
 		resolution.Failure = &Failure{Code: "operator", Message: "an operator recorded the operation as failed"}

@@ -175,7 +175,7 @@ func (c *Client[Tx]) Stats(ctx context.Context) (Stats, error) {
 // Lag returns the approximate number of messages that a subscription has yet to handle.
 func (c *Client[Tx]) Lag(ctx context.Context, subscription string) (int64, error) {
 	if c.source() == nil {
-		return 0, invalid("cannot measure lag: Config.Queue can only send; it must implement queue.Queue or be nil")
+		return 0, invalid("cannot measure consumer lag: Config.Queue can only send; it must implement queue.Queue or be nil")
 	}
 
 	ctx, cancel := c.bound(ctx)

@@ -31,7 +31,7 @@ var (
 		Message: "the message has no ID, so its duplicates cannot be detected",
 		Hint:    "send the CloudEvents id as a header, or subscribe with WithMessageID",
 	}
-	errSkipped = errors.New("message not handled: middleware did not call next for another message in its batch")
+	errSkipped = errors.New("message not handled: subscriber middleware skipped another message in the same batch")
 )
 
 func (b *batchCall[Tx]) run(ctx context.Context) error {
@@ -143,7 +143,8 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 		return err
 	case CodeOf(err) == CodeUnknown && !errors.Is(err, store.ErrEnded):
 		// No handler failed, so this is an outage and must not dead-letter the message.
-		return &Error{Code: CodeUnavailable, Message: "the database did not confirm the subscriber's commit", Err: err}
+		return &Error{Code: CodeUnavailable, Message: "the database did not confirm the commit of the " +
+			"message handler's transaction", Err: err}
 	}
 	return &inbox.TransactionError{Err: err}
 }

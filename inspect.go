@@ -35,7 +35,7 @@ const conflictRetries = 4
 func (c *Client[Tx]) RecordConflict(ctx context.Context, id ID, actor, detail string) (bool, error) {
 	err := cmp.Or(
 		CheckExternalCall(ctx),
-		require(id != "" && actor != "" && detail != "", "RecordConflict requires an ID, an actor and a detail"),
+		require(id != "" && actor != "" && detail != "", "RecordConflict requires non-empty id, actor and detail arguments"),
 		CheckIDs("the operation's ID", string(id)),
 	)
 	if err != nil {
@@ -56,6 +56,7 @@ func (c *Client[Tx]) RecordConflict(ctx context.Context, id ID, actor, detail st
 	if err != nil || !added && !unconfirmed {
 		return false, err
 	}
-	c.config.Logger.Error("application reported a conflict; review it in the admin console", "id", id, "detail", evidence.Detail)
+	c.config.Logger.Error("application reported evidence that contradicts an operation's record; "+
+		"review the conflict in the admin console", "id", id, "detail", evidence.Detail)
 	return true, nil
 }

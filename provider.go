@@ -34,12 +34,13 @@ func (s *storedInput[In]) of(g engine.Guard) (In, error) {
 func decodeInput[In any](data []byte) (In, error) {
 	in, err := codec.Decode[In](data)
 	if err != nil {
-		err = fmt.Errorf("retryproof: decode the stored input: %w", err)
+		err = fmt.Errorf("retryproof: decode the operation's stored input: %w", err)
 	}
 	return in, err
 }
 
-var errNoRepeat = errors.New("the provider call cannot be repeated safely (see Operation.RetryFor and RetryInline)")
+var errNoRepeat = errors.New("the provider call cannot be repeated safely because Operation.RetryFor " +
+	"is zero or has elapsed, or Recovery.RetryInline is set")
 
 // call runs Operation.Call and classifies its result. It uses a reply saved by an earlier attempt
 // instead, if there is one. It returns errNoRepeat if the call would be a repetition that
@@ -80,7 +81,8 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 		callErr = err
 	}
 	if r.op.Lookup == nil {
-		return engine.Finding{}, fmt.Errorf("%w; Operation.Lookup is not set", callErr)
+		return engine.Finding{}, fmt.Errorf("%w; the outcome cannot be looked up because Operation.Lookup is not set",
+			callErr)
 	}
 
 	in, err := decodeInput[In](g.Input)
@@ -124,7 +126,7 @@ func (r *Runner[Tx, In, Reply, Out]) finding(source string, input *storedInput[I
 	}
 	if r.op.Commit == nil {
 		if f.Result, err = encode("result", reply); err != nil {
-			return engine.Finding{}, &Error{Code: CodeUnknown, Message: "the call succeeded, but its reply cannot be stored", Err: err}
+			return engine.Finding{}, &Error{Code: CodeUnknown, Message: "the external call succeeded, but its reply cannot be stored", Err: err}
 		}
 		return f, nil
 	}

@@ -121,7 +121,8 @@ func (c *Client[Tx]) warnIfUnsent(ctx context.Context) error {
 	stats, err := c.outbox().Stats(ctx)
 	if stats.Waiting > 0 && c.config.Clock.Now().Sub(stats.OldestAt) >= time.Minute {
 		c.published.Store(false)
-		c.config.Logger.Warn("events are waiting in the outbox; call Subscribe or set Config.Queue", "events", stats.Waiting)
+		c.config.Logger.Warn("events are waiting in the outbox with no destination; call Subscribe or set Config.Queue",
+			"events", stats.Waiting)
 	}
 	return err
 }

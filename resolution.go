@@ -230,4 +230,6 @@ func (r *Runner[Tx, In, Reply, Out]) Annotate(ctx context.Context, id ID, actor,
 	return err
 }
 
-func checkLimit(limit int) error { return require(limit > 0, "the limit must be positive") }
+func checkLimit(limit int) error {
+	return require(limit > 0, "the limit on the number of results must be positive")
+}

@@ -25,7 +25,7 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope Scope, i
 		return false, err
 	}
 	if createdAt.IsZero() {
-		return false, invalid("Restore requires the time at which the provider received the request")
+		return false, invalid("Restore requires a non-zero createdAt, the time at which the provider received the request")
 	}
 
 	begin := engine.BeginParams{

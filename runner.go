@@ -27,7 +27,7 @@ type Runner[Tx, In, Reply, Out any] struct {
 // replica. name has the same syntax as Config.Service. It is part of the key that the provider
 // receives, so it must never change. The error names every invalid field.
 func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx, In, Reply, Out]) (*Runner[Tx, In, Reply, Out], error) {
-	if err := errors.Join(require(c != nil, "Define requires a client"), checkName("the operation's name", name), op.validate()); err != nil {
+	if err := errors.Join(require(c != nil, "Define requires a non-nil Client"), checkName("the operation's name", name), op.validate()); err != nil {
 		return nil, err
 	}
 	op.applyDefaults(c.config)
@@ -35,7 +35,7 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.operations[name] {
-		return nil, invalid("operation %q is already defined; define it once and reuse its Runner", name)
+		return nil, invalid("operation %q is already defined; call Define once and reuse the Runner that it returns", name)
 	}
 	c.operations[name] = true
 
@@ -145,7 +145,8 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In,
 	// Every function receives the stored form of the input, exactly as it would after a crash.
 	input := &storedInput[In]{data: request.Input}
 	if input.value, err = decodeInput[In](request.Input); err != nil {
-		return zero, Reject(CodeInvalid, "retryproof: the input cannot be decoded from its own encoding; check its marshal and unmarshal methods", err)
+		return zero, Reject(CodeInvalid, "retryproof: the operation's input was encoded but cannot be decoded again; "+
+			"check its marshal and unmarshal methods", err)
 	}
 	request.Prepare, request.Abort = r.prepareHook(input), r.abortHook(input, "", nil)
 
@@ -261,7 +262,7 @@ func (r *Runner[Tx, In, Reply, Out]) find(ctx context.Context, id ID) (*engine.G
 func decodeFailure(data []byte) *Failure {
 	failure := new(Failure)
 	if json.Unmarshal(data, failure) != nil {
-		return &Failure{Message: "the operation failed; the details are no longer stored"}
+		return &Failure{Message: "the operation failed; its error details are no longer stored"}
 	}
 	return failure
 }

@@ -245,7 +245,8 @@ func (c *Client[Tx]) Unsubscribe(ctx context.Context, name string) error {
 	err := errors.Join(
 		checkName("the subscription's name", name),
 		require(c.local != nil, "cannot unsubscribe when Config.Queue is set; delete the subscription at the broker"),
-		require(c.consumer(name) == nil, "the subscription is in use by this client; remove its Subscribe call first"),
+		require(c.consumer(name) == nil, "cannot delete a subscription that this Client consumes; "+
+			"remove its Subscribe call first"),
 	)
 	if err != nil {
 		return err

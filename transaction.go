@@ -30,7 +30,7 @@ func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, 
 		return err
 	}
 	if code := CodeOf(err); code == CodeUnavailable || code == CodeConflict || code == CodeReadOnly {
-		return &Error{Code: code, Message: "a transaction failed inside an operation's Call or Lookup", Err: err}
+		return &Error{Code: code, Message: "a transaction failed inside the operation's Call or Lookup function", Err: err}
 	}
 	return err
 }

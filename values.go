@@ -19,7 +19,8 @@ func fingerprintOf[In any](in In) (Fingerprint, error) {
 	}
 	if ok {
 		f := custom.Fingerprint()
-		return f, require(f.Version() > 0, "the input's Fingerprint method must return a result of FingerprintOf")
+		return f, require(f.Version() > 0, "the input's Fingerprint method returned an invalid fingerprint; "+
+			"build it with FingerprintOf")
 	}
 
 	if err := checkType[In]("input"); err != nil {

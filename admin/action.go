@@ -83,7 +83,7 @@ func (c Command) validate() error {
 	case c.Kind == Resolve && !c.Outcome.Final():
 		return invalid("the outcome must be SUCCEEDED, FAILED or VOID for a resolve command")
 	case c.Kind != Resolve && c.Outcome != "":
-		return invalid("an outcome applies only to resolve commands; omit it")
+		return invalid("the outcome field applies only to resolve commands; omit it")
 	case succeeded && len(c.Targets) > 1:
 		return invalid("resolve operations as SUCCEEDED one at a time, because each needs its own provider reply")
 	case succeeded && (len(c.Reply) > maxReply || !json.Valid(c.Reply)):
@@ -100,7 +100,8 @@ func (c Command) validateTargets() error {
 	}
 	for _, target := range c.Targets {
 		if target == "" || len(target) > maxTarget || c.Kind.onDeadLetter() && !strings.Contains(target, "/") {
-			return invalid("%.80q is not a valid target for %s; use an ID as listed by the console or API, or a caller for erase", target, c.Kind)
+			return invalid("%.80q is not a valid target for the %s command; use an ID listed by the admin console "+
+				"or API or, for erase, a caller (user or tenant ID)", target, c.Kind)
 		}
 	}
 	return retryproof.CheckText("a target", c.Targets...)
@@ -194,8 +195,8 @@ func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 		if err := a.service.Submit(ctx, row); err != nil {
 			return actions, &retryproof.Error{
 				Code:    retryproof.CodeUnknown,
-				Message: "the command may have been stored for only some of its targets",
-				Hint:    "check the audit log, or submit it again",
+				Message: "storing the admin command failed, so it may run for only some of its targets",
+				Hint:    "check the audit log for the command, or submit the command again",
 				Err:     err,
 			}
 		}

@@ -84,7 +84,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodPost && name == "actions":
 		v.Data, err = h.submit(r, actor, api)
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
-		err = notFound("endpoint not found; use GET, or POST to actions.json")
+		err = notFound("endpoint not found; POST is supported only for actions.json, and other paths require GET")
 	case assetTypes[file] != "":
 		serveAsset(w, file)
 		return
@@ -196,7 +196,7 @@ func parseJSON(r *http.Request) (c Command, err error) {
 func parseForm(r *http.Request) (Command, error) {
 	// Browsers that send neither header cannot be protected from forged forms.
 	if r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get("Origin") == "" {
-		return Command{}, invalid("forms require an Origin header; scripts should use actions.json")
+		return Command{}, invalid("form submissions require an Origin header; scripts should POST to actions.json")
 	}
 
 	err := r.ParseForm()

@@ -144,7 +144,7 @@ func (t *trial) awaitApplied(want int64) error {
 			return err
 		}
 		if got > want {
-			return fmt.Errorf("%d rows were inserted, want %d", got, want)
+			return fmt.Errorf("the workload inserted %d rows, want only %d", got, want)
 		}
 	}
 }

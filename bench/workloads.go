@@ -101,7 +101,7 @@ const warmUpEvents = 64
 func eventWorkload(b broker, start pipeline, ordered bool, measure func(*trial, publishFunc) (float64, error)) workload {
 	return func(t *trial) ([]float64, error) {
 		if b == viaNATS && t.nats == "" || b == viaKafka && t.kafka == "" {
-			return nil, fmt.Errorf("%s is not configured; use bench/run.sh", b)
+			return nil, fmt.Errorf("the address of the %s broker is not set; use bench/run.sh", b)
 		}
 		publish, err := start(t, b)
 		if err != nil {

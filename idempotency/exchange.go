@@ -139,7 +139,7 @@ func (x *exchange) readForHandler() error {
 	case x.options.fingerprint != nil:
 		sum, err = x.options.fingerprint(x.request(x.r.Context()), x.body)
 		if err == nil && sum.Version() == 0 {
-			return misconfigured("the function given to WithFingerprint must return a result of FingerprintOf")
+			return misconfigured("the function given to WithFingerprint must build its result with retryproof.FingerprintOf")
 		}
 	default:
 		sum, err = fingerprint.Request(x.r, x.body, x.config.MaxBody, x.options.ignore)

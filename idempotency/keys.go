@@ -85,7 +85,7 @@ type server struct {
 // Like http.ServeMux, New and the route constructors panic on an invalid configuration or option,
 // with a message that names it.
 func New[Tx any](client *retryproof.Client[Tx], config Config) *Keys[Tx] {
-	require(client != nil, "New requires a client")
+	require(client != nil, "New requires a non-nil retryproof.Client")
 	require(config.Caller != nil, "Config.Caller is required; without it one user could read another's responses")
 	require(config.MaxBody >= 0, "Config.MaxBody must not be negative")
 	require(config.MaxResponse >= 0, "Config.MaxResponse must not be negative")

@@ -137,8 +137,9 @@ type middlewareRequestKey struct{}
 var (
 	errReleased     = retryproof.Reject(retryproof.CodeUnavailable, "the handler rejected the request", nil)
 	errInconclusive = errors.New("the handler's response does not show whether the request took effect")
-	errNoRequest    = errors.New("the handler can run only while a client's HTTP request is being served, and only once for it")
-	errNotFound     = errors.New("found no result for the idempotency key that was sent to the external service")
+	errNoRequest    = errors.New("cannot run the handler: no HTTP request is being served, " +
+		"or the handler already ran for it")
+	errNotFound = errors.New("found no result for the idempotency key that was sent to the external service")
 )
 
 func (x *middlewareRequest) serve() {

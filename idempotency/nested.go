@@ -96,7 +96,8 @@ func (x *middlewareRequest) forward() {
 	report := retryproof.Report[storedResponse]{Source: "nested-route"}
 	report.Reply, report.Err = x.middleware.call(ctx, "", x.input)
 	if _, err := x.middleware.runner.Report(ctx, x.info.ID, report); err != nil {
-		x.log(slog.LevelWarn, "cannot record the outcome of a nested route in its Middleware; the client's next retry will record it", err)
+		x.log(slog.LevelWarn, "the outer idempotency middleware cannot record the outcome of the route that it wraps; "+
+			"the client's next retry will record it", err)
 	}
 	x.rec.deliver()
 }

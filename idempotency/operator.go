@@ -57,7 +57,7 @@ func (s *storedResponse) UnmarshalJSON(data []byte) error {
 		return err
 	}
 	if manual.Status < http.StatusOK || manual.Status >= http.StatusBadRequest {
-		return errors.New("the status of a response resolved as SUCCEEDED must be 200 to 399")
+		return errors.New("a request that an operator resolves as SUCCEEDED needs a response status of 200 to 399")
 	}
 
 	response := Response{Status: manual.Status, Header: http.Header{}, Body: []byte(manual.Body)}

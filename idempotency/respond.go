@@ -118,12 +118,13 @@ func (x *exchange) fail(err error) {
 // explains how the original request ended and what to do next, since the client has probably lost
 // track of it. description optionally replaces the generic wording of that outcome.
 func (x *exchange) keyReused(err error, description string) Problem {
-	hint := "the first request has no outcome yet: retry it unchanged before using a new key"
+	hint := "the first request with this idempotency key has no outcome yet: retry it unchanged before using a new key"
 	switch x.info.State {
 	case retryproof.StateFailed:
-		hint = cmp.Or(description, "the first request failed") + ": a corrected request needs a new key"
+		hint = cmp.Or(description, "the first request failed") + ": a corrected request needs a new idempotency key"
 	case retryproof.StateSucceeded:
-		hint = cmp.Or(description, "the first request succeeded") + ": use a new key only if you want another, separate request to take effect"
+		hint = cmp.Or(description, "the first request succeeded") +
+			": use a new idempotency key only if you want another, separate request to take effect"
 	}
 	if x.input != "" && x.options.fingerprint == nil {
 		hint += "; the first request's body was compared as " + fingerprint.Format(x.info.Fingerprint)

@@ -102,8 +102,9 @@ type txRequestKey struct {
 }
 
 var (
-	errRollback = errors.New("the handler's response status is not a final outcome, so the transaction must roll back")
-	errNoRerun  = errors.New("the transaction conflicted with another, and the handler cannot safely be rerun")
+	errRollback = errors.New("the handler responded with an error status that is not stored for replay, " +
+		"so the transaction must roll back")
+	errNoRerun = errors.New("the transaction conflicted with another, and the handler cannot safely be rerun")
 )
 
 func (route *txRoute[Tx]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -121,7 +122,7 @@ func (route *txRoute[Tx]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	if outer, nested := r.Context().Value(t.contextKey()).(*exchange); nested {
 		if outer.input != t.input {
-			t.fail(misconfigured("nested transactional routes must have the same fingerprint options"))
+			t.fail(misconfigured("nested transactional routes must have the same WithFingerprint and IgnoreFields options"))
 			return
 		}
 		t.scope.Key = "" // the outer route holds the key; only join its transaction
@@ -293,7 +294,7 @@ func (t *txRequest[Tx]) publicError(err error) error {
 	public := &retryproof.Error{
 		Code:    retryproof.CodeUnavailable,
 		Message: "the request failed and its transaction was rolled back",
-		Hint:    "retry with the same key",
+		Hint:    "retry with the same idempotency key",
 		Err:     err,
 	}
 
@@ -301,7 +302,7 @@ func (t *txRequest[Tx]) publicError(err error) error {
 	case aboutRequest(err):
 		return err
 	case retryproof.OutcomeOf(err) != retryproof.NotDone:
-		public.Code, public.Message = retryproof.CodeUnknown, "the request may have been committed"
+		public.Code, public.Message = retryproof.CodeUnknown, "the request's database transaction may have been committed"
 	case conflicted(err):
 		public.Code = retryproof.CodeConflict
 	case t.rec == nil && retryproof.CodeOf(err) == retryproof.CodeInvalid:

@@ -124,7 +124,7 @@ func eachListed[T any](
 			return err
 		}
 		if next == after {
-			return errors.New("payments: cannot page through the processor's records: it returned the same cursor twice")
+			return errors.New("payments: cannot page through the card processor's records: it returned the same cursor twice")
 		}
 		after = next
 	}

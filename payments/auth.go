@@ -100,7 +100,8 @@ func (s *System) forMerchant(r *http.Request, merchant string) error {
 	case err != nil:
 		return err
 	case p.operator == "" && p.merchant != merchant:
-		return retryproof.Reject(retryproof.CodeForbidden, "this merchant's token or an operator's token is required", nil)
+		return retryproof.Reject(retryproof.CodeForbidden,
+			"a bearer token for this merchant or for an operator is required", nil)
 	case checkMerchant(merchant, s.config.Merchants) != nil, retryproof.CheckText("merchant", merchant) != nil:
 		return notFound("merchant not found")
 	}

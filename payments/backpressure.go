@@ -60,7 +60,8 @@ func (s *System) admit(t transfer) error {
 	case p.full || p.lagging[allMerchants]:
 		return overloaded(retryproof.CodeUnavailable, "the service is overloaded")
 	case p.lagging[t.MerchantID]:
-		return overloaded(retryproof.CodeRateLimited, "this merchant has too many payments waiting to be credited")
+		return overloaded(retryproof.CodeRateLimited,
+			"this merchant has too many payments waiting to be credited to its balance")
 	}
 	p.admitted++
 	return nil
@@ -71,7 +72,7 @@ func overloaded(code retryproof.Code, message string) error {
 		Outcome:    retryproof.NotDone,
 		Code:       code,
 		Message:    message,
-		Hint:       "nothing was charged; retry with the same key",
+		Hint:       "nothing was charged; retry with the same idempotency key",
 		RetryAfter: lagWindow,
 	}
 }

@@ -112,10 +112,11 @@ func (k *backupKey) unseal(sealed, reference string) []byte {
 // open decrypts and decodes the request backup stored with a charge or refund at the processor.
 func (k *backupKey) open(r record) (b backup, err error) {
 	if r.backup == "" {
-		return b, errors.New("the processor's record has no backup of the request")
+		return b, errors.New("the card processor's charge or refund has no backup of the original request in its metadata")
 	}
 	if json.Unmarshal(k.unseal(r.backup, r.reference), &b) != nil {
-		return b, errors.New("the request backup in the processor's record is damaged or was encrypted with another key")
+		return b, errors.New("the backup of the original request in the card processor's metadata " +
+			"is damaged or was encrypted with another key")
 	}
 	return b, nil
 }

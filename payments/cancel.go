@@ -139,7 +139,8 @@ func (s *System) recordCancellation(ctx context.Context, id retryproof.ID, calle
 // charged as a new payment. Recovery later ends that payment as canceled.
 func freeKey(tx *store.Tx, id retryproof.ID) error {
 	if PaymentsTable.Get(tx, store.S(id)) != nil && cancellations.Get(tx, store.S(id)) != nil {
-		return errors.New("payments: cannot free the idempotency key of a canceled payment, because a retry would be charged as new")
+		return errors.New("payments: cannot free the idempotency key of a canceled payment, " +
+			"because a retry would be charged as a new payment")
 	}
 	PaymentsTable.Delete(tx, store.S(id))
 	return nil

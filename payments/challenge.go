@@ -28,7 +28,7 @@ var errChallengeOpen = &retryproof.Error{
 	Outcome: retryproof.NotDone,
 	Code:    retryproof.CodeStateChanged,
 	Message: "the buyer can still complete this payment's 3-D Secure challenge",
-	Hint:    "cancel the payment instead",
+	Hint:    "cancel the payment instead of resolving it manually",
 }
 
 // advance handles a charge that has not succeeded, and returns its updated record. It cancels the
@@ -59,7 +59,7 @@ func (s charging) advance(ctx context.Context, t transfer, r record) (record, er
 		}
 		after := chargeRecord(charge)
 		if after.confirmable {
-			return r, errors.New("the processor did not cancel the charge")
+			return r, errors.New("the card processor did not cancel the charge: it can still be completed")
 		}
 		if after.state != retryproof.StateFailed {
 			return after, nil // the buyer completed the charge before it could be canceled

@@ -48,7 +48,7 @@ func (s *System) decodePayment(r *http.Request, scope retryproof.Scope, body []b
 		return transfer{}, err
 	}
 	if byMerchant && device.device != "" {
-		return transfer{}, invalid(HeaderDevice + " requires a buyer's token")
+		return transfer{}, invalid(HeaderDevice + " requires a buyer's bearer token")
 	}
 
 	// Record the action before the claim. Otherwise recovery could charge a payment that is not

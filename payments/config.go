@@ -186,15 +186,16 @@ func (c Config) Validate() error {
 
 	if least := c.Deadline + c.Margin; c.ResponseTTL < least {
 		reject("ResponseTTL (%v) must be at least Deadline + Margin (%v), "+
-			"or a response could expire while its request can still be taken over", c.ResponseTTL, least)
+			"or a stored response could expire while a retry can still take over the request", c.ResponseTTL, least)
 	}
 	if least := c.PSPWindowMargin + c.Deadline + c.Margin; c.PSPWindow <= least {
 		reject("PSPWindow (%v) must exceed PSPWindowMargin + Deadline + Margin (%v), "+
-			"or a charge could be retried after its key expired at the processor", c.PSPWindow, least)
+			"or a charge could be retried after its idempotency key expired at the card processor", c.PSPWindow, least)
 	}
 	if requestsPerRecovery*c.ResolveRate >= c.PSPRate {
 		reject("PSPRate (%g) must exceed %d × ResolveRate (%g), "+
-			"or recovery could use up the processor's rate limit", c.PSPRate, requestsPerRecovery, c.ResolveRate)
+			"or resolving unknown outcomes could use up the card processor's rate limit",
+			c.PSPRate, requestsPerRecovery, c.ResolveRate)
 	}
 	if c.InboxRetention < 24*time.Hour {
 		reject("InboxRetention (%v) must be at least 24h, "+

@@ -27,7 +27,7 @@ const (
 // that it is redelivered to that installation's workers. Its code is CodeUnavailable, so that this
 // consumer does not dead-letter the message until a day has passed.
 var errOtherInstallation = retryproof.Reject(retryproof.CodeUnavailable,
-	"payments: the message belongs to another installation that shares this queue", nil)
+	"payments: the message belongs to another installation (a separate database) that shares this queue", nil)
 
 // aroundCredit is the middleware of the subscription that credits merchants. It does the I/O that
 // cannot run in the message's transaction: flagging an order that was paid twice, and sending the
@@ -88,7 +88,7 @@ func (s *System) decodeMessage(m retryproof.Message) (eventBody, error) {
 		return e, err
 	}
 	if e.id() != m.ID || (e.RefundID != "") != (m.Type == EventRefunded) {
-		return e, malformed("the event's ID or type does not match its body", nil)
+		return e, malformed("the queue message's ID or event type does not match its body", nil)
 	}
 	return e, nil
 }

@@ -113,7 +113,7 @@ func (s *System) redrive(r *http.Request, operator string) (any, error) {
 	case deadProcessor, deadConflict:
 		err = s.dismiss(ctx, id, operator)
 	default:
-		err = notFound(`the dead letter's kind (hop) must be "outbox", "inbox", "webhook", "processor" or "conflict"`)
+		err = notFound(`the dead letter's kind must be "outbox", "inbox", "webhook", "processor" or "conflict"`)
 	}
 	if err != nil {
 		return nil, err
@@ -165,5 +165,7 @@ func (s *System) dismiss(ctx context.Context, id, operator string) error {
 	case actions[0].Status == admin.Failed:
 		return notFound(actions[0].Detail)
 	}
-	return &retryproof.Error{Code: retryproof.CodeUnknown, Message: "the dismissal of the conflict is not confirmed yet", Hint: "reload the dead-letter list to check"}
+	return &retryproof.Error{Code: retryproof.CodeUnknown,
+		Message: "the request to dismiss the dead letter was submitted but is not confirmed yet",
+		Hint:    "reload the dead-letter list to see whether the entry was dismissed"}
 }

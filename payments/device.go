@@ -57,7 +57,7 @@ func readDevice(h http.Header) (deviceAction, error) {
 		return deviceAction{}, nil
 	}
 	if len(device) != 1 || len(number) != 1 || !isDevice(device[0]) {
-		return deviceAction{}, invalid("send " + HeaderDevice + " and " + HeaderDeviceAction +
+		return deviceAction{}, invalid("send the headers " + HeaderDevice + " and " + HeaderDeviceAction +
 			" together, once each; " + deviceIDRule)
 	}
 
@@ -92,7 +92,8 @@ func (s *System) recordAction(ctx context.Context, d deviceAction, id retryproof
 		return nil // a retry or a reused key; the first request recorded its number
 	}
 	if !isNotFound(err) {
-		return retryproof.Reject(retryproof.CodeUnavailable, "the database could not be checked for an earlier payment with this key", err)
+		return retryproof.Reject(retryproof.CodeUnavailable,
+			"the database could not be checked for an earlier payment with this idempotency key", err)
 	}
 
 	if err := s.checkDeclines(transfer{Buyer: caller}); err != nil {
@@ -112,7 +113,7 @@ func (s *System) recordAction(ctx context.Context, d deviceAction, id retryproof
 		return retryproof.Reject(retryproof.CodeUnavailable, "the Device-Action sequence number could not be stored", err)
 	case got.Status == sequence.Mismatch:
 		return invalid(HeaderDeviceAction + " was already used for another payment; " +
-			"continue from the counter in GET /devices/{device}/last-action")
+			"send a number above the counter that GET /devices/{device}/last-action returns")
 	}
 	return nil
 }
@@ -177,7 +178,7 @@ func (s *System) findLastAction(ctx context.Context, counter sequence.CounterID)
 		case len(marks) == actionsPage:
 			after = marks[actionsPage-1]
 		case body.Counter == 0:
-			return body, notFound("this device has sent no payment with a Device-Action number")
+			return body, notFound("this device has sent no payment with a Device-Action header")
 		default:
 			return body, nil
 		}

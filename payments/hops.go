@@ -122,30 +122,30 @@ func (s *System) hops(ctx context.Context, p Payment) ([]Hop, error) {
 // describeHops returns the rows of GET /payments/{id}/hops without their counters. It omits the
 // push provider's row, which needs I/O.
 func (s *System) describeHops(p Payment) []Hop {
-	const permanent = "as long as the payment"
+	const permanent = "as long as the payment is stored"
 	event := p.ID.Sub("SUCCEEDED")
 	queueGuard, queueRetention := guardOf(s.deps.Queue.Features())
 
 	return []Hop{{
 		Hop:       hopPhone,
 		ID:        "the idempotency key saved on the phone",
-		Guard:     "one key per payment, reused until the outcome is final",
-		Retention: "until the client deletes it",
+		Guard:     "one idempotency key per payment, reused until the outcome is final",
+		Retention: "until the phone deletes the idempotency key",
 	}, {
 		Hop:       hopAPI,
 		ID:        string(p.ID),
-		Guard:     "claim on (endpoint, caller, key), with a fingerprint check",
+		Guard:     "one record per (endpoint, caller, idempotency key); a retry must match the first request",
 		Retention: formatDuration(s.config.ResponseTTL) + " after the response",
 	}, {
 		Hop:       hopLedger,
 		ID:        string(p.ID),
-		Guard:     "payment row, unique on (endpoint, caller, key)",
+		Guard:     "one payment row per (endpoint, caller, idempotency key)",
 		Retention: permanent,
 		State:     string(p.State),
 	}, {
 		Hop:       hopPSP,
 		ID:        p.Key(operationCharge),
-		Guard:     "the processor's idempotency key, then lookup by payment reference",
+		Guard:     "the idempotency key sent to the processor, then a search for the charge by payment reference",
 		Retention: formatDuration(s.config.PSPWindow),
 		State:     p.ChargeID,
 	}, {
@@ -156,13 +156,13 @@ func (s *System) describeHops(p Payment) []Hop {
 	}, {
 		Hop:       hopWebhook,
 		ID:        "the processor's event ID",
-		Guard:     "inbox on (consumer, source, event ID); valid state transitions only",
+		Guard:     "the inbox drops events already handled; invalid payment state changes are not applied",
 		Retention: formatDuration(s.config.InboxRetention),
 	}, {
 		Hop:       hopRelay,
 		ID:        event,
-		Guard:     "stored event ID, reused for every send",
-		Retention: "until the queue acknowledges it",
+		Guard:     "every resend of an outbox event carries the same event ID",
+		Retention: "until the queue acknowledges the event",
 	}, {
 		Hop:       hopQueue,
 		ID:        p.Key("SUCCEEDED"),
@@ -171,7 +171,7 @@ func (s *System) describeHops(p Payment) []Hop {
 	}, {
 		Hop:       hopWorker,
 		ID:        event,
-		Guard:     "inbox on (consumer, source, event ID)",
+		Guard:     "the inbox handles each event once per (consumer, source, event ID)",
 		Retention: formatDuration(s.config.InboxRetention),
 	}}
 }
@@ -180,7 +180,7 @@ func (s *System) pushHop(ctx context.Context, p Payment) (Hop, error) {
 	hop := Hop{
 		Hop:       hopPush,
 		ID:        p.Key(),
-		Guard:     "one notification per (event, channel); collapse key on the device",
+		Guard:     "one notification per (event, channel); a resend replaces the earlier copy on the device",
 		Retention: formatDuration(s.config.HistoryRetention),
 	}
 
@@ -243,7 +243,7 @@ func guardOf(f queue.Features) (guard, retention string) {
 		guard, retention = "deduplication ID", formatDuration(f.DedupWindow)
 	}
 	if f.Order == queue.FIFO {
-		guard += ", one at a time per merchant"
+		guard += "; each merchant's messages are delivered one at a time"
 	}
 	return guard, retention
 }

@@ -133,7 +133,7 @@ func (s *System) limited(limit, message string, wait time.Duration) error {
 		Outcome:    retryproof.NotDone,
 		Code:       retryproof.CodeRateLimited,
 		Message:    message,
-		Hint:       "nothing was changed; retry later with the same key",
+		Hint:       "nothing was changed; retry later with the same idempotency key",
 		RetryAfter: wait,
 	}
 }

@@ -60,7 +60,7 @@ func (s *System) listPayments(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if query.order != "" && who.merchant == "" {
-		return nil, invalid("filtering by order_id requires a merchant's token")
+		return nil, invalid("filtering by order_id requires a merchant's bearer token")
 	}
 
 	rows, err := PaymentsTable.Rows(r.Context(), s.deps.DB, query.list(who))

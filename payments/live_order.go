@@ -114,7 +114,8 @@ func orderTaken(by retryproof.ID) error {
 		Outcome: retryproof.NotDone,
 		Code:    retryproof.CodeStateChanged,
 		Message: "the order is already paid, or being paid, by payment " + string(by),
-		Hint:    "nothing was charged; the order can be paid again once that payment has failed or is fully refunded",
+		Hint: "nothing was charged; " +
+			"the order can be paid again once its existing payment has failed or is fully refunded",
 	}
 }
 

@@ -163,7 +163,7 @@ func (o *operation) firstCallError(t transfer, err error) error {
 		Outcome:    retryproof.NotDone,
 		Code:       retryproof.CodeUnavailable,
 		Message:    "the card processor is unavailable",
-		Hint:       "no money was moved; retry with the same key",
+		Hint:       "no money was moved; retry with the same idempotency key",
 		RetryAfter: retryAfter,
 		Err:        err,
 	}
@@ -192,7 +192,8 @@ func (o *operation) lookup(ctx context.Context, _ string, t transfer) (string, e
 	case len(found) == 1:
 		return o.decide(ctx, t, found[0])
 	}
-	return "", fmt.Errorf("the outcome is still unknown: a search at the processor found %d matching records, none of them successful", len(found))
+	return "", fmt.Errorf("the outcome is still unknown: a search at the card processor found "+
+		"%d matching charges or refunds, none of them successful", len(found))
 }
 
 // decide returns the outcome that the processor's record r shows for the unresolved payment or

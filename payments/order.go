@@ -115,14 +115,14 @@ func (o Order) checkOptional() error {
 func (o Order) checkSender(merchant string) error {
 	switch {
 	case merchant == "" && (o.Buyer != "" || o.Customer != ""):
-		return invalid("the buyer and customer fields require a merchant's token")
+		return invalid("the buyer and customer fields require a merchant's bearer token")
 	case merchant == "":
 		return nil
 	case o.MerchantID != merchant:
 		return retryproof.Reject(retryproof.CodeForbidden,
-			"merchant_id is not the merchant of this token; omit it", nil)
+			"merchant_id does not match the merchant that the bearer token belongs to; omit merchant_id", nil)
 	case o.Buyer == "":
-		return invalid("buyer is missing; send your ID for the customer, or for a guest's session")
+		return invalid("buyer is missing; set it to the customer's ID in your system, or to a guest's session ID")
 	}
 	return nil
 }

@@ -30,7 +30,8 @@ func failedResponse(t transfer, failure *retryproof.Failure) idempotency.Respons
 		Title:  "The card processor rejected the request",
 		Status: http.StatusFailedDependency,
 		Detail: "the card was neither charged nor declined " +
-			"(check the payment method and customer IDs, then use a new key; the server's log has the reason)",
+			"(check the payment method and customer IDs, then use a new idempotency key; " +
+			"the server's log has the reason)",
 		Code:      CodeProcessorRejected,
 		Operation: t.id(),
 	}))
@@ -52,5 +53,6 @@ func (s *System) logProcessorError(ctx context.Context, id retryproof.ID, err er
 
 // replayedRejection describes a rejection that the processor has stored under an idempotency key.
 func replayedRejection(code, requestID string) error {
-	return invalid("the PSP replayed its earlier rejection for this idempotency key: code " + code + ", request " + requestID)
+	return invalid("the card processor replayed its earlier rejection for this idempotency key: code " +
+		code + ", request " + requestID)
 }

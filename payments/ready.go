@@ -91,7 +91,7 @@ func (s *System) checkClaims(ctx context.Context) error {
 
 // checkEvents returns an error if this process has been unable to send or receive events.
 func (s *System) checkEvents(ctx context.Context, now time.Time) error {
-	const impact = "payments are accepted, but credits are delayed: "
+	const impact = "payments are accepted, but crediting them to merchants is delayed: "
 	for _, task := range s.client.FailingTasks(stalledAfter) {
 		if task == "relay" || strings.HasPrefix(task, "consume:") {
 			return retryproof.Reject(retryproof.CodeUnavailable, impact+"background task "+task+" keeps failing", nil)
@@ -104,7 +104,7 @@ func (s *System) checkEvents(ctx context.Context, now time.Time) error {
 	// Another process may have sent the events since.
 	stats, err := s.client.Stats(ctx)
 	if err != nil || stats.OutboxEvents > 0 && now.Sub(stats.OldestEventAt) >= stalledAfter {
-		return retryproof.Reject(retryproof.CodeUnavailable, impact+"the queue does not accept events", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, impact+"events cannot be sent to the queue", err)
 	}
 	return nil
 }

@@ -230,7 +230,7 @@ func readPeriod(r *http.Request) (body periodBody, err error) {
 	d := json.NewDecoder(http.MaxBytesReader(nil, r.Body, 16<<10))
 	d.DisallowUnknownFields()
 	if d.Decode(&body) != nil || d.More() || !body.From.Before(body.To) || body.To.Sub(body.From) > maxPeriod {
-		err = invalid(`the body must be a period of at most 31 days, such as ` +
+		err = invalid(`the body must be a JSON object with a time range of at most 31 days, such as ` +
 			`{"from": "2026-03-01T00:00:00Z", "to": "2026-03-02T00:00:00Z", "settle": false}`)
 	}
 	return body, err

@@ -274,7 +274,7 @@ func (s *System) correct(ctx context.Context, journal, shown []Total) error {
 func (s *System) reportWrong(wrong []WrongTotal) {
 	for _, w := range wrong {
 		s.deps.Metrics.Add("retryproof_totals_differences_total", 1)
-		s.deps.Logger.Warn("merchant's daily total differed from the sum of its postings in the accounting journal",
+		s.deps.Logger.Warn("merchant's daily total differed from the sum of that day's ledger postings",
 			"merchant", w.MerchantID, "day", w.Day, "currency", w.Currency,
 			"total", w.Total.Total, "ledger", w.Ledger)
 	}

@@ -190,7 +190,8 @@ var errExceeds = &retryproof.Error{
 	Outcome: retryproof.NotDone,
 	Code:    retryproof.CodeLimitExceeded,
 	Message: "the refund exceeds the remaining amount of the payment",
-	Hint:    "a cancellation always refunds the full amount; after a partial refund, request a refund of the remainder",
+	Hint: "refund at most the amount not yet refunded; after a partial refund, a payment cannot be canceled, " +
+		"because canceling refunds the full amount",
 }
 
 func (s refunding) send(ctx context.Context, key string, t transfer) (record, error) {

@@ -38,7 +38,8 @@ func (s *System) ReplayOnce(ctx context.Context) (int, error) {
 	result, err := s.Replay(ctx, from, to)
 	if result.Applied > 0 {
 		s.deps.Metrics.Add("retryproof_replayed_events_total", float64(result.Applied))
-		s.deps.Logger.Warn("replayed payment or refund events that never arrived; check whether the queue lost messages",
+		s.deps.Logger.Warn("applied payment or refund events from the database because the queue never delivered them; "+
+			"check whether the queue lost messages",
 			"events", result.Applied, "from", from, "to", to)
 	}
 	if err == nil {
@@ -64,7 +65,8 @@ type Replayed struct {
 func (s *System) Replay(ctx context.Context, from, to time.Time) (Replayed, error) {
 	var result Replayed
 	if oldest := s.deps.Clock.Now().Add(-s.config.HistoryRetention); !from.After(oldest) {
-		return result, invalid("the start of the replay (from) must be after " + oldest.UTC().Format(time.RFC3339) + "; older history has expired")
+		return result, invalid("the start of the period to replay (from) must be after " +
+			oldest.UTC().Format(time.RFC3339) + "; older history has expired")
 	}
 
 	for _, op := range []*operation{&s.charges, &s.refunds} {

@@ -61,7 +61,7 @@ func parseResolution(body []byte) (resolutionBody, error) {
 	}
 
 	if problems = append(problems, v.problems()...); len(problems) > 0 {
-		return v, invalid("invalid resolution: " + strings.Join(problems, "; "))
+		return v, invalid("invalid manual resolution: " + strings.Join(problems, "; "))
 	}
 	return v, nil
 }
@@ -71,7 +71,7 @@ func (v resolutionBody) problems() (problems []string) {
 	case !v.State.Final():
 		problems = append(problems, "state must be SUCCEEDED, FAILED or VOID")
 	case v.State == retryproof.StateSucceeded && v.Reference == "":
-		problems = append(problems, "reference, the processor's charge or refund ID, is required for SUCCEEDED")
+		problems = append(problems, "reference (the processor's charge or refund ID) is required when state is SUCCEEDED")
 	case v.State == retryproof.StateVoid && v.Reference != "":
 		problems = append(problems, "reference must be empty when state is VOID")
 	}
@@ -121,7 +121,8 @@ func (s *System) resolveManually(r *http.Request, operator string) (any, error) 
 	}
 
 	s.deps.Metrics.Add("retryproof_manual_resolutions_total", 1, "state", string(v.State))
-	s.deps.Logger.Info("outcome resolved manually", "id", id, "state", v.State, "by", operator)
+	s.deps.Logger.Info("operator manually resolved the outcome of a payment or refund",
+		"id", id, "state", v.State, "by", operator)
 	return s.operatorView(r)
 }
 

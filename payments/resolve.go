@@ -49,7 +49,7 @@ func (o *operation) resolveKey(r *http.Request, endpoint, caller string) (retryp
 // nothing was charged.
 var errNotReadable = &retryproof.Error{
 	Code:       retryproof.CodeUnknown,
-	Message:    "the payment or refund for this idempotency key is not readable yet",
+	Message:    "the payment or refund for this idempotency key is temporarily unavailable, so its outcome is unknown",
 	Hint:       "retry with the same key",
 	RetryAfter: time.Second,
 }

@@ -22,7 +22,7 @@ import (
 // adds r to missingRecords instead, and flags a conflict for an operator if money was moved.
 func (o *operation) rebuild(ctx context.Context, r record, source string) (bool, error) {
 	if o.s.deps.Lister == nil {
-		return false, o.recordMissing(ctx, r, source, errors.New("Deps.Lister is not set"))
+		return false, o.recordMissing(ctx, r, source, errors.New("rebuilding a lost payment or refund requires Deps.Lister"))
 	}
 
 	key, err := o.s.backupKey(ctx)
@@ -287,8 +287,8 @@ func (o *operation) findListed(ctx context.Context, id retryproof.ID, from time.
 		}
 		after = next
 	}
-	return nil, errors.New("too many charges or refunds at the processor have yet to be checked against the database; " +
-		"retry later")
+	return nil, errors.New("gave up searching the card processor's charges or refunds for this request: " +
+		"the list has too many pages; retry later")
 }
 
 var errMissingRecord = &retryproof.Error{

@@ -27,7 +27,7 @@ type foundBody struct {
 func (s *System) searchPayments(r *http.Request, _ string) (any, error) {
 	name := strings.TrimSpace(r.URL.Query().Get("q"))
 	if name == "" || len(name) > 3*MaxFieldBytes {
-		return nil, invalid("q must be a payment ID, refund ID, order ID, MERCHANT/ORDER, " +
+		return nil, invalid("the query parameter q must be a payment ID, refund ID, order ID, MERCHANT/ORDER, " +
 			"idempotency key, buyer or processor charge ID")
 	}
 

@@ -47,12 +47,13 @@ func (t transfer) response(status int, body []byte) idempotency.Response {
 func (s charging) describeOutcome(ctx context.Context, id retryproof.ID) string {
 	switch p, _ := s.reader.Payment(ctx, id, AnyCaller); p.State {
 	case retryproof.StateSucceeded:
-		return "the first payment succeeded"
+		return "the payment first sent with this idempotency key succeeded"
 	case retryproof.StateFailed:
 		if p.DeclineCode == failureRejected {
-			return "the card processor rejected the first request, and nothing was charged"
+			return "the card processor rejected the first request with this idempotency key, and nothing was charged"
 		}
-		return "the first payment was declined (" + cmp.Or(p.DeclineCode, "no reason given") + "), and nothing was charged"
+		return "the payment first sent with this idempotency key was declined (" +
+			cmp.Or(p.DeclineCode, "no reason given") + "), and nothing was charged"
 	}
 	return ""
 }
@@ -60,9 +61,10 @@ func (s charging) describeOutcome(ctx context.Context, id retryproof.ID) string 
 func (s refunding) describeOutcome(ctx context.Context, id retryproof.ID) string {
 	switch r, _ := s.reader.refund(ctx, id); r.State {
 	case retryproof.StateSucceeded:
-		return "the first refund succeeded"
+		return "the refund first sent with this idempotency key succeeded"
 	case retryproof.StateFailed:
-		return "the first refund failed (" + cmp.Or(r.FailureCode, "no reason given") + "), and nothing was refunded"
+		return "the refund first sent with this idempotency key failed (" +
+			cmp.Or(r.FailureCode, "no reason given") + "), and nothing was refunded"
 	}
 	return ""
 }

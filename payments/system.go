@@ -175,7 +175,8 @@ func (s *System) Run(ctx context.Context) error {
 
 	_, err = s.flushHops(ctx)
 	if err = errors.Join(err, s.totals.Close(ctx)); err != nil {
-		s.deps.Logger.Warn("could not save the diagnostic counters or the daily totals checkpoint at shutdown; payments are unaffected", "error", err)
+		s.deps.Logger.Warn("could not save per-payment diagnostic counters or merchants' daily totals at shutdown; "+
+			"payments are unaffected", "error", err)
 	}
 	return nil
 }
@@ -193,7 +194,7 @@ func (s *System) RelayOnce(ctx context.Context, relay int) (int, error) {
 		}
 		relay--
 	}
-	return 0, invalid("payments: the relay number must be less than Config.Relays")
+	return 0, invalid("payments: the outbox relay index must be from 0 to Config.Relays-1")
 }
 
 // WorkOnce receives one message from the queue and applies it, crediting or debiting the merchant.

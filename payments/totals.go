@@ -167,7 +167,8 @@ func (s *System) initTotals() (err error) {
 		Observe: func(what, id string) {
 			s.deps.Metrics.Add("retryproof_totals_events_total", 1, "result", what)
 			if what != stream.ObservedDuplicate {
-				s.deps.Logger.Warn("posting not added to the merchant's daily totals; the daily journal check will add it",
+				s.deps.Logger.Warn("ledger posting was left out of the merchant's daily totals; "+
+					"it will be added when that day's totals are checked against the ledger",
 					"posting", id, "reason", what)
 			}
 		},
@@ -244,7 +245,7 @@ func readDays(r *http.Request, today time.Time) (from, to time.Time, err error) 
 	to = day("to", today.Format(time.DateOnly))
 	from = day("from", to.AddDate(0, 0, -29).Format(time.DateOnly))
 	if days := to.Sub(from).Hours()/24 + 1; err == nil && (days < 1 || days > maxDays) {
-		err = invalid("from and to must span 1 to " + strconv.Itoa(maxDays) + " days")
+		err = invalid("the date range given by from and to must cover 1 to " + strconv.Itoa(maxDays) + " days")
 	}
 	return from, to, err
 }

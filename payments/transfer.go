@@ -133,7 +133,8 @@ func chargeRecord(c psp.Charge) record {
 	switch {
 	case c.State != psp.Failed:
 	case c.Confirmable:
-		r.code, r.rejection = failureRejected, invalid("the PSP rejected charge "+c.ID+" with error code "+c.DeclineCode)
+		r.code, r.rejection = failureRejected, invalid("the card processor rejected charge "+c.ID+
+			" with error code "+c.DeclineCode)
 	default:
 		r.code, r.rejection = failureRejected, replayedRejection(c.DeclineCode, c.RequestID)
 	}

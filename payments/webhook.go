@@ -159,7 +159,7 @@ func (s *System) missingPayment(event psp.WebhookEvent, r record) (string, error
 	s.deps.Metrics.Add("retryproof_webhooks_total", 1, "result", webhookEarly)
 	return "", &retryproof.Error{
 		Code:       retryproof.CodeUnavailable,
-		Message:    "the event's payment or refund is not in the database yet",
+		Message:    "the payment or refund that this webhook reports is not in the database yet",
 		RetryAfter: time.Minute,
 	}
 }
@@ -260,7 +260,7 @@ func (s *System) readWebhook(r *http.Request) ([]byte, error) {
 			return nil, &retryproof.Error{
 				Outcome:    retryproof.NotDone,
 				Code:       retryproof.CodeUnavailable,
-				Message:    "too many concurrent large webhooks",
+				Message:    "too many webhooks with large bodies are being received concurrently; retry later",
 				RetryAfter: time.Second,
 			}
 		}

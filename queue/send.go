@@ -45,7 +45,8 @@ func ErrorAt(err error, i int) error {
 
 // ErrSkipped is the result of a message that Send left out to preserve order, because an earlier
 // message of its group failed. Its outcome is NotDone, so the message can be sent again.
-var ErrSkipped = core.Reject(core.CodeUnavailable, "not sent because an earlier message of the group failed", nil)
+var ErrSkipped = core.Reject(core.CodeUnavailable,
+	"not sent because an earlier message with the same Message.Group failed", nil)
 
 // SendEach helps to implement Queue.Send for a destination that accepts one message at a time. It
 // calls send for each message in order; after a failure, the rest of that group gets [ErrSkipped].

@@ -48,7 +48,7 @@ func (p *Process[Tx]) Transport(base http.RoundTripper) http.RoundTripper {
 var (
 	errRefused = &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")}
 	errTimeout = &net.OpError{Op: "read", Net: "tcp", Err: os.ErrDeadlineExceeded}
-	errCrashed = errors.New("retrytest: the process has crashed")
+	errCrashed = errors.New("retrytest: simulated process crash")
 )
 
 // replica is one simulated process of the application, which can crash. It holds the part of a
@@ -85,7 +85,8 @@ func (r *replica) Write(record []byte) (int, error) {
 
 func (r *replica) forbidInTransaction(ctx context.Context, name string) {
 	if retryproof.CheckExternalCall(ctx) != nil {
-		r.world.fail(errors.New(name + " runs inside a transaction, which cannot roll it back; use an Operation"))
+		r.world.fail(errors.New(name + " runs inside a transaction, but a rollback cannot undo it; " +
+			"make the external call in a retryproof.Operation"))
 	}
 }
 

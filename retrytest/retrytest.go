@@ -149,8 +149,8 @@ const (
 	responseLost    fault = "this step takes effect but its response is lost"
 	conflict        fault = "a serialization failure rolls this transaction back"
 
-	duplicateBefore fault = "another replica receives a duplicate just before this step"
-	duplicateAfter  fault = "another replica receives a duplicate just after this step"
+	duplicateBefore fault = "another replica receives a duplicate request or message just before this step"
+	duplicateAfter  fault = "another replica receives a duplicate request or message just after this step"
 	stall           fault = "the process stalls before this step until another replica takes over"
 )
 

@@ -92,7 +92,8 @@ func (s *scenario[Tx]) run(ctx context.Context) error {
 	}
 
 	if len(steps) == 0 {
-		return errors.New("found no commit or external call to test; build the application on Process.Client")
+		return errors.New("found no commit or external call to test; Case.Start must build the application " +
+			"with Process.Client for transactions and Process.HTTP for external calls")
 	}
 	s.note("a second request follows, with a new idempotency key")
 	return s.sendNew(ctx)
@@ -201,7 +202,7 @@ func (s *scenario[Tx]) complete(ctx context.Context) (err error) {
 	case final:
 		return cmp.Or(s.checkCounts(true), errors.New("an event or message was still unhandled after the last retry"))
 	}
-	return cmp.Or(s.checkCounts(false), fmt.Errorf("no final response after %d attempts", maxRounds))
+	return cmp.Or(s.checkCounts(false), fmt.Errorf("the request got no final response after %d attempts", maxRounds))
 }
 
 const eventPrefix = "event:"
@@ -229,11 +230,11 @@ func (s *scenario[Tx]) count() Counts {
 func (s *scenario[Tx]) checkCounts(finished bool) error {
 	counts := s.count()
 	if len(counts) == 0 {
-		return errors.New("Case.Count returned no totals")
+		return errors.New("Case.Count returned an empty map; it must return at least one count of side effects")
 	}
 	for name := range s.Want {
 		if _, ok := counts[name]; !ok {
-			return fmt.Errorf("Case.Want has %q, which Case.Count does not return", name)
+			return fmt.Errorf("Case.Want expects a total named %q, which Case.Count does not return", name)
 		}
 	}
 
@@ -247,7 +248,7 @@ func (s *scenario[Tx]) checkCounts(finished bool) error {
 		got := counts[name] - s.before[name]
 		partial := min(0, want) <= got && got <= max(0, want)
 		if got != want && (finished || !partial) {
-			errs = append(errs, fmt.Errorf("%q changed by %d, want %d", name, got, want))
+			errs = append(errs, fmt.Errorf("the Case.Count total %q changed by %d, want %d", name, got, want))
 		}
 	}
 	return errors.Join(errs...)

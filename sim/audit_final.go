@@ -80,7 +80,7 @@ func (a *auditor) checkFinal() {
 			a.violate(ViolationContradictory, "order %s was reported as SUCCEEDED but never charged", i.Order)
 		}
 		if i.Done == "FAILED" && charged {
-			a.violate(ViolationLostEffect, "order %s was reported as FAILED but charged", i.Order)
+			a.violate(ViolationLostEffect, "order %s was reported as FAILED, but the buyer was charged", i.Order)
 		}
 	}
 }
@@ -141,22 +141,23 @@ func (a *auditor) checkTransfer(t *transfer) {
 	switch {
 	case state == "" && executed:
 		a.violate(ViolationLostEffect,
-			"the payment processor executed %s (processor ID %s), but the database has no row for it",
+			"the payment processor executed payment or refund %s (processor ID %s), but the database has no row for it",
 			t.id, t.executions[0])
 	case state == "":
 	case (state == retryproof.StateFailed || state == retryproof.StateVoid) && executed:
 		a.violate(ViolationLostEffect,
-			"%s is %s in the database, but the payment processor executed it (processor ID %s)",
+			"payment or refund %s is %s in the database, but the payment processor executed it (processor ID %s)",
 			t.id, state, t.executions[0])
 	case a.unprovable(t) && !a.w.hasOperator:
 		a.w.counts.Unprovable++
 		if !t.has(engine.EvidenceAlert) {
-			a.violate(ViolationStuck, "the outcome of %s is still UNKNOWN, but no operator was alerted", t.id)
+			a.violate(ViolationStuck, "the outcome of payment or refund %s is still UNKNOWN, but no operator was alerted", t.id)
 		}
 	case !state.Final():
 		a.violate(ViolationStuck, "%s is still %s", t.id, state)
 	case t.needsEvidence && !a.externalOnly && !t.has(engine.EvidenceResolution):
-		a.violate(ViolationNoEvidence, "%s was resolved as %s without recorded evidence", t.id, state)
+		a.violate(ViolationNoEvidence,
+			"payment or refund %s was resolved as %s with no record of how its outcome was determined", t.id, state)
 	case state == retryproof.StateSucceeded:
 		a.checkSucceeded(t, amount)
 	}
@@ -165,17 +166,18 @@ func (a *auditor) checkTransfer(t *transfer) {
 func (a *auditor) checkSucceeded(t *transfer, amount int64) {
 	switch {
 	case len(t.executions) == 0 || t.failing:
-		a.violate(ViolationContradictory, "%s is SUCCEEDED but the processor never executed it", t.id)
+		a.violate(ViolationContradictory, "payment or refund %s is SUCCEEDED but the processor never executed it", t.id)
 	case t.credits == 0 && t.published == 0:
-		a.violate(ViolationLostEvent, "%s is SUCCEEDED but its event was never published", t.id)
+		a.violate(ViolationLostEvent, "payment or refund %s is SUCCEEDED but its event was never published", t.id)
 	case t.credits == 0:
-		a.violate(ViolationLostEffect, "%s is SUCCEEDED but missing from the merchant's account", t.id)
+		a.violate(ViolationLostEffect, "payment or refund %s is SUCCEEDED but was never posted to the merchant's account",
+			t.id)
 	case t.credited != amount:
-		a.violate(ViolationWrongAmount, "%s has amount %d, but %d was posted to the merchant's account",
+		a.violate(ViolationWrongAmount, "payment or refund %s has amount %d, but %d was posted to the merchant's account",
 			t.id, amount, t.credited)
 	case t.pushes == 0 && t.refunded < amount && a.notifiedRefunds(t) < amount:
 		// A fully refunded payment needs only the refund's notification.
-		a.violate(ViolationMissingNotice, "%s is SUCCEEDED but the buyer was not notified", t.id)
+		a.violate(ViolationMissingNotice, "payment or refund %s is SUCCEEDED but the buyer was not notified", t.id)
 	}
 }
 

@@ -77,7 +77,7 @@ func (a *auditor) served(p *Process, id string, r Reply) {
 
 	history.reportedNotDone = history.executedAt == 0
 	if history.executedAt > 0 && history.executedAt < r.Began {
-		a.violate(ViolationFalseNotDone, "%s was executed and later reported as not executed", id)
+		a.violate(ViolationFalseNotDone, "payment or refund %s was executed and later reported as not executed", id)
 	}
 }
 
@@ -99,6 +99,7 @@ func (a *auditor) executed(id string) {
 
 	history.executedAt = a.w.now
 	if history.reportedNotDone {
-		a.violate(ViolationFalseNotDone, "%s was reported as not executed, then executed without a retry", id)
+		a.violate(ViolationFalseNotDone, "payment or refund %s was reported as not executed, "+
+			"but was then executed although the client had not retried", id)
 	}
 }

@@ -61,7 +61,7 @@ func (a *auditor) checkRefundResponse(m Message, r Reply) {
 	refundable := t != nil && t.settledAs == retryproof.StateSucceeded && t.settledAt < r.Began
 	if refundable && hasCode(r, retryproof.CodeStateChanged) {
 		a.violate(ViolationContradictory,
-			"payment %s is SUCCEEDED, but a refund was rejected as if it were in another state", paymentID)
+			"payment %s is SUCCEEDED, but a refund of it was rejected on the grounds that it is not", paymentID)
 	}
 	if !carriesState(r.Status) {
 		return
@@ -142,7 +142,8 @@ func (a *auditor) checkConsistent(m Message, id, state string, began time.Durati
 			m.Token, history.final, state)
 	case t.settledAs != "" && t.settledAt < began:
 		a.violate(ViolationContradictory,
-			"caller %s received the outdated state %s for %s, which was already %s when the request began",
+			"caller %s received the outdated state %s for payment or refund %s, "+
+				"which was already %s when the request began",
 			m.Token, state, id, t.settledAs)
 	}
 }

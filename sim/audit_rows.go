@@ -101,7 +101,7 @@ func (a *auditor) becomes(t *transfer, state retryproof.State) {
 			t.settledAs, t.settledAt = state, a.w.now
 		}
 	case t.settledAs != state && !a.externalOnly:
-		a.violate(ViolationContradictory, "%s changed from final state %s to %s", t.id, t.settledAs, state)
+		a.violate(ViolationContradictory, "payment or refund %s changed from final state %s to %s", t.id, t.settledAs, state)
 	}
 }
 

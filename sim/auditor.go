@@ -214,7 +214,8 @@ func (a *auditor) charged(r emulator.ChargeRecord) {
 // as void, whether before or after that response.
 func (a *auditor) checkVoid(t *transfer) {
 	if t.reportedVoid && len(t.executions) > 0 {
-		a.violate(ViolationVoidedRan, "%s was reported as void but executed: %v", t.id, t.executions)
+		a.violate(ViolationVoidedRan, "payment or refund %s was reported as void, but the processor executed it: %v",
+			t.id, t.executions)
 	}
 }
 
@@ -301,7 +302,7 @@ func (a *auditor) credited(t *transfer, amount int64) {
 		a.violate(ViolationDoubleCredit, "%s was %s %d times", t.id, verb, t.credits)
 	}
 	if t.credited > t.amount || amount < 0 {
-		a.violate(ViolationWrongAmount, "for %s, the merchant was %s %d, but the payment processor moved %d",
+		a.violate(ViolationWrongAmount, "for payment or refund %s, the merchant was %s %d, but the processor's amount is %d",
 			t.id, verb, t.credited, t.amount)
 	}
 }
@@ -321,7 +322,8 @@ func (a *auditor) pushed(p *Process, n push.Notification) {
 	t := a.notified(n)
 	t.pushes++
 	if a.alreadyNotified[p] == t {
-		a.violate(ViolationStacked, "%s was pushed again after its notification was marked as sent", t.id)
+		a.violate(ViolationStacked,
+			"the push notification for payment or refund %s was sent again after being marked as sent", t.id)
 	}
 
 	shown := 0
@@ -331,7 +333,7 @@ func (a *auditor) pushed(p *Process, n push.Notification) {
 		}
 	}
 	if shown > 1 {
-		a.violate(ViolationStacked, "%s has %d identical notifications on the buyer's screen", t.id, shown)
+		a.violate(ViolationStacked, "payment or refund %s has %d identical notifications on the buyer's screen", t.id, shown)
 	}
 }
 

@@ -221,7 +221,7 @@ func (a *auditor) owesRefund(t *transfer) bool {
 // charged. The check is skipped after a failover, which can lose the cancellation.
 func (a *auditor) checkCanceled(t *transfer) {
 	if t.cancelAccepted && a.owesRefund(t) && !t.has(engine.EvidenceConflict) && !a.w.homeFailed {
-		a.violate(ViolationLostEffect, "%s was canceled, but was charged and not refunded", t.id)
+		a.violate(ViolationLostEffect, "payment %s was canceled, but the buyer was charged and not refunded", t.id)
 	}
 }
 

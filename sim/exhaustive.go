@@ -84,16 +84,16 @@ func Exhaust(seed uint64, mutants []Mutant, stop func(ExhaustiveResult) bool) (E
 		faults []string
 	}{
 		{"payment", paymentScenario(seed, false), exhaustiveFaults},
-		{"payment with a lost processor response", paymentScenario(seed, true), exhaustiveFaults},
+		{"payment in which the payment processor's response is lost", paymentScenario(seed, true), exhaustiveFaults},
 		{"refund", refundScenario(seed, false), exhaustiveFaults},
-		{"refund with lost processor responses", refundScenario(seed, true), exhaustiveFaults},
+		{"refund in which the payment processor's responses are lost", refundScenario(seed, true), exhaustiveFaults},
 		{"failover", failoverScenario(seed, false), regionFaults},
-		{"failover with a lost processor response", failoverScenario(seed, true), regionFaults},
+		{"regional failover in which the payment processor's response is lost", failoverScenario(seed, true), regionFaults},
 	} {
 		plan := scenario.plan
 		plan.Mutants = mutants
 		base, err := Run(plan)
-		if err != nil || finish(base, scenario.name+", without a fault") {
+		if err != nil || finish(base, scenario.name+", with no fault injected") {
 			return e, err
 		}
 		e.Calls[i] = base.Calls

@@ -107,13 +107,13 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "guard",
-		Description: "only an expiring record links an idempotency key to its payment",
+		Description: "the link from an idempotency key to its payment expires, so a late retry creates a second payment",
 		Violations:  []string{ViolationDoubleCharge, ViolationContradictory, ViolationLostEffect},
 		Deps:        withoutDurableGuard,
 	},
 	{
 		Name:        "intent-first",
-		Description: "the payment is recorded only after the processor responds",
+		Description: "the payment is recorded only after the payment processor responds",
 		Violations:  []string{ViolationLostEffect, ViolationVoidedRan, ViolationStuck},
 		Deps:        recordAfterCall,
 		Plan:        func(p *Plan) { p.Chaos.Crash = max(p.Chaos.Crash, 0.02) },
@@ -128,14 +128,14 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "unknown",
-		Description: "a payment processor timeout is recorded as FAILED",
+		Description: "a payment is recorded as FAILED when the call to the payment processor times out",
 		Violations:  []string{ViolationLostEffect, ViolationDoubleCharge},
 		Deps:        func(in *Incarnation) { in.PSP = timeoutAsDecline{in.PSP} },
 		Plan:        func(p *Plan) { p.Behavior.PayAgain = 1 },
 	},
 	{
 		Name:        "pointer",
-		Description: "retries keep getting the stored 202 response after the payment is final",
+		Description: "retries still get the stored 202 Accepted response after the payment has succeeded or failed",
 		Violations:  []string{ViolationContradictory},
 		Rows:        replayPendingResponse,
 	},
@@ -165,7 +165,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "deadline",
-		Description: "the request deadline ignores time spent queued before the handler",
+		Description: "a request's deadline ignores the time that it spent queued before reaching the handler",
 		Violations:  []string{ViolationDoubleCharge, ViolationLostEffect},
 		Deps:        func(in *Incarnation) { in.Arrived = nil },
 		Plan: func(p *Plan) {
@@ -174,10 +174,11 @@ var mutants = []Mutant{
 		},
 	},
 	{
-		Name:        "void",
-		Description: "a status check returns 404 for an unused key without voiding it",
-		Violations:  []string{ViolationDoubleCharge, ViolationLostEffect},
-		Buyer:       func(b *Buyer) { b.StatusRequest = getPayment },
+		Name: "void",
+		Description: "a payment status check returns 404 for an unused idempotency key, " +
+			"but does not block a delayed request with that key",
+		Violations: []string{ViolationDoubleCharge, ViolationLostEffect},
+		Buyer:      func(b *Buyer) { b.StatusRequest = getPayment },
 		Plan: func(p *Plan) {
 			p.Behavior.CheckStatus, p.Behavior.ShortTimeout = 1, 1
 			p.Chaos.Queue, p.Chaos.MaxQueue = max(p.Chaos.Queue, 0.3), 6*time.Second
@@ -185,14 +186,14 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "transitions",
-		Description: "recovery writes its result even if another process has changed the payment's state",
+		Description: "background recovery writes a payment's outcome even if another process has changed the payment's state",
 		Violations:  []string{ViolationContradictory},
 		Deps:        withoutFencing("resolver"),
 		Plan:        (*Plan).deliverWebhooksOnly,
 	},
 	{
 		Name:        "commit-readback",
-		Description: "an unacknowledged COMMIT is treated as a rollback and recorded as FAILED",
+		Description: "an unacknowledged COMMIT is treated as a rollback, and the payment is recorded as FAILED",
 		Violations:  []string{ViolationLostEffect, ViolationDoubleCharge, ViolationContradictory},
 		Deps:        assumeRollback,
 		Plan: func(p *Plan) {
@@ -202,8 +203,8 @@ var mutants = []Mutant{
 	},
 	{
 		Name: "release-mark",
-		Description: "a failed attempt's idempotency key record is deleted instead of kept as a tombstone, so " +
-			"its delayed write can still claim the key",
+		Description: "a failed attempt deletes its idempotency key record instead of leaving a tombstone, so " +
+			"a delayed write from that attempt can still take effect",
 		Violations: []string{ViolationFalseNotDone},
 		Rows:       deleteReleasedClaims,
 		Plan: func(p *Plan) {
@@ -213,7 +214,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "psp-window",
-		Description: "charges and refunds are retried after the processor has expired their key",
+		Description: "charges and refunds are retried after their idempotency key has expired at the payment processor",
 		Violations:  []string{ViolationDoubleCharge, ViolationWrongAmount, ViolationLostEffect},
 		Config: func(c *payments.Config) {
 			c.PSPWindow, c.PSPWindowMargin = 10*365*24*time.Hour, time.Hour
@@ -238,7 +239,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "stored-event-id",
-		Description: "the relay generates a new message ID for every send",
+		Description: "the outbox relay generates a new message ID for every send",
 		Violations:  []string{ViolationDoubleCredit},
 		Deps: func(in *Incarnation) {
 			in.Queue = queueHook{Queue: in.Queue, send: func(m *queue.Message) {
@@ -249,13 +250,13 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "ack-before-delete",
-		Description: "the relay deletes an event even if its send failed",
+		Description: "the outbox relay deletes an event even if sending it failed",
 		Violations:  []string{ViolationLostEvent},
 		Deps:        func(in *Incarnation) { in.Queue = fireAndForget{in.Queue} },
 	},
 	{
 		Name:        "inbox",
-		Description: "every delivery of an event credits the merchant",
+		Description: "the merchant is credited again each time a payment event is redelivered",
 		Violations:  []string{ViolationDoubleCredit},
 		Deps: func(in *Incarnation) {
 			deduplicateBy(in, func(*queue.Delivery) string { return ":" + entropy.Token(in.Rand) })
@@ -263,19 +264,20 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "inbox-in-tx",
-		Description: "the inbox row is committed separately, before the credit",
+		Description: "the consumer commits its inbox row first and credits the merchant in a separate transaction",
 		Violations:  []string{ViolationLostEffect, ViolationMissingNotice},
 		Deps:        markInboxSeparately,
 	},
 	{
-		Name:        "finish-unfinished",
-		Description: "an unsent notification is not retried, on redelivery or in the background",
-		Violations:  []string{ViolationMissingNotice},
-		Deps:        notifyOnFirstDeliveryOnly,
+		Name: "finish-unfinished",
+		Description: "an unsent push notification is never retried, " +
+			"neither when its event is redelivered nor in the background",
+		Violations: []string{ViolationMissingNotice},
+		Deps:       notifyOnFirstDeliveryOnly,
 	},
 	{
 		Name:        "intent-record",
-		Description: "every delivery of an event sends a notification",
+		Description: "the push notification is sent again each time its event is redelivered",
 		Violations:  []string{ViolationStacked},
 		Rows:        ignoreSentState,
 	},
@@ -292,23 +294,26 @@ var mutants = []Mutant{
 		Rows:        readFromReplica,
 	},
 	{
-		Name:        "dedup-session",
-		Description: "the consumer relies on an idempotent producer, which deduplicates only within a session",
-		Violations:  []string{ViolationDoubleCredit},
-		Deps:        trustQueue,
-		Plan:        func(p *Plan) { p.Log, p.Regions = &Log{}, nil },
+		Name: "dedup-session",
+		Description: "the consumer relies on a Kafka-style idempotent producer, " +
+			"which deduplicates only until the producer restarts",
+		Violations: []string{ViolationDoubleCredit},
+		Deps:       trustQueue,
+		Plan:       func(p *Plan) { p.Log, p.Regions = &Log{}, nil },
 	},
 	{
-		Name:        "dedup-window",
-		Description: "the consumer relies on the queue's 10 s deduplication window, but the relay may resend after 15 s",
-		Violations:  []string{ViolationDoubleCredit},
-		Deps:        trustQueue,
-		Plan:        onQueue(func(f *queue.Features) { f.DedupWindow = 10 * time.Second }),
+		Name: "dedup-window",
+		Description: "the consumer relies on the queue's 10 s deduplication window, " +
+			"but the outbox relay may resend an event after 15 s",
+		Violations: []string{ViolationDoubleCredit},
+		Deps:       trustQueue,
+		Plan:       onQueue(func(f *queue.Features) { f.DedupWindow = 10 * time.Second }),
 	},
 	{
-		Name:        "dedup-group",
-		Description: "the consumer relies on deduplication within a message group, but each relay process uses new groups",
-		Violations:  []string{ViolationDoubleCredit},
+		Name: "dedup-group",
+		Description: "the consumer relies on the queue's deduplication within a message group, " +
+			"but each outbox relay process uses different group IDs",
+		Violations: []string{ViolationDoubleCredit},
 		Deps: func(in *Incarnation) {
 			suffix := fmt.Sprintf(" by %s since %v", in.p.Name, in.w.now)
 			in.Queue = queueHook{Queue: in.Queue, send: func(m *queue.Message) { m.Group += suffix }}
@@ -328,8 +333,8 @@ var mutants = []Mutant{
 	},
 	{
 		Name: "home-region",
-		Description: "each Region claims idempotency keys and writes payments in its own replica, not " +
-			"in one primary",
+		Description: "each region writes idempotency keys and payments to its own database replica, not " +
+			"to a single primary",
 		Violations: []string{ViolationDoubleCredit, ViolationUnbalanced, ViolationContradictory, ViolationStacked},
 		Deps: func(in *Incarnation) {
 			in.Regions = nil
@@ -344,14 +349,14 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "derived-event-id",
-		Description: "event IDs are random instead of derived from the payment",
+		Description: "outbox event IDs are random instead of derived from the payment",
 		Violations:  []string{ViolationDoubleCredit, ViolationSinkWrong}, // the latter if a debit is repeated
 		Deps:        randomEventIDs,
 		Plan:        failingHome,
 	},
 	{
 		Name:        "region-free-key",
-		Description: "the second Region adds its name to the idempotency keys that it sends to the processor",
+		Description: "the standby region adds its name to the idempotency keys that it sends to the payment processor",
 		Violations:  []string{ViolationDoubleCharge},
 		Deps: func(in *Incarnation) {
 			if in.p.region > 0 {
@@ -362,7 +367,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name: "full-flush",
-		Description: "after a restart, the daily totals job does not reset the totals written since its " +
+		Description: "after a restart, the daily totals job does not roll back the totals written since its " +
 			"last checkpoint",
 		Violations: []string{ViolationSinkWrong},
 		Rows:       skipFlush,
@@ -370,8 +375,8 @@ var mutants = []Mutant{
 	},
 	{
 		Name: "barrier-tag",
-		Description: "daily totals written after a checkpoint are labeled as part of it, so a restart from " +
-			"that checkpoint does not reset them",
+		Description: "the daily totals job tags totals written after a checkpoint as included in it, so a restart from " +
+			"that checkpoint does not roll them back",
 		Violations: []string{ViolationSinkWrong},
 		Rows:       tagByCompletion,
 		Plan:       crashingTotals(Totals{Zones: true}),
@@ -385,7 +390,7 @@ var mutants = []Mutant{
 	},
 	{
 		Name:        "watermark-floor",
-		Description: "a restart resets the daily totals job's watermark, so it counts late duplicates again",
+		Description: "a restart resets the daily totals job's event-time watermark, so it counts late duplicates again",
 		Violations:  []string{ViolationSinkWrong},
 		Rows:        resetWatermark,
 		Plan:        lateOrders,

@@ -146,7 +146,8 @@ func (a *orderAuditor) load() error {
 		id, detail := Column(disputesTable, row, "operation_id").Text, Column(disputesTable, row, "detail").Text
 		intent := a.byName[id]
 		if intent == nil {
-			return fmt.Errorf("a conflict is recorded for operation %s, which no request created: %s", id, detail)
+			return fmt.Errorf("the database records contradictory outcomes for operation %s, "+
+				"but no simulated request created that operation: %s", id, detail)
 		}
 		intent.entries = append(intent.entries, journalEntry{attempt: detail})
 	}
@@ -181,21 +182,21 @@ func (i *orderIntent) violation() (rule, problem string) {
 
 	switch {
 	case i.charged > 1:
-		return ViolationDoubleCharge, "was charged twice"
+		return ViolationDoubleCharge, "charged the card more than once"
 	case applied > 1:
-		return ViolationDoubleEffect, "had its database writes committed twice"
+		return ViolationDoubleEffect, "committed its database writes more than once"
 	case i.shipments > applied:
-		return ViolationDoubleEffect, fmt.Sprintf("shipped %d times for %d committed orders", i.shipments, applied)
+		return ViolationDoubleEffect, fmt.Sprintf("caused %d shipments but committed only %d orders", i.shipments, applied)
 	case i.charges && applied > i.charged:
-		return ViolationLostEffect, "was recorded as paid, but the card was never charged"
+		return ViolationLostEffect, "recorded an order as paid, but the card was never charged"
 	case succeeded && applied == 0:
-		return ViolationLostEffect, fmt.Sprintf("returned %d but committed nothing", i.response.Status)
+		return ViolationLostEffect, fmt.Sprintf("returned HTTP status %d but committed no database writes", i.response.Status)
 	case succeeded && !bytes.Contains(i.response.Body, []byte(i.entries[0].id)):
-		return ViolationContradictory, "returned the response of an attempt that did not commit"
+		return ViolationContradictory, "returned a success response from an attempt whose transaction did not commit"
 	case i.response != nil && !succeeded && !i.declined:
 		return ViolationContradictory, fmt.Sprintf("is a valid request but failed with status %d", i.response.Status)
 	case applied == 1 && slices.Contains(i.notDone, i.entries[0].attempt):
-		return ViolationFalseNotDone, "was committed by an attempt whose response reported that it had no effect"
+		return ViolationFalseNotDone, "committed its writes in an attempt that was reported to the client as having no effect"
 	}
 	return "", ""
 }

@@ -84,7 +84,8 @@ func (b *batch) Speculate(instance *Instance, recent *rowCache) (writes []Write,
 	return tx.writes(), included
 }
 
-var errUnverified = errors.New("store: update read a cached row without writing it, so the row may be stale")
+var errUnverified = errors.New("store: the update read a cached row that may be stale; " +
+	"only rows that it writes are checked against the database")
 
 // Committed adds the rows that the batch wrote to the cache recent. Call it after the commit.
 func (b *batch) Committed(recent *rowCache) { recent.keep(b.tx) }

@@ -60,7 +60,7 @@ type waiter struct {
 
 // errGroupFailed tells a caller of Update that the shared transaction wrote nothing, so it must
 // retry its update in a separate transaction.
-var errGroupFailed = errors.New("store: transaction shared by several updates was rolled back")
+var errGroupFailed = errors.New("store: the transaction that batched this update with others was rolled back")
 
 func (g *group) Update(ctx context.Context, op Op) error {
 	if ctx.Err() != nil {

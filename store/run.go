@@ -93,7 +93,8 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 		open = false
 		return s.Write(ctx, writes)
 	}
-	return Invalid("store: the update fetched too many rows one at a time; list the rows that it reads in Op.Reads")
+	return Invalid("store: Op.Decide fetched too many rows one at a time; " +
+		"add their keys to Op.Reads to fetch them together")
 }
 
 func (tx *Tx) read(ctx context.Context, s Session, keys []Key) error {

@@ -125,7 +125,7 @@ func Unconfirmed(cause error) error {
 		Outcome: core.Unknown,
 		Code:    core.CodeUnknown,
 		Message: "store: commit was not acknowledged and may have succeeded",
-		Hint:    "retry with the same arguments",
+		Hint:    "retry the call with the same arguments",
 		Err:     cause,
 	}
 }
@@ -146,8 +146,9 @@ func Ended(cause error) error {
 		Outcome: core.Unknown,
 		Code:    core.CodeUnknown,
 		Message: "store: the transaction was ended early and part of it may have been committed",
-		Hint:    "return nil to commit or an error to roll back; do not run COMMIT or ROLLBACK",
-		Err:     errors.Join(ErrEnded, cause),
+		Hint: "in the transaction's function, return nil to commit or an error to roll back; " +
+			"do not run COMMIT or ROLLBACK",
+		Err: errors.Join(ErrEnded, cause),
 	}
 }
 

@@ -123,5 +123,6 @@ func (r rowTx) Read(_ context.Context, keys ...Key) ([]Row, error) {
 }
 
 func (rowTx) List(context.Context, List) ([]Row, error) {
-	return nil, Invalid("store: a store.Portable transaction cannot list rows; list them before it begins")
+	return nil, Invalid("store: List is not supported in a transaction started through store.Portable; " +
+		"list the rows before the transaction")
 }

@@ -186,7 +186,7 @@ func (tx *Tx) insert(k Key, row Row) {
 func (tx *Tx) rejectInvalid(k Key, row Row) bool {
 	bad := slices.ContainsFunc(row, func(v Value) bool { return !v.storable() })
 	if bad {
-		tx.reject(Invalid("store: string in table " + k.Table.Name + " has invalid UTF-8 or a NUL byte"))
+		tx.reject(Invalid("store: a string written to table " + k.Table.Name + " has invalid UTF-8 or a NUL byte"))
 	}
 	return bad
 }

@@ -123,7 +123,7 @@ func report(a payments.Audit) auditReport {
 		}
 	}
 
-	disagree(a.Unbalanced > 0, "%d ledger entries do not sum to 0", a.Unbalanced)
+	disagree(a.Unbalanced > 0, "%d ledger entries have postings that do not sum to 0", a.Unbalanced)
 	disagree(a.WrongBalance > 0, "%d account balances differ from the sum of their postings", a.WrongBalance)
 	disagree(a.Credits > r.Payments.Succeeded, "the ledger has %d credits for %d succeeded payments; expected at most one each",
 		a.Credits, r.Payments.Succeeded)
@@ -153,14 +153,14 @@ func (r auditReport) print(out cli.Output) {
 		{"payments SUCCEEDED", r.Payments.Succeeded},
 		{"payments FAILED", r.Payments.Failed},
 		{"payments VOID", r.Payments.Void},
-		{"sum of SUCCEEDED, minor units", r.SucceededSum},
+		{"amount paid, minor currency units", r.SucceededSum},
 		{"credits", r.Credits},
-		{"sum of credits, minor units", r.CreditSum},
+		{"credit total, minor currency units", r.CreditSum},
 		{"refunds SUCCEEDED", r.Refunds},
 		{"refunds unresolved", r.RefundsOpen},
-		{"sum of refunds, minor units", r.RefundedSum},
+		{"refund total, minor currency units", r.RefundedSum},
 		{"debits", r.Debits},
-		{"sum of debits, minor units", r.DebitSum},
+		{"debit total, minor currency units", r.DebitSum},
 		{"payments with a wrong refunded sum", r.WrongRefunded},
 		{"unbalanced entries", r.Unbalanced},
 		{"incorrect balances", r.WrongBalances},
@@ -196,15 +196,16 @@ func (r auditReport) outstanding(name string, n int64) string {
 		places = "in the outbox, "
 	}
 	if r.OutboxDeadLetters > 0 {
-		places += "dead-lettered by a relay, "
+		places += "dead-lettered by the outbox relay, "
 	}
 	if r.InboxDeadLetters > 0 {
 		places += "dead-lettered by a consumer, "
 	}
 
 	if n == 1 {
-		return fmt.Sprintf("1 %s outstanding: its event is %sin the queue, or was lost\n", name, places)
+		return fmt.Sprintf("1 %s outstanding (not in the ledger): its event is %sin the queue, or was lost\n", name, places)
 	}
 
-	return fmt.Sprintf("%d %ss outstanding: their events are %sin the queue, or were lost\n", n, name, places)
+	return fmt.Sprintf("%d %ss outstanding (not in the ledger): their events are %sin the queue, or were lost\n",
+		n, name, places)
 }

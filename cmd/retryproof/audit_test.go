@@ -13,8 +13,8 @@ import (
 func TestAudit_ReportsOutstandingCreditsAndDebits(t *testing.T) {
 	t.Parallel()
 	for want, a := range map[string]payments.Audit{
-		"1 credit outstanding: its event is in the queue, or was lost\n": {ByState: map[retryproof.State]int64{retryproof.StateSucceeded: 1}},
-		"2 debits outstanding: their events are in the outbox, dead-lettered by a relay, in the queue, or were lost\n": {
+		"1 credit outstanding (not in the ledger): its event is in the queue, or was lost\n": {ByState: map[retryproof.State]int64{retryproof.StateSucceeded: 1}},
+		"2 debits outstanding (not in the ledger): their events are in the outbox, dead-lettered by the outbox relay, in the queue, or were lost\n": {
 			RefundsByState:    map[retryproof.State]int64{retryproof.StateSucceeded: 2},
 			OutboxWaiting:     1,
 			OutboxDeadLetters: 1,

@@ -88,7 +88,7 @@ func printReport(w io.Writer, file string, r check.Report) {
 	}
 
 	if len(r.NotDescribed) > 0 {
-		fmt.Fprintf(w, "not configured, so not checked: %s\n", strings.Join(r.NotDescribed, ", "))
+		fmt.Fprintf(w, "sections missing from the configuration, so not checked: %s\n", strings.Join(r.NotDescribed, ", "))
 	}
 
 	failed := len(r.Errors())

@@ -101,11 +101,12 @@ func TestCheckConfig_UsageErrorIsOneLine(t *testing.T) {
 		"a folder": {[]string{t.TempDir()}, "or - for standard input"},
 		"one prefix": {
 			[]string{settings(t, `{"server":{"dedline":"5s"},"client":{"timeout":5}}`)},
-			"path.json: line 1, column 12: server.dedline is unknown; did you mean server.deadline?; line 1, column",
+			"path.json: line 1, column 12: server.dedline is an unknown setting; " +
+				"did you mean the setting server.deadline?; line 1, column",
 		},
 		"a typo": {
 			[]string{settings(t, `{"server":{"dedline":"5s"},"client":{"timeout":5}}`)},
-			"did you mean server.deadline?",
+			"did you mean the setting server.deadline?",
 		},
 		"no argument": {nil, "FILE"},
 		"no format":   {[]string{checkExample, "--format", "yaml"}, "json"},

@@ -65,7 +65,7 @@ type commandLine struct {
 	Admin    admin.Command    `cmd:"" help:"Inspect and repair any service that uses the library or the proxy, through its database."`
 	Operator operator.Command `cmd:"" help:"Inspect, resolve and reconcile payments on a running server."`
 	Regions  regions.Command  `cmd:"" help:"List, add and remove Regions (deployments of the payment service that share one database), and move merchants between them."`
-	Check    checkCommand     `cmd:"" help:"Check a configuration or a running API for retry safety."`
+	Check    checkCommand     `cmd:"" help:"Check that retries cannot take effect twice, by analyzing a configuration or testing a running API."`
 	Proxy    proxy.Command    `cmd:"" help:"Run a reverse proxy that adds idempotency keys to an existing HTTP service."`
 	Health   healthCommand    `cmd:"" help:"Check whether a running server is ready to accept payments."`
 	Version  versionCommand   `cmd:"" help:"Print the version, revision and Go version."`

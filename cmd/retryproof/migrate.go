@@ -22,7 +22,7 @@ type migrateCommand struct {
 	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file." placeholder:"URL"`
 	Action string `arg:"" enum:"up,down,status,sql,generate" help:"up creates missing tables, columns and indexes; sql prints those statements without running them; status lists which are applied or missing; down drops all tables and their data; generate writes a migration file for goose or golang-migrate and needs no database."`
 
-	Generate generateFlags `embed:"" group:"Flags for generate"`
+	Generate generateFlags `embed:"" group:"Flags for migrate generate"`
 }
 
 // migratable is a store that manages its schema.
@@ -43,7 +43,7 @@ func (c *migrateCommand) Run(ctx context.Context, out cli.Output) (err error) {
 	case c.Store == "":
 		return cli.Misusef("migrate %s requires --store", c.Action)
 	case !reflect.ValueOf(c.Generate).IsZero():
-		return cli.Misusef("migrate %s covers all tables and accepts only --store", c.Action)
+		return cli.Misusef("migrate %s accepts only --store; the other flags apply to migrate generate", c.Action)
 	}
 
 	s, err := c.open(ctx)

@@ -14,7 +14,7 @@ import (
 // called branches.
 type storyCommand struct {
 	List storyListCommand `cmd:"" help:"List the failure scenarios (branches) that can be simulated, and their parameters."`
-	Run  storyRunCommand  `cmd:"" help:"Simulate one failure scenario (branch), or all of them. Exits 1 if a result differs from what its scenario predicts."`
+	Run  storyRunCommand  `cmd:"" help:"Simulate one failure scenario (branch), or all of them. Exits 1 if a simulation does not produce the scenario's expected result."`
 }
 
 // storyListCommand lists the failure scenarios (branches) and the parameters that --set accepts.
@@ -94,7 +94,7 @@ func (c *storyRunCommand) print(out cli.Output, results []story.Result) error {
 		for _, check := range r.Checks {
 			if !check.OK {
 				failed = append(failed,
-					fmt.Sprintf("%s: %s is %s, expected %s", r.ID, check.What, check.Got, check.Want))
+					fmt.Sprintf("scenario %s: %s is %s, expected %s", r.ID, check.What, check.Got, check.Want))
 			}
 		}
 	}
@@ -102,10 +102,10 @@ func (c *storyRunCommand) print(out cli.Output, results []story.Result) error {
 	if (c.Branch == "all" || c.Brief) && c.Format == "text" {
 		story.Summary(out.Stdout, results)
 		fmt.Fprintln(out.Stdout,
-			"✓ means the scenario behaved as predicted, even if a violation was predicted. "+
+			"✓ means the scenario behaved as predicted, even if a failure such as a double charge was predicted. "+
 				"It does not mean the design is safe.")
 		if !c.Brief {
-			fmt.Fprintln(out.Stdout, "--brief prints this table only.")
+			fmt.Fprintln(out.Stdout, "Use --brief to print only this summary table.")
 		}
 	}
 
@@ -141,5 +141,5 @@ func (c *storyRunCommand) suggest(wrong *story.MisuseError) error {
 		return wrong
 	}
 
-	return fmt.Errorf("%w; did you mean %s?", wrong, nearest)
+	return fmt.Errorf("%w; did you mean the scenario %s?", wrong, nearest)
 }

@@ -29,7 +29,7 @@ func TestStory_BriefPrintsOnlyTable(t *testing.T) {
 		t.Errorf("got %d, %q, %q, want the table only", code, stdout, stderr)
 	}
 	_, stdout, _ = runHere(t, "story", "run", "all")
-	if !strings.HasSuffix(stdout, "--brief prints this table only.\n") {
+	if !strings.HasSuffix(stdout, "Use --brief to print only this summary table.\n") {
 		t.Error("the whole story does not mention --brief at its end")
 	}
 }
@@ -88,7 +88,7 @@ func TestStory_UsageErrorListsValidValues(t *testing.T) {
 		hint string
 	}{
 		{[]string{"story", "run", "nothing"}, "main"},
-		{[]string{"story", "run", "D-voi"}, "did you mean D-void?"},
+		{[]string{"story", "run", "D-voi"}, "did you mean the scenario D-void?"},
 		{[]string{"story", "run", "all", "--brief", "--format", "json"}, "--brief"},
 		{[]string{"story", "run", "main", "--set", "size=3"}, "amount"},
 		{[]string{"story", "run", "all", "--set", "size=3"}, "amount"},

@@ -82,7 +82,8 @@ func Do[T, In, Reply, Out any](
 	return out, Error(err)
 }
 
-var errNoCall = retryproof.Reject(retryproof.CodePermanent, "retryconnect: pass the Connect handler's context", nil)
+var errNoCall = retryproof.Reject(retryproof.CodePermanent,
+	"retryconnect: the context is not from a Connect RPC; pass the Connect handler's context", nil)
 
 // Scope returns the scope of the current RPC: its method, its idempotency key and caller, which
 // must be the authenticated user or tenant ID. An error is an RPC error that can be returned to the

@@ -30,11 +30,13 @@ func (o *observer) gauges(s admin.Status) []gauge {
 		{"retryproof.status.up", "", "1 if the other retryproof gauges could be read from the database, else 0.", 1},
 		{"retryproof.unknown.outcomes", "", "External calls whose outcome is unknown, counted up to 1,000.", s.Unknown},
 		{"retryproof.unknown.oldest_age", "s", "Age of the oldest external call whose outcome is unknown, or 0.", age(s.OldestUnknownAt)},
-		{"retryproof.conflicts", "", "Operations that contradict a provider's records and await review.", s.Conflicts},
-		{"retryproof.outbox.waiting", "", "Events that are committed but not yet sent.", s.OutboxEvents},
-		{"retryproof.outbox.oldest_event_age", "s", "Age of the oldest unsent event, or 0.", age(s.OldestEventAt)},
+		{"retryproof.conflicts", "", "External calls whose recorded outcome is contradicted by other evidence and " +
+			"awaits an operator's review.", s.Conflicts},
+		{"retryproof.outbox.waiting", "", "Outbox events that are committed but not yet sent to the queue.", s.OutboxEvents},
+		{"retryproof.outbox.oldest_event_age", "s", "Age of the oldest unsent outbox event, " +
+			"or 0 if there is none.", age(s.OldestEventAt)},
 		{"retryproof.outbox.dead_letters", "", "Outbox events that could not be sent and were dead-lettered.", s.OutboxDeadLetters},
-		{"retryproof.inbox.waiting", "", "Messages waiting to be handled by the slowest subscription.", s.ConsumerLag},
+		{"retryproof.inbox.waiting", "", "Unhandled messages of the subscription that is furthest behind.", s.ConsumerLag},
 		{"retryproof.inbox.dead_letters", "", "Messages that could not be handled and were dead-lettered.", s.InboxDeadLetters},
 	}
 }
@@ -71,7 +73,7 @@ func (o *observer) read(ctx context.Context, source *admin.Admin) []gauge {
 
 	status, err := source.Status(ctx)
 	if err != nil {
-		o.client.Logger.Warn("cannot read the backlog for metrics from the database; the gauges are omitted", "error", err)
+		o.client.Logger.Warn("cannot read the outbox, inbox and operation counts; their gauges are omitted", "error", err)
 		return []gauge{{value: 0}} // zeros for the others would look healthy
 	}
 	return o.gauges(status)

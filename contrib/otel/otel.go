@@ -72,9 +72,10 @@ func Instrument[Tx any](client *retryproof.Client[Tx], config Config) error {
 
 	var countErr, durationErr error
 	o.count, countErr = meter.Int64Counter("retryproof.observations",
-		metric.WithDescription("Number of processing steps, such as first attempts, replays and sent events."))
+		metric.WithDescription("Number of steps that retryproof observed, such as running a request, "+
+			"replaying a stored response or sending an outbox event."))
 	o.duration, durationErr = meter.Float64Histogram("retryproof.duration",
-		metric.WithDescription("Duration of requests, provider calls and message handling."),
+		metric.WithDescription("Duration of requests, calls to external services and message handling."),
 		metric.WithUnit("s"),
 		metric.WithExplicitBucketBoundaries(.001, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30))
 	if err := errors.Join(countErr, durationErr, o.registerGauges(meter, admin.New(client))); err != nil {

@@ -194,7 +194,7 @@ func (c *call) unknownOutcome(err error) error {
 		Outcome: retryproof.Unknown,
 		Code:    retryproof.CodeUnknown,
 		Message: "no final response was received; the idempotency key is kept for a retry",
-		Hint:    "send the request again with the same WithIntent name",
+		Hint:    "send the request again with the same name passed to WithIntent, so that it reuses its idempotency key",
 		Err:     err,
 	}
 }
@@ -272,7 +272,8 @@ func (c *call) record(d disposition) error {
 		case saved, got.Key != current.Key, got.attempt != current.attempt:
 			return nil // saved, pruned, or superseded by a new key
 		case got.revision == current.revision:
-			return c.recordError(d, errors.New("the Journal returned a changed entry with the same revision; check its Update method"))
+			return c.recordError(d, errors.New("Config.Journal neither saved the entry nor returned a newer revision of it; "+
+				"check its Update method"))
 		}
 		current = got
 	}
@@ -315,8 +316,8 @@ func (c *call) recordError(d disposition, err error) error {
 	out := &retryproof.Error{
 		Outcome: retryproof.Unknown,
 		Code:    retryproof.CodeUnavailable,
-		Message: "the journal could not record the outcome of the request",
-		Hint:    "send the request again with the same WithIntent name",
+		Message: "the outcome of the request could not be saved in Config.Journal",
+		Hint:    "send the request again with the same name passed to WithIntent, so that it reuses its idempotency key",
 		Err:     err,
 	}
 

@@ -217,9 +217,11 @@ func readEntry(path string) (Entry, error) {
 	var e Entry
 	switch {
 	case e.UnmarshalBinary(text) != nil:
-		return Entry{}, fmt.Errorf("%s is corrupt; check whether its request took effect before deleting it", path)
+		return Entry{}, fmt.Errorf("journal file %s is corrupt; before deleting it, "+
+			"check whether the request that it records took effect", path)
 	case fileName(e.Intent)+entrySuffix != filepath.Base(path):
-		return Entry{}, fmt.Errorf("%s contains the entry of another request; check whether the file was renamed", path)
+		return Entry{}, fmt.Errorf("the name of journal file %s does not match the request that it records; "+
+			"check whether the file was renamed", path)
 	}
 	return e, nil
 }

@@ -88,7 +88,7 @@ func (e Entry) MarshalBinary() ([]byte, error) { return json.Marshal(e.fields())
 
 // errCorruptEntry reports a journal entry that cannot be decoded. It does not quote the data, which
 // may contain an idempotency key.
-var errCorruptEntry = errors.New("client: the journal entry is corrupt")
+var errCorruptEntry = errors.New("client: the journal entry (the saved record of a request) is corrupt")
 
 // UnmarshalBinary decodes and validates the result of [Entry.MarshalBinary].
 func (e *Entry) UnmarshalBinary(data []byte) error {
@@ -126,7 +126,7 @@ func (e *Entry) UnmarshalJSON([]byte) error {
 	return &retryproof.Error{
 		Outcome: retryproof.NotDone,
 		Code:    retryproof.CodeInvalid,
-		Message: "client: an Entry cannot be restored from JSON, which omits the key",
+		Message: "client: a journal Entry cannot be restored from JSON, which omits its idempotency key",
 		Hint:    "use MarshalBinary and UnmarshalBinary",
 	}
 }

@@ -17,12 +17,13 @@ import (
 func ParseRegion(address string) (*url.URL, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return nil, errors.New("the Region URL must have the form https://HOST[/PATH]")
+		return nil, errors.New("the URL of a regional endpoint must have the form https://HOST[/PATH]")
 	}
 
 	loopback := u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
 	if u.Scheme != "https" && (u.Scheme != "http" || !loopback) {
-		return nil, errors.New("the Region URL receives credentials, so it must use https:// or http://localhost")
+		return nil, errors.New("credentials are sent to a regional endpoint, " +
+			"so its URL must use https:// or http://localhost")
 	}
 
 	u.Path = strings.TrimSuffix(u.Path, "/")

@@ -59,7 +59,7 @@ func (t *Transport) Resolve(ctx context.Context, intent string, query *http.Requ
 	body, err := t.bodyOf(query)
 	if err != nil {
 		code := cmp.Or(retryproof.CodeOf(err), retryproof.CodeInvalid)
-		return Resolution{}, notQueried(err, code, "the body of the resolve request cannot be sent")
+		return Resolution{}, notQueried(err, code, "the body of the request passed to Transport.Resolve cannot be sent")
 	}
 	entry, err := t.pendingEntry(ctx, intent)
 	if err != nil {
@@ -70,7 +70,7 @@ func (t *Transport) Resolve(ctx context.Context, intent string, query *http.Requ
 	if given := query.Header.Values(idempotency.HeaderKey); len(given) > 0 {
 		if key, err := retryproof.KeyFromHeader(given); err != nil || key != entry.Key {
 			return Resolution{}, notQueried(err, retryproof.CodeKeyReused,
-				"the Idempotency-Key header differs from the key stored in the journal for this intent")
+				"the Idempotency-Key header differs from the key saved in Config.Journal for the original request")
 		}
 	}
 
@@ -99,14 +99,15 @@ func (t *Transport) Resolve(ctx context.Context, intent string, query *http.Requ
 func (t *Transport) pendingEntry(ctx context.Context, intent string) (Entry, error) {
 	open, err := t.config.Journal.Pending(ctx)
 	if err != nil {
-		return Entry{}, notQueried(err, retryproof.CodeUnavailable, "the journal could not be read")
+		return Entry{}, notQueried(err, retryproof.CodeUnavailable, "pending requests could not be read from Config.Journal")
 	}
 	for _, e := range open {
 		if e.Intent == intent {
 			return e, nil
 		}
 	}
-	return Entry{}, notQueried(nil, retryproof.CodeNotFound, "the intent is not pending in the journal: it is unknown or already finished")
+	return Entry{}, notQueried(nil, retryproof.CodeNotFound,
+		"no pending request has this WithIntent name: the name is unknown or its request has finished")
 }
 
 // notQueried returns the error for a Resolve call that failed before querying the server, so that

@@ -305,7 +305,7 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 			_, err = retryproof.ParseKey(string(have.Key)) // it becomes a header value
 		}
 		if err != nil {
-			return Entry{}, notSent(retryproof.CodeUnavailable, "the journal could not store the idempotency key", err)
+			return Entry{}, notSent(retryproof.CodeUnavailable, "the idempotency key could not be saved in Config.Journal", err)
 		}
 		if created {
 			return have, nil
@@ -319,7 +319,7 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 		have.inDoubt++ // record the send before it starts
 		have, saved, err := saveEntry(r.Context(), t.config.Journal, have)
 		if err != nil {
-			return Entry{}, notSent(retryproof.CodeUnavailable, "the journal could not record the new attempt", err)
+			return Entry{}, notSent(retryproof.CodeUnavailable, "the retry could not be recorded in Config.Journal", err)
 		}
 		if saved {
 			return have, nil
@@ -337,7 +337,7 @@ func resume(r *http.Request, have, want Entry) (Entry, error) {
 	if !have.fingerprint.Same(want.fingerprint) && r.Response == nil {
 		if have.state != entryOpen || have.inDoubt > 0 {
 			return Entry{}, notSent(retryproof.CodeKeyReused,
-				"the WithIntent name was already used with a different method, URL or body", nil)
+				"the name passed to WithIntent was already used for a request with a different method, URL or body", nil)
 		}
 		have.fingerprint, have.Method, have.URL = want.fingerprint, want.Method, want.URL
 	}
@@ -346,7 +346,8 @@ func resume(r *http.Request, have, want Entry) (Entry, error) {
 }
 
 func keyMismatch() error {
-	return notSent(retryproof.CodeKeyReused, "the Idempotency-Key header differs from the key stored in the journal for this intent", nil)
+	return notSent(retryproof.CodeKeyReused,
+		"the Idempotency-Key header differs from the key saved for an earlier request with the same WithIntent name", nil)
 }
 
 // anonymousKey returns the idempotency key of a pending request that was sent without [WithIntent],
@@ -359,10 +360,11 @@ func (t *Transport) anonymousKey(ctx context.Context, name string) (retryproof.K
 		}
 	}
 	if err != nil {
-		return "", notSent(retryproof.CodeUnavailable, "the journal could not be read", err)
+		return "", notSent(retryproof.CodeUnavailable, "pending requests could not be read from Config.Journal", err)
 	}
 	return "", notSent(retryproof.CodeInvalid,
-		fmt.Sprintf("a WithIntent name that starts with %q must come from Transport.Pending", anonymousPrefix), nil)
+		fmt.Sprintf("the prefix %q is reserved: "+
+			"pass such a name to WithIntent only if Transport.Pending returned it", anonymousPrefix), nil)
 }
 
 // keyOf returns the idempotency key in r's header. If there is none, it returns the key of the

@@ -34,7 +34,7 @@ func Retry(ctx context.Context, c clock.Clock, r entropy.Source, retries int, at
 			err = &core.Error{
 				Code:    core.CodeUnknown,
 				Message: "the database write failed, but an earlier attempt may have committed",
-				Hint:    "retry with the same key",
+				Hint:    "retry with the same idempotency key",
 				Err:     fmt.Errorf("%w; then: %s", unknown, err.Error()),
 			}
 		}

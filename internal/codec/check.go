@@ -89,7 +89,7 @@ func (s *shape) checkJSON(t reflect.Type, visited map[reflect.Type]bool) error {
 	case reflect.Struct:
 		return s.checkFields(t, visited)
 	case reflect.Chan, reflect.Func, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
-		return fmt.Errorf("%v cannot be encoded as JSON", t)
+		return fmt.Errorf("type %v cannot be encoded as JSON", t)
 	case reflect.Interface:
 		if t.NumMethod() > 0 {
 			return fmt.Errorf("interface %v cannot be decoded from JSON; use a concrete type", t)
@@ -135,7 +135,8 @@ func checkEmbedded[M any](t reflect.Type, marshal func(M) ([]byte, error)) error
 
 	for field := range t.Fields() {
 		if field.Anonymous && implements[M](field.Type) && bytes.Equal(zero(t), zero(field.Type)) {
-			return fmt.Errorf("%v would be encoded as its embedded %s alone; give that field a name", t, field.Name)
+			return fmt.Errorf("type %v inherits the marshal method of its embedded field %s, which would drop its "+
+				"other fields; give that field a name", t, field.Name)
 		}
 	}
 	return nil

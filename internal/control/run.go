@@ -195,7 +195,8 @@ func (a *Action) settle(err error, now time.Time) {
 
 func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 	if s.expired(a) {
-		return errors.New("the action expired after an hour; check that the service calls Client.Run and submit it again")
+		return errors.New("the operator action expired after an hour without finishing; " +
+			"check that the service calls Client.Run, then submit the action again")
 	}
 
 	ctx, cancel := s.Clock.WithTimeout(ctx, runTimeout)
@@ -243,7 +244,8 @@ func (s *Service) resolve(ctx context.Context, a *Action) error {
 	if g != nil && !g.State.Final() && a.Outcome != engine.Succeeded {
 		repeatable := op.RetryFor > 0 && a.CreatedAt.Before(g.CreatedAt.Add(op.RetryFor+lease))
 		if repeatable && (g.Tries != a.seenTries || inFlight(g, a, s.Clock.Now())) {
-			return errors.New("the provider may have been called again since this resolution was submitted; check the outcome at the provider and resubmit")
+			return errors.New("the provider may have been called again since this manual resolution was submitted; " +
+				"check the outcome at the provider and resubmit")
 		}
 	}
 	return op.Resolve(ctx, a)

@@ -55,10 +55,13 @@ func ParseKey(s string) (Key, error) {
 		return "", keyError(CodeKeyMissing, "the idempotency key is empty", "send a unique key per operation, for example a UUID")
 	}
 	if len(s) > MaxKeyBytes {
-		return "", keyError(CodeKeyMalformed, "the idempotency key is longer than 255 bytes", "send a UUID or a hash")
+		return "", keyError(CodeKeyMalformed, "the idempotency key is longer than 255 bytes",
+			"use a UUID or a hash as the key")
 	}
 	if strings.ContainsFunc(s, func(r rune) bool { return r <= 0x20 || r >= 0x7f }) {
-		return "", keyError(CodeKeyMalformed, "the idempotency key contains whitespace, a control character or a non-ASCII byte", "use letters, digits, '-' and '_'")
+		return "", keyError(CodeKeyMalformed,
+			"the idempotency key contains whitespace, a control character or a non-ASCII byte",
+			"use only letters, digits, '-' and '_' in the key")
 	}
 	if strings.Contains(s, "@") && emailAddress.MatchString(s) {
 		return "", keyError(CodeKeyMalformed, "the idempotency key contains what looks like an e-mail address", "use a random ID, because keys are stored and shown in support tools")
@@ -79,7 +82,8 @@ func KeyFromHeader(values []string) (Key, error) {
 		return "", keyError(CodeKeyMissing, "the Idempotency-Key header is missing", "send a unique key per operation and the same key on every retry")
 	}
 	if len(values) > 1 {
-		return "", keyError(CodeKeyMalformed, "there is more than one Idempotency-Key header", "send exactly one such header")
+		return "", keyError(CodeKeyMalformed, "there is more than one Idempotency-Key header",
+			"send exactly one Idempotency-Key header")
 	}
 	v := strings.Trim(values[0], " \t")
 	if len(v) > 2*MaxKeyBytes+2 { // too long even if it is quoted and every byte escaped
@@ -87,7 +91,8 @@ func KeyFromHeader(values []string) (Key, error) {
 	}
 	if strings.HasPrefix(v, `"`) {
 		if !quotedString.MatchString(v) {
-			return "", keyError(CodeKeyMalformed, "the quoted Idempotency-Key is not a Structured Fields string", `send the key either bare or as one quoted string, with nothing after it`)
+			return "", keyError(CodeKeyMalformed, "the Idempotency-Key header is not a valid quoted string",
+				`send the key either bare or as one quoted string, with nothing after it`)
 		}
 		v = unescape.Replace(v[1 : len(v)-1])
 	} else if strings.Contains(v, ",") {
@@ -142,7 +147,8 @@ func (s Scope) MarshalJSON() ([]byte, error) {
 
 // UnmarshalJSON always fails, because MarshalJSON has redacted the key.
 func (s *Scope) UnmarshalJSON([]byte) error {
-	return keyError(CodeInvalid, "cannot decode a Scope, because its key is redacted in JSON", "store its fields separately")
+	return keyError(CodeInvalid, "cannot decode a Scope from JSON, because encoding redacts its idempotency key",
+		"store Scope.Endpoint, Scope.Caller and Scope.Key separately")
 }
 
 // ID returns a digest of the scope's three fields.
@@ -155,18 +161,22 @@ func (s Scope) ID() ID {
 func (s Scope) Valid() error {
 	switch {
 	case s.Endpoint == "":
-		return &Error{Outcome: NotDone, Code: CodeInvalid, Message: "Scope.Endpoint is empty; set it to the name of the action"}
+		return &Error{Outcome: NotDone, Code: CodeInvalid,
+			Message: "Scope.Endpoint is empty; set it to the name of the API endpoint or job"}
 	case s.Key == "":
 		return keyError(CodeKeyMissing, "Scope.Key is empty; set it to the request's idempotency key", "")
 	case len(s.Endpoint) > MaxEndpointBytes:
 		return keyError(CodeInvalid, fmt.Sprintf("the endpoint is longer than %d bytes", MaxEndpointBytes),
 			"use a shorter URL; by default the endpoint is the method, path and query")
 	case len(s.Caller) > MaxCallerBytes:
-		return &Error{Outcome: NotDone, Code: CodeInvalid, Message: fmt.Sprintf("the caller's name is longer than %d bytes", MaxCallerBytes)}
+		return &Error{Outcome: NotDone, Code: CodeInvalid,
+			Message: fmt.Sprintf("the name that identifies the caller is longer than %d bytes", MaxCallerBytes)}
 	case len(s.Key) > MaxKeyBytes:
-		return keyError(CodeKeyMalformed, "the idempotency key in Scope.Key is longer than 255 bytes", "send a UUID or a hash")
+		return keyError(CodeKeyMalformed, "the idempotency key in Scope.Key is longer than 255 bytes",
+			"use a UUID or a hash as the key")
 	case !IsText(string(s.Key)):
-		return keyError(CodeKeyMalformed, "the idempotency key in Scope.Key contains invalid UTF-8 or a NUL byte", "send a UUID or a hash")
+		return keyError(CodeKeyMalformed, "the idempotency key in Scope.Key contains invalid UTF-8 or a NUL byte",
+			"use a UUID or a hash as the key")
 	}
-	return CheckText("the endpoint or the caller", s.Endpoint, s.Caller)
+	return CheckText("the request's endpoint or caller name", s.Endpoint, s.Caller)
 }

@@ -97,6 +97,6 @@ func Comparable(stored, request Fingerprint) bool {
 // does not have, so a retry cannot be compared with it. Its outcome is Unknown.
 var ErrSecretMissing error = &Error{
 	Code:    CodeUnavailable,
-	Message: "the first request with this key was fingerprinted with a secret that this server does not have",
-	Hint:    "retry with the same key; an operator must restore the secret to Config.FingerprintSecrets",
+	Message: "cannot compare this retry with the original request, which was hashed with a secret this server lacks",
+	Hint:    "retry with the same key; an operator must restore the missing secret to Config.FingerprintSecrets",
 }

@@ -20,6 +20,6 @@ func PeriodKey(subject, start string) (Key, error) {
 			return Key(Derive("period", subject, start)), nil
 		}
 	}
-	return "", keyError(CodeInvalid, "the period's start is not a valid date",
-		"use one of the layouts "+strings.Join(periodForms, ", "))
+	return "", keyError(CodeInvalid, "the start passed to PeriodKey is not a valid date",
+		"use one of the time layouts "+strings.Join(periodForms, ", "))
 }

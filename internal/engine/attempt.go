@@ -111,7 +111,7 @@ func (e *Engine) finish(ctx context.Context, a *attempt, f Finding) (Decision, e
 		// Keep the reply, so that recovery can repeat the commit step without the provider.
 		cause := err
 		if unknown.Halt = errors.Is(cause, core.ErrEnded); !unknown.Halt {
-			e.config.Logger.Error("operation's commit step failed; recovery will retry it", "id", s.ID, "error", err)
+			e.config.Logger.Error("Operation.Commit failed; background recovery will retry it", "id", s.ID, "error", err)
 		}
 		unknown.SavedState, unknown.SavedReply, unknown.Cause = f.State, f.Save(), cause
 		d, err = e.end(ctx, a, unknown)

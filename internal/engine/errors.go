@@ -23,7 +23,7 @@ func notRecorded(cause error) error {
 	return retryable(core.CodeUnknown, "the operation's outcome could not be recorded", cause)
 }
 
-const tooLateMessage = "the request was queued for longer than its deadline"
+const tooLateMessage = "the request's deadline passed while it was queued"
 
 // unavailable converts the store error of a request that wrote nothing into the error for the
 // client. Its outcome is Unknown, because an earlier request with the same key may have run. An

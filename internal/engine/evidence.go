@@ -110,7 +110,7 @@ func DismissConflict(ctx context.Context, db store.DB, service string, id core.I
 				return nil
 			}
 			if conflicts.Get(tx, store.S(service), store.S(id)) == nil {
-				return core.Reject(core.CodeNotFound, "the operation has no open conflict", nil)
+				return core.Reject(core.CodeNotFound, "the operation has no open conflict to dismiss", nil)
 			}
 			conflicts.Delete(tx, store.S(service), store.S(id))
 			return nil

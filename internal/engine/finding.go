@@ -68,7 +68,7 @@ func (f Finding) contradiction(g *Guard) (name, detail string) {
 	ours, theirs := g.State == Succeeded, f.State == Succeeded
 	switch {
 	case g.State.Final() && f.State.Final() && ours != theirs:
-		return f.Reference + " " + string(f.State), fmt.Sprintf("%s, but the operation is %s", f, g.State)
+		return f.Reference + " " + string(f.State), fmt.Sprintf("%s, but the operation is recorded as %s", f, g.State)
 	case g.savedSuccessRefutes(f.State):
 		return f.Reference + " " + string(f.State), fmt.Sprintf("%s, but the provider earlier reported a success", f)
 	case f.Mismatch != "":

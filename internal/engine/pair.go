@@ -107,7 +107,7 @@ func (p *pair) putClaim(c Claim, keep time.Duration) {
 
 var (
 	errOtherID = store.Invalid("this idempotency key is recorded under another operation ID; Operation.ID must never change")
-	errIDTaken = store.Invalid("this ID belongs to another operation; Operation.ID must be unique in the database")
+	errIDTaken = store.Invalid("another operation already has this ID; Operation.ID must be unique in the database")
 )
 
 // ensureGuard inserts the operation's [Guard] unless it exists. It fails if the ID belongs to

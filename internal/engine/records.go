@@ -46,7 +46,8 @@ func hookFailed(err error) error {
 	if err == nil {
 		return nil
 	}
-	return core.Reject(core.CodeInvalid, "transaction rolled back", &HookError{err})
+	return core.Reject(core.CodeInvalid, "transaction rolled back because of an error in application code",
+		&HookError{err})
 }
 
 // target describes one database update: its name and the [Claim] and [Guard] that it accesses.
@@ -174,7 +175,7 @@ func (r Records) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, erro
 
 // errNotMoved rolls back the writes of the application's commit step when the operation turns out
 // to have changed concurrently, so that its new state cannot be stored.
-var errNotMoved = core.Reject(core.CodeStateChanged, "the operation changed concurrently", nil)
+var errNotMoved = core.Reject(core.CodeStateChanged, "the operation's state was changed concurrently", nil)
 
 // Transition implements [Store]: it changes the operation's state. If s.Commit is set, it runs in
 // the same transaction.

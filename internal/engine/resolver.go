@@ -267,7 +267,7 @@ func (r *Resolver) Resolve(ctx context.Context, id core.ID, f Finding, by, reaso
 var errVoidAfterSuccess = &core.Error{
 	Outcome: core.NotDone,
 	Code:    core.CodeStateChanged,
-	Message: "cannot void the operation: the provider has reported a success, and only the commit step is failing",
+	Message: "cannot void the operation: the provider has reported a success, and only Operation.Commit is failing",
 	Hint:    "fix Operation.Commit, or undo the call at the provider and resolve the operation as FAILED",
 }
 

@@ -52,7 +52,7 @@ func accepts(request http.Header, want string) bool {
 // ErrCannotDecompress reports an unsupported content coding, or a body whose decompressed size
 // exceeds the limit passed to [Decompress].
 var ErrCannotDecompress = errors.New("idempotency: cannot decompress the body: " +
-	"its content coding is unsupported or it is too large")
+	"its Content-Encoding is unsupported or the decompressed body is too large")
 
 // Decompress removes one content coding. It stops at limit bytes to defend against decompression
 // bombs. For a truncated body it returns the readable prefix and an error. For a body that is not

@@ -66,7 +66,7 @@ type Handler func(ctx context.Context, b *Batch) error
 
 // ErrDryRun is what a [Handler] returns after it has handled a [Batch.DryRun] batch successfully
 // and rolled it back.
-var ErrDryRun = errors.New("rolled back: the message was handled only to check for an outage")
+var ErrDryRun = errors.New("dry run rolled back: the message was handled only to test whether the handler works")
 
 // ErrUnknownType marks a message that a newer release may understand. It is delivered
 // Config.MaxAttempts times and then dead-lettered, whether or not other messages succeed.
@@ -267,7 +267,8 @@ func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 	})
 
 	if d := b.Current.Load(); d != nil && errors.Is(err, worker.ErrHung) {
-		c.config.Logger.Error("message handler ignores its deadline and was abandoned; it keeps its database connection",
+		c.config.Logger.Error("abandoned a message handler that ignored its deadline; "+
+			"it still holds a database connection",
 			"message", d.ID, "timeout", c.config.Timeout)
 		digest := c.records.contentDigest(d.Message)
 		c.hung.Store(digest, nil)

@@ -23,7 +23,7 @@ type round struct {
 	errs    []error
 }
 
-var errLate = errors.New("the delivery expired before it was acknowledged")
+var errLate = errors.New("the message's visibility timeout expired before it was acknowledged")
 
 // startWindow returns how long after Receive a transaction may still start. After that, its
 // deliveries could expire before the handler's timeout, so they are returned to the queue.

@@ -52,7 +52,8 @@ func Memory(t *testing.T, atMost float64, cases ...Case) {
 	t.Helper()
 	for _, c := range cases {
 		before, after := c.memory(short), c.memory(short*factor)
-		t.Logf("%s: allocated %.1f (short) and %.1f (long) bytes per input byte", c.Name, before, after)
+		t.Logf("%s: allocated %.1f bytes per input byte for the short input and %.1f for the long one",
+			c.Name, before, after)
 		if after > atMost || after > 4*before+1 {
 			t.Errorf("%s: allocated %.1f bytes per input byte at size %d and %.1f at size %d; "+
 				"want a constant ratio of at most %.0f",

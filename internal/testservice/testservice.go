@@ -83,7 +83,7 @@ func MySQL(t testing.TB) string {
 // that changes global settings.
 func MySQLSpare(t testing.TB) string {
 	t.Helper()
-	return need(t, EnvMySQLSpare, "a spare MariaDB server")
+	return need(t, EnvMySQLSpare, "a second MariaDB server")
 }
 
 // NATS returns the nats:// URL of a NATS server with JetStream.
@@ -153,7 +153,7 @@ func Tool(t testing.TB, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		Missing(t, name, "install it and add it to PATH")
+		Missing(t, name, "install the program and add it to PATH")
 	}
 	return path
 }

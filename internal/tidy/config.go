@@ -21,7 +21,7 @@ func findUndocumentedSettings(r *Repo) {
 		for _, field := range fields.Fields.List {
 			for _, name := range field.Names {
 				if name.IsExported() && field.Doc.Text() == "" && field.Comment.Text() == "" {
-					r.reportAt(f, name.Pos(), "%s.%s needs a comment", spec.Name.Name, name.Name)
+					r.reportAt(f, name.Pos(), "exported field %s.%s needs a comment", spec.Name.Name, name.Name)
 				}
 			}
 		}

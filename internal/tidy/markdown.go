@@ -105,7 +105,7 @@ func findDeadPaths(r *Repo) {
 		for i, line := range f.Lines {
 			for _, m := range codePath.FindAllStringSubmatch(line, -1) {
 				if !r.exists(m[1]) && !r.exists(path.Join(f.Dir, m[1])) {
-					r.report(f, i+1, "%s: no such file", m[1])
+					r.report(f, i+1, "the text mentions the path %s, but there is no such file", m[1])
 				}
 			}
 		}

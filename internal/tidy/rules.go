@@ -60,9 +60,9 @@ func check(r *Repo, rules []Rule, exempt []exemption) []Problem {
 		p := Problem{File: e.file, Rule: "exemption"}
 		switch {
 		case len(e.reason) < 10:
-			p.Message = "the exemption from " + e.rule + " needs a reason"
+			p.Message = "the exemption from lint rule " + e.rule + " needs a reason"
 		case !used[i]:
-			p.Message = "the exemption from " + e.rule + " is unused; remove it"
+			p.Message = "the exemption from lint rule " + e.rule + " is unused; remove it"
 		default:
 			continue
 		}

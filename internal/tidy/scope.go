@@ -25,11 +25,11 @@ type exemption struct {
 // exemptions lists the files that may break a rule, each with a reason. An unused exemption is
 // reported as a problem.
 var exemptions = []exemption{
-	{"sim-channel", "sim/context.go", "implements Context.Done but never waits on it"},
-	{"sim-channel", "idempotency/recorder.go", "holds the http.CloseNotifier channel"},
-	{"sim-channel", "idempotency/writer.go", "implements http.CloseNotifier but never waits on it"},
-	{"sim-channel", "store/group.go", "the simulator does not use group commit"},
-	{"go-statement", "store/group.go", "the simulator does not use group commit"},
+	{"sim-channel", "sim/context.go", "declares a channel to implement Context.Done but never waits on it"},
+	{"sim-channel", "idempotency/recorder.go", "only stores the channel that http.CloseNotifier requires"},
+	{"sim-channel", "idempotency/writer.go", "returns a channel for http.CloseNotifier but never waits on it"},
+	{"sim-channel", "store/group.go", "this file implements group commit, which the simulator never runs"},
+	{"go-statement", "store/group.go", "this file implements group commit, which the simulator never runs"},
 }
 
 // simulatedCode reports whether f runs on the deterministic simulator's scheduler. Package worker

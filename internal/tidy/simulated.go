@@ -14,7 +14,8 @@ import (
 func findGoStatements(r *Repo) {
 	r.inspect(simulatedCode, func(f *File, n ast.Node) {
 		if g, ok := n.(*ast.GoStmt); ok {
-			r.reportAt(f, g.Pos(), "the simulator cannot schedule a go statement; move the work to a RunOnce method")
+			r.reportAt(f, g.Pos(), "the deterministic simulator cannot schedule a go statement; "+
+				"move the work to a RunOnce method, which it can call step by step")
 		}
 	})
 }
@@ -75,10 +76,10 @@ func findMapOrder(r *Repo) {
 // unordered returns the reason ranging over t may be nondeterministic, or "".
 func unordered(t types.Type) string {
 	if t == nil {
-		return "range over a value of unknown type"
+		return "range over a value of unknown type, which may be a map"
 	}
 	if _, ok := t.(*types.TypeParam); ok {
-		return "range over a type parameter"
+		return "range over a type parameter, which may be a map"
 	}
 	switch u := t.Underlying().(type) {
 	case *types.Map:
@@ -87,7 +88,7 @@ func unordered(t types.Type) string {
 		return "range over a channel"
 	case *types.Basic:
 		if u.Kind() == types.Invalid {
-			return "range over a value of unknown type"
+			return "range over a value of unknown type, which may be a map"
 		}
 	}
 	return ""

@@ -90,8 +90,8 @@ func Substitute(ctx context.Context, delay time.Duration) (stop func()) {
 
 // The errors that [Supervise] returns for a function that does not return normally.
 var (
-	ErrHung   = errors.New("the function ignored its deadline and is still running")
-	ErrGoexit = errors.New("the function called runtime.Goexit")
+	ErrHung   = errors.New("the callback ignored its deadline and is still running")
+	ErrGoexit = errors.New("the callback called runtime.Goexit instead of returning")
 )
 
 // hangGrace is how long [Supervise] waits for a function to return after its context has ended.

@@ -76,7 +76,7 @@ type Config struct {
 func (l Loop) Validate() error {
 	var errs []error
 	if l.Step == nil {
-		errs = append(errs, fmt.Errorf("worker: loop %q has no Step", l.Name))
+		errs = append(errs, fmt.Errorf("worker: loop %q has no Step function", l.Name))
 	}
 	if l.Idle < 0 || l.MaxBackoff < 0 || l.Concurrency < 0 {
 		errs = append(errs, fmt.Errorf("worker: Idle %v, MaxBackoff %v and Concurrency %d of loop %q must not be negative", l.Idle, l.MaxBackoff, l.Concurrency, l.Name))
@@ -256,7 +256,7 @@ func (l Loop) call(ctx context.Context) (int, error) {
 	returned := false
 	defer func() {
 		if !returned {
-			panic("worker: the step of loop " + l.Name + " panicked or called runtime.Goexit")
+			panic("worker: the Step function of loop " + l.Name + " panicked or called runtime.Goexit")
 		}
 	}()
 	n, err := l.Step(ctx)

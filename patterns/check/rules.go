@@ -15,18 +15,19 @@ func (b *builder) retention() {
 	switch {
 	case s.Guard == "none" && b.c.PSP == nil:
 		b.find(Error, CodeRetryHorizon, "server.guard_memory ≥ client.retry_horizon",
-			"server.guard is none and there is no psp section", "every retry is executed again")
+			"server.guard is none and there is no psp section",
+			"nothing deduplicates requests, so every retry is executed again")
 		return
 
 	case s.Guard == "none":
 		begins = append(begins, b.call())
 		if window := b.c.PSP.KeyWindow; guard.value == 0 || guard.value > window {
-			guard = term{"psp.key_window (the only guard)", window}
+			guard = term{"psp.key_window (the only deduplication)", window}
 		}
 
 	case guard.value > 0:
 	case s.Guard == "window":
-		guard = term{"server.answer_ttl (the only guard)", s.ResponseTTL}
+		guard = term{"server.answer_ttl (the only deduplication)", s.ResponseTTL}
 
 	default:
 		guard = term{"server.guard_memory (durable)", deadline.Forever}
@@ -51,7 +52,8 @@ func (b *builder) retention() {
 			left:     side{guard},
 			op:       "≥",
 			right:    begins,
-			impact:   "the last retry can arrive in time but start after its key has expired, and is executed again",
+			impact: "a retry can arrive just before its idempotency key expires but start afterwards, " +
+				"so the request is executed twice",
 		})
 	}
 }
@@ -95,9 +97,11 @@ func (b *builder) beforeStamp() side {
 // arrival checks that no request can start after its client has timed out.
 func (b *builder) arrival() {
 	s, timeout, wait := b.c.Server, b.c.Client.Timeout, b.beforeStamp()
-	impact := "a request can start after its client has timed out and retried with a new key; timestamp at the load balancer, shed queued requests, or shorten the deadline"
+	impact := "a request can start after its client has timed out and retried with a new key; " +
+		"record arrival times at the load balancer, shed queued requests, or shorten server.deadline"
 	if s.Stamp == "pickup" && s.ShedAfter > 0 && s.WaitBeforeQueue == 0 {
-		impact += "; server.shed_after is ignored until server.wait_before_queue is set, as it limits only the server's queue"
+		impact += "; this check ignores server.shed_after until server.wait_before_queue is set, " +
+			"because load shedding limits only the wait in the server's own queue"
 	}
 
 	left := append(side{{"server.deadline", s.Deadline}}, wait...)
@@ -156,7 +160,8 @@ func (b *builder) server() {
 		left:     side{{"server.answer_ttl", s.ResponseTTL}},
 		op:       "≥",
 		right:    side{lease, margin},
-		impact:   "a stored response can expire before its request's lease and takeover margin have passed; raise server.answer_ttl",
+		impact: "a stored response can expire before its request's lease and the clock skew margin have passed; " +
+			"raise server.answer_ttl",
 	})
 
 	if s.BalancerTimeout > 0 {
@@ -198,7 +203,7 @@ func (b *builder) call() term {
 func (b *builder) cutOff(code string, lease term) {
 	b.report.Passed = append(b.report.Passed, Result{
 		code, "psp.cut_off = lease",
-		"calls are cancelled after " + lease.field + ", " + deadline.FormatDuration(lease.value),
+		"provider calls are cancelled after " + lease.field + ", " + deadline.FormatDuration(lease.value),
 	})
 }
 
@@ -220,7 +225,8 @@ func (b *builder) psp() {
 			left:     side{lease},
 			op:       "≥",
 			right:    side{{"server.deadline", s.Deadline}, timeout},
-			impact:   "a call that starts just before the deadline outlasts the lease, so another process takes over and calls the provider too; cancel calls when the lease ends (psp.cut_off), or extend the lease",
+			impact: "a provider call started just before server.deadline can outlast the lease, so another process " +
+				"takes over and repeats it; cancel calls when the lease ends (psp.cut_off), or extend the lease",
 		})
 	}
 
@@ -230,7 +236,7 @@ func (b *builder) psp() {
 		left:     side{window},
 		op:       ">",
 		right:    side{windowMargin, {"server.lease", s.Lease}, margin},
-		impact:   "a call can be retried after the provider has expired its key, and is executed twice",
+		impact:   "a call can be retried after its idempotency key has expired at the provider, so it is executed twice",
 	})
 
 	b.evaluate(formula{
@@ -239,7 +245,7 @@ func (b *builder) psp() {
 		left:     side{windowMargin},
 		op:       "≥",
 		right:    side{b.call(), margin},
-		impact:   "a call retried after a lease takeover can be sent before the provider expires its key but arrive afterwards, and is executed twice",
+		impact:   "a call retried after a lease takeover can arrive after the provider expires its key, and run twice",
 	})
 
 	if r == nil {
@@ -253,7 +259,7 @@ func (b *builder) psp() {
 		left:     side{windowMargin},
 		op:       "≥",
 		right:    side{resolverLease, margin},
-		impact:   "a call retried by recovery can be sent before the provider expires its key but arrive afterwards, and is executed twice",
+		impact:   "a call retried by background recovery can arrive after the provider expires its key, and run twice",
 	})
 
 	if p.CutOff == "lease" {
@@ -265,7 +271,7 @@ func (b *builder) psp() {
 			left:     side{resolverLease},
 			op:       ">",
 			right:    side{timeout},
-			impact:   "a second resolver can query the same operation while the first is still waiting",
+			impact:   "a second recovery worker can take over an operation while the first still waits for the provider",
 		})
 	}
 	b.resolverRate()
@@ -277,7 +283,7 @@ func (b *builder) resolverRate() {
 		if r.Rate > half {
 			b.find(Warn, CodeResolverRate, expression,
 				decimal(r.Rate)+" > "+decimal(p.Rate)+" / 2 = "+decimal(half),
-				"after an outage, recovery uses up the rate limit needed for new payments")
+				"after an outage, background recovery uses up the provider's rate limit, which new payments need")
 		} else {
 			b.report.Passed = append(b.report.Passed, Result{
 				CodeResolverRate, expression,
@@ -295,7 +301,8 @@ func (b *builder) relayLease() {
 			left:     side{{"relay.lease", relay.Lease}},
 			op:       ">",
 			right:    side{{"relay.send_timeout", relay.SendTimeout}},
-			impact:   "the lease can expire during a send, so two relays publish one batch out of order",
+			impact: "an outbox relay's lease can expire during a send, " +
+				"so a second relay publishes the same events, out of order",
 		})
 		b.requireFinite(CodeRelayLease, term{"relay.lease", relay.Lease})
 	}
@@ -325,7 +332,7 @@ func (b *builder) queue() {
 			left:     side{window},
 			op:       ">",
 			right:    side{{"relay.lease", relay.Lease}, {"relay.send_timeout", relay.SendTimeout}},
-			impact:   "an event resent after a relay crash is not deduplicated by the queue",
+			impact:   "an event resent after the outbox relay crashes is not deduplicated by the queue",
 		})
 	}
 
@@ -334,7 +341,7 @@ func (b *builder) queue() {
 		if q.DedupWindow > 0 {
 			has = "queue.dedup_window " + deadline.FormatDuration(q.DedupWindow)
 		}
-		b.find(Error, CodeWindowOnly, "the configuration has an inbox section", has+" and no inbox",
+		b.find(Error, CodeWindowOnly, "the configuration must have an inbox section", has+" and no inbox",
 			"a deduplication window drops duplicate sends but not redeliveries, so a worker that crashes before acknowledging applies the message twice; record message IDs in an inbox, in the handler's transaction")
 	} else {
 		b.evaluate(formula{
@@ -392,6 +399,6 @@ func (b *builder) cache() {
 
 	default:
 		b.find(Error, CodeCacheEviction, expression, k.MaxMemoryPolicy,
-			"under memory pressure the server evicts deduplication records, and duplicates are executed")
+			"under memory pressure the cache evicts deduplication records, and duplicates are executed")
 	}
 }

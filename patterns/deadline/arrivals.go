@@ -121,10 +121,10 @@ func (c Config) Validate() error {
 
 	if len(c.TrustedProxies) > 0 && len(c.Headers) == 0 {
 		errs = append(errs, errors.New(
-			"deadline: Headers is required with TrustedProxies, for example X-Request-Start"))
+			"deadline: TrustedProxies is set, so Headers must list an arrival time header, such as X-Request-Start"))
 	}
 	if len(c.Headers) > 0 && len(c.TrustedProxies) == 0 {
-		errs = append(errs, errors.New("deadline: TrustedProxies is required with Headers"))
+		errs = append(errs, errors.New("deadline: TrustedProxies is required when Headers is set"))
 	}
 
 	seen := map[string]bool{}
@@ -133,7 +133,7 @@ func (c Config) Validate() error {
 			errs = append(errs, errors.New("deadline: Header.Name is required"))
 		}
 		if seen[h.Name] {
-			errs = append(errs, fmt.Errorf("deadline: Headers has %s twice", h.Name))
+			errs = append(errs, fmt.Errorf("deadline: header %s is listed twice in Headers", h.Name))
 		}
 		seen[h.Name] = true
 	}

@@ -33,7 +33,7 @@ func CheckRetention(retention, horizon time.Duration) error {
 	switch {
 	case retention < 0 || horizon <= 0:
 		e.Values = fmt.Sprintf("%s and %s", FormatDuration(retention), FormatDuration(horizon))
-		e.Risk = "the retention must not be negative and the horizon must be positive"
+		e.Risk = "the key retention must not be negative and the retry horizon must be positive"
 	case retention < horizon:
 		e.Values = fmt.Sprintf("%s < %s", FormatDuration(retention), FormatDuration(horizon))
 		e.Risk = "a late retry is treated as a new request and runs again"

@@ -68,7 +68,7 @@ func (c GateConfig) Validate() error {
 			c.MaxWait, c.RetryAfter, c.Retention))
 	}
 	if c.Arrived == nil && c.Retention == 0 {
-		errs = append(errs, errors.New("deadline: GateConfig requires Arrived or Retention"))
+		errs = append(errs, errors.New("deadline: GateConfig.Arrived or GateConfig.Retention must be set"))
 	}
 	return errors.Join(errs...)
 }

@@ -254,5 +254,5 @@ func (n Name) Validate() error {
 	case n.ID:
 		return store.Invalid("locator: Name.ID is required")
 	}
-	return retryproof.CheckIDs("locator: a field of Name", n.Kind, n.Owner, n.ID)
+	return retryproof.CheckIDs("locator: Name.Kind, Name.Owner or Name.ID", n.Kind, n.Owner, n.ID)
 }

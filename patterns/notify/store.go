@@ -93,7 +93,8 @@ func (rec Record) Check() error {
 	if rec.Retention < 0 {
 		return retryproof.Reject(retryproof.CodeInvalid, "notify: Record.Retention must not be negative", nil)
 	}
-	if err := retryproof.CheckIDs("notify: a field of Key", rec.EventID, rec.Channel, rec.Source, rec.Consumer); err != nil {
+	if err := retryproof.CheckIDs("notify: the EventID, Channel, Source or Consumer of Record",
+		rec.EventID, rec.Channel, rec.Source, rec.Consumer); err != nil {
 		return err
 	}
 

@@ -37,7 +37,7 @@ type Receipt struct {
 }
 
 // ErrGone is wrapped by errors that mark a device address as permanently invalid.
-var ErrGone = errors.New("the address is no longer valid")
+var ErrGone = errors.New("the device address is no longer valid")
 
 // ShortID adapts a Notification.ReplaceID to a provider's limits. It returns id if that fits in
 // maxBytes and contains only ASCII letters, digits, '-' and '_'. Otherwise it returns a

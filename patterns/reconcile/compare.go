@@ -99,7 +99,7 @@ func compare(local, remote []Entry, late time.Duration, complete func(*Entry) bo
 		r := &remote[i]
 		if r.Reference == "" || ours[r.Reference] == nil {
 			if r.State == retryproof.StateSucceeded {
-				detail := fmt.Sprintf("%s for %s succeeded at the provider and has no local record", r.Ref, amount(r))
+				detail := fmt.Sprintf("operation %s for %s succeeded at the provider but has no local record", r.Ref, amount(r))
 				out = append(out, Difference{Kind: MissingLocal, Remote: r, Detail: detail})
 			}
 			continue
@@ -141,11 +141,12 @@ func compareOne(l *Entry, theirs []*Entry, late time.Duration, complete bool) []
 	}
 
 	if successes > 1 {
-		report(Duplicate, "succeeded %d times at the provider", successes)
+		report(Duplicate, "the operation succeeded %d times at the provider", successes)
 	}
 	switch {
 	case r != nil && (r.Amount != l.Amount || r.Currency != l.Currency) && amountMatters(l, r):
-		report(AmountMismatch, "%s %s at the provider, %s %s locally", amount(r), formatState(r), amount(l), l.State)
+		report(AmountMismatch, "amounts differ: %s (%s) at the provider, %s (%s) locally",
+			amount(r), formatState(r), amount(l), l.State)
 		return out // an entry with another amount is not evidence
 	case !l.State.Final():
 		if kind, detail := compareUnknown(l, r, successes, complete); kind != "" {
@@ -158,7 +159,7 @@ func compareOne(l *Entry, theirs []*Entry, late time.Duration, complete bool) []
 	}
 
 	if r != nil && r.State == retryproof.StateSucceeded && r.At.Sub(l.At) > late {
-		report(SettledLate, "created at the provider %v after the local record", r.At.Sub(l.At).Round(time.Second))
+		report(SettledLate, "the provider's record was created %v after the local record", r.At.Sub(l.At).Round(time.Second))
 	}
 	return out
 }
@@ -169,13 +170,15 @@ func compareOne(l *Entry, theirs []*Entry, late time.Duration, complete bool) []
 func compareUnknown(l, r *Entry, successes int, complete bool) (Kind, string) {
 	switch failed := r != nil && r.State == retryproof.StateFailed; {
 	case successes == 1 || failed && complete:
-		return Resolvable, fmt.Sprintf("%s locally, %s at the provider", l.State, r.State)
+		return Resolvable, fmt.Sprintf("the operation is %s locally but %s at the provider", l.State, r.State)
 	case failed:
-		return Unresolved, fmt.Sprintf("%s locally, %s at the provider; the local record from %s is outside the period, "+
-			"so other attempts were not listed; reconcile that period",
+		return Unresolved, fmt.Sprintf("the operation is %s locally and %s at the provider, "+
+			"but its local record from %s is outside the period being reconciled, "+
+			"so the provider may have other attempts; reconcile a period that includes the record",
 			l.State, r.State, l.At.UTC().Format(time.RFC3339))
 	case successes == 0:
-		return Unresolved, fmt.Sprintf("%s locally; the provider lists no outcome, which is not proof of failure", l.State)
+		return Unresolved, fmt.Sprintf("the operation is %s locally; "+
+			"the provider lists no outcome, which is not proof of failure", l.State)
 	}
 	return "", ""
 }
@@ -186,17 +189,17 @@ func compareFinal(l, r *Entry, complete bool) (Kind, string) {
 	succeeded := r != nil && r.State == retryproof.StateSucceeded
 	switch {
 	case l.State != retryproof.StateSucceeded && succeeded:
-		return OutcomeMismatch, fmt.Sprintf("%s locally, %s at the provider", l.State, formatState(r))
+		return OutcomeMismatch, fmt.Sprintf("the operation is %s locally but %s at the provider", l.State, formatState(r))
 	case l.State != retryproof.StateSucceeded:
 		return "", ""
 	case !complete && (r == nil || !succeeded && r.Ref != l.Ref):
 		return "", "" // the success may lie outside the listed range
 	case r == nil:
-		return MissingRemote, "SUCCEEDED locally, missing at the provider"
+		return MissingRemote, "the operation SUCCEEDED locally but is missing at the provider"
 	case !succeeded:
-		return OutcomeMismatch, fmt.Sprintf("%s locally, %s at the provider", l.State, formatState(r))
+		return OutcomeMismatch, fmt.Sprintf("the operation is %s locally but %s at the provider", l.State, formatState(r))
 	case l.Ref != "" && r.Ref != l.Ref:
-		return RefMismatch, fmt.Sprintf("%s locally, %s at the provider", l.Ref, r.Ref)
+		return RefMismatch, fmt.Sprintf("the provider's ID is recorded as %s locally but %s at the provider", l.Ref, r.Ref)
 	}
 	return "", ""
 }

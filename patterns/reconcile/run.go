@@ -220,7 +220,7 @@ func (r Report) WriteText(w io.Writer) error {
 			kind = "resolved"
 		}
 		if d.Error != "" {
-			detail += "; failed to resolve: " + d.Error
+			detail += "; cannot record the provider's outcome locally: " + d.Error
 		}
 		fmt.Fprintln(t, clip.Row(kind, d.reference(), formatEntry(d.Remote), formatEntry(d.Local), detail))
 	}

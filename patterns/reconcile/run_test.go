@@ -226,7 +226,7 @@ func TestRun_SettleErrorDoesNotBlockOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, want := range []string{"2 resolved, 1 failed to resolve\n", "; failed to resolve: away permanently\n"} {
+	for _, want := range []string{"2 resolved, 1 failed to resolve\n", "; cannot record the provider's outcome locally: away permanently\n"} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("got\n%s\nwant %q in it", text.String(), want)
 		}

@@ -152,5 +152,5 @@ func (d Directory) EachCaller(ctx context.Context, f func(caller, home string) e
 }
 
 func errUnlisted(name string) error {
-	return retryproof.Reject(retryproof.CodeNotFound, fmt.Sprintf("the database lists no Region %q", name), nil)
+	return retryproof.Reject(retryproof.CodeNotFound, fmt.Sprintf("Region %q is not listed in the database", name), nil)
 }

@@ -74,7 +74,7 @@ func errOtherRegion(home string) error {
 }
 
 func errMoving() error {
-	return retryproof.Reject(retryproof.CodeUnavailable, "the caller is moving to another Region", nil)
+	return retryproof.Reject(retryproof.CodeUnavailable, "the caller is being moved to another home Region", nil)
 }
 
 // Home returns the caller's home Region according to this Region's replica. While the caller is

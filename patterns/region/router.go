@@ -153,7 +153,7 @@ func New(c Config) (*Router, error) {
 
 	if len(c.Regions) > 0 {
 		if known("Here", c.Here); c.Caller == nil {
-			errs = append(errs, errors.New("region: Caller is required with Regions"))
+			errs = append(errs, errors.New("region: Config.Caller is required when Config.Regions is set"))
 		}
 	}
 	if c.Timeout < 0 {
@@ -232,7 +232,7 @@ func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home strin
 	}
 
 	p := idempotency.ProblemOf(retryproof.Reject(retryproof.CodeOtherRegion,
-		"this request did not run: send it to "+home+" with the same key", nil))
+		"this request did not run: send it to Region "+home+" with the same idempotency key", nil))
 	target := to.JoinPath(in.URL.EscapedPath())
 	target.RawQuery = in.URL.RawQuery
 	if p.Home = target.String(); r.config.Routing == Redirect {

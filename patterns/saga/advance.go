@@ -102,7 +102,8 @@ func (r *Runner) act(
 	if before, again := rec.Entry(started.Log[i].Step, next.Cancel); again && before.State == Started {
 		// The previous runner stopped before it could record an outcome or raise an alert.
 		r.observe(ObservedInterrupted, rec, before)
-		started.Log[i].Alerted = r.alert(ctx, rec, before, errors.New("a runner stopped in the middle of the attempt"))
+		started.Log[i].Alerted = r.alert(ctx, rec, before,
+			errors.New("the process that ran the step's previous attempt stopped before recording its outcome"))
 	}
 
 	started.Until = now.Add(r.config.Lease)

@@ -75,7 +75,8 @@ func (m BarrierMove) Check() error {
 	allowed := m.From == BarrierStarted && (m.To == BarrierDone || m.To == BarrierCancelled) ||
 		m.From == BarrierDone && m.To == BarrierCancelled
 	if !allowed {
-		return store.Invalid("saga: invalid barrier transition: BarrierMove must go from STARTED to DONE or CANCELLED, or from DONE to CANCELLED")
+		return store.Invalid("saga: invalid barrier transition: " +
+			"BarrierMove must go from STARTED to DONE or CANCELLED, or from DONE to CANCELLED")
 	}
 	return Barrier{Key: m.Key, State: m.To, Result: m.Result}.Check()
 }
@@ -127,7 +128,7 @@ func (p *Participant) Do(
 		return m.Result, nil
 	case BarrierCancelled:
 		return nil, retryproof.Reject(retryproof.CodeVoid,
-			"saga: the action was compensated before it arrived and will not run", nil)
+			"saga: the step will not run, because its compensation arrived first", nil)
 	}
 
 	result, err := run(ctx)
@@ -159,7 +160,7 @@ func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
 	// The compensation resolved the outcome and undid it. This attempt used the same key, so it
 	// had no additional effect.
 	return nil, retryproof.Reject(retryproof.CodeVoid,
-		"saga: the action was compensated while it ran", nil)
+		"saga: the step was undone by its compensation while it was running", nil)
 }
 
 // Cancel compensates the action identified by c.OriginalKey: it calls undo if the action ran, and
@@ -218,7 +219,7 @@ func (p *Participant) Cancel(
 	// meantime. A retry handles both cases.
 	return &retryproof.Error{
 		Code:    retryproof.CodeConflict,
-		Message: "saga: the action's recorded state changed concurrently; retry the compensation",
+		Message: "saga: the step's recorded state changed concurrently; retry the compensation",
 	}
 }
 
@@ -245,7 +246,7 @@ func (p *Participant) move(
 func unknownOutcome(err error) error {
 	return &retryproof.Error{
 		Code:    retryproof.CodeUnknown,
-		Message: "saga: cannot record the action's state after calling the service",
+		Message: "saga: cannot record the step's state after its external call, which may have taken effect",
 		Err:     err,
 	}
 }

@@ -128,13 +128,13 @@ type Definition struct {
 func (d Definition) Validate() error {
 	errs := []error{checkName("the saga", d.Name)}
 	if len(d.Steps) == 0 {
-		errs = append(errs, errors.New("Steps is required"))
+		errs = append(errs, errors.New("Definition.Steps must have at least one step"))
 	}
 
 	used := map[string]string{} // key → description of its first use
 	claim := func(key, what string) {
 		if other, taken := used[key]; taken {
-			errs = append(errs, fmt.Errorf("%s has the same key as %s: %s", what, other, key))
+			errs = append(errs, fmt.Errorf("%s has the same idempotency key as %s: %s", what, other, key))
 		}
 		used[key] = what
 	}
@@ -144,13 +144,14 @@ func (d Definition) Validate() error {
 		nameErr := checkName(what, s.Name)
 		errs = append(errs, nameErr)
 		if s.Name == cancelPart {
-			errs = append(errs, fmt.Errorf("%s: the name is reserved for the keys of compensations", what))
+			errs = append(errs, fmt.Errorf("%s: this step name is reserved for the idempotency keys of compensations",
+				what))
 		}
 		if nameErr == nil {
 			claim(s.ActionKey("id"), "the action of "+what)
 		}
 		if s.Action == nil {
-			errs = append(errs, fmt.Errorf("%s has no action", what))
+			errs = append(errs, fmt.Errorf("%s has no Action function", what))
 		}
 
 		if s.MaxAttempts < 0 {
@@ -159,7 +160,7 @@ func (d Definition) Validate() error {
 		}
 		if s.Cancel == nil {
 			if s.CancelName != "" || s.MaxAttempts > 0 {
-				errs = append(errs, fmt.Errorf("%s: CancelName and MaxAttempts require Cancel", what))
+				errs = append(errs, fmt.Errorf("%s: CancelName and MaxAttempts require a Cancel function", what))
 			}
 			continue
 		}
@@ -202,7 +203,7 @@ func (d Definition) mismatch(id retryproof.ID, log []Entry) string {
 		case i < 0:
 			return fmt.Sprintf("step %q is in the saga's stored log but not in the definition", e.Step)
 		case !e.Cancel && i != actions:
-			return fmt.Sprintf("step %q is number %d in the definition and %d in the saga's stored log",
+			return fmt.Sprintf("step %q is at position %d in the definition but %d in the saga's stored log",
 				e.Step, i+1, actions+1)
 
 		case e.Cancel && d.Steps[i].Cancel == nil:
@@ -211,7 +212,7 @@ func (d Definition) mismatch(id retryproof.ID, log []Entry) string {
 
 		case !e.Cancel &&
 			e.Key != d.Steps[i].ActionKey(id), e.Cancel && e.Key != d.Steps[i].CancelKey(id):
-			return fmt.Sprintf("step %q started with key %s, which does not match the definition",
+			return fmt.Sprintf("step %q started with idempotency key %s, but the definition now gives it another key",
 				e.Step, e.Key)
 		}
 

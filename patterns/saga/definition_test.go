@@ -33,7 +33,7 @@ func TestDefinition_ReportsAllErrors(t *testing.T) {
 		`step 3 ""`,
 		`step 4 "a:b"`,
 		`step 5 "cancel"`,
-		`step 6 "charge" has no action`,
+		`step 6 "charge" has no Action function`,
 		"id:cancel:seat",
 		`step 7 "mail"`,
 		"MaxAttempts -1",

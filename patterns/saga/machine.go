@@ -62,7 +62,7 @@ func Next(d Definition, r Record, now time.Time) Decision {
 	case Compensating:
 		next = backward(d, r)
 	default:
-		return Decision{Command: Incompatible, Problem: "the saga's stored state is not a valid State"}
+		return Decision{Command: Incompatible, Problem: "the saga's stored state is not one that this version recognizes"}
 	}
 
 	if next.Command == Act && r.NextAt.After(now) {

@@ -46,7 +46,7 @@ func New(records Store, config Config, definitions ...Definition) (*Runner, erro
 	}
 
 	if len(definitions) == 0 {
-		errs = append(errs, errors.New("saga: at least one definition is required"))
+		errs = append(errs, errors.New("saga: New requires at least one saga Definition"))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 		return Record{}, err
 	}
 	if strings.Contains(string(s.ID), ":") {
-		return Record{}, store.Invalid("saga: Start.ID must not contain ':', the key separator")
+		return Record{}, store.Invalid("saga: Start.ID must not contain ':', the separator in the steps' idempotency keys")
 	}
 
 	room := maxKeyBytes - core.InstallationPrefixBytes
@@ -88,7 +88,7 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 		if len(step.ActionKey(s.ID)) > room ||
 			step.Cancel != nil && len(step.CancelKey(s.ID)) > room {
 			return Record{}, store.Invalid(fmt.Sprintf(
-				"saga: Start.ID is too long: the key of step %q exceeds %d bytes",
+				"saga: Start.ID is too long: the idempotency key derived from it for step %q exceeds %d bytes",
 				step.Name, maxKeyBytes))
 		}
 	}
@@ -103,7 +103,7 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 	}
 	if rec.Name != s.Name || !rec.Fingerprint.Same(s.Fingerprint) {
 		return Record{}, retryproof.Reject(retryproof.CodeKeyReused,
-			"saga: the ID was already used with a different name or input", nil)
+			"saga: Start.ID was already used with a different saga name or input", nil)
 	}
 	return rec, nil
 }
@@ -195,8 +195,8 @@ func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (R
 		if err != nil {
 			return rec, &retryproof.Error{
 				Code:    retryproof.CodeUnknown,
-				Message: "saga: the cancellation may have committed",
-				Hint:    "call Cancel again",
+				Message: "saga: cannot confirm whether the saga was canceled",
+				Hint:    "call Runner.Cancel again with the same saga ID",
 				Err:     err,
 			}
 		}
@@ -218,7 +218,7 @@ func cancelError(rec Record) error {
 	case Completed:
 		return retryproof.Reject(retryproof.CodePermanent, "saga: cannot cancel a completed saga", nil)
 	default:
-		return inProgress("saga: cannot cancel the saga while another runner holds its lease")
+		return inProgress("saga: cannot cancel the saga while another worker holds its lease")
 	}
 }
 
@@ -294,8 +294,8 @@ func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held
 		return rec, false, &retryproof.Error{
 			Code:       retryproof.CodeUnknown,
 			RetryAfter: time.Second,
-			Message:    "saga: cannot record progress",
-			Hint:       "a runner resumes the saga from its last stored step when the lease expires",
+			Message:    "saga: cannot save the saga's progress to the database",
+			Hint:       "the saga will resume from its last saved step after its lease expires",
 			Err:        err,
 		}
 	}

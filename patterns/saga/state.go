@@ -145,7 +145,7 @@ func EncodeLog(log []Entry) ([]byte, error) {
 	}
 	b, err := json.Marshal(log)
 	if err != nil {
-		return nil, retryproof.Reject(retryproof.CodeInvalid, "saga: cannot encode the log as JSON", err)
+		return nil, retryproof.Reject(retryproof.CodeInvalid, "saga: cannot encode the log of step calls as JSON", err)
 	}
 	return b, nil
 }
@@ -154,7 +154,7 @@ func EncodeLog(log []Entry) ([]byte, error) {
 func DecodeLog(b []byte) ([]Entry, error) {
 	var log []Entry
 	if err := json.Unmarshal(b, &log); err != nil {
-		return nil, fmt.Errorf("saga: corrupt stored log: %w", err)
+		return nil, fmt.Errorf("saga: the stored log of step calls is corrupt: %w", err)
 	}
 	return log, nil
 }

@@ -93,7 +93,7 @@ func (p *Publisher) attempt(ctx context.Context, found *delivery) {
 	}
 
 	if err != nil {
-		log.Warn("webhook attempt not recorded; the event will be sent again", "id", found.id, "error", err)
+		log.Warn("could not record a webhook delivery attempt; the event will be sent again", "id", found.id, "error", err)
 	}
 }
 

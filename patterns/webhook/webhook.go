@@ -178,7 +178,7 @@ func (p *Publisher) check(m queue.Message) error {
 	switch {
 	case m.Source != p.config.Service:
 		return retryproof.Reject(retryproof.CodeUnavailable,
-			"webhook: Config.Service must match the Service of the publishing client, which is "+m.Source, nil)
+			"webhook: Config.Service must match the service that published the event, which is "+m.Source, nil)
 	case !json.Valid(m.Body):
 		return retryproof.Reject(retryproof.CodePermanent, "webhook: Event.Body must be JSON", nil)
 	}

@@ -62,7 +62,7 @@ func (all Currencies) CheckRefund(amount int64, currency string) error {
 
 func (c Currency) checkStep(amount int64, currency string) error {
 	if c.Step > 1 && amount%c.Step != 0 {
-		return invalidf("amount must be a multiple of %d in %s", c.Step, currency)
+		return invalidf("amount must be a multiple of %d in the currency %s", c.Step, currency)
 	}
 	return nil
 }
@@ -79,7 +79,7 @@ func (all Currencies) Format(amount int64, currency string) string {
 	case currency == "":
 		return ""
 	case !ok:
-		return fmt.Sprintf("%s %d (in the card processor's unit)", currency, amount)
+		return fmt.Sprintf("%s %d (in the card processor's minor units)", currency, amount)
 	}
 
 	sign, digits := "", strconv.FormatInt(amount, 10)

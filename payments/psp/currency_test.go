@@ -17,7 +17,7 @@ func TestFormat_UsesStripeUnits(t *testing.T) {
 	}{
 		{1000, "USD", "USD 10.00"}, {5, "EUR", "EUR 0.05"}, {-250, "USD", "USD -2.50"}, {0, "USD", "USD 0.00"},
 		{10, "JPY", "JPY 10"}, {3000, "MGA", "MGA 3000"}, {500, "ISK", "ISK 5.00"}, {500, "UGX", "UGX 5.00"}, {5120, "KWD", "KWD 5.120"},
-		{999_999_999_999, "IDR", "IDR 9999999999.99"}, {17_500, "HUF", "HUF 175.00"}, {3000, "ZZZ", "ZZZ 3000 (in the card processor's unit)"}, {0, "", ""},
+		{999_999_999_999, "IDR", "IDR 9999999999.99"}, {17_500, "HUF", "HUF 175.00"}, {3000, "ZZZ", "ZZZ 3000 (in the card processor's minor units)"}, {0, "", ""},
 	} {
 		if got := money.Format(c.amount, c.currency); got != c.want {
 			t.Errorf("%d %s: got %q, want %q", c.amount, c.currency, got, c.want)

@@ -53,7 +53,7 @@ func (r RefundRequest) Validate() error {
 	need(r.Key != "" && len(r.Key) <= MaxKey && r.Key == strings.TrimSpace(r.Key),
 		fmt.Sprintf("the idempotency key must have 1 to %d bytes and no surrounding whitespace", MaxKey))
 	need(!strings.ContainsFunc(r.Key, func(c rune) bool { return c < ' ' || c >= 0x7f }), "the idempotency key must be visible ASCII")
-	need(validReference(r.Reference), fmt.Sprintf("the reference must have 1 to %d characters", MaxReference))
+	need(validReference(r.Reference), fmt.Sprintf("the refund reference must have 1 to %d characters", MaxReference))
 	need(validReference(r.Payment), fmt.Sprintf("the payment reference must have 1 to %d characters", MaxReference))
 	need(r.ChargeID != "", "charge ID is required")
 	need(r.Amount > 0, "the amount must be positive")

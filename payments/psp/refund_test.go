@@ -26,14 +26,14 @@ func TestRefundRequest_ValidateReportsAllProblems(t *testing.T) {
 	}
 
 	for word, change := range map[string]func(*psp.RefundRequest){
-		"key must have":           func(r *psp.RefundRequest) { r.Key = strings.Repeat("k", psp.MaxKey+1) },
-		"whitespace":              func(r *psp.RefundRequest) { r.Key = "k " },
-		"visible ASCII":           func(r *psp.RefundRequest) { r.Key = "k\nk" },
-		"the reference must have": func(r *psp.RefundRequest) { r.Reference = "" },
-		"the payment reference":   func(r *psp.RefundRequest) { r.Payment = "\xff" },
-		"charge ID":               func(r *psp.RefundRequest) { r.ChargeID = "" },
-		"the amount":              func(r *psp.RefundRequest) { r.Amount = 0 },
-		"the currency":            func(r *psp.RefundRequest) { r.Currency = "" },
+		"key must have":                  func(r *psp.RefundRequest) { r.Key = strings.Repeat("k", psp.MaxKey+1) },
+		"whitespace":                     func(r *psp.RefundRequest) { r.Key = "k " },
+		"visible ASCII":                  func(r *psp.RefundRequest) { r.Key = "k\nk" },
+		"the refund reference must have": func(r *psp.RefundRequest) { r.Reference = "" },
+		"the payment reference":          func(r *psp.RefundRequest) { r.Payment = "\xff" },
+		"charge ID":                      func(r *psp.RefundRequest) { r.ChargeID = "" },
+		"the amount":                     func(r *psp.RefundRequest) { r.Amount = 0 },
+		"the currency":                   func(r *psp.RefundRequest) { r.Currency = "" },
 	} {
 		r := good()
 		change(&r)

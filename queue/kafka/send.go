@@ -95,7 +95,8 @@ func sendError(err error) error {
 		return broker.Unavailable("Kafka topic does not exist", err)
 	case errors.Is(err, kerr.MessageTooLarge):
 		return broker.Unavailable(
-			"message exceeds the topic's max.message.bytes, which was lowered; restore it or restart this process", err)
+			"message exceeds the topic's max.message.bytes, which was lowered after this process read it; "+
+				"raise it again or restart this process", err)
 	}
 	return broker.Unknown("Kafka did not confirm the message", err)
 }

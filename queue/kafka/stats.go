@@ -53,7 +53,7 @@ func (q *Queue) Stats(ctx context.Context) (stats Stats, err error) {
 
 	dirs, err := q.admin.DescribeAllLogDirs(ctx, partitions)
 	if err != nil {
-		return Stats{}, broker.Unavailable("queue/kafka: cannot read topic size", err)
+		return Stats{}, broker.Unavailable("queue/kafka: cannot read the topic's size on disk", err)
 	}
 	dirs.Each(func(d kadm.DescribedLogDir) { stats.Bytes += uint64(max(d.Size(), 0)) })
 	return stats, nil

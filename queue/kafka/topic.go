@@ -140,19 +140,22 @@ func (c Config) verify(t kadm.TopicDetail, settings map[string]string) error {
 
 	p.Check(replicas >= c.Replicas, "topic has %d replicas, but Config.Replicas is %d", replicas, c.Replicas)
 	p.Check(inSync <= int64(replicas),
-		"%s is %d with only %d replicas, so every send would fail", minInSync, inSync, replicas)
+		"topic setting %s is %d, but the topic has only %d replicas, so every send would fail", minInSync, inSync, replicas)
 	p.Check(number(settings, maxMessageBytes) >= 20_000,
-		"%s is %s; set at least 20000 to leave room for headers", maxMessageBytes, settings[maxMessageBytes])
+		"topic setting %s is %s; set it to at least 20000 bytes to leave room for message headers",
+		maxMessageBytes, settings[maxMessageBytes])
 	p.Check(settings[cleanupPolicy] == "delete",
-		"%s is %q, which keeps only the last message of a group; set it to delete", cleanupPolicy, settings[cleanupPolicy])
+		"topic setting %s is %q, which keeps only the last message with each key; set it to delete",
+		cleanupPolicy, settings[cleanupPolicy])
 	p.Check(number(settings, retentionBytes) == -1,
-		"%s is %s, which can delete unacknowledged messages; set it to -1 (unlimited)",
+		"topic setting %s is %s, which can delete unacknowledged messages; set it to -1 (unlimited)",
 		retentionBytes, settings[retentionBytes])
 	p.Check(kept == -1 || kept >= minRetention.Milliseconds(),
-		"%s is %d, which can delete messages during retries; set at least %d",
+		"topic setting %s is %d, so messages can expire while they are being retried; set it to at least %d",
 		retentionMillis, kept, minRetention.Milliseconds())
 	p.Check(kept != -1 && kept <= c.InboxRetention.Milliseconds(),
-		"%s is %d, so a message could be read again after the inbox has deleted its ID; set at most Config.InboxRetention (%d)",
+		"topic setting %s is %d, so a message could be handled twice once the inbox has deleted its ID; "+
+			"set it to at most Config.InboxRetention (%d)",
 		retentionMillis, kept, c.InboxRetention.Milliseconds())
 	return p.Err()
 }

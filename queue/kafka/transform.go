@@ -160,7 +160,8 @@ func (t *Transformer) failed(err error) error {
 	t.session = nil
 	err = fmt.Errorf("queue/kafka: transaction failed: %w", err)
 	if errors.Is(err, kerr.ProducerFenced) || errors.Is(err, kerr.InvalidProducerEpoch) {
-		t.fenced = fmt.Errorf("fenced: another instance has started with the same TransactionalID %s: %w", t.cfg.TransactionalID, err)
+		t.fenced = fmt.Errorf("fenced: another Transformer has started with the same TransactionalID %s: %w",
+			t.cfg.TransactionalID, err)
 		return t.fenced
 	}
 	return err

@@ -196,7 +196,8 @@ func (m *member) update(ctx context.Context, gone []string) error {
 		case isFull(err):
 			// Only consuming and trimming frees space, so continue with the state in memory.
 			if _, logged := m.q.unsaved.Swap(m.key, next); !logged {
-				m.q.cfg.Logger.Warn("JetStream storage is full; the subscription's progress is kept only in memory", "subscription", m.key)
+				m.q.cfg.Logger.Warn("JetStream storage is full; the subscription's acknowledgements are kept only "+
+					"in memory until space is freed", "subscription", m.key)
 			}
 		default:
 			return err

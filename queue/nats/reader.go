@@ -30,7 +30,7 @@ const (
 
 // errOutOfSync means that a partition's ephemeral JetStream consumer is gone or that a message was
 // lost in transit. The reader recovers by creating a new consumer.
-var errOutOfSync = errors.New("JetStream consumer is gone or has skipped a message")
+var errOutOfSync = errors.New("JetStream consumer no longer exists or has skipped a message")
 
 // reader copies the messages of one partition into this process's buffer, through an ephemeral
 // JetStream consumer that uses no acknowledgements. After any error it creates a new consumer at

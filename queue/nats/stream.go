@@ -17,7 +17,7 @@ import (
 func (c Config) streamConfig() jetstream.StreamConfig {
 	return jetstream.StreamConfig{
 		Name:        c.Stream,
-		Description: "retryproof events; subscriptions are in the bucket " + c.bucket(),
+		Description: "retryproof events; subscription state is in the key-value bucket " + c.bucket(),
 		Subjects:    []string{c.Subject + ".*"},
 		SubjectTransform: &jetstream.SubjectTransformConfig{
 			Source:      c.Subject + ".*",
@@ -111,17 +111,18 @@ func verifyStream(got, want jetstream.StreamConfig) error {
 	var p broker.Problems
 	p.Check(got.Storage == jetstream.FileStorage, "storage is %v, which a restart erases; set it to file", got.Storage)
 	p.Check(got.PersistMode == jetstream.DefaultPersistMode,
-		"persist_mode is async, which acknowledges before writing; set it to default")
+		"persist_mode is async, which confirms messages before they are written to disk; set it to default")
 	p.Check(!got.NoAck, "no_ack is set, so sends are never confirmed; unset it")
-	p.Check(got.Retention == jetstream.LimitsPolicy, "retention is %v, %s; set it to limits", got.Retention, loses)
+	p.Check(got.Retention == jetstream.LimitsPolicy, "the stream's retention policy is %v, %s; set it to limits",
+		got.Retention, loses)
 	p.Check(got.MaxAge == 0, "max_age is %v, %s; set 0", got.MaxAge, loses)
 	p.Check(got.MaxMsgsPerSubject <= 0, "max_msgs_per_subject is %d, %s; set -1", got.MaxMsgsPerSubject, loses)
 	p.Check(got.MaxMsgs <= 0 && got.MaxBytes <= 0 || got.Discard == jetstream.DiscardNew,
-		"the discard policy is old, %s; set it to new", loses)
+		"the stream has a size limit and discard=old, %s; set discard=new", loses)
 
 	p.Check(got.Duplicates >= want.Duplicates, "duplicate_window is %v, less than Config.DedupWindow (%v)", got.Duplicates, want.Duplicates)
 	p.Check(got.Replicas >= want.Replicas, "num_replicas is %d, less than Config.Replicas (%d)", got.Replicas, want.Replicas)
-	p.Check(!got.Sealed && !got.DenyPurge, "sealed or deny_purge prevents removing acknowledged messages; unset both")
+	p.Check(!got.Sealed && !got.DenyPurge, "the stream has sealed or deny_purge set, which prevents removing acknowledged messages; unset both")
 	p.Check(got.Mirror == nil && len(got.Sources) == 0, "streams with a mirror or sources setting are not supported")
 	p.Check(got.AllowDirect && got.AllowAtomicPublish, "allow_direct and allow_atomic must be set, which requires NATS 2.12")
 	p.Check(slices.Equal(got.Subjects, want.Subjects),

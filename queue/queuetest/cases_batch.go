@@ -132,6 +132,7 @@ func receiveBlocks(r *run) {
 	}
 	r.send(message("m2", "g"))
 	if got := <-received; len(got) != 1 || ctx.Err() != nil {
-		r.Errorf("blocked Receive: got %q and context error %v, want message m2 as soon as it is sent", ids(got), ctx.Err())
+		r.Errorf("Receive waiting on an empty queue: got %q and context error %v, want message m2 as soon as it is sent",
+			ids(got), ctx.Err())
 	}
 }

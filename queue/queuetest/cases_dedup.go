@@ -138,7 +138,8 @@ func dedupScope(r *run) {
 		return
 	}
 	if d := r.drain(1)[0]; d.Group != "g1" {
-		r.Errorf("same ID sent to two groups: got the message of group %q, want that of %q", d.Group, "g1")
+		r.Errorf("one message ID sent to two groups: got the copy sent to group %q, want only the first, sent to %q",
+			d.Group, "g1")
 	}
 }
 

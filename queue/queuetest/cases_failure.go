@@ -59,11 +59,12 @@ func crashKeepsAttempts(r *run) {
 
 	d := r.next("fatal")
 	if d.Attempt < crashes+2 {
-		r.Errorf("Attempt after a Nack and %d crashes: got %d, want %d", crashes, d.Attempt, crashes+2)
+		r.Errorf("Delivery.Attempt after a Nack and %d receiver crashes: got %d, want at least %d",
+			crashes, d.Attempt, crashes+2)
 	}
 	r.ack(d)
 	if d := r.next("healthy"); d.Attempt != 1 {
-		r.Errorf("Attempt of a message that was never delivered: got %d, want 1", d.Attempt)
+		r.Errorf("Delivery.Attempt on the first delivery of the group's next message: got %d, want 1", d.Attempt)
 	}
 }
 
@@ -92,5 +93,6 @@ func networkReplacesSilentConnection(r *run) {
 			return
 		}
 	}
-	r.Errorf("no delivery within %v of the connections going silent (a Send succeeded: %v)", limit, sent)
+	r.Errorf("no message was delivered within %v after the broker connections stopped carrying traffic, "+
+		"want the driver to reconnect (any Send succeeded: %v)", limit, sent)
 }

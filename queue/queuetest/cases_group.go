@@ -60,7 +60,8 @@ func groupHasOneReceiver(r *run) {
 			wg.Go(func() {
 				ds, err := r.q.Receive(context.Background(), r.subscription, 10, poll)
 				if err != nil || len(ds) > 0 {
-					r.Errorf("Receive while %q is in flight: got %q, %v, want nothing", id, ids(ds), err)
+					r.Errorf("Receive while message %q of the same group is unacknowledged: got %q and error %v, want neither",
+						id, ids(ds), err)
 				}
 			})
 		}

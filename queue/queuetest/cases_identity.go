@@ -28,11 +28,12 @@ func identityOfOtherProducers(r *run) {
 
 	deliveries := r.drain(3)
 	if got, want := slices.Sorted(slices.Values(ids(deliveries))), []string{"", "order-1", "order-2"}; !slices.Equal(got, want) {
-		r.Errorf("messages from a plain broker client: got IDs %q, want %q", got, want)
+		r.Errorf("messages sent directly to the broker, bypassing the driver: got IDs %q, want %q", got, want)
 	}
 	for _, d := range deliveries {
 		if d.Headers["tenant"] != "acme" || string(d.Body) != "same" {
-			r.Errorf("got headers %q and body %q, want those that the plain broker client sent", d.Headers, d.Body)
+			r.Errorf("message sent directly to the broker, bypassing the driver: got headers %q and body %q, "+
+				"want them unchanged", d.Headers, d.Body)
 		}
 	}
 }

@@ -18,7 +18,7 @@ func sendDelivers(r *run) {
 	got := r.next("m1")
 	r.same(got, want)
 	if got.Attempt != 1 {
-		r.Errorf("Attempt of the first delivery: got %d, want 1", got.Attempt)
+		r.Errorf("Delivery.Attempt on a message's first delivery: got %d, want 1", got.Attempt)
 	}
 	if got.Receipt == "" {
 		r.Error("Delivery.Receipt is empty, want a receipt for Ack and Nack")
@@ -152,7 +152,7 @@ func sendPreservesUnusualNames(r *run) {
 	}
 	for _, n := range names {
 		if !seen[n] {
-			r.Errorf("id %.40q: got no delivery, want one", n)
+			r.Errorf("the message with ID %.40q was sent but never delivered", n)
 		}
 	}
 }
@@ -165,10 +165,10 @@ func (r *run) rejectsPermanently(m queue.Message) {
 		r.Fatalf("Send(id %q, group %q, %d bytes): got nil, want an error", m.ID, m.Group, len(m.Body))
 	}
 	if got := retryproof.OutcomeOf(err); got != retryproof.NotDone {
-		r.Errorf("outcome of Send error %v: got %v, want %v", err, got, retryproof.NotDone)
+		r.Errorf("retryproof.OutcomeOf(Send error %v): got %v, want %v", err, got, retryproof.NotDone)
 	}
 	if got := retryproof.CodeOf(err); got != retryproof.CodePermanent {
-		r.Errorf("code of Send error %v: got %q, want %q", err, got, retryproof.CodePermanent)
+		r.Errorf("retryproof.CodeOf(Send error %v): got %q, want %q", err, got, retryproof.CodePermanent)
 	}
 }
 

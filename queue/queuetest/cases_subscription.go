@@ -30,7 +30,8 @@ func subscriptionEachReceivesAll(r *run) {
 	first, second := r.subscription, "orders_billing" // a careless encoding would merge the names
 	if r.tr.SingleSubscription {
 		if err := r.q.Subscribe(r.Context(), second); retryproof.CodeOf(err) != retryproof.CodeInvalid {
-			r.Errorf("second Subscribe: got %v, want code %q", err, retryproof.CodeInvalid)
+			r.Errorf("second Subscribe on a driver that supports only one subscription: got %v, want error code %q",
+				err, retryproof.CodeInvalid)
 		}
 		return
 	}
@@ -80,7 +81,8 @@ func subscriptionReplicasShare(r *run) {
 			return
 		}
 	}
-	r.Errorf("two clients of one subscription: no batch was split between both without duplicates, want at least one")
+	r.Errorf("two clients of one subscription never shared a batch of messages; " +
+		"want each client to acknowledge some messages and none to be acknowledged twice")
 }
 
 func subscriptionNoneLosesNothing(r *run) {

@@ -49,7 +49,7 @@ func extendKeepsDelivery(r *run) {
 	}
 	again := r.nextAt(at+r.f.Visibility, "m1") // simulate a crashed receiver
 	if kept, err := r.q.Extend(r.Context(), d); kept || err != nil {
-		r.Errorf("Extend(%q) with an old receipt: got %v and error %v, want false", d.ID, kept, err)
+		r.Errorf("Extend(%q) with the receipt of an expired delivery: got %v and error %v, want false", d.ID, kept, err)
 	}
 	r.ack(again)
 }
@@ -65,7 +65,7 @@ func attemptCountsDeliveries(r *run) {
 			r.Errorf("Delivery.Attempt: got %d, want %d", d.Attempt, want)
 		}
 		if !d.SentAt.Equal(sentAt) {
-			r.Errorf("SentAt of delivery %d: got %v, want %v", want, d.SentAt, sentAt)
+			r.Errorf("Delivery.SentAt on attempt %d: got %v, want %v as on the first attempt", want, d.SentAt, sentAt)
 		}
 	}
 	check(1)
@@ -83,7 +83,7 @@ func attemptCountsDeliveries(r *run) {
 	r.ack(d)
 	r.send(message("m2", "g"))
 	if d = r.next("m2"); d.Attempt != 1 {
-		r.Errorf("Attempt of the next message: got %d, want 1", d.Attempt)
+		r.Errorf("Delivery.Attempt of a new message that follows a redelivered one: got %d, want 1", d.Attempt)
 	}
 }
 
@@ -101,7 +101,7 @@ func receiptStaleIsIgnored(r *run) {
 	r.nack(stale, time.Hour)
 	d := r.nextAt(second+r.f.Visibility, "m1")
 	if d.Attempt != 3 {
-		r.Errorf("Attempt after two visibility timeouts: got %d, want 3", d.Attempt)
+		r.Errorf("Delivery.Attempt after two visibility timeouts: got %d, want 3", d.Attempt)
 	}
 	r.ack(d)
 	r.quiet()
@@ -180,7 +180,8 @@ func restartKeepsMessages(r *run) {
 		r.same(d, message(d.ID, d.Group))
 	}
 	if !seen["i1"] || !seen["n1"] || !seen["m2"] || !seen["m3"] || r.f.Order != queue.Unordered && order[0] != "m2" {
-		r.Errorf("after the restart: got order %q in group g and IDs %v, want m2 before m3, plus n1 and the unacknowledged i1", order, seen)
+		r.Errorf("after reopening the queue: got messages %q in group g and %v overall, "+
+			"want all four unacknowledged messages (i1, n1, m2, m3), with m2 before m3", order, seen)
 	}
 
 	r.reopen()

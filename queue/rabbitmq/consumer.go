@@ -37,7 +37,7 @@ type tracked struct {
 	inherited bool
 }
 
-var errTaken = errors.New("partition is owned by another process")
+var errTaken = errors.New("partition is locked by another consumer process")
 
 // claim locks a partition for this process by declaring an exclusive queue called name, and holds
 // the lock until ch closes. It returns errTaken if another process has the lock. Without the lock,
@@ -154,7 +154,7 @@ func (c *consumer) save(ctx context.Context, q *Queue, destination string) error
 		return err
 	}
 	if acked, err := confirm.WaitContext(ctx); !acked {
-		return cmp.Or(err, errors.New("RabbitMQ did not confirm that it stored the delivery counts"))
+		return cmp.Or(err, errors.New("RabbitMQ did not confirm that it stored the messages' delivery attempt counts"))
 	}
 	c.saved = counts
 	return nil

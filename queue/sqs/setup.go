@@ -121,7 +121,8 @@ func verify(settings map[string]string) error {
 
 	retention, err := strconv.Atoi(settings["MessageRetentionPeriod"])
 	p.Check(err != nil || retention >= 4*day,
-		"MessageRetentionPeriod is %d, which can delete messages during retries; set at least %d", retention, 4*day)
+		"MessageRetentionPeriod is %d seconds, so messages can expire while they are being retried; "+
+			"set it to at least %d", retention, 4*day)
 
 	delay, _ := strconv.Atoi(settings["DelaySeconds"])
 	p.Check(delay == 0, "DelaySeconds is %d, which delays every message; set it to 0", delay)
@@ -189,7 +190,8 @@ func (q *Queue) attach(ctx context.Context, url string, settings map[string]stri
 			return broker.Unavailable("cannot set policy of queue "+url, err)
 		}
 	} else if !strings.Contains(policy, q.target) {
-		q.cfg.Logger.Warn("the SQS queue's policy does not name the SNS topic; messages are lost unless it lets the topic send",
+		q.cfg.Logger.Warn("the SQS queue's access policy does not mention the SNS topic; "+
+			"messages will be lost unless the policy allows the topic to send to the queue",
 			"queue", url, "topic", q.target)
 	}
 
@@ -224,7 +226,8 @@ func (q *Queue) claim(ctx context.Context, url, subscription string) error {
 			return broker.Unavailable("cannot tag queue "+url, err)
 		}
 	default:
-		message := fmt.Sprintf("queue %s belongs to subscription %s; use an sns:// URL for several subscriptions", url, owner)
+		message := fmt.Sprintf("queue %s already belongs to subscription %s; "+
+			"to have more than one subscription, use an sns:// URL", url, owner)
 		return retryproof.Reject(retryproof.CodeInvalid, message, nil)
 	}
 	return nil

@@ -78,7 +78,7 @@ type change struct {
 	rows   []store.Row
 }
 
-var errFailed = errors.New("replicas: this replica is unavailable because its Region has failed")
+var errFailed = errors.New("replicas: this replica is unavailable because its region is down")
 
 // Sync applies all pending transactions to every replica without waiting for the replication lag.
 func (d *Database) Sync(ctx context.Context) error {

@@ -31,7 +31,8 @@ const tokenLifetime = 10 * time.Minute
 // after a conflict or throttling, and errFull when one shard of a counter would exceed its limit.
 var (
 	errBusy = errors.New("dynamodb: transaction conflict or throttling")
-	errFull = errors.New("dynamodb: a counter shard would overflow, so the counter's shards must be rebalanced")
+	errFull = errors.New("dynamodb: one shard of a sharded counter would overflow; " +
+		"the count must be redistributed across the shards")
 )
 
 // newRetryer configures fast SDK retries. They are safe because they reuse the request token.

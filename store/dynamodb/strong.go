@@ -44,10 +44,12 @@ func NewStrong(ctx context.Context, client *dynamodb.Client, config Config) (Str
 
 // List always fails with CodeInvalid, because Strong supports only access by key.
 func (Strong) List(context.Context, store.List) ([]store.Row, error) {
-	return nil, store.Invalid("dynamodb: Strong does not support List; use it only as retryproof.Config.KeyStore")
+	return nil, store.Invalid("dynamodb: the Strong store does not support List; " +
+		"use it only as retryproof.Config.KeyStore")
 }
 
-var errOneRow = store.Invalid("dynamodb: Strong supports one row per call; use it only as retryproof.Config.KeyStore")
+var errOneRow = store.Invalid("dynamodb: the Strong store supports only one row per call; " +
+	"use it only as retryproof.Config.KeyStore")
 
 // commitOne sends a single action as a conditional PutItem, UpdateItem or DeleteItem call. Those
 // have no request token, so after a lost response the caller must read the row to learn the

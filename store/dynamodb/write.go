@@ -93,7 +93,8 @@ func (tx *transaction) addSize(p itemKey, columns item) {
 		size += len(name) + sizeOf(v)
 	}
 	if len(p.sort) > maxSort {
-		tx.reject(store.Invalid("dynamodb: key in partition " + p.partition + " is too long; the encoded limit is 1,023 bytes"))
+		tx.reject(store.Invalid("dynamodb: a sort key in partition " + p.partition + " is too long; " +
+			"the encoded limit is 1,023 bytes"))
 	}
 	if size > maxItem {
 		tx.reject(store.TooLarge(fmt.Sprintf("dynamodb: item in partition %s has %d bytes; the limit is %d", p.partition, size, maxItem)))

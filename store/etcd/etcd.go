@@ -237,7 +237,7 @@ func (c *cluster) leaseFor(ctx context.Context, ttl time.Duration) (clientv3.Lea
 	now := clock.System().Now()
 	if now.Sub(c.grantFailedAt) < time.Second { // Callers queued behind a failed grant fail immediately.
 		return 0, store.Unavailable(errors.New(
-			"etcd: cannot set the row's TTL, because a lease request failed less than a second ago"))
+			"etcd: cannot set the row's TTL, because a request for an etcd lease failed less than a second ago"))
 	}
 	end := now.Add(ttl)
 	if !c.leaseExpiry.IsZero() && !end.After(c.leaseExpiry) && c.leaseExpiry.Sub(end) <= ttl/5 {

@@ -25,7 +25,7 @@ func (c *cluster) Read(ctx context.Context, keys ...store.Key) ([]store.Row, err
 
 // List always fails, because the key encoding does not preserve order.
 func (c *cluster) List(context.Context, store.List) ([]store.Row, error) {
-	return nil, store.Invalid("etcd: List is not supported; keep this table in the main database")
+	return nil, store.Invalid("etcd: List is not supported; use a store such as PostgreSQL for tables that you list")
 }
 
 // writeSpeculative commits writes without reading first, on the condition that each row still
@@ -83,7 +83,8 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	var puts []clientv3.Op
 	for _, w := range writes {
 		if w.Add {
-			return store.Invalid("etcd: counter columns (Columns.Sums) are not supported; keep this table in the main database")
+			return store.Invalid("etcd: counter columns (Columns.Sums) are not supported; " +
+				"use a store such as PostgreSQL for tables that have them")
 		}
 		name := s.prefix + kv.Key(w.Key)
 		if _, read := s.found[w.Key]; !read {
@@ -110,7 +111,7 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 		conditions = append(conditions, condition)
 	}
 	if size > maxBytes {
-		return store.TooLarge("etcd: update exceeds the 1.5 MiB request limit")
+		return store.TooLarge("etcd: the transaction exceeds the 1.5 MiB request limit")
 	}
 	done := false
 	err := s.call(ctx, func(ctx context.Context, c *clientv3.Client) error {

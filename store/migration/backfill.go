@@ -81,7 +81,8 @@ func (b Backfills) Status(ctx context.Context) ([]Progress, error) {
 	for i, backfill := range b.List {
 		if backfill.Step == nil || i > 0 && backfill.Version <= b.List[i-1].Version {
 			return nil, store.Invalid(fmt.Sprintf(
-				"migration: backfill %d needs a Step and a higher version than the one before it", backfill.Version))
+				"migration: backfill %d must have a Step function and a higher Version than the "+
+					"previous backfill", backfill.Version))
 		}
 
 		stored, err := progress.Find(ctx, b.DB, store.S(b.Service), store.N(backfill.Version))

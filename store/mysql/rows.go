@@ -145,7 +145,8 @@ func (c *cell) Scan(src any) error {
 			c.Kind = store.Null
 		}
 	default:
-		return unsafeSetup("a column of a store table has an unexpected type", "restore the column's original type")
+		return unsafeSetup("a column in one of the store's tables returned a value of "+
+			"an unexpected type", "change the column back to the type it was created with")
 	}
 	return nil
 }

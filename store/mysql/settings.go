@@ -53,16 +53,17 @@ var requirements = []requirement{
 	{
 		name:   "binlog_format",
 		safe:   []string{"ROW", "MIXED"},
-		risk:   "READ COMMITTED transactions cannot write",
+		risk:   "the server rejects writes in READ COMMITTED transactions",
 		binlog: true,
 	},
-	{name: "autocommit", safe: []string{"ON"}, risk: "pooled connections stay in a transaction and read stale data"},
+	{name: "autocommit", safe: []string{"ON"}, risk: "pooled connections keep a transaction open and read stale data"},
 	{name: "unique_checks", safe: []string{"ON"}, risk: "duplicate keys may go undetected"},
-	{name: "wsrep_on", safe: []string{"OFF"}, risk: "row locks do not stop a duplicate request on another Galera node"},
+	{name: "wsrep_on", safe: []string{"OFF"},
+		risk: "duplicate requests can run on different Galera nodes, which do not share row locks"},
 	{
 		name: "group_replication_single_primary_mode",
 		safe: []string{"ON"},
-		risk: "row locks do not stop a duplicate request on another primary",
+		risk: "duplicate requests can run on different primaries, which do not share row locks",
 	},
 }
 
@@ -113,7 +114,7 @@ func (s settings) check(allowed []string) error {
 	isolation := requirement{
 		name: s.isolationVariable,
 		safe: isolationNames[store.ReadCommitted:],
-		risk: "other transactions can read responses and events before they are committed",
+		risk: "other transactions can read stored responses and outbox events before they are committed",
 	}
 
 	var errs []error
@@ -124,7 +125,7 @@ func (s settings) check(allowed []string) error {
 			continue
 		}
 
-		hint := "set it to " + r.safe[0]
+		hint := "set this server variable to " + r.safe[0]
 		if r.waivable {
 			hint += ", or " + waiverHint
 		}
@@ -133,7 +134,8 @@ func (s settings) check(allowed []string) error {
 	return errors.Join(errs...)
 }
 
-const waiverHint = "accept the risk by naming it in Config.AllowUnsafe or the URL's allowUnsafe parameter"
+const waiverHint = "accept the risk by listing the variable or table in Config.AllowUnsafe or the URL's " +
+	"allowUnsafe parameter"
 
 func unsafeSetup(problem, hint string) error {
 	return &retryproof.Error{

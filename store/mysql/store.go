@@ -88,7 +88,7 @@ func (c boundedConnector) Connect(ctx context.Context) (driver.Conn, error) {
 // New fails if a server setting is unsafe, or if tables are missing and [Config.Migrate] is not set.
 func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 	if handle == nil || config.URL != "" {
-		return nil, store.Invalid("mysql: New requires a handle and an empty Config.URL; use Open for a URL")
+		return nil, store.Invalid("mysql: New requires a non-nil *sql.DB and an empty Config.URL; use Open for a URL")
 	}
 	if err := config.validate(); err != nil {
 		return nil, err

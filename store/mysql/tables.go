@@ -70,7 +70,7 @@ func (d *database) checkType(t *store.Schema, column, actual string) error {
 		return nil
 	}
 	problem := fmt.Sprintf("column %s%s.%s has type %s, which the store does not support", d.config.Prefix, t.Name, column, actual)
-	return unsafeSetup(problem, "change it to "+want)
+	return unsafeSetup(problem, "change the column's type to "+want)
 }
 
 func (s *Store) checkTables(ctx context.Context) error {
@@ -90,9 +90,9 @@ func (s *Store) checkTables(ctx context.Context) error {
 			row[0], row[1])
 		switch {
 		case s.db.declared(row[0]) != nil:
-			errs = append(errs, unsafeSetup(problem, "convert it to InnoDB"))
+			errs = append(errs, unsafeSetup(problem, "convert the table to InnoDB"))
 		case !slices.Contains(s.db.config.AllowUnsafe, row[0]):
-			errs = append(errs, unsafeSetup(problem, "convert it to InnoDB, or "+waiverHint))
+			errs = append(errs, unsafeSetup(problem, "convert the table to InnoDB, or "+waiverHint))
 		}
 	}
 	return errors.Join(errs...)

@@ -63,8 +63,8 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 var errInProgress = &retryproof.Error{
 	Outcome:    retryproof.NotDone,
 	Code:       retryproof.CodeInProgress,
-	Message:    "another request with this key is in progress",
-	Hint:       "retry later with the same key",
+	Message:    "another request with this idempotency key is in progress",
+	Hint:       "retry later with the same idempotency key",
 	RetryAfter: time.Second,
 }
 

@@ -27,7 +27,8 @@ var (
 		Outcome: retryproof.NotDone,
 		Code:    retryproof.CodeReadOnly,
 		Message: "postgres: the server is a former primary; another host has been promoted",
-		Hint:    "rejoin this server as a standby of the new primary; if it is meant to be the primary, restart the app",
+		Hint: "make this server a standby of the new primary; " +
+			"if it is meant to be the primary again, restart the application",
 	}
 
 	errAborted = apptx.Aborted("an earlier statement in the transaction failed; return its error or use a savepoint")
@@ -65,7 +66,8 @@ func withServerMessage(err error) error {
 	case server.Code == "3F000":
 		e.Hint = "no schema in search_path exists; create one or correct search_path"
 	case server.Code == "42501":
-		e.Hint = `run "retryproof migrate --store URL up" as a role that can create tables, then grant this role access`
+		e.Hint = `run "retryproof migrate --store URL up" as a role that can create tables, ` +
+			"then grant the application's role access to them"
 	}
 	return &e
 }

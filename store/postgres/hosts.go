@@ -139,7 +139,7 @@ func (d *database) probe(ctx context.Context, config *pgx.ConnConfig, list []hos
 
 // errNext is returned from ValidateConnect to make pgx continue with the next address of a host
 // name, so that every address is checked.
-var errNext = errors.New("postgres: server check finished; trying the host's next address")
+var errNext = errors.New("postgres: identified the server at this address; continuing with the host's next address")
 
 // identifyAddresses connects to each address of config and returns the identities of the servers
 // that respond. It modifies config.

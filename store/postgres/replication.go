@@ -50,7 +50,7 @@ func (d *database) checkReplicated(conn *pgx.Conn, err error) error {
 			Outcome: retryproof.Unknown,
 			Code:    retryproof.CodeUnknown,
 			Message: "postgres: the wait for the synchronous standby was canceled; a failover may lose this commit",
-			Hint:    "retry with the same arguments",
+			Hint:    "retry the call with the same arguments",
 		}
 	}
 	delete(marks, notReplicated)

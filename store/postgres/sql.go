@@ -35,7 +35,7 @@ var _ store.Transactor[*sql.Tx] = (*SQL)(nil)
 // driver such as lib/pq, or a wrapper around pgx, set config.URL to the same database.
 func NewSQL(ctx context.Context, db *sql.DB, config Config) (*SQL, error) {
 	if db == nil {
-		return nil, store.Invalid("postgres: NewSQL requires a database handle")
+		return nil, store.Invalid("postgres: NewSQL requires a non-nil *sql.DB")
 	}
 
 	setup, cancel := config.boundSetup(ctx)
@@ -79,7 +79,7 @@ func poolConfig(ctx context.Context, db *sql.DB, url string) (*pgxpool.Config, e
 
 	native := nativeConn(conn)
 	if native == nil {
-		return nil, store.Invalid("postgres: Config.URL is required because the handle does not use the pgx driver")
+		return nil, store.Invalid("postgres: Config.URL is required because the *sql.DB does not use the pgx driver")
 	}
 	parsed.ConnConfig = native.Config()
 	parsed.ConnConfig.OnNotification = nil // pgx binds this callback to the original connection.

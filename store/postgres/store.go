@@ -139,7 +139,7 @@ func checkSeparateSchema(row pgx.Row, schema string) error {
 	return &retryproof.Error{
 		Outcome: retryproof.NotDone,
 		Code:    retryproof.CodeInvalid,
-		Message: "postgres: schema " + schema + " is also the application's default schema",
+		Message: "postgres: the store's schema " + schema + " must not be the application's default schema",
 		Hint:    "set a different Config.Schema, or set search_path on your connections",
 	}
 }

@@ -98,8 +98,8 @@ func checkLock(acquired bool, rows []store.Row) error {
 	return &retryproof.Error{
 		Outcome:    retryproof.NotDone,
 		Code:       retryproof.CodeInProgress,
-		Message:    "another request with this key is in progress",
-		Hint:       "retry later with the same key",
+		Message:    "another request with this idempotency key is in progress",
+		Hint:       "retry later with the same idempotency key",
 		RetryAfter: time.Second,
 	}
 }

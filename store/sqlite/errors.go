@@ -82,9 +82,9 @@ func classify(err error) (retryproof.Code, string) {
 	case sqlite3.SQLITE_FULL:
 		return retryproof.CodeUnavailable, "the disk is full"
 	case sqlite3.SQLITE_CANTOPEN:
-		return retryproof.CodeUnavailable, "cannot open the file; its directory must exist and be writable"
+		return retryproof.CodeUnavailable, "cannot open the database file; its directory must exist and be writable"
 	case sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CORRUPT:
-		return retryproof.CodePermanent, "the file is corrupt or not an SQLite database"
+		return retryproof.CodePermanent, "the database file is corrupt or not an SQLite database"
 	case sqlite3.SQLITE_CONSTRAINT, sqlite3.SQLITE_MISMATCH, sqlite3.SQLITE_TOOBIG, sqlite3.SQLITE_RANGE:
 		return retryproof.CodeInvalid, "a value is not valid for its column"
 	}

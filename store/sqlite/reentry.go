@@ -39,7 +39,7 @@ func (t *reentryGuard) check() error {
 		Outcome: retryproof.NotDone,
 		Code:    retryproof.CodeInvalid,
 		Message: "sqlite: calling the store inside its own transaction would deadlock",
-		Hint:    "use the transaction or its context, or call the store before or after the transaction",
+		Hint:    "inside a transaction, use that transaction or its context; otherwise call the store before or after it",
 	}
 }
 

@@ -58,7 +58,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 // limited to one connection.
 func New(ctx context.Context, db *sql.DB, config Config) (*Store, error) {
 	if db == nil || config.Path != "" || config.Readers != 0 {
-		return nil, store.Invalid("sqlite: New requires a handle; Config.Path and Config.Readers apply only to Open")
+		return nil, store.Invalid("sqlite: New requires a non-nil *sql.DB; Config.Path and Config.Readers apply only to Open")
 	}
 
 	singleConn := db.Stats().MaxOpenConnections == 1

@@ -187,7 +187,8 @@ func canceledDuringUpdate(fx *fixture) {
 		fx.mustUpdate(putAll(&thing{kind: "later", number: i})) // Lets a commit in flight finish.
 		exists := fx.thing("left", i) != nil
 		if err == nil && !exists || err != nil && exists && retryproof.OutcomeOf(err) == retryproof.NotDone {
-			fx.Errorf("canceled Update returned %v, which contradicts the database: row exists = %v", err, exists)
+			fx.Errorf("an Update canceled during an insert returned %v, "+
+				"which contradicts the database (row exists: %v)", err, exists)
 		}
 	}
 }

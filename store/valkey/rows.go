@@ -27,7 +27,7 @@ func (db *DB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) 
 
 // List always fails with CodeInvalid, because Valkey keys are unordered.
 func (db *DB) List(context.Context, store.List) ([]store.Row, error) {
-	return nil, store.Invalid("valkey: List is not supported; keep this table in the main database")
+	return nil, store.Invalid("valkey: List is not supported; use a store such as PostgreSQL for tables that you list")
 }
 
 // session is one attempt at an update. It records the values that it reads and makes its write
@@ -87,7 +87,8 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	var args []any
 	for _, w := range writes {
 		if w.Add {
-			return store.Invalid("valkey: counter columns (Columns.Sums) are not supported; keep this table in the main database")
+			return store.Invalid("valkey: counter columns (Columns.Sums) are not supported; " +
+				"use a store such as PostgreSQL for tables that have them")
 		}
 		names = append(names, s.db.prefix+kv.Key(w.Key))
 		args = append(args, s.found[w.Key], kv.Encode(w.Key.Table, w.Row), kv.TTL(w, clock.System().Now()).Milliseconds())

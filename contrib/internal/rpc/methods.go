@@ -14,7 +14,7 @@ import (
 // nothing, since a typo would otherwise leave a method unprotected.
 func resolveMethods(names []string) (map[string]protoreflect.MessageType, error) {
 	if len(names) == 0 {
-		return nil, errors.New("at least one method is required")
+		return nil, errors.New("at least one RPC method to deduplicate must be listed")
 	}
 
 	responses := map[string]protoreflect.MessageType{}

@@ -37,7 +37,7 @@ type Server[Tx any] struct {
 // NewServer validates config and returns a Server.
 func NewServer[Tx any](client *retryproof.Client[Tx], config Config) (*Server[Tx], error) {
 	if client == nil || config.Caller == nil {
-		return nil, errors.New("a client and Config.Caller are required")
+		return nil, errors.New("a non-nil retryproof.Client and Config.Caller are required")
 	}
 
 	responses, err := resolveMethods(config.Methods)
@@ -76,7 +76,7 @@ func (s *Server[Tx]) Serve(ctx context.Context, r Request, input any, method fun
 	}
 
 	if _, nested := s.client.Tx(ctx); nested {
-		const problem = "the method already runs in a transaction; give it only one transactional interceptor"
+		const problem = "the RPC method already runs in a transaction; give it only one transactional interceptor"
 		return Response{}, retryproof.Reject(retryproof.CodePermanent, problem, nil)
 	}
 	message, ok := input.(proto.Message)

@@ -12,7 +12,7 @@ import (
 const maxStalledCalls = 48
 
 var errStalled = retryproof.Reject(retryproof.CodeUnavailable,
-	"delivery: calls to the provider are timing out; the device will be retried", nil)
+	"delivery: calls to the provider are timing out; sending to this device will be retried", nil)
 
 // bulkhead limits the concurrent calls to a provider whose last call timed out, so that it cannot
 // delay the notifications sent through other providers.

@@ -156,7 +156,7 @@ func (s *Sender) Register(ctx context.Context, d Device) error {
 	channel, ok := s.Channels[d.Provider]
 	if !ok || channel.Direct {
 		return retryproof.Reject(retryproof.CodeInvalid,
-			"the notification provider is not configured for device registration", nil)
+			"the device's push provider is unknown or does not accept device registrations", nil)
 	}
 	if checker, ok := channel.Provider.(interface{ Check(address string) error }); ok {
 		if err := checker.Check(d.Address); err != nil {
@@ -256,7 +256,7 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 
 var (
 	errOutOfTime = retryproof.Reject(retryproof.CodeUnavailable,
-		"delivery: timed out; the remaining devices will be retried", nil)
+		"delivery: timed out before sending to all of the recipient's devices; the rest will be retried", nil)
 	errNewAddress = retryproof.Reject(retryproof.CodeUnavailable,
 		"delivery: the device address changed during the send", nil)
 	errInterrupted = errors.New("the process that was sending the message stopped before recording the outcome")

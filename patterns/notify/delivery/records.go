@@ -111,7 +111,7 @@ func (d Device) Check() error {
 		return retryproof.Reject(retryproof.CodeInvalid,
 			"a device requires a recipient, an ID, a provider and an address of at most 4096 bytes", nil)
 	}
-	if err := retryproof.CheckIDs("device recipient, ID or provider", d.Recipient, d.ID, d.Provider); err != nil {
+	if err := retryproof.CheckIDs("the device's recipient, ID or provider", d.Recipient, d.ID, d.Provider); err != nil {
 		return err
 	}
 	return retryproof.CheckText("device address", d.Address)

@@ -66,7 +66,7 @@ func (c *Client) request(ctx context.Context, n push.Notification) (*http.Reques
 		return nil, err
 	}
 	if (address.Scheme != "http" && address.Scheme != "https") || address.Host == "" {
-		return nil, errors.New("want http://host or https://host")
+		return nil, errors.New("the URL must have the form http://host or https://host")
 	}
 
 	body, err := json.Marshal(sendRequest{To: n.To, ReplaceID: n.ReplaceID, Title: n.Title, Body: n.Body})

@@ -40,13 +40,13 @@ type Fault struct {
 func (f Fault) Validate() error {
 	var problems []error
 	if f.Kind != FaultLoseReply && f.Kind != FaultReject && f.Kind != FaultDelay {
-		problems = append(problems, errors.New(`kind is not "lose_reply", "reject" or "delay"`))
+		problems = append(problems, errors.New(`the fault's kind must be "lose_reply", "reject" or "delay"`))
 	}
 	if f.Next < 0 {
 		problems = append(problems, errors.New(`"next" (the number of affected sends) is negative`))
 	}
 	if f.Delay < 0 || f.Delay > maxDelay {
-		problems = append(problems, errors.New("the delay is negative or longer than 10 minutes"))
+		problems = append(problems, errors.New("the fault's delay is negative or longer than 10 minutes"))
 	}
 
 	if f.Kind == FaultDelay && f.Delay == 0 {
@@ -58,7 +58,7 @@ func (f Fault) Validate() error {
 	if len(problems) == 0 {
 		return nil
 	}
-	return retryproof.Reject(retryproof.CodeInvalid, "the fault is invalid", errors.Join(problems...))
+	return retryproof.Reject(retryproof.CodeInvalid, "the fault to inject is invalid", errors.Join(problems...))
 }
 
 // AddFault validates f and queues it for injection into upcoming sends.

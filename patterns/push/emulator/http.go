@@ -114,7 +114,7 @@ func (e *Emulator) serveSend(w http.ResponseWriter, r *http.Request) {
 
 func (e *Emulator) serveScreen(w http.ResponseWriter, to string) {
 	if to == "" || len(to) > MaxToBytes {
-		writeProblem(w, http.StatusBadRequest, retryproof.CodeInvalid, `"to" is empty or too long`)
+		writeProblem(w, http.StatusBadRequest, retryproof.CodeInvalid, `"to" (the recipient) is empty or too long`)
 		return
 	}
 	shown := e.Screen(to)

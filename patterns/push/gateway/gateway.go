@@ -72,7 +72,7 @@ func (c *Client) Find(ctx context.Context, id string) (push.Receipt, bool, error
 	return push.Receipt{}, false, &retryproof.Error{
 		Outcome: retryproof.Unknown,
 		Code:    retryproof.CodeUnknown,
-		Message: "gateway: message status lookup failed",
+		Message: "gateway: cannot look up whether the provider accepted the message",
 		Err:     err,
 	}
 }

@@ -60,11 +60,11 @@ func ReadAPNs(r *http.Request) (Message, error) {
 			"HTTP/2": r.ProtoMajor == 2,
 			"a POST to /3/device/TOKEN": r.Method == "POST" &&
 				r.URL.Path == "/3/device/"+IPhone,
-			"a token":                         bearer.MatchString(r.Header.Get("Authorization")),
-			"the topic":                       r.Header.Get("Apns-Topic") == App,
-			"apns-push-type: alert":           r.Header.Get("Apns-Push-Type") == "alert",
-			"at most 64 bytes of collapse id": len(r.Header.Get("Apns-Collapse-Id")) <= 64,
-			"at most 4096 bytes of payload":   len(data) <= 4096,
+			"a bearer token in the Authorization header": bearer.MatchString(r.Header.Get("Authorization")),
+			"the app's bundle ID in apns-topic":          r.Header.Get("Apns-Topic") == App,
+			"apns-push-type: alert":                      r.Header.Get("Apns-Push-Type") == "alert",
+			"an apns-collapse-id of at most 64 bytes":    len(r.Header.Get("Apns-Collapse-Id")) <= 64,
+			"a payload of at most 4096 bytes":            len(data) <= 4096,
 		}))
 }
 
@@ -73,7 +73,7 @@ func checkRules(rules map[string]bool) error {
 	var errs []error
 	for what, ok := range rules { // order: every error is reported
 		if !ok {
-			errs = append(errs, fmt.Errorf("the provider requires %s", what))
+			errs = append(errs, fmt.Errorf("the push provider requires %s", what))
 		}
 	}
 	return errors.Join(errs...)

@@ -125,12 +125,12 @@ func (b *Browser) ReadWebPush(r *http.Request) (Message, error) {
 
 	return m, errors.Join(append(errs, checkRules(map[string]bool{
 		"the push service's origin as the VAPID audience": claims.Aud == "https://"+r.Host,
-		"a contact": claims.Sub == "mailto:"+Contact,
-		"a VAPID token that expires within 24 hours": time.Until(time.Unix(claims.Exp, 0)) < 24*time.Hour,
-		"the encoding": r.Header.Get("Content-Encoding") == "aes128gcm",
-		"a TTL":        r.Header.Get("TTL") != "",
-		"a Topic header of at most 32 characters": topic.MatchString(r.Header.Get("Topic")),
-		"a payload tag equal to the Topic header": r.Header.Get("Topic") == m.Tag,
-		"a body of at most 4096 bytes":            len(data) <= 4096,
+		"a contact address as the VAPID subject":          claims.Sub == "mailto:"+Contact,
+		"a VAPID token that expires within 24 hours":      time.Until(time.Unix(claims.Exp, 0)) < 24*time.Hour,
+		"Content-Encoding: aes128gcm":                     r.Header.Get("Content-Encoding") == "aes128gcm",
+		"a TTL header":                                    r.Header.Get("TTL") != "",
+		"a Topic header of at most 32 characters":         topic.MatchString(r.Header.Get("Topic")),
+		"a notification tag equal to the Topic header":    r.Header.Get("Topic") == m.Tag,
+		"a body of at most 4096 bytes":                    len(data) <= 4096,
 	}))...)
 }

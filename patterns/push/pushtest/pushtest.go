@@ -79,7 +79,7 @@ func NewServer(t *testing.T, p Provider) *Server {
 	s.Server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		m, err := p.Read(r)
 		if err != nil {
-			t.Errorf("invalid provider request: %v", err)
+			t.Errorf("the driver sent an invalid request to the fake provider: %v", err)
 		}
 
 		s.mu.Lock()
@@ -153,7 +153,7 @@ func (s *Server) Want(t *testing.T, shown, alerts int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.screen) != shown || s.alerts != alerts {
-		t.Errorf("got %d notifications and %d alerts, want %d and %d",
+		t.Errorf("got %d notifications on the device and %d accepted messages, want %d and %d",
 			len(s.screen), s.alerts, shown, alerts)
 	}
 }
@@ -172,13 +172,13 @@ func (s *Server) Screen() []Message {
 // Run runs the conformance suite for a driver.
 func Run(t *testing.T, p Provider) {
 	for name, test := range map[string]func(*testing.T, *Server, Driver, push.Notification){ // order: parallel
-		"duplicate replaces the original":              duplicate,
+		"duplicate replaces the original notification": duplicate,
 		"lost response has an unknown outcome":         lostResponse,
 		"timeout has an unknown outcome":               hangs,
 		"unreachable provider has the outcome NotDone": unreachable,
-		"error responses are classified":               rejections,
+		"error responses map to an outcome and a code": rejections,
 		"long body is truncated":                       longText,
-		"long replace IDs stay distinct":               longIDs,
+		"long ReplaceIDs stay distinct when shortened": longIDs,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -265,11 +265,12 @@ func rejections(t *testing.T, s *Server, d Driver, n push.Notification) {
 		_, err := d.Send(t.Context(), n)
 		if got := retryproof.OutcomeOf(err); err == nil || got != r.Outcome ||
 			retryproof.CodeOf(err) != r.Code || errors.Is(err, push.ErrGone) != r.Gone {
-			t.Errorf("%d %s: got %v (%v, %s), want %v, %s, gone %v",
+			t.Errorf("provider response %d %s: got %v (%v, %s), want %v, %s, gone %v",
 				r.Status, r.Body, err, got, retryproof.CodeOf(err), r.Outcome, r.Code, r.Gone)
 		}
 		if e, ok := errors.AsType[*retryproof.Error](err); ok && e.RetryAfter != r.RetryAfter {
-			t.Errorf("%d %s: got RetryAfter %v, want %v", r.Status, r.Body, e.RetryAfter, r.RetryAfter)
+			t.Errorf("provider response %d %s: got RetryAfter %v, want %v",
+				r.Status, r.Body, e.RetryAfter, r.RetryAfter)
 		}
 	}
 

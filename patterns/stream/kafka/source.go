@@ -108,7 +108,7 @@ func (s *Source[E]) Seek(ctx context.Context, at stream.Position) (err error) {
 		return err
 	}
 	if s.admin, err = kgo.NewClient(s.options...); err != nil {
-		return unavailable("cannot create the admin client", err)
+		return unavailable("cannot create the Kafka admin client", err)
 	}
 	return s.refresh(ctx)
 }
@@ -165,7 +165,7 @@ func (s *Source[E]) refresh(ctx context.Context) error {
 				Message: fmt.Sprintf(
 					"stream/kafka: unread events were deleted: partition %d now starts at offset %d, but the job is at offset %d",
 					n, start.Offset, p.next),
-				Hint: "recompute the job's results and restart the job without its checkpoint",
+				Hint: "the stream job missed events: recompute its results, then restart it without its checkpoint",
 			}
 		}
 
@@ -182,7 +182,7 @@ func (s *Source[E]) refresh(ctx context.Context) error {
 		return nil
 	}
 	if s.client, err = kgo.NewClient(append([]kgo.Opt{kgo.ConsumePartitions(more)}, s.options...)...); err != nil {
-		return unavailable("cannot create the consumer", err)
+		return unavailable("cannot create the Kafka consumer", err)
 	}
 	return nil
 }

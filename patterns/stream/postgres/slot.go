@@ -55,7 +55,7 @@ func (c Config) Validate() error {
 	for _, name := range []string{c.Publication, c.Slot} {
 		if !plainName.MatchString(name) {
 			errs = append(errs, fmt.Errorf(
-				"stream/postgres: name %q must be 1 to 63 lowercase letters, digits or underscores",
+				"stream/postgres: publication or slot name %q must be 1 to 63 lowercase letters, digits or underscores",
 				name))
 		}
 	}
@@ -101,16 +101,16 @@ const warnRetainedBytes = 1 << 30
 func (s Slot) Warning() string {
 	switch {
 	case s.Status == "":
-		return "the replication slot does not exist; no WAL is retained until the job starts"
+		return "the replication slot does not exist; no WAL is retained until the stream job starts and creates it"
 	case s.Status == "lost":
 		return "the replication slot was invalidated and the job has lost events; recreate the slot with Source.Renew"
 	case s.Status != "unreserved" && s.RetainedBytes < warnRetainedBytes:
 		return ""
 	}
 
-	left := "can fill the disk"
+	left := "can fill the database server's disk"
 	if s.RemainingBytes >= 0 {
-		left = fmt.Sprintf("will be invalidated after %d MB more", s.RemainingBytes>>20)
+		left = fmt.Sprintf("will be invalidated after %d MB more WAL is written", s.RemainingBytes>>20)
 	}
 
 	return fmt.Sprintf(
@@ -183,7 +183,7 @@ func (c Config) withLock(ctx context.Context, conn *pgx.Conn, f func() error) er
 		return f()
 	})
 	if err != nil && retryproof.CodeOf(err) == "" {
-		return unavailable("the replication setup transaction failed", err)
+		return unavailable("the transaction that locks the PostgreSQL publication during setup failed", err)
 	}
 	return err
 }

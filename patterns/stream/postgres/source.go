@@ -177,9 +177,10 @@ func (s *Source) slot(ctx context.Context) (Slot, error) {
 		return slot, &retryproof.Error{
 			Outcome: retryproof.NotDone,
 			Code:    retryproof.CodePermanent,
-			Message: fmt.Sprintf("WAL from %s is no longer available for replication slot %s",
+			Message: fmt.Sprintf("WAL from position %s is no longer available for replication slot %s",
 				s.next, s.config.Slot),
-			Hint: "recreate the slot with Source.Renew, start the job, and recount the rows committed since its last checkpoint",
+			Hint: "recreate the slot with Source.Renew, start the stream job, " +
+				"and correct its results for the rows committed since its last checkpoint",
 		}
 	}
 	return slot, nil

@@ -103,15 +103,16 @@ func (p play) step(n int, s step) {
 		p.table.Empty()
 	case "table":
 		if got := p.table.Rows(); !slices.Equal(got, s.Rows) {
-			p.Errorf("step %d: the table has\n%q, want\n%q", n, got, s.Rows)
+			p.Errorf("scenario step %d: the results table has rows\n%q, want\n%q", n, got, s.Rows)
 		}
 
 	default:
-		p.Fatalf("step %d: unknown action %q", n, s.Do)
+		p.Fatalf("scenario step %d: unknown action %q", n, s.Do)
 	}
 
 	if s.Replaced && !p.table.Replaced(err) {
-		p.Errorf("step %d: writer %s, action %s: got %v, want an error that satisfies Table.Replaced",
+		p.Errorf("scenario step %d: writer %s, action %s: got %v, "+
+			"want an error reporting that the writer was replaced (Table.Replaced)",
 			n, s.Writer, s.Do, err)
 	}
 	if !s.Replaced && err != nil {

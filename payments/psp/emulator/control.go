@@ -25,7 +25,7 @@ func (c *Core) CompleteChallenge(ctx context.Context, clientSecret string, passe
 		i := w.Intent
 		switch {
 		case clientSecret != i.clientSecret():
-			return errors.New("emulator: the client secret is wrong")
+			return errors.New("emulator: the client secret does not match the PaymentIntent's")
 		case i.Status != statusNeedsAction:
 			return fmt.Errorf("emulator: %s has no open 3-D Secure challenge; its status is %s", id, i.status(now))
 		case passed:
@@ -163,7 +163,7 @@ type controlBody struct {
 func (h *Handler) addControls() {
 	h.control("POST /_emulator/challenges", func(r *http.Request, in controlBody) (string, error) {
 		if in.Result != "pass" && in.Result != "fail" {
-			return "", errors.New(`emulator: result must be "pass" or "fail"`)
+			return "", errors.New(`emulator: the 3-D Secure challenge's result must be "pass" or "fail"`)
 		}
 		id, _, _ := strings.Cut(in.ClientSecret, "_secret_")
 		return id, h.core.CompleteChallenge(r.Context(), in.ClientSecret, in.Result == "pass")
@@ -173,7 +173,7 @@ func (h *Handler) addControls() {
 	})
 	h.control("POST /_emulator/disputes/{id}/close", func(r *http.Request, in controlBody) (string, error) {
 		if in.Status != disputeWon && in.Status != disputeLost {
-			return "", errors.New(`emulator: status must be "won" or "lost"`)
+			return "", errors.New(`emulator: the dispute's status must be "won" or "lost"`)
 		}
 		return r.PathValue("id"), h.core.CloseDispute(r.Context(), r.PathValue("id"), in.Status == disputeWon)
 	})

@@ -114,7 +114,8 @@ func (a reply) writeError() *retryproof.Error {
 		out.Code, out.RetryAfter = retryproof.CodeRateLimited, time.Second
 	case a.status >= 500:
 		out.Outcome, out.Code = retryproof.Unknown, retryproof.CodeUnknown
-		out.Hint = "retries get the same stored error: look up the outcome by the payment's or refund's reference"
+		out.Hint = "the PSP replays this error for every retry with the same idempotency key: " +
+			"look up the outcome by the payment's or refund's reference"
 	}
 	return out
 }

@@ -100,7 +100,7 @@ var actionsOf = map[Operation][]Action{
 func (f Fault) Validate() error {
 	actions, known := actionsOf[f.Operation]
 	if !known {
-		return fmt.Errorf("operation %q must be one of charge, retrieve, search, refund, cancel", f.Operation)
+		return fmt.Errorf("the fault's operation %q must be one of charge, retrieve, search, refund, cancel", f.Operation)
 	}
 
 	var errs []error
@@ -108,24 +108,25 @@ func (f Fault) Validate() error {
 		errs = append(errs, fmt.Errorf("the fault's action (do) is %q, but must be one of %v for operation %s", f.Do, actions, f.Operation))
 	}
 	if f.Count < 0 || (f.Always && f.Count != 0) {
-		errs = append(errs, errors.New(`"count" must be at least 1 and cannot be combined with "always"`))
+		errs = append(errs, errors.New(`a fault's "count" must be at least 1 and cannot be combined with "always"`))
 	}
 
 	fails := f.Do == FailPending || f.Do == FailLater
 	needsBy := f.Do == Delay || f.Do == Processing || f.Do == WebhookLate || fails
 	switch {
 	case f.By < 0:
-		errs = append(errs, errors.New(`the duration in the "by" field must not be negative`))
+		errs = append(errs, errors.New(`the duration in a fault's "by" field must not be negative`))
 	case needsBy && f.By == 0:
-		errs = append(errs, fmt.Errorf(`action %q requires a duration in the "by" field`, f.Do))
+		errs = append(errs, fmt.Errorf(`the fault action %q requires a duration in the "by" field`, f.Do))
 	case f.By > 0 && !needsBy && f.Do != WebhookTwice:
-		errs = append(errs, fmt.Errorf(`action %q does not accept a duration in the "by" field`, f.Do))
+		errs = append(errs, fmt.Errorf(`the fault action %q does not accept a duration in the "by" field`, f.Do))
 	}
 	if f.When != "" && ((f.When != BeforeEffect && f.When != AfterEffect) || (f.Do != Delay && f.Do != Error500)) {
-		errs = append(errs, errors.New(`"when" must be "before" or "after", and applies only to the actions delay and error_500`))
+		errs = append(errs, errors.New(`a fault's "when" must be "before" or "after", `+
+			`and applies only to the actions delay and error_500`))
 	}
 	if f.DeclineCode != "" && f.Do != Decline && !fails {
-		errs = append(errs, errors.New("decline_code applies only to the actions decline, fail_pending and fail_later"))
+		errs = append(errs, errors.New("decline_code applies only to the fault actions decline, fail_pending and fail_later"))
 	}
 	return errors.Join(errs...)
 }

@@ -207,7 +207,7 @@ func (h *Handler) setMethod(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if err := h.core.SetMethod(context.WithoutCancel(r.Context()), in.Method, in.DeclineCode); err != nil {
-		f := internal("The journal write failed; nothing changed.")
+		f := internal("The emulator could not save the change to its journal; nothing changed.")
 		writeJSON(w, f.status, f.body())
 		return
 	}

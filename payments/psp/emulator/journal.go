@@ -110,7 +110,8 @@ func (c *Core) rebuild(b []byte) error {
 		return fmt.Errorf("emulator: corrupt journal record: %w", err)
 	}
 	if r.Version != recordVersion || (r.Write == nil && r.Webhook == nil && r.Method == nil && r.Account == nil) {
-		return fmt.Errorf("emulator: a journal record's version (%d) or kind is unsupported; this program reads version %d",
+		return fmt.Errorf("emulator: a journal record (format version %d) has an unsupported version or record type; "+
+			"this program reads version %d",
 			r.Version, recordVersion)
 	}
 	c.apply(r)

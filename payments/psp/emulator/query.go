@@ -62,7 +62,7 @@ func parseClause(s string) (clause, string, error) {
 
 	s, ok := strings.CutPrefix(s, ":")
 	if !ok {
-		return c, "", errors.New("expected ':' after the field: only equality is supported")
+		return c, "", errors.New("expected ':' after the search field: only equality is supported")
 	}
 
 	value, tail, err := parseQuoted(s)
@@ -73,7 +73,7 @@ func parseClause(s string) (clause, string, error) {
 // parseQuoted parses the quoted string at the start of s and returns it with the remaining input.
 func parseQuoted(s string) (text, tail string, err error) {
 	if s == "" || (s[0] != '\'' && s[0] != '"') {
-		return "", "", errors.New("expected a quoted string")
+		return "", "", errors.New("expected a metadata name or search value in quotes")
 	}
 	var b strings.Builder
 	for i := 1; i < len(s); i++ {

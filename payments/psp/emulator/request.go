@@ -14,9 +14,9 @@ import (
 // simulator may need to.
 var (
 	// ErrRequestLost means that the request never arrived and had no effect.
-	ErrRequestLost = errors.New("emulator: the request was lost")
+	ErrRequestLost = errors.New("emulator: the request was lost in transit (simulated fault)")
 	// ErrReplyLost means that the request was executed or replayed but its response was lost.
-	ErrReplyLost = errors.New("emulator: the reply was lost")
+	ErrReplyLost = errors.New("emulator: the reply was lost in transit (simulated fault)")
 )
 
 // MaxKeyBytes is Stripe's maximum length for an idempotency key.

@@ -281,7 +281,7 @@ func check(ctx context.Context, r psp.ChargeRequest) error {
 	case strings.ContainsFunc(r.Key, func(c rune) bool { return c < ' ' || c >= 0x7f }):
 		problem = "the idempotency key must be visible ASCII"
 	case r.Reference == "" || len([]rune(r.Reference)) > psp.MaxReference:
-		problem = "the reference must have 1 to 500 characters"
+		problem = "the payment reference must have 1 to 500 characters"
 	case r.Method == "":
 		problem = "payment method is required"
 	default:

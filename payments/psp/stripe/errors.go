@@ -109,7 +109,8 @@ func classifyResponse(e *stripesdk.Error) *retryproof.Error {
 		out.Code, out.RetryAfter = retryproof.CodeInProgress, retryAfter(e)
 	case e.Type == stripesdk.ErrorTypeIdempotency:
 		out.Code = retryproof.CodeKeyReused
-		out.Hint = "the key was first used with different parameters: look up that request by its reference"
+		out.Hint = "the idempotency key was first used with different parameters: " +
+			"look up the earlier charge or refund by its reference"
 	case status == http.StatusTooManyRequests && e.Code == stripesdk.ErrorCodeLockTimeout:
 		out.Code, out.RetryAfter = retryproof.CodeConflict, retryAfter(e)
 	case status == http.StatusTooManyRequests:
@@ -125,7 +126,8 @@ func classifyResponse(e *stripesdk.Error) *retryproof.Error {
 	case status == http.StatusBadRequest && e.Type == stripesdk.ErrorTypeInvalidRequest:
 		notDone(retryproof.CodeInvalid)
 	case status >= 500:
-		out.Hint = "retries get the same stored error: look up the outcome by the payment's or refund's reference"
+		out.Hint = "the PSP replays this error for every retry with the same idempotency key: " +
+			"look up the outcome by the payment's or refund's reference"
 	}
 	return out
 }
@@ -173,7 +175,7 @@ func retryAfter(e *stripesdk.Error) time.Duration {
 func lookupError(e *retryproof.Error) error {
 	e.Outcome = retryproof.Unknown
 	if e.Code == CodeNoResponse || e.Code == retryproof.CodeUnavailable {
-		e.Hint = "retry the lookup"
+		e.Hint = "retry the lookup of the charge or refund; it has no side effects"
 	}
 	return e
 }

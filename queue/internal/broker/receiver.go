@@ -133,7 +133,7 @@ func (r *Receiver) saveCounts(ctx context.Context, out []queue.Delivery) ([]queu
 	if ctx.Err() != nil {
 		return nil, nil
 	}
-	return nil, Unavailable("cannot save delivery counts of subscription "+r.name, err)
+	return nil, Unavailable("cannot save the delivery attempt counts of subscription "+r.name, err)
 }
 
 // save stores the partitions' checkpoints at the broker, and returns once they include every change

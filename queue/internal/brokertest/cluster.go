@@ -27,13 +27,13 @@ func NodeLoss(t *testing.T, q queue.Queue, kill func()) {
 
 	for i, batch := range slices.Collect(slices.Chunk(messages, 50)) {
 		if i == 40 {
-			Eventually(t, "consumption to start", func() bool {
+			Eventually(t, "the billing subscriber to acknowledge its first messages", func() bool {
 				lag, err := q.Lag(t.Context(), "billing")
 				return err == nil && lag < 2000
 			})
 			subscribers.Go(kill)
 		}
-		Eventually(t, "a batch to be stored", func() bool { return q.Send(t.Context(), batch...) == nil })
+		Eventually(t, "the broker to accept a batch of messages", func() bool { return q.Send(t.Context(), batch...) == nil })
 	}
 }
 

@@ -62,6 +62,6 @@ func Interop(t *testing.T, q queue.Queue, requirement, broker, url, topic string
 		Ack(t, q, d, true)
 	}
 	if event.Source = "/python"; !reflect.DeepEqual(got[event.Source], event) {
-		t.Errorf("received events %+v, want the Python program's event %+v among them", got, event)
+		t.Errorf("received events %+v, want them to include %+v, which the Python client published", got, event)
 	}
 }

@@ -61,7 +61,7 @@ func (c Config) options() (*server.Options, error) {
 	var p broker.Problems
 	p.Check(c.Dir != "", "Dir is required")
 	p.Check(c.Listen == "" || err == nil, "Listen must be host:port, got %q", c.Listen)
-	p.Check(c.Listen == "" || c.Token != "", "Token is required with Listen")
+	p.Check(c.Listen == "" || c.Token != "", "Token, which authenticates clients, is required when Listen is set")
 	p.Check(c.SyncInterval >= 0, "SyncInterval must not be negative, got %v", c.SyncInterval)
 	p.Check(c.MaxStoreBytes >= 0, "MaxStoreBytes must not be negative, got %d", c.MaxStoreBytes)
 

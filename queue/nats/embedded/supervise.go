@@ -36,7 +36,7 @@ func (s *Server) supervise(ctx context.Context) {
 			continue
 		}
 
-		s.logger.Error("embedded NATS cannot store messages; it restarts when the disk is writable",
+		s.logger.Error("embedded NATS server cannot store messages; it will be restarted once the disk is writable",
 			"dir", s.options.StoreDir, "error", err)
 		shutDown(s.current.Load())
 		for probeDisk(s.options.StoreDir) != nil || s.start() != nil {

@@ -135,7 +135,7 @@ func (s *Scope) Begin(ctx context.Context, isolation store.Isolation) (*Scope, e
 	if isolation > s.tx.Isolation {
 		return nil, misuse(
 			"store: a nested transaction cannot raise the isolation level",
-			"set the isolation level on the route or call that begins the outer transaction",
+			"set the isolation level on the HTTP route or the call that begins the outer transaction",
 		)
 	}
 

@@ -165,7 +165,8 @@ func (c *virtualConn) route(ctx context.Context) (*Scope, sqltable.Query, error)
 		return nil, nil, err
 	case root != nil && c.plain != nil:
 		return nil, nil, misuse(
-			"store: this sql.Tx cannot join the transaction in the context because it was begun outside it",
+			"store: the context carries a transaction, "+
+				"but the statement uses a separate sql.Tx that was begun without that context",
 			"call BeginTx with the handler's context instead of Begin",
 		)
 	case root != nil:

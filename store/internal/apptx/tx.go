@@ -77,7 +77,7 @@ var ErrClosed = misuse(
 // ErrForeign is returned by a store's Pool when the context carries a transaction of a type that
 // the pool cannot join, such as a pgx.Tx for a database/sql pool.
 var ErrForeign = misuse(
-	"store: the context carries a different type of transaction",
+	"store: the context carries a transaction of a type that this pool cannot join",
 	"use the Pool method of the store that began the transaction",
 )
 

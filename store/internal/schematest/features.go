@@ -88,7 +88,8 @@ func useOperations[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
 
 	runTasks(t, client)
 	if got, err := charge.Do(t.Context(), scope, 300); got != "ch_1" || err != nil || calls != 1 {
-		t.Errorf("retry got %q, %v after %d provider calls, want the result that recovery looked up", got, err, calls)
+		t.Errorf("retried Do returned %q, %v after %d provider calls, "+
+			"want the result that background recovery fetched from the provider", got, err, calls)
 	}
 }
 

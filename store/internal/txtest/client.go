@@ -86,7 +86,7 @@ func (s service[T]) count(t *testing.T, first int) (rows int) {
 func (s service[T]) wantRows(t *testing.T, first, want int) {
 	t.Helper()
 	if got := s.count(t, first); got != want {
-		t.Errorf("got %d rows among the 100 IDs that start at %d, want %d", got, first, want)
+		t.Errorf("got %d rows with IDs in the range of 100 starting at %d, want %d", got, first, want)
 	}
 }
 
@@ -113,7 +113,7 @@ func (s service[T]) unrelatedOperations(t *testing.T) {
 			for i := worker; i < 2*keys; i += workers { // the second half are replays
 				id := i % keys
 				if got, err := op.Do(t.Context(), scopeOf(id), id); err != nil || !bytes.Equal(got, awkward) {
-					t.Errorf("Do with key %d: got %q, %v, want the provider's response", id, got, err)
+					t.Errorf("Do with idempotency key %d: got %q, %v, want the provider's response", id, got, err)
 				}
 			}
 		})
@@ -152,7 +152,7 @@ func (s service[T]) keepsReply(t *testing.T) {
 
 	for id := range faults {
 		if _, err := op.Do(t.Context(), scopeOf(id), id); retryproof.OutcomeOf(err) != retryproof.Unknown {
-			t.Errorf("Do with injected fault %d: got %v, want an unknown outcome", id, err)
+			t.Errorf("Do with injected fault %d: got error %v, want an unknown outcome", id, err)
 		}
 		if record, err := op.Get(t.Context(), op.ID(scopeOf(id))); record.State != retryproof.StateUnknown {
 			t.Fatalf("injected fault %d: operation state is %s, %v, want unknown", id, record.State, err)
@@ -195,7 +195,8 @@ func (s service[T]) racingReports(t *testing.T) {
 		reports.Wait()
 		replay, replayErr := op.Do(t.Context(), scopeOf(id), id)
 		if err = errors.Join(err, replayErr); err != nil || first != replay {
-			t.Errorf("key %d: got result %d and replay %d, %v, want them equal", id, first, replay, err)
+			t.Errorf("idempotency key %d: Do returned %d, then %d on retry (error: %v), "+
+				"want equal results", id, first, replay, err)
 		}
 	}
 	s.wantRows(t, 300, keys)

@@ -147,6 +147,6 @@ func Must(t testing.TB, errs ...error) {
 func WantNotDone(t testing.TB, err error, code retryproof.Code) {
 	t.Helper()
 	if outcome, got := retryproof.OutcomeOf(err), retryproof.CodeOf(err); outcome != retryproof.NotDone || got != code {
-		t.Errorf("got %v (%v, %q), want NotDone with %q", err, outcome, got, code)
+		t.Errorf("got error %v (outcome %v, code %q), want outcome NotDone and code %q", err, outcome, got, code)
 	}
 }

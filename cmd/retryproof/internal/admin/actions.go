@@ -21,7 +21,7 @@ type actionCommand struct {
 	Targets []string      `arg:"" name:"target" sep:"none" help:"What to act on: IDs from the first column of 'admin unknown', 'admin conflicts' or 'admin dead-letters'. For erase: callers (user or tenant IDs)."`
 	Reason  string        `required:"" help:"Why you are doing this, for the audit log."`
 	By      string        `required:"" env:"USER" help:"Your name, for the audit log."`
-	Wait    time.Duration `default:"30s" help:"How long to wait for the running service to carry out the action."`
+	Wait    time.Duration `default:"30s" help:"How long to wait for the running service to carry out this command."`
 }
 
 func (x *actionCommand) Run(ctx context.Context, c *Command, parsed *kong.Context, out cli.Output) error {
@@ -79,11 +79,13 @@ func unfinished(list []admin.Action) (err error) {
 	}
 
 	if n := count[admin.Failed] + count[admin.Unconfirmed]; n > 0 {
-		err = fmt.Errorf("%d of %d actions failed or are unconfirmed (interrupted, and may have taken effect); see retryproof admin log", n, len(list))
+		err = fmt.Errorf("%d of %d operator actions failed or are unconfirmed "+
+			"(interrupted, and may have taken effect); see retryproof admin log", n, len(list))
 	}
 	if n := count[admin.Queued]; n > 0 {
-		const hint = "queued actions take effect when the running service's Client.Run picks them up; check with admin log"
-		err = errors.Join(err, fmt.Errorf("%d of %d actions are still queued (%s)", n, len(list), hint))
+		const hint = "queued actions take effect when the running service's Client.Run picks them up; " +
+			"see retryproof admin log"
+		err = errors.Join(err, fmt.Errorf("%d of %d operator actions are still queued (%s)", n, len(list), hint))
 	}
 	return err
 }

@@ -153,9 +153,10 @@ func (c *Command) print(out cli.Output, kind string, raw, run speed) error {
 		return out.JSON(r)
 	}
 
-	beside := "no commit baseline for this store (single-row commits are measured only on SQLite and PostgreSQL)"
+	beside := "no commit baseline to compare with (single-row commits are measured only on SQLite and PostgreSQL)"
 	if r.RawPerSecond > 0 {
-		beside = fmt.Sprintf("baseline of one-row commits: %.0f/s, %.0f µs of CPU; throughput ratio %.2f, CPU ratio %.2f",
+		beside = fmt.Sprintf("baseline of one-row commits: %.0f/s, %.0f µs of CPU each; "+
+			"benchmark relative to baseline: throughput ratio %.2f, CPU ratio %.2f",
 			r.RawPerSecond, r.RawCPU, r.Ratio, r.CPURatio)
 	}
 

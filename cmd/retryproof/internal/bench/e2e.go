@@ -80,8 +80,8 @@ func (c *Command) e2e(ctx context.Context, out cli.Output, store open.OpenedStor
 		return out.JSON(r)
 	}
 	_, err = fmt.Fprintf(out.Stdout, "e2e on %s: %.0f payments/s, notified after %.0f ms (p50), %.0f ms (p99)\n"+
-		"CPU: %.0f µs per payment, as much as %.1f one-row commits; %d requests rejected\n"+
-		"after each quarter of the run: backlog %v, memory %v MB\n",
+		"CPU: %.0f µs per payment, equal to the CPU of %.1f one-row database commits; %d requests rejected\n"+
+		"after each quarter of the run: backlog %v payments awaiting notification, server memory %v MB\n",
 		store.Kind, r.PerSecond, r.P50ms, r.P99ms, r.CPU, r.CPURatio, r.Rejected, r.Backlog, r.MemoryMB)
 	return err
 }
@@ -150,7 +150,7 @@ func (c *Command) startServe(ctx context.Context, dir string, load *traffic, log
 		}
 	}
 	kill(server)
-	return nil, errors.New("serve exited before it was ready; see its error above")
+	return nil, errors.New("retryproof serve exited before it was ready; see its error above")
 }
 
 func kill(server *exec.Cmd) {

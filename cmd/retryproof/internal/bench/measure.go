@@ -25,7 +25,7 @@ import (
 // failing it.
 type operation func(ctx context.Context, client, n int) (int, error)
 
-var errNoWork = errors.New("bench: no work left")
+var errNoWork = errors.New("bench: no messages left to process")
 
 // one turns f into an [operation] that counts each call as one unit of work.
 func one(f func(ctx context.Context, client, n int) error) operation {

@@ -60,7 +60,7 @@ func (r *rig) prepare(ctx context.Context, name string, fill time.Duration) (ope
 	}
 
 	if _, err := measure(ctx, cpuClock{}, 64, fill, pay); err != nil {
-		return nil, fmt.Errorf("bench: fill the outbox: %w", err)
+		return nil, fmt.Errorf("bench: create payments to fill the outbox: %w", err)
 	}
 	relay := untilEmpty(system.RelayOnce)
 	if name == "relay" {

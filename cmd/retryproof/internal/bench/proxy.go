@@ -86,7 +86,8 @@ func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedSt
 	show("pass-through", r.Plain)
 	show("with keys", r.Keyed)
 
-	_, err = fmt.Fprintf(out.Stdout, "pass-through adds %.2f times the CPU that httputil.ReverseProxy adds\n", r.CPURatio)
+	_, err = fmt.Fprintf(out.Stdout, "on pass-through routes (no idempotency keys), "+
+		"the proxy's CPU overhead is %.2f times that of httputil.ReverseProxy\n", r.CPURatio)
 	return err
 }
 

@@ -71,9 +71,10 @@ func (c *Command) sim(ctx context.Context, out cli.Output) error {
 		return out.JSON(r)
 	}
 
-	_, err = fmt.Fprintf(out.Stdout, "sim on %s, one core: %.0f payments/s in %d seeds "+
+	_, err = fmt.Fprintf(out.Stdout, "sim on %s, one core: %.0f payments/s over %d simulation runs "+
 		"(%.0f I/O calls and %.0f task switches per payment); "+
-		"baseline of switches without work: %.1f M/s; ratio to baseline %.2f; %.0f MiB live heap\n",
+		"a task that only yields reaches %.1f million switches/s, and the runs reached %.2f of that rate; "+
+		"%.0f MiB live heap\n",
 		r.Store, r.PerSecond, r.Seeds, r.Calls, r.Steps, r.SwitchesPerSecond/1e6, r.Ratio, r.HeapMiB)
 	return err
 }

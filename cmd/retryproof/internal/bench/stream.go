@@ -121,10 +121,12 @@ func (c *Command) stream(ctx context.Context, out cli.Output, opened open.Opened
 		return out.JSON(r)
 	}
 
-	fmt.Fprintf(out.Stdout, "totals on %s, one core: %.0f events per CPU second with %d deduplication IDs of %.0f bytes each; startup takes %.0f ms\n",
+	fmt.Fprintf(out.Stdout, "daily totals on %s, one core: %.0f events per CPU second, "+
+		"while keeping %d event IDs of %.0f bytes each for deduplication; startup takes %.0f ms\n",
 		r.Store, r.PerSecond, r.OpenIDs, r.BytesOfID, r.LoadMS)
 	for _, m := range r.Restores {
-		fmt.Fprintf(out.Stdout, "restore: %7d daily totals, %6d written since the last checkpoint: %6.1f ms\n",
+		fmt.Fprintf(out.Stdout, "restore after a crash: %7d daily totals, "+
+			"%6d of them written since the last checkpoint: %6.1f ms\n",
 			m.Total, m.Since, m.MS)
 	}
 

@@ -116,7 +116,7 @@ func (t *traffic) drain(ctx context.Context) ([]time.Duration, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.unexpected > 0 {
-		return nil, fmt.Errorf("%d notifications were duplicates or had an unknown order", t.unexpected)
+		return nil, fmt.Errorf("%d notifications were duplicates or referred to an unknown order ID", t.unexpected)
 	}
 	latencies := t.latencies
 	t.latencies = nil

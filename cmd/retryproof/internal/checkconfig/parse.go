@@ -31,19 +31,19 @@ const (
 // empty and null values are errors, because they would silently select a default.
 func Parse(file []byte) (check.Config, error) {
 	if len(file) > MaxFile {
-		return check.Config{}, fmt.Errorf("the file has more than %d bytes", MaxFile)
+		return check.Config{}, fmt.Errorf("the configuration file is larger than the limit of %d bytes", MaxFile)
 	}
 
 	var document yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(file))
 	if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
-		return check.Config{}, errors.New("the file is empty")
+		return check.Config{}, errors.New("the configuration file is empty")
 	} else if err != nil {
 		return check.Config{}, err
 	}
 
 	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return check.Config{}, errors.New("unexpected content after the first document")
+		return check.Config{}, errors.New("unexpected content after the first YAML or JSON document")
 	}
 
 	var config check.Config
@@ -70,7 +70,7 @@ func bind(node *yaml.Node, path, enum string, field reflect.Value) []error {
 		} else if *target, err = cli.ParseDuration(node.Value); err != nil {
 			want = "a duration such as 20ms, 5s, 24h, 30d or forever"
 		} else if *target <= 0 {
-			want = "positive; omit it to use the default"
+			want = "positive; omit the setting to use its default duration"
 		}
 
 	case *float64:
@@ -114,7 +114,7 @@ func bindSection(node *yaml.Node, path string, section reflect.Value) (errs []er
 		case len(errs) >= maxErrors:
 			return errs
 		case i < 0:
-			errs = append(errs, errorAt(key, path+name+" is unknown; "+suggest(path, name, names)))
+			errs = append(errs, errorAt(key, path+name+" is an unknown setting; "+suggest(path, name, names)))
 		case seen[name]:
 			errs = append(errs, errorAt(key, path+name+" is set twice"))
 		default:
@@ -151,14 +151,14 @@ func suggest(path, name string, allowed []string) string {
 		return spelling.Distance(name, a) - spelling.Distance(name, b)
 	})
 	if spelling.Distance(name, nearest) <= 1+len(nearest)/4 {
-		return "did you mean " + path + nearest + "?"
+		return "did you mean the setting " + path + nearest + "?"
 	}
 
 	for section := range reflect.TypeFor[check.Config]().Fields() {
 		if slices.Contains(fieldNames(section.Type), name) {
-			return "did you mean " + section.Tag.Get("json") + "." + name + "?"
+			return "did you mean the setting " + section.Tag.Get("json") + "." + name + "?"
 		}
 	}
 
-	return "allowed here: " + strings.Join(allowed, ", ")
+	return "settings allowed here: " + strings.Join(allowed, ", ")
 }

@@ -80,7 +80,8 @@ func (p *prober) takeSample(ctx context.Context) (s sample, err error) {
 	}
 	if p.counter.kind == byFilter && before.total != 0 {
 		return s, fatalf(
-			"the record counter returned %g for a {unique} value that was never sent, so its {unique} filter has no effect",
+			"counted %g records for a value of the {unique} placeholder that was never sent, "+
+				"so the {unique} filter in --count, --select or --count-command has no effect",
 			before.total)
 	}
 
@@ -155,7 +156,7 @@ func (p *prober) hint(got response) string {
 	case p.latency > 0 && !p.contains(uniqueMark):
 		return "if a request field must differ between orders, put the {unique} placeholder in it"
 	case p.latency > 0 && got.status >= 400:
-		return "earlier requests succeeded, so check whether they used up stock, funds or a quota"
+		return "earlier requests succeeded, so check whether they used up the stock, funds or quota that this request needs"
 	}
 	return "correct the request, or pass --success if this response means success"
 }
@@ -198,7 +199,7 @@ func (p *prober) checkSample(first, s sample) error {
 	case p.counter.kind == noCounter:
 		return nil
 	case first.step == 0:
-		return fatalf("the record counter did not change after a request that returned %s: "+
+		return fatalf("the number of records did not change after a request that returned %s: "+
 			"check --count and --select, or raise --wait; %s", s.got, counterHint)
 	case math.Abs(s.step/first.step-1) < tolerance:
 		return nil
@@ -211,7 +212,7 @@ func (p *prober) checkSample(first, s sample) error {
 			"a request with a new key returned the previous request's record and had no side effect: %s", s.got)
 	}
 
-	return fatalf("the record counter changed by %g for one ordinary request and by %g for another: %s",
+	return fatalf("the number of records changed by %g for one valid request but by %g for another: %s",
 		first.step, s.step, counterHint)
 }
 
@@ -235,7 +236,8 @@ func (p *prober) learnID(taken []sample) error {
 		if distinct() {
 			return nil
 		}
-		return fatalf("--id %s does not select a different value for each new record in %s", p.ID, taken[0].got)
+		return fatalf("--id %s does not select a different value for each new record; the first response was %s",
+			p.ID, taken[0].got)
 	}
 
 	candidates := slices.DeleteFunc(slices.Clone(taken[0].got.fields), func(f field) bool {
@@ -311,10 +313,10 @@ func (p *prober) summary() string {
 	}
 
 	if p.counter.kind != noCounter {
-		parts = append(parts, fmt.Sprintf("counter %+g per request", p.counter.step))
+		parts = append(parts, fmt.Sprintf("record count changes by %+g per request", p.counter.step))
 	}
 	if p.counter.lag > 0 {
-		parts = append(parts, fmt.Sprintf("records appear up to %v late", round(p.counter.lag)))
+		parts = append(parts, fmt.Sprintf("records appear up to %v after the response", round(p.counter.lag)))
 	}
 
 	return strings.Join(parts, ", ")

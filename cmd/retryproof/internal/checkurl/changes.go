@@ -152,7 +152,7 @@ func reuseKey(ctx context.Context, t *trial, v variant) (got response, unnoticed
 		}
 
 		// The rejection must leave the original's key and result intact.
-		if err := t.replay(ctx, r, first, "a retry of the original after "+when); err != nil {
+		if err := t.replay(ctx, r, first, "a retry of the original request after "+when); err != nil {
 			return got, false, err
 		}
 		return got, false, t.verify(ctx, when)
@@ -167,7 +167,8 @@ func reuseKey(ctx context.Context, t *trial, v variant) (got response, unnoticed
 	case v.query:
 		t.note("a request with a reused key is executed again if its query parameter %s differs", v.name)
 	case v.unique && ignoresKey(ctx, t, r, first):
-		t.warn(paidTwice, "%s was executed as a second request (if that field is the idempotency key, put {key} in it)", when)
+		t.warn(paidTwice, "%s was executed as a second request "+
+			"(if the changed field is the idempotency key, put the {key} placeholder in it)", when)
 	default:
 		return got, false, violation(paidTwice, "%s was executed as a second request: %s", when, got)
 	}
@@ -191,7 +192,8 @@ func (t *trial) significant(v variant, first, got response) bool {
 	echoed := slices.ContainsFunc(first.fields, func(f field) bool { return f.name == v.field.name })
 	switch {
 	case v.field.perAttempt() && !v.unique:
-		t.note("the server accepts a retry with a changed %s; the field's name suggests that it may vary between attempts",
+		t.note("the server accepts a retry with a changed %s field; "+
+			"its name suggests that it may vary between attempts",
 			v.name)
 	case t.Method == http.MethodPut && !slices.Equal(first.body, got.body):
 		t.note("a PUT with a reused key and changed content updates the record")
@@ -216,7 +218,7 @@ func reuseKeyConcurrently(ctx context.Context, t *trial, v variant) error {
 
 		if a, b := both[0], both[1]; a.accepted() && b.accepted() {
 			return violation(notExecuted,
-				"two simultaneous requests with one key and a different %s both succeeded: %s and %s",
+				"two simultaneous requests with the same key but different values of %s both succeeded: %s and %s",
 				v.name, a, b)
 		}
 	}
@@ -247,7 +249,7 @@ func overlap(ctx context.Context, t *trial, change func(request) request, counte
 			continue
 		}
 		if same, _ := t.sameRecord(ctx, a, b); same {
-			return violation("", "%s, returned the same record as that request: %s", when, b)
+			return violation("", "%s, returned the same record as the first request: %s", when, b)
 		}
 
 		if counted {
@@ -280,7 +282,7 @@ func newKey(ctx context.Context, t *trial) error {
 		t.expect(r)
 
 		// A response that is stored under the body would now be the second request's.
-		if err := t.replay(ctx, r, first, "a retry of the original after "+when); err != nil {
+		if err := t.replay(ctx, r, first, "a retry of the original request after "+when); err != nil {
 			return err
 		}
 		if err := t.verify(ctx, when); err != nil {
@@ -295,9 +297,10 @@ func newKey(ctx context.Context, t *trial) error {
 		return err
 	case business && got.accepted():
 		t.warn("", "%s returned the first request's record; "+
-			"the server appears to deduplicate by the field that holds {unique}", when)
+			"the server appears to deduplicate by the request field that holds the {unique} placeholder", when)
 	case business:
-		t.note("%s is rejected, because the server requires the field that holds {unique} to be unique", when)
+		t.note("%s is rejected, because the server does not allow duplicate values "+
+			"in the request field that holds the {unique} placeholder", when)
 	case got.accepted():
 		return violation("", "%s returned the first request's record: %s (if that is intended, use --skip new-key)",
 			when, got)
@@ -348,7 +351,7 @@ func (p *prober) invalidBodies() []string {
 }
 
 func corrected(ctx context.Context, t *trial) error {
-	const when = "the corrected request"
+	const when = "a corrected request with the key of an invalid one"
 
 	tested := false
 	for _, body := range t.invalidBodies() {

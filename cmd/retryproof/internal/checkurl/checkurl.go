@@ -28,12 +28,12 @@ type Command struct {
 	URL     string   `arg:"" optional:"" help:"Endpoint to test, or a complete curl command."`
 	Method  string   `name:"request" short:"X" help:"HTTP method. Default: POST."`
 	Headers []string `name:"header" short:"H" sep:"none" help:"Request header, as 'Name: value'. Repeatable."`
-	Body    []string `name:"data" short:"d" sep:"none" aliases:"body,data-raw,data-binary,json" help:"Request body, or @FILE. Here and in the URL and headers, {unique} is replaced with a new value for each order, and {key} with the idempotency key."`
+	Body    []string `name:"data" short:"d" sep:"none" aliases:"body,data-raw,data-binary,json" help:"Request body, or @FILE. Here and in the URL and headers, {unique} is replaced with a new value for each distinct request (retries keep it), and {key} with the idempotency key."`
 	Form    []string `short:"F" sep:"none" help:"Multipart field, as name=value or name=@FILE. Repeatable."`
-	Recipe  string   `help:"YAML file with these settings, or a built-in recipe: retryproof, stripe or plain. Flags override its values."`
+	Recipe  string   `help:"YAML file with this command's settings, or the name of a built-in preset: retryproof, stripe or plain. Flags override its values."`
 
 	Count   string `help:"Path or URL that lists or counts the created records, such as /orders. Without this or --count-command, only responses are compared, which can miss duplicates."`
-	Select  string `help:"JSONPath of the records in the --count response ($.orders[*]), or of a number ($.total)."`
+	Select  string `help:"JSONPath of what to count in the response of the --count URL: a list of records ($.orders[*]) or their total ($.total)."`
 	CountBy string `name:"count-command" help:"Shell command that prints the number of created records, such as a psql query."`
 
 	KeyHeader    string        `help:"Name of the idempotency key header. Default: Idempotency-Key, unless the {key} placeholder already puts the key elsewhere in the request."`
@@ -47,7 +47,7 @@ type Command struct {
 	OtherBody   string        `help:"Body of a different valid request. It is sent with an already used idempotency key, in addition to the automatic tests that change one field at a time."`
 	OtherURL    string        `name:"other-url" help:"Path of another resource that accepts the same body. Enables the other-url experiment, which tests that a key reused there does not replay the first response."`
 	OtherCaller []string      `sep:"none" help:"Header that authenticates a second caller, such as 'Authorization: Bearer …'. Enables the other-caller experiment, which tests that callers cannot get each other's responses by reusing a key."`
-	SameCaller  []string      `sep:"none" help:"Header with a second credential of the first caller, such as a refreshed token. Enables the same-caller experiment, which tests that a retry with it is still deduplicated."`
+	SameCaller  []string      `sep:"none" help:"Header with another credential for the same user as in -H, such as a refreshed bearer token. Enables the same-caller experiment, which tests that a retry with this credential is still deduplicated."`
 	Outage      string        `help:"Shell command that makes the server return 5xx, for example by stopping its database. Enables the server-error experiment, which retries requests that failed during the outage. Requires --repair."`
 	Repair      string        `help:"Shell command that ends the failure caused by --outage, for example by starting the database again."`
 	Restart     string        `help:"Shell command that kills and restarts the server. Enables the server-killed experiment, which runs it during a request and then retries that request."`
@@ -57,7 +57,7 @@ type Command struct {
 	Skip        []string `help:"Do not run the experiments (idempotency tests) with these names; see --list."`
 	Strict      bool     `help:"Exit with status 1 for warnings as well as errors."`
 	List        bool     `help:"List the experiments (idempotency tests) and the requests that each sends, then exit."`
-	DryRun      bool     `help:"Validate the settings, and print the request and the experiments without sending anything."`
+	DryRun      bool     `help:"Validate the settings, and print the request and the experiments (idempotency tests) without sending anything."`
 	IOwnThis    string   `name:"i-own-this" help:"Origin of a remote target, such as https://api.example.com. Confirms that you own it. Required unless the host is localhost or a loopback address, because the requests have real side effects." placeholder:"URL"`
 	MaxRequests int      `help:"Maximum number of test requests to send. Requests to the --count URL are not included." default:"1000"`
 	Format      string   `help:"Output format: text, json or junit." enum:"text,json,junit" default:"text"`
@@ -140,7 +140,8 @@ func (p *prober) run(ctx context.Context) *report {
 	stopped := p.baseline(ctx)
 	var collapsed *finding
 	if errors.As(stopped, &collapsed) {
-		stopped = errors.New("the server treats requests with new keys as duplicates: put {unique} in the body so that each one differs")
+		stopped = errors.New("the server treats requests with new idempotency keys as duplicates: " +
+			"put the {unique} placeholder in the body so that each request differs")
 	}
 
 	for _, e := range experiments {

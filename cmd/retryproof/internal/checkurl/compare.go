@@ -77,7 +77,7 @@ func (t *trial) compare(ctx context.Context, first, got response, when string) e
 			when, got, first, t.idHint())
 	}
 	if got.status != first.status && !got.duplicate {
-		t.note("a retry returns %d where the first response was %d", got.status, first.status)
+		t.note("a retry returns status %d, but the first response had status %d", got.status, first.status)
 	}
 
 	switch {
@@ -146,7 +146,7 @@ func (p *prober) idHint() string {
 	if p.idField == "" || strings.EqualFold(p.idField, "id") {
 		return ""
 	}
-	return " (if " + p.idField + " identifies the response and not the record, use --ignore-field)"
+	return " (if " + p.idField + " is an ID of the response itself, not of the created record, use --ignore-field)"
 }
 
 func (t *trial) compareHeaders(first, got response, when string) error {
@@ -235,10 +235,10 @@ func (t *trial) compareFields(first, got response, when string) error {
 			t.warnAltered(f.path, "%s returned no field %s: %s; the first response was %s", when, f.path, got, first)
 
 		case essential && !mutable:
-			return alteredReplay(f.path, "%s returned %s %.100q; in the first response it was %.100q "+
+			return alteredReplay(f.path, "%s returned the field %s as %.100q; in the first response it was %.100q "+
 				"(if the field may change, use --ignore-field)", when, f.path, again.value, f.value)
 		default:
-			t.warnAltered(f.path, "%s returned %s %.100q; in the first response it was %.100q "+
+			t.warnAltered(f.path, "%s returned the field %s as %.100q; in the first response it was %.100q "+
 				"(if the field may change, use --ignore-field)", when, f.path, again.value, f.value)
 		}
 	}

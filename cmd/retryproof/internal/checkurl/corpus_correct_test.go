@@ -338,11 +338,11 @@ var undecidableServers = []server{
 	{name: "counts something else", finding: "did not change", counter: countURL,
 		change: countWith(func(int) int { return 5 })},
 	{name: "ignores the filter", finding: "no effect", counter: []string{"--count", "/orders?sku={unique}"}},
-	{name: "counts constant traffic", finding: "counter", counter: countURL, change: func(s *shop) {
+	{name: "counts constant traffic", finding: "number of records", counter: countURL, change: func(s *shop) {
 		began := now()
 		countWith(func(n int) int { return n + int(since(began)/(90*time.Millisecond)) })(s)
 	}},
-	{name: "counts occasional traffic", finding: "counter", counter: countURL, change: func(s *shop) {
+	{name: "counts occasional traffic", finding: "number of records", counter: countURL, change: func(s *shop) {
 		began := now()
 		countWith(func(n int) int { return n + int(since(began)/(4*time.Second)) })(s)
 	}},

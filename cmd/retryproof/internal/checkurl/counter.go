@@ -77,12 +77,12 @@ func (p *prober) countedBy() string {
 
 // counterHint is the advice appended to errors when the count of records does not match the
 // requests that were sent.
-const counterHint = "if the --count list is paginated, cached or shared, select a total (--select '$.total'), " +
-	"filter it (--count '/orders?item={unique}') or use --count-command"
+const counterHint = "if the list at the --count URL is paginated, cached or changed by other clients, " +
+	"select a total (--select '$.total'), filter the list (--count '/orders?item={unique}') or use --count-command"
 
 // errUnavailable marks a failure of --count or --count-command that may be temporary, and is
 // therefore retried.
-var errUnavailable = errors.New("cannot read the record counter")
+var errUnavailable = errors.New("cannot count the records on the server under test")
 
 // read queries the side effect counter (--count or --count-command), with unique substituted for
 // {unique}. It retries while the server is restarting or rate limiting.
@@ -149,7 +149,7 @@ func (p *prober) readPages(ctx context.Context, rawURL, selector string) (readin
 
 		var body any
 		if got.status != http.StatusOK || json.Unmarshal(got.body, &body) != nil {
-			return all, fmt.Errorf("--count returned %s; expected 200 with a JSON body", got)
+			return all, fmt.Errorf("the --count URL returned %s; expected 200 with a JSON body", got)
 		}
 
 		page, err := selectRecords(body, selector)
@@ -180,7 +180,8 @@ func (p *prober) readPages(ctx context.Context, rawURL, selector string) (readin
 func selectRecords(body any, selector string) (reading, error) {
 	if object, ok := body.(map[string]any); ok && selector == "" {
 		if body, ok = countable(object); !ok {
-			return reading{}, fmt.Errorf("--count returned an object with the members %s: choose one with --select",
+			return reading{}, fmt.Errorf("the --count URL returned a JSON object with the members %s: "+
+				"use --select to choose the one to count",
 				strings.Join(slices.Sorted(maps.Keys(object)), ", "))
 		}
 	}
@@ -275,7 +276,7 @@ func (p *prober) settled(ctx context.Context, unique string) (reading, error) {
 	last, err := p.read(ctx, unique)
 	for changes := 0; err == nil; changes++ {
 		if changes > 3 && since(began) > p.wait() {
-			return last, fatalf("the record counter keeps changing while no test requests are being sent: %s", counterHint)
+			return last, fatalf("the number of records keeps changing while no test requests are being sent: %s", counterHint)
 		}
 		if err := sleep(ctx, p.quiet()); err != nil {
 			return last, err

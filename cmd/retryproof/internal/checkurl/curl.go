@@ -94,8 +94,8 @@ func (f curlFlags) tlsConfig() (*tls.Config, error) {
 		}
 		config.Certificates = []tls.Certificate{pair}
 	} else if f.CertKey != "" {
-		return nil, errors.New("--key is the private key of --cert; " +
-			"for the idempotency key, use --key-header or put {key} in the request")
+		return nil, errors.New("--key is the TLS private key for --cert; " +
+			"for the idempotency key, use --key-header or put the {key} placeholder in the request")
 	}
 
 	return config, nil
@@ -158,7 +158,7 @@ func multipartBody(fields, literals []string, dir string) (string, error) {
 	for i, field := range slices.Concat(fields, literals) {
 		name, value, ok := strings.Cut(field, "=")
 		if !ok || name == "" {
-			return "", fmt.Errorf("%q is not name=value or name=@FILE", field)
+			return "", fmt.Errorf("multipart field %q must have the form name=value or name=@FILE", field)
 		}
 
 		var filename, contentType string

@@ -50,7 +50,7 @@ func (p *prober) try(ctx context.Context, e experiment) (*trial, error) {
 		}
 
 		if run == maxRuns || since(began) > 10*time.Minute {
-			return t, fmt.Errorf("%s, but this wrong count was not reproduced by repeating the experiment: %s",
+			return t, fmt.Errorf("%s, but this wrong number of side effects was not reproduced by repeating the test: %s",
 				suspects[0].Error(), counterHint)
 		}
 	}
@@ -126,7 +126,7 @@ func (t *trial) confirm(ctx context.Context, err error) error {
 // correctly. recurrence is the time within which other traffic would show again, if it caused m.
 func (p *prober) checkCounter(ctx context.Context, m *miscount, recurrence time.Duration) error {
 	unreliable := func(problem string) error {
-		return fatalf("%s, but the record counter %s: %s", m.Error(), problem, counterHint)
+		return fatalf("%s, but the count is unreliable, because %s: %s", m.Error(), problem, counterHint)
 	}
 
 	t := &trial{prober: p}
@@ -145,7 +145,7 @@ func (p *prober) checkCounter(ctx context.Context, m *miscount, recurrence time.
 			return err
 		}
 		if err := t.verify(ctx, ""); errors.As(err, new(*miscount)) {
-			return unreliable("also changes while no test requests are being sent")
+			return unreliable("the number of records also changes while no test requests are being sent")
 		}
 	}
 
@@ -154,7 +154,7 @@ func (p *prober) checkCounter(ctx context.Context, m *miscount, recurrence time.
 		return err
 	}
 	if err := t.finish(ctx); errors.As(err, new(*miscount)) {
-		return unreliable("is also wrong for an ordinary request")
+		return unreliable("the number of records is also wrong after a single valid request")
 	} else if err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func (p *prober) checkCounter(ctx context.Context, m *miscount, recurrence time.
 	// newest records.
 	after, err := p.read(ctx, "")
 	if err == nil && after.total <= before.total && !t.listsNewest(after.records) {
-		return unreliable("no longer grows when a record is created")
+		return unreliable("the --count list no longer grows when a record is created")
 	}
 
 	return err

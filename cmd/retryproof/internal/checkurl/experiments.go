@@ -28,14 +28,15 @@ type experiment struct {
 const (
 	draft          = "https://datatracker.ietf.org/doc/html/draft-ietf-httpapi-idempotency-key-header-07"
 	stripeDoc      = "https://docs.stripe.com/api/idempotent_requests"
-	insertKeyFirst = "insert the key under a unique (caller, key) constraint before any side effect, and replay the stored response"
-	codeNewKey     = "new-key"
+	insertKeyFirst = "insert the idempotency key under a unique (caller, key) constraint before any side effect, " +
+		"and replay the stored response"
+	codeNewKey = "new-key"
 )
 
 var experiments = []experiment{
 	{
 		Code:   "same-key",
-		Sent:   "a request and four retries, each compared with the first response",
+		Sent:   "a request and four retries, whose responses are compared with the first response",
 		Impact: paidTwice,
 		Fix:    insertKeyFirst,
 		Source: draft + "#section-2.6",
@@ -53,24 +54,24 @@ var experiments = []experiment{
 		Code:   "lost-response",
 		Sent:   "requests that disconnect at various points before the response, then retries",
 		Impact: paidTwice,
-		Fix:    insertKeyFirst + "; keep processing and keep the key when the client disconnects",
+		Fix:    insertKeyFirst + "; if the client disconnects, finish the request and keep its key",
 		Source: stripeDoc,
 		run:    lostResponse,
 	},
 	{
 		Code:   "other-body",
-		Sent:   "an already used key, with each request field changed in turn",
+		Sent:   "an already used idempotency key, with each request field changed in turn",
 		Impact: "the customer sees success for a request that was not executed",
-		Fix:    "store a fingerprint of the request with the key and return 422 on a mismatch",
+		Fix:    "store a fingerprint of the request with its idempotency key, and return 422 on a mismatch",
 		Source: draft + "#section-2.7",
 		run:    otherBody,
 		needs:  needsFields,
 	},
 	{
 		Code:   codeNewKey,
-		Sent:   "a request, then the same body with a new key",
+		Sent:   "a request, then the same body with a new idempotency key",
 		Impact: "a customer who orders the same thing twice sees two successes and gets one order",
-		Fix:    "identify retries by their key, not by their content",
+		Fix:    "identify retries by their idempotency key, not by their content",
 		Source: draft + "#section-2.6",
 		run:    newKey,
 		needs:  needsCreation,
@@ -78,8 +79,8 @@ var experiments = []experiment{
 	{
 		Code:   "reordered",
 		Sent:   "a retry with reordered JSON fields or a new multipart boundary",
-		Impact: "a retry from an updated client is rejected or charged again",
-		Fix:    "identify retries by key, and fingerprint the parsed body instead of its bytes",
+		Impact: "a retry from a client that encodes the body differently is rejected or charged again",
+		Fix:    "identify retries by idempotency key, and fingerprint the parsed body instead of its bytes",
 		Source: "https://www.rfc-editor.org/rfc/rfc8259#section-4",
 		run:    reordered,
 		needs:  needsEncoding,
@@ -96,14 +97,14 @@ var experiments = []experiment{
 		Code:   "other-url",
 		Sent:   "a request, then the same key and body to another URL",
 		Impact: notExecuted,
-		Fix:    "include the method and path in the stored key or the request fingerprint",
+		Fix:    "include the method and path in the stored idempotency key or the request fingerprint",
 		Source: draft + "#section-2.4",
 		run:    otherURL,
 		needs:  needsOtherURL,
 	},
 	{
 		Code:   "other-caller",
-		Sent:   "one key from two different callers",
+		Sent:   "the same idempotency key from two different callers",
 		Impact: "one customer sees another's order, and their own order is not placed",
 		Fix:    "store and look up idempotency keys per authenticated caller",
 		Source: draft,
@@ -114,7 +115,7 @@ var experiments = []experiment{
 		Code:   "same-caller",
 		Sent:   "a retry with another credential of the same caller",
 		Impact: paidTwice,
-		Fix:    "scope keys to the authenticated account, not to its token or session",
+		Fix:    "scope idempotency keys to the authenticated account, not to its bearer token or session",
 		Source: draft + "#section-5",
 		run:    sameCaller,
 		needs:  needsSameCaller,
@@ -123,82 +124,83 @@ var experiments = []experiment{
 		Code:   "anonymous",
 		Sent:   "a retry without credentials",
 		Impact: "anyone who learns an idempotency key can read the response stored for it",
-		Fix:    "authenticate the request before looking up its key",
+		Fix:    "authenticate the request before looking up its idempotency key",
 		Source: draft + "#section-5",
 		run:    anonymous,
 		needs:  needsCredentials,
 	},
 	{
 		Code:   "corrected",
-		Sent:   "an invalid request, then a valid one with the same key",
+		Sent:   "an invalid request, then a valid one with the same idempotency key",
 		Impact: "a customer who corrects an invalid order cannot submit it with the same key",
-		Fix:    "release the key when a request is rejected before any side effect",
+		Fix:    "release the idempotency key when a request is rejected before any side effect",
 		Source: stripeDoc,
 		run:    corrected,
 		needs:  needsBody,
 	},
 	{
 		Code:   "key-missing",
-		Sent:   "two requests without a key, and two with an empty key",
-		Impact: "retries cannot be deduplicated",
-		Fix:    "return 400 when the key is missing",
+		Sent:   "two requests without an idempotency key, and two with an empty key",
+		Impact: "retries without an idempotency key cannot be deduplicated",
+		Fix:    "return 400 when the idempotency key is missing",
 		Source: draft + "#section-2.7",
 		run:    keyMissing,
 	},
 	{
 		Code:   "key-long",
-		Sent:   "pairs of keys, 36 to 1100 characters long, that differ only in the last character",
-		Impact: "an order with a similar key is treated as a duplicate and lost",
-		Fix:    "reject keys that are too long to store",
+		Sent:   "pairs of idempotency keys, 36 to 1100 characters long, that differ only in the last character",
+		Impact: "an order whose idempotency key resembles an earlier one is treated as a duplicate and lost",
+		Fix:    "reject idempotency keys that are too long to store",
 		Source: stripeDoc,
 		run:    keyLong,
 	},
 	{
 		Code:   "key-case",
-		Sent:   "two keys that differ only in case",
-		Impact: "an order with a similar key is treated as a duplicate and lost",
-		Fix:    "compare keys byte by byte, with a binary collation in MySQL",
+		Sent:   "two idempotency keys that differ only in case",
+		Impact: "an order whose idempotency key resembles an earlier one is treated as a duplicate and lost",
+		Fix:    "compare idempotency keys byte by byte; in MySQL, use a binary collation",
 		Source: draft + "#section-2.2",
 		run:    keyCase,
 	},
 	{
 		Code:   "key-quoted",
-		Sent:   "one key, first in quotes as the IETF Idempotency-Key draft requires, then without them",
-		Impact: "the customer pays twice if a client update changes how keys are quoted",
-		Fix:    "strip the quotes before comparing keys",
+		Sent:   "a request with a quoted idempotency key, as the IETF draft requires, then a retry without the quotes",
+		Impact: "the customer pays twice if a client update changes how idempotency keys are quoted",
+		Fix:    "strip surrounding quotes before comparing idempotency keys",
 		Source: draft + "#section-2.1",
 		run:    keyQuoted,
 		needs:  needsKeyHeader,
 	},
 	{
 		Code:   "key-doubled",
-		Sent:   "a request with two key headers",
-		Impact: "a proxy may change which of the two key headers the server uses, so a retry may be executed again",
-		Fix:    "return 400 for multiple key headers",
+		Sent:   "a request with two idempotency key headers",
+		Impact: "a proxy may change which of two idempotency key headers the server uses, so a retry may run again",
+		Fix:    "return 400 for a request with several idempotency key headers",
 		Source: draft + "#section-2.1",
 		run:    keyDoubled,
 		needs:  needsKeyHeader,
 	},
 	{
 		Code:   "late-retry",
-		Sent:   "a retry of the checker's first request, after the traffic of the earlier experiments",
+		Sent:   "a retry of the checker's first request, after the requests of the earlier tests",
 		Impact: paidTwice,
-		Fix:    "store keys durably, and never evict them to make room",
+		Fix:    "store idempotency keys durably, and never evict them to make room",
 		Source: draft + "#section-2.3",
 		run:    lateRetry,
 	},
 	{
 		Code:   "server-error",
-		Sent:   "requests during --outage, then retries after --repair",
-		Impact: "the order is never accepted; with a new key the customer may pay twice",
-		Fix:    "after a failure, roll back and release the key, or look up the outcome; never replay a 5xx response",
+		Sent:   "requests during an outage caused by the --outage command, then retries after the --repair command",
+		Impact: "retries of the order never succeed, and resending it with a new key may charge the customer twice",
+		Fix: "when a request fails, roll back and release its idempotency key, or look up whether it took effect; " +
+			"never replay a stored 5xx response",
 		Source: draft + "#section-2.6",
 		run:    serverError,
 		needs:  needsOutage,
 	},
 	{
 		Code:   "server-killed",
-		Sent:   "requests interrupted by --restart at various points before the response, then retries",
+		Sent:   "requests interrupted by the --restart command at various points before the response, then retries",
 		Impact: paidTwice,
 		Fix:    insertKeyFirst + ", committing the key in the same transaction as the side effect",
 		Source: "https://brandur.org/idempotency-keys",
@@ -207,9 +209,9 @@ var experiments = []experiment{
 	},
 	{
 		Code:   check.CodeRetryHorizon,
-		Sent:   "a request, then a retry after --lifetime",
+		Sent:   "a request, then a retry after its stored response has expired (--lifetime)",
 		Impact: paidTwice,
-		Fix:    "keep each key, under a unique (caller, key) constraint, for as long as the record that it created",
+		Fix:    "keep each idempotency key, under a unique (caller, key) constraint, as long as the record it created",
 		Source: stripeDoc,
 		run:    afterLifetime,
 		needs:  needsLifetime,
@@ -226,7 +228,8 @@ func unless(ok bool, what, flag string) *gap {
 }
 
 func needsFields(r *recipe) *gap {
-	return unless(len(r.variants()) > 0, "the request has no field to change", "--other-body")
+	return unless(len(r.variants()) > 0,
+		"the request has no field to change for a test of idempotency key reuse", "--other-body")
 }
 
 func needsCreation(r *recipe) *gap {
@@ -237,7 +240,7 @@ func needsCreation(r *recipe) *gap {
 
 func needsEncoding(r *recipe) *gap {
 	return unless(reverseMembers(r.Body) != r.Body || strings.Contains(r.Body, boundary),
-		"the body has no encoding to vary: that needs a JSON object or a multipart form (--form)", "")
+		"the request body cannot be re-encoded: that needs a JSON object to reorder or a multipart form (--form)", "")
 }
 
 func needsBody(r *recipe) *gap { return unless(r.Body != "", "the request has no body", "") }
@@ -251,7 +254,8 @@ func needsCredentials(r *recipe) *gap {
 }
 
 func needsOtherURL(r *recipe) *gap {
-	return unless(r.OtherURL != "", "no second URL was given", "--other-url")
+	return unless(r.OtherURL != "",
+		"no second URL was given to test reusing an idempotency key on another resource", "--other-url")
 }
 
 func needsOtherCaller(r *recipe) *gap {
@@ -263,11 +267,11 @@ func needsSameCaller(r *recipe) *gap {
 }
 
 func needsOutage(r *recipe) *gap {
-	return unless(r.Outage != "", "no command to cause an outage", "--outage and --repair")
+	return unless(r.Outage != "", "no shell command was given to cause a server outage", "--outage and --repair")
 }
 
 func needsRestart(r *recipe) *gap {
-	return unless(r.Restart != "", "no command to restart the server", "--restart")
+	return unless(r.Restart != "", "no shell command was given to restart the server", "--restart")
 }
 
 func needsLifetime(r *recipe) *gap {

@@ -152,7 +152,8 @@ func serverKilled(ctx context.Context, t *trial) error {
 	}
 
 	if !interrupted {
-		t.gaps = append(t.gaps, gap{What: "the --restart command never interrupted a running request", Flag: "--restart with kill -9"})
+		t.gaps = append(t.gaps, gap{What: "the --restart command never interrupted a running request",
+			Flag: "a --restart command that stops the server with kill -9"})
 	}
 
 	return nil
@@ -190,10 +191,12 @@ func retryAfterRestart(ctx context.Context, t *trial, r request, first response,
 		return err
 	case got.outcome == failed && !first.ok():
 		return fmt.Errorf("%v after %s, the retry still returned %s: "+
-			"if the server needs longer, raise --wait; if only an operator can recover it, use --skip server-killed",
+			"if the server needs longer to recover, raise --wait; "+
+			"if only an operator can recover the request, use --skip server-killed",
 			patience, when, got)
 	case !got.ok():
-		return violation(neverLearns, "after %s, the retry returned %s (if the server locks keys for longer than %v, raise --wait)",
+		return violation(neverLearns, "after %s, the retry returned %s "+
+			"(if the server keeps an idempotency key locked for longer than %v, raise --wait)",
 			when, got, patience)
 	}
 

@@ -77,7 +77,7 @@ func keyMissing(ctx context.Context, t *trial) error {
 	}
 
 	if collision != "" {
-		return violation("different orders are treated as one", "%s", collision)
+		return violation("different orders without an idempotency key are treated as one", "%s", collision)
 	}
 
 	return err

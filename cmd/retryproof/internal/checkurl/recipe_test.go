@@ -25,7 +25,7 @@ func writeFile(t *testing.T, name, text string) string {
 func TestRecipe_ErrorIsOneLineWithPosition(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ text, want string }{
-		{"bodey: tea", `2:1: unknown field "bodey" (did you mean body?)`},
+		{"bodey: tea", `2:1: unknown field "bodey" (did you mean the body field?)`},
 		{"url: http://127.0.0.1:2/", "2:1: url is set twice"},
 		{"body: 'tea\ncount: /orders", "2: invalid YAML"},
 		{`body: {"item": 1}`, "2:7: body: expected a string"},

@@ -94,7 +94,7 @@ func (r *recipe) parse(file string, text []byte) error {
 				suggest(name, slices.Sorted(maps.Keys(settings))))
 		}
 		if _, repeated := r.sources[name]; repeated {
-			return fmt.Errorf("%s: %s is set twice", position(file, pair[0]), name)
+			return fmt.Errorf("%s: field %s is set twice", position(file, pair[0]), name)
 		}
 
 		if value.Kind == yaml.AliasNode {
@@ -126,10 +126,10 @@ func decode(n *yaml.Node, target any) (*yaml.Node, error) {
 			n = n.Alias
 		}
 		if n.Kind != yaml.ScalarNode {
-			return n, errors.New("expected a string; put JSON and placeholders in single quotes")
+			return n, errors.New("expected a string; in YAML, put JSON and placeholders such as {key} in single quotes")
 		}
 		if n.Tag == "!!null" {
-			return n, errors.New("a value is required")
+			return n, errors.New("the field is empty; a value is required")
 		}
 		*target = n.Value
 
@@ -185,9 +185,9 @@ func suggest(word string, candidates []string) string {
 		return editDistance(word, a) - editDistance(word, b)
 	})
 	if editDistance(word, best) <= 2 {
-		return fmt.Sprintf(" (did you mean %s?)", best)
+		return fmt.Sprintf(" (did you mean the %s field?)", best)
 	}
-	return " (expected one of " + strings.Join(candidates, ", ") + ")"
+	return " (expected one of these fields: " + strings.Join(candidates, ", ") + ")"
 }
 
 // editDistance returns the Levenshtein distance between the bytes of a and b.

@@ -154,9 +154,9 @@ func (r *report) finish(p *prober, stopped error) {
 	case stopped != nil:
 		r.Reason = stopped.Error()
 	case len(undecided) > 0:
-		r.Reason = "these experiments neither passed nor failed: " + strings.Join(undecided, ", ")
+		r.Reason = "these idempotency tests neither passed nor failed: " + strings.Join(undecided, ", ")
 	case len(r.codes(outcomeSkipped)) == len(r.Results):
-		r.Reason = "none of the selected experiments could run"
+		r.Reason = "none of the selected idempotency tests could run"
 	}
 
 	r.failed = r.codes(outcomeFail)

@@ -33,8 +33,9 @@ func sameKey(ctx context.Context, t *trial) error {
 	}
 
 	if t.duplicateStatus >= 400 {
-		t.warn("a standard HTTP client reports a failure for an order that exists",
-			"a retry returns %d with the original record's ID (if clients expect that, describe it with --success)",
+		t.warn("a standard HTTP client reports a failure although the order was created",
+			"a retry returns %d with the original record's ID "+
+				"(if clients treat that status as success, pass it to --success)",
 			t.duplicateStatus)
 	}
 
@@ -165,10 +166,10 @@ func concurrent(ctx context.Context, t *trial) error {
 		var err error
 		switch round {
 		case bursts: // catches a lock that expires, or that a rejected duplicate releases
-			when = "copies sent while the request was running"
+			when = "duplicates sent while the first request was running"
 			responses, err = t.staggered(ctx, r, 0, 1)
 		case bursts + 1: // catches a gap between releasing the lock and storing the result
-			when = "copies sent as the request finished"
+			when = "duplicates sent as the first request finished"
 			responses, err = t.staggered(ctx, r, 0.75, 1.15)
 		default:
 			when = fmt.Sprintf("%d simultaneous copies", copies)
@@ -249,7 +250,7 @@ func (t *trial) moments(fractions ...float64) []moment {
 	}
 
 	if t.counter.kind != noCounter {
-		all = append(all, moment{"once the side effect was visible", func(ctx context.Context) {
+		all = append(all, moment{"once the request's side effect was visible", func(ctx context.Context) {
 			for sleep(ctx, max(t.latency/20, time.Millisecond)) == nil {
 				if made, err := t.made(ctx); err != nil || made > float64(t.want)-tolerance {
 					return
@@ -267,7 +268,7 @@ func lostResponse(ctx context.Context, t *trial) error {
 	}
 
 	if t.Body != "" {
-		const when = "a disconnect in the middle of the body"
+		const when = "a disconnect in the middle of the request body"
 		if err := interrupt(ctx, t, delivery{truncate: true}, when, true); err != nil {
 			return err
 		}
@@ -388,7 +389,7 @@ func sameCaller(ctx context.Context, t *trial) error {
 	if _, err := t.control(ctx, refreshed, "--same-caller"); err != nil {
 		return err
 	}
-	return equivalent(ctx, t, refreshed, "a retry with the caller's other credential", true)
+	return equivalent(ctx, t, refreshed, "a retry by the same caller with another credential", true)
 }
 
 // lateRetry retries the very first request of the check, to test that the server still has its
@@ -397,7 +398,7 @@ func lateRetry(ctx context.Context, t *trial) error {
 	age := since(t.sample.at)
 	if t.Lifetime > 0 && age > t.Lifetime/2 {
 		t.gaps = append(t.gaps, gap{
-			What: "the first request's key may have expired during this long check",
+			What: "the late retry was skipped, because its idempotency key may have expired by now",
 			Flag: "--only late-retry",
 		})
 		return nil

@@ -47,7 +47,8 @@ func parseRule(text string) (rule, error) {
 	var err error
 	if r.filter, err = jsonpath.Parse("$[?" + condition + "]"); err != nil || !strings.Contains(condition, "$") {
 		return r, fmt.Errorf(
-			"invalid rule %q: expected statuses and an optional condition, such as 409 $.code == 'locked'",
+			"invalid rule %q: expected HTTP status codes and an optional JSONPath condition on the response body, "+
+				"such as 409 $.code == 'locked'",
 			text)
 	}
 

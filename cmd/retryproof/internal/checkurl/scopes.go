@@ -71,7 +71,7 @@ func (s scope) separate(ctx context.Context, t *trial) error {
 	case counted:
 		t.expect(r)
 	case !known:
-		return fmt.Errorf("neither the record counter nor the response shows whether %s was executed: "+
+		return fmt.Errorf("neither the number of records nor the response shows whether %s was executed: "+
 			"set --id, or use a --count or --count-command that includes that request's records", when)
 	}
 

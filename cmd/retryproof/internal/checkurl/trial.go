@@ -262,7 +262,7 @@ func conventionHint(got response) string {
 	if got.status == 0 || got.status >= 500 {
 		return ""
 	}
-	return " (if clients treat this as success, describe it with --success)"
+	return " (if clients treat this response as success, pass its status to --success)"
 }
 
 // resolve retries a request with an unknown outcome until it succeeds.
@@ -297,9 +297,9 @@ func (t *trial) resolve(
 }
 
 func (t *trial) warnTemporary(got response, when string) {
-	t.warn("a client stops retrying a request that then succeeds",
+	t.warn("a client gives up on a request that later succeeds",
 		"%s returned %s, which looks like a final rejection, while the first attempt was still running "+
-			"(if clients retry it, describe it with --in-progress)", when, got)
+			"(if clients retry after this response, pass its status to --in-progress)", when, got)
 }
 
 // finish ends a trial by sending one more ordinary request and verifying the count of side effects.

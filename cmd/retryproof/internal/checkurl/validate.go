@@ -147,7 +147,8 @@ func (r *recipe) placeKey() error {
 	}
 
 	if r.OtherBody != "" && strings.Contains(r.Body, keyMark) && !strings.Contains(r.OtherBody, keyMark) {
-		return r.errorf("other_body", "must contain %s, because the main request body carries the idempotency key", keyMark)
+		return r.errorf("other_body",
+			"must contain the idempotency key placeholder %s, because the main request body does", keyMark)
 	}
 
 	r.KeyHeader = ""
@@ -201,7 +202,7 @@ func (r *recipe) validateCounter() error {
 		return r.errorf("count_command", "cannot be combined with --count; use one way to count records")
 	}
 	if r.Select != "" && r.Count == "" {
-		return r.errorf("select", "requires count (--count), the URL whose response it selects from")
+		return r.errorf("select", "requires count (--count), the URL that lists the records to select from")
 	}
 	if _, err := jsonpath.Parse(cmp.Or(r.Select, "$")); err != nil {
 		return r.errorf("select", "%w (expected a JSONPath such as $.orders[*])", err)
@@ -217,10 +218,12 @@ func (r *recipe) validateCounter() error {
 			return r.errorf(f[0], "%w", err)
 		}
 		if strings.Contains(f[1], keyMark) {
-			return r.errorf(f[0], "filtering by %s can hide duplicates; filter by %s instead", keyMark, uniqueMark)
+			return r.errorf(f[0], "filtering by %s can hide duplicates when records are counted; "+
+				"filter by %s instead", keyMark, uniqueMark)
 		}
 		if strings.Contains(f[1], uniqueMark) && !r.contains(uniqueMark) {
-			return r.errorf(f[0], "uses %s, but the request does not; put it in a field that the server stores", uniqueMark)
+			return r.errorf(f[0], "uses %s, but the request does not; "+
+				"put that placeholder in a request field that the server stores", uniqueMark)
 		}
 	}
 
@@ -247,7 +250,8 @@ func (r *recipe) validateResponses() (err error) {
 		for i, text := range list.texts {
 			parsed, err := parseRule(text)
 			if other := definedIn[text]; other != "" && other != list.field {
-				err = fmt.Errorf("%q is also listed under %s; add a condition on the response body to distinguish them", text, other)
+				err = fmt.Errorf("%q is also listed under %s; a response can have only one meaning, "+
+					"so add a condition on the response body to one of the two rules", text, other)
 			}
 			if err != nil {
 				return r.itemError(list.field, i, err)
@@ -272,9 +276,11 @@ func (r *recipe) validateExperiments() error {
 	case r.Lifetime < 0:
 		return r.errorf("lifetime", "must not be negative")
 	case r.repeatsHeaders(r.OtherCaller):
-		return r.errorf("other_caller", "must differ from the main request's headers (-H); pass a different credential")
+		return r.errorf("other_caller",
+			"must differ from the main request's headers (-H); pass another user's credential")
 	case r.repeatsHeaders(r.SameCaller):
-		return r.errorf("same_caller", "must differ from the main request's headers (-H); pass a different credential")
+		return r.errorf("same_caller",
+			"must differ from the main request's headers (-H); pass a second credential of the same user")
 	}
 
 	if r.OtherURL != "" {
@@ -311,7 +317,8 @@ func (r *recipe) repeatsHeaders(headers map[string]string) bool {
 func (r *recipe) checkCodes(field string, codes []string) error {
 	for i, code := range codes {
 		if !slices.ContainsFunc(experiments, func(e experiment) bool { return e.Code == code }) {
-			return r.itemError(field, i, fmt.Errorf("unknown experiment %q (see --list)", code))
+			return r.itemError(field, i,
+				fmt.Errorf("unknown experiment %q (--list shows the available idempotency tests)", code))
 		}
 	}
 	return nil

@@ -85,7 +85,8 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 // Help returns the long description for --help.
 func (c *Command) Help() string {
 	return "Exits with 1 if a simulation violates a guarantee, even if --without has disabled a safeguard. " +
-		"Also exits with 1 if 1000 or more payment simulations with all safeguards enabled never exercise some kind of fault."
+		"Also exits with 1 if 1000 or more payment simulations with all safeguards enabled " +
+		"leave some kind of fault or recovery untested."
 }
 
 // check rejects invalid values and flags that would be ignored.
@@ -294,7 +295,8 @@ func (c *Command) explain(out cli.Output, r sim.Result, mutants []sim.Mutant) er
 		fmt.Fprintf(out.Stdout, "before minimizing: %v\n", r.Violation)
 	}
 
-	fmt.Fprintf(out.Stdout, "minimized to %d of %d faults in %d runs:\n", s.FaultsAfter, s.FaultsBefore, s.Runs)
+	fmt.Fprintf(out.Stdout, "minimized to %d of %d faults that still cause the violation (in %d runs):\n",
+		s.FaultsAfter, s.FaultsBefore, s.Runs)
 	number := map[int]string{}
 	for i, f := range faults {
 		number[f.Event.N] = fmt.Sprintf("%d.", i+1)
@@ -340,14 +342,15 @@ func (c *Command) exhaust(ctx context.Context, out cli.Output, mutants []sim.Mut
 		err = out.JSON(r)
 	} else {
 		for i, scenario := range []string{"payment", "refund", "failover"} {
-			fmt.Fprintf(out.Stdout, "%s scenario: %d calls, or %d when a card processor response is lost\n",
+			fmt.Fprintf(out.Stdout, "%s scenario: %d I/O calls, or %d when a card processor response is lost\n",
 				scenario, e.Calls[2*i], e.Calls[2*i+1])
 		}
-		fmt.Fprintln(out.Stdout, "faults at each call: crash before it, crash after it, lost response, rejection; "+
-			"in the failover scenario, a Region failure")
+		fmt.Fprintln(out.Stdout, "faults injected at each I/O call: crash before it, crash after it, "+
+			"lost response, rejection; in the failover scenario, a Region failure")
 		fmt.Fprintf(out.Stdout, "%d runs in %.1f s\n", e.Runs, r.Seconds)
 		if len(e.Violations) == 0 {
-			tried := fmt.Sprintf("%d single-fault runs; some violations need several faults, so try without --exhaustive", e.Runs)
+			tried := fmt.Sprintf("%d runs with one fault each; some violations need several faults, "+
+				"so try without --exhaustive", e.Runs)
 			fmt.Fprintln(out.Stdout, c.cleanSummary(tried))
 		}
 	}

@@ -15,7 +15,7 @@ import (
 // recheckCommand schedules an immediate status check at the payment provider.
 type recheckCommand struct {
 	paymentArg
-	Refund string `help:"Look up this refund instead of the payment." placeholder:"ID"`
+	Refund string `help:"Query the provider for the outcome of this refund, instead of the payment that it belongs to." placeholder:"ID"`
 }
 
 // Run makes the server query the payment provider for the outcome of the payment or refund. It does
@@ -24,7 +24,7 @@ func (a *recheckCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 	_, err := c.call(ctx, http.MethodPost, a.path(a.Refund)+"/recheck", nil)
 	if err == nil {
 		fmt.Fprintln(out.Stdout,
-			"lookup scheduled; for the result, run: retryproof operator show", clip.Line(a.ID))
+			"status check at the provider scheduled; for the result, run: retryproof operator show", clip.Line(a.ID))
 	}
 	return err
 }
@@ -32,10 +32,10 @@ func (a *recheckCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 // resolveCommand records the outcome of an UNKNOWN payment or refund, as verified by an operator.
 type resolveCommand struct {
 	paymentArg
-	Refund    string `help:"Resolve this refund instead of the payment." placeholder:"ID"`
+	Refund    string `help:"Record the outcome of this refund, instead of the payment that it belongs to." placeholder:"ID"`
 	State     string `help:"Final state to record: SUCCEEDED, FAILED, or VOID if the provider never ran the payment or refund and never will." required:"" enum:"SUCCEEDED,FAILED,VOID"`
 	Reference string `help:"The provider's charge or refund ID (Stripe: pi_… or re_…). Required for SUCCEEDED." placeholder:"ID"`
-	Reason    string `help:"How you verified the outcome. Stored as evidence with your name." required:""`
+	Reason    string `help:"How you verified the outcome of the payment or refund. Stored as evidence with your name." required:""`
 }
 
 // Run sends the outcome that the operator verified to the server, and prints the updated payment.
@@ -62,7 +62,7 @@ func (v *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 // redriveCommand retries a dead letter (an event, message or webhook that kept failing), or
 // dismisses a conflict with the provider's records.
 type redriveCommand struct {
-	Hop string `arg:"" name:"HOP" help:"Kind of entry, from the hop column of 'operator dead-letters'. These are retried: outbox (an unsent event), inbox (an unapplied message) and webhook (to a merchant). These are dismissed: processor (a charge or refund that only the provider has) and conflict (a payment or refund with contradictory outcomes)." enum:"outbox,inbox,webhook,processor,conflict"`
+	Hop string `arg:"" name:"HOP" help:"Kind of dead letter or conflict, from the hop column of 'operator dead-letters'. These are retried: outbox (an unsent event), inbox (an unapplied message) and webhook (to a merchant). These are dismissed: processor (a charge or refund that only the provider has) and conflict (a payment or refund with contradictory outcomes)." enum:"outbox,inbox,webhook,processor,conflict"`
 	ID  string `arg:"" name:"ID" help:"ID of the dead letter or conflict, as listed by 'operator dead-letters'."`
 }
 
@@ -75,7 +75,7 @@ func (r *redriveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 		"/operator/dead-letters/"+r.Hop+"/"+url.PathEscape(r.ID)+"/redrive", nil)
 	if err == nil {
 		done := map[string]string{"inbox": "applied:", "outbox": "returned to the outbox:", "webhook": "queued for delivery:"}[r.Hop]
-		fmt.Fprintln(out.Stdout, cmp.Or(done, "dismissed (recorded under your name):"), clip.Line(r.ID))
+		fmt.Fprintln(out.Stdout, cmp.Or(done, "conflict dismissed (recorded under your name):"), clip.Line(r.ID))
 	}
 	return err
 }

@@ -97,7 +97,8 @@ func (p *deadLettersCommand) Run(ctx context.Context, c *Command, out cli.Output
 	}
 
 	if len(list.DeadLetters) >= list.Limit {
-		fmt.Fprintf(t, "… more may exist: the list is limited to %d for each value in the hop column\n", list.Limit)
+		fmt.Fprintf(t, "… more may exist: the list is limited to %d dead letters of each kind (the hop column)\n",
+			list.Limit)
 	}
 
 	return t.Flush()
@@ -144,7 +145,8 @@ func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 	}
 
 	if len(list.Found) >= list.Limit {
-		fmt.Fprintf(t, "… more may exist: the list is limited to %d for each field that was searched\n", list.Limit)
+		fmt.Fprintf(t, "… more may exist: the list is limited to %d payments for each field that was searched\n",
+			list.Limit)
 	}
 
 	return t.Flush()

@@ -84,7 +84,8 @@ func (c *Command) call(ctx context.Context, method, path string, body any) ([]by
 	defer func() { _ = resp.Body.Close() }()
 
 	if to := resp.Header.Get("Location"); to != "" && resp.StatusCode/100 == 3 {
-		return nil, fmt.Errorf("operator: the server returned %s, redirecting to %s; the token is only sent to --api, so set that to the correct URL",
+		return nil, fmt.Errorf("operator: the server returned %s, redirecting to %s; redirects are not followed, "+
+			"to protect the bearer token, so set --api to the correct URL",
 			resp.Status, to)
 	}
 

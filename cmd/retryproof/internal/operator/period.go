@@ -18,9 +18,9 @@ import (
 
 // periodFlags select payments by creation time.
 type periodFlags struct {
-	Day  string `help:"Cover the payments created on this calendar day in UTC. Alternative to --from and --to." placeholder:"YYYY-MM-DD" xor:"period"`
-	From string `help:"Start of the period (inclusive). Requires --to." placeholder:"RFC3339" xor:"period"`
-	To   string `help:"End of the period (exclusive)." placeholder:"RFC3339"`
+	Day  string `help:"Select the payments created on this calendar day in UTC. Alternative to --from and --to." placeholder:"YYYY-MM-DD" xor:"period"`
+	From string `help:"Select the payments created at or after this time. Requires --to." placeholder:"RFC3339" xor:"period"`
+	To   string `help:"Select the payments created before this time. Requires --from." placeholder:"RFC3339"`
 }
 
 // reconcileCommand compares the payments and refunds of a period with the provider's records.

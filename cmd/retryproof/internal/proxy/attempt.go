@@ -240,7 +240,8 @@ func (a *attempt) relay(resp *http.Response) {
 	old := cookieValues(a.request, name)
 	for _, c := range resp.Cookies() {
 		if c.Name == name && c.Value != "" && (len(old) == 0 || strings.Trim(old[0], `"`) != c.Value) {
-			a.proxy.warn("the upstream changed the caller's cookie, so a retry with the new value would count as another caller's and run again; "+
+			a.proxy.warn("the upstream changed the cookie that identifies the caller, so a retry with the new value "+
+				"would be treated as another caller's request and run again; "+
 				"identify callers with caller.forward_auth instead", "route", a.text)
 		}
 	}

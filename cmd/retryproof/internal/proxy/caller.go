@@ -42,7 +42,8 @@ func unauthorized(message string, cause error) error {
 // cannotIdentify returns the 503 error for credentials that cannot be checked because of an outage.
 // It is not a 401, which would make clients discard valid credentials.
 func cannotIdentify(cause error) error {
-	return retryproof.Reject(retryproof.CodeUnavailable, "the caller cannot be verified now; the request was not sent and can be retried", cause)
+	return retryproof.Reject(retryproof.CodeUnavailable,
+		"the credentials cannot be verified now; the request was not executed and can be retried", cause)
 }
 
 func (p *Proxy) newIdentifier(ctx context.Context) (identifier, error) {
@@ -97,7 +98,8 @@ var looksLikeJWT = regexp.MustCompile(`(^| )eyJ[\w-]+\.eyJ[\w-]+\.`)
 func (p *Proxy) byAPIKey(r *http.Request) (string, error) {
 	values := r.Header.Values(p.config.Caller.APIKey)
 	if len(values) > 0 && looksLikeJWT.MatchString(values[0]) {
-		p.warn("rejected a JWT as an API key, because a retry with a refreshed token would count as another caller's and run again; use caller.jwt instead of caller.api_key")
+		p.warn("rejected a JWT as an API key, because a retry with a refreshed JWT would be treated as " +
+			"another caller's request and run again; use caller.jwt instead of caller.api_key")
 		return "", unauthorized("expected an API key, not a JWT", nil)
 	}
 	return p.digest(values), nil
@@ -213,7 +215,7 @@ func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
 			return "", nil
 		}
 		if len(tokens) > 1 {
-			return "", unauthorized("the request has more than one token", nil)
+			return "", unauthorized("the request has more than one authentication token", nil)
 		}
 
 		claims, token := jwt.MapClaims{}, tokens[0][strings.LastIndexByte(tokens[0], ' ')+1:]
@@ -221,9 +223,9 @@ func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
 		case errors.Is(err, errNoKeySet):
 			return "", cannotIdentify(err)
 		case errors.Is(err, jwt.ErrTokenExpired):
-			return "", unauthorized("the token has expired", err)
+			return "", unauthorized("the authentication token has expired", err)
 		case err != nil:
-			return "", unauthorized("the token is not valid", err)
+			return "", unauthorized("the authentication token is not valid", err)
 		}
 		return callerOfClaims(claims, s.Claims)
 	}, nil
@@ -237,7 +239,7 @@ func callerOfClaims(claims jwt.MapClaims, names []string) (string, error) {
 	values := make([]string, len(names))
 	for i, name := range names {
 		if values[i] = idOf(claims[name]); values[i] == "" {
-			return "", unauthorized("the token has no claim "+name, nil)
+			return "", unauthorized("the authentication token has no claim "+name, nil)
 		}
 		if len(names) > 1 {
 			values[i] = url.PathEscape(values[i])

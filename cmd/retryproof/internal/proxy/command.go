@@ -25,13 +25,13 @@ import (
 // Command runs the proxy.
 type Command struct {
 	Config string `help:"YAML configuration file; see docs/reference/proxy.md." placeholder:"FILE"`
-	Check  bool   `help:"Validate the configuration and exit, without opening the store or a port."`
+	Check  bool   `help:"Validate the configuration and exit, without connecting to the database or listening on a port."`
 	Listen string `help:"Address to listen on. Overrides the --config file. Default: 127.0.0.1:8088." placeholder:"HOST:PORT"`
 	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database for idempotency keys and responses, shared by all instances: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Overrides the --config file. Default without --config: sqlite:retryproof-proxy.db." placeholder:"URL"`
 
 	Upstream  string   `group:"To try it without --config" help:"URL of the service to forward requests to, such as http://127.0.0.1:3000." placeholder:"URL"`
 	Route     []string `group:"To try it without --config" sep:"none" help:"Method and path to deduplicate, such as 'POST /orders/{id}/pay'. Repeatable." placeholder:"ROUTE"`
-	Caller    string   `group:"To try it without --config" help:"How to tell users apart, so that each has separate idempotency keys: cookie:NAME (a session cookie), api-key:HEADER, or header:NAME (a user ID set by a gateway on this host)." placeholder:"KIND:NAME"`
+	Caller    string   `group:"To try it without --config" help:"How to tell users apart, so that each has separate idempotency keys: cookie:NAME (a session cookie), api-key:HEADER, or header:NAME (a user ID set by an authenticating reverse proxy on this host)." placeholder:"KIND:NAME"`
 	Anonymous bool     `group:"To try it without --config" help:"Also deduplicate requests without credentials, instead of rejecting them with 401. Such clients share one set of idempotency keys."`
 }
 
@@ -114,7 +114,8 @@ func (c *Command) fromFlags() (*Config, error) {
 		return nil, cli.Misusef("proxy requires --config FILE, or --upstream and --route")
 	}
 	if c.Caller == "" && !c.Anonymous {
-		return nil, cli.Misusef("--caller is required, such as cookie:sessionid; if the routes have no users, set --anonymous")
+		return nil, cli.Misusef("--caller is required to tell users apart, such as --caller cookie:sessionid; " +
+			"if the routes have no users, set --anonymous")
 	}
 
 	config := &Config{settings: defaultSettings(), source: newSource("proxy")}
@@ -193,7 +194,7 @@ func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 	}
 	defer func() { _ = db.Close() }()
 	if db.Kind == "memory" {
-		s.log.Warn("the memory store loses its keys on exit; later retries are executed again")
+		s.log.Warn("the memory store loses its idempotency keys on exit; retries after a restart are executed again")
 	}
 
 	p, err := New(c, db.DB, s.log)
@@ -235,7 +236,8 @@ func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(c.lease(), 20*time.Second))
 	defer cancel()
 	if s.front.Shutdown(drain) != nil {
-		s.log.Warn("some requests did not finish before shutdown; those on deduplicated routes are recovered as after a crash")
+		s.log.Warn("some requests did not finish before shutdown; " +
+			"those on deduplicated routes may have an unknown outcome, as after a crash")
 	}
 	return nil
 }
@@ -270,7 +272,8 @@ func (s *service) serveAdmin(p *Proxy) (address string, stop func() error, err e
 
 	if host, _, _ := net.SplitHostPort(s.config.Admin.Listen); !cli.Loopback(host) &&
 		s.config.Admin.OperatorsFile != "" && s.config.TLS.CertFile == "" {
-		s.log.Warn("operator tokens cross the network in plain text: set tls, or keep admin.listen on loopback")
+		s.log.Warn("operators' bearer tokens cross the network in plain text: " +
+			"configure tls, or set admin.listen to a loopback address")
 	}
 	return listener.Addr().String(), s.front.ServePrivate(listener, mux), nil
 }

@@ -282,17 +282,17 @@ func (c *Config) validateCaller() {
 		require(!secretName.MatchString(s.Header), "caller.header",
 			"%s holds a credential, not a user ID; use jwt, forward_auth, cookie or api_key", s.Header)
 		require(c.source.has("trusted_proxies") && len(c.TrustedProxies) > 0, "caller.header",
-			"requires trusted_proxies, the addresses of the gateway that sets %s", s.Header)
+			"requires trusted_proxies, the addresses of the reverse proxy that sets the %s header", s.Header)
 	}
 
 	if j := s.JWT; j != nil {
 		name("caller.jwt.cookie", j.Cookie)
 		require((j.JWKSURL == "") != (j.Secret == ""), "caller.jwt", "set either jwks_url or secret")
-		require(!slices.Contains(j.Claims, ""), "caller.jwt.claims", "contains an empty name")
+		require(!slices.Contains(j.Claims, ""), "caller.jwt.claims", "contains an empty claim name")
 		if j.JWKSURL != "" {
 			require(parseWebURL(j.JWKSURL) != nil, "caller.jwt.jwks_url", "expected an http or https URL")
 			require(j.Issuer != "" && j.Audience != "", "caller.jwt",
-				`jwks_url requires issuer and audience; audience "*" accepts any`)
+				`jwks_url requires issuer and audience; set audience to "*" to accept any audience`)
 		}
 	}
 
@@ -301,7 +301,7 @@ func (c *Config) validateCaller() {
 		require(isTarget(f.URL) || parseWebURL(f.URL) != nil, "caller.forward_auth.url",
 			"expected a path on the upstream, such as /me, or an http or https URL")
 		require((f.Header == "") != (f.Select == ""), "caller.forward_auth",
-			"set either header or select, to locate the user ID in the response")
+			"set either header or select (a JSONPath), to locate the user ID in the authentication response")
 		c.source.jsonPath("caller.forward_auth.select", f.Select)
 	}
 }

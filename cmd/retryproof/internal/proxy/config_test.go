@@ -47,7 +47,7 @@ func TestParseConfig_ReportsOneLineWithItsPosition(t *testing.T) {
 		{"{id}/pay", ":id/pay", `p.yaml:7:5: routes[0].match: ":id" is not a literal segment`},
 		{"{id}/pay", "<int:id>/pay", "p.yaml:7:5: routes[0].match: "},
 		{"{id}/pay", "{id...}/pay", "p.yaml:7:5: routes[0].match: {id...} must be the last"},
-		{"{id}/pay", "{cart}/pay", "p.yaml:9:7: routes[0].lookup.path: {id} is neither {key} nor a wildcard"},
+		{"{id}/pay", "{cart}/pay", "p.yaml:9:7: routes[0].lookup.path: the placeholder {id} is neither {key} nor a wildcard"},
 		{"?key={key}", "", "p.yaml:9:7: routes[0].lookup.path: must contain {key}"},
 		{"path: ", "path: GET ", "p.yaml:9:7: routes[0].lookup.path: expected a path"},
 		{"$.orders[0]", "orders[", "p.yaml:10:7: routes[0].lookup.select: "},

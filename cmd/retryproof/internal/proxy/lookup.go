@@ -50,7 +50,7 @@ func (c *Config) newLookup(at string, p pattern, s lookupSettings) *lookup {
 	for _, name := range placeholder.FindAllString(s.Path, -1) {
 		bare := strings.Trim(name, "{.}")
 		require(bare == "key" || bare != "" && p.hasWildcard(bare), at+".path",
-			"%s is neither {key} nor a wildcard of %s", name, p.text)
+			"the placeholder %s is neither {key} nor a wildcard of the route %s", name, p.text)
 	}
 
 	s.Status = cmp.Or(s.Status, http.StatusOK)
@@ -100,7 +100,7 @@ func (l *lookup) record(value any) ([]byte, error) {
 	if m := container.FindStringSubmatch(l.Select); m != nil {
 		object, _ := value.(map[string]any)
 		if _, ok := object[m[1]]; !ok {
-			return nil, fmt.Errorf("the lookup's response has no member %q, which lookup.select refers to", m[1])
+			return nil, fmt.Errorf("the upstream's lookup response has no JSON field %q, which lookup.select refers to", m[1])
 		}
 	}
 
@@ -114,7 +114,7 @@ func (l *lookup) record(value any) ([]byte, error) {
 		return nil, nil
 	}
 	if reportsError(value) {
-		return nil, errors.New("the lookup returned HTTP status 200, but its body reports an error")
+		return nil, errors.New("the upstream's response to the lookup request has status 200, but its body reports an error")
 	}
 
 	var text bytes.Buffer
@@ -177,12 +177,13 @@ func (s search) query(ctx context.Context, key string) ([]byte, absence, error) 
 	case status == http.StatusNotFound || status == http.StatusNoContent:
 		return nil, none, nil
 	case status != http.StatusOK:
-		return nil, "", fmt.Errorf("the lookup returned %d; expected HTTP status 200, 204 or 404", status)
+		return nil, "", fmt.Errorf("the lookup request to the upstream returned %d; "+
+			"expected HTTP status 200, 204 or 404", status)
 	}
 
 	value, err := decodeJSON(body)
 	if err != nil {
-		return nil, "", fmt.Errorf("the lookup returned invalid JSON: %w", err)
+		return nil, "", fmt.Errorf("the lookup request to the upstream returned invalid JSON: %w", err)
 	}
 	if reportsError(value) {
 		none += " with an error"
@@ -193,9 +194,10 @@ func (s search) query(ctx context.Context, key string) ([]byte, absence, error) 
 }
 
 var (
-	errIgnoresKey = errors.New("the lookup finds a record for a key that was never sent; " +
-		"check that the upstream filters by the whole key, and that lookup.select picks one record")
-	errMissesSuccess = errors.New("the lookup does not find a request that is known to have succeeded; " +
+	errIgnoresKey = errors.New("the lookup query to the upstream finds a record for a key that was never sent; " +
+		"check that the upstream filters by the whole idempotency key, and that lookup.select picks one record")
+	errMissesSuccess = errors.New("the lookup query to the upstream does not find a request " +
+		"that is known to have succeeded; " +
 		"check lookup.path and lookup.select, and that the upstream stores the idempotency key that it receives")
 )
 
@@ -286,7 +288,8 @@ func (s search) verifyLater(busyUntil time.Time) {
 
 		if err != nil && !errors.Is(err, errIgnoresKey) && ctx.Err() == nil {
 			p.count(metricLookupChecks, "route", s.text, "result", "error")
-			p.warn("cannot verify the lookup: the test of whether it finds a successful request ended in an error", "route", s.text, "error", err)
+			p.warn("cannot verify the lookup (the upstream query for a request's outcome): "+
+				"testing it with a successful request ended in an error", "route", s.text, "error", err)
 			return
 		}
 		l.nextCheck.Store(time.Now().Add(verifyInterval).UnixNano())
@@ -306,7 +309,8 @@ func (s search) distrust(ctx context.Context, cause error) {
 	}
 
 	p.count(metricLookupChecks, "route", s.text, "result", "failed")
-	p.log.Error("lookup failed verification; requests on this route are not rerun after an unknown outcome until the lookup is fixed", "route", s.text, "error", cause)
+	p.log.Error("lookup failed verification: this route's query for a request's outcome gives wrong results; "+
+		"until it is fixed, requests with an unknown outcome are not resent to the upstream", "route", s.text, "error", cause)
 }
 
 // verified reports whether an empty lookup result of the kind none can be trusted to mean that the
@@ -323,7 +327,8 @@ func (s search) verified(ctx context.Context, none absence) (bool, error) {
 }
 
 var errNeedsCaller = errors.New("this request's outcome stays unknown until the client retries or an operator resolves it; " +
-	"to recover it in the background, give the route a lookup with credentials in lookup.headers")
+	"to let the proxy query the upstream for the outcome in the background, " +
+	"give the route a lookup with credentials in lookup.headers")
 
 // recoverInBackground implements idempotency.External.Lookup: it runs the route's lookup to resolve
 // an unknown outcome whose client never retries. Callers' credentials are not stored, so if callers

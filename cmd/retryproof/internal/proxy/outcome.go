@@ -52,7 +52,8 @@ func (c *Config) newRule(at string, s ruleSettings) rule {
 	require := c.source.require
 	require(valid, at+".outcome", "expected succeeded, failed, rejected or unknown")
 	require(s.Status >= 200 && s.Status <= 599, at+".status", "expected an HTTP status from 200 to 599")
-	require(s.Location == "" || s.Location[0] == '/', at+".location", "expected the start of a path, such as /login")
+	require(s.Location == "" || s.Location[0] == '/', at+".location",
+		"expected a prefix of the redirect's path, such as /login")
 	return r
 }
 

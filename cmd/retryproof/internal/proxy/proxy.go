@@ -62,8 +62,9 @@ const (
 var metricHelp = map[string]string{
 	metricUnmatchedKeys: "Requests with an idempotency key that matched no route and were not deduplicated.",
 	metricLookupChecks:  "Tests of whether a route's lookup (the upstream query for a request's outcome) returns correct records, by result.",
-	metricRecoveries:    "Attempts to handle a request with an unknown outcome, by result: found at the upstream, rerun, or the reason it is still unknown.",
-	metricUnauthorized:  "Requests rejected because their caller or operator could not be identified.",
+	metricRecoveries: "Attempts to resolve a request with an unknown outcome, by result: " +
+		"found (the upstream had executed it), rerun (it was resent), or the reason that it is still unknown.",
+	metricUnauthorized: "Proxied and admin requests rejected because of missing or invalid credentials.",
 }
 
 // New returns a proxy that stores its keys in db. Call [Proxy.Close] when it has served its last

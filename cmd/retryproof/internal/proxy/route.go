@@ -37,7 +37,7 @@ func (c *Config) addRoute(at string, s routeSettings) {
 	require(s.Anonymous || c.callerMethods() > 0, at,
 		"no caller is configured; set caller to define how users are identified, or set anonymous: true if the route has no users")
 	require(!s.Rerun || s.Lookup == nil, at+".rerun", "cannot be combined with lookup: "+
-		"the proxy already resends a request once the lookup shows that it had no effect")
+		"a route with a lookup already resends a request once the upstream reports no record of it")
 
 	r := &route{pattern: p, anonymous: s.Anonymous, optionalKey: s.OptionalKey, rerun: s.Rerun}
 	if s.Lookup != nil {
@@ -95,7 +95,7 @@ func parsePattern(text string) (pattern, error) {
 		case w[1] == "key" || p.hasWildcard(w[1]):
 			return p, fmt.Errorf("the name {%s} is already in use; rename the wildcard", w[1])
 		case w[2] != "" && i < len(parts)-1:
-			return p, errors.New(part + " must be the last segment")
+			return p, errors.New(part + " must be the last segment of the path")
 		default:
 			p.segments = append(p.segments, segment{wildcard: w[1], rest: w[2] != ""})
 		}

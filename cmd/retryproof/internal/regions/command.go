@@ -132,7 +132,7 @@ func (c *listCommand) printHomes(ctx context.Context, d region.Directory, out cl
 }
 
 type addCommand struct {
-	Name string `arg:"" help:"Name of the Region. Its servers must be started with this name in serve --region."`
+	Name string `arg:"" help:"Name of the Region to add. Start its servers with serve --region NAME."`
 	URL  string `arg:"" help:"The https URL at which other Regions and clients reach this Region."`
 }
 
@@ -147,7 +147,7 @@ func (c *addCommand) Run(ctx context.Context, parent *Command, out cli.Output) e
 }
 
 type removeCommand struct {
-	Name string `arg:"" help:"The Region's name."`
+	Name string `arg:"" help:"Name of the Region to remove."`
 }
 
 func (c *removeCommand) Run(ctx context.Context, parent *Command, out cli.Output) error {
@@ -172,8 +172,8 @@ func (c *removeCommand) Run(ctx context.Context, parent *Command, out cli.Output
 }
 
 type moveCommand struct {
-	Merchant []string `xor:"who" required:"" placeholder:"ID" sep:"none" help:"A merchant to move; repeat the flag for more. It need not have had a payment yet."`
-	From     string   `xor:"who" required:"" placeholder:"REGION" help:"Move every merchant out of this Region. It works even if the Region is down."`
+	Merchant []string `xor:"who" required:"" placeholder:"ID" sep:"none" help:"ID of a merchant to move to the --to Region, even one that has no payments yet. Repeatable."`
+	From     string   `xor:"who" required:"" placeholder:"REGION" help:"Move every merchant from this Region to the --to Region. This works even if the --from Region is down."`
 	To       string   `required:"" placeholder:"REGION" help:"The Region that will handle the merchants' payments (their new home)."`
 	Force    bool     `help:"Move the merchants even if the --to Region is not running. Their payments get 503 until it starts."`
 }

@@ -110,7 +110,7 @@ func (n *Node) reload(ctx context.Context) ([]region.Member, error) {
 
 	members, err := n.directory.Members(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("list the Regions: %w", err)
+		return nil, fmt.Errorf("read the list of Regions from the database: %w", err)
 	}
 	n.members.Store(&members)
 	return members, nil

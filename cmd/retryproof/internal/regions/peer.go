@@ -102,7 +102,8 @@ func (d description) is(m region.Member, id retryproof.InstallationID) error {
 // fetched, so that it includes the heartbeat in d.
 func (d description) agrees(m region.Member, settings Settings) error {
 	if m.SeenAt.Before(d.Heartbeat) {
-		return fmt.Errorf("this database lacks the latest commits of Region %s, so one of the two Regions' databases is a copy: "+
+		return fmt.Errorf("this database lacks the latest commits of Region %s, "+
+			"so either it or that Region's database is a copy: "+
 			"give all Regions the same --store", m.Name)
 	}
 
@@ -110,8 +111,9 @@ func (d description) agrees(m region.Member, settings Settings) error {
 		// A setting that the peer does not report was added in a later release.
 		if theirs, ok := d.Settings[name]; ok && theirs != settings[name] {
 			return fmt.Errorf("%s: %s here, but %s in %s: this setting must be the same in all Regions; "+
-				"to change it, stop them all first (merchant homes is on unless --cross-region is local, "+
-				"strong claims is on if --keys is etcd, and live processor key is on if STRIPE_API_KEY is live)",
+				"to change it, stop them all first (\"merchant homes\" is on unless --cross-region is local, "+
+				"\"strong claims\" is on if --keys is etcd, "+
+				"and \"live processor key\" is on if STRIPE_API_KEY is a live-mode key)",
 				name, settings[name], theirs, m.Name)
 		}
 	}

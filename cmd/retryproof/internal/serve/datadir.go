@@ -38,7 +38,7 @@ func checkDatabaseFile(ctx context.Context, data, store string) error {
 
 	if err := inspectDatabaseFile(ctx, path); err != nil {
 		return fmt.Errorf("cannot use database %s with the existing data directory %s: %w; "+
-			"restore it from a backup without the old -wal and -shm files, "+
+			"restore the database from a backup without the old -wal and -shm files, "+
 			"or start a new installation with an empty --data directory", path, data, err)
 	}
 	return nil
@@ -82,11 +82,11 @@ func exists(path string) bool {
 func inspectDatabaseFile(ctx context.Context, path string) error {
 	switch info, err := os.Stat(path); {
 	case errors.Is(err, os.ErrNotExist):
-		return errors.New("the file is missing")
+		return errors.New("the database file is missing")
 	case err != nil:
 		return err
 	case info.Size() == 0:
-		return errors.New("the file is empty")
+		return errors.New("the database file is empty")
 	}
 
 	if err := inspectLog(path + "-wal"); err != nil {
@@ -111,9 +111,9 @@ func inspectDatabaseFile(ctx context.Context, path string) error {
 
 	switch err := db.QueryRowContext(ctx, "PRAGMA quick_check(1)").Scan(&result); {
 	case err == nil && result != "ok":
-		return errors.New("the file is damaged: " + result)
+		return errors.New("the database file is damaged: " + result)
 	case err != nil && ctx.Err() == nil:
-		return fmt.Errorf("the file is damaged: %w", err)
+		return fmt.Errorf("the database file is damaged: %w", err)
 	}
 	return nil
 }
@@ -149,7 +149,7 @@ func inspectLog(path string) error {
 
 	stored := binary.BigEndian.Uint32
 	if stored(head)&^1 != 0x377f0682 || stored(head[24:]) != s0 || stored(head[28:]) != s1 {
-		return errors.New("its -wal file is damaged (the SQLite write-ahead log has an invalid header)")
+		return errors.New("the database's -wal file is damaged (the SQLite write-ahead log has an invalid header)")
 	}
 	return nil
 }

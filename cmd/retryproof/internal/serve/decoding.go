@@ -118,7 +118,8 @@ func (d *walSource) Seek(ctx context.Context, at stream.Position) error {
 		return err
 	}
 
-	d.log.Warn("replication slot no longer has the required WAL; recreating it and catching up from the ledger", "from", at)
+	d.log.Warn("replication slot no longer has the WAL needed for merchants' daily totals; "+
+		"recreating the slot and reading the missed ledger postings from the database", "from", at)
 	if err := d.source.Renew(ctx); err != nil {
 		return err
 	}

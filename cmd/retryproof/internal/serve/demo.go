@@ -82,7 +82,8 @@ func (t *tokens) ownScreen(next http.Handler) http.Handler {
 			w.Header().Set("WWW-Authenticate", "Bearer")
 			cli.Reject(w, retryproof.CodeUnauthorized, "a valid bearer token is required")
 		case to != who.Name && to != "": // next reports a missing parameter
-			cli.Reject(w, retryproof.CodeForbidden, "this phone belongs to another buyer; the \"to\" parameter must name the bearer token's buyer")
+			cli.Reject(w, retryproof.CodeForbidden,
+				"this demo phone belongs to another buyer; the \"to\" parameter must name the authenticated buyer")
 		default:
 			next.ServeHTTP(w, r)
 		}

@@ -122,7 +122,7 @@ func stillLoading(w http.ResponseWriter, _ *http.Request) {
 		Outcome:    retryproof.NotDone,
 		Code:       retryproof.CodeUnavailable,
 		RetryAfter: time.Second,
-		Message:    "the provider emulator is still loading its journal",
+		Message:    "the provider emulator is still loading its saved state",
 	}).Write(w)
 }
 

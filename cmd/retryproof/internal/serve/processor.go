@@ -33,7 +33,8 @@ func (s *service) openProcessor(ctx context.Context) error {
 			return err
 		}
 	case config.APIKey == "" || config.WebhookSecret == "":
-		return cli.Misusef("--psp requires the environment variables STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET")
+		return cli.Misusef("a payment provider URL in --psp requires the environment variables STRIPE_API_KEY " +
+			"and STRIPE_WEBHOOK_SECRET")
 	default:
 		config.Account = os.Getenv("STRIPE_ACCOUNT")
 	}
@@ -55,7 +56,7 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 
 	journal, err := sqlite.OpenJournal(ctx, filepath.Join(s.flags.Data, "psp.db"))
 	if err != nil {
-		return fmt.Errorf("open payment emulator journal: %w", err)
+		return fmt.Errorf("open the payment emulator's state file psp.db: %w", err)
 	}
 
 	o := &s.emulators
@@ -72,7 +73,7 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 			Deliverer:     pspemulator.HTTPDeliverer{URL: o.webhooks},
 		})
 		if err != nil {
-			return nil, fmt.Errorf("load payment emulator journal: %w", err)
+			return nil, fmt.Errorf("load the payment emulator's state from psp.db: %w", err)
 		}
 		return core, checkEmulatorAccount(ctx, s.store.DB, core, s.flags.Data)
 	})
@@ -134,7 +135,7 @@ func (s *service) deliverWebhooks(ctx context.Context) error {
 func checkEmulatorAccount(ctx context.Context, db store.DB, core *pspemulator.Core, dir string) error {
 	if core.Account() == "" {
 		if err := core.OpenAccount(ctx, entropy.Token(entropy.System())); err != nil {
-			return fmt.Errorf("write payment emulator journal: %w", err)
+			return fmt.Errorf("save the payment emulator's account ID in psp.db: %w", err)
 		}
 	}
 
@@ -143,7 +144,9 @@ func checkEmulatorAccount(ctx context.Context, db store.DB, core *pspemulator.Co
 		return fmt.Errorf("--store: %w", err)
 	}
 	if known != core.Account() {
-		return cli.Misusef("this database was used with a different payment emulator than the one in --data %s: use the original directory; if psp.db was lost, restore it to avoid duplicate charges; if another server runs the emulator, set --psp http://HOST:PORT",
+		return cli.Misusef("this database was used with a different payment emulator than the one in --data %s: "+
+			"use the original directory; if its state file psp.db was lost, restore it to avoid duplicate charges; "+
+			"if another server runs the emulator, set --psp http://HOST:PORT",
 			dir)
 	}
 

@@ -105,8 +105,8 @@ func checkPush(names []string) error {
 			continue
 		}
 		if _, err := cli.WebURL("push", name); err != nil {
-			errs = append(errs, fmt.Errorf("%w, or one of apns, fcm, webpush, smtp, gateway, emulator, "+
-				"or none (as the only value)", err))
+			errs = append(errs, fmt.Errorf("%w; --push also accepts the provider names apns, fcm, webpush, smtp, "+
+				"gateway and emulator, or none (as the only value)", err))
 		}
 	}
 
@@ -129,13 +129,13 @@ func checkPolicies(policies map[string]string, providers []string) error {
 		var problem string
 		switch {
 		case pushProviders[provider] == nil || !slices.Contains(providers, provider):
-			problem = "the provider must be in --push, and not an emulator"
+			problem = "the notification provider must be listed in --push and must not be an emulator"
 		case byType && kind != payments.EventSucceeded && kind != payments.EventRefunded:
 			problem = "the event type must be " + payments.EventSucceeded + " or " + payments.EventRefunded
 		case !known:
-			problem = "the policy must be at-least-once, at-most-once or lookup"
+			problem = "the notification retry policy must be at-least-once, at-most-once or lookup"
 		case policy == delivery.Lookup && provider != "gateway":
-			problem = "the lookup policy is supported only by the gateway provider"
+			problem = "the lookup policy (query before resending) is supported only by --push gateway"
 		default:
 			continue
 		}
@@ -225,13 +225,13 @@ func (p userProvider) Send(ctx context.Context, n push.Notification) (push.Recei
 func (s *service) emulatePush(ctx context.Context) error {
 	journal, err := sqlite.OpenJournal(ctx, filepath.Join(s.flags.Data, "push.db"))
 	if err != nil {
-		return fmt.Errorf("open push emulator journal: %w", err)
+		return fmt.Errorf("open the push emulator's state file push.db: %w", err)
 	}
 
 	s.emulators.phones = startLoader(ctx, func(ctx context.Context) (*pushemulator.Emulator, error) {
 		phones, err := pushemulator.New(ctx, pushemulator.Config{Clock: clock.System(), Journal: journal})
 		if err != nil {
-			return nil, fmt.Errorf("load push emulator journal: %w", err)
+			return nil, fmt.Errorf("load the push emulator's state from push.db: %w", err)
 		}
 		return phones, nil
 	})

@@ -20,7 +20,7 @@ import (
 // regionFlags configure this server as one of several Regions: deployments that share a database.
 type regionFlags struct {
 	Region  string `help:"Name of the Region (one of several deployments of the service) that this server belongs to, as added with 'regions add'. All Regions must use the same --store." placeholder:"NAME"`
-	Routing string `help:"What to do with a payment or refund whose merchant is assigned to another Region: forward it there, redirect (307), reject (409 with that Region's URL), or local (merchants are not assigned; any Region serves them)." enum:"forward,redirect,reject,local" name:"cross-region" default:"forward"`
+	Routing string `help:"What to do with a payment or refund whose merchant is assigned to another Region (deployment of this service): forward it there, redirect (307), reject (409 with that Region's URL), or local (merchants are not assigned; any Region serves them)." enum:"forward,redirect,reject,local" name:"cross-region" default:"forward"`
 }
 
 // routings maps each --cross-region value to the handling of requests that arrive outside the
@@ -127,7 +127,7 @@ func (s *service) checkAccount(ctx context.Context) error {
 	}
 
 	return fmt.Errorf("the card processor cannot find charge %s, which this database records: "+
-		"set --psp and STRIPE_API_KEY to the same processor account in all Regions", missing)
+		"set --psp and STRIPE_API_KEY to the same processor account on all servers that share the database", missing)
 }
 
 // inRegion wraps next to add this Region's name to every response as a header, and to serve GET

@@ -32,13 +32,13 @@ type Command struct {
 	Queue        string            `type:"address" env:"RETRYPROOF_QUEUE" help:"Queue URL: nats://…, kafka://HOST:PORT/TOPIC, amqp://… (RabbitMQ), sns://REGION/TOPIC, sqs://REGION/QUEUE or memory. Use file:PATH to read the URL from a file. Default: embedded NATS JetStream." placeholder:"URL"`
 	Stream       string            `help:"Name of the JetStream stream, RabbitMQ or SQS queue, or Kafka topic and consumer group. Default: derived from the database's random installation ID." placeholder:"NAME"`
 	Window       string            `type:"address" env:"RETRYPROOF_WINDOW" help:"Valkey or Redis URL (valkey://…, redis://…) used to decline an order that is paid again with a different idempotency key within 10 minutes. Use file:PATH to read the URL from a file. Default: disabled." placeholder:"URL"`
-	Keys         string            `type:"address" env:"RETRYPROOF_KEYS" help:"Separate store for idempotency keys and responses. Valkey or Redis (valkey://…, redis://…) is only a cache, and --store still detects duplicates. etcd (etcd://HOST:PORT,…) detects duplicates itself, across all Regions, and payments fail while it is down. Use file:PATH to read the URL from a file. Default: --store." placeholder:"URL"`
+	Keys         string            `type:"address" env:"RETRYPROOF_KEYS" help:"Separate store for idempotency keys and responses. Valkey or Redis (valkey://…, redis://…) is only a cache, and --store still detects duplicates. etcd (etcd://HOST:PORT,…) detects duplicates itself, for all deployments that share it, and payments fail while it is down. Use file:PATH to read the URL from a file. Default: --store." placeholder:"URL"`
 	PSP          string            `name:"psp" help:"Payment provider: https://api.stripe.com, a compatible URL, or emulator (charges no cards; the demo default). Credentials are read from STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET." placeholder:"URL"`
 	Push         []string          `help:"Notification providers: apns, fcm, webpush, smtp, gateway (your own email or SMS service), emulator (the demo default), none (the default without --tokens), or the URL of another server's push emulator (/outside/push). Credentials are read from the environment." placeholder:"NAME,…"`
-	PushPolicy   map[string]string `name:"push-policy" help:"What to do when it is unknown whether a notification was sent: at-least-once (send again), at-most-once (do not) or lookup (query the provider first). Set per provider and optionally per event type, as in smtp/refund.succeeded=at-most-once. Default: lookup for gateway, otherwise at-least-once." mapsep:"," placeholder:"PROVIDER[/TYPE]=POLICY"`
+	PushPolicy   map[string]string `name:"push-policy" help:"What to do when it is unknown whether a notification was sent: at-least-once (send again), at-most-once (do not) or lookup (query the provider first). Set per provider and optionally per event type, as in smtp/refund.succeeded=at-most-once. Default: lookup for --push gateway (your own email or SMS service), otherwise at-least-once." mapsep:"," placeholder:"PROVIDER[/TYPE]=POLICY"`
 	TLSCert      string            `name:"tls-cert" help:"PEM certificate chain. With it, --listen serves HTTPS, and so does --admin-listen unless it is on loopback. Reloaded on change." placeholder:"FILE"`
 	TLSKey       string            `name:"tls-key" help:"PEM private key for --tls-cert." placeholder:"FILE"`
-	AdminListen  string            `name:"admin-listen" help:"Private address for /metrics, the operator API and console, and health checks. With it, --listen rejects operators' tokens. Default: served on --listen." placeholder:"HOST:PORT"`
+	AdminListen  string            `name:"admin-listen" help:"Private address for /metrics, the operator API and console, and health checks. With it, --listen rejects operators' bearer tokens. Default: served on --listen." placeholder:"HOST:PORT"`
 	Tokens       string            `help:"JSON file that maps bearer tokens to buyer names; reloaded on change. Needed only if buyers' apps call this service directly, rather than through a merchant's backend." placeholder:"FILE"`
 	Merchants    string            `help:"JSON file that maps bearer tokens to merchant IDs; reloaded on change. Without it or --tokens, serve runs the loopback-only demo with the tokens demo-m1, demo-m2, demo-u1 and demo-u2." placeholder:"FILE"`
 	Webhooks     string            `help:"JSON file that maps merchant IDs to webhook endpoints, each with a url and a list of secrets; reloaded on change." placeholder:"FILE"`
@@ -53,9 +53,9 @@ type Command struct {
 	ResponseTTL    time.Duration `name:"response-ttl" help:"How long a response is stored so that retries receive it again, such as 30d. Later retries get a response rebuilt from the payment record." default:"24h"`
 	Workers        int           `help:"Number of queue messages processed concurrently." default:"16"`
 	Relays         int           `help:"Number of concurrent outbox relays, the background tasks that send committed events from the database to the queue." default:"2"`
-	MaxBacklog     int           `name:"max-backlog" help:"Reject new payments with 503 while this many events wait in the outbox (unsent, in the database) and the queue." default:"100000"`
+	MaxBacklog     int           `name:"max-backlog" help:"Reject new payments with 503 while the unsent outbox events and the unprocessed queue messages total at least this many." default:"100000"`
 	MaxLag         time.Duration `name:"max-lag" help:"Reject new payments with 429 or 503 while messages wait longer than this in the queue." default:"30s"`
-	MaxConnections int           `name:"max-connections" help:"Maximum open connections. Unauthenticated clients may use 25% of them. At the limit, the server closes one connection of the caller that has the most." default:"2000"`
+	MaxConnections int           `name:"max-connections" help:"Maximum open connections. Unauthenticated clients may use 25% of them. At the limit, the server makes room by closing a connection of the caller with the most connections." default:"2000"`
 	AccessLog      bool          `name:"access-log" help:"Log every request on --listen, without its query, headers or body."`
 	LogLevel       string        `name:"log-level" help:"Log level: debug, info, warn or error." enum:"debug,info,warn,error" default:"info"`
 }
@@ -63,7 +63,7 @@ type Command struct {
 // limitFlags limit how many declined payments and voided idempotency keys each caller may have.
 type limitFlags struct {
 	MaxDeclines         int `name:"max-declines" help:"Declined payments allowed per buyer in 10 minutes; beyond that, the buyer's new payments get 429. 0 means no limit." default:"10"`
-	MaxMerchantDeclines int `name:"max-merchant-declines" help:"Declines allowed in 10 minutes among the payments that one merchant creates; beyond that, its new payments get 429. Each success offsets one decline. 0 means no limit." default:"50"`
+	MaxMerchantDeclines int `name:"max-merchant-declines" help:"Declined payments allowed in 10 minutes among those that one merchant creates; beyond that, its new payments get 429. Each successful payment lowers the count by one. 0 means no limit." default:"50"`
 	MaxVoids            int `name:"max-voids" help:"Number of unused idempotency keys that a caller may void (block from ever running) in 10 minutes. Each is stored forever. 0 means no limit." default:"100"`
 }
 
@@ -215,7 +215,8 @@ func (c *Command) check() error {
 		errs = append(errs, errors.New("--max-declines, --max-merchant-declines and --max-voids must not be negative"))
 	}
 	if c.Totals == "decoding" && !open.IsPostgres(c.Store) {
-		errs = append(errs, errors.New("--totals decoding requires --store postgres://…"))
+		errs = append(errs, errors.New("--totals decoding uses PostgreSQL logical decoding and "+
+			"requires --store postgres://…"))
 	}
 	if c.Queue == "memory" && c.Store != "memory" {
 		errs = append(errs,
@@ -266,7 +267,8 @@ func (c *Command) checkProviders() error {
 	errs = append(errs, checkPush(c.Push), checkPolicies(c.PushPolicy, c.Push))
 	if demo && hasLiveKey() {
 		errs = append(errs,
-			errors.New("STRIPE_API_KEY is a live key, and any local user can pay with the demo tokens: set --merchants or --tokens FILE, or use a test key"))
+			errors.New("STRIPE_API_KEY is a live key, and any local user can pay with the demo bearer tokens: "+
+				"set --merchants or --tokens FILE, or use a test key"))
 	}
 
 	return errors.Join(errs...)
@@ -279,7 +281,8 @@ func (c *Command) warnOpen(log *slog.Logger) {
 			continue
 		}
 		if c.TLSCert == "" {
-			log.Warn("tokens and payments cross the network in plain text: set --tls-cert, or put a proxy with TLS in front of --"+flag, "address", address)
+			log.Warn("bearer tokens and payments cross the network in plain text: set --tls-cert, "+
+				"or put a proxy with TLS in front of --"+flag, "address", address)
 		}
 		if flag == "listen" && c.AdminListen == "" {
 			log.Warn("/metrics and the operator console are exposed on --listen: set --admin-listen", "address", address)

@@ -71,13 +71,13 @@ func listStory(w http.ResponseWriter, _ *http.Request) {
 // with the given parameters, and responds with the result and its timeline.
 func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 	if len(r.URL.RawQuery) > maxStoryQuery {
-		writeStoryError(w, http.StatusRequestURITooLong, "the query is longer than 2048 bytes")
+		writeStoryError(w, http.StatusRequestURITooLong, "the URL query string is longer than 2048 bytes")
 		return
 	}
 
 	id, settings, problem := storySettings(r.URL.RawQuery)
 	if name, longest, err := story.Longest(settings...); problem == "" && err == nil && longest > maxStoryTime {
-		problem = name + " is more than this page's 100000 s limit: use retryproof story run for longer durations"
+		problem = name + " exceeds the web simulator's limit of 100000 s: use retryproof story run for longer durations"
 	}
 	if problem != "" {
 		writeStoryError(w, http.StatusBadRequest, problem)
@@ -119,7 +119,7 @@ func storySettings(query string) (id string, settings []string, problem string) 
 	for name, given := range values { // order: sorted below
 		switch {
 		case len(given) > 1:
-			return "", nil, name + " is given twice"
+			return "", nil, name + " is given twice in the query string"
 		case name == "id":
 			id = given[0]
 		case strings.Contains(name, "="):

@@ -32,7 +32,8 @@ func demoTokens() *tokens {
 func openTokens(buyers, merchants, operators string) (*tokens, error) {
 	if buyers == "" && merchants == "" {
 		if operators != "" {
-			return nil, cli.Misusef("--operators requires --merchants or --tokens; without them the public demo tokens are active")
+			return nil, cli.Misusef("--operators requires --merchants or --tokens; " +
+				"without them the demo's public bearer tokens are accepted")
 		}
 		return demoTokens(), nil
 	}
@@ -68,7 +69,8 @@ func (t *tokens) checkListen(flag, address string) error {
 		return cli.Misusef("--%s %w", flag, err)
 	}
 	if host, _, _ := net.SplitHostPort(address); t.demo && !cli.Loopback(host) {
-		return cli.Misusef("--%s %s is not loopback, and the demo's tokens are public: set --merchants or --tokens FILE, or listen on 127.0.0.1",
+		return cli.Misusef("--%s %s is not loopback, and the demo's bearer tokens are public: "+
+			"set --merchants or --tokens FILE, or listen on 127.0.0.1",
 			flag, address)
 	}
 

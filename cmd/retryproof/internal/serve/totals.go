@@ -32,7 +32,7 @@ func readZones(names map[string]string) (func(merchant string) *time.Location, e
 		zone, err := time.LoadLocation(names[merchant])
 		if err != nil || names[merchant] == "Local" {
 			errs = append(errs,
-				fmt.Errorf("--time-zones: %s: unknown time zone %q: use an IANA name such as Europe/Berlin",
+				fmt.Errorf("--time-zones: merchant %s: unknown time zone %q: use an IANA name such as Europe/Berlin",
 					merchant, names[merchant]))
 		}
 		zones[merchant] = zone

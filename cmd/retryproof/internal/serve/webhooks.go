@@ -82,7 +82,7 @@ func parseWebhooks(text []byte) (map[string]webhook.Endpoint, error) {
 
 	members, err := idempotency.ObjectMembers(text)
 	if err != nil {
-		return nil, fmt.Errorf(`not a JSON object of "merchant": %s pairs with unique merchants`, shape)
+		return nil, fmt.Errorf(`the file must be a JSON object that maps each merchant ID, once, to %s`, shape)
 	}
 
 	endpoints := map[string]webhook.Endpoint{}
@@ -91,7 +91,7 @@ func parseWebhooks(text []byte) (map[string]webhook.Endpoint, error) {
 		decoder := json.NewDecoder(bytes.NewReader(m.Value))
 		decoder.DisallowUnknownFields()
 		if decoder.Decode(&endpoint) != nil {
-			return nil, fmt.Errorf("entry %d is not %s", i+1, shape)
+			return nil, fmt.Errorf("entry %d is not a webhook endpoint of the form %s", i+1, shape)
 		}
 		if err := endpoint.Check(); err != nil {
 			return nil, fmt.Errorf("entry %d: %w", i+1, err)

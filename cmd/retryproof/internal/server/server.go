@@ -136,7 +136,7 @@ func (s *Server) ServePrivate(listener net.Listener, handler http.Handler) (stop
 func CheckAddress(address string) error {
 	_, port, err := net.SplitHostPort(address)
 	if err != nil {
-		return fmt.Errorf("%q is not host:port", address)
+		return fmt.Errorf("%q is not a listen address of the form host:port", address)
 	}
 	if n, err := strconv.Atoi(port); err != nil || n < 0 || n > 65535 {
 		return fmt.Errorf("%q: the port must be between 0 and 65535", address)

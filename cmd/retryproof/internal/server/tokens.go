@@ -129,7 +129,8 @@ func (t *Tokens) load() error {
 			if other, twice := seen[digest]; twice {
 				delete(all, digest)
 				errs = append(errs,
-					cli.Misusef("%s %s: the token of %q is also assigned to %q in another file: a token may have only one role",
+					cli.Misusef("%s %s: the bearer token of %q is also assigned to %q in another file: "+
+						"a token may have only one role",
 						f.Setting, f.Path, who.Name, other.Name))
 				continue
 			}
@@ -151,7 +152,7 @@ func (f TokenFile) read() (tokenList, error) {
 		return nil, cli.Misusef("%s %s: %w", f.Setting, f.Path, err)
 	}
 	if f.Live && bytes.Contains(text, []byte(sampleSuffix+`"`)) {
-		return nil, cli.Misusef("%s %s has a public sample token, and STRIPE_API_KEY is a live key: "+
+		return nil, cli.Misusef("%s %s contains a publicly known sample token, and STRIPE_API_KEY is a live key: "+
 			"replace the token with the output of openssl rand -hex 32", f.Setting, f.Path)
 	}
 	return list, nil
@@ -196,7 +197,7 @@ func parseTokens(text []byte, role Role, name string) (tokenList, error) {
 
 	members, err := idempotency.ObjectMembers(text)
 	if err != nil {
-		return nil, fmt.Errorf(`not a JSON object of "token": "%s" pairs with unique tokens`, name)
+		return nil, fmt.Errorf(`the bearer token file is not a JSON object of "token": "%s" pairs with unique tokens`, name)
 	}
 
 	list := tokenList{}
@@ -204,14 +205,14 @@ func parseTokens(text []byte, role Role, name string) (tokenList, error) {
 		caller, ok := m.Text()
 		switch {
 		case !ok:
-			return nil, fmt.Errorf(`not a JSON object of "token": "%s" pairs: value %d is not a string`,
+			return nil, fmt.Errorf(`the bearer token file is not a JSON object of "token": "%s" pairs: value %d is not a string`,
 				name, i+1)
 		case len(m.Name) < minToken:
-			return nil, fmt.Errorf("token %d is shorter than %d bytes", i+1, minToken)
+			return nil, fmt.Errorf("bearer token %d in the file is shorter than %d bytes", i+1, minToken)
 		case strings.ContainsFunc(m.Name, func(r rune) bool { return r <= ' ' || r >= 0x7f }):
-			return nil, fmt.Errorf("token %d must contain only visible ASCII characters, without spaces", i+1)
+			return nil, fmt.Errorf("bearer token %d in the file must contain only visible ASCII characters, without spaces", i+1)
 		case caller == "" || len(caller) > maxName || strings.ContainsFunc(caller, unicode.IsControl):
-			return nil, fmt.Errorf("token %d must map to a %s of 1 to %d bytes without control characters",
+			return nil, fmt.Errorf("bearer token %d in the file must map to a %s of 1 to %d bytes without control characters",
 				i+1, name, maxName)
 		}
 

@@ -151,7 +151,7 @@ func TestTokens_RejectsTokenWithTwoRoles(t *testing.T) {
 	clitest.WriteFile(t, one, `{"0123456789abcdef":"ann"}`)
 	clitest.WriteFile(t, two, `{"0123456789abcdef":"olga"}`)
 	if _, err := loadBoth(one, two); err == nil ||
-		!strings.Contains(err.Error(), `the token of "olga" is also assigned to "ann"`) {
+		!strings.Contains(err.Error(), `the bearer token of "olga" is also assigned to "ann"`) {
 		t.Errorf("got %v, want an error", err)
 	}
 }

@@ -22,7 +22,7 @@ import (
 func NewDatabase(ctx context.Context, server string) (pool *pgxpool.Pool, drop func(), err error) {
 	address, err := url.Parse(server)
 	if err != nil || address.Scheme == "" {
-		return nil, nil, errors.New("the PostgreSQL server must be a postgres:// URL")
+		return nil, nil, errors.New("the PostgreSQL server address must be a postgres:// URL")
 	}
 	admin, err := pgxpool.New(ctx, server)
 	if err != nil {

@@ -26,7 +26,7 @@ type fault struct {
 var faults = slices.Concat(writeFaults, valueFaults, readFaults, listFaults, withinFaults)
 
 var writeFaults = []fault{
-	{"unchecked", "commit does not check that the rows read are unchanged", "Update_PreventsWriteSkew",
+	{"unchecked", "a commit does not check that the rows it read are still unchanged", "Update_PreventsWriteSkew",
 		func(d *driver) { d.same = func(_, _ store.Row) bool { return true } }},
 	{"upsert", "an insert overwrites an existing row", "GetFresh_FindsExistingRow",
 		mutateWrites(func(next state, w *store.Write) { w.Insert = false })},
@@ -34,7 +34,7 @@ var writeFaults = []fault{
 		func(d *driver) {
 			d.commit = func(_ context.Context, d *driver, next state, err error) error { d.now = next; return err }
 		}},
-	{"swallowed", "a write based on an outdated row is silently dropped", "Update_NoLostUpdates",
+	{"swallowed", "a write to a row that changed after it was read is silently dropped", "Update_NoLostUpdates",
 		func(d *driver) {
 			d.same = func(_, _ store.Row) bool { return true }
 			d.write = func(next state, w store.Write) error {
@@ -67,7 +67,8 @@ var writeFaults = []fault{
 				return write(next, w)
 			}
 		}},
-	{"false-not-done", "after cancellation, a successful commit is reported as NotDone", "Update_NotDoneWritesNothing",
+	{"false-not-done", "a successful commit is reported as having written nothing if its context was canceled",
+		"Update_NotDoneWritesNothing",
 		func(d *driver) {
 			d.commit = func(ctx context.Context, d *driver, next state, err error) error {
 				if err := commit(ctx, d, next, err); err != nil || ctx.Err() == nil {
@@ -80,7 +81,7 @@ var writeFaults = []fault{
 		func(d *driver) {
 			d.ended = func(_ context.Context, d *driver) error { return ended(context.Background(), d) }
 		}},
-	{"row-limit", "writes beyond 1,000 rows are dropped", "Update_ManyRows",
+	{"row-limit", "inserts are silently dropped once the database has 1,000 rows", "Update_ManyRows",
 		func(d *driver) {
 			d.write = func(next state, w store.Write) error {
 				if w.Insert && len(next) >= 1000 {
@@ -136,7 +137,7 @@ var valueFaults = []fault{
 		})},
 	{"floats", "integers are stored as floats", "Values_RoundTrip",
 		mutateValues(func(v store.Value) store.Value { v.Int = int64(float64(v.Int/2)) * 2; return v })},
-	{"utf8-bytes", "binary values are stored as UTF-8", "Values_RoundTrip",
+	{"utf8-bytes", "binary values are corrupted by conversion to valid UTF-8", "Values_RoundTrip",
 		mutateValues(func(v store.Value) store.Value { v.Text = strings.ToValidUTF8(v.Text, "\ufffd"); return v })},
 	{"case-blind", "keys are case-insensitive", "Keys_CompareBytewise", mutateKeys(strings.ToLower)},
 	{"padded", "trailing spaces in keys are ignored", "Keys_CompareBytewise",
@@ -175,7 +176,7 @@ func mutateKeys(f func(string) string) func(*driver) {
 }
 
 var readFaults = []fault{
-	{"stale", "Read uses a stale cache", "Delete_RemovesRow",
+	{"stale", "Read returns stale rows from a cache", "Delete_RemovesRow",
 		func(d *driver) {
 			cache := state{}
 			d.get = func(d *driver, keys []store.Key) []store.Row {
@@ -191,7 +192,7 @@ var readFaults = []fault{
 				return rows
 			}
 		}},
-	{"stale-update", "Update uses a stale cache", "Update_SeesOtherProcesses",
+	{"stale-update", "Update reads stale rows from a cache", "Update_SeesOtherProcesses",
 		func(d *driver) {
 			var lock sync.Mutex
 			seen := state{}
@@ -223,7 +224,7 @@ var readFaults = []fault{
 				return core.NewInstallationID(fmt.Sprint(calls.Add(1)))
 			}
 		}},
-	{"shared-id", "all databases have the same installation ID", "ID_StableAndUnique",
+	{"shared-id", "different databases report the same installation ID", "ID_StableAndUnique",
 		func(d *driver) {
 			d.id = func(*store.Instance) retryproof.InstallationID {
 				return core.NewInstallationID("constant installation identifier")
@@ -238,7 +239,7 @@ var readFaults = []fault{
 }
 
 var listFaults = []fault{
-	{"list-by-insertion", "List uses insertion order", "List_IndexOrder",
+	{"list-by-insertion", "List returns rows in insertion order instead of index order", "List_IndexOrder",
 		func(d *driver) {
 			position := map[store.Key]int{}
 			d.write = func(next state, w store.Write) error {
@@ -260,8 +261,9 @@ var listFaults = []fault{
 			}, false)
 		}},
 	{"list-after", "List ignores the After cursor", "List_IndexOrder", mutateLists(func(l *store.List) { l.After = nil })},
-	{"list-prefix", "List ignores Prefix", "List_IndexOrder", mutateLists(func(l *store.List) { l.Prefix = nil })},
-	{"list-limit", "List exceeds Limit", "List_IndexOrder", mutateLists(func(l *store.List) { l.Limit++ })},
+	{"list-prefix", "List ignores its Prefix filter", "List_IndexOrder",
+		mutateLists(func(l *store.List) { l.Prefix = nil })},
+	{"list-limit", "List returns more rows than Limit", "List_IndexOrder", mutateLists(func(l *store.List) { l.Limit++ })},
 	{"list-null", "an index includes rows whose indexed column is NULL", "List_IndexOrder",
 		func(d *driver) { d.list = listBy(store.Compare, true) }},
 }
@@ -315,7 +317,7 @@ var withinFaults = []fault{
 		}},
 	{"duplicate-aborts", "a duplicate key aborts the transaction", "Transact_SurvivesDuplicateKey",
 		mutateTransactions(func(inner *driver, _ state, err error) { inner.closed = inner.closed || errors.Is(err, store.ErrRaced) })},
-	{"partial-update", "a failed update leaves partial writes", "Transact_FailedUpdateIsAtomic",
+	{"partial-update", "a failed Update inside a transaction leaves partial writes", "Transact_FailedUpdateIsAtomic",
 		mutateTransactions(func(inner *driver, next state, err error) {
 			for k, row := range next {
 				if err != nil && !slices.Equal(row, inner.now[k]) {
@@ -323,7 +325,7 @@ var withinFaults = []fault{
 				}
 			}
 		})},
-	{"waiting", "a call on the database from inside a transaction deadlocks", "Transact_ReentryDoesNotDeadlock",
+	{"waiting", "calling the DB instead of the transaction while inside one deadlocks", "Transact_ReentryDoesNotDeadlock",
 		func(d *driver) {
 			var inner *driver
 			d.open = func(_, tx *driver) store.DB { inner = tx; return tx }
@@ -334,7 +336,8 @@ var withinFaults = []fault{
 				return ended(ctx, d)
 			}
 		}},
-	{"high-water", "List skips rows committed out of order", "List_IncludesLateCommit",
+	{"high-water", "List skips a newly committed row that sorts before rows it has already returned",
+		"List_IncludesLateCommit",
 		func(d *driver) {
 			seen := map[store.Key]bool{}
 			d.list = func(s state, l store.List) []store.Row {
@@ -351,15 +354,17 @@ var withinFaults = []fault{
 				return slices.DeleteFunc(rows, func(r store.Row) bool { return !seen[l.Table.Of(r)] })
 			}
 		}},
-	{"late-write", "writes after commit are silently lost", "Transact_LateCallFails",
+	{"late-write", "writes to an already committed transaction are lost without an error", "Transact_LateCallFails",
 		func(d *driver) {
 			d.ended = func(ctx context.Context, _ *driver) error { return ended(ctx, &driver{}) }
 		}},
-	{"unfenced", "a transaction commits although what it read has changed", "Transact_NoLostUpdates",
+	{"unfenced", "a transaction commits although rows that it read have changed", "Transact_NoLostUpdates",
 		mutateTransactions(func(inner *driver, _ state, _ error) { clear(inner.outer.readSet) })},
-	{"deferred-upsert", "a deferred insert overwrites an existing row", "Deferred_DuplicateNeverCommits",
+	{"deferred-upsert", "an insert buffered until commit (Op.Deferred) overwrites an existing row",
+		"Deferred_DuplicateNeverCommits",
 		mutateWrites(func(_ state, w *store.Write) { w.Insert = false })},
-	{"deferred-hidden", "deferred writes are invisible until commit", "Deferred_VisibleToLaterCalls",
+	{"deferred-hidden", "writes buffered until commit (Op.Deferred) are invisible to their own transaction",
+		"Deferred_VisibleToLaterCalls",
 		mutateTransactions(func(_ *driver, next state, _ error) { clear(next) })},
 }
 
