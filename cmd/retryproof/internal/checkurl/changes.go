@@ -189,7 +189,7 @@ func ignoresKey(ctx context.Context, t *trial, r request, first response) bool {
 // the first result. For changes that may be harmless, such as a new timestamp, it records a note
 // and returns false.
 func (t *trial) significant(v variant, first, got response) bool {
-	echoed := slices.ContainsFunc(first.fields, func(f field) bool { return f.name == v.field.name })
+	echoed := slices.ContainsFunc(first.fields, func(f field) bool { return f.echoes(v.field) })
 	switch {
 	case v.field.perAttempt() && !v.unique:
 		t.note("the server accepts a retry with a changed %s field; "+

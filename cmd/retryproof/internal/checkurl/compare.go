@@ -140,6 +140,17 @@ func (t *trial) warnAltered(part, format string, args ...any) {
 	t.warnings = append(t.warnings, f)
 }
 
+// otherAlteredParts returns the headers and fields, apart from the one in reported, for which this
+// trial warned that a retry's response differs from the first response.
+func (t *trial) otherAlteredParts(reported *finding) (parts []string) {
+	for _, w := range t.warnings {
+		if w.altered != "" && w.altered != reported.altered && !slices.Contains(parts, w.altered) {
+			parts = append(parts, w.altered)
+		}
+	}
+	return parts
+}
+
 // idHint returns a hint for the user that names the response field which the checker guessed to be
 // the record's ID. It is empty if no field was guessed or the field is simply called id.
 func (p *prober) idHint() string {
@@ -198,49 +209,75 @@ func (t *trial) compareText(first, got response, when string) error {
 var (
 	// progressField matches the names of response fields, such as status, that may change as a
 	// record is processed.
-	progressField = regexp.MustCompile(`(^|_)(status|state|stage|progress|message|msg|detail|result|version|etag)$`)
+	progressField = regexp.MustCompile(`(^|_)(status|status_code|state|stage|progress|message|msg|detail|result|` +
+		`version|etag|(sync|page|consistency|continuation)_token)$`)
 	// unfinished matches status values, such as "pending", that a retry should not report once the
 	// first response has reported completion.
-	unfinished = regexp.MustCompile(`(?i)^(pending|processing|in.progress|started|failed|error)$`)
+	unfinished = regexp.MustCompile(`(?i)^(pending|processing|in.progress|started|failed|error|declined|rejected)$`)
 	// essentialField matches the names of response fields, such as amount, that a client stores or
 	// shows to the customer, and that a retry must therefore not change.
-	essentialField = regexp.MustCompile(`(^|_)(amount|total|price|cents|currency|fee|tax|code|token|secret)$`)
-	// secretField matches fields that an API usually returns only when it creates the record.
-	secretField = regexp.MustCompile(`(^|_)(token|secret|password)$`)
+	essentialField = regexp.MustCompile(`(^|_)(amount|total|price|cents|currency|fee|tax|code)$`)
+	// secretField matches the names of credentials that an API usually returns only when it creates
+	// a record. A client that lost the first response cannot fetch them later.
+	secretField = regexp.MustCompile(`(^|_)(token|secret|password|(api|secret|private|access)_key)$`)
 )
 
+// compareFields compares the JSON fields of got, the response to a retry, with the first response's.
+// Array elements may be in any order, because a replay may reload them from a database.
 func (t *trial) compareFields(first, got response, when string) error {
 	sent := bodyFields(t.Body, t.Headers["Content-Type"])
 	for _, f := range first.fields {
-		again, present := fieldAt(got.fields, f.path)
-		unset := f.value == "null" || f.value == ""
-		if present && equalValues(f, again) || t.ignores(f) || f.perAttempt() || unset {
+		if unset := f.value == "null" || f.value == ""; unset || t.ignores(f) || f.perAttempt() {
 			continue
 		}
 
-		path := snakeCase(f.path)
-		mutable := progressField.MatchString(path) || f.value == "true" || f.value == "false" ||
-			strings.HasSuffix(path, "status_code")
-		echoed := slices.ContainsFunc(sent, func(s field) bool { return s.name == f.name })
-		zero := trimZeros(f.value) == "0" // such as an amount that has not been paid yet
-		essential := echoed || !mutable && !zero && (f.identifier() || essentialField.MatchString(path))
-
-		switch {
-		case mutable && !essential && (!unfinished.MatchString(again.value) || unfinished.MatchString(f.value)):
-			t.note("the response field %s differs between the first response and a retry", f.path)
-		case !present && (first.id == "" && essential || secretField.MatchString(path)):
-			return alteredReplay(f.path, "%s returned no field %s: %s; the first response was %s "+
-				"(if clients can fetch the field later, use --ignore-field)", when, f.path, got, first)
-		case !present:
-			t.warnAltered(f.path, "%s returned no field %s: %s; the first response was %s", when, f.path, got, first)
-
-		case essential && !mutable:
-			return alteredReplay(f.path, "%s returned the field %s as %.100q; in the first response it was %.100q "+
-				"(if the field may change, use --ignore-field)", when, f.path, again.value, f.value)
-		default:
-			t.warnAltered(f.path, "%s returned the field %s as %.100q; in the first response it was %.100q "+
-				"(if the field may change, use --ignore-field)", when, f.path, again.value, f.value)
+		echoed := slices.ContainsFunc(sent, f.echoes)
+		if again, present := fieldAt(got.fields, f.path); present && equalValues(f, again) && !echoed {
+			continue // avoids searching a long array for each of its elements
 		}
+
+		switch copies := f.countIn(got.fields); {
+		case echoed && copies > f.countIn(first.fields):
+			return alteredReplay(f.path, "%s returned the request's array element %s more often than before: %s; "+
+				"the first response was %s", when, f.path, got, first)
+		case copies > 0:
+			continue
+		}
+
+		if err := t.reportChange(f, echoed, first, got, when); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// reportChange reports that the field f of the first response is missing or different in got, the
+// response to a retry. It returns an error if clients depend on the field, and otherwise records a
+// warning or a note. echoed is true if f repeats a value of the request.
+func (t *trial) reportChange(f field, echoed bool, first, got response, when string) error {
+	again, present := fieldAt(got.fields, f.path)
+	path := snakeCase(f.path)
+	mutable := progressField.MatchString(path) || f.value == "true" || f.value == "false"
+	secret := !mutable && !echoed && secretField.MatchString(path)
+	zero := trimZeros(f.value) == "0" // such as an amount that has not been paid yet
+	essential := echoed || secret || !mutable && !zero && (f.identifier() || essentialField.MatchString(path))
+
+	const changed = "%s returned the field %s as %.100q; in the first response it was %.100q " +
+		"(if the field may change, use --ignore-field)"
+
+	switch {
+	case mutable && !essential && (!unfinished.MatchString(again.value) || unfinished.MatchString(f.value)):
+		t.note("the response field %s differs between the first response and a retry", f.path)
+	case !present && (first.id == "" && essential || secret):
+		return alteredReplay(f.path, "%s returned no field %s: %s; the first response was %s "+
+			"(if clients can fetch the field later, use --ignore-field)", when, f.path, got, first)
+	case !present:
+		t.warnAltered(f.path, "%s returned no field %s: %s; the first response was %s", when, f.path, got, first)
+	case essential && !mutable:
+		return alteredReplay(f.path, changed, when, f.path, again.value, f.value)
+	default:
+		t.warnAltered(f.path, changed, when, f.path, again.value, f.value)
 	}
 
 	return nil

@@ -43,6 +43,17 @@ var correctServers = []server{
 		}
 		s.replay = func(c *call, e *entry) { c.send(s.render(e.order)) }
 	}},
+	{name: "replays the order lines in another order",
+		change: replayWith(order{"ship": order{"city": "Oslo", "lines": []string{"b2", "a1"}}})},
+	{name: "does not repeat the card token in a replay", finding: "same-key",
+		body: `{"item":"{unique}","quantity":2,"card_token":"t1"}`, change: replayWith(order{"card_token": nil})},
+	{name: "embeds the current stock", finding: "same-key",
+		change: renderAndReplay(order{"product": order{"quantity": 90}}, order{"product": order{"quantity": 88}})},
+	{name: "returns a new consistency token",
+		change: renderAndReplay(order{"consistency_token": "1"}, order{"consistency_token": "2"})},
+	{name: "starts its JSON with a byte order mark", change: func(s *shop) {
+		s.render = func(o order) reply { return reply{status: 201, body: "\ufeff" + canonical(o)} }
+	}, counter: []string{}},
 	{name: "numbers its responses", args: []string{"--only", "same-key"}, change: func(s *shop) {
 		s.render = func(o order) reply {
 			return reply{status: 200, body: order{"response_id": uuid.NewString(), "order": o}}
@@ -197,7 +208,7 @@ var correctServers = []server{
 
 	{
 		name:   "leaves presentation and tracking parameters out of the fingerprint",
-		path:   "/orders?expand=customer&locale=en&utm_source=mail&apiVersion=2",
+		path:   "/orders?expand=customer&locale=en&utm_source=mail&apiVersion=2&fields%5Borders%5D=item&timeout=30",
 		change: ignoreQuery,
 	},
 

@@ -21,6 +21,14 @@ func replayWith(changes order) func(*shop) {
 	})
 }
 
+// renderAndReplay returns a change that adds some fields to the first response, and others to a replay.
+func renderAndReplay(first, again order) func(*shop) {
+	return func(s *shop) {
+		s.render = func(o order) reply { return reply{status: 201, body: o.with(first), location: o.url()} }
+		replayWith(again)(s)
+	}
+}
+
 // replayBugs create one order, but give the retry a wrong result.
 var replayBugs = []server{
 	{name: "replays another ID", finding: "same-key", change: replayWith(order{"id": 9999})},
@@ -57,11 +65,20 @@ var replayBugs = []server{
 		}
 		s.replay = func(c *call, e *entry) { c.send(s.render(e.order)) }
 	}},
-	{name: "leaves the secret out of a replay", finding: "same-key", change: func(s *shop) {
-		s.render = func(o order) reply {
-			return reply{status: 201, body: o.with(order{"client_secret": fmt.Sprint("cs_", o["id"])})}
+	{name: "leaves the secret out of a replay", finding: "same-key",
+		change: renderAndReplay(order{"client_secret": "cs_1"}, nil)},
+	{name: "leaves the API key out of a replay", finding: "same-key",
+		change: renderAndReplay(order{"api_key": "k1"}, nil)},
+	{name: "replays a new password", finding: "same-key",
+		change: renderAndReplay(order{"password": "a"}, order{"password": "b"})},
+	{name: "appends the order lines again", finding: "same-key",
+		body:   `{"item":"{unique}","quantity":2,"lines":["a1"]}`,
+		change: replayWith(order{"lines": []string{"a1", "a1"}})},
+	{name: "labels a plain replay as gzip", finding: "same-key", change: func(s *shop) {
+		s.replay = func(c *call, e *entry) {
+			c.w.Header().Set("Content-Encoding", c.Header.Get("Accept-Encoding"))
+			c.send(e.reply)
 		}
-		replayWith(nil)(s)
 	}},
 	{name: "replays plain text without the number", finding: "same-key", change: func(s *shop) {
 		s.render = func(o order) reply { return reply{status: 201, body: fmt.Sprint("order ", o["id"])} }
@@ -116,6 +133,8 @@ var identityBugs = []server{
 	},
 	{name: "leaves the query out of the fingerprint", finding: "other-body", path: "/orders?account=1",
 		change: ignoreQuery},
+	omitsFromFingerprint("payment_method_nonce"),
+	omitsFromFingerprint("payment_request_id"),
 	{name: "executes a changed request", finding: "other-body", change: scopeOf(func(c *call) string {
 		return c.user + c.URL.Path + c.key + canonical(c.body)
 	})},
@@ -251,6 +270,15 @@ var identityBugs = []server{
 	{name: "stores half of a UUID", finding: "key-long", change: scopeOf(func(c *call) string {
 		return fmt.Sprintf("%s%s%.16s", c.user, c.URL.Path, c.key)
 	})},
+}
+
+func omitsFromFingerprint(name string) server {
+	return server{
+		name:    "leaves " + name + " out of the fingerprint",
+		finding: "other-body",
+		body:    fmt.Sprintf(`{"item":"{unique}","quantity":2,%q:"a1"}`, name),
+		change:  fingerprintOf(func(c *call) string { return canonical(order(c.body).with(order{name: nil})) }),
+	}
 }
 
 func ignoreQuery(s *shop) { s.fingerprint = func(c *call) string { return canonical(c.body) } }

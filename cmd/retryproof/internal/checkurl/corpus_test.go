@@ -233,6 +233,16 @@ func TestReport_AlteredReplayWarnsOnceWithItsOwnFix(t *testing.T) {
 	}
 }
 
+func TestReport_NamesEveryAlteredField(t *testing.T) {
+	t.Parallel()
+	s := server{change: renderAndReplay(order{"avatar": "a", "coupon": "c"}, order{"avatar": "b"})}
+
+	got := s.check(t, "--only", "same-key").Results[0]
+	if !strings.Contains(got.Observed, "field avatar") || !strings.Contains(strings.Join(got.Notes, " "), "coupon") {
+		t.Errorf("got %q with the notes %q, want both fields", got.Observed, got.Notes)
+	}
+}
+
 func text(r *report) string {
 	var b strings.Builder
 	r.printed = 0

@@ -219,10 +219,14 @@ var (
 		`took|elapsed|latency|duration_ms|served_by|replay\w*|cached` +
 		`)(_ms)?$`)
 
+	// paymentData matches names that look like those of perAttempt but select what is paid, or with
+	// which card, such as Braintree's payment_method_nonce.
+	paymentData = regexp.MustCompile(`(^|_)(payment|method|card|invoice|refund|payout|transfer)_(nonce|request_?id)$`)
+
 	// presentationParameter matches query parameters that only affect the response's format, such
 	// as expand, or track where a visitor came from, such as utm_source.
 	presentationParameter = regexp.MustCompile(`^(` +
-		`(expand|include|embed|fields|select)(\W.*)?|format|alt|pretty\w*|verbose|debug|callback|` +
+		`(expand|include|embed|fields|select)(_.*)?|format|alt|pretty\w*|verbose|debug|callback|timeout|wait|` +
 		`locale|lang(uage)?|hl|tz|time_?zone|v|(api.)?version|utm_\w+|gclid|fbclid|_?` +
 		`)$`)
 
@@ -230,7 +234,10 @@ var (
 	identifier = regexp.MustCompile(`(^|_)(id|uuid|guid|pk|number|no|ref|reference)$`)
 )
 
-func (f field) perAttempt() bool { return perAttempt.MatchString(snakeCase(f.path)) }
+func (f field) perAttempt() bool {
+	path := snakeCase(f.path)
+	return perAttempt.MatchString(path) && !paymentData.MatchString(path)
+}
 
 func (f field) identifier() bool { return identifier.MatchString(snakeCase(f.name)) && !f.perAttempt() }
 
@@ -249,4 +256,24 @@ func fieldAt(fields []field, path string) (field, bool) {
 		return fields[i], true
 	}
 	return field{}, false
+}
+
+// echoes reports whether the response field f repeats the request field sent. The value must match
+// as well as the name: the quantity of a product in stock is not the quantity that was ordered.
+func (f field) echoes(sent field) bool {
+	generated := strings.Contains(sent.value, uniqueMark) || strings.Contains(sent.value, keyMark)
+	return f.name == sent.name && (generated || equalValues(f, sent) || strings.EqualFold(f.value, sent.value))
+}
+
+var arrayIndex = regexp.MustCompile(`\[\d+\]`)
+
+// countIn returns how many of fields have the value and path of f, ignoring array indexes.
+func (f field) countIn(fields []field) (n int) {
+	path := arrayIndex.ReplaceAllString(f.path, "[]")
+	for _, other := range fields {
+		if other.name == f.name && equalValues(f, other) && arrayIndex.ReplaceAllString(other.path, "[]") == path {
+			n++
+		}
+	}
+	return n
 }

@@ -97,6 +97,7 @@ func (r request) build(ctx context.Context, method string) (*http.Request, error
 
 	built.Header.Set("User-Agent", "retryproof-check")
 	built.Header.Set("Accept", "*/*")
+	built.Header.Set("Accept-Encoding", "gzip") // as most clients do, so that compression middleware runs
 	if user := built.URL.User; user != nil {
 		password, _ := user.Password()
 		built.SetBasicAuth(user.Username(), password)

@@ -26,15 +26,15 @@ func TestRecipe_ErrorIsOneLineWithPosition(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ text, want string }{
 		{"bodey: tea", `2:1: unknown field "bodey" (did you mean the body field?)`},
-		{"url: http://127.0.0.1:2/", "2:1: url is set twice"},
+		{"url: http://127.0.0.1:2/", "2:1: field url is set twice"},
 		{"body: 'tea\ncount: /orders", "2: invalid YAML"},
 		{`body: {"item": 1}`, "2:7: body: expected a string"},
-		{"body:", "2:6: body: a value is required"},
+		{"body:", "2:6: body: the field is empty"},
 		{`body: '{"item":{unique}}'`, "2:7: body: invalid JSON at byte 10"},
 		{"body: item={uniqe}", "2:7: body: unknown placeholder {uniqe}"},
 		{"body: '@nothing.json'", "2:7: body: open "},
 		{"body: a=1\nform: [b=2]", "3:7: form: cannot be combined"},
-		{"form: [b]", `2:7: form: "b" is not name=value`},
+		{"form: [b]", `2:7: form: multipart field "b"`},
 		{"method: PO ST", "2:9: method: "},
 		{"headers: [a]", "2:10: headers: expected"},
 		{"headers:\n  A: b\n  Bad Name: c", `4:3: headers: "Bad Name" is not a valid header name`},

@@ -86,6 +86,9 @@ func newResult(e experiment, t *trial, err error) result {
 		if f.altered != "" && f.impact == wrongResult { // unless it was executed twice as well
 			r.Fix = replayUnchanged
 		}
+		if parts := t.otherAlteredParts(f); len(parts) > 0 {
+			r.Notes = append(r.Notes, "a retry's response also differs from the first one in "+strings.Join(parts, ", "))
+		}
 	}
 
 	return r

@@ -135,8 +135,18 @@ func readResponse(from *bufio.Reader, r *http.Request) (response, error) {
 		}
 
 		body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
-		body, _ = httpx.Content(resp.Header, body, maxResponse) // some servers compress without being asked
-		return response{status: resp.StatusCode, header: resp.Header, body: body}, err
+		if err != nil {
+			return response{}, err
+		}
+
+		plain, decoded := httpx.Content(resp.Header, body, maxResponse)
+		if !decoded && len(body) > 0 {
+			return response{}, fmt.Errorf("the body of a %d response cannot be decoded with its Content-Encoding %q",
+				resp.StatusCode, resp.Header.Get("Content-Encoding"))
+		}
+
+		plain = bytes.TrimPrefix(plain, []byte("\ufeff")) // clients may ignore a byte order mark (RFC 8259 §8.1)
+		return response{status: resp.StatusCode, header: resp.Header, body: plain}, nil
 	}
 }
 
