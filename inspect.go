@@ -22,7 +22,8 @@ func (c *Client[Tx]) Record(ctx context.Context, id ID) (Record[[]byte], error) 
 	return newRecord[[]byte](g)
 }
 
-// conflictRetries is how often RecordConflict retries a write conflict or an unacknowledged COMMIT.
+// conflictRetries is how many times RecordConflict retries after a write conflict or an
+// unacknowledged COMMIT.
 const conflictRetries = 4
 
 // RecordConflict logs an inconsistency that the application has detected, such as an order that was

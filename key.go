@@ -18,8 +18,8 @@ type Scope = core.Scope
 
 // The maximum lengths of idempotency keys and IDs, in bytes.
 const (
-	MaxKeyBytes = core.MaxKeyBytes // 255: the longest idempotency key
-	MaxIDBytes  = core.MaxIDBytes  // 512: the longest event ID, group or other indexed string
+	MaxKeyBytes = core.MaxKeyBytes // maximum length of an idempotency key: 255 bytes
+	MaxIDBytes  = core.MaxIDBytes  // maximum length of an indexed string, such as an event ID: 512 bytes
 )
 
 // ParseKey validates a key from untrusted input. A key has 1 to 255 visible ASCII characters and

@@ -7,13 +7,14 @@ import (
 	"strings"
 )
 
-// SpanObserver is an [Observer] that also times or traces the client's work.
+// SpanObserver is an [Observer] that is also called at the start and end of each request, provider
+// call or inbox message that a [Client] handles, so that it can time or trace them.
 type SpanObserver interface {
 	Observer
 
-	// Start is called before each unit of work, which then runs with the returned context. end is
-	// called with the work's error, though possibly not after a panic. work.Component and
-	// work.Event take these values:
+	// Start is called before each unit of work, which then runs with the returned context. When the
+	// work finishes, end is called with its error; a panic may skip that call. work.Component (left)
+	// and work.Event (right) identify the kind of work:
 	//
 	//	once       request
 	//	operation  request, call, lookup

@@ -103,12 +103,12 @@ type onceCall[Tx any] struct {
 	id          ID
 	caller      string
 	fingerprint Fingerprint
-	redacted    []byte // the part of the result to keep when the caller's data is erased
-	duplicate   bool   // the key's row already existed; this call did not write it
+	redacted    []byte // redacted copy of the result, kept if the caller's data is erased
+	duplicate   bool   // an earlier request had already stored the idempotency key
 
-	// fnFailed reports that a CodeInProgress or CodeUnknown error came from the function passed to
-	// Once, and so does not describe this call's key. It is atomic because some drivers run the
-	// function on another goroutine.
+	// fnFailed is set when the function passed to Once itself returned a CodeInProgress or
+	// CodeUnknown error, which must not be mistaken for the status of this call's idempotency key. It
+	// is atomic because some drivers run the function on another goroutine.
 	fnFailed atomic.Bool
 }
 
@@ -299,8 +299,9 @@ func (o *onceCall[Tx]) newRow(state State) *engine.OnceKey {
 	}
 }
 
-// check copies row's state into o.info, and returns an error unless row holds a successful result
-// for a request with the same fingerprint as this one.
+// check reports whether this call may return the result stored in row. It returns an error unless
+// the stored request succeeded and has this call's fingerprint. Either way, it records the row's
+// state in o.info.
 func (o *onceCall[Tx]) check(row *engine.OnceKey) error {
 	o.info.State, o.info.Fingerprint, o.info.ExpiresAt = State(row.State), row.Fingerprint, row.ExpiresAt
 

@@ -64,18 +64,18 @@ type Operation[Tx, In, Reply, Out any] struct {
 	// review.
 	Reference func(Reply) string
 
-	// ID derives the ID of a request from its scope. The result must be deterministic and unique in
-	// the database, and must not change between releases. The default is a digest of the service,
-	// the operation's name and the scope.
+	// ID derives the ID of a request from its [Scope] (endpoint, caller and idempotency key). The
+	// result must be deterministic and unique in the database, and must not change between releases.
+	// The default is a hash of the service name, the operation's name and the scope.
 	ID func(Scope) ID
 
 	// Timeout limits Call. It is also the length of an attempt's lease, after which another attempt
 	// may take the operation over. Defaults to Config.Timeout.
 	Timeout time.Duration
 
-	// KeepForever keeps the operation's input, and a result of up to 8 KiB, beyond
-	// Config.OperationRetention and even when an operator erases the caller's data. Set it if they
-	// are business records that the application reads later.
+	// KeepForever exempts the operation's input, and its result if that is at most 8 KiB, from
+	// deletion. They outlive Config.OperationRetention and an operator's erasure of the caller's
+	// data. Set it if they are business records that the application reads later.
 	KeepForever bool
 
 	// Recovery tunes the background task that finishes interrupted operations and resolves unknown
@@ -94,8 +94,8 @@ type RecoveryConfig struct {
 	// rate limit to live requests. One attempt may use both Call and Lookup. Defaults to 5.
 	Rate float64
 
-	// Concurrency limits the recovery attempts in progress in each process. Further attempts start
-	// concurrently when one takes longer than Interval. Defaults to 8.
+	// Concurrency limits the recovery attempts in progress in each process. When an attempt takes
+	// longer than Interval, the next one starts alongside it, up to this limit. Defaults to 8.
 	Concurrency int
 
 	// Timeout limits one recovery attempt. Operation.Call may use just under half of it, which
@@ -162,26 +162,27 @@ func (o *Operation[Tx, In, Reply, Out]) rerun() engine.Rerun {
 }
 
 // Failure is a provider's final rejection, such as a declined card. It is stored, and every retry
-// with the same key returns it. Its outcome is NotDone and its [CodeOf] is [CodeFailed].
+// with the same idempotency key returns it. [OutcomeOf] reports it as [NotDone] (nothing took
+// effect), and [CodeOf] as [CodeFailed].
 type Failure struct {
 	Code      string `json:"code,omitempty"`      // the provider's reason, such as "insufficient_funds"
 	Message   string `json:"message,omitempty"`   // a description that is safe to show to the client
 	Reference string `json:"reference,omitempty"` // the provider's ID for the failed call, if any
-	Data      []byte `json:"data,omitempty"`      // extra data, stored and returned to retries
+	Data      []byte `json:"data,omitempty"`      // application-defined details, stored with the failure
 }
 
 // Error returns the message, or the code if there is none.
 func (f *Failure) Error() string { return cmp.Or(f.Message, f.Code, "the operation failed") }
 
-// Unwrap returns an [Error] with NotDone and [CodeFailed], which [OutcomeOf] and [CodeOf] then
-// report for the failure.
+// Unwrap returns an [Error] with the outcome [NotDone] and the code [CodeFailed], so that
+// [OutcomeOf] and [CodeOf] work on a Failure.
 func (f *Failure) Unwrap() error { return Reject(CodeFailed, f.Error(), nil) }
 
 // MismatchError reports that the provider's record disagrees with the operation's input: for
 // example, it has another amount, or there are two records. The operation keeps its state, and a
 // conflict is recorded for an operator to review.
 type MismatchError struct {
-	Reference string // the provider's ID for its record; one conflict is recorded per ID
+	Reference string // the provider's ID for the differing record; each ID is flagged for review once
 	Detail    string
 }
 
@@ -210,12 +211,13 @@ type Attempt struct {
 	// the current one if that attempt ran in a process with another configuration.
 	FirstTimeout time.Duration
 
-	// Repeat reports, in Call and Lookup, that an earlier attempt may have reached the provider.
+	// Repeat reports whether an earlier attempt may have reached the provider. It is meaningful only
+	// in Operation.Call and Operation.Lookup.
 	Repeat bool
 
-	// State is the operation's current state in Call and Lookup. In Prepare, Commit and Abort it is
-	// the state that the transaction is storing, or empty if Abort runs because the idempotency key
-	// is being freed for reuse.
+	// State is the operation's current state when read in Operation.Call or Lookup. In Prepare,
+	// Commit and Abort it is the new state that their transaction stores, or empty if Abort runs
+	// because the idempotency key is being freed for reuse.
 	State State
 }
 

@@ -7,15 +7,15 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// State is the stored state of a request.
+// State is the stored status of an idempotent request, such as [StatePending] or [StateSucceeded].
 type State string
 
-// The states of a request. PENDING can become UNKNOWN; the other three are final.
+// The states of a request. SUCCEEDED, FAILED and VOID are final; PENDING can become UNKNOWN.
 const (
 	StatePending   State = "PENDING"   // the request is recorded; its external call may be in progress
 	StateUnknown   State = "UNKNOWN"   // the external call may or may not have taken effect
 	StateSucceeded State = "SUCCEEDED" // the request took effect and its result is committed
-	StateFailed    State = "FAILED"    // the provider rejected the request permanently
+	StateFailed    State = "FAILED"    // the external service rejected the request permanently
 	StateVoid      State = "VOID"      // the request never ran and never will
 )
 
@@ -40,13 +40,13 @@ type Info struct {
 	ExpiresAt time.Time
 }
 
-// OnceOption is an option of [Once].
+// OnceOption configures one call of [Once].
 type OnceOption interface{ applyOnce(*callOptions) }
 
-// DoOption is an option of [Runner.Do].
+// DoOption configures one call of [Runner.Do].
 type DoOption interface{ applyDo(*callOptions) }
 
-// Option is an option of both [Once] and [Runner.Do].
+// Option configures one call of either [Once] or [Runner.Do].
 type Option interface {
 	OnceOption
 	DoOption
@@ -87,8 +87,8 @@ func WithInfo(info *Info) Option {
 	})
 }
 
-// WithWait makes a duplicate wait up to d for the running attempt, instead of failing immediately
-// with [CodeInProgress].
+// WithWait makes a duplicate request wait up to d for the attempt that is already running with its
+// idempotency key, instead of failing immediately with [CodeInProgress].
 func WithWait(d time.Duration) Option {
 	return option(func(o *callOptions) { o.wait = d })
 }

@@ -23,8 +23,9 @@ const (
 	Retry Kind = control.Retry
 
 	// Resolve records an operator's decision on the outcome of an UNKNOWN operation, and runs its
-	// Commit or Abort. The outcomes FAILED and VOID are rejected if recovery may have called the
-	// provider again while the action was queued.
+	// Commit or Abort function. The outcomes FAILED and VOID are rejected if background recovery may
+	// have called the provider again while this action was queued, because that call may have
+	// succeeded.
 	Resolve Kind = control.Resolve
 
 	// Dismiss closes an operation's [Conflict] after an operator has reviewed it.
@@ -128,7 +129,8 @@ const (
 	Unconfirmed ActionStatus = control.Unconfirmed
 )
 
-// Action is the permanent audit record of a command for one target.
+// Action is the permanent audit record of an operator's [Command] as applied to one of its targets,
+// such as one dead letter.
 type Action struct {
 	ID      string           `json:"id"`
 	Kind    Kind             `json:"kind"`
@@ -161,8 +163,8 @@ func actionOf(row *control.Action) Action {
 	return a
 }
 
-// inlineFor is how long Submit keeps starting a command's actions itself. The remaining actions
-// stay queued for retryproof.Client.Run.
+// inlineFor is the time limit within which Submit runs an operator's actions itself. Actions that
+// it has not started by then stay queued for retryproof.Client.Run.
 const inlineFor = 5 * time.Second
 
 // Submit stores one action per target of c, and spends about 5 seconds running those that this

@@ -23,10 +23,11 @@ type activity struct {
 }
 
 type minute struct {
-	Start      time.Time `json:"start"`
-	Handled    int64     `json:"handled"`     // first attempts of requests, plus handled messages
-	Duplicates int64     `json:"duplicates"`  // retries and redeliveries that were deduplicated
-	LagSeconds int64     `json:"lag_seconds"` // largest sampled age of an unsent outbox event
+	Start time.Time `json:"start"`
+	// Handled counts the requests (excluding retries) and the messages processed in this minute.
+	Handled    int64 `json:"handled"`
+	Duplicates int64 `json:"duplicates"`  // retries and redeliveries that were deduplicated
+	LagSeconds int64 `json:"lag_seconds"` // largest sampled age of an unsent outbox event
 }
 
 type event struct {

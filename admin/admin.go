@@ -151,15 +151,15 @@ func (a *Admin) Status(ctx context.Context) (Status, error) {
 	return s, err
 }
 
-// EachOperation calls f for every stored request of the service's operations, in order of ID, until f
-// returns false. It is meant for audits, and only ctx limits its duration.
+// EachOperation calls f with the stored record of every request to one of the service's operations,
+// in order of ID, until f returns false. It is meant for audits, so it has no timeout except ctx's.
 func (a *Admin) EachOperation(ctx context.Context, f func(Request) bool) error {
 	return engine.EachGuard(ctx, a.service.DB, a.service.Name, "", func(g *engine.Guard) bool { return f(requestOfGuard(g)) })
 }
 
 // CountClaims counts the idempotency keys that are still held by a running or crashed attempt of an
-// operation, for all services in the main database. It is meant for audits, and only ctx limits its
-// duration.
+// operation, for all services in the main database. It is meant for audits, so it has no timeout
+// except ctx's.
 func (a *Admin) CountClaims(ctx context.Context) (int64, error) {
 	return engine.CountClaims(ctx, a.service.DB)
 }

@@ -11,8 +11,9 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Request is the record of one idempotency key. For [retryproof.Once] and transactional routes, only
-// ID, State, Caller, ExpiresAt and Result are stored.
+// Request is the stored record of the request with one idempotency key. For [retryproof.Once] and
+// HTTP routes that run in a single transaction, only ID, State, Caller, ExpiresAt and Result are
+// stored.
 type Request struct {
 	ID        retryproof.ID    `json:"id"`
 	State     retryproof.State `json:"state"`
@@ -25,7 +26,7 @@ type Request struct {
 	// records for it to find the call.
 	ProviderKey string `json:"provider_key,omitempty"`
 
-	// Reference is the provider's ID for the call, such as a charge ID.
+	// Reference is the ID that the external provider assigned to the call, such as a charge ID.
 	Reference string `json:"reference,omitempty"`
 
 	// Attempts counts the retries so far, by background recovery or by a client's retry that took
@@ -49,11 +50,16 @@ type Request struct {
 	Evidence []Evidence `json:"evidence,omitempty"`
 }
 
-// Evidence is an entry in the history of an operation, such as a resolution or a conflict. An
-// operation that finished on its first attempt has no entries.
+// Evidence is an entry in the history of an operation, such as an operator's decision on its
+// outcome, or a provider report that contradicts the stored outcome. An operation that finished on
+// its first attempt has no entries.
 type Evidence struct {
-	Kind   string    `json:"kind"`  // "resolution", "conflict", "alert" or "action"
-	Actor  string    `json:"actor"` // the operator, recovery attempt or provider report behind the entry
+	// Kind is "resolution" (the outcome was decided), "conflict" (a report contradicts the stored
+	// input or outcome), "alert" (an operator was alerted to an unknown outcome) or "action" (an
+	// operator acted without deciding the outcome).
+	Kind string `json:"kind"`
+	// Actor identifies who caused the entry: an operator, a recovery attempt or a provider's report.
+	Actor  string    `json:"actor"`
 	Detail string    `json:"detail"`
 	At     time.Time `json:"at"`
 }
@@ -159,8 +165,8 @@ func (a *Admin) Find(ctx context.Context, q Search) (Page[Request], error) {
 	return a.scan(ctx, q)
 }
 
-// candidates returns the request IDs that q could refer to: q.Key itself, and the IDs that Once and
-// each defined operation would derive from q.
+// candidates returns the request IDs that q could refer to: q.Key, which may itself be an ID, and
+// the IDs that retryproof.Once and each operation would derive from q's key, caller and endpoint.
 func (a *Admin) candidates(q Search) []retryproof.ID {
 	if q.Key == "" {
 		return nil
@@ -241,14 +247,16 @@ func (a *Admin) unknown(g *engine.Guard) bool {
 type Conflict struct {
 	ID retryproof.ID `json:"id"`
 
-	// Operation is the operation's name, or empty if the database has no operation with this ID.
+	// Operation is the name of the affected operation. It is empty if the database has no operation
+	// with the conflict's ID.
 	Operation string `json:"operation,omitempty"`
 
 	Detail string    `json:"detail"`
 	At     time.Time `json:"at"`
 }
 
-// Conflicts lists the open conflicts in order of ID.
+// Conflicts lists, in order of ID, the conflicts that no operator has dismissed yet: operations
+// whose record is contradicted by a provider's evidence.
 func (a *Admin) Conflicts(ctx context.Context, f Filter) (Page[Conflict], error) {
 	p, err := newPager[Conflict](f)
 	if err != nil {

@@ -88,8 +88,9 @@ func (v *view) After(cursor string) string {
 	return v.Page + "?" + query.Encode()
 }
 
-// ReplyTemplate returns the JSON of an empty reply of the named operation, for an operator to fill
-// in when resolving it as SUCCEEDED. It returns "" if this process has not defined the operation.
+// ReplyTemplate returns an empty JSON value of the named operation's provider reply type, which an
+// operator fills in when marking a request as SUCCEEDED. It returns "" if this process has not
+// defined the operation.
 func (v *view) ReplyTemplate(operation string) string {
 	if op := v.admin.service.Operation(operation); op != nil {
 		return op.ReplyTemplate()

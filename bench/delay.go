@@ -10,16 +10,19 @@ import (
 	"time"
 )
 
-// delayProxy is a TCP proxy that delays the client's data without limiting its bandwidth.
+// delayProxy is a TCP proxy that simulates network latency. It delays the data from client to
+// server without limiting the bandwidth.
 type delayProxy struct {
 	target string
 	delay  time.Duration
 
-	// requests counts the client's writes. On a quiet connection, each is one round trip.
+	// requests counts the writes that clients have sent through the proxy. On a mostly idle
+	// connection, each write is one round trip to the server.
 	requests atomic.Int64
 }
 
-// interpose starts a proxy in front of *serverURL and points the URL at it.
+// interpose starts a proxy that adds the given network delay in front of the server at *serverURL,
+// and changes *serverURL to the proxy's address.
 func (t *trial) interpose(serverURL *string, delay time.Duration) (*delayProxy, error) {
 	address, err := url.Parse(*serverURL)
 	if err != nil {

@@ -103,8 +103,8 @@ func (t *trial) drainOutbox(send sendFunc) error {
 	}
 }
 
-// apply decodes events and inserts them into the applied table, in one transaction and one round
-// trip.
+// apply does the benchmark subscriber's work: it decodes the events in bodies and inserts a row for
+// each into the table "applied", in one transaction and one round trip.
 func (t *trial) apply(bodies ...[]byte) error {
 	var batch pgx.Batch
 	for _, body := range bodies {
@@ -190,7 +190,7 @@ func (t *trial) consumeNATS(stream jetstream.Stream) error {
 	return nil
 }
 
-// createTopic creates the trial's Kafka topic.
+// createTopic creates the Kafka topic for this benchmark run.
 func (t *trial) createTopic(partitions int32) error {
 	admin, err := kadm.NewOptClient(kgo.SeedBrokers(t.kafkaDialer().address))
 	if err != nil {

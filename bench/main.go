@@ -48,8 +48,8 @@ type contender struct {
 	err    error
 }
 
-// workload runs one [trial] and returns one measurement for each unit of its scenario, such as
-// requests/s.
+// workload runs a benchmark once for one implementation and returns a value for each metric that
+// the benchmark reports, such as requests/s.
 type workload func(*trial) ([]float64, error)
 
 func main() {

@@ -42,7 +42,8 @@ func report(out string, r results) string {
 	return b.String()
 }
 
-// values returns one implementation's result from each round, for the metric with the index unit.
+// values returns this implementation's result for one metric in each benchmark round. unit is the
+// metric's index.
 func (c *contender) values(unit int) []float64 {
 	var values []float64
 	for _, round := range c.rounds {
@@ -63,8 +64,9 @@ func number(v float64) string {
 	return fmt.Sprintf("%.0f", v)
 }
 
-// ratio returns the median ratio of first's results to c's, for the metric with the index unit. It
-// divides round by round, because the results of one round were measured under the same conditions.
+// ratio returns the median ratio of implementation first's results to c's for one metric, whose
+// index is unit. It divides round by round, because the results of one benchmark round were
+// measured under the same conditions.
 func ratio(first, c *contender, unit int) string {
 	if first == c || first.err != nil {
 		return ""

@@ -163,8 +163,8 @@ const copyEvents = `INSERT INTO library.outbox_events
 	FROM library.outbox_events, generate_series(1, $2::int / $1::int) n
 	LIMIT $2::int - $1::int`
 
-// largeBacklog fills the outbox, then times Client.Stats and verifies its event count. It also
-// measures this process's peak memory while the events are relayed.
+// largeBacklog benchmarks an outbox with many unsent events. It times Client.Stats and verifies its
+// event count, then measures this process's peak memory while the events are relayed.
 func largeBacklog(t *trial) ([]float64, error) {
 	to := &receiver{}
 	client, err := t.newClient(retryproof.Config{Queue: to})

@@ -9,14 +9,16 @@ import (
 	"slices"
 )
 
-// results holds the raw measurements by scenario. They are stored beside the report, so that a run
-// with -only replaces just its own scenarios.
+// results holds the raw measurements by benchmark scenario. They are saved in a file beside the
+// report, so that rerunning some scenarios (-only) keeps the measurements of the others.
 type results map[string]result
 
 type result struct {
-	Command    string                 `json:"command"`
-	Conditions string                 `json:"conditions"`
-	Rounds     map[string][][]float64 `json:"rounds"` // by implementation, round and metric; omits failures
+	Command    string `json:"command"`
+	Conditions string `json:"conditions"`
+	// Rounds holds the measurements, indexed by implementation name, benchmark round and metric.
+	// Implementations that failed are omitted.
+	Rounds map[string][][]float64 `json:"rounds"`
 }
 
 func loadResults(path string) (results, error) {

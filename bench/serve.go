@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// serveLoad measures the payment service by running "retryproof bench e2e". It uses the embedded
-// NATS server, so that the CPU time includes the broker. With -latency it uses the external one,
-// which is behind a delay proxy.
+// serveLoad measures the payment service by running "retryproof bench e2e". The service uses its
+// embedded NATS server, so that the CPU time includes the broker. If -latency is set, it uses an
+// external NATS server instead, behind a proxy that adds that latency.
 func serveLoad(merchants, pushLatency string) workload {
 	return func(t *trial) ([]float64, error) {
 		cmd := exec.CommandContext(t.ctx, t.binary, "bench", "e2e", "--format", "json", "--store", t.postgres,
@@ -36,7 +36,8 @@ func serveLoad(merchants, pushLatency string) workload {
 	}
 }
 
-// serveIdle measures the demo service, with its embedded broker and emulators, without traffic.
+// serveIdle measures the database round trips per second and the CPU usage of "retryproof serve",
+// with its embedded broker and provider emulators, while it receives no traffic.
 func serveIdle(t *trial) ([]float64, error) {
 	proxy, err := t.interpose(&t.postgres, 0)
 	if err != nil {

@@ -23,8 +23,8 @@ const (
 	kafkaPartitions = 16
 	trialTimeout    = 5 * time.Minute
 
-	// createApplied and insertApplied are the application work of every benchmarked implementation:
-	// it inserts one row into the applied table per request or event.
+	// createApplied and insertApplied create and fill the table "applied". Every benchmarked
+	// implementation inserts one row into it per request or event, in place of real business logic.
 	createApplied = `CREATE TABLE applied (
 		id bigint PRIMARY KEY, grp text NOT NULL, seq bigserial, at timestamptz DEFAULT clock_timestamp())`
 	insertApplied = "INSERT INTO applied (id, grp) VALUES ($1, $2) ON CONFLICT DO NOTHING"
@@ -110,7 +110,7 @@ func (t *trial) background(f func(context.Context) error) {
 	t.running.Go(func() { t.fail(f(t.ctx)) })
 }
 
-// repeat calls step in the background until it fails or the trial ends.
+// repeat calls step in a loop in the background, until it fails or this benchmark run ends.
 func (t *trial) repeat(step func() error) {
 	t.background(func(ctx context.Context) (err error) {
 		for err == nil && ctx.Err() == nil {
@@ -132,7 +132,8 @@ func (t *trial) close() {
 
 func (t *trial) sleep(d time.Duration) error { return clock.System().Sleep(t.ctx, d) }
 
-// awaitApplied waits until the applied table has want rows, and fails if it has more.
+// awaitApplied waits until the table "applied", which gets one row per handled request or event,
+// has want rows. It fails if there are more.
 func (t *trial) awaitApplied(want int64) error {
 	for {
 		if err := t.sleep(100 * time.Millisecond); err != nil {

@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// requestFunc inserts row id unless a request with the same key has completed.
+// requestFunc handles one idempotent benchmark request: it inserts a row with the given id, unless
+// a request with the same key has already completed.
 type requestFunc func(key string, id int64) error
 
 // requests returns a workload that measures requests per second from concurrent clients, each
@@ -96,8 +97,9 @@ func publishAll(publish publishFunc, n, groups int) error {
 // connections, prepare statements and write to most partitions.
 const warmUpEvents = 64
 
-// eventWorkload returns a workload that starts a relay and a subscriber, warms them up and runs
-// measure. If ordered is set, it also verifies the order of the events within each group.
+// eventWorkload returns a benchmark that starts an outbox relay and a subscriber, warms them up and
+// calls measure. If ordered is set, it also verifies that the events of each ordering group were
+// handled in order.
 func eventWorkload(b broker, start pipeline, ordered bool, measure func(*trial, publishFunc) (float64, error)) workload {
 	return func(t *trial) ([]float64, error) {
 		if b == viaNATS && t.nats == "" || b == viaKafka && t.kafka == "" {

@@ -2,7 +2,8 @@ package clock
 
 import "time"
 
-// TooLate reports whether now, truncated to [Precision], is at or after limit.
+// TooLate reports whether the deadline limit has been reached: that is, whether now, truncated to
+// [Precision], is at or after it.
 func TooLate(limit, now time.Time) bool { return !now.Truncate(Precision).Before(limit) }
 
 // Expired reports whether now, truncated to [Precision], is strictly after expiresAt.

@@ -24,7 +24,7 @@ type exchange struct {
 	w       http.ResponseWriter
 	r       *http.Request
 
-	scope   retryproof.Scope // scope.Key is empty if the key is optional and absent
+	scope   retryproof.Scope // endpoint, caller and idempotency key; Key is empty if optional and absent
 	body    []byte
 	arrived time.Time
 	input   handlerInput
@@ -42,9 +42,9 @@ func (in handlerInput) Fingerprint() retryproof.Fingerprint {
 	return retryproof.Fingerprint(strings.TrimSuffix(string(in), transactionalMark))
 }
 
-// MarshalText encodes the input for storage. A request has one fingerprint for each of
-// retryproof.Config.FingerprintSecrets. Only the first is stored; the others are for comparison
-// with older records.
+// MarshalText encodes the request's fingerprint for storage. In memory, the fingerprint has one
+// form for each secret in retryproof.Config.FingerprintSecrets. Only the first form is stored; the
+// others are for comparison with older records.
 func (in handlerInput) MarshalText() ([]byte, error) {
 	text := string(core.StoredForm(in.Fingerprint()))
 	if in.transactional() {
@@ -88,7 +88,8 @@ func (x *exchange) read() (err error) {
 
 func (x *exchange) keyless() bool { return x.scope.Key == "" }
 
-// runScope returns the request's scope, with a random idempotency key if the request has none.
+// runScope returns the endpoint, caller and idempotency key under which the request runs. A request
+// without a key gets a random one, so that it is not deduplicated.
 func (x *exchange) runScope() retryproof.Scope {
 	scope := x.scope
 	if x.keyless() {
@@ -169,8 +170,9 @@ const (
 	maxPollInterval = 500 * time.Millisecond
 )
 
-// run calls attempt. If another request with the same idempotency key is in progress, it repeats
-// attempt for as long as the client's "Prefer: wait" header and Config.MaxWait allow.
+// run calls attempt, which executes or replays the request. If another request with the same
+// idempotency key is in progress, it repeats attempt for as long as the client's "Prefer: wait"
+// header and Config.MaxWait allow.
 //
 // A client disconnect does not cancel attempt, because that could leave the key claimed by a
 // request that never runs.

@@ -37,8 +37,8 @@ type Config struct {
 	// for a replay. A larger body is sent only to the first client. Defaults to 1 MiB; at most 8 MiB.
 	MaxResponse int
 
-	// MaxWait limits how long a duplicate with "Prefer: wait=N" (RFC 7240) waits for the running
-	// request. It is rounded down to whole seconds. Defaults to 30 seconds.
+	// MaxWait limits how long a duplicate request with the header "Prefer: wait=N" (RFC 7240) waits
+	// for the original request to finish. It is rounded down to whole seconds. Defaults to 30 seconds.
 	MaxWait time.Duration
 
 	// PrivateHeaders lists additional response headers that are never stored or replayed.
@@ -65,8 +65,8 @@ const (
 	maxResponseBytes = 8 << 20
 )
 
-// Keys creates idempotent HTTP handlers. Tx is the transaction type of its client. It is safe for
-// concurrent use.
+// Keys creates HTTP handlers that run once per idempotency key. Tx is the database transaction type
+// of the [retryproof.Client] that stores the keys. A Keys is safe for concurrent use.
 type Keys[Tx any] struct {
 	client *retryproof.Client[Tx]
 	server *server

@@ -13,8 +13,9 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// External configures how a [Middleware] handles unknown outcomes. With the zero value, the handler
-// never runs twice, and an unknown outcome needs a manual resolution.
+// External configures what a [Middleware] does when it cannot tell whether a handler's call to an
+// external service took effect, as after a crash. With the zero value, the handler never runs
+// twice, and an operator must record the outcome manually.
 type External struct {
 	// RetryFor lets a client's retry run the handler again after a crash or an unknown outcome, for
 	// this long after the first attempt. Set it only if every side effect of the handler, including
@@ -34,9 +35,10 @@ type External struct {
 	// webhook sender, would take 202 for success.
 	Pending func(id retryproof.ID) Response
 
-	// TrustRejections lets 400, 401, 429 and similar statuses release the idempotency key for
-	// another attempt, even after the handler has called [Attempt.DerivedKey]. Set it if the
-	// handler only forwards the request to a service that rejects requests before doing any work.
+	// TrustRejections lets 400, 401, 429 and similar statuses release the idempotency key for another
+	// attempt, even after the handler has obtained the key for its external call from
+	// [Attempt.DerivedKey]. Set it if the handler only forwards the request to a service that rejects
+	// requests before doing any work.
 	TrustRejections bool
 }
 
@@ -191,8 +193,9 @@ func (x *middlewareRequest) alreadyClaimed() bool {
 	return false
 }
 
-// call serves as the Operation.Call of the middleware. It runs the HTTP handler for the request in
-// ctx, and converts the response to a reply or an error.
+// call runs the wrapped HTTP handler for the request in ctx, as the retryproof.Operation.Call of
+// the middleware. It returns the response to store if the handler succeeded, and otherwise an error
+// that carries the outcome.
 func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (storedResponse, error) {
 	x, ok := ctx.Value(middlewareRequestKey{}).(*middlewareRequest)
 	if !ok || x.rec != nil {
@@ -222,8 +225,9 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 	return x.own.asReply()
 }
 
-// lookup serves as the Operation.Lookup of the middleware. It calls External.Lookup and converts
-// the response to a reply or an error.
+// lookup calls External.Lookup to find the outcome of an earlier attempt, as the
+// retryproof.Operation.Lookup of the middleware. It returns the response to store if that attempt
+// succeeded, and otherwise an error.
 func (m *Middleware) lookup(ctx context.Context, key string, _ handlerInput) (storedResponse, error) {
 	current, _ := retryproof.AttemptFromContext(ctx)
 	found, err := m.external.Lookup(ctx, key, current.Scope.Endpoint)
@@ -247,8 +251,9 @@ func checkFinalStatus(status int) error {
 	return retryproof.Reject(retryproof.CodeInvalid, message, nil)
 }
 
-// asReply converts a final response to the return values of Operation.Call. A success is returned
-// as the reply, and a failure as a retryproof.Failure whose Data holds the encoded response.
+// asReply converts a handler's final response to the values that retryproof.Operation.Call must
+// return. A successful response is returned unchanged, and a failed one as a retryproof.Failure
+// error whose Data holds the encoded response.
 func (s storedResponse) asReply() (storedResponse, error) {
 	if s.failed {
 		return storedResponse{}, s.asFailure()
@@ -260,8 +265,9 @@ func (s storedResponse) asFailure() *retryproof.Failure {
 	return &retryproof.Failure{Code: "http_" + strconv.Itoa(s.Status), Data: s.encode()}
 }
 
-// finalResponse converts a Runner's result and error back to the stored response, whether that is a
-// success or a failure. It returns an error only if the request has no final outcome.
+// finalResponse converts the return values of retryproof.Runner.Do back to the handler's stored
+// HTTP response, which for a failed request is carried inside err. It returns an error only if the
+// request has no final outcome.
 func finalResponse(stored storedResponse, err error) (storedResponse, error) {
 	if failure := failureOf(err); failure != nil {
 		if stored.UnmarshalBinary(failure.Data) != nil { // the response expired, or an operator supplied none

@@ -88,8 +88,9 @@ func (x *middlewareRequest) mayForward(err error) bool {
 	return same && x.runtime.Clock.Now().Sub(first.CreatedAt) < limit
 }
 
-// forward passes a retry to the transactional route inside the Middleware, which runs or replays
-// it. If the outcome is final, forward also records it for the Middleware's key.
+// forward passes a retry to the Keys.Tx or Keys.TxMiddleware route that the Middleware wraps, which
+// runs it or replays its stored response. If the outcome is final, forward also stores it in the
+// Middleware's own record of the idempotency key.
 func (x *middlewareRequest) forward() {
 	ctx := context.WithValue(x.r.Context(), middlewareRequestKey{}, x)
 

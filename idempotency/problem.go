@@ -32,8 +32,8 @@ type Problem struct {
 	// key, and nothing will.
 	FirstState retryproof.State `json:"first_state,omitempty"`
 
-	// Home is set with the code "other-region". It is the URL at which to resend the request, in
-	// the Region that serves this caller.
+	// Home is set when Code is "other-region", which means that another region of a multi-region
+	// service handles this caller. It is the URL in that region at which to resend the request.
 	Home string `json:"home,omitempty"`
 
 	// RetryAfter is the value of the Retry-After header in seconds, or zero for none.

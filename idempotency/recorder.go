@@ -36,7 +36,7 @@ type recorder struct {
 	body     []byte
 
 	dropped   bool // the body was sent to the client without being buffered
-	sent      bool // the status was sent to the client
+	sent      bool // the status and headers have been written to the client
 	clientErr error
 	returned  chan bool // the channel from CloseNotify; closed when the handler returns
 }

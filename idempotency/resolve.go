@@ -62,8 +62,8 @@ func parentEndpoint(r *http.Request) string {
 }
 
 // Void returns the stored response of a request to a [Keys.Tx] or [Keys.TxMiddleware] route. If the
-// key is unused, Void blocks it, so that a delayed request can never run, and returns
-// retryproof.CodeVoid. For a stored 4xx, Info.State is FAILED. Use it only within
+// idempotency key in scope is unused, Void blocks it, so that a delayed request can never run, and
+// returns retryproof.CodeVoid. For a stored 4xx, Info.State is FAILED. Use it only within
 // retryproof.Config.Retention of the first attempt, because an expired key looks unused.
 func (k *Keys[Tx]) Void(ctx context.Context, scope retryproof.Scope) (Response, retryproof.Info, error) {
 	stored, info, err := retryproof.VoidOnce[storedResponse](ctx, k.client, scope)

@@ -45,7 +45,8 @@ type summary struct {
 	Body  string           `json:"body,omitempty"`
 }
 
-// bodyNotKept is the value of HeaderBody, which marks a replay whose original body is unavailable.
+// bodyNotKept is the value of the Idempotency-Body header on a replayed response whose original
+// body is unavailable.
 const bodyNotKept = "not-kept"
 
 // bodyHeaders lists the headers that describe a response body. They are removed when a summary

@@ -34,8 +34,9 @@ type Route[In, Out any] struct {
 	// webhook sender, would take 202 for success.
 	Pending func(in In, id retryproof.ID) Response
 
-	// Describe returns a phrase such as "the first payment was declined" for a finished operation. It
-	// appears in the error for a reused key. An empty string selects a generic phrase.
+	// Describe returns a phrase such as "the first payment was declined" for the finished operation
+	// id. The phrase appears in the error sent to a client that reuses that operation's idempotency
+	// key for a different request. An empty string selects a generic phrase.
 	Describe func(ctx context.Context, id retryproof.ID) string
 }
 
@@ -115,8 +116,9 @@ func (route Route[In, Out]) respondToError(x *exchange, in In, err error) {
 	}
 }
 
-// writeSucceeded sends 200 with a JSON summary for a request that succeeded but whose result is
-// unavailable. An error status would invite the client to repeat the request with a new key.
+// writeSucceeded sends 200 with only the request's ID and state, for a request that succeeded but
+// whose stored result is unavailable. An error status would invite the client to repeat the request
+// with a new key.
 func (x *exchange) writeSucceeded() {
 	x.writeFinal(Response{Status: http.StatusOK}.summarized(x.info.ID, retryproof.StateSucceeded))
 }

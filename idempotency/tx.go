@@ -81,7 +81,7 @@ type txRoute[Tx any] struct {
 	options *options
 	handle  func(http.ResponseWriter, *http.Request, Tx) error
 
-	middleware bool // the route comes from TxMiddleware, so handle may contain a router
+	middleware bool // created by TxMiddleware, so handle may wrap a router, which is unsafe to rerun
 }
 
 // txRequest holds the state of one HTTP request to a Keys.Tx or Keys.TxMiddleware route.

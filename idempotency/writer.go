@@ -40,8 +40,8 @@ func (r *recorder) ReadFrom(src io.Reader) (int64, error) {
 	return io.Copy(struct{ io.Writer }{r}, src)
 }
 
-// Flush implements http.Flusher. It starts streaming the response if FlushError allows that, and
-// otherwise does nothing.
+// Flush implements http.Flusher. It starts streaming the response to the client, but does nothing
+// if the handler runs in a transaction or the underlying writer cannot flush.
 func (r *recorder) Flush() { _ = r.FlushError() }
 
 // FlushError starts streaming the response. It returns http.ErrNotSupported and keeps buffering if
@@ -96,17 +96,17 @@ func (r *recorder) Push(target string, o *http.PushOptions) error {
 	return http.ErrNotSupported
 }
 
-// SetReadDeadline forwards to the underlying writer.
+// SetReadDeadline calls http.ResponseController.SetReadDeadline on the wrapped ResponseWriter.
 func (r *recorder) SetReadDeadline(t time.Time) error {
 	return http.NewResponseController(r.w).SetReadDeadline(t)
 }
 
-// SetWriteDeadline forwards to the underlying writer.
+// SetWriteDeadline calls http.ResponseController.SetWriteDeadline on the wrapped ResponseWriter.
 func (r *recorder) SetWriteDeadline(t time.Time) error {
 	return http.NewResponseController(r.w).SetWriteDeadline(t)
 }
 
-// EnableFullDuplex forwards to the underlying writer.
+// EnableFullDuplex calls http.ResponseController.EnableFullDuplex on the wrapped ResponseWriter.
 func (r *recorder) EnableFullDuplex() error {
 	return http.NewResponseController(r.w).EnableFullDuplex()
 }

@@ -19,7 +19,8 @@ type Devices interface {
 }
 
 // deviceOf authenticates the buyer, and returns the device named in the URL path and the store of
-// push addresses. It returns CodeNotFound if Deps.Push does not store addresses.
+// push addresses. It returns CodeNotFound if the configured push provider, Deps.Push, does not
+// store addresses.
 func (s *System) deviceOf(r *http.Request) (d delivery.Device, devices Devices, err error) {
 	devices, ok := s.deps.Push.(Devices)
 	if d.Recipient, d.ID, err = s.ownDevice(r); err == nil && !ok {

@@ -16,10 +16,12 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Adjustment is money that moved at the processor without a request from this service: a dispute, a
-// refund made in the dashboard, or the reversal of a dispute or of any refund. It never changes.
+// Adjustment is money that moved at the card processor without a request from this service: a
+// dispute, a refund made in the processor's dashboard, or the reversal of a dispute or of any
+// refund. Once stored, it is never modified.
 type Adjustment struct {
-	// ID is derived from Ref and Type. The adjustment's journal entry and its event have the same ID.
+	// ID is derived from Ref and Type. The adjustment's ledger entry and its outbox event have the
+	// same ID.
 	ID        retryproof.ID `json:"id"`
 	PaymentID retryproof.ID `json:"payment_id"`
 	// Type is EventDisputed, EventDisputeReversed, EventRefundedExternally or EventRefundReversed.
@@ -33,8 +35,8 @@ type Adjustment struct {
 	Currency string `json:"currency"`
 	// Reason is the cardholder's reason for a dispute, or the bank's for returning a refund.
 	Reason string `json:"reason,omitempty"`
-	// Source names what first reported the adjustment: a webhook, or the operator or task that ran a
-	// reconciliation.
+	// Source names what first reported the adjustment: a webhook, or the operator or background task
+	// that reconciled payments with the card processor.
 	Source string `json:"source,omitempty"`
 	// CreatedAt is when the adjustment was recorded in the database.
 	CreatedAt time.Time `json:"created_at,omitzero"`
@@ -110,7 +112,7 @@ func disputeMovement(d psp.Dispute) movement {
 }
 
 // isExternal reports whether a refund was made outside this service, for example in the processor's
-// dashboard. Such a refund has no installation ID in its reference.
+// dashboard. Its Reference lacks the database ID prefix that this service puts on its own refunds.
 func isExternal(r psp.Refund) bool {
 	_, _, ours := retryproof.CutInstallation(r.Reference)
 	return r.ID != "" && !ours
@@ -128,9 +130,10 @@ func externalMovement(r psp.Refund) movement {
 	return m
 }
 
-// withoutOwnRefund keeps a refund that this service made from being recorded again as an external
-// refund, which it resembles once its metadata is edited in the processor's dashboard. If m is such
-// a refund, the result has only the adjustment for its reversal, if there is one.
+// withoutOwnRefund returns m without the adjustment for an external refund if this service actually
+// made that refund, so that it is not recorded twice. A reversal is kept if the refund had
+// succeeded. This service's refunds look external once their metadata is edited in the processor's
+// dashboard.
 func (s *System) withoutOwnRefund(ctx context.Context, id retryproof.ID, m movement) (movement, error) {
 	if m.adjustments[0].Type != EventRefundedExternally {
 		return m, nil
@@ -170,7 +173,8 @@ func (s *System) reversalOf(ctx context.Context, r psp.Refund) (retryproof.ID, [
 }
 
 // chargeOf fetches from the processor the charge that m disputes or refunds, and returns it with
-// the payment ID in its metadata. The ID is empty if the charge was not made by this installation.
+// the payment ID in its metadata. The ID is empty if the charge was not made by this deployment of
+// the service.
 func (s *System) chargeOf(ctx context.Context, m movement) (retryproof.ID, record, error) {
 	if m.chargeID == "" {
 		return "", record{}, nil
@@ -197,9 +201,9 @@ func processorUnavailable(cause error) error {
 var errNotAdjustable = retryproof.Reject(retryproof.CodeStateChanged,
 	"payments: cannot record the dispute or refund: the payment has not succeeded, or has a different charge or currency", nil)
 
-// adjustCharge updates payment id from the processor's charge, and then records on it the dispute
-// or refund m. It returns the number of new adjustments, or CodeNotFound if there is no such
-// payment.
+// adjustCharge updates the payment with the given id to match the card processor's record of its
+// charge, and then records the dispute or refund m on that payment. It returns the number of new
+// adjustments, or CodeNotFound if there is no such payment.
 func (s *System) adjustCharge(ctx context.Context, id retryproof.ID, charge record, m movement, source string) (int, error) {
 	// If the payment is unresolved or lost, the charge resolves or rebuilds it.
 	if err := s.charges.apply(ctx, charge, "lookup"); err != nil {
@@ -217,9 +221,10 @@ func (s *System) adjustCharge(ctx context.Context, id retryproof.ID, charge reco
 	return booked, err
 }
 
-// book records the adjustments in m that payment id does not have yet, with their postings and
-// events, and returns their number. The money has already moved, so it records them even if they
-// exceed the payment's amount, and then opens a conflict for an operator.
+// book records those disputes, refunds and reversals in m that the payment with the given id does
+// not have yet, with their ledger postings and outbox events, and returns how many it recorded. The
+// money has already moved, so it records them even if they exceed the payment's amount, and then
+// flags the payment for an operator's review.
 func (s *System) book(ctx context.Context, id retryproof.ID, m movement, source string) (int, error) {
 	var booked []Adjustment
 	var exceeds bool
@@ -262,8 +267,9 @@ func (s *System) book(ctx context.Context, id retryproof.ID, m movement, source 
 	return len(booked), err
 }
 
-// applyAdjustment stores one adjustment and updates its payment. It posts to the merchant's account
-// in the same transaction, so that the balance does not depend on the delivery of an event.
+// applyAdjustment stores one dispute, refund or reversal and updates its payment. It posts the
+// amount to the merchant's ledger account in the same transaction, so that the balance does not
+// depend on the delivery of an outbox event.
 func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, a Adjustment) error {
 	if a.Currency != p.Currency {
 		return errNotAdjustable

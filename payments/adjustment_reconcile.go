@@ -10,15 +10,16 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// AdjustmentReport is the part of a [Reconciliation] that covers adjustments. It includes the
-// disputes and refunds created in the period, in their current state.
+// AdjustmentReport is the part of a [Reconciliation] that covers money that moved without a request
+// from this service, such as disputes; see [Adjustment]. It includes the disputes and refunds
+// created in the reconciled period, in their current state.
 type AdjustmentReport struct {
-	// Matched counts the adjustments that were already in the database, and Booked those that this
-	// reconciliation added.
+	// Matched counts the adjustments, such as disputes, that were already in the database, and Booked
+	// those that this reconciliation added.
 	Matched int `json:"matched"`
 	Booked  int `json:"booked"`
-	// Missing counts the adjustments that the processor reports and the database still lacks.
-	// Differences lists the first 1,000 of them.
+	// Missing counts the adjustments, such as disputes, that the processor reports and the database
+	// still lacks. Differences lists the first 1,000 of them.
 	Missing     int          `json:"missing"`
 	Differences []Adjustment `json:"differences,omitempty"`
 }
@@ -26,7 +27,7 @@ type AdjustmentReport struct {
 const maxAdjustmentDifferences = 1000
 
 // adjustmentRun holds the state of one comparison of the processor's disputes and refunds with the
-// adjustments in the database.
+// [Adjustment] rows that record them in the database.
 type adjustmentRun struct {
 	*System
 	actor  string
@@ -34,12 +35,13 @@ type adjustmentRun struct {
 	report *AdjustmentReport
 
 	// explained marks, by the processor's ID, the refunds that must not be reported as differences:
-	// those that are recorded as adjustments, and those made on another installation's charges.
+	// those that are stored as an [Adjustment], and those of charges that belong to another database
+	// that shares the processor account.
 	explained map[string]bool
 }
 
 // reconcile compares the processor's disputes and refunds created in [from, to) with the stored
-// adjustments. If r.settle is set, it records the missing ones.
+// [Adjustment] rows. If r.settle is set, it records the missing ones.
 func (r adjustmentRun) reconcile(ctx context.Context, from, to time.Time) error {
 	err := eachListed(ctx, r.deps.Lister.ListDisputes, from, to, func(d psp.Dispute) error {
 		return r.compareOnCharge(ctx, disputeMovement(d))
@@ -108,7 +110,8 @@ func (r adjustmentRun) compare(ctx context.Context, id retryproof.ID, m movement
 	return nil
 }
 
-// eachListed calls f for every record of one of the processor's lists, until f returns an error.
+// eachListed calls f for every record created in [from, to) that list returns from the processor,
+// page by page, until f returns an error.
 func eachListed[T any](
 	ctx context.Context,
 	list func(ctx context.Context, from, to time.Time, after string, limit int) ([]T, string, error),

@@ -15,8 +15,8 @@ import (
 // CreditSum must equal SucceededSum when no work is in flight. Sums are in minor units, across all
 // currencies.
 type Audit struct {
-	// ByState counts payments by state. An idempotency key that was voided before its payment request
-	// arrived counts as a VOID payment.
+	// ByState counts payments by state. An idempotency key that was voided (permanently blocked)
+	// before its payment request arrived counts as a VOID payment.
 	ByState map[retryproof.State]int64
 	// Credits and CreditSum are the number and sum of merchant credits for payments. Debits and
 	// DebitSum are the same for refunds, as positive numbers.
@@ -27,12 +27,14 @@ type Audit struct {
 	RefundsByState map[retryproof.State]int64
 	RefundedSum    int64
 
-	// AdjustmentSum is the signed sum of all [Adjustment] amounts, and AdjustedSum is the sum of their
-	// postings to merchant accounts. The two must be equal.
+	// AdjustmentSum is the signed sum of all [Adjustment] amounts (disputes, external refunds and
+	// their reversals), and AdjustedSum is the sum of their postings to merchant accounts. The two
+	// must be equal.
 	AdjustmentSum, AdjustedSum int64
 
-	// WrongRefunded counts the payments whose Refunded or Disputed field differs from the sum of
-	// their refunds and adjustments, or on which this service refunded more than Amount.
+	// WrongRefunded counts the payments whose Refunded or Disputed field differs from the sum of their
+	// refunds and [Adjustment] rows (such as disputes), or on which this service refunded more than
+	// was paid.
 	WrongRefunded int64
 	// Unbalanced counts journal entries that do not sum to zero in each currency.
 	Unbalanced int64
@@ -41,8 +43,8 @@ type Audit struct {
 
 	// OutboxWaiting counts unsent events, and OutboxDeadLetters those that could not be sent.
 	OutboxWaiting, OutboxDeadLetters int64
-	// InboxDeadLetters counts messages that could not be applied, plus the charges and refunds that
-	// the processor reported and the database does not have.
+	// InboxDeadLetters counts the queue messages that could not be processed, plus the charges and
+	// refunds that the processor reported and the database does not have.
 	InboxDeadLetters int64
 	// NotificationsPending, NotificationsSent and NotificationsRejected count the push notifications
 	// to buyers in each state.
@@ -51,7 +53,8 @@ type Audit struct {
 	ClaimsInProgress int64
 }
 
-// Audit scans every table and recomputes the sums. It is meant for operators and tests.
+// Audit scans the whole database and returns the counts and sums with which to check the service's
+// accounting. It is meant for operators and tests.
 func (r Reader) Audit(ctx context.Context) (Audit, error) {
 	a := Audit{ByState: map[retryproof.State]int64{}, RefundsByState: map[retryproof.State]int64{}}
 	for _, step := range []func(context.Context, *Audit) error{
@@ -64,8 +67,9 @@ func (r Reader) Audit(ctx context.Context) (Audit, error) {
 	return a, nil
 }
 
-// auditStates counts payments and refunds by state. It reads the library's operation records,
-// because the service's own tables show neither UNKNOWN outcomes nor voided keys.
+// auditStates counts payments and refunds by state. It reads package retryproof's record of each
+// request, because the payments and refunds tables show neither UNKNOWN outcomes nor idempotency
+// keys that were voided before use.
 func (r Reader) auditStates(ctx context.Context, a *Audit) error {
 	return r.admin.EachOperation(ctx, func(op admin.Request) bool {
 		switch op.Operation {
@@ -78,8 +82,8 @@ func (r Reader) auditStates(ctx context.Context, a *Audit) error {
 	})
 }
 
-// auditAmounts sums the payments, refunds and adjustments, and checks each payment's Refunded and
-// Disputed fields against its refunds and adjustments.
+// auditAmounts sums the payments, refunds and adjustments (such as disputes), and checks each
+// payment's Refunded and Disputed fields against its refunds and adjustments.
 func (r Reader) auditAmounts(ctx context.Context, a *Audit) error {
 	reserved := map[retryproof.ID]int64{}
 	err := RefundsTable.Each(ctx, r.db, store.List{}, func(refund *Refund) bool {
@@ -118,7 +122,8 @@ func (r Reader) auditAmounts(ctx context.Context, a *Audit) error {
 	})
 }
 
-// auditJournal checks that each entry balances and recomputes the merchants' balances.
+// auditJournal totals the merchants' credits and debits in a, and counts the accounting journal's
+// entries that do not sum to zero and the merchant balances that differ from their postings.
 func (r Reader) auditJournal(ctx context.Context, a *Audit) error {
 	type account struct{ name, currency string }
 	balances := map[account]int64{}

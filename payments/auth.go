@@ -70,7 +70,8 @@ func (s *System) caller(r *http.Request) (string, error) {
 	return p.buyer, err
 }
 
-// payer authenticates a client that may create payments, and returns its caller name.
+// payer authenticates a request to create a payment, which only a buyer or a merchant may make, and
+// returns the name under which that caller's requests are stored.
 func (s *System) payer(r *http.Request) (string, error) {
 	p, err := s.authenticate(r)
 	if err == nil && p.operator != "" {
@@ -108,8 +109,8 @@ func (s *System) forMerchant(r *http.Request, merchant string) error {
 	return nil
 }
 
-// authorizedPayment reads the payment in the path. A payment that the client may not see is
-// reported as not found.
+// authorizedPayment reads the payment whose ID is in the URL path. A payment that the client may
+// not see is reported as not found.
 func (s *System) authorizedPayment(r *http.Request) (Payment, principal, error) {
 	who, err := s.authenticate(r)
 	if err != nil {

@@ -125,9 +125,9 @@ func (s *System) ConsumerLag() time.Duration {
 }
 
 // checkPressure is the background task that determines whether the service is overloaded, so that
-// admit can reject new payments. It counts the events in the outbox and the queue only while they
-// are at Config.MaxBacklog, or after accepting 1% of that many payments, so an idle service makes
-// no query.
+// admit can reject new payments. It recounts the backlog of events in the outbox and the queue only
+// if the last count reached Config.MaxBacklog, or if more than 1% of that many payments have been
+// accepted since, so an idle service makes no query.
 func (s *System) checkPressure(ctx context.Context) (int, error) {
 	now := s.deps.Clock.Now()
 

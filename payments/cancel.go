@@ -38,8 +38,8 @@ func cancelScope(id retryproof.ID, caller string) retryproof.Scope {
 	return retryproof.Scope{Endpoint: "payments/" + string(id) + "/cancel", Caller: caller, Key: keyOfCancel}
 }
 
-// cancelBody is the response to a request to cancel a payment when no refund has been made: the
-// payment has failed, or its refund has yet to start.
+// cancelBody is the response of POST /payments/{id}/cancel when there is no refund to show, either
+// because the payment has failed or because its refund has not started yet.
 type cancelBody struct {
 	refundBody
 	PaymentState string `json:"payment_state"`
@@ -68,9 +68,9 @@ func (s *System) serveCancel(refund http.Handler) http.HandlerFunc {
 }
 
 // mayRefundNow reports whether a request to cancel a successful payment may start the refund
-// itself. It is false if an earlier cancellation is stored and its refund has not started.
-// finishCancellations will make that refund in any case, so a failure of this request would wrongly
-// tell the client that no refund will happen.
+// itself. It is false if an earlier cancellation is still waiting for the background task
+// finishCancellations to start its refund. That refund will happen in any case, but if this request
+// tried it and failed, the client would wrongly conclude that it will not.
 func (s *System) mayRefundNow(ctx context.Context, id retryproof.ID) (bool, error) {
 	ctx, cancel := s.deps.Clock.WithTimeout(ctx, s.config.Deadline)
 	defer cancel()
@@ -146,10 +146,10 @@ func freeKey(tx *store.Tx, id retryproof.ID) error {
 	return nil
 }
 
-// chargeUnlessCanceled sends a charge request. If the payment was canceled after an earlier
-// attempt, it sets [psp.ChargeRequest].Unconfirmed, which uses up the processor's idempotency key
-// without charging the card. If the earlier attempt has already used the key, it sends the original
-// request again to get that attempt's stored result.
+// chargeUnlessCanceled sends a charge request to the processor. On a retry for a payment that has
+// since been canceled, it sets [psp.ChargeRequest].Unconfirmed, which uses up the idempotency key
+// without charging the card. If the processor reports that an earlier attempt already used the key,
+// it resends the original request to get that attempt's stored result.
 func (s *System) chargeUnlessCanceled(ctx context.Context, id retryproof.ID, r psp.ChargeRequest) (psp.Charge, error) {
 	if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Repeat {
 		var err error
@@ -229,7 +229,7 @@ func (s *System) finishCancellation(ctx context.Context, c *cancellation) (done 
 
 // refundCanceled fully refunds a payment that succeeded although it was canceled. It uses the same
 // refund ID as a client's retry of the cancellation, so only one refund is made. It reports true
-// once the refund has succeeded or its failure is recorded as a conflict.
+// once the refund has succeeded or its failure has been flagged for an operator.
 func (s *System) refundCanceled(ctx context.Context, p Payment, caller string) (bool, error) {
 	scope := cancelScope(p.ID, caller)
 	refund := p.refundOf(s.refunds.id(scope), p.Amount)

@@ -105,8 +105,9 @@ func (s charging) reasonToCancel(ctx context.Context, t transfer, r record) (psp
 	return "", &retryproof.WaitError{For: "the buyer to complete 3-D Secure", Until: expiry}
 }
 
-// closeCharge cancels a declined charge at the processor, so that the buyer cannot complete it with
-// another card. It reports whether the payment can now safely be recorded as FAILED.
+// closeCharge cancels a declined charge at the processor, where the buyer could otherwise still
+// complete it with another card. It reports whether the payment can now safely be recorded as
+// FAILED.
 func (s *System) closeCharge(ctx context.Context, id retryproof.ID, chargeID string) (bool, error) {
 	ctx, cancel := s.deps.Clock.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()

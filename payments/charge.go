@@ -29,7 +29,7 @@ func (s *System) defineCharge() error {
 	return s.define(operationCharge, &s.charges)
 }
 
-// decodePayment validates a POST /payments request before its key is claimed.
+// decodePayment validates a POST /payments request before its idempotency key is claimed.
 func (s *System) decodePayment(r *http.Request, scope retryproof.Scope, body []byte) (transfer, error) {
 	if r.URL.RawQuery != "" {
 		// Query parameters are not fingerprinted, so a retry could change them unnoticed.

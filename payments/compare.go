@@ -30,8 +30,9 @@ type comparison struct {
 	cursor    string
 	newest    time.Time
 
-	// lostFrom is the start of a period whose commits the database has lost, and lostAt is when lost
-	// data was last detected. Both are reset to zero once that period's events have been replayed.
+	// lostFrom is the start of the period whose commits were lost, for example in a database restore,
+	// and lostAt is when lost data was last detected. Both are reset to zero once that period's events
+	// have been applied again.
 	lostFrom, lostAt time.Time
 	// hasMissing reports that the processor has a charge or refund that the database lost and that
 	// could not be rebuilt. The missingRecords table lists them.
@@ -53,9 +54,9 @@ var comparisons = store.NewTable("comparisons", func(r *comparison, c *store.Col
 })
 
 const (
-	// compareBusy is the interval between checks of the processor's records for payments that the
-	// database has lost, while there are requests. compareIdle applies otherwise; it is longer because
-	// processors allow read requests only in proportion to the number of transactions.
+	// compareBusy is how often the processor's records are checked for payments that the database has
+	// lost, while the service is handling payments. compareIdle is the interval when it is idle, and
+	// is longer because processors limit reads in proportion to the number of transactions.
 	compareBusy = 10 * time.Second
 	compareIdle = 10 * time.Minute
 
@@ -65,9 +66,9 @@ const (
 	// processorSkew is the most by which the processor's clock may differ from ours.
 	processorSkew = time.Hour
 
-	// replayAfterLoss is how long [System.Replay] is run repeatedly after the service detects that a
-	// database restore has lost commits. That gives recovery time to finish the payments that were in
-	// flight when the backup was taken, so that their events are replayed too.
+	// replayAfterLoss is how long the service keeps reapplying events with [System.Replay] after it
+	// detects that a database restore has lost commits. That gives recovery time to finish the
+	// payments that were in flight when the backup was taken, so that their events are replayed too.
 	replayAfterLoss = time.Minute
 
 	sourceList = "comparison"
@@ -139,9 +140,9 @@ func (o *operation) readComparison(ctx context.Context) (*comparison, error) {
 }
 
 // cachedComparison returns how far the processor's records have been checked against the database.
-// The value is cached for up to a second, which is less than any database restore takes. While the
-// database is down it returns an older value, so that retries can still be served from
-// Deps.KeyStore.
+// The value is cached for up to a second, too short to outlast a database restore. While the
+// database is down it returns the stale value, so that clients' retries can still get their cached
+// responses from Deps.KeyStore.
 func (o *operation) cachedComparison(ctx context.Context) (*comparison, error) {
 	cached := o.compare.cached.Load()
 	if cached == nil {
@@ -168,9 +169,10 @@ func (o *operation) updateComparison(ctx context.Context, change func(*store.Tx,
 	}})
 }
 
-// recordLoss notes that the database has lost commits, for example in a restore, and so schedules a
-// [System.Replay] of the events since the last comparison with the processor. Publishing those
-// events again is not enough, because the queue has already seen them and drops them as duplicates.
+// recordLoss notes that the database has lost commits, for example in a restore, which schedules
+// [System.Replay] to apply again the events since the database was last checked against the
+// processor's records. Republishing them would not work, because the queue would drop them as
+// duplicates.
 func (o *operation) recordLoss(ctx context.Context) error {
 	now := o.s.deps.Clock.Now()
 	return o.updateComparison(ctx, func(_ *store.Tx, c *comparison) {
@@ -202,8 +204,8 @@ func (s *System) CompareOnce(ctx context.Context) (int, error) {
 	return 0, errors.Join(s.charges.runComparison(ctx), s.refunds.runComparison(ctx))
 }
 
-// pacedCompare is like [System.CompareOnce], but skips payments or refunds if their next comparison
-// is not yet due.
+// pacedCompare is like [System.CompareOnce], but checks the processor's charges, and separately its
+// refunds, against the database only if that check is due.
 func (s *System) pacedCompare(ctx context.Context) (int, error) {
 	if s.deps.Lister == nil {
 		return 0, nil
@@ -221,10 +223,9 @@ func (s *System) pacedCompare(ctx context.Context) (int, error) {
 }
 
 // comparisonDue reports whether it is time to check the processor's records for requests that the
-// database has lost: at process start, after compareBusy if this process has called the processor
-// or lost data is being repaired, and otherwise after compareIdle. A lost request is thus found
-// soon, because the process that sent it has either restarted or called the processor since the
-// last check that the database shows.
+// database has lost: at process start, and then every compareIdle. The interval shrinks to
+// compareBusy while lost data is being repaired, or if this process has called the processor since
+// the last check, so that a lost request is found soon.
 func (o *operation) comparisonDue(c *comparison) bool {
 	age := o.s.deps.Clock.Now().Sub(c.checkedAt)
 	active := !c.lostAt.IsZero() || o.compare.calledAt.Load() >= c.checkedAt.UnixMicro()
@@ -235,8 +236,8 @@ func (o *operation) comparisonDue(c *comparison) bool {
 // database lacks. It resumes an unfinished pass if there is one.
 //
 // The start of a pass is committed before anything is listed, and a page's progress is saved only
-// if the comparison row still shows that pass. A failover that loses an already checked request
-// therefore also loses the pass, and the request is checked again.
+// if the comparison row still shows that pass. So if a database failover loses a request that was
+// already checked, it also loses the record of the pass, and the request is checked again.
 func (o *operation) runComparison(ctx context.Context) error {
 	now := o.s.deps.Clock.Now()
 	err := o.updateComparison(ctx, func(_ *store.Tx, c *comparison) {
@@ -272,8 +273,8 @@ func (o *operation) runComparison(ctx context.Context) error {
 	return err
 }
 
-// bookLostAdjustments records the disputes and dashboard refunds created at the processor since the
-// given time, in case a database restore has lost them: the processor does not resend an
+// bookLostAdjustments records the disputes, and the refunds made in the processor's dashboard,
+// since the given time, in case a database restore has lost them: the processor does not resend an
 // acknowledged webhook. The daily reconciliation finds reversals of older disputes and refunds, and
 // any that this call fails to record.
 func (s *System) bookLostAdjustments(ctx context.Context, since time.Time) error {
@@ -332,9 +333,9 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// rebuildLost rebuilds the charges or refunds in page that belong to this installation and have no
-// row in the database. A row is committed before the processor is called, so a request in flight is
-// never mistaken for a lost one.
+// rebuildLost rebuilds the charges or refunds in page, a list from the processor, that were made
+// through this database but no longer have a row in it. A row is committed before the processor is
+// called, so a request in flight is never mistaken for a lost one.
 func (o *operation) rebuildLost(ctx context.Context, page []record) error {
 	var ours []record
 	for _, r := range page {
@@ -362,9 +363,10 @@ func (o *operation) rebuildLost(ctx context.Context, page []record) error {
 	return err
 }
 
-// replayLost applies again the events of a period whose commits the database has lost, if loss has
-// one, and schedules a recount of the merchants' daily totals for it. It starts replayMinAge before
-// the period, to cover the events that were still in the queue when the backup was taken.
+// replayLost repairs the period recorded in loss, if any, whose commits a database restore has
+// lost: it applies the period's events again and schedules a recount of the merchants' daily
+// totals. It also covers the replayMinAge before the period, whose events may still have been in
+// the queue when the backup was taken.
 func (o *operation) replayLost(ctx context.Context, loss *comparison) error {
 	if loss.lostAt.IsZero() {
 		return nil

@@ -15,8 +15,8 @@ type Config struct {
 	// Margin is the allowance for clock skew: how long another process waits after a request's lease
 	// expires before it takes over the request. Defaults to 1 second.
 	Margin time.Duration
-	// ResponseTTL is how long the claim on an idempotency key, which caches the response, is stored.
-	// Later retries are served from the operation's permanent record. Defaults to 24 hours.
+	// ResponseTTL is how long the response to a request is cached under its idempotency key. Later
+	// retries are served from the permanent record of the payment or refund. Defaults to 24 hours.
 	ResponseTTL time.Duration
 	// MaxBody is the maximum size of a request body in bytes. Defaults to 64 KiB.
 	MaxBody int64
@@ -74,8 +74,8 @@ type Config struct {
 	// and to refunds in each process, so three processes can make up to 6 × ResolveRate in total.
 	// Defaults to 5.
 	ResolveRate float64
-	// ResolveUnknownOnly makes recovery skip PENDING payments whose lease has expired, leaving them
-	// to the client's retry.
+	// ResolveUnknownOnly makes background recovery handle only UNKNOWN outcomes. A PENDING payment
+	// whose lease has expired, as after a crash, is then left for the client's retry to finish.
 	ResolveUnknownOnly bool
 	// AlertAfter is the number of inconclusive recovery attempts that raises an alert. Defaults to 10.
 	AlertAfter int
@@ -106,12 +106,13 @@ type Config struct {
 	// TotalsEvery is how often the job that sums the merchants' daily totals polls for new postings.
 	// Defaults to 1 second.
 	TotalsEvery time.Duration
-	// ExternalTotals indicates that another program, such as the Flink job, writes the merchants'
-	// daily totals. The service compares them with the accounting journal, and serves its own sum
-	// where they differ.
+	// ExternalTotals indicates that another program, such as an Apache Flink job, writes the
+	// merchants' daily totals. The service compares them with the accounting journal, and serves its
+	// own sum where they differ.
 	ExternalTotals bool
-	// Alone indicates that no other process can open the database. After a crash, the daily totals
-	// job then resumes without waiting for the previous process's lease to expire.
+	// Alone indicates that no other process can open the database. After a crash, the job that sums
+	// the merchants' daily totals then resumes without waiting for the previous process's lease to
+	// expire.
 	Alone bool
 }
 

@@ -23,9 +23,10 @@ const (
 	creditBatch = 32
 )
 
-// errOtherInstallation rejects a message that another installation published to a shared queue, so
-// that it is redelivered to that installation's workers. Its code is CodeUnavailable, so that this
-// consumer does not dead-letter the message until a day has passed.
+// errOtherInstallation rejects a message on a shared queue that was published by another
+// installation (a deployment with a separate database), so that it is redelivered to that
+// installation's workers. The code CodeUnavailable keeps this consumer from dead-lettering the
+// message for a day.
 var errOtherInstallation = retryproof.Reject(retryproof.CodeUnavailable,
 	"payments: the message belongs to another installation (a separate database) that shares this queue", nil)
 
@@ -93,7 +94,8 @@ func (s *System) decodeMessage(m retryproof.Message) (eventBody, error) {
 	return e, nil
 }
 
-// malformed returns an error that dead-letters the message immediately.
+// malformed returns an error that makes the consumer dead-letter a malformed queue message without
+// retrying it.
 func malformed(message string, cause error) error {
 	return retryproof.Reject(retryproof.CodePermanent, "payments: "+message, cause)
 }
@@ -159,14 +161,14 @@ func printable(text string) string {
 	}, text)
 }
 
-// notificationKey returns the key under which an event's push notification is stored. The key does
-// not include the installation that published the event, because the service applies only its own
-// installation's events.
+// notificationKey returns the key under which an event's push notification is stored. The key omits
+// the event's source, because the service handles only events published from its own database.
 func notificationKey(eventID string) notify.Key {
 	return notify.Key{EventID: eventID, Channel: channelPush}
 }
 
-// notification returns the notification of an event, or nil if the event has not been applied.
+// notification returns the push notification stored for an event, or nil if there is none, as when
+// the event has not been processed yet.
 func (s *System) notification(ctx context.Context, eventID string) (*notify.Record, error) {
 	return notify.In(s.deps.DB).Get(ctx, notificationKey(eventID))
 }

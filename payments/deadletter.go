@@ -16,8 +16,8 @@ const (
 	deadOutbox    = "outbox"    // an outbox event that could not be sent to the queue
 	deadWebhook   = "webhook"   // a webhook that a merchant did not acknowledge
 	deadInbox     = "inbox"     // a queue message that could not be applied
-	deadProcessor = "processor" // a charge or refund that only the processor has
-	deadConflict  = "conflict"  // a payment or refund with conflicting evidence, for an operator to review
+	deadProcessor = "processor" // a charge or refund that the processor has and the database lacks
+	deadConflict  = "conflict"  // a payment or refund with contradictory records, for an operator to review
 )
 
 // deadLetterBody is one entry of GET /operator/dead-letters. It omits the message body, which can
@@ -33,7 +33,8 @@ type deadLetterBody struct {
 	DeadLetteredAt time.Time `json:"dead_lettered_at"`
 }
 
-// maxDeadLetters is the most entries of each kind that GET /operator/dead-letters returns.
+// maxDeadLetters is the most dead letters of each kind (outbox, inbox and so on) that GET
+// /operator/dead-letters returns.
 const maxDeadLetters = 200
 
 // listDeadLetters serves GET /operator/dead-letters, oldest first.
@@ -95,7 +96,7 @@ func bodyOfConflict(c admin.Conflict) deadLetterBody {
 
 // redrive serves POST /operator/dead-letters/{hop}/{id}/redrive. Depending on hop, the kind of dead
 // letter, it returns an event or webhook to its outbox, applies a queue message immediately, or
-// dismisses a conflict. Repeating it is safe and returns 404.
+// dismisses an entry that only needed an operator's review. Repeating it is safe and returns 404.
 func (s *System) redrive(r *http.Request, operator string) (any, error) {
 	ctx, hop, id := r.Context(), r.PathValue("hop"), r.PathValue("id")
 
@@ -128,7 +129,7 @@ func (s *System) redrive(r *http.Request, operator string) (any, error) {
 }
 
 // redriveMessage retries a dead-lettered queue message. listedID is its ID as GET
-// /operator/dead-letters shows it: escaped, and without this installation's prefix.
+// /operator/dead-letters shows it: escaped, and without the prefix that identifies this database.
 func (s *System) redriveMessage(ctx context.Context, listedID string) error {
 	id, _ := retryproof.UnescapeID(listedID)
 	err := s.client.Redrive(ctx, subscriptionCredit, s.reference(retryproof.ID(id)))
@@ -142,7 +143,8 @@ func (s *System) redriveMessage(ctx context.Context, listedID string) error {
 	return err
 }
 
-// annotateRedrive adds the redrive to the audit trail of the event's payment or refund, if it exists.
+// annotateRedrive notes that an operator retried a dead-lettered event, in the audit trail of the
+// event's payment or refund. It does nothing if that payment or refund does not exist.
 func (s *System) annotateRedrive(ctx context.Context, eventID, operator, hop string) {
 	op := &s.refunds
 	if paymentOf(eventID) != "" {

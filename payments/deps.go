@@ -31,12 +31,13 @@ type PSP interface {
 	// Cancel ensures that a charge which has not succeeded never will, and returns its current state.
 	// If it is too late to cancel, it still returns that state and a nil error. reason may be empty.
 	Cancel(ctx context.Context, id string, reason psp.CancelReason) (psp.Charge, error)
-	// Find returns every charge with the given reference. An empty result does not prove that
-	// there is none, because the search index may lag.
+	// Find returns every charge created with the given [psp.ChargeRequest].Reference. An empty result
+	// does not prove that there is none, because the search index may lag.
 	Find(ctx context.Context, reference string) ([]psp.Charge, error)
 	// Refund refunds a charge, or replays the result of an earlier call with the same key.
 	Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error)
-	// FindRefunds returns every refund of a charge that has the given reference.
+	// FindRefunds returns the charge's refunds that were created with the given
+	// [psp.RefundRequest].Reference.
 	FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error)
 	// Webhook verifies a webhook's signature and age, and parses it. It must not retain payload.
 	Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error)
@@ -70,27 +71,28 @@ type Metrics interface {
 	Add(name string, n float64, labels ...string)
 }
 
-// Deps holds the dependencies of a [System]. They are all that differs between production, the
-// embedded mode and the simulator.
+// Deps holds the dependencies of a [System]. They are all that differs between production, a single
+// process with an embedded database, and the simulator.
 type Deps struct {
 	// DB stores all state and must have the schemas returned by [Tables]. Required.
 	DB store.DB
 	// KeyStore is a separate database for the claims on idempotency keys and their cached responses.
-	// StrongClaims makes it authoritative across Regions, so that no payment runs while it is down;
-	// see [retryproof.Config]. Optional.
+	// With StrongClaims, it rather than DB decides which attempt holds a key, and no payment runs
+	// while it is down; see [retryproof.Config]. Optional.
 	KeyStore     store.DB
 	StrongClaims bool
 	// Regions gives each merchant a home Region, the only one that accepts its payments and refunds.
 	// The home is the Region of its first payment, until [region.Directory.Move] changes it. Every
-	// Region must use the same DB. Set the fields Here, either Regions or Address, and optionally
-	// Routing and Transport; the service sets the others. If nil, this process serves every merchant.
+	// Region must use the same DB. In the region.Config, set Here, either Regions or Address, and
+	// optionally Routing and Transport; the service sets the other fields. If nil, this process serves
+	// every merchant.
 	Regions *region.Config
 	// Queue carries events from the outbox to the workers. Required.
 	Queue queue.Queue
 	// PSP is the card processor. Required.
 	PSP PSP
-	// Push sends notifications to authenticated buyers. If it also implements [Devices], the API
-	// accepts device addresses. Optional.
+	// Push sends notifications to authenticated buyers. If it also implements [Devices], buyers can
+	// register their devices' push addresses through the API. Optional.
 	Push notify.Sender
 
 	// Webhook returns the endpoint that receives a merchant's events, or false if it has none. It must
@@ -125,12 +127,12 @@ type Deps struct {
 	// Window is a store that tracks the orders paid within Config.OrderWindow, so that a second
 	// payment for one of them, with a different idempotency key, is declined. It may lose data or be
 	// unavailable, so a cache such as Valkey is suitable. It needs the schemas in window.Tables.
-	// Without it, both payments succeed and a conflict is recorded for an operator.
+	// Without it, both payments succeed and the second is flagged for an operator.
 	Window store.DB
-	// Movements supplies the credits and debits that are summed into the merchants' daily totals. Once
-	// the totals are saved, it must remove the postings that it delivered with [ledger.Feed.Confirm],
-	// because the daily check against the journal skips any total that still has postings in that
-	// feed. Defaults to reading the feed.
+	// Movements supplies the credits and debits that are summed into the merchants' daily totals.
+	// Defaults to reading a [ledger.Feed]. A custom source must call [ledger.Feed.Confirm] once the
+	// totals are saved, because the daily check of totals against the accounting journal skips any
+	// total that has unconfirmed postings.
 	Movements stream.Source[Movement]
 
 	// Clock provides the time. Defaults to clock.System().

@@ -12,9 +12,10 @@ import (
 
 // Optional headers of POST /payments that number a device's payments.
 //
-// A reinstalled app has lost its journal of idempotency keys. If it numbers its payments with a
-// counter, it can call GET /devices/{device}/last-action before it lets the user pay again. The
-// numbers never expire. They neither order nor deduplicate requests; the idempotency key does.
+// A reinstalled app has lost its stored idempotency keys. If it numbers its payments, it can call
+// GET /devices/{device}/last-action to see its latest payment before it lets the user pay again.
+// The numbers never expire. They are not used to order requests, or to deduplicate them, which the
+// idempotency key does.
 const (
 	// HeaderDevice identifies the device: 1 to 64 visible ASCII characters, without a comma,
 	// slash, backslash or percent sign.
@@ -70,7 +71,8 @@ func readDevice(h http.Header) (deviceAction, error) {
 
 const deviceIDRule = "a device ID must have 1 to 64 visible ASCII characters and no comma, slash, backslash or %"
 
-// acceptedAction is the value stored for a device's sequence number: the payment that used it.
+// acceptedAction records which payment was sent with a given Device-Action header, the sequence
+// number that a device gives each of its payments.
 type acceptedAction struct {
 	PaymentID retryproof.ID `json:"payment_id"`
 }
@@ -78,9 +80,9 @@ type acceptedAction struct {
 // recordAction links a device's sequence number to a payment. A number below the latest one is
 // accepted too, but one that another payment has used is rejected.
 //
-// Package sequence keeps only the latest entry for each Subject, so the number itself is used as
-// the Subject and its entry is never replaced. If the device were the Subject, a number whose
-// payment was deleted would hide earlier numbers. If the payment were, one number could have two
+// Package sequence keeps only the latest entry for each [sequence.Write].Subject, so the number
+// itself is the Subject and its entry is never replaced. With one entry per device, a number whose
+// payment was deleted would hide earlier numbers. With one per payment, a number could have two
 // payments.
 func (s *System) recordAction(ctx context.Context, d deviceAction, id retryproof.ID, caller string) error {
 	if d.device == "" {
@@ -148,8 +150,8 @@ func (s *System) lastAction(r *http.Request) (any, error) {
 	return s.findLastAction(r.Context(), sequence.CounterID{Stream: streamPayments, Caller: caller, Device: device})
 }
 
-// findLastAction returns the device's highest sequence number that has a payment, with that
-// payment.
+// findLastAction returns a device's latest payment and its sequence number, which the device sent
+// in the Device-Action header.
 //
 // Some numbers have no payment: a number is recorded before its payment, and a payment that never
 // reached the processor is deleted. Numbers are read before payments, so an accepted payment is
@@ -185,8 +187,8 @@ func (s *System) findLastAction(ctx context.Context, counter sequence.CounterID)
 	}
 }
 
-// acceptedPayment reads the payment that a device's sequence number points to. found is false if
-// the payment was never stored or was deleted, even if its idempotency key was voided afterwards.
+// acceptedPayment reads the caller's payment with the given ID. found is false if the payment was
+// never stored, was deleted, or is only the placeholder for a voided idempotency key.
 func (s *System) acceptedPayment(
 	ctx context.Context,
 	id retryproof.ID,

@@ -31,9 +31,9 @@ func (s *System) checkOrderWindow(ctx context.Context, t transfer) error {
 	return context.Cause(ctx) // do not start the charge if the check used up the lease
 }
 
-// orderIsTaken tries to reserve t's order in Deps.Window, and reports whether another payment holds
-// it. It first releases a reservation whose payment has failed, is fully refunded or is not in the
-// database; a payment is stored before it reserves, so a missing one is not in flight. On an error
+// orderIsTaken tries to reserve the order of payment t in Deps.Window, and reports whether another
+// payment has already reserved it. It releases that reservation instead if the other payment has
+// failed, is fully refunded or is not in the database (a payment in flight always is). On an error
 // it reports false.
 func (s *System) orderIsTaken(ctx context.Context, t transfer) bool {
 	orders := window.Window{DB: s.deps.Window, Clock: s.deps.Clock, Observe: s.observeWindow}
@@ -62,8 +62,8 @@ func (s *System) orderIsTaken(ctx context.Context, t transfer) bool {
 }
 
 // paidOrder is a row that links a buyer's order to a successful payment. An order has several rows
-// only if it was paid more than once. A second payment is detected when its insert of the order's
-// first row conflicts, so the usual case needs no separate query.
+// only if it was paid more than once. Each payment tries to insert the order's first row, so a key
+// conflict reveals a second payment without a separate query.
 type paidOrder struct{ order, payment retryproof.ID }
 
 var paidOrders = store.NewTable("paid_orders", func(o *paidOrder, c *store.Columns) {
@@ -122,8 +122,9 @@ func fullyRefunded(tx *store.Tx, id retryproof.ID) bool {
 }
 
 // duplicateOf records that t has paid its order and returns an earlier payment of the same order,
-// or "" if there is none. It also returns "" if t was rebuilt after a database restore, because a
-// refund of the earlier payment may not be rebuilt yet; flagRebuiltDuplicates checks t later.
+// or "" if there is none. It also returns "" if t was rebuilt from the processor's records after a
+// database restore, because the earlier payment may have a refund that is yet to be rebuilt;
+// flagRebuiltDuplicates checks t later.
 func duplicateOf(tx *store.Tx, t transfer) (retryproof.ID, error) {
 	first, err := markOrderPaid(tx, t)
 	if t.rebuilt() {
@@ -132,8 +133,8 @@ func duplicateOf(tx *store.Tx, t transfer) (retryproof.ID, error) {
 	return first, err
 }
 
-// flagRebuiltDuplicates records a conflict for each payment created in [from, to) that was rebuilt
-// after a database restore and whose order was already paid.
+// flagRebuiltDuplicates flags, for an operator to review, each payment created in [from, to) that
+// was rebuilt after a database restore and whose order was already paid.
 func (s *System) flagRebuiltDuplicates(ctx context.Context, from, to time.Time) error {
 	return s.charges.eachSuccess(ctx, from, to, func(id retryproof.ID) error {
 		stored, err := s.charges.runner.Get(ctx, id)
@@ -153,7 +154,8 @@ func (s *System) flagRebuiltDuplicates(ctx context.Context, from, to time.Time) 
 	})
 }
 
-// flagDuplicateOrder records a conflict if another payment had already paid the event's order.
+// flagDuplicateOrder flags the event's payment for an operator to review if another payment had
+// already paid the same order.
 func (s *System) flagDuplicateOrder(ctx context.Context, e eventBody) error {
 	if e.DuplicateOf == "" {
 		return nil

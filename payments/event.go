@@ -34,7 +34,8 @@ var eventSigns = map[string]int64{
 }
 
 // informational reports whether an event type is known and needs no work from the consumer that
-// credits merchants. That is true of failures and adjustments.
+// credits merchants. That is true of the events for failures and for an [Adjustment], such as a
+// dispute.
 func informational(eventType string) bool {
 	_, known := eventSigns[eventType]
 	return known && eventType != EventSucceeded && eventType != EventRefunded

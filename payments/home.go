@@ -16,7 +16,8 @@ import (
 // start to move money are routed to the merchant's home.
 
 // forwardMargin is how much longer than Config.Deadline a request may take when it is forwarded to
-// the merchant's home Region. That Region needs the extra time to record an unknown outcome.
+// the merchant's home Region. If the request times out there, that Region needs the extra time to
+// record that its outcome is unknown.
 const forwardMargin = 3 * time.Second
 
 // fence returns the database wrapper that rejects writes for a merchant whose home is another
@@ -40,7 +41,8 @@ func (s *System) fencedDB() store.DB {
 	return s.fence()
 }
 
-// merchantKey is the context key under which atHome passes the merchant to the router.
+// merchantKey is the context key under which atHome passes the merchant's ID to the router that
+// forwards requests to the merchant's home Region.
 type merchantKey struct{}
 
 func (s *System) initRouter() (err error) {
@@ -116,8 +118,8 @@ func (s *System) merchantOfOrder(r *http.Request) (string, error) {
 	return order.MerchantID, nil
 }
 
-// merchantOfPayment returns the merchant of the payment in the URL path, or "" if the ID belongs to
-// an idempotency key that was voided before its request arrived.
+// merchantOfPayment returns the merchant of the payment in the URL path, or "" if the payment has
+// none because its idempotency key was voided before the payment request arrived.
 func (s *System) merchantOfPayment(r *http.Request) (string, error) {
 	ctx, cancel := s.deps.Clock.WithTimeout(r.Context(), s.config.Deadline)
 	defer cancel()

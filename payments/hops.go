@@ -29,7 +29,8 @@ const (
 	hopPush     = "push provider"
 )
 
-// paymentOf returns the payment ID in the ID of a payment.succeeded event, or "" for other events.
+// paymentOf extracts the payment ID from the ID of a payment.succeeded event, which has the form
+// "pay_…:SUCCEEDED". It returns "" for other events.
 func paymentOf(eventID string) retryproof.ID {
 	id, what, _ := strings.Cut(eventID, ":")
 	if what != "SUCCEEDED" || !strings.HasPrefix(id, "pay_") {

@@ -10,19 +10,21 @@ import (
 )
 
 const (
-	// limitWindow is how long an exhausted per-caller limit on declines or voids takes to refill.
+	// limitWindow is how long a caller's exhausted rate limit, on declined payments or on voided
+	// idempotency keys, takes to refill.
 	limitWindow = 10 * time.Minute
 
 	// maxLimited is the most callers that one rate limiter tracks in memory.
 	maxLimited = 100_000
 )
 
-// limits holds this process's per-caller rate limits on declined payments and voided keys. They are
-// in memory, so that a flood of requests costs no database writes.
+// limits holds this process's per-caller rate limits on declined payments and on voiding
+// (permanently blocking) unused idempotency keys. They are in memory, so that a flood of requests
+// costs no database writes.
 type limits struct {
 	declines         allowance // limits declined payments, per buyer
 	merchantDeclines allowance // limits declines of the payments that a merchant creates, per merchant
-	voids            allowance // limits voided idempotency keys, per caller
+	voids            allowance // limits how many unused idempotency keys each caller can void (block)
 }
 
 // allowance is a token bucket per caller, which holds size tokens and refills in limitWindow. A

@@ -13,12 +13,12 @@ import (
 // succeeded and are not fully refunded. The row is written in the same transaction as the payment,
 // so its primary key lets only one of two concurrent payments reach the processor.
 //
-// An order normally has one live payment. A reversed refund, or a payment rebuilt after a database
-// restore, cannot be rejected and may add another. The order cannot be paid again until none is
-// left.
+// An order normally has one live payment. It can gain another if the bank reverses a refund or a
+// payment is rebuilt after a database restore, because neither can be rejected. The order cannot be
+// paid again until it has no live payment.
 //
-// Only payments that the merchant creates have a row. A buyer chooses the order ID and the amount,
-// and could otherwise block the orders of others.
+// Only payments that the merchant creates have a row. Otherwise a buyer, who chooses the order ID
+// and the amount, could block other buyers' orders.
 type liveOrder struct {
 	merchant, order string
 	holders         []byte // the order's live payments, as a JSON array of orderHolder
@@ -119,9 +119,9 @@ func orderTaken(by retryproof.ID) error {
 	}
 }
 
-// otherLivePayment returns a payment that paid the merchant's order before t did, or "" if there is
-// none or either of the two is fully refunded. It writes nothing, because [System.Replay] may call
-// it after t has been refunded.
+// otherLivePayment returns an earlier successful payment of the same order as the merchant-created
+// payment t, or "" if there is none or either payment is fully refunded. It writes nothing, because
+// [System.Replay] may call it after t has been refunded.
 func otherLivePayment(tx *store.Tx, t transfer) (retryproof.ID, error) {
 	holders, err := holdersOf(liveOrders.Get(tx, t.orderKey()...))
 	for _, earlier := range holders[:max(0, holders.index(t.PaymentID))] {

@@ -5,8 +5,8 @@ import (
 	"github.com/retryproof/retryproof/patterns/notify"
 )
 
-// observer turns the events that the retryproof client reports into metrics and into the
-// per-payment counters of GET /payments/{id}/hops.
+// observer turns each [retryproof.Observation], such as a replayed request or a sent event, into
+// metrics and into the per-payment counters of GET /payments/{id}/hops.
 type observer struct{ *System }
 
 // Observe implements [retryproof.Observer]: it counts an operation, outbox or inbox event in the
@@ -28,8 +28,9 @@ func (s observer) Observe(o retryproof.Observation) {
 	}
 }
 
-// These tables map the events that the retryproof client reports to the counter names in GET
-// /payments/{id}/hops. Other events appear only in the metrics.
+// These tables translate [retryproof.Observation] event names, such as "replay", into the names of
+// the per-payment counters shown by GET /payments/{id}/hops. Other events appear only in the
+// metrics.
 var (
 	requestCounters = map[string]struct{ hop, counter string }{
 		"first":       {hopAPI, "first requests"},

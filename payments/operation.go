@@ -13,7 +13,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// The operations' names are part of the processor's idempotency keys and must never change.
+// The names of the two operations that call the card processor. The idempotency keys sent to it are
+// derived from these names, so they must never change.
 const (
 	operationCharge = "charge"
 	operationRefund = "refund"
@@ -37,9 +38,9 @@ type operation struct {
 	compare compareState
 
 	kind         string // "payment" or "refund"
-	from, to     string // the journal accounts between which a success moves the amount
+	from, to     string // the ledger accounts between which a successful call moves the money
 	eventType    string
-	failedType   string // the event type of a failure
+	failedType   string // the type of the event published when a payment or refund fails
 	rejectedCode string // the failure code if the processor rejects the request as invalid
 }
 
@@ -50,8 +51,8 @@ type direction interface {
 	// save writes the payment's or refund's row with the given outcome, or deletes the row if the
 	// outcome's state is empty.
 	save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcome) error
-	// describeOutcome explains a final outcome to a client that has reused its key. It returns ""
-	// if the row cannot be read.
+	// describeOutcome returns text that describes how a payment or refund ended, for a client that has
+	// reused its idempotency key. It returns "" if the payment or refund cannot be read.
 	describeOutcome(ctx context.Context, id retryproof.ID) string
 
 	// send calls the processor to move the money.
@@ -220,8 +221,8 @@ func isMismatch(err error) bool {
 }
 
 // verify returns the outcome in the processor's record r, or a *retryproof.MismatchError if its
-// reference, amount or currency differs from t's. Responses, lookups and webhooks all pass this
-// check.
+// payment or refund ID, amount or currency differs from t's. It is applied to every record, whether
+// from a response, a search or a webhook.
 func (o *operation) verify(t transfer, r record) (string, error) {
 	var detail string
 	switch format := o.s.deps.Currencies.Format; {
@@ -271,9 +272,9 @@ func (o *operation) commit(ctx context.Context, tx *store.Tx, t transfer, ref st
 	return t.responseBody(success), o.s.publish(ctx, tx, o.eventType, event)
 }
 
-// abort records that a payment or refund has failed or was voided by an operator, and publishes its
-// event. If the request had no effect and its idempotency key is being released for reuse, it
-// deletes the payment's or refund's row instead.
+// abort records that a payment or refund has failed or that an operator has voided it, and
+// publishes a failure event. If the request had no effect and its idempotency key is being released
+// for reuse, it deletes the payment's or refund's row instead.
 func (o *operation) abort(ctx context.Context, tx *store.Tx, t transfer, failure *retryproof.Failure) error {
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	result := outcome{state: attempt.State}
@@ -289,7 +290,8 @@ func (o *operation) abort(ctx context.Context, tx *store.Tx, t transfer, failure
 	return o.s.publish(ctx, tx, o.failedType, event)
 }
 
-// resolve records an outcome that an operator or a reconciliation has determined.
+// resolve records the outcome of an unresolved payment or refund, as determined by an operator or
+// by reconciliation with the processor's records.
 func (o *operation) resolve(ctx context.Context, id retryproof.ID, result outcome, actor, reason string) error {
 	if result.state != retryproof.StateSucceeded {
 		// save enforces this, but its error would be reported as a failed transaction.
@@ -312,8 +314,8 @@ func (o *operation) resolve(ctx context.Context, id retryproof.ID, result outcom
 	return o.runner.Resolve(ctx, id, resolution)
 }
 
-// reference returns the identifier of a payment or refund at the processor. The installation
-// prefix lets several databases share one processor account.
+// reference returns the identifier that is stored with a payment or refund at the processor: id,
+// prefixed with this database's ID so that several databases can share one processor account.
 func (s *System) reference(id retryproof.ID) string { return s.deps.DB.ID().Name(string(id)) }
 
 // currentRow returns a payment's or refund's row before it is saved with the state next. If next is

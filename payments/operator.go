@@ -48,7 +48,8 @@ type operatorRefund struct {
 	Evidence  []evidenceBody   `json:"evidence"`
 }
 
-// operatorView reads the payment in the path, with its refunds and audit trails.
+// operatorView returns an operator's view of the payment whose ID is in the URL path, with its
+// refunds and audit trails.
 func (s *System) operatorView(r *http.Request) (operatorPayment, error) {
 	ctx := r.Context()
 	p, err := s.reader.Payment(ctx, retryproof.ID(r.PathValue("id")), AnyCaller)

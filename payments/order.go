@@ -72,7 +72,7 @@ func (o Order) Fingerprint() retryproof.Fingerprint {
 	return retryproof.FingerprintOf(fields...)
 }
 
-// check returns an error for the first invalid field.
+// check returns an error for the order's first invalid field.
 func (o Order) check(merchants []string, currencies psp.Currencies) error {
 	if err := checkField("order_id", o.OrderID); err != nil {
 		return err
@@ -127,7 +127,8 @@ func (o Order) checkSender(merchant string) error {
 	return nil
 }
 
-// checkField rejects a value that is empty, too long or contains control characters.
+// checkField returns an error if value, a string field of an order, is empty, too long or contains
+// control characters.
 func checkField(name, value string) error {
 	if value == "" {
 		return invalid(name + " is missing")
@@ -147,7 +148,8 @@ func checkText(name, value string, limit int) error {
 
 var errUnknownMerchant = invalid("merchant_id is not a known merchant")
 
-// checkMerchant validates the ID's syntax and, if merchants is not empty, that it is listed.
+// checkMerchant returns an error if id is not a valid merchant ID, or if merchants is not empty and
+// does not contain it.
 func checkMerchant(id string, merchants []string) error {
 	if err := checkField("merchant_id", id); err != nil {
 		return err
@@ -179,7 +181,8 @@ func ParseOrder(body []byte, merchants []string, currencies psp.Currencies) (Ord
 	return parseOrder(body, "", merchants, currencies)
 }
 
-// parseOrder is ParseOrder for an order from the given merchant, or from a buyer if that is empty.
+// parseOrder is like ParseOrder, but takes the authenticated merchant that sent the order, or "" if
+// a buyer sent it.
 func parseOrder(body []byte, merchant string, merchants []string, currencies psp.Currencies) (Order, error) {
 	members, err := idempotency.ObjectMembers(body) // strict: UTF-8, surrogates, repeated members
 	if err != nil {

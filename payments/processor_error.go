@@ -51,7 +51,8 @@ func (s *System) logProcessorError(ctx context.Context, id retryproof.ID, err er
 	}
 }
 
-// replayedRejection describes a rejection that the processor has stored under an idempotency key.
+// replayedRejection returns the error to log when the processor responds to a retry with the
+// rejection that it stored for an earlier request with the same idempotency key.
 func replayedRejection(code, requestID string) error {
 	return invalid("the card processor replayed its earlier rejection for this idempotency key: code " +
 		code + ", request " + requestID)

@@ -77,10 +77,10 @@ func (r Reader) voidedPayment(ctx context.Context, id retryproof.ID, caller stri
 	}, nil
 }
 
-// currentState returns the state to report for a payment or refund whose row has the state stored.
-// A row shows an unknown outcome as PENDING, so it reads the retryproof operation record and
-// returns UNKNOWN if that does. Otherwise it returns stored, even if the operation has ended since
-// the row was read, so that the state matches the row's other fields.
+// currentState returns the state to report for a payment or refund, given the state stored in its
+// row. Rows store an unknown outcome as PENDING, so it returns UNKNOWN if the retryproof library's
+// record of the request is UNKNOWN. Otherwise it returns stored, even if the request has finished
+// since the row was read, so that the state matches the row's other fields.
 func (r Reader) currentState(ctx context.Context, id retryproof.ID, stored retryproof.State) (retryproof.State, error) {
 	if stored.Final() {
 		return stored, nil
@@ -163,8 +163,9 @@ func (r Reader) paymentRows(ctx context.Context, q Query) ([]Payment, error) {
 	return page, err
 }
 
-// position returns where a page starts in an index that ends with created_at: at from, or after
-// the given row if that is later.
+// position returns the key after which a page starts, in an index of the prefix columns followed by
+// created_at. The page starts at the time from, or after the row (afterTime, afterID) if that is
+// later.
 func position(prefix []store.Value, from, afterTime time.Time, afterID retryproof.ID) []store.Value {
 	switch {
 	case afterID != "" && !afterTime.Before(from):

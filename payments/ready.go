@@ -78,9 +78,9 @@ func (s *System) probe(ctx context.Context, now time.Time) *probeResult {
 	}
 }
 
-// checkClaims returns an error if Deps.StrongClaims is set and Deps.KeyStore cannot be read,
-// because no payment can run then. It reads a row that does not exist: in a linearizable store,
-// even that needs a quorum.
+// checkClaims returns an error if idempotency keys must be claimed in a strongly consistent store
+// (Deps.StrongClaims) and that store cannot be read, because no payment can run then. It reads a
+// row that does not exist, since even that read needs a quorum.
 func (s *System) checkClaims(ctx context.Context) error {
 	if !s.deps.StrongClaims {
 		return nil
@@ -89,7 +89,8 @@ func (s *System) checkClaims(ctx context.Context) error {
 	return err
 }
 
-// checkEvents returns an error if this process has been unable to send or receive events.
+// checkEvents returns an error if this process keeps failing to send events to the queue or to
+// receive them from it.
 func (s *System) checkEvents(ctx context.Context, now time.Time) error {
 	const impact = "payments are accepted, but crediting them to merchants is delayed: "
 	for _, task := range s.client.FailingTasks(stalledAfter) {

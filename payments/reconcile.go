@@ -18,14 +18,15 @@ type Reconciliation struct {
 	Payments    reconcile.Report `json:"payments"`
 	Refunds     reconcile.Report `json:"refunds"`
 	Adjustments AdjustmentReport `json:"adjustments"`
-	// OtherInstallations counts the processor's records that were skipped because they belong to
-	// another installation.
+	// OtherInstallations counts the charges and refunds at the processor that were skipped because
+	// another installation of this service, with its own database, created them.
 	OtherInstallations int `json:"other_installations"`
 }
 
 // Reconcile compares the processor's charges, refunds and disputes created in [from, to) with the
-// database. With c.Settle, it rebuilds lost payments and refunds, books missing adjustments, and
-// resolves unknown outcomes with actor in their audit trail. It requires Deps.Lister.
+// database. If c.Settle is set, it also repairs differences: it rebuilds lost payments and refunds,
+// records any missing [Adjustment] such as a dispute, and resolves unknown outcomes, naming actor
+// in their audit trail. It requires Deps.Lister.
 func (s *System) Reconcile(
 	ctx context.Context,
 	actor string,
@@ -159,8 +160,8 @@ func (b localBook) List(
 }
 
 // Get implements [reconcile.Ledger]: it returns the payment or refund whose ID is reference. It
-// reads the library's operation record, so it also finds voided idempotency keys, which have no
-// row.
+// reads the retryproof library's record of the request, so it also finds voided idempotency keys,
+// which have no row in the payments or refunds table.
 func (b localBook) Get(ctx context.Context, reference string) (reconcile.Entry, bool, error) {
 	stored, err := b.runner.Get(ctx, retryproof.ID(reference))
 	if isNotFound(err) {
@@ -215,10 +216,12 @@ func fromCursor(s string) (retryproof.ID, time.Time, error) {
 	return retryproof.ID(id), time.UnixMicro(at).UTC(), nil
 }
 
-// maxPeriod limits the period of a reconciliation or replay requested over HTTP.
+// maxPeriod is the longest time range that an operator can reconcile, or check for lost events, in
+// one HTTP request.
 const maxPeriod = 31 * 24 * time.Hour
 
-// periodBody is the request body of a reconciliation or replay.
+// periodBody is the time range in an operator's request to reconcile with the processor or to apply
+// lost events.
 type periodBody struct {
 	From time.Time `json:"from"`
 	To   time.Time `json:"to"`

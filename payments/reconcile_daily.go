@@ -31,7 +31,8 @@ const (
 	dailyActor = "daily reconciliation"
 	dayLength  = 24 * time.Hour
 
-	// reversalPeriod is how long after its creation a dispute or refund is checked for a reversal.
+	// reversalPeriod is how long after a dispute or refund is created the daily reconciliation
+	// keeps checking whether it was reversed, that is, whether its funds came back.
 	reversalPeriod = 120 * dayLength
 
 	// dailyDelay is how long the daily reconciliation waits after a day ends, so that the day's
@@ -49,8 +50,8 @@ const (
 
 // ReconcileOnce compares the database with the processor for the next UTC day that ended over an
 // hour ago, and returns 1 if there was such a day. It repairs the differences that it can, and
-// opens a conflict for each of the others. The first day reconciled is the day of its first call.
-// It does nothing without Deps.Lister.
+// flags the others as conflicts for an operator. The first day reconciled is the day of its first
+// call. It does nothing without Deps.Lister.
 func (s *System) ReconcileOnce(ctx context.Context) (int, error) {
 	if s.deps.Lister == nil {
 		return 0, nil
@@ -106,10 +107,10 @@ func (s *System) leaseDay(ctx context.Context) (time.Time, error) {
 	})
 }
 
-// flagDifference opens a conflict if a difference found by the daily reconciliation needs an
-// operator. It skips unknown outcomes, which have their own alert. It also skips records that only
-// the processor has: this service's were already flagged when they could not be rebuilt, and the
-// rest may belong to another application on the same processor account.
+// flagDifference records a conflict for an operator to review, if a difference found by the daily
+// reconciliation needs one. It skips unknown outcomes, which have their own alert. It also skips
+// charges and refunds that only the processor has: those made by this service were flagged when
+// they could not be rebuilt, and the rest may belong to another application on the same account.
 func (s *System) flagDifference(ctx context.Context, d reconcile.Difference) error {
 	harmless := []reconcile.Kind{reconcile.SettledLate, reconcile.Resolvable, reconcile.Unresolved}
 	if d.Settled || d.Local == nil || slices.Contains(harmless, d.Kind) {
@@ -126,7 +127,8 @@ type Checked struct {
 	// Compared is the time up to which the database is known to have every charge and refund that the
 	// processor has; see [System.CompareOnce].
 	Compared time.Time
-	// Reconciled is the start of the next day to reconcile; see [System.ReconcileOnce].
+	// Reconciled is the start of the first UTC day that has not been reconciled with the processor;
+	// see [System.ReconcileOnce].
 	Reconciled time.Time
 }
 

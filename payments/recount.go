@@ -33,9 +33,8 @@ var recounts = store.NewTable("totals_recounts", func(r *recount, c *store.Colum
 	store.Int(c, "differences", &r.wrong)
 })
 
-// correctionsPerCheckpoint is the most daily totals that are corrected at a time. The job that sums
-// the totals saves them in one transaction (a checkpoint), and DynamoDB allows only 100 rows per
-// transaction.
+// correctionsPerCheckpoint is how many of the merchants' daily totals are corrected in one
+// transaction (a checkpoint). DynamoDB allows only 100 rows per transaction.
 const correctionsPerCheckpoint = 50
 
 // WrongTotal is a merchant's daily total that differs from the sum of that day's postings in the
@@ -50,13 +49,13 @@ type WrongTotal struct {
 // dayFirst and dayEnds bound a calendar day in any time zone, relative to 00:00 UTC on that date:
 // the day starts at most dayFirst earlier and ends at most dayEnds later.
 const (
-	dayEnds  = 38 * time.Hour // from 00:00 UTC to the day's end in UTC-12, plus two hours for late postings
+	dayEnds  = 38 * time.Hour // from 00:00 UTC to that date's end in UTC-12, plus 2 hours for late ledger postings
 	dayFirst = 14 * time.Hour // how much earlier the day starts in UTC+14 than in UTC
 )
 
 // recountKey returns the key of the row that stores the last day whose merchant totals were checked
-// against the journal. Config.ExternalTotals uses a separate row, so that if the setting is turned
-// off again, the check resumes where it was before the setting was turned on.
+// against the ledger. A separate row is used while an external job computes the totals
+// (Config.ExternalTotals), so that after a switch back, the check resumes where it left off.
 func (s *System) recountKey() string {
 	if s.config.ExternalTotals {
 		return TotalsJob + " external"
@@ -64,9 +63,9 @@ func (s *System) recountKey() string {
 	return TotalsJob
 }
 
-// recountInterval returns how often to look for daily totals to check against the journal. It is
-// shorter with Config.ExternalTotals, because the service serves its own correction in place of the
-// external job's total, and that correction stays unchanged until the next check.
+// recountInterval returns how often to look for merchants' daily totals to check against the
+// ledger. It is shorter if an external job computes the totals (Config.ExternalTotals), because a
+// corrected total then overrides the job's and is updated only by the next check.
 func (s *System) recountInterval() time.Duration {
 	if s.config.ExternalTotals {
 		return 10 * time.Second
@@ -74,8 +73,9 @@ func (s *System) recountInterval() time.Duration {
 	return time.Minute
 }
 
-// recountDue checks daily totals against the journal, at most once per recountInterval. It covers
-// the days marked as stale, the next day that has ended and any days with late postings.
+// recountDue checks the merchants' daily totals against the ledger, at most once per
+// recountInterval. It covers the next unchecked day that has ended, days that received late
+// postings, and days that were explicitly scheduled for a recheck.
 func (s *System) recountDue(ctx context.Context) error {
 	now := s.deps.Clock.Now()
 	if now.Sub(s.recountedAt) < s.recountInterval() || !s.totals.Running() && !s.config.ExternalTotals {
@@ -134,7 +134,7 @@ func (s *System) recountDue(ctx context.Context) error {
 }
 
 // merchantZone is the time zone in which a merchant's daily totals were last checked against the
-// journal.
+// ledger.
 type merchantZone struct{ merchant, zone string }
 
 var zones = store.NewTable("totals_zones", func(z *merchantZone, c *store.Columns) {
@@ -144,8 +144,8 @@ var zones = store.NewTable("totals_zones", func(z *merchantZone, c *store.Column
 	store.Text(c, "zone", &z.zone)
 })
 
-// syncZones stores each merchant's configured time zone before daily totals are recomputed, and
-// reports whether any zone differs from the one stored earlier.
+// syncZones stores each merchant's configured time zone, which defines the days of its daily
+// totals, and reports whether any zone differs from the one stored earlier.
 func (s *System) syncZones(ctx context.Context) (changed bool, err error) {
 	if s.config.ExternalTotals { // the job has its own time zones
 		return false, nil
@@ -175,9 +175,9 @@ func (s *System) syncZones(ctx context.Context) (changed bool, err error) {
 	return changed, errors.Join(err, failed)
 }
 
-// saveZone stores a merchant's time zone. A change of zone moves postings between days, so if
-// changed is set, the same transaction rewinds the daily check of totals against the journal, which
-// then recomputes all of the merchant's days.
+// saveZone stores a merchant's time zone. A new zone moves ledger postings between days, so if
+// changed is set, the same transaction also schedules all of the merchant's daily totals to be
+// recomputed.
 func (s *System) saveZone(ctx context.Context, z merchantZone, changed bool) error {
 	db, back := s.deps.DB, ""
 	err := totals.Each(ctx, db, TotalsJob, []store.Value{store.S(z.merchant)}, nil, func(first Total) bool {
@@ -199,10 +199,11 @@ func (s *System) saveZone(ctx context.Context, z merchantZone, changed bool) err
 	}})
 }
 
-// RecountTotals compares the merchants' totals for a day, such as "2026-12-22", with the journal.
-// It returns the number of totals compared and those that differ. It corrects them if this process
-// runs the totals job or Config.ExternalTotals is set. Totals with postings that the built-in job
-// has yet to add are skipped. It must not run concurrently with [System.TotalsOnce].
+// RecountTotals compares the merchants' totals for a day, such as "2026-12-22", with the sums of
+// their ledger postings. It returns the number of totals compared and those that differ. It
+// corrects them if this process runs the job that maintains the totals, or if an external job does
+// (Config.ExternalTotals). It skips totals that this service is still adding postings to. It must
+// not run concurrently with [System.TotalsOnce].
 func (s *System) RecountTotals(ctx context.Context, day string) (compared int, wrong []WrongTotal, err error) {
 	result, err := s.recount(ctx, day)
 	if err == nil && len(result.wrong) > 0 && !dayHasEnded(day, s.deps.Clock.Now()) {
@@ -324,8 +325,9 @@ func (s *System) sumOfDay(ctx context.Context, day string) (map[Total]Total, err
 	return sums, errors.Join(err, leaseErr)
 }
 
-// changing returns the keys of the daily totals that are about to change, because they have
-// postings that the service has yet to add. It returns none with Config.ExternalTotals.
+// changing returns the keys of the merchants' daily totals that are about to change, because some
+// ledger postings have not been added to them yet. It returns none if an external job computes the
+// totals (Config.ExternalTotals).
 func (s *System) changing(ctx context.Context) (map[Total]bool, error) {
 	if s.config.ExternalTotals {
 		return map[Total]bool{}, nil
@@ -345,7 +347,8 @@ func (s *System) changing(ctx context.Context) (map[Total]bool, error) {
 	}
 }
 
-// showTotalsJob serves GET /operator/totals.
+// showTotalsJob serves GET /operator/totals, the status of the job that sums the merchants' daily
+// totals.
 func (s *System) showTotalsJob(r *http.Request, _ string) (any, error) {
 	db := s.deps.DB
 	saved, err := stream.Last(r.Context(), db, TotalsJob)

@@ -36,7 +36,7 @@ func (s *System) defineRefund() error {
 	return s.define(operationRefund, &s.refunds)
 }
 
-// refunder returns the caller of a refund: a buyer, merchant or operator.
+// refunder authenticates a refund request and returns who sent it: a buyer, merchant or operator.
 func (s *System) refunder(r *http.Request) (string, error) {
 	who, err := s.authenticate(r)
 	return who.String(), err
@@ -118,7 +118,8 @@ func parseRefund(body []byte, currencies psp.Currencies, currency string) (int64
 	return amount, currencies.CheckRefund(amount, currency)
 }
 
-// refund returns the row of a refund, without its caller and timestamps.
+// refund returns the refunds table row for t with outcome o, leaving Caller and the timestamps
+// unset.
 func (t transfer) refund(o outcome) Refund {
 	return Refund{
 		ID:          t.RefundID,

@@ -15,16 +15,16 @@ import (
 // After a database restore, a queue's deduplication window can also drop the events of payments that
 // are made again. Events are derived from payments and refunds, so a replay can rebuild them.
 
-// ReplayOnce checks the payments whose age is between replayMinAge, by which their event has
-// normally been delivered, and replayMaxAge.
+// replayMinAge and replayMaxAge bound the age of the payments and refunds that ReplayOnce checks
+// for lost queue events. An event is normally delivered within replayMinAge.
 const (
 	replayMinAge = 15 * time.Minute
 	replayMaxAge = 24 * time.Hour
 )
 
-// ReplayOnce applies events that the queue has lost. It calls [System.Replay] for the payments and
-// refunds that are between 15 minutes and 24 hours old and that this process has not checked yet.
-// The returned count is always 0.
+// ReplayOnce recovers from lost queue messages by applying their events from the database. It calls
+// [System.Replay] for the payments and refunds that are between 15 minutes and 24 hours old and
+// that this process has not checked yet. The returned count is always 0.
 func (s *System) ReplayOnce(ctx context.Context) (int, error) {
 	now := s.deps.Clock.Now()
 	from, to := now.Add(-replayMaxAge), now.Add(-replayMinAge)
@@ -50,7 +50,8 @@ func (s *System) ReplayOnce(ctx context.Context) (int, error) {
 
 // Replayed is the result of [System.Replay].
 type Replayed struct {
-	// Events counts the successful payments and refunds in the period.
+	// Events counts the events that were checked: one for each successful payment or refund in the
+	// requested time range.
 	Events int `json:"events"`
 	// Applied counts the payments and refunds whose event was missing and was applied by this replay.
 	Applied int `json:"applied"`
@@ -98,8 +99,8 @@ func (o *operation) eachSuccess(ctx context.Context, from, to time.Time, f func(
 	return nil
 }
 
-// replayEvent applies the event of one successful payment or refund, unless the journal already has
-// the event's entry, and sends its notification if that is still pending.
+// replayEvent credits or debits the merchant for one successful payment or refund, unless the
+// ledger already has that entry. It also sends the push notification if that is still pending.
 func (s *System) replayEvent(ctx context.Context, op *operation, id retryproof.ID, result *Replayed) error {
 	result.Events++
 	eventID := id.Sub("SUCCEEDED")
@@ -149,7 +150,8 @@ func (s *System) applyLostEvent(ctx context.Context, op *operation, id retryproo
 	})
 }
 
-// replayForOperator serves POST /operator/replays.
+// replayForOperator serves POST /operator/replays, which applies the payment and refund events of a
+// time range in case the queue lost them.
 func (s *System) replayForOperator(r *http.Request, operator string) (any, error) {
 	period, err := readPeriod(r)
 	if err != nil {

@@ -88,8 +88,9 @@ func (v resolutionBody) problems() (problems []string) {
 	return problems
 }
 
-// operationInPath returns the operation and ID of the refund in the URL path or, if the path names
-// no refund, of the payment.
+// operationInPath returns the ID of the refund named in the URL path, with the operation that
+// handles refunds. If the path names only a payment, it returns the payment's ID and the operation
+// that handles charges.
 func (s *System) operationInPath(r *http.Request) (*operation, retryproof.ID, error) {
 	p, err := s.reader.Payment(r.Context(), retryproof.ID(r.PathValue("id")), AnyCaller)
 	if err != nil || r.PathValue("refund") == "" {
@@ -103,8 +104,9 @@ func (s *System) operationInPath(r *http.Request) (*operation, retryproof.ID, er
 	return &s.refunds, refund.ID, err
 }
 
-// resolveManually serves the resolution endpoints and returns the updated payment. If the payment or
-// refund is no longer UNKNOWN, it changes nothing and returns 409 with the current state.
+// resolveManually serves the endpoints with which an operator records the outcome of an UNKNOWN
+// payment or refund, and returns the updated payment. If the outcome is no longer UNKNOWN, it
+// changes nothing and returns 409 with the current state.
 func (s *System) resolveManually(r *http.Request, operator string) (any, error) {
 	v, err := readResolution(r)
 	if err != nil {
@@ -126,7 +128,8 @@ func (s *System) resolveManually(r *http.Request, operator string) (any, error) 
 	return s.operatorView(r)
 }
 
-// recheck schedules an immediate recovery attempt for an UNKNOWN payment or refund.
+// recheck serves an operator's request to try again now to determine the outcome of an UNKNOWN
+// payment or refund. It only schedules the attempt.
 func (s *System) recheck(r *http.Request, operator string) (any, error) {
 	op, id, err := s.operationInPath(r)
 	if err != nil {

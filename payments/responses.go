@@ -8,7 +8,8 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// publicState returns the state that clients see. PENDING and UNKNOWN are both PROCESSING.
+// publicState returns the state that API clients see. It reports both PENDING and UNKNOWN as
+// PROCESSING.
 func publicState(state retryproof.State) string {
 	if state.Final() {
 		return string(state)
@@ -52,8 +53,8 @@ func bodyOf(p Payment) paymentBody {
 	return body
 }
 
-// currentPayment is the JSON form of a payment with the fields that can change later. The stored
-// response of POST /payments omits them.
+// currentPayment is the JSON form of a payment, including the fields that can change later, such as
+// the refunded amount. The response stored for retries of POST /payments omits those fields.
 type currentPayment struct {
 	paymentBody
 	Refunded     int64  `json:"refunded,omitempty"`
@@ -107,7 +108,8 @@ func (t transfer) location() string {
 	return "/payments/" + string(t.PaymentID)
 }
 
-// These header values are shared by all responses and must not be modified.
+// jsonType and noStore are the Content-Type and Cache-Control header values. All responses share
+// them, so they must not be modified.
 var jsonType, noStore = []string{"application/json"}, []string{"no-store"}
 
 // jsonOf encodes a value whose encoding cannot fail.

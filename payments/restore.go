@@ -18,8 +18,8 @@ import (
 // processor might no longer deduplicate. compare.go finds the other lost requests.
 
 // rebuild recreates a payment or refund that the database has lost, from the copy of the request
-// stored in the processor's record r, and reports whether it succeeded. If r cannot be rebuilt, it
-// adds r to missingRecords instead, and flags a conflict for an operator if money was moved.
+// stored in the processor's record r, and reports whether it succeeded. If that is impossible, it
+// notes the loss in the missing_records table and, if money moved, flags it for an operator.
 func (o *operation) rebuild(ctx context.Context, r record, source string) (bool, error) {
 	if o.s.deps.Lister == nil {
 		return false, o.recordMissing(ctx, r, source, errors.New("rebuilding a lost payment or refund requires Deps.Lister"))
@@ -90,8 +90,8 @@ func (s *System) ensureCharged(ctx context.Context, refund transfer, source stri
 	return s.charges.apply(ctx, chargeRecord(charge), source)
 }
 
-// apply records the outcome in the processor's record r on its payment or refund, and rebuilds that
-// payment or refund if the database has lost it.
+// apply copies the outcome of r, a charge or refund at the processor, to the matching payment or
+// refund in the database. If the database has lost that payment or refund, it is rebuilt.
 func (o *operation) apply(ctx context.Context, r record, source string) error {
 	_, err := o.report(ctx, r.localID(), retryproof.Report[string]{Source: source}, r)
 	if isNotFound(err) {
@@ -114,9 +114,9 @@ var missingRecords = store.NewTable("missing_records", func(m *missingRecord, c 
 	store.Text(c, "state", &m.state)
 })
 
-// recordMissing marks a lost charge or refund that cannot be rebuilt, so that its idempotency key
-// is neither voided nor sent to the processor again. If it moved money, recordMissing also opens a
-// conflict, once.
+// recordMissing notes a charge or refund that the database has lost and cannot rebuild, so that its
+// idempotency key is neither voided nor sent to the processor again. If it moved money,
+// recordMissing also flags it for an operator, once.
 func (o *operation) recordMissing(ctx context.Context, r record, source string, cause error) error {
 	id := r.localID()
 	known, err := missingRecords.Find(ctx, o.s.deps.DB, store.S(id))
@@ -153,8 +153,9 @@ func (s *System) recordConflict(ctx context.Context, id retryproof.ID, source, d
 // the database does not.
 func isMissingRecord(c admin.Conflict) bool { return c.Operation == "" }
 
-// afterLookup wraps decode so that, before the idempotency key is claimed, the processor is checked
-// for an earlier request with that key if the database may have lost one.
+// afterLookup wraps the request decoder decode with a check that runs before the idempotency key is
+// claimed. If the database may have lost an earlier request with that key, the check looks for it
+// at the card processor and restores it.
 func (o *operation) afterLookup(decode decodeFunc) decodeFunc {
 	if o.s.deps.Lister == nil {
 		return decode
@@ -172,10 +173,11 @@ func (o *operation) afterLookup(decode decodeFunc) decodeFunc {
 	}
 }
 
-// lookUpIfLost searches the processor for an earlier attempt at request that the database may have
-// lost, and restores it. It normally makes no call: a background task has already rebuilt the
+// lookUpIfLost searches the card processor for an earlier attempt at request that the database may
+// have lost, and restores it. Normally it skips the search: a background task has rebuilt the
 // requests lost before its last run, and the processor deduplicates later ones. It searches only if
-// that run is nearly as old as Config.PSPWindow, or the request is in missingRecords.
+// that run is nearly as old as the processor's idempotency key lifetime (Config.PSPWindow), or the
+// request is known to be lost and could not be rebuilt.
 func (o *operation) lookUpIfLost(ctx context.Context, request backup) error {
 	c, err := o.cachedComparison(ctx)
 	if err != nil {
@@ -204,9 +206,9 @@ func (o *operation) lookUpIfLost(ctx context.Context, request backup) error {
 	return o.restoreFound(ctx, request, found)
 }
 
-// restoreFound recreates a request that the database has lost from the records found at the
-// processor, preferring a successful one. It uses the copy of the request stored in that record or,
-// if that is unreadable, the request that the client has just retried.
+// restoreFound recreates a payment or refund that the database has lost. Of the matching charges or
+// refunds found at the processor, it prefers a successful one. It uses the copy of the original
+// request stored there or, if that is unreadable, the client's current retry.
 func (o *operation) restoreFound(ctx context.Context, retry backup, found []record) error {
 	decisive := found[0]
 	for _, r := range found {
@@ -230,10 +232,10 @@ func (o *operation) isMissing(ctx context.Context, id retryproof.ID) (bool, erro
 	return m != nil, err
 }
 
-// checkBeforeVoid guards against voiding an idempotency key whose request the database has lost. It
-// returns nil if the request is in the database, has been rebuilt, or is not at the processor. It
-// lists the processor's records that have not been checked against the database yet, because the
-// processor's search may miss recent ones.
+// checkBeforeVoid prevents an idempotency key from being voided as unused when the database has
+// merely lost its request. It returns nil if the request is in the database, has been rebuilt, or
+// never reached the card processor. It lists the processor's charges or refunds that have not been
+// checked against the database yet, because the processor's search may miss recent ones.
 func (o *operation) checkBeforeVoid(ctx context.Context, id retryproof.ID) error {
 	if o.s.deps.Lister == nil {
 		return nil
@@ -298,9 +300,9 @@ var errMissingRecord = &retryproof.Error{
 	RetryAfter: time.Minute,
 }
 
-// notChecked converts a failure to check an idempotency key at the processor into an error with an
-// unknown outcome, whatever its cause, because an earlier request with the key may have moved
-// money.
+// notChecked wraps a failure to check whether the card processor has already seen an idempotency
+// key. The error always has an unknown outcome, because an earlier request with the key may have
+// moved money.
 func notChecked(err error) error {
 	if err == nil || errors.Is(err, errMissingRecord) {
 		return err

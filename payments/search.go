@@ -10,7 +10,8 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// maxFound limits the results of GET /operator/payments for each kind of identifier that matches.
+// maxFound is the most payments that a search with GET /operator/payments returns for each kind of
+// match, such as by order ID or by buyer.
 const maxFound = 50
 
 // foundBody is one search result of GET /operator/payments.
@@ -19,7 +20,8 @@ type foundBody struct {
 	State     retryproof.State `json:"state"`
 	Caller    string           `json:"caller"`
 	CreatedAt time.Time        `json:"created_at"`
-	// By is the identifier that matched: payment, refund, order, key, buyer or charge.
+	// By is the kind of identifier that matched the search: payment, refund, order, key, buyer or
+	// charge.
 	By string `json:"by"`
 }
 
@@ -98,8 +100,8 @@ func (s *System) search(ctx context.Context, name string, found func(by string, 
 }
 
 // searchID finds a payment by its ID, the ID of one of its refunds, or an identifier derived from
-// either, such as the processor's idempotency key. An identifier with another installation's prefix
-// does not match, even though that installation may have a payment with the same ID.
+// either, such as the idempotency key sent to the processor. An identifier whose prefix names
+// another installation (another database of this service) never matches, even if the ID is equal.
 func (s *System) searchID(
 	ctx context.Context,
 	installation retryproof.InstallationID,

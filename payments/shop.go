@@ -19,8 +19,8 @@ const WebhookService = "payments-webhooks"
 // refund was made through this service or directly at the processor.
 const webhookRefunded = "payment.refunded"
 
-// webhookData is the "data" member of a webhook to a merchant. Unlike eventBody, it is a public
-// format.
+// webhookData is the "data" member of a webhook to a merchant. Merchants depend on this format,
+// unlike that of the internal queue events (eventBody).
 type webhookData struct {
 	PaymentID    retryproof.ID `json:"payment_id"`
 	MerchantID   string        `json:"merchant_id"`
@@ -76,7 +76,8 @@ func (s *System) shopEndpoint(_ context.Context, merchant string) (webhook.Endpo
 	return endpoint, nil
 }
 
-// notifyShop publishes the webhook for an event in tx, if the merchant has an endpoint.
+// notifyShop adds a webhook about the event e to the outbox in tx, if the merchant has a webhook
+// endpoint.
 func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType string, e eventBody) error {
 	if s.deps.Webhook == nil {
 		return nil
@@ -128,8 +129,8 @@ func (w shopWebhooks) start(ctx context.Context) (stop func()) {
 // without Deps.Webhook.
 func (s *System) WebhookClient() *retryproof.Client[*store.Tx] { return s.shops.client }
 
-// WebhooksOnce moves one batch of webhooks to merchants from the outbox to the sender, and tries to
-// deliver those that are due. It returns the number of delivery attempts.
+// WebhooksOnce moves one batch of merchant webhooks from the outbox to the delivery queue, and
+// tries to deliver those that are due. It returns the number of delivery attempts.
 func (s *System) WebhooksOnce(ctx context.Context) (int, error) {
 	if s.shops.client == nil {
 		return 0, nil

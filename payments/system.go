@@ -18,7 +18,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// serviceName is part of every stored key and must never change.
+// serviceName identifies this service to the retryproof library. It is part of the database keys of
+// the library's rows, so it must never change.
 const serviceName = "payments"
 
 // System is one process of the payment service. Any number of processes may share a database and a
@@ -33,7 +34,7 @@ type System struct {
 	notifier *notify.Notifier
 	shops    shopWebhooks
 	totals   *stream.Job[Total, Movement]
-	router   *region.Router      // routes requests to a merchant's home Region; nil without Deps.Regions
+	router   *region.Router      // routes requests to their merchant's home region; nil without Deps.Regions
 	handler  func() http.Handler // returns the HTTP API, which is built on first use
 	tasks    []retryproof.Task
 
@@ -44,11 +45,11 @@ type System struct {
 	external       externalJob
 	cachedKey      atomic.Pointer[backupKey]
 	lastDelivery   atomic.Pointer[deliveryTimes]
-	cancelCursor   atomic.Pointer[retryproof.ID] // the last payment ID that finishCancellations examined
-	recountedAt    time.Time                     // when TotalsOnce last checked for days to recount
+	cancelCursor   atomic.Pointer[retryproof.ID] // the payment ID after which the scan of pending cancellations resumes
+	recountedAt    time.Time                     // when this process last looked for daily totals to verify
 	unauthorizedAt atomic.Int64                  // when an authentication failure was last logged, in Unix nanoseconds
-	largeWebhooks  atomic.Int32                  // the number of webhook bodies above smallWebhookBytes being read
-	replayedUntil  atomic.Int64                  // the end of the period that ReplayOnce has checked, in Unix microseconds
+	largeWebhooks  atomic.Int32                  // how many large webhook bodies (over smallWebhookBytes) are being read now
+	replayedUntil  atomic.Int64                  // how far ReplayOnce has checked for lost events, in Unix microseconds
 }
 
 // New returns a System. It performs no I/O. The error lists every missing dependency and invalid
@@ -136,9 +137,9 @@ func (s *System) addTasks() error {
 	return errors.Join(each(tasks, s.client.AddTask)...)
 }
 
-// pacedTotals calls [System.TotalsOnce] and returns 0 for a batch of fewer than ten postings, so
-// that the task waits before its next poll. Otherwise steady traffic would make it poll without
-// pause and read one posting per query.
+// pacedTotals updates the merchants' daily totals with [System.TotalsOnce]. It returns 0 if there
+// were fewer than ten new ledger postings, so that the background task sleeps before polling again.
+// Otherwise steady traffic would make it poll without pause and read one posting per query.
 func (s *System) pacedTotals(ctx context.Context) (int, error) {
 	const smallBatch = 10
 
@@ -159,8 +160,8 @@ func (s *System) Client() *retryproof.Client[*store.Tx] { return s.client }
 const flushTimeout = 5 * time.Second
 
 // Run performs all background work until ctx is canceled; see [retryproof.Client.Run]. It then
-// writes the buffered per-payment diagnostic counters and checkpoints the daily totals. A failure
-// of those two writes loses no money and is only logged.
+// saves the buffered per-payment diagnostic counters and the merchants' daily totals. A failure of
+// those two writes loses no money and is only logged.
 func (s *System) Run(ctx context.Context) error {
 	stopNotifier, stopWebhooks := s.notifier.Start(), s.shops.start(ctx)
 	err := s.client.Run(ctx)
@@ -181,9 +182,9 @@ func (s *System) Run(ctx context.Context) error {
 	return nil
 }
 
-// RelayOnce sends one batch of outbox events to the queue and returns how many it finished. relay
-// selects one of the Config.Relays relays, numbered from 0. Like the other Once methods, it is a
-// single step of [System.Run] for callers that do their own scheduling.
+// RelayOnce sends one batch of outbox events to the queue and returns how many it sent or
+// dead-lettered. relay selects one of the Config.Relays relays, numbered from 0. Like the other
+// Once methods, it is a single step of [System.Run] for callers that do their own scheduling.
 func (s *System) RelayOnce(ctx context.Context, relay int) (int, error) {
 	for _, task := range s.tasks {
 		if task.Name != "relay" {
@@ -197,11 +198,12 @@ func (s *System) RelayOnce(ctx context.Context, relay int) (int, error) {
 	return 0, invalid("payments: the outbox relay index must be from 0 to Config.Relays-1")
 }
 
-// WorkOnce receives one message from the queue and applies it, crediting or debiting the merchant.
+// WorkOnce receives one event, such as a successful payment or refund, from the queue and credits
+// or debits the merchant accordingly.
 func (s *System) WorkOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "consume:") }
 
-// ResolveOnce runs recovery for one batch each of payments, refunds and cancellations, and returns how
-// many it resolved.
+// ResolveOnce tries to finish one batch each of the payments, refunds and cancellations that were
+// interrupted or have an unknown outcome. It returns how many it finished.
 func (s *System) ResolveOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "recover:") }
 
 // PruneOnce deletes one batch of expired rows from each table.
@@ -216,8 +218,8 @@ func (s *System) NotifyOnce(ctx context.Context) (int, error) {
 	return s.notifier.RunOnce(ctx)
 }
 
-// runTasks runs one step of each background task whose name starts with prefix, and returns the sum
-// of their counts.
+// runTasks runs one step of each background task whose name starts with prefix, and returns the
+// total number of items that they processed.
 func (s *System) runTasks(ctx context.Context, prefix string) (total int, err error) {
 	for _, task := range s.tasks {
 		if strings.HasPrefix(task.Name, prefix) {
@@ -228,8 +230,8 @@ func (s *System) runTasks(ctx context.Context, prefix string) (total int, err er
 	return total, err
 }
 
-// prune deletes one batch of expired rows from the service's own tables. The retryproof client
-// prunes the library's tables.
+// prune deletes one batch of expired rows from the payment service's own tables. The retryproof
+// library prunes its tables separately.
 func (s *System) prune(ctx context.Context) (int, error) {
 	pruner := store.Pruner{
 		DB:     s.deps.DB,

@@ -109,7 +109,8 @@ func (c *Clock) WithTimeout(ctx context.Context, d time.Duration) (context.Conte
 	}
 }
 
-// deadline is a context whose Deadline and Err methods reflect a timeout on the virtual clock.
+// deadline is a context whose Deadline and Err methods report a timeout in the virtual time of a
+// [Clock], not in real time.
 type deadline struct {
 	context.Context
 	at time.Time

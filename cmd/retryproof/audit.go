@@ -53,8 +53,8 @@ type auditReport struct {
 	Disagreements []string `json:"disagreements"`
 }
 
-// Run prints the counts and sums of payments, refunds, ledger entries and notifications. It fails
-// on any mismatch between them that events still being processed cannot explain.
+// Run prints the counts and sums of payments, refunds, ledger entries and notifications. It returns
+// an error if they disagree, unless the difference can be due to events still being processed.
 func (c *auditCommand) Run(ctx context.Context, out cli.Output) error {
 	if c.Store == "memory" {
 		return cli.Misusef("--store memory is not persistent, so there is nothing to audit")
@@ -184,8 +184,9 @@ func (r auditReport) print(out cli.Output) {
 	}
 }
 
-// outstanding returns the report line for n credits or debits (name says which) that are missing
-// from the ledger. It lists where the events that would post them may be. It is "" if n is 0.
+// outstanding returns the report line for n entries that are missing from the ledger, or "" if n is
+// 0. name is "credit" or "debit". The line lists where the entries' unprocessed events may be, such
+// as in the outbox.
 func (r auditReport) outstanding(name string, n int64) string {
 	if n == 0 {
 		return ""

@@ -26,7 +26,8 @@ type checkConfigCommand struct {
 	cli.FormatFlag
 }
 
-// Run prints the result of every rule and fails if any setting is unsafe.
+// Run checks the configuration file against every safety rule and prints the results. It returns an
+// error if any setting is unsafe.
 func (c *checkConfigCommand) Run(out cli.Output) error {
 	file, err := c.read(os.Stdin)
 	if err != nil {

@@ -95,7 +95,8 @@ func (t *Transport) Resolve(ctx context.Context, intent string, query *http.Requ
 	}
 }
 
-// pendingEntry returns the journal entry of an intent that has no final response.
+// pendingEntry returns the journal entry of the request that has the given [WithIntent] name and no
+// final response yet, or an error if there is none.
 func (t *Transport) pendingEntry(ctx context.Context, intent string) (Entry, error) {
 	open, err := t.config.Journal.Pending(ctx)
 	if err != nil {

@@ -20,8 +20,9 @@ import (
 
 // Config configures a [Transport]. The zero value is valid.
 type Config struct {
-	// Base sends the requests. The default is a shared pool that closes unresponsive connections,
-	// so that a retry does not use the connection on which the previous attempt timed out.
+	// Base is the underlying transport that sends each attempt. The default is a shared connection
+	// pool that closes unresponsive connections, so that a retry does not use the connection on which
+	// the previous attempt timed out.
 	Base http.RoundTripper
 
 	// Journal stores each request's idempotency key before the request is sent. Defaults to
@@ -72,9 +73,9 @@ type Config struct {
 	// Pointer such as "/meta/sent_at".
 	Ignore []string
 
-	// Regions lists the base URLs of a multi-Region service; see [ParseRegion]. If a 307, 308 or 409
-	// "other-region" response points to one of them, the request is sent there immediately with its
-	// key and credentials.
+	// Regions lists the base URLs of a multi-region service, one per region; see [ParseRegion]. If a
+	// redirect (307 or 308) or a 409 with the code "other-region" points to one of them, the request
+	// is resent there immediately with its idempotency key and credentials.
 	Regions []string
 
 	// Clock provides the time. Defaults to clock.System().
@@ -207,8 +208,8 @@ func (t *Transport) needsKey(r *http.Request) bool {
 }
 
 // RoundTrip implements http.RoundTripper. It stores r's idempotency key in the journal, sends r
-// with that key, and retries until the response is final. A request that needs no key is not
-// retried.
+// with that key, and retries until the response is final. A request that gets no key, such as a GET
+// (see Config.Methods), is not retried.
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if downgradesTLS(r) {
 		return nil, &retryproof.Error{
@@ -350,8 +351,8 @@ func keyMismatch() error {
 		"the Idempotency-Key header differs from the key saved for an earlier request with the same WithIntent name", nil)
 }
 
-// anonymousKey returns the idempotency key of a pending request that was sent without [WithIntent],
-// given the name that was generated for it.
+// anonymousKey looks up in the journal the idempotency key of an unfinished request that was sent
+// without [WithIntent]. name is the intent name that the transport generated for that request.
 func (t *Transport) anonymousKey(ctx context.Context, name string) (retryproof.Key, error) {
 	open, err := t.config.Journal.Pending(ctx)
 	for _, e := range open {

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// Address is a parsed resource URL.
+// Address is the parsed URL of an AWS resource, such as a DynamoDB table or an SQS queue.
 type Address struct {
 	// Region is the AWS region. If empty, the AWS SDK's default applies.
 	Region string
@@ -18,7 +18,7 @@ type Address struct {
 	Name string
 	// Endpoint overrides the AWS endpoint, for example with an emulator.
 	Endpoint string
-	// Options holds the remaining query parameters.
+	// Options holds the URL's query parameters other than "endpoint".
 	Options map[string]string
 }
 

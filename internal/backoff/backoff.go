@@ -25,15 +25,16 @@ func (d Doubling) After(failures int) time.Duration {
 	return min(wait, d.Max)
 }
 
-// Drawn returns a random delay between 50% and 100% of After, so that retries spread out.
+// Drawn returns the retry delay with jitter: a random duration between 50% and 100% of
+// d.After(failures), so that retries spread out.
 func (d Doubling) Drawn(failures int, r entropy.Source) time.Duration {
 	half := d.After(failures) / 2
 	return half + time.Duration(entropy.Fraction(r)*float64(half))
 }
 
-// AtLeast returns a lower bound on the time between the first and the last of tries attempts. It
-// halves each delay to allow for jitter. It also caps each delay at limit, because after a crash
-// the next attempt follows when the lease expires, which may be sooner.
+// AtLeast returns a lower bound on the total delay between the first and the last of tries
+// attempts. It halves each delay to allow for jitter, and caps it at limit. Pass the lease duration
+// as limit if, after a worker crashes, the next attempt starts as soon as its lease expires.
 func (d Doubling) AtLeast(tries int, limit time.Duration) time.Duration {
 	total := time.Duration(0)
 	for n := 1; n < tries; n++ {

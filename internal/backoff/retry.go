@@ -11,9 +11,9 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 )
 
-// Retry calls attempt, and retries it up to retries times after a conflict or an unknown outcome.
-// It calls onUnknown for each unknown outcome. The delay doubles from a few milliseconds, with
-// full jitter.
+// Retry calls attempt, a database operation, and retries it up to retries times after a transaction
+// conflict or an unknown outcome, such as an unacknowledged COMMIT. It calls onUnknown for each
+// unknown outcome. The delay doubles from a few milliseconds, with full jitter.
 //
 // Once an attempt has had an unknown outcome, any error that Retry returns is Unknown: a later
 // failure does not prove that the earlier attempt wrote nothing.

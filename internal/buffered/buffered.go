@@ -102,7 +102,8 @@ func (t *transaction) Read(ctx context.Context, keys ...store.Key) ([]store.Row,
 	return session{t}.Read(ctx, keys)
 }
 
-// List merges the stored rows with the buffered writes.
+// List runs the query l on the database and overlays this transaction's uncommitted writes on the
+// result.
 func (t *transaction) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	if err := t.lock(ctx); err != nil {
 		return nil, err
@@ -132,7 +133,8 @@ func matches(l store.List, row store.Row, order []int) bool {
 	return indexed && afterCursor && rowsort.ComparePrefix(row, l.Prefix, order) == 0
 }
 
-// session is the store.Session for one update in the transaction.
+// session implements store.Session for one Update call. It reads through the enclosing transaction
+// and adds its writes to that transaction's buffer.
 type session struct{ t *transaction }
 
 func (p session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {

@@ -10,10 +10,12 @@ import (
 	"sync"
 )
 
-// Check returns an error if encoding a T would silently drop a field, or could not be reversed.
+// Check returns an error if encoding a value of type T would silently drop a field, or if the
+// result could not be decoded again.
 func Check[T any]() error { return shapeOf(reflect.TypeFor[T]()).err }
 
-// CheckUntyped applies [Check] to the values that v holds in fields of type any. v must not be cyclic.
+// CheckUntyped returns an error if a value that v holds in a field of type any could not be encoded
+// without loss. [Check] cannot detect this from the type alone. v must not be cyclic.
 func CheckUntyped[T any](v T) error {
 	if !shapeOf(reflect.TypeFor[T]()).untyped {
 		return nil
@@ -48,7 +50,7 @@ func checkValue(v reflect.Value) (err error) {
 // shape is the cached result of checking whether a type's values can be encoded without loss.
 type shape struct {
 	err     error
-	untyped bool // the type contains an any, so its values must be checked as well
+	untyped bool // the type contains an empty interface, so each value needs its own check
 }
 
 var shapes sync.Map //nolint:forbidigo // reflect.Type to shape; never iterated

@@ -1,4 +1,5 @@
-// Package codec encodes the inputs and results that the client stores.
+// Package codec encodes and decodes the operation inputs and results that retryproof stores in the
+// database.
 //
 // A type that implements both encoding.BinaryMarshaler and encoding.BinaryUnmarshaler encodes
 // itself, a []byte is stored as it is, and everything else is JSON.

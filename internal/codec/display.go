@@ -6,9 +6,10 @@ import (
 	"unicode/utf8"
 )
 
-// Redact returns the bytes that replace the stored result v when it is erased: the output of its
-// MarshalRedacted method, or nil if it has none. A result type that can represent a failure needs
-// that method, because a missing result is reported as a success.
+// Redact returns the bytes that replace an operation's stored result v when an operator erases the
+// caller's data: the output of v's MarshalRedacted method, or nil if it has none. A result type
+// that can represent a failure needs that method, because a missing result is reported as a
+// success.
 func Redact[T any](v T) []byte {
 	if r, ok := any(v).(interface{ MarshalRedacted() []byte }); ok {
 		return r.MarshalRedacted()

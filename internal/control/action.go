@@ -30,9 +30,10 @@ const (
 	Unconfirmed = "unconfirmed"
 )
 
-// Action is an operator's command for one target, and its permanent audit record.
+// Action is a command from an operator, such as to retry one operation or discard one dead letter.
+// It is also the permanent audit record of that command.
 type Action struct {
-	ID        string // generated so that newer actions sort first
+	ID        string // unique ID of the action, generated so that newer actions sort first
 	Kind      string
 	Name      string // name of the operation or subscription that the action concerns
 	Target    string // an operation ID, a percent-encoded dead letter ID, or the caller to erase
@@ -43,22 +44,24 @@ type Action struct {
 
 	Status string
 	Detail string
-	Reply  []byte // the provider's reply for a Resolve action, as JSON; cleared when the action ends
+	Reply  []byte // the provider's reply (JSON) in a manual resolution; cleared when the action ends
 
 	service string
 
-	// seenTries is the operation's Guard.Tries when the action was submitted. A change means that the
-	// provider may have been called again since the operator's decision.
+	// seenTries is the target operation's attempt count (Guard.Tries) when this action was submitted.
+	// A different count later means that the provider may have been called again since the operator's
+	// decision.
 	seenTries int
 
-	// runs counts the executions that have started. Only the latest one may store its result.
+	// runs counts the executions of this action that have started. Only the latest one may store its
+	// result.
 	runs int
 
 	// unsure is set while the action is executing, and after an execution with an unknown outcome.
 	unsure bool
 
-	// queue is the service name while the action is queued, and NULL afterwards, so that only queued
-	// actions are indexed.
+	// queue holds the service's name while the action is queued, and is NULL afterwards, so that the
+	// database index on it contains only queued actions.
 	queue []byte
 
 	// due is when the action may next execute. During an execution, it is the end of the lease.
@@ -70,7 +73,7 @@ type Action struct {
 	erased, kept int
 }
 
-// Actions is the table of [Action].
+// Actions is the database table that queues operator actions and keeps them as audit records.
 var Actions = store.NewTable("operator_actions", func(a *Action, c *store.Columns) {
 	store.Text(c, "service", &a.service)
 	store.Text(c, "id", &a.ID)
@@ -97,8 +100,8 @@ var Actions = store.NewTable("operator_actions", func(a *Action, c *store.Column
 	store.Int(c, "kept", &a.kept)
 }, store.Index{Name: "due", By: []string{"action_queue", "due_at"}})
 
-// end gives the action a final status. Failed is recorded as Unconfirmed if an earlier execution
-// had an unknown outcome, because that one may have taken effect.
+// end gives the operator action a final status. It replaces the status Failed with Unconfirmed if
+// an earlier execution of the action had an unknown outcome and so may have taken effect.
 func (a *Action) end(status, detail string) {
 	if status == Failed && a.unsure {
 		status = Unconfirmed
@@ -107,16 +110,19 @@ func (a *Action) end(status, detail string) {
 	a.Reply, a.queue, a.due = nil, nil, time.Time{}
 }
 
-// Size limits, in bytes, of the operator's name and reason in an audit record.
+// These limit, in bytes, the operator's name and the reason that the operator gives for an action.
+// Both are kept in the action's audit record.
 const (
 	maxActor  = 200
 	maxReason = 1000
 )
 
-// CheckActor validates an operator's name.
+// CheckActor returns an error if actor, the operator's name for an audit record, is blank, too long
+// or not valid text.
 func CheckActor(actor string) error { return checkText("actor", actor, maxActor) }
 
-// CheckAudit validates an operator's name and reason.
+// CheckAudit validates the two fields that an action's audit record requires: the operator's name
+// and their reason for the action. Each must be non-blank text within its size limit.
 func CheckAudit(actor, reason string) error {
 	return errors.Join(CheckActor(actor), checkText("reason", reason, maxReason))
 }

@@ -25,12 +25,12 @@ const (
 	// cannot take effect much later. Erase actions do not expire.
 	maxAge = time.Hour
 
-	maxScanned = 5000 // most queued actions that one RunOnce call examines
-	erasePages = 20   // most pages of records that one execution of an Erase action scans
+	maxScanned = 5000 // most queued operator actions that RunOnce examines to find one it can run
+	erasePages = 20   // most pages of records scanned per execution of an operator's Erase action
 )
 
-// Submit assigns an ID to an action that the caller has validated, and stores it as Queued. An
-// action whose target operation does not exist is stored as Failed.
+// Submit assigns an ID to an operator action that the caller has validated, and stores it as
+// Queued. An action whose target operation does not exist is stored as Failed.
 func (s *Service) Submit(ctx context.Context, a *Action) error {
 	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -75,8 +75,9 @@ func (s *Service) save(ctx context.Context, a Action, runs int) (bool, error) {
 	}, key)
 }
 
-// RunOnce executes the queued action that has been due the longest, among those that this process
-// is able to run. It returns 1 if it stored a result, and otherwise 0.
+// RunOnce executes the queued operator action that has been due the longest, skipping those that
+// this process cannot run, such as one for an operation that it has not defined. It returns 1 if it
+// stored a result, and otherwise 0.
 func (s *Service) RunOnce(ctx context.Context) (int, error) {
 	a, err := s.nextDue(ctx)
 	if a == nil || err != nil {
@@ -132,8 +133,9 @@ func (s *Service) canRun(a *Action) bool {
 	return a.Kind == Dismiss || a.Kind == Discard
 }
 
-// Run executes a queued action once, if this process is able to. It reports whether it stored the
-// result, and updates *a only in that case.
+// Run executes a queued operator action once, unless this process lacks what it needs, such as the
+// operation or subscription that it targets. It reports whether it stored the result, and updates
+// *a only in that case.
 func (s *Service) Run(ctx context.Context, a *Action) (bool, error) {
 	if a.Status != Queued || !s.canRun(a) {
 		return false, nil
@@ -159,8 +161,8 @@ func (s *Service) Run(ctx context.Context, a *Action) (bool, error) {
 	return true, nil
 }
 
-// settle updates the action with err, the result of one execution: it ends the action or schedules
-// another execution.
+// settle updates the operator action after one execution, which returned err. It gives the action a
+// final status, or schedules another execution if err is temporary or work remains.
 func (a *Action) settle(err error, now time.Time) {
 	if err == nil {
 		a.Detail, a.due = "", now
@@ -251,14 +253,14 @@ func (s *Service) resolve(ctx context.Context, a *Action) error {
 	return op.Resolve(ctx, a)
 }
 
-// inFlight reports whether the operation g is leased by anything other than the operator who
-// submitted a: a request, a recovery attempt or another operator.
+// inFlight reports whether the operation g has an unexpired lease held by a request, by background
+// recovery, or by an operator other than the one who submitted the action a.
 func inFlight(g *engine.Guard, a *Action, now time.Time) bool {
 	return g.Owner != a.Actor && g.Until.After(now)
 }
 
-// erase continues an Erase action for up to erasePages pages of records. The action is complete
-// when a.cursor is empty afterwards.
+// erase continues an operator's request to erase one caller's stored data. It scans up to
+// erasePages pages of records from a.cursor, which is empty afterwards if the scan is complete.
 func (s *Service) erase(ctx context.Context, a *Action) error {
 	for range erasePages {
 		page := *a // a page that fails is repeated, and must not be counted twice

@@ -21,8 +21,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Of returns the Service of a *retryproof.Client. The root package assigns this function, since
-// package control cannot import it.
+// Of returns the [Service] that executes operator actions for client, a *retryproof.Client. Package
+// retryproof assigns this function, since package control cannot import it.
 var Of func(client any) *Service
 
 // Service executes operator actions for one retryproof.Client, with that client's database,
@@ -30,13 +30,14 @@ var Of func(client any) *Service
 type Service struct {
 	Name     string
 	DB       store.DB
-	KeyStore store.DB // the client's separate key store, if it has one
+	KeyStore store.DB // a second database that caches idempotency keys and results, or nil
 	Clock    clock.Clock
 	Rand     rand.Source
 	Logger   *slog.Logger
 
-	// Detached is set in an admin tool that connects to the database without the application's
-	// client. It cannot know whether there is a separate key store, so it does not run Erase actions.
+	// Detached is true in an admin tool that connects to the database without the application's
+	// retryproof.Client. Such a tool does not run Erase actions, because it cannot know whether the
+	// application also caches results in a second database (KeyStore).
 	Detached bool
 
 	Subscribed       func(subscription string) bool
@@ -47,14 +48,14 @@ type Service struct {
 	operations map[string]*Operation
 }
 
-// Operation exposes what operator actions need from a retryproof.Runner, without its type
-// parameters.
+// Operation holds the functions with which operator actions retry or manually resolve requests of
+// one retryproof.Runner. Unlike the Runner, it has no type parameters.
 type Operation struct {
 	RetryFor      time.Duration
 	ID            func(core.Scope) core.ID
 	Retry         func(ctx context.Context, id core.ID, actor string) error
 	Resolve       func(context.Context, *Action) error
-	ReplyTemplate func() string // returns the zero value of the reply type as JSON, for an operator to fill in
+	ReplyTemplate func() string // returns an empty provider reply as JSON, for an operator to fill in
 }
 
 // Register makes op available to operator actions under the given name.
@@ -82,7 +83,7 @@ func (s *Service) OperationNames() []string {
 	return slices.Sorted(maps.Keys(s.operations))
 }
 
-// Tables returns the package's tables.
+// Tables returns the schemas of the tables that hold operator actions and service names.
 func Tables() []*store.Schema { return []*store.Schema{Actions.Schema, services.Schema} }
 
 type serviceRow struct {
@@ -120,7 +121,7 @@ func (s *Service) Announce(ctx context.Context) error {
 	return err
 }
 
-// ServiceNames returns the names of the services that have called [Service.Announce] on db.
+// ServiceNames returns the names of the services that use db, as recorded by [Service.Announce].
 func ServiceNames(ctx context.Context, db store.DB) (names []string, err error) {
 	rows, err := services.Rows(ctx, db, store.List{Limit: 1000})
 	for _, row := range rows {

@@ -10,7 +10,8 @@ func MarkTransaction(ctx context.Context) context.Context {
 	return context.WithValue(ctx, transactionKey{}, true)
 }
 
-// InTransaction reports whether ctx derives from a context returned by MarkTransaction.
+// InTransaction reports whether [MarkTransaction] has marked ctx, or one of its parents, as being
+// inside a database transaction.
 func InTransaction(ctx context.Context) bool {
 	return ctx.Value(transactionKey{}) != nil
 }

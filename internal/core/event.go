@@ -5,7 +5,7 @@ import "time"
 // Event is a message for the transactional outbox.
 type Event struct {
 	// ID identifies the event and is the same each time it is sent. Queues and inboxes deduplicate by
-	// this ID combined with the installation ID.
+	// this ID combined with the [InstallationID] of the publisher's database.
 	ID string
 	// Type names what happened, for example "payment.succeeded".
 	Type string

@@ -42,8 +42,9 @@ func (f Field) Only(version int) Field {
 // first ("2=…,1=…"), so that different releases can compare fingerprints.
 type Fingerprint string
 
-// FingerprintOf hashes the fields in the order given. It computes one hash for each version that
-// the fields use; see [Field.Since].
+// FingerprintOf returns the fingerprint of a request by hashing its fields in the order given. If
+// some fields were added in a later fingerprint version (see [Field.Since]), the result holds one
+// hash per version.
 func FingerprintOf(fields ...Field) Fingerprint {
 	newest := 1
 	for _, f := range fields {

@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// ID is an opaque digest that is the same in every process, Region and release. The golden vectors
-// in id_test.go pin the algorithm, which must never change.
+// ID is an opaque identifier, such as that of an operation. It is a hash, so the same input yields
+// the same ID in every process, region and release. The golden vectors in id_test.go pin the
+// algorithm, which must never change.
 type ID string
 
 // idDigits is Crockford's base32 alphabet.
@@ -35,7 +36,8 @@ func appendPart(text []byte, part string) []byte {
 	return append(binary.BigEndian.AppendUint64(text, uint64(len(part))), part...)
 }
 
-// Derive returns the [ID] that consists of kind, a lowercase word, and a digest of kind and parts.
+// Derive returns a deterministic [ID] of the form "kind_digest". kind is a lowercase word for what
+// the ID identifies, and digest is a hash of kind and parts.
 func Derive(kind string, parts ...string) ID {
 	sum := digest(kind, parts...)
 	return ID(kind + "_" + string(sum[:]))

@@ -9,29 +9,32 @@ import "strings"
 // out. A replica or restored backup keeps the identifier, so its retries are still deduplicated.
 type InstallationID string
 
-// An installation ID is a prefix followed by 80 bits in base32.
+// An [InstallationID], which identifies one database, is "ins_" followed by 16 base32 digits (80
+// bits).
 const (
 	installationPrefix = "ins_"
 	installationDigits = 16
 )
 
-// InstallationPrefixBytes is the length of the prefix that [InstallationID.Name] adds.
+// InstallationPrefixBytes is the length of the "ins_…:" prefix, which identifies the database, that
+// [InstallationID.Name] adds to an ID.
 const InstallationPrefixBytes = len(installationPrefix) + installationDigits + len(":")
 
-// NewInstallationID derives an ID from a random token.
+// NewInstallationID returns an identifier for a new database by hashing token, a random string.
 func NewInstallationID(token string) InstallationID {
 	sum := digest("led", token)
 	return InstallationID(installationPrefix + string(sum[:installationDigits]))
 }
 
-// Valid reports whether l is well formed.
+// Valid reports whether l has the form of an installation ID: "ins_" and 16 base32 digits.
 func (l InstallationID) Valid() bool {
 	digits, ok := strings.CutPrefix(string(l), installationPrefix)
 	return ok && len(digits) == installationDigits && strings.Trim(digits, idDigits) == ""
 }
 
-// Name prefixes a local ID with l and a colon. It panics if l is invalid, because the result could
-// collide with the IDs of another installation.
+// Name returns "l:inside", which makes inside, an ID that is unique within one database, unique
+// across databases. It panics if l is invalid, because the result could collide with the IDs of
+// another database.
 func (l InstallationID) Name(inside string) string {
 	if !l.Valid() {
 		panic("retryproof: invalid InstallationID; use the one that the store's ID method returns")
@@ -39,7 +42,8 @@ func (l InstallationID) Name(inside string) string {
 	return string(l) + ":" + inside
 }
 
-// CutInstallation reverses [InstallationID.Name]. It reports false for any other string.
+// CutInstallation splits a string built by [InstallationID.Name] into the ID of the database and
+// the ID that follows it. It reports false for any other string.
 func CutInstallation(name string) (l InstallationID, inside string, ok bool) {
 	id, inside, found := strings.Cut(name, ":")
 	if l = InstallationID(id); !found || !l.Valid() {

@@ -151,7 +151,8 @@ func (s *Scope) UnmarshalJSON([]byte) error {
 		"store Scope.Endpoint, Scope.Caller and Scope.Key separately")
 }
 
-// ID returns a digest of the scope's three fields.
+// ID returns a deterministic identifier: a hash of the scope's endpoint, caller and idempotency
+// key.
 func (s Scope) ID() ID {
 	return DeriveScoped("scope", s)
 }

@@ -8,14 +8,15 @@ import (
 	"strings"
 )
 
-// formSeparator separates the alternative forms of an incoming request's fingerprint: one keyed
-// form per configured secret, and the unkeyed one. The request can thus be compared with a record
-// written under any of them. Only the first form is stored.
+// formSeparator separates the alternative forms of an incoming request's fingerprint: one HMAC form
+// per configured secret, and the plain hash. The request can thus be compared with a record stored
+// in any of these forms. Only the first form is stored.
 //
-// A keyed form replaces each hash with "ID.MAC": the secret's ID and an HMAC of the hash.
+// An HMAC form replaces each hash with "ID.MAC": the secret's ID and an HMAC of the hash.
 const formSeparator = "|"
 
-// secretIDLength is the number of base32 characters (40 bits) that identify a fingerprint secret.
+// secretIDLength is the length, in base32 characters (40 bits), of the ID that records which HMAC
+// secret a fingerprint was computed with.
 const secretIDLength = 8
 
 // Keyring replaces the plain hashes in a fingerprint with HMACs under secret keys. The zero value
@@ -52,8 +53,9 @@ func (s keyringSecret) mac(text string) string {
 	return idEncoding.EncodeToString(h.Sum(nil)[:20])
 }
 
-// Forms returns a fingerprint that combines f's HMAC under each secret with its plain hash, so that
-// it matches a record stored with any of them. It returns f unchanged if f already contains HMACs.
+// Forms returns a fingerprint that lists the alternative forms of f: its HMAC under each of the
+// keyring's secrets, and its plain hash. The result matches a fingerprint stored in any of those
+// forms. It returns f unchanged if f already contains HMACs.
 func (k Keyring) Forms(f Fingerprint) Fingerprint {
 	if len(k.secrets) == 0 || strings.ContainsAny(string(f), "."+formSeparator) {
 		return f
@@ -78,8 +80,8 @@ func (s keyringSecret) form(f Fingerprint) string {
 	return strings.Join(parts, ",")
 }
 
-// StoredForm returns the form of f that was computed with the current secret, which is the first of
-// the alternatives that [Keyring.Forms] combines. Only that form may be stored or shown.
+// StoredForm returns the part of the fingerprint f that may be stored or shown. If f lists one form
+// per HMAC secret (see [Keyring.Forms]), that is the first form, which uses the current secret.
 func StoredForm(f Fingerprint) Fingerprint {
 	first, _, _ := strings.Cut(string(f), formSeparator)
 	return Fingerprint(first)

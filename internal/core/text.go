@@ -11,7 +11,8 @@ import (
 // Every store accepts the same text as PostgreSQL, the strictest: UTF-8 without NUL bytes. Other
 // input is rejected before it reaches a store or, if it must not be lost, escaped with [EscapeID].
 
-// MaxIDBytes limits indexed strings, such as operation IDs, event IDs and groups.
+// MaxIDBytes is the maximum length of a string that the database indexes, such as an operation ID,
+// an event ID or an event's ordering key (Group).
 const MaxIDBytes = 512
 
 // IsText reports whether all texts are UTF-8 without NUL bytes.
@@ -28,7 +29,8 @@ func CheckText(what string, texts ...string) error {
 	return Reject(CodeInvalid, what+" is not valid text; use UTF-8 without NUL bytes", nil)
 }
 
-// CheckIDs is like [CheckText], and also rejects strings longer than [MaxIDBytes].
+// CheckIDs returns a [CodeInvalid] error if one of ids is longer than [MaxIDBytes] or is not UTF-8
+// without NUL bytes. what describes them in the error message.
 func CheckIDs(what string, ids ...string) error {
 	for _, id := range ids {
 		if len(id) > MaxIDBytes {

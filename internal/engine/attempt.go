@@ -9,20 +9,25 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// attempt is the in-memory state of one request that tries to own and run an operation.
+// attempt is the in-memory state of one request that tries to acquire an operation's lease and make
+// its external call.
 type attempt struct {
 	request Request
 	owner   string
 	until   time.Time // when this attempt's lease on the operation ends
 
-	// unconfirmed is set when a write of this attempt was not acknowledged and may still commit.
+	// unconfirmed is set when the database did not acknowledge one of this attempt's writes, so that
+	// the write may have committed, or still may.
 	unconfirmed bool
-	// inherited is set when this attempt took over from an owner that may have made the external
-	// call. The operation's [Guard] must then never be deleted.
+	// inherited is set when this attempt took over from an earlier one that may have made the external
+	// call. The operation's record (its [Guard]) must then never be deleted, since the call may have
+	// taken effect.
 	inherited bool
 }
 
-// Call makes the external call. repeat reports that an earlier attempt may already have made it.
+// Call makes an operation's call to an external service and returns the outcome that the service
+// reported. g is the operation's stored record. repeat is true if an earlier attempt may already
+// have made the call.
 type Call func(ctx context.Context, g Guard, repeat bool) (Finding, error)
 
 // Do runs a request. If the request becomes the operation's owner, Do makes the external call and
@@ -94,8 +99,8 @@ func (e *Engine) fail(ctx context.Context, a *attempt, cause error) (Decision, e
 	return d, err
 }
 
-// finish records f, the result of the attempt's external call. The operation becomes UNKNOWN if f
-// does not decide its outcome or the application's commit step fails.
+// finish records f, the outcome that the attempt's external call reported. The operation becomes
+// UNKNOWN if f is inconclusive or the application's Operation.Commit callback fails.
 func (e *Engine) finish(ctx context.Context, a *attempt, f Finding) (Decision, error) {
 	unknown := e.unknown(a)
 	unknown.Note = f.conflict(a.owner, unknown.Now)
@@ -133,7 +138,8 @@ func (e *Engine) finish(ctx context.Context, a *attempt, f Finding) (Decision, e
 	return replayOf(out.Guard), nil
 }
 
-// unknown returns the transition that marks the attempt's outcome unknown and due for recovery.
+// unknown returns the parameters of the state change that marks the attempt's operation UNKNOWN and
+// makes it due for background recovery immediately.
 func (e *Engine) unknown(a *attempt) TransitionParams {
 	now := e.config.Clock.Now()
 	return TransitionParams{
@@ -152,8 +158,9 @@ func (e *Engine) unknown(a *attempt) TransitionParams {
 	}
 }
 
-// end applies s, the state change that ends an attempt. If another owner has taken over or finished
-// the operation, the returned decision is based on the stored records instead.
+// end stores s, the operation's state change at the end of attempt a, and returns how to respond to
+// the request. If s no longer applies, because another attempt has taken over or finished the
+// operation, the response is based on the stored state instead.
 func (e *Engine) end(ctx context.Context, a *attempt, s TransitionParams) (Decision, error) {
 	out, err := e.Transition(ctx, s)
 	switch {
@@ -187,9 +194,9 @@ func (e *Engine) fromRecord(ctx context.Context, a *attempt) (Decision, error) {
 	return d, nil
 }
 
-// Transition applies the state change s, retrying after conflicts and unacknowledged commits. A
-// retry that finds its own earlier write in Guard.ChangedBy still reports Moved. Every error has
-// the outcome Unknown.
+// Transition applies the state change s to a stored operation, retrying after transaction conflicts
+// and unacknowledged commits. The result's Moved field is also true if a retry finds, from
+// Guard.ChangedBy, that an unacknowledged commit applied s. Every error has the outcome Unknown.
 func (e *Engine) Transition(ctx context.Context, s TransitionParams) (TransitionResult, error) {
 	s.Keep = e.config.ResponseTTL
 
@@ -215,7 +222,8 @@ func (e *Engine) Transition(ctx context.Context, s TransitionParams) (Transition
 	return out, nil
 }
 
-// announce logs evidence that needs an operator (a conflict or an alert) and reports it to
+// announce logs an audit trail entry of operation id that needs an operator's attention: a conflict
+// with the provider's record, or an outcome that has stayed unknown. It also reports the entry to
 // Config.Observe.
 func (e *Engine) announce(id core.ID, note *Evidence) {
 	switch note.Kind {
@@ -229,7 +237,8 @@ func (e *Engine) announce(id core.ID, note *Evidence) {
 }
 
 // lease takes over an operation whose previous lease has expired: it marks g UNKNOWN and leases it
-// to owner for d. It returns the stored [Guard], whose Owner differs if the takeover failed.
+// to owner for d. It returns the operation's stored record, whose Owner is not owner if the
+// takeover failed.
 func (e *Engine) lease(ctx context.Context, g Guard, owner string, d time.Duration) (*Guard, error) {
 	var snapshot Snapshot
 	err := e.retry(ctx, g.ID, func(ctx context.Context) (err error) {
@@ -253,8 +262,9 @@ func (e *Engine) lease(ctx context.Context, g Guard, owner string, d time.Durati
 	return snapshot.Guard, err
 }
 
-// cacheResult copies the result of a finished operation from its [Guard] to its [Claim], where
-// retries look first. It skips a claim whose owner still holds a lease and will do so itself.
+// cacheResult copies the result of a finished operation from its permanent record g to its
+// idempotency key's record (the [Claim]), where retries look first. It does nothing if the key's
+// owner still holds a lease, because that owner will copy the result itself.
 func (e *Engine) cacheResult(ctx context.Context, g Guard) error {
 	ctx, cancel := e.writeContext(ctx)
 	defer cancel()

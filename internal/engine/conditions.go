@@ -34,13 +34,15 @@ func newGuard(b BeginParams) Guard {
 	return g
 }
 
-// heldBy reports whether the claim is in progress and belongs to owner.
+// heldBy reports whether c, the record of an idempotency key, shows a request in progress that
+// belongs to owner.
 func heldBy(c *Claim, owner string) bool {
 	return c != nil && c.State == InProgress && c.Owner == owner
 }
 
-// takeOverClaim reports whether a.Owner may take over the claim c. next is the claim to write, or
-// nil if a.Owner already holds it.
+// takeOverClaim reports whether a.Owner may take over c, the record of who holds an idempotency
+// key, for example because its lease has expired. If so, next is the record to write, or nil if
+// a.Owner already holds the key.
 func takeOverClaim(c *Claim, a TakeOverParams) (next *Claim, allowed bool) {
 	if c == nil || c.State == Released && c.Owner == a.ClaimFrom {
 		n := newClaim(a.BeginParams)
@@ -55,8 +57,9 @@ func takeOverClaim(c *Claim, a TakeOverParams) (next *Claim, allowed bool) {
 	return &n, true
 }
 
-// takeOverGuard reports whether a.Owner may take over the guard g. next is the guard to write, or
-// nil if a.Owner already holds it.
+// takeOverGuard reports whether a.Owner may take over the unfinished operation recorded in g, which
+// requires that the previous owner's lease has expired. If so, next is the record to write, or nil
+// if a.Owner already holds the lease.
 func takeOverGuard(g Guard, a TakeOverParams) (next *Guard, allowed bool) {
 	if g.State != Pending && g.State != Unknown {
 		return nil, false
@@ -76,7 +79,8 @@ func takeOverGuard(g Guard, a TakeOverParams) (next *Guard, allowed bool) {
 	return &g, true
 }
 
-// move applies the state change s to g and ends g's lease. The caller must check s.Moves first.
+// move applies the state change s to the operation record g and ends its lease. The caller must
+// first check with s.Moves that the change is allowed.
 func (g *Guard) move(s TransitionParams) {
 	g.State, g.Owner, g.Until, g.ChangedBy = s.To, "", time.Time{}, s.By
 	g.UpdatedAt, g.NextAt = micro(s.Now), time.Time{}
@@ -94,8 +98,9 @@ func (g *Guard) move(s TransitionParams) {
 	}
 }
 
-// saveReply copies the provider's reply from s to g, so that recovery can repeat a failed commit
-// step, and reports whether g changed. A saved success is replaced only by another success.
+// saveReply copies the provider's reply from s to the operation record g, and reports whether g
+// changed. Background recovery uses the saved reply to retry the application's Operation.Commit
+// after it has failed. A saved success is replaced only by another success.
 func (g *Guard) saveReply(s TransitionParams) bool {
 	if s.SavedState == "" || g.State.Final() || g.savedSuccessRefutes(s.SavedState) {
 		return false
@@ -104,8 +109,9 @@ func (g *Guard) saveReply(s TransitionParams) bool {
 	return true
 }
 
-// savedSuccessRefutes reports whether state is FAILED or VOID although the provider has reported a
-// success, which is saved in g until the application's commit step succeeds.
+// savedSuccessRefutes reports whether state, a proposed outcome, is FAILED or VOID and so
+// contradicts a success reply from the provider that is saved in g. Such a reply stays saved until
+// the application's Operation.Commit succeeds.
 func (g *Guard) savedSuccessRefutes(state State) bool {
 	return g.SavedState == Succeeded && state.Final() && state != Succeeded
 }

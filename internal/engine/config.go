@@ -11,7 +11,8 @@ import (
 
 // Config configures an [Engine]. The root package validates it and supplies every field.
 type Config struct {
-	// Deadline is the length of a request's lease on an operation, counted from its arrival.
+	// Deadline is how long a request holds the lease on its operation, counted from the request's
+	// arrival.
 	Deadline time.Duration
 
 	// Margin allows for clock skew: a lease is taken over only this long after it has expired.
@@ -31,7 +32,8 @@ type Config struct {
 	Observe func(event string, id core.ID)
 }
 
-// storeRetries is how often a store call is retried after a conflict or an unacknowledged COMMIT.
+// storeRetries is how many times a store call is retried after a conflict or an unacknowledged
+// COMMIT.
 const storeRetries = 4
 
 // The names of the events that the engine passes to Config.Observe for metrics and tracing.

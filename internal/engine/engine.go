@@ -11,15 +11,16 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 )
 
-// Engine runs the requests of one operation. It keeps no state in memory and is safe for
-// concurrent use.
+// Engine runs the requests for one named operation, such as a charge, so that the external call
+// takes effect once per idempotency key. It keeps no state in memory and is safe for concurrent
+// use.
 type Engine struct {
 	store  Store
 	config Config
 	policy Policy
 }
 
-// New returns an engine on a store.
+// New returns an engine that keeps its operations' records in store.
 func New(store Store, config Config) *Engine {
 	policy := Policy{Rerun: config.Rerun, Margin: config.Margin, Deadline: config.Deadline}
 	return &Engine{store: store, config: config, policy: policy}
@@ -39,19 +40,19 @@ type Request struct {
 	// effect.
 	Abort Hook
 
-	// Arrived is when the request was received, which starts its lease. A zero or future time is
-	// replaced with the current time.
+	// Arrived is when the request was received, which is when its lease on the operation starts. A
+	// zero or future time is replaced with the current time.
 	Arrived time.Time
 
 	// Wait is how long to wait for a running request with the same key before reporting [Busy].
 	Wait time.Duration
 }
 
-// begin tries to make the request the operation's owner. It returns an attempt only if the decision
-// is [Run].
+// begin tries to make the request the operation's owner. It returns an attempt only if the request
+// may make the external call ([Run]).
 //
-// An error means that this request made no external call. Its outcome is NotDone only if no other
-// request with the same key can have made one either.
+// An error means that this request made no external call. The error's outcome is core.NotDone (no
+// effect) only if no other request with the same key can have made one either.
 func (e *Engine) begin(ctx context.Context, r Request) (Decision, *attempt, error) {
 	if now := e.config.Clock.Now(); r.Arrived.IsZero() || r.Arrived.After(now) {
 		r.Arrived = now
@@ -77,14 +78,14 @@ func (e *Engine) begin(ctx context.Context, r Request) (Decision, *attempt, erro
 const (
 	minPollInterval = 50 * time.Millisecond
 
-	// maxSteps limits how many takeovers and other writes [Engine.decide] tries for one request. A
-	// takeover that loses a race reads the winner's records and stops, so only an inconsistent store
-	// reaches this limit.
+	// maxSteps limits how many writes, such as takeovers of an expired lease, [Engine.decide] tries
+	// for one request. A request that loses a race for the lease stops writing, so only an
+	// inconsistent store reaches this limit.
 	maxSteps = 12
 )
 
-// decide repeatedly calls [Next] and performs the action that it returns, such as a takeover, until
-// the request may make the external call or has a response.
+// decide repeatedly calls [Next] and performs the action that it returns, such as taking over an
+// expired lease, until the request may make the external call or has a response.
 func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Decision, error) {
 	began := e.config.Clock.Now()
 	start := ObservedFirst
@@ -129,12 +130,13 @@ func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Dec
 	return Decision{}, e.giveUp(ctx, a, errors.New("cannot take over the operation, because its records kept changing concurrently"))
 }
 
-// recoveryWait is how long a client's retry waits for a recovery attempt on the same operation to
-// end, under [RerunAlways]. Such an attempt is usually brief, and the retry should not fail merely
-// because the two overlap.
+// recoveryWait is how long a client's retry waits for background recovery to release its lease on
+// the same operation, if Config.Rerun is [RerunAlways]. That lease is usually brief, and the retry
+// should not fail merely because the two overlap.
 const recoveryWait = 2 * time.Second
 
-// maxWait returns how long a request waits for another owner to release its lease.
+// maxWait returns how long a request waits for another request or a [Resolver] to release its lease
+// on the operation.
 func (e *Engine) maxWait(a *attempt, d Decision) time.Duration {
 	switch {
 	case d.Action == Busy:
@@ -203,8 +205,8 @@ func (e *Engine) claim(ctx context.Context, a *attempt, snapshot *Snapshot) erro
 	})
 }
 
-// takeOver makes the attempt the owner of an operation whose lease has expired or whose key was
-// released. It has no effect if the owner has changed since the decision d was made.
+// takeOver makes the attempt a the owner of an operation whose previous owner has released it or
+// let its lease expire. It has no effect if the owner has changed since the decision d was made.
 func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot *Snapshot) error {
 	params := TakeOverParams{Margin: e.config.Margin, To: Pending, Run: true, Insert: d.Guard == nil}
 	if c := snapshot.Key; c != nil {
@@ -256,8 +258,8 @@ func (e *Engine) read(ctx context.Context, a *attempt, snapshot *Snapshot) error
 }
 
 // giveUp ends a request after a store error. If one of the request's writes may have committed,
-// giveUp tries to undo it so that it does not block a retry. The returned error is still Unknown,
-// because a delayed write may commit after the undo.
+// giveUp tries to undo it so that it does not block a retry. The returned error still reports an
+// unknown outcome, because a delayed write may commit after the undo.
 func (e *Engine) giveUp(ctx context.Context, a *attempt, err error) error {
 	if !a.unconfirmed {
 		return unavailable(err)
@@ -267,7 +269,8 @@ func (e *Engine) giveUp(ctx context.Context, a *attempt, err error) error {
 }
 
 // undo releases the attempt's [Claim] and [Guard], unless an earlier owner may have made the
-// external call, and reports whether the guard is gone. If the release fails, the lease expires.
+// external call, and reports whether the guard is gone. If the release fails, a retry must wait for
+// the attempt's lease to expire.
 func (e *Engine) undo(ctx context.Context, a *attempt) bool {
 	if a.inherited {
 		return false
@@ -302,8 +305,8 @@ var eventOfAction = map[Action]string{
 	Incomparable: ObservedIncomparable,
 }
 
-// respond returns d for a request that will not make the external call, after it has released or
-// completed any [Claim] that would block later retries.
+// respond ends a request that will not make the external call. It releases or completes any [Claim]
+// that would block later retries, and returns the decision d.
 func (e *Engine) respond(ctx context.Context, a *attempt, d Decision) Decision {
 	// The request may have replaced an expired claim, which must not block later retries.
 	if (d.Action == Mismatch || d.Action == Incomparable || d.Action == Voided) && heldBy(d.Key, a.owner) {
@@ -335,8 +338,9 @@ func (e *Engine) finishClaim(ctx context.Context, a *attempt, d Decision) {
 	}
 }
 
-// retry runs a store call, repeating it after a conflict or an unacknowledged COMMIT. The call is
-// not canceled with ctx, so that a client that disconnects leaves no half-claimed key.
+// retry runs a store call, repeating it after a transaction conflict or an unacknowledged COMMIT.
+// Canceling ctx does not cancel the call, so that a client that disconnects cannot leave an
+// operation's records half written.
 func (e *Engine) retry(ctx context.Context, id core.ID, call func(context.Context) error) error {
 	ctx, cancel := e.writeContext(ctx)
 	defer cancel()

@@ -13,11 +13,11 @@ import (
 // rows include inputs and results.
 const ScanPage = 100
 
-// keysCursor is the prefix of a [Scan] cursor that has passed all operations and continues with the
-// [OnceKey] records.
+// keysCursor is the prefix of a cursor in the second phase of [Scan], which lists the [OnceKey]
+// records after the operations.
 const keysCursor = "keys:"
 
-// Batch is one page of [Scan].
+// Batch is one page of the stored requests that [Scan] lists.
 type Batch struct {
 	Guards []*Guard
 	Keys   []*OnceKey
@@ -25,8 +25,8 @@ type Batch struct {
 }
 
 // Scan reads one page of all stored requests and returns those of the given service. It lists
-// operations first, then [OnceKey] records. Operators search by scanning because an index by caller
-// or key would slow down every request.
+// operations first, then retryproof.Once calls ([OnceKey]). Operators' searches use it because an
+// index by caller or idempotency key would slow down every request.
 func Scan(ctx context.Context, db store.DB, service, cursor string) (b Batch, err error) {
 	list := store.List{Limit: ScanPage}
 	if _, id, _ := strings.Cut(cursor, ":"); id != "" {
@@ -55,12 +55,12 @@ func Scan(ctx context.Context, db store.DB, service, cursor string) (b Batch, er
 	return b, err
 }
 
-// PastOperations reports whether a [Scan] cursor has passed all operations, so that only [OnceKey]
-// records remain.
+// PastOperations reports whether [Scan] has finished listing operations at cursor, so that only the
+// records of retryproof.Once calls ([OnceKey]) remain.
 func PastOperations(cursor string) bool { return strings.HasPrefix(cursor, keysCursor) }
 
-// Erase replaces the stored result of a Once call with its redacted form, if any. The record
-// remains, so retries with the key are still deduplicated.
+// Erase replaces the stored result of a retryproof.Once call with r.Redacted, which may be nil. The
+// record remains, so retries with the key are still deduplicated.
 func (r *OnceKey) Erase(ctx context.Context, db store.DB) error {
 	return modify(ctx, db, OnceKeys, string(r.ID), func(row *OnceKey) { row.Result = row.Redacted })
 }

@@ -13,8 +13,8 @@ func retryable(code core.Code, message string, cause error) error {
 	return &core.Error{Code: code, Message: message, Hint: retryHint, RetryAfter: time.Second, Err: cause}
 }
 
-// perhapsRecorded returns the Unknown error for a request whose [Guard] may have been stored or may
-// still commit. In that case, recovery or a retry will run the operation.
+// perhapsRecorded returns the "outcome unknown" error for a request whose write of the [Guard] may
+// have committed, or still may. If it commits, recovery or a retry will run the operation.
 func perhapsRecorded(cause error) error {
 	return retryable(core.CodeUnknown, "it is not known yet whether the request was recorded", cause)
 }

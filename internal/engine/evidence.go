@@ -14,19 +14,19 @@ import (
 // Evidence is an immutable entry in the audit trail of an operation.
 type Evidence struct {
 	GuardID core.ID
-	Name    string // unique per operation; a second entry with the same name is ignored
+	Name    string // deduplicates an operation's audit trail: a second entry with this name is ignored
 	Kind    string
 	Actor   string
 	Detail  string
 	At      time.Time
 }
 
-// The kinds of evidence.
+// The kinds of entries in an operation's audit trail, as stored in Evidence.Kind.
 const (
-	EvidenceResolution = "resolution" // the entry decided the operation's outcome
-	EvidenceConflict   = "conflict"   // the entry contradicts the stored input or outcome
-	EvidenceAlert      = "alert"      // recovery found no outcome and alerted an operator
-	EvidenceAction     = "action"     // an operator acted without deciding the outcome
+	EvidenceResolution = "resolution" // an audit trail entry that records how the outcome was decided
+	EvidenceConflict   = "conflict"   // a report contradicts the operation's stored input or outcome
+	EvidenceAlert      = "alert"      // recovery could not determine the outcome and alerted an operator
+	EvidenceAction     = "action"     // an operator's action that decides no outcome, such as a retry
 )
 
 // Size limits, in bytes, of the text fields of an [Evidence] entry.
@@ -67,7 +67,8 @@ func addEvidence(tx *store.Tx, id core.ID, e *Evidence) bool {
 	return true
 }
 
-// maxEvidenceList bounds ListEvidence. An operation normally has fewer than ten entries.
+// maxEvidenceList is the most audit trail entries that [ListEvidence] returns. An operation
+// normally has fewer than ten.
 const maxEvidenceList = 1000
 
 // ListEvidence returns the audit trail of an operation, oldest first.
@@ -79,8 +80,8 @@ func ListEvidence(ctx context.Context, db store.DB, id core.ID) ([]*Evidence, er
 	return rows, err
 }
 
-// Conflict marks an operation whose record is contradicted by evidence, such as a provider's
-// report, that an operator has not reviewed yet.
+// Conflict marks an operation for an operator's review, because evidence such as a provider's
+// webhook contradicts its record. It is deleted when the operator dismisses it.
 type Conflict struct {
 	Service   string
 	Operation string
@@ -98,9 +99,9 @@ func ListConflicts(ctx context.Context, db store.DB, service string, after core.
 	return conflicts.Rows(ctx, db, list)
 }
 
-// DismissConflict closes an operation's open conflict and adds action to its audit trail. If the
-// trail already contains action, this call is a retry and does nothing: any conflict that is open
-// now was raised after the dismissal.
+// DismissConflict closes an operation's open [Conflict] and adds action, the record of the
+// operator's dismissal, to its audit trail. If the trail already contains that record, this call is
+// a retry and does nothing: any conflict that is open now was raised after the dismissal.
 func DismissConflict(ctx context.Context, db store.DB, service string, id core.ID, action *Evidence) error {
 	return db.Update(ctx, store.Op{
 		Name: "conflict.dismiss",

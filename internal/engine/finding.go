@@ -9,10 +9,10 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Finding is a statement about an operation's outcome, from a call, a lookup, a webhook or an
-// operator.
+// Finding is a report of an operation's outcome. It comes from the provider (as the reply to the
+// external call, a status lookup or a webhook) or from an operator.
 type Finding struct {
-	Source    string // the origin of the finding, such as "lookup"
+	Source    string // where the reported outcome came from, such as "lookup" or "webhook"
 	State     State  // the reported outcome; Unknown if the provider has not decided yet
 	Reference string // the provider's ID for the call, such as a charge ID, if known
 
@@ -21,13 +21,13 @@ type Finding struct {
 	Mismatch string
 
 	// Result is the encoded result to store with the operation's final state. If Commit, the
-	// application's commit step, is set, its return value is stored instead.
+	// application's function that records the outcome, is set, its return value is stored instead.
 	Result []byte
 	Commit func(ctx context.Context, g Guard) ([]byte, error)
 
-	// Save encodes the provider's reply for Guard.SavedReply, so that a failed Commit can be repeated
-	// without calling the provider again. It returns nil if encoding fails, and is required with
-	// Commit.
+	// Save encodes the provider's reply for storage, so that the application's Commit function can be
+	// retried without calling the provider again. It returns nil if encoding fails, and is required if
+	// Commit is set.
 	Save func() []byte
 }
 
@@ -62,8 +62,8 @@ func (f Finding) conflict(by string, now time.Time) func(*Guard) *Evidence {
 }
 
 // contradiction describes how the finding f disagrees with the stored operation g, or returns empty
-// strings. name does not depend on f.Source, so a disagreement is recorded once even if several
-// sources report it.
+// strings. name identifies the audit trail entry. It does not depend on f.Source, so a disagreement
+// is recorded once even if several sources report it.
 func (f Finding) contradiction(g *Guard) (name, detail string) {
 	ours, theirs := g.State == Succeeded, f.State == Succeeded
 	switch {
@@ -79,8 +79,9 @@ func (f Finding) contradiction(g *Guard) (name, detail string) {
 	return "", ""
 }
 
-// Report applies a finding that the provider sent unprompted, such as a webhook. If message is not
-// nil, it is recorded in the inbox in the same transaction, so a redelivery changes nothing.
+// Report records an outcome of the operation id that the provider sent unprompted, such as in a
+// webhook. If message is not nil, it is recorded in the inbox in the same transaction, so a
+// redelivery changes nothing.
 func (e *Engine) Report(ctx context.Context, id core.ID, f Finding, by string, message *core.InboxEntry) (TransitionResult, error) {
 	s := f.transition(id, by, e.config.Clock.Now())
 	s.Inbox = message

@@ -18,7 +18,8 @@ func FindGuard(ctx context.Context, db store.DB, service string, id core.ID) (*G
 	return &row.guard, nil
 }
 
-// EachGuard calls f for the service's guards with IDs greater than after, until f returns false.
+// EachGuard calls f for the [Guard] of each of the service's operations with an ID greater than
+// after, until f returns false.
 func EachGuard(ctx context.Context, db store.DB, service string, after core.ID, f func(*Guard) bool) error {
 	var list store.List
 	if after != "" {
@@ -40,7 +41,7 @@ func CountClaims(ctx context.Context, db store.DB) (n int64, err error) {
 	return n, err
 }
 
-// CountConflicts counts the open conflicts of a service.
+// CountConflicts counts the service's [Conflict] records, which await an operator's review.
 func CountConflicts(ctx context.Context, db store.DB, service string) (n int64, err error) {
 	err = conflicts.Each(ctx, db, store.List{Prefix: []store.Value{store.S(service)}}, func(*Conflict) bool {
 		n++
@@ -49,9 +50,10 @@ func CountConflicts(ctx context.Context, db store.DB, service string) (n int64, 
 	return n, err
 }
 
-// AddConflict opens a conflict for an operator to review and reports whether it is new. If the
-// operation id exists, e is added to its audit trail, and the conflict is new unless e was already
-// there. Otherwise it is new unless a conflict with that ID is still open.
+// AddConflict opens a [Conflict] for an operator to review and, if an operation with this id
+// exists, adds e to its audit trail. For a duplicate it does nothing and reports false. A duplicate
+// is an e that is already in the trail or, if there is no such operation, an id whose conflict is
+// still open.
 func AddConflict(ctx context.Context, db store.DB, service string, id core.ID, e *Evidence) (bool, error) {
 	return store.UpdateResult(ctx, store.Named(db, "conflict.record"), e.At, func(tx *store.Tx) (bool, error) {
 		conflict := Conflict{Service: service, ID: id, Detail: e.Detail, At: e.At}
@@ -72,7 +74,8 @@ func AddConflict(ctx context.Context, db store.DB, service string, id core.ID, e
 	}, conflicts.At(store.S(service), store.S(id)), guards.At(store.S(id)))
 }
 
-// Position is a cursor of [EachUnresolved]. The zero value is the start.
+// Position is a cursor in the unfinished operations that [EachUnresolved] lists. The zero value is
+// the start.
 type Position struct {
 	Name string
 	Due  time.Time

@@ -7,25 +7,25 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Action is the next step for a request.
+// Action is what a request must do next, such as make the external call or replay a stored result.
 type Action string
 
 // The actions that [Next] can return. The engine handles Takeover, Abandon and Broken itself and
 // then calls Next again.
 const (
 	Run      Action = "run"       // the request owns the operation and may make the external call
-	Replay   Action = "replay"    // return the stored result
+	Replay   Action = "replay"    // the operation has finished, so return its stored result
 	NotFinal Action = "not_final" // the outcome is unknown; the external call must not be repeated
 	Busy     Action = "busy"      // another request holds an unexpired lease on the operation
 	Mismatch Action = "mismatch"  // the idempotency key was used for a different request
-	Voided   Action = "voided"    // the idempotency key was voided, so the request must not run
+	Voided   Action = "voided"    // the idempotency key was blocked by [Engine.Void] or an operator
 
 	// Incomparable means that the stored fingerprint was computed with a secret that this process
 	// does not have, so a retry cannot be told from a different request.
 	Incomparable Action = "incomparable"
 
 	// Takeover means that the request may become the operation's owner, because the previous owner's
-	// lease has expired or it has released the key.
+	// lease has expired or that owner has released the idempotency key.
 	Takeover Action = "takeover"
 
 	// Abandon means that the operation must be marked UNKNOWN, because its owner's lease has expired
@@ -36,17 +36,20 @@ const (
 	Broken Action = "broken"
 )
 
-// Rerun controls whether a retry may repeat the call of an owner whose lease has expired.
+// Rerun controls whether a retry may repeat the external call after the previous attempt's lease
+// has expired.
 type Rerun int
 
-// The values of [Rerun]. All but RerunNever require a provider that deduplicates by key.
+// The values of [Rerun]. Those that let a retry repeat the external call require a provider that
+// deduplicates by idempotency key.
 const (
 	RerunNever   Rerun = iota // a retry never repeats the external call, and marks the operation UNKNOWN
 	RerunPending              // a retry repeats the call only if the operation is PENDING, not UNKNOWN
 	RerunAlways               // a retry repeats the external call of a PENDING or UNKNOWN operation
 )
 
-// Policy holds the fields of [Config] that [Next] depends on.
+// Policy holds the fields of [Config] that [Next] uses to decide when a request may take over an
+// operation whose lease has expired.
 type Policy struct {
 	Rerun    Rerun
 	Margin   time.Duration
@@ -57,8 +60,8 @@ type Policy struct {
 type Decision struct {
 	Action Action
 
-	// State is the operation's state. It is empty for [Mismatch], or if only an unfinished [Claim]
-	// was read.
+	// State is the operation's state. It is empty if the idempotency key was used for a different
+	// request, or if only an unfinished [Claim] was read.
 	State State
 
 	// RetryAfter is the suggested delay before a retry. It is set only if Action is [Busy].
@@ -67,11 +70,12 @@ type Decision struct {
 	// Guard is the operation's durable record, or nil if it is absent or was not read.
 	Guard *Guard
 
-	// Key is the claim on the idempotency key. It is nil if the claim is absent or released, or was
-	// left by a different request with the same key.
+	// Key is the [Claim], the expiring record of the idempotency key. It is nil if the claim is absent
+	// or released, or was left by a different request with the same key.
 	Key *Claim
 
-	// Response is the result cached in the claim, if any. It is set only if Action is [Replay].
+	// Response is the result cached in the operation's [Claim], if any. It is set only if Action is
+	// [Replay].
 	Response *Response
 
 	// CompleteKey reports that this request should mark the [Claim] in Key as COMPLETE. No other
@@ -111,8 +115,9 @@ func (d Decision) Err() error {
 // Next decides from an operation's stored records what the request with the given owner token and
 // fingerprint must do. It has no side effects.
 //
-// The order of the checks matters. A reused key is rejected before "in progress" is reported, and
-// the [Guard] takes precedence over the [Claim].
+// The order of the checks matters. An idempotency key reused for a different request is rejected
+// before "in progress" is reported, and the permanent [Guard] takes precedence over the expiring
+// [Claim].
 func Next(snapshot Snapshot, owner string, fingerprint core.Fingerprint, now time.Time, p Policy) Decision {
 	d := Decision{Guard: snapshot.Guard, Key: snapshot.Key}
 	c, g := snapshot.Key, snapshot.Guard
@@ -169,8 +174,9 @@ func mismatchOf(stored, request core.Fingerprint) Action {
 	return Incomparable
 }
 
-// withoutGuard is the part of [Next] for an operation that has no [Guard]. With a separate key
-// store, the owner of the [Claim] may be about to insert the guard or may have crashed.
+// withoutGuard decides a request's next action when the operation has no [Guard]. If claims are
+// kept in a separate store, the owner of the [Claim] may be about to insert the guard or may have
+// crashed.
 func withoutGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 	switch c := d.Key; {
 	case claimedByOther(c, owner, now, p), awaitsResult(c) && !clock.Stale(c.Until, now, p.Margin):
@@ -212,7 +218,8 @@ func unknownGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 	return d
 }
 
-// awaitsResult reports whether the claim's owner finished without a result.
+// awaitsResult reports whether c is marked COMPLETE but caches no result, because its owner
+// finished without knowing the operation's outcome.
 func awaitsResult(c *Claim) bool { return c != nil && c.State == Complete && c.Response == nil }
 
 func claimedByOther(c *Claim, owner string, now time.Time, p Policy) bool {

@@ -9,8 +9,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// OnceKey is the record of a retryproof.Once call. It is kept small, since there is one per request,
-// and only an erasure changes it.
+// OnceKey is the record of a retryproof.Once call. It is kept small, since there is one per
+// request, and it changes only if an operator erases its result.
 type OnceKey struct {
 	ID          core.ID
 	Service     string
@@ -18,15 +18,15 @@ type OnceKey struct {
 	Fingerprint core.Fingerprint
 	State       State
 
-	// ExpiresAt is when the key may be used again. It is zero, meaning never, in the states VOID and
-	// UNKNOWN, because a request with such a key must not run.
+	// ExpiresAt is when the idempotency key may be used again. It is zero, meaning never, in the
+	// states VOID and UNKNOWN, because a request with such a key must not run.
 	ExpiresAt time.Time
 
-	Redacted []byte // replaces Result when the caller's data is erased; may be nil
+	Redacted []byte // replaces Result when an operator erases the API caller's data; may be nil
 	Result   []byte
 }
 
-// OnceKeys is the table of [OnceKey].
+// OnceKeys is the table that holds one [OnceKey] per idempotency key used with retryproof.Once.
 var OnceKeys = store.NewTable("idempotency_keys", func(r *OnceKey, c *store.Columns) {
 	store.Text(c, "id", &r.ID)
 	c.Key()
@@ -50,16 +50,17 @@ var OnceKeys = store.NewTable("idempotency_keys", func(r *OnceKey, c *store.Colu
 	c.Bytes("result", &r.Result)
 }, store.Index{Name: "expiry", By: []string{"expires_at"}}).Expires(store.Expiry{Index: "expiry"})
 
-// Expired reports whether a reader must treat the key as absent.
+// Expired reports whether the record has expired, so that its idempotency key counts as unused.
 func (r *OnceKey) Expired(now time.Time) bool {
 	return !r.ExpiresAt.IsZero() && clock.Expired(r.ExpiresAt, now)
 }
 
-// onceIDLength is the length of a [OnceID]: a prefix and 130 bits of the digest. The digest is
-// truncated to save space, since the ID is stored in the row and in two indexes.
+// onceIDLength is the length of a [OnceID]: a prefix and 26 characters (130 bits) of a hash. The
+// hash is truncated to save space, since the ID is stored in the row and in two indexes.
 const onceIDLength = len("key_") + 26
 
-// OnceID returns the ID of a service's Once call.
+// OnceID returns the primary key of the [OnceKey] record for a retryproof.Once call. It is a hash
+// of the service name and the request's endpoint, caller and idempotency key.
 func OnceID(service string, s core.Scope) core.ID {
 	return core.Derive("key", service, s.Endpoint, s.Caller, string(s.Key))[:onceIDLength]
 }

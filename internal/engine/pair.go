@@ -9,8 +9,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// pair gives access to the [Claim] and [Guard] of one operation within a store.Tx. Each is read on
-// first use.
+// pair gives access to the two records of one operation, its [Claim] and its [Guard], within a
+// transaction. Each is read on first use.
 type pair struct {
 	tx      *store.Tx
 	records Records
@@ -92,7 +92,7 @@ func (p *pair) snapshot(fingerprint core.Fingerprint) Snapshot {
 }
 
 // putClaim writes c, a [Claim] without a result. If its row already refers to a [Guard], that
-// reference is kept. A claim in progress is pruned once its lease has been expired for keep.
+// reference is kept. keep is how long an unfinished claim is retained after its lease ends.
 func (p *pair) putClaim(c Claim, keep time.Duration) {
 	row := &claimRow{scope: p.name, claim: c, prune: c.ExpiresAt}
 	if c.State == InProgress {
@@ -110,8 +110,9 @@ var (
 	errIDTaken = store.Invalid("another operation already has this ID; Operation.ID must be unique in the database")
 )
 
-// ensureGuard inserts the operation's [Guard] unless it exists. It fails if the ID belongs to
-// another operation, or if the idempotency key is recorded under another ID.
+// ensureGuard inserts the operation's [Guard] unless it exists. It fails if the guard's ID belongs
+// to another service or operation name, or if the idempotency key is recorded under another
+// operation ID.
 func (p *pair) ensureGuard(b BeginParams) error {
 	if existing := p.getGuard(); existing != nil {
 		if !p.records.owns(existing) {
@@ -206,9 +207,9 @@ func (p *pair) transition(s TransitionParams) (out TransitionResult) {
 	return out
 }
 
-// note adds e to the operation's audit trail and reports whether it is new. New evidence of a
-// conflict also opens a [Conflict] in the same transaction, so a crash cannot hide it from
-// operators.
+// note adds e to the operation's audit trail and reports whether it is new. A new entry that
+// contradicts the operation's record also opens a [Conflict] in the same transaction, so a crash
+// cannot hide it from operators.
 func (p *pair) note(e *Evidence) bool {
 	if !addEvidence(p.tx, p.id, e) {
 		return false
@@ -254,8 +255,8 @@ func (p *pair) complete(c Completion) bool {
 	return true
 }
 
-// releaseGuard deletes the [Guard] if it is PENDING, held by l.Owner and has no evidence. It
-// reports whether the guard is now absent.
+// releaseGuard deletes the [Guard] if it is PENDING, held by l.Owner and has an empty audit trail.
+// It reports whether the guard is now absent.
 func (p *pair) releaseGuard(l ReleaseParams) bool {
 	g := p.getGuard()
 	if g == nil || g.guard.State != Pending || g.guard.Owner != l.Owner || g.noted {
@@ -277,7 +278,8 @@ func (p *pair) releaseGuard(l ReleaseParams) bool {
 }
 
 // releaseClaim removes the [Claim] if l.Owner holds it. If l.Until is set and no other request
-// holds the key, it leaves a RELEASED tombstone, so that delayed writes of l.Owner have no effect.
+// holds the idempotency key, it leaves a RELEASED tombstone, so that delayed writes of l.Owner have
+// no effect.
 func (p *pair) releaseClaim(l ReleaseParams) {
 	row := p.getRow()
 	own := row != nil && heldBy(&row.claim, l.Owner)

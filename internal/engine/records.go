@@ -11,29 +11,30 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Records stores the [Claim] and [Guard] records of all operations with one name in one database.
-// It implements [Store], [Keys] and [Guards].
+// Records stores the [Claim] and [Guard] records of all operations that share a name, such as
+// "charge", in a single database. It implements [Store], [Keys] and [Guards].
 type Records struct {
 	DB      store.DB
 	Service string
 	Name    string
 
-	// Timeout is the operation's configured timeout. It is stored in each new [Guard].
+	// Timeout is the configured time limit of the external call. It is stored in each new [Guard].
 	Timeout time.Duration
 
 	// Retention is how long a finished operation keeps its input and result. Zero means forever.
 	Retention time.Duration
 
 	// Transact runs f in an application transaction. f receives a context that carries the
-	// transaction, and a db whose calls join it. It is needed only for updates that run a [Hook] or a
-	// commit step.
+	// transaction, and a db whose calls join it. It is needed only for updates that run application
+	// code: a [Hook] or TransitionParams.Commit.
 	Transact func(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, db store.DB) error) error
 }
 
 // Hook is application code that runs in the transaction that inserts or deletes a [Guard].
 type Hook func(ctx context.Context, g Guard) error
 
-// HookError wraps the error of a [Hook] or commit step, whose transaction was rolled back.
+// HookError wraps an error from application code (a [Hook] or TransitionParams.Commit) whose
+// transaction was rolled back.
 type HookError struct{ Err error }
 
 // Error returns the message of the hook's error.
@@ -50,7 +51,8 @@ func hookFailed(err error) error {
 		&HookError{err})
 }
 
-// target describes one database update: its name and the [Claim] and [Guard] that it accesses.
+// target describes one database update: the [Claim] and [Guard] that it accesses, and a name such
+// as "operation.begin".
 type target struct {
 	op       string
 	claim    string // primary key of the [Claim]; empty if the update does not use it
@@ -173,12 +175,12 @@ func (r Records) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, erro
 	})
 }
 
-// errNotMoved rolls back the writes of the application's commit step when the operation turns out
-// to have changed concurrently, so that its new state cannot be stored.
+// errNotMoved reports that a state change was rejected because the operation changed concurrently.
+// Returning it rolls back the writes of the application's Commit function.
 var errNotMoved = core.Reject(core.CodeStateChanged, "the operation's state was changed concurrently", nil)
 
-// Transition implements [Store]: it changes the operation's state. If s.Commit is set, it runs in
-// the same transaction.
+// Transition implements [Store]: it changes the operation's state. The application's function
+// s.Commit, if set, runs in the same transaction.
 func (r Records) Transition(ctx context.Context, s TransitionParams) (_ TransitionResult, err error) {
 	t := target{op: "operation.transition", id: s.ID, now: s.Now, existing: true}
 	if s.Complete != nil {
@@ -225,9 +227,10 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 var errHalted = errors.New("the Commit function ended its own transaction, so some of its writes may have committed; " +
 	"check those writes and fix the function, then retry or resolve the operation")
 
-// halt sets Guard.Halted and opens a conflict after the application's commit step has ended its own
-// transaction, so that neither recovery nor a provider's report runs the step again. If this write
-// fails, the caller sets the flag again when it saves the provider's reply.
+// halt handles an application's Commit function that wrongly committed or rolled back its
+// transaction. It opens a [Conflict] for an operator and sets Guard.Halted, so that neither
+// recovery nor a provider's webhook runs the function again. If this write fails, the caller sets
+// the flag again when it saves the provider's reply.
 func (r Records) halt(ctx context.Context, t target, s TransitionParams, cause error) error {
 	note := NewEvidence(EvidenceConflict, "halted "+s.By, s.By, errHalted.Error(), s.Now)
 	halt := TransitionParams{ID: s.ID, Now: s.Now, Halt: true, Note: func(*Guard) *Evidence { return note }}
@@ -235,10 +238,10 @@ func (r Records) halt(ctx context.Context, t target, s TransitionParams, cause e
 	return &HookError{errors.Join(cause, err)}
 }
 
-// commitFailed handles a rollback of the transaction that ran the application's commit step. Unless
-// the operation has finished concurrently, it returns a [HookError], which makes the caller save
-// the provider's reply. The rollback is attributed to the commit step even if that returned nil,
-// since it may have violated a deferred constraint or ignored an error.
+// commitFailed handles a rollback of the transaction that ran the application's function s.Commit.
+// Unless the operation has finished concurrently, it returns a [HookError], which makes the caller
+// save the provider's reply for a later try. s.Commit is blamed even if it returned nil, since it
+// may have violated a deferred constraint or ignored an error.
 func (r Records) commitFailed(ctx context.Context, t target, s TransitionParams, cause error) (TransitionResult, error) {
 	// The step may have failed only because a concurrent run of it had already written the same rows.
 	if guard, _ := r.Find(ctx, s.ID); guard != nil && guard.State.Final() {
@@ -247,8 +250,8 @@ func (r Records) commitFailed(ctx context.Context, t target, s TransitionParams,
 	return TransitionResult{}, &HookError{cause}
 }
 
-// commit runs the application's commit step, s.Commit, and stores its result together with the
-// operation's new state.
+// commit runs s.Commit, the application's function that records the outcome, and stores its result
+// together with the operation's new state.
 func (r Records) commit(ctx context.Context, t target, s TransitionParams) (TransitionResult, error) {
 	guard, err := r.Find(ctx, s.ID)
 	if err != nil {
@@ -325,8 +328,8 @@ func (r Records) owns(row *guardRow) bool {
 func (r Records) queue() string { return r.Service + "/" + r.Name }
 
 // Unresolved calls f for the [Guard] of each unfinished operation, with the time at which its
-// recovery is due, earliest first, until f returns false. maxBlob is passed on as
-// store.List.MaxBlob, which lets the store omit larger binary values.
+// recovery is due, earliest first, until f returns false. The store may omit binary fields, such as
+// the input, that exceed maxBlob bytes.
 func (r Records) Unresolved(ctx context.Context, maxBlob int, f func(g Guard, due time.Time) bool) error {
 	list := store.List{
 		Index:   "due",

@@ -15,8 +15,9 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 )
 
-// Resolver finishes operations whose outcome is unknown or whose owner has crashed. It acts only
-// on evidence, so an operation may stay UNKNOWN until an operator resolves it.
+// Resolver finishes operations whose outcome is unknown or whose owner has crashed. It queries the
+// provider and never guesses an outcome, so an operation may stay UNKNOWN until an operator
+// resolves it.
 //
 // If it crashes, its lease expires and another resolver repeats the query. Any number of resolvers
 // may share a database, and RunOnce may be called concurrently.
@@ -27,15 +28,15 @@ type Resolver struct {
 	// Query determines an operation's outcome at the provider. An error leaves the outcome unknown.
 	Query func(ctx context.Context, g Guard) (Finding, error)
 
-	Rate    float64       // maximum number of calls of Query per second
-	Lease   time.Duration // length of the lease on an operation, and time limit, for one call of Query
+	Rate    float64       // maximum number of provider queries (calls of Query) per second
+	Lease   time.Duration // how long an operation is leased for one call of Query; also its timeout
 	Backoff backoff.Doubling
 
 	// AlertAfter is the number of inconclusive recovery attempts before an operator is alerted.
 	AlertAfter int
 
-	// SkipPending leaves PENDING operations whose owner has crashed for the client to retry, so that
-	// only UNKNOWN ones are recovered.
+	// SkipPending makes the resolver recover only UNKNOWN operations. A PENDING operation whose owner
+	// has crashed then waits for the client's retry.
 	SkipPending bool
 
 	mu        sync.Mutex
@@ -119,7 +120,8 @@ func (r *Resolver) due(ctx context.Context) (due []Guard, err error) {
 	return due, err
 }
 
-// resolve leases one operation, queries the provider and records the result.
+// resolve leases one operation, queries the provider for its outcome and records it. It reports
+// whether that finished the operation.
 func (r *Resolver) resolve(ctx context.Context, listed Guard) (bool, error) {
 	e := r.Engine
 	owner := "resolver-" + entropy.Token(e.config.Rand)
@@ -271,8 +273,8 @@ var errVoidAfterSuccess = &core.Error{
 	Hint:    "fix Operation.Commit, or undo the call at the provider and resolve the operation as FAILED",
 }
 
-// RetryNow schedules an immediate recovery attempt for an UNKNOWN operation, on behalf of the
-// operator named by.
+// RetryNow schedules an immediate recovery attempt for an UNKNOWN operation, on an operator's
+// request. The parameter by names that operator.
 func (r *Resolver) RetryNow(ctx context.Context, id core.ID, by string) error {
 	if err := r.leaseFor(ctx, id, by, true); err != nil {
 		return err
@@ -289,8 +291,9 @@ func (r *Resolver) RetryNow(ctx context.Context, id core.ID, by string) error {
 }
 
 // leaseFor gives an operator the lease on an operation before a manual action, provided that the
-// previous lease has expired. It leases a PENDING operation, which thereby becomes UNKNOWN, and an
-// UNKNOWN one only if exclusive is set. The caller must reject the other states.
+// previous lease has expired. A PENDING operation is leased and becomes UNKNOWN. An UNKNOWN one is
+// leased only if exclusive is set. For a finished operation it does nothing, and the caller must
+// reject the action.
 func (r *Resolver) leaseFor(ctx context.Context, id core.ID, by string, exclusive bool) error {
 	e := r.Engine
 	ctx, cancel := e.writeContext(ctx)

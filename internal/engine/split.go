@@ -13,8 +13,9 @@ import (
 // A crash between writing the claim and the guard leaves a lease that expires. A crash between
 // finishing the guard and completing the claim is harmless, because retries then read the guard.
 //
-// A released key's tombstone is in the key store, so it cannot stop a delayed insert of the guard.
-// Recovery or a retry then runs that operation.
+// The tombstone left by Store.Release is in the key store, so it cannot stop a delayed insert of
+// the guard into the main database. If such an insert commits, recovery or a retry runs the
+// operation.
 func Split(keys Keys, guards Guards) Store { return split{keys, guards} }
 
 type split struct {
@@ -35,7 +36,8 @@ func (s split) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 	return s.record(ctx, b, orNone(claim, keyErr))
 }
 
-// orNone returns claim, or nil if err is set, so that an unavailable key store looks empty.
+// orNone returns claim, or nil if err is set, so that a failure of the store that caches claims is
+// treated as a cache miss.
 func orNone(claim *Claim, err error) *Claim {
 	if err != nil {
 		return nil
@@ -59,8 +61,8 @@ func (s split) record(ctx context.Context, b BeginParams, claim *Claim) (Snapsho
 	return Snapshot{}, err
 }
 
-// void blocks an unused idempotency key. It writes the VOID [Guard] before the [Claim], because the
-// guard's primary key decides whether the void or a delayed request wins.
+// void blocks an unused idempotency key. It writes the VOID [Guard] before the [Claim], because a
+// delayed request with that key would insert the same guard row, and the first insert wins.
 func (s split) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 	guard, err := s.guards.RecordGuard(ctx, b)
 	if err != nil {
@@ -82,8 +84,8 @@ func (s split) withGuard(ctx context.Context, claim *Claim, l GetParams) (Snapsh
 	return Snapshot{Key: claim, Guard: guard}, err
 }
 
-// TakeOver transfers the [Guard] first, because its owner decides who may run the operation, and
-// only then the [Claim] in the key store.
+// TakeOver transfers the [Guard] to the new owner before the [Claim], because the guard determines
+// who may run the operation and the claim is only a cache.
 func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error) {
 	read := a.get()
 	if a.Insert {

@@ -71,7 +71,7 @@ func (r Records) TakeOverGuard(ctx context.Context, a TakeOverParams) (*Guard, e
 }
 
 // ReleaseGuard implements [Guards]: it deletes the [Guard] if it is PENDING, held by l.Owner and
-// has no evidence. It reports whether the guard is now absent.
+// has an empty audit trail. It reports whether the guard is now absent.
 func (r Records) ReleaseGuard(ctx context.Context, l ReleaseParams) (bool, error) {
 	return update(ctx, r, r.releaseTarget(l), func(p *pair) (bool, error) { return p.releaseGuard(l), nil })
 }

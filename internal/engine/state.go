@@ -22,11 +22,11 @@ const (
 	Void      State = "VOID"
 )
 
-// Final reports whether the state can no longer change.
+// Final reports whether s is SUCCEEDED, FAILED or VOID, after which it can no longer change.
 func (s State) Final() bool { return s == Succeeded || s == Failed || s == Void }
 
-// CanMove reports whether a transition is allowed. UNKNOWN to UNKNOWN records a recovery attempt
-// that found no evidence.
+// CanMove reports whether an operation may change from one state to the other. UNKNOWN to UNKNOWN
+// is allowed, to record a recovery attempt that did not find the outcome.
 func CanMove(from, to State) bool {
 	switch from {
 	case Pending:
@@ -52,19 +52,20 @@ const (
 	// ClaimVoid means that the idempotency key was voided, so no request with it may run.
 	ClaimVoid ClaimState = "VOID"
 
-	// Released marks a tombstone: the claim's owner gave up the key without any effect. The next
-	// request takes the claim over, while a delayed Store.Begin of an earlier request finds it and
-	// writes nothing.
+	// Released means that the claim's owner gave up the idempotency key without having had any effect.
+	// The claim remains as a tombstone, so that a delayed Store.Begin of an earlier request writes
+	// nothing. The next request takes it over.
 	Released ClaimState = "RELEASED"
 )
 
 // Response is the copy of an operation's final result that a [Claim] caches for retries.
 type Response struct {
-	State State  // Succeeded or Failed
+	State State  // the operation's final state: Succeeded or Failed
 	Body  []byte // the encoded result; nil if it must be read from the [Guard]
 }
 
-// Claim is the expiring record of an idempotency key. It caches the current owner and the result.
+// Claim is the expiring record of an idempotency key. It records which request holds the key (its
+// owner), and caches the operation's result for retries.
 type Claim struct {
 	Scope       core.Scope
 	GuardID     core.ID
@@ -98,32 +99,33 @@ type Guard struct {
 	Fingerprint  core.Fingerprint // empty if the key was voided before any request arrived
 	Input        []byte
 	CreatedAt    time.Time
-	Timeout      time.Duration // the operation's timeout when its first attempt began
+	Timeout      time.Duration // time limit of the external call, as configured for the first attempt
 
 	State     State
 	UpdatedAt time.Time
 
-	// ChangedBy is the token of the attempt, resolver or operator that last changed the state. It
-	// lets a writer whose COMMIT was not acknowledged recognize its own write.
+	// ChangedBy is the ID of the request attempt, [Resolver] or operator that last changed the state.
+	// It lets a writer whose COMMIT was not acknowledged recognize its own write.
 	ChangedBy string
 
-	Owner  string    // token of the attempt or resolver that holds the lease, if any
+	Owner  string    // ID of the request attempt, [Resolver] or operator that holds the lease, if any
 	Until  time.Time // when the lease of Owner ends
-	RanBy  string    // token of the last request that was allowed to make the external call
-	Tries  int       // number of takeovers and recovery attempts so far
-	NextAt time.Time // when the next recovery attempt is due
+	RanBy  string    // lease token of the last request that was allowed to make the external call
+	Tries  int       // how many times a retry, recovery or an operator has taken over the lease
+	NextAt time.Time // when background recovery should next try to determine the outcome
 
-	// Halted is set when the application's commit step has committed or rolled back its transaction
-	// itself. Some of its writes may have committed, so only an operator may run the step again.
+	// Halted is set if the application's Operation.Commit function wrongly committed or rolled back
+	// the transaction that it was given. Some of its writes may have committed, so only an operator
+	// may run it again.
 	Halted bool
 
-	// WaitUntil is when an expected wait, such as for 3-D Secure, should be over. It is copied from
-	// the latest core.WaitError.
+	// WaitUntil is when the outcome is expected if the operation is waiting for something, such as a
+	// buyer's 3-D Secure authentication. It is copied from the latest core.WaitError.
 	WaitUntil time.Time
 
 	Reference  string // the provider's ID for the call, such as a charge ID
-	SavedReply []byte // the provider's reply, kept until the application's commit step succeeds
-	SavedState State  // the outcome that the provider reported, even if SavedReply could not be encoded
+	SavedReply []byte // the provider's reply, kept until the application's Operation.Commit succeeds
+	SavedState State  // the provider's reported outcome, kept until Operation.Commit succeeds
 	Result     []byte // the encoded result; nil until the state is final, and after expiry or erasure
 	LastError  string // why the latest attempt left the outcome unknown
 
@@ -132,15 +134,17 @@ type Guard struct {
 	ExpiresAt time.Time
 }
 
-// waitGrace is how long after Guard.WaitUntil recovery may take to finish an operation before it
-// needs an operator's attention.
+// waitGrace is how long an operation may stay unfinished after its outcome was expected
+// (Guard.WaitUntil) before it needs an operator's attention.
 const waitGrace = 5 * time.Minute
 
-// Waiting reports whether the operation is in an expected wait (see core.WaitError) or the grace
-// period after it. Its unknown outcome then needs no operator.
+// Waiting reports whether the operation is waiting for something such as 3-D Secure, and its
+// outcome is not yet overdue (WaitUntil plus a grace period). It then needs no operator's
+// attention.
 func (g *Guard) Waiting(now time.Time) bool { return now.Before(g.WaitUntil.Add(waitGrace)) }
 
-// noteWait sets g.WaitUntil if cause is a core.WaitError.
+// noteWait stores in g.WaitUntil when the operation's outcome is expected, if cause is a
+// core.WaitError.
 func (g *Guard) noteWait(cause error) {
 	if wait, ok := errors.AsType[*core.WaitError](cause); ok {
 		g.WaitUntil = micro(wait.Until)

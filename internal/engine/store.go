@@ -11,16 +11,17 @@ import (
 // Store holds the [Claim] and [Guard] of each operation. [Records] keeps both in one database,
 // while [Split] and [Strong] keep the claims in a separate key store.
 //
-// Every method is idempotent. A condition that fails is reported in the result, not as an error.
-// An error is NotDone only if nothing was written. Leases and expiry are evaluated with the times
-// in the parameters, never with the database's clock.
+// Every method is idempotent. A condition that fails is reported in the result, not as an error. An
+// error has the outcome core.NotDone only if nothing was written. Leases and expiry are evaluated
+// with the times in the parameters, never with the database's clock.
 type Store interface {
-	// Begin inserts the [Claim] if it is absent or expired. If b.Owner then holds the claim, it
-	// inserts a PENDING [Guard] unless one exists. A caller that owns both may make the external
-	// call.
+	// Begin starts an operation. It inserts the [Claim] if that is absent or expired. If b.Owner then
+	// holds the claim, Begin inserts a PENDING [Guard] unless one exists. A caller that owns both may
+	// make the external call.
 	//
-	// With b.Void it instead inserts a VOID guard unless one exists. If the guard is then VOID and
-	// there is no claim, it also inserts a VOID claim that expires at b.Until.
+	// If b.Void is set, Begin instead blocks the idempotency key by inserting a VOID guard, unless a
+	// guard exists. If the guard is then VOID and there is no claim, it also inserts a VOID claim that
+	// expires at b.Until.
 	Begin(ctx context.Context, b BeginParams) (Snapshot, error)
 
 	// TakeOver transfers an operation whose lease has expired to a new owner, under the conditions of
@@ -35,8 +36,9 @@ type Store interface {
 	Complete(ctx context.Context, c Completion) (bool, error)
 
 	// Release undoes Begin for an operation that had no effect, and reports whether its [Guard] is
-	// gone. The guard is deleted if it is PENDING, held by r.Owner and has no evidence. The [Claim]
-	// then becomes a RELEASED tombstone. If the guard remains, a claim held by r.Owner is deleted.
+	// gone. The guard is deleted if it is PENDING, held by r.Owner and has an empty audit trail. The
+	// [Claim] then becomes a RELEASED tombstone. If the guard remains, a claim held by r.Owner is
+	// deleted.
 	Release(ctx context.Context, r ReleaseParams) (bool, error)
 
 	// Get reads the operation's [Claim] and [Guard].
@@ -62,7 +64,7 @@ type Guards interface {
 	Find(ctx context.Context, id core.ID) (*Guard, error)
 }
 
-// BeginParams are the parameters of Store.Begin.
+// BeginParams are the parameters of Store.Begin, which inserts the records of a new operation.
 type BeginParams struct {
 	Scope       core.Scope
 	GuardID     core.ID
@@ -73,7 +75,7 @@ type BeginParams struct {
 	Owner string
 	Now   time.Time
 	Until time.Time     // when the lease of Owner ends
-	Keep  time.Duration // how long after Until a [Claim] that is still in progress is pruned
+	Keep  time.Duration // how long an unfinished [Claim] is kept after its lease ends
 	Void  bool
 }
 
@@ -81,12 +83,13 @@ func (b BeginParams) get() GetParams {
 	return GetParams{Scope: b.Scope, GuardID: b.GuardID, Now: b.Now}
 }
 
-// release returns the parameters that delete owner's [Claim] instead of marking it [Released].
+// release returns ReleaseParams that delete the [Claim] held by owner and leave no tombstone.
 func (b BeginParams) release(owner string) ReleaseParams {
 	return ReleaseParams{Scope: b.Scope, GuardID: b.GuardID, Owner: owner, Now: b.Now}
 }
 
-// TakeOverParams transfer the claim and guard to a new owner. Nothing is written unless:
+// TakeOverParams describe the transfer of an operation's [Claim] and [Guard] to a new owner.
+// Nothing is written unless:
 //   - the guard is PENDING or UNKNOWN, belongs to GuardFrom, and its lease ended over Margin ago; and
 //   - the claim is absent, or belongs to ClaimFrom and has neither a live lease nor a response.
 //
@@ -101,13 +104,13 @@ type TakeOverParams struct {
 	GuardFrom string
 	Margin    time.Duration
 
-	// Tries is the Guard.Tries that the caller read. Unless Run is set, the takeover fails if that
-	// count has changed, so that a resolver with an outdated list cannot skip the backoff that
-	// another resolver has just set.
+	// Tries is the number of earlier takeovers (Guard.Tries) when the caller read the operation.
+	// Unless Run is set, the takeover fails if that number has changed, so that a [Resolver] with
+	// stale data cannot skip the backoff that another one has just set.
 	Tries int
 
 	To        State // the state that a PENDING [Guard] moves to: Pending or Unknown
-	Run       bool  // the new owner may make the external call, and becomes Guard.RanBy
+	Run       bool  // the new owner may make the external call, and is recorded in Guard.RanBy
 	GuardOnly bool  // transfer only the [Guard] and leave the [Claim] unchanged
 	Insert    bool  // insert the [Guard] if it is absent
 }
@@ -118,12 +121,13 @@ type TransitionParams struct {
 	ID     core.ID
 	From   []State
 	To     State
-	By     string // token of the attempt, resolver or operator; stored as Guard.ChangedBy
-	Fenced bool   // apply only if By holds the operation's lease; the Moves method has one exception
+	By     string // ID of the request attempt, [Resolver] or operator that makes the change
+	Fenced bool   // require By to hold the lease, or to be reporting the outcome of its own call
 	Now    time.Time
 
-	// Manual marks an operator's decision, which clears Guard.Halted. Halt sets Guard.Halted, even if
-	// the state change itself is rejected.
+	// Manual marks an operator's decision, which clears Guard.Halted. Halt sets that flag, even if the
+	// state change is rejected, so that only an operator can run the application's Commit function
+	// again.
 	Manual, Halt bool
 
 	// NextAt and Cause are stored if To is Unknown: the time of the next recovery attempt, and the
@@ -131,25 +135,27 @@ type TransitionParams struct {
 	NextAt time.Time
 	Cause  error
 
-	// SavedState and SavedReply hold the provider's reply after the application's commit step has
-	// failed. They are stored even if By has lost the lease, unless the operation is already final.
+	// SavedState and SavedReply hold the provider's reply after the application's Commit function has
+	// failed, so that recovery can retry it. They are stored even if the writer has lost its lease,
+	// unless the operation is already final.
 	SavedState State
 	SavedReply []byte
 
-	// Reference, the provider's ID, and Result are stored if To is a final state. A result larger
-	// than maxSmallResult is deleted after Keep.
+	// Reference (the provider's ID for the call) and Result are stored if To is a final state. A
+	// result larger than maxSmallResult is kept only for the duration Keep.
 	Reference string
 	Result    []byte
 	Keep      time.Duration
 
-	// Commit, Complete and Evidence are optional, and take effect only with the state change, in its
-	// transaction. Commit is the application's commit step, which computes Result.
+	// Commit, if set, is the application's commit step: it makes the application's own writes and
+	// returns Result. Like the optional Complete and Evidence, it takes effect only if the state
+	// changes, and in the same transaction.
 	Commit   func(ctx context.Context, g Guard) ([]byte, error)
 	Complete *Completion
 	Evidence *Evidence
 
-	// Inbox, if set, identifies the message that caused the transition. It is recorded whether or not
-	// the state changes. If it was already recorded, the state does not change.
+	// Inbox, if set, identifies the message that caused the transition. It is recorded in the inbox
+	// whether or not the state changes. If it was already recorded, the state does not change.
 	Inbox *core.InboxEntry
 
 	// Note, if set, receives the current [Guard] and may return evidence, which is added to the audit
@@ -170,13 +176,14 @@ func (s *TransitionParams) Moves(g *Guard) bool {
 	return !s.Fenced || g.Owner == s.By || g.RanBy == s.By && g.State == Unknown && s.To.Final()
 }
 
-// landed reports whether s is the latest state change stored in g.
+// landed reports whether the transition s has already been applied, as g's latest state change.
 func (s *TransitionParams) landed(g *Guard) bool {
 	return g != nil && g.ChangedBy == s.By && g.State == s.To
 }
 
-// withoutMove returns a copy of s that changes no state. It keeps only the parts that are stored
-// regardless: the inbox entry, the note, the provider's reply and the Halt flag.
+// withoutMove returns a copy of s that leaves the operation's state unchanged. It keeps only what
+// is stored even without a state change: the inbox entry, the audit trail note, the provider's
+// reply and the Halt flag.
 func (s *TransitionParams) withoutMove() TransitionParams {
 	return TransitionParams{
 		ID:         s.ID,
@@ -191,11 +198,11 @@ func (s *TransitionParams) withoutMove() TransitionParams {
 
 // TransitionResult is the result of Store.Transition.
 type TransitionResult struct {
-	Guard  *Guard // the stored record after the transition; nil if there is none
+	Guard  *Guard // the operation's record after the transition; nil if there is none
 	Moved  bool
-	Repeat bool      // TransitionParams.Inbox was already recorded, so this is a redelivery
+	Repeat bool      // the message that caused the transition was already in the inbox
 	Note   *Evidence // the audit trail entry that TransitionParams.Note returned, if any
-	Noted  bool      // Note was added to the audit trail, which did not contain it yet
+	Noted  bool      // the entry in Note was new, and was added to the operation's audit trail
 }
 
 // Completion holds the parameters for marking the [Claim] of Owner as COMPLETE. A response that the
@@ -215,17 +222,18 @@ func (c Completion) from(g *Guard) Completion {
 	return c
 }
 
-// ReleaseParams are the parameters of Store.Release.
+// ReleaseParams are the parameters of Store.Release, which frees the idempotency key of an
+// operation that had no effect.
 type ReleaseParams struct {
 	Scope   core.Scope
 	GuardID core.ID
 	Owner   string
 	Now     time.Time
-	Until   time.Time // when the [Released] claim left behind expires; zero deletes the claim instead
+	Until   time.Time // when the [Claim], left as a tombstone, expires; zero deletes it immediately
 	Abort   Hook      // optional; runs in the transaction that deletes the [Guard]
 }
 
-// GetParams are the parameters of Store.Get.
+// GetParams identify the operation whose records Store.Get reads.
 type GetParams struct {
 	Scope   core.Scope
 	GuardID core.ID

@@ -7,13 +7,13 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Strong returns a Store for multiple Regions. They share a linearizable key store for claims,
-// while each writes guards to its own database replica, which may lag. The [Claim] is
-// authoritative, because a missing [Guard] may not have replicated yet. No request runs or finishes
-// while the key store is unavailable.
+// Strong returns a Store for a deployment in several cloud regions. All regions keep each [Claim]
+// in one linearizable key store, while each writes the [Guard] to its own database replica, which
+// may lag. The claim is authoritative, because a missing guard may not have replicated yet. No
+// request runs or finishes while the key store is unavailable.
 //
-// Config.Deadline plus Config.Margin must exceed the replication lag, so that a takeover sees what
-// the previous owner wrote, unless that owner's Region is lost.
+// Config.Deadline plus Config.Margin must exceed the replication lag, so that a request that takes
+// over an expired lease sees what the previous owner wrote, unless that owner's region is lost.
 //
 // Crashes have the same effects as with [Split]. In addition, a crash between completing the claim
 // and finishing the guard leaves the operation pending until recovery finishes it.
@@ -21,8 +21,8 @@ func Strong(keys Keys, guards Guards) Store { return strong{split{keys, guards}}
 
 type strong struct{ split }
 
-// Begin writes the [Claim] to the shared key store and then the [Guard] to this Region's database.
-// It fails if the key store is unavailable.
+// Begin writes the [Claim] to the key store that all cloud regions share, and then the [Guard] to
+// this region's database. It fails if the key store is unavailable.
 func (s strong) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 	if b.Void {
 		return s.void(ctx, b)
@@ -34,8 +34,9 @@ func (s strong) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 	return s.record(ctx, b, claim)
 }
 
-// void blocks an unused idempotency key. It writes the [Claim] to the shared key store before the
-// [Guard], because the original request may be running in another Region.
+// void blocks an unused idempotency key. It writes the [Claim] to the key store that all cloud
+// regions share before it writes the [Guard], because a request with that key may be running in
+// another region.
 func (s strong) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 	read := b.get()
 	if snapshot, err := s.Get(ctx, read); err != nil || snapshot.Guard != nil {
@@ -49,8 +50,8 @@ func (s strong) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 	return Snapshot{Key: claim, Guard: guard}, err
 }
 
-// TakeOver transfers the [Claim] in the shared key store first, because its owner decides who may
-// run the operation, and only then the [Guard].
+// TakeOver transfers the [Claim] to the new owner before the [Guard], because the claim is shared
+// by all cloud regions and so determines who may run the operation.
 func (s strong) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error) {
 	if a.GuardOnly && !a.Run {
 		guard, err := s.guards.TakeOverGuard(ctx, a)
@@ -76,8 +77,9 @@ func (s strong) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error
 	return Snapshot{Key: claim, Guard: guard}, err
 }
 
-// Transition completes the [Claim] in the shared key store before it changes the [Guard]. If
-// another Region has taken over the claim, the guard's state is left unchanged.
+// Transition completes the [Claim] in the key store that all cloud regions share, and then changes
+// the state in the [Guard]. If a request in another region has taken over the claim, the guard's
+// state is left unchanged.
 func (s strong) Transition(ctx context.Context, set TransitionParams) (TransitionResult, error) {
 	if set.Complete == nil {
 		return s.guards.Transition(ctx, set)

@@ -6,7 +6,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Tables returns the tables that Once and operations use.
+// Tables returns the tables that hold the records of operations and of retryproof.Once calls.
 func Tables() []*store.Schema {
 	return []*store.Schema{OnceKeys.Schema, claims.Schema, guards.Schema, evidences.Schema, conflicts.Schema}
 }
@@ -15,12 +15,12 @@ func Tables() []*store.Schema {
 // as long as its scope (endpoint, caller and key) has a [Guard]. That enforces one guard per scope.
 type claimRow struct {
 	scope    string
-	claim    Claim    // its State is empty if the key has no claim; its Response is in response
-	response Response // the cached result; its State is empty if there is none
+	claim    Claim    // State is empty if the row holds no claim; Response is stored separately
+	response Response // the operation's cached result; State is empty if there is none
 	guarded  bool     // the [Guard] with the ID claim.GuardID exists in this database
 
 	// prune is when the claim is due for cleanup, which is roughly when it expires. Completing the
-	// claim leaves it unchanged, which saves an index update.
+	// claim does not change this time, which saves an index update.
 	prune time.Time
 }
 
@@ -68,11 +68,11 @@ type guardRow struct {
 	due   time.Time
 
 	noted bool      // the operation has audit trail entries, so its [Guard] must not be deleted
-	prune time.Time // when cleanup is next due: to delete a large result, or at Guard.ExpiresAt
+	prune time.Time // when cleanup next deletes an oversized result or the expired input and result
 }
 
-// maxSmallResult is the size in bytes of the largest result that a [Guard] keeps for its full
-// retention. A larger one is deleted after Config.ResponseTTL.
+// maxSmallResult is the size in bytes of the largest result that a [Guard] keeps for the full
+// Records.Retention period. A larger result is kept only for Config.ResponseTTL.
 const maxSmallResult = 8 << 10
 
 var guards = store.NewTable("operations", guardColumns,

@@ -12,7 +12,8 @@ import (
 // plain read would not be enough: it could report "not found" just before a delayed request runs.
 // If that request arrives concurrently, whichever of the two inserts the [Guard] first wins.
 //
-// Only r.Scope and r.GuardID are used. The action is Voided, Replay, NotFinal or Busy.
+// Only r.Scope and r.GuardID are used. The returned Decision.Action is Voided, Replay, NotFinal or
+// Busy.
 func (e *Engine) Void(ctx context.Context, r Request) (Decision, error) {
 	owner := entropy.Token(e.config.Rand)
 
@@ -43,8 +44,8 @@ func (e *Engine) Void(ctx context.Context, r Request) (Decision, error) {
 	return d, nil
 }
 
-// status derives the result of [Engine.Void] from the stored records. Unlike [Next], it compares no
-// request fingerprint and never takes over the operation.
+// status derives an idempotency key's status, as [Engine.Void] returns it, from the stored records.
+// Unlike [Next], it compares no request fingerprint and never takes over the operation.
 func (e *Engine) status(snapshot Snapshot) Decision {
 	c, g := snapshot.Key, snapshot.Guard
 	if c != nil && c.Response != nil && (g == nil || c.Fingerprint.Same(g.Fingerprint)) {

@@ -32,5 +32,5 @@ func Token(s Source) string {
 	return hex.EncodeToString(b[:])
 }
 
-// Fraction returns a number in [0, 1).
+// Fraction returns a random number in [0, 1), drawn from s.
 func Fraction(s Source) float64 { return float64(s.Uint64()>>11) / (1 << 53) }

@@ -18,23 +18,24 @@ import (
 	"time"
 )
 
-// Cluster is a set of members on the loopback interface.
+// Cluster is a set of etcd processes (members) that listen on the loopback interface.
 type Cluster struct {
 	Members []*Member
 }
 
 // Member is one etcd process.
 type Member struct {
-	// Address is HOST:PORT for clients.
+	// Address is the HOST:PORT at which clients connect to this etcd member.
 	Address string
-	// TLSAddress is HOST:PORT for clients with a certificate, if Config.CertFile is set.
+	// TLSAddress is the HOST:PORT at which clients connect with mutual TLS. It is empty unless
+	// Config.CertFile is set.
 	TLSAddress string
 	args       []string
 	process    *exec.Cmd
 	log        io.Writer
 }
 
-// Config configures a cluster.
+// Config configures the etcd cluster that [Run] starts.
 type Config struct {
 	// Program is the path of the etcd binary. Required.
 	Program string
@@ -46,12 +47,12 @@ type Config struct {
 	// Heartbeat is the leader's heartbeat interval; the election timeout is ten times as long.
 	// It should be at least the round-trip time between members. Defaults to 100 ms.
 	Heartbeat time.Duration
-	// CertFile and KeyFile hold a self-signed certificate. The members present it at their TLSAddress,
-	// and require it from clients.
+	// CertFile and KeyFile are the paths of a self-signed certificate and its private key. The etcd
+	// members use it for mutual TLS: they present it and also require it from clients.
 	CertFile, KeyFile string
 }
 
-// Run starts a cluster for one test and waits until it has a leader.
+// Run starts an etcd cluster for one test and waits until it has a leader.
 func Run(t testing.TB, c Config) *Cluster {
 	t.Helper()
 	dir := t.TempDir()
@@ -106,7 +107,8 @@ func (m *Member) listenTLS(address string, c Config) {
 		"--client-cert-auth", "--trusted-ca-file", c.CertFile)
 }
 
-// URL returns a URL that lists all members, starting at index first.
+// URL returns an etcd:// URL that lists the addresses of all members, starting with
+// c.Members[first].
 func (c *Cluster) URL(first int) string {
 	var all []string
 	for i := range c.Members {

@@ -9,7 +9,7 @@ import (
 )
 
 // DelayProxy starts a TCP proxy that adds the given latency in each direction, like a link between
-// two Regions. It runs until the returned listener is closed.
+// two cloud regions. It runs until the returned listener is closed.
 func DelayProxy(to string, latency time.Duration) (net.Listener, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

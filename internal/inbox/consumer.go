@@ -1,20 +1,21 @@
-// Package inbox implements the transactional inbox. A message's identity commits with the handler's
-// writes, so a redelivery has no effect. It is tested through retryproof.Client.Subscribe.
+// Package inbox implements the transactional inbox. A message's ID is stored in the same
+// transaction as the handler's writes, so a redelivery has no effect. It is tested through
+// retryproof.Client.Subscribe.
 //
 // Guarantees:
-//   - A message takes effect once per subscription, for as long as its identity is retained.
+//   - A message takes effect once per subscription, for as long as its ID is retained.
 //   - A message is acknowledged only after it was applied, or stored whole as a dead letter.
-//   - Messages share a transaction, but only a failure in a separate one counts against a message.
+//   - Messages are handled in batches, but a failure counts against a message only if it ran alone.
 //   - A timeout, hang, panic or runtime.Goexit in the handler counts as an ordinary failure, and a
 //     message that keeps terminating the process is dead-lettered.
 //   - Retries of messages that timed out use at most half of the workers.
-//   - A slow handler keeps its delivery if the queue can extend it and ExtendOnce runs.
+//   - [Consumer.ExtendOnce] extends a slow handler's visibility timeout, if the queue supports that.
 //
 // Order depends on the queue. A failing message blocks its group until it is applied or
 // dead-lettered.
 //
 // Crash points: before the commit, the message is redelivered and handled normally. After the
-// commit or the dead letter is written, it is redelivered, recognized and acknowledged.
+// commit, or after it is dead-lettered, it is redelivered and acknowledged as a duplicate.
 package inbox
 
 import (
@@ -38,15 +39,16 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Batch holds messages for one transaction.
+// Batch holds the messages that a [Handler] processes in one database transaction.
 type Batch struct {
 	Deliveries []queue.Delivery
 
-	// DryRun makes the handler roll back and return [ErrDryRun] after it has handled a new message.
-	// The consumer uses it to test whether failures are caused by an outage.
+	// DryRun makes the handler roll back and return [ErrDryRun] after it has handled a message that is
+	// not a duplicate. The consumer uses such a trial to test whether another message is failing
+	// because of an outage.
 	DryRun bool
 
-	// FallbackID serves as the message ID when a dead letter that has none is redriven.
+	// FallbackID is the ID used for deduplication when a redriven dead letter has no message ID.
 	FallbackID string
 
 	// First is set by a successful handler. First[i] is false if Deliveries[i] was a duplicate.
@@ -68,8 +70,9 @@ type Handler func(ctx context.Context, b *Batch) error
 // and rolled it back.
 var ErrDryRun = errors.New("dry run rolled back: the message was handled only to test whether the handler works")
 
-// ErrUnknownType marks a message that a newer release may understand. It is delivered
-// Config.MaxAttempts times and then dead-lettered, whether or not other messages succeed.
+// ErrUnknownType reports a message whose type has no handler, although a newer release of the
+// application may have one. The message is delivered Config.MaxAttempts times and then
+// dead-lettered, whether or not other messages succeed.
 var ErrUnknownType error = &core.Error{
 	Outcome: core.NotDone,
 	Code:    core.CodePermanent,
@@ -93,7 +96,8 @@ type Config struct {
 	// Concurrency is the maximum number of concurrent calls of RunOnce.
 	Concurrency int
 
-	// Poison distinguishes a bad message from an outage. The consumers of one subscription share it.
+	// Poison detects whether a message fails because it is bad or because of an outage. The consumers
+	// of one subscription share it.
 	Poison *poison.Detector
 
 	Clock   clock.Clock
@@ -107,7 +111,7 @@ const (
 	ObservedDuplicate    = "duplicate"
 	ObservedFailed       = "failed"
 	ObservedDeadLettered = "dead_lettered"
-	ObservedLate         = "late" // the delivery expired before it was acknowledged
+	ObservedLate         = "late" // the message's visibility timeout expired before it was acknowledged
 )
 
 const (
@@ -115,11 +119,11 @@ const (
 	minBackoff = time.Second
 	maxBackoff = time.Minute
 
-	// callTimeout limits each call to the queue, and to the store outside a handler.
+	// callTimeout limits each call to the queue, and each database call made outside a handler.
 	callTimeout = 10 * time.Second
 
-	// loopWait is how long Receive waits for messages in a background loop, and directWait how long
-	// when RunOnce is called directly.
+	// loopWait is how long [Consumer.RunOnce] waits for messages when a background worker calls it.
+	// directWait applies when it is called directly.
 	loopWait   = 10 * time.Second
 	directWait = 250 * time.Millisecond
 
@@ -142,7 +146,7 @@ type Consumer struct {
 	held     held
 
 	subscribed atomic.Bool
-	stalled    atomic.Bool // a message is near MaxAttempts and none has succeeded since; see round.probe
+	stalled    atomic.Bool // a message has nearly used up its attempts, and none has succeeded since
 
 	streaks streaks
 	slow    slowMessages

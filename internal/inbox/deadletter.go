@@ -37,7 +37,7 @@ func (c *Consumer) shouldDeadLetter(d queue.Delivery, cause error) bool {
 	return !isOutage(cause) && c.config.Poison.IsPoison(c.records.contentDigest(d.Message), recently)
 }
 
-// retryDelay returns the delay after a failed delivery.
+// retryDelay returns how long the queue should wait before it redelivers the failed message d.
 func (c *Consumer) retryDelay(d queue.Delivery, cause error) time.Duration {
 	suspect := d.Attempt < c.config.MaxAttempts && !isOutage(cause) && !errors.Is(cause, ErrUnknownType)
 	if suspect && c.streaks.has(d.Group) {
@@ -63,7 +63,7 @@ func isPermanent(err error) bool {
 }
 
 // isOutage reports whether err indicates an unavailable or overloaded dependency rather than a bad
-// message. Such an outage may affect only some of the messages.
+// message. This holds even if other messages succeed, since they may not need that dependency.
 func isOutage(err error) bool {
 	switch core.CodeOf(err) {
 	case core.CodeUnavailable, core.CodeReadOnly, core.CodeConflict, core.CodeRateLimited:
@@ -105,8 +105,9 @@ func (c *Consumer) isHung(d queue.Delivery) bool {
 // guard calls attempt, unless an earlier handler call for the message is still hung or the message
 // has repeatedly crashed the process.
 //
-// The delivery count cannot distinguish crashes from an outage. Each attempt near MaxAttempts is
-// therefore recorded before it begins, and only a crash leaves that record behind.
+// The delivery count cannot distinguish crashes from an outage. The last few attempts before
+// Config.MaxAttempts, and any later ones, are therefore recorded in the database while they run.
+// Only a crash leaves such a record behind.
 func (c *Consumer) guard(ctx context.Context, d queue.Delivery, attempt func() error) error {
 	switch {
 	case c.isHung(d): // each attempt would leak another connection

@@ -18,8 +18,8 @@ type held struct {
 
 type holding struct {
 	deliveries []queue.Delivery
-	since      time.Time // when the deliveries were received or last extended
-	until      time.Time // the handler's deadline; extensions stop then, in case it hangs
+	since      time.Time // when the messages were received or their visibility timeout was last extended
+	until      time.Time // the handler's deadline, after which the visibility timeout is not extended
 }
 
 func (h *held) add(deliveries []queue.Delivery, since, until time.Time) (remove func()) {
@@ -35,7 +35,8 @@ func (h *held) add(deliveries []queue.Delivery, since, until time.Time) (remove 
 	}
 }
 
-// due returns the deliveries last extended at least age ago, and marks them as extended now.
+// due returns the deliveries whose visibility timeout was started or last extended at least age
+// ago, and marks them as extended now.
 func (h *held) due(now time.Time, age time.Duration) (out []queue.Delivery) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -49,9 +50,9 @@ func (h *held) due(now time.Time, age time.Duration) (out []queue.Delivery) {
 	return out
 }
 
-// ExtendOnce renews the visibility timeout of the running deliveries that have used a third of it,
-// and returns their number. It must run concurrently with RunOnce if Config.Timeout exceeds the
-// visibility timeout. A failed renewal is retried after another third.
+// ExtendOnce renews the visibility timeout of each message that is still being handled after a
+// third of that timeout, and returns how many it renewed. It must run concurrently with RunOnce if
+// Config.Timeout exceeds the visibility timeout. A failed renewal is retried after another third.
 func (c *Consumer) ExtendOnce(ctx context.Context) (int, error) {
 	due := c.held.due(c.config.Clock.Now(), c.features.Visibility/3)
 	if len(due) == 0 || !c.features.ExtendsVisibility {

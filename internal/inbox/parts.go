@@ -32,8 +32,8 @@ func (p *deadLetterRow) partKey(n int) []store.Value {
 	return []store.Value{store.S(p.digest), store.N(n)}
 }
 
-// put writes the dead letter's row, and stores any part of the body that does not fit in [bodyPart]
-// rows.
+// put writes the dead letter's row, and splits the rest of a body that is too large for it into
+// [bodyPart] rows.
 func (p *deadLetterRow) put(tx *store.Tx) {
 	if room := max(0, partBytes-len(core.EncodeHeaders(p.Headers))); len(p.Body) > room {
 		for data := range slices.Chunk(p.Body[room:], partBytes) {

@@ -20,12 +20,13 @@ var messages = store.NewTable("inbox", func(m *core.InboxEntry, c *store.Columns
 	c.Time("expires_at", &m.ExpiresAt)
 }, store.Index{Name: "expiry", By: []string{"expires_at"}}).Expires(store.Expiry{Index: "expiry"})
 
-// DeadLetter is a message that could not be handled. It is the only copy, so it is never pruned.
+// DeadLetter is a message that could not be handled. The queue no longer has the message, so it is
+// never pruned.
 type DeadLetter struct {
 	queue.Message
 
-	// Key identifies the dead letter. It is the message's ID, or a digest if the message has none. A
-	// suffix is added if another dead letter already has that key.
+	// Key identifies the dead letter. It is the message's ID, or a hash of its queue position and send
+	// time if it has no ID. A suffix is added if another dead letter already has that key.
 	Key string
 
 	SentAt         time.Time // when the queue accepted the message
@@ -67,7 +68,8 @@ var deadLetters = store.NewTable("inbox_dead_letters", func(p *deadLetterRow, c 
 	c.Time("dead_lettered_at", &p.DeadLetteredAt)
 }, store.Index{Name: "age", By: []string{"service", "subscription", "dead_lettered_at"}})
 
-// attemptRow counts the consecutive attempts at a message that began but never returned.
+// attemptRow counts the consecutive attempts to handle a message that began but never returned,
+// presumably because the process crashed.
 type attemptRow struct {
 	digest     string
 	unfinished int
@@ -103,9 +105,9 @@ func Once(tx *store.Tx, k core.InboxEntry) bool {
 	return false
 }
 
-// Record calls [Once] for every key and reports which messages are new. db must be a transaction
-// that listed the keys' rows in TxOptions.Reads. The inserts are deferred until COMMIT, which fails
-// if a concurrent duplicate has committed first.
+// Record calls [Once] to add each message in keys to the inbox, and reports which of them are new.
+// db must be a transaction whose store.TxOptions.Reads includes the [RowKey] of each message. The
+// inserts are deferred until COMMIT, which fails if a concurrent duplicate has committed first.
 func Record(ctx context.Context, db store.DB, keys []core.InboxEntry, now time.Time) ([]bool, error) {
 	for _, k := range keys {
 		if err := k.Check(); err != nil {
@@ -129,7 +131,8 @@ type Records struct {
 	Subscription string
 }
 
-// Name identifies the subscription at the broker and in the inbox.
+// Name returns "service/subscription", which identifies the subscription at the broker and in the
+// inbox.
 func (r Records) Name() string { return r.Service + "/" + r.Subscription }
 
 func (r Records) digest(id string) string { return string(core.Derive("msg", r.Name(), id)) }
@@ -207,7 +210,8 @@ func CountDeadLetters(ctx context.Context, db store.DB, service string) (int64, 
 }
 
 // NextWithDeadLetters returns the service's first subscription that has dead letters and a name
-// greater than after, or "". It also finds subscriptions of other processes and earlier releases.
+// greater than after, or "". It reads the database, so it also finds subscriptions that this
+// process does not handle.
 func NextWithDeadLetters(ctx context.Context, db store.DB, service, after string) (string, error) {
 	cursor := []store.Value{store.S(service), store.S(after)}
 	rows, err := deadLetters.Rows(ctx, db, store.List{Prefix: cursor[:1], After: cursor, Limit: 1})

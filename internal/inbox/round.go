@@ -18,15 +18,16 @@ type round struct {
 	*Consumer
 	began   time.Time
 	pending []queue.Delivery
-	suspect string // receipt of the delivery that made the last batch fail, to be handled alone
+	suspect string // receipt handle of the message that failed the last batch; it is retried alone
 	settled int
 	errs    []error
 }
 
 var errLate = errors.New("the message's visibility timeout expired before it was acknowledged")
 
-// startWindow returns how long after Receive a transaction may still start. After that, its
-// deliveries could expire before the handler's timeout, so they are returned to the queue.
+// startWindow returns how long after receiving messages the consumer may still start handling one.
+// Later than that, its visibility timeout could expire while the handler runs, so it is returned to
+// the queue.
 func (c *Consumer) startWindow() time.Duration {
 	return cmp.Or(c.features.Visibility, 30*time.Second) / 10
 }
@@ -60,8 +61,8 @@ func (r *round) take(n int) (taken []queue.Delivery) {
 	return taken
 }
 
-// deliverBatch applies the first n pending messages. If that fails they stay pending, and the next
-// batch is smaller.
+// deliverBatch handles the first n pending messages in one transaction. If that fails they stay
+// pending, and the next batch is smaller.
 func (r *round) deliverBatch(ctx context.Context, n int) {
 	b := &Batch{Deliveries: slices.Clone(r.pending[:n])} // an abandoned handler keeps reading it
 	err := r.attempt(ctx, b)
@@ -173,9 +174,10 @@ func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
 	r.nack(ctx, d, r.retryDelay(d, cause))
 }
 
-// probe tests whether the failing message d is itself bad, when d blocks all other messages and so
-// no success can rule out an outage. It handles a later message of the same ordering group and
-// rolls back. If that succeeds, there is no outage, and d may be dead-lettered.
+// probe tests whether the message d fails because it is bad or because of an outage. It runs the
+// handler on a later message of d's ordering group and rolls back. If that succeeds, there is no
+// outage, and d may be dead-lettered. This is needed when d blocks all other messages, so that none
+// of them can succeed normally.
 func (r *round) probe(ctx context.Context, d queue.Delivery) {
 	excess := d.Attempt - r.config.MaxAttempts
 	if excess >= -1 {

@@ -25,8 +25,8 @@ func Repeat(head, text, tail string) func(size int) string {
 	return func(size int) string { return head + strings.Repeat(text, size/len(text)) + tail }
 }
 
-// Count returns a function for Case.Input that writes decreasing numbers, each formatted with
-// format, between head and tail.
+// Count returns a generator of parser input for Case.Input. The input consists of head, a series of
+// decreasing numbers that are each printed with format, and tail.
 func Count(head, format, tail string) func(size int) string {
 	return func(size int) string {
 		var b strings.Builder
@@ -45,9 +45,9 @@ const (
 	factor = 16
 )
 
-// Memory fails the test if a long input allocates more than atMost bytes per input byte, or
-// over four times as much per byte as a short input. It measures the whole process, so the
-// calling test must not be parallel.
+// Memory fails the test if parsing a long input allocates more than atMost bytes per input byte, or
+// over four times as much per byte as a short input. It measures the whole process, so the calling
+// test must not be parallel.
 func Memory(t *testing.T, atMost float64, cases ...Case) {
 	t.Helper()
 	for _, c := range cases {
@@ -76,8 +76,8 @@ func (c Case) memory(size int) float64 {
 	return float64(least) / float64(len(text))
 }
 
-// Time reports the metric x/linear: time per byte of a long input divided by that of a short
-// one. It is about 1 for a linear parser and 16 for a quadratic one.
+// Time benchmarks each parser and reports the metric "x/linear": the time per byte of a long input
+// divided by that of a short one. It is about 1 for a linear parser and 16 for a quadratic one.
 func Time(b *testing.B, cases ...Case) {
 	b.Helper()
 	for _, c := range cases {

@@ -18,9 +18,9 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Queue delivers a service's events to its subscriptions through the database, for clients without
-// a broker. It accepts only the messages of that service's relay. Receive does not block; a
-// consumer waits on [Queue.Signal] instead.
+// Queue delivers a service's events to its subscriptions through the database, for applications
+// without a message broker. Only that service's outbox relay may send to it. Receive does not
+// block; a consumer waits on [Queue.Signal] instead.
 type Queue struct {
 	DB      store.DB
 	Service string
@@ -75,8 +75,8 @@ func (*Queue) Features() queue.Features {
 }
 
 // updateTopic replaces the service's list of subscription names with the result of change, and
-// returns the new list. Send also writes this row, so that its messages get higher sequence numbers
-// than those of earlier sends from any host.
+// returns the new list. Send also calls it to rewrite the list's row, so that new messages get
+// higher sequence numbers than those of earlier sends from any host.
 func (q *Queue) updateTopic(ctx context.Context, op string, change func(*store.Tx, []string) []string) ([]string, error) {
 	key := store.S(q.Service)
 	return store.UpdateResult(ctx, store.Named(q.DB, op), q.Clock.Now(), func(tx *store.Tx) (names []string, _ error) {
@@ -101,7 +101,7 @@ func (q *Queue) Subscribe(ctx context.Context, name string) error {
 	return err
 }
 
-// Subscriptions returns the stored subscriptions, including those that no process handles.
+// Subscriptions returns the stored subscriptions, including those that have no running consumer.
 func (q *Queue) Subscriptions(ctx context.Context) ([]string, error) {
 	t, err := topics.Find(ctx, q.DB, store.S(q.Service))
 	if t == nil {
@@ -157,7 +157,8 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	})
 }
 
-// local strips the installation ID prefix that the relay added to a message's ID or group.
+// local strips the prefix, the database's installation ID, that the relay added to a message's ID
+// or ordering group.
 func (q *Queue) local(id string) string { return strings.TrimPrefix(id, q.DB.ID().Name("")) }
 
 // Receive implements queue.Queue: it leases up to limit of the subscription's due messages for the
@@ -192,9 +193,9 @@ func (q *Queue) Receive(ctx context.Context, name string, limit int, _ time.Dura
 	}
 }
 
-// leading returns how many of the first rows may be delivered together. As with the broker drivers,
-// an ordering group that is being redelivered is delivered alone, so that a message that times out
-// or crashes the process again affects no other group.
+// leading returns how many of the first rows may be delivered together. An ordering group that is
+// being redelivered gets its own batch, as with the broker drivers, so that a message that times
+// out or crashes the process again affects no other group.
 func leading(rows []Row) (n int) {
 	for _, group := range byGroup(rows) {
 		if group[0].Attempts > 0 {
@@ -256,8 +257,8 @@ func (q *Queue) rowsOf(deliveries ...queue.Delivery) []*Row {
 	return rows
 }
 
-// settle applies change to each of the rows whose stored delivery receipt still equals the one in
-// rows, and reports whether all receipts matched.
+// settle applies change, such as a deletion, to the stored row of each delivered message in rows.
+// It skips those whose receipt is no longer current, and reports whether all were current.
 func (q *Queue) settle(ctx context.Context, op string, rows []*Row, change func(*store.Tx, *Row)) (bool, error) {
 	keys := make([]store.Key, len(rows))
 	for i, row := range rows {

@@ -24,8 +24,8 @@ var _ Store = Records{}
 // In returns the outbox of a service in db, which may be a database or an open transaction.
 func In(db store.DB, service string) Records { return Records{db, service} }
 
-// maxHeaderBytes limits the encoded headers of an event. It is below maxListedBlob, so that listing
-// the outbox never omits headers.
+// maxHeaderBytes limits the encoded headers of an event. It is below maxListedBlob, the size above
+// which a scan of the outbox omits a value, so that headers are never omitted.
 const maxHeaderBytes = 8 << 10
 
 func check(e core.Event) error {
@@ -62,9 +62,9 @@ func (r Records) Publish(ctx context.Context, now time.Time, list ...core.Event)
 // all the outbox partitions (slots) that it wanted.
 const maxClaimRounds = 8
 
-// Claim implements [Store]. It scans for due events, leases their partitions (slots), and scans
-// again, because the previous lease holder may have sent some of the events meanwhile. An empty
-// outbox costs one query.
+// Claim implements [Store]. It returns a batch of events to send: it scans for due events, leases
+// the outbox partitions (slots) that hold them, and scans again, because the previous lease holder
+// may have sent some of the events meanwhile. An empty outbox costs one query.
 func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 	if c.Relay == "" {
 		return nil, store.Invalid("outbox: ClaimParams.Relay is required")
@@ -161,8 +161,8 @@ func (r Records) leaseKeys(list []int) []store.Key {
 }
 
 // lease acquires those of the wanted outbox partitions (slots) that are free, and returns them. If
-// the commit is not acknowledged, it tries once more and also accepts leases that carry its own
-// token, so that their events need not wait for those leases to expire.
+// the commit is not acknowledged, it tries once more and also accepts the leases that the first try
+// may have acquired, so that their events need not wait for them to expire.
 func (r Records) lease(ctx context.Context, c ClaimParams, wanted []int) ([]int, error) {
 	acquire := func(again bool) ([]int, error) {
 		return store.UpdateResult(ctx, store.Named(r.db, "outbox.claim"), c.Now, func(tx *store.Tx) (mine []int, _ error) {

@@ -2,13 +2,14 @@
 // queue, and deletes those that the queue has acknowledged.
 //
 // Guarantees:
-//   - Every committed event is sent at least once. There is no cursor, so neither a late commit
-//     nor a restore from backup can cause one to be skipped.
+//   - Every committed event is sent at least once. No offset marks events as sent, so neither a
+//     late commit nor a restore from backup can cause one to be skipped.
 //   - A relay sends only the events of its own service.
-//   - IDs and groups are prefixed with the installation ID, so databases can share a queue.
+//   - Event IDs and ordering groups are prefixed with the database's ID, so several databases can
+//     share a queue.
 //   - Events of one group are sent in order with any number of relays. A failing event blocks only
 //     its group, until it is dead-lettered.
-//   - CodeUnavailable describes the queue rather than the event, and never dead-letters it.
+//   - An event is never dead-lettered because the queue is unavailable (core.CodeUnavailable).
 //
 // Crash points: if a relay dies before it finishes a batch, its lease expires and another relay
 // sends the batch again. The queue's deduplication or the consumer's inbox drops the duplicates.
@@ -43,14 +44,14 @@ type Publisher interface {
 // Config configures a [Relay]. The zero value is valid.
 type Config struct {
 	Batch       int           // maximum number of events per batch; defaults to 512
-	Lease       time.Duration // how long a batch belongs to the relay; defaults to 15 s
+	Lease       time.Duration // how long other relays may not send a batch of events; defaults to 15 s
 	SendTimeout time.Duration // limits one call of Publisher.Send; defaults to 5 s
 	MinBackoff  time.Duration // first retry delay of an event, which then doubles; defaults to 200 ms
 	MaxBackoff  time.Duration // longest retry delay of an event; defaults to 30 s
 
-	// MaxAttempts is the number of failures after which an event is dead-lettered if other events
-	// have been sent since its first failure. CodePermanent dead-letters it immediately, and
-	// CodeUnavailable is not counted. Defaults to 20.
+	// MaxAttempts is the number of failures after which an event is dead-lettered if other events have
+	// been sent since its first failure. A send error with core.CodePermanent dead-letters it
+	// immediately, and one with core.CodeUnavailable is not counted. Defaults to 20.
 	MaxAttempts int
 
 	// DeadLetterAfter is how long an event that has reached MaxAttempts is still retried if no other
@@ -59,7 +60,7 @@ type Config struct {
 	// Defaults to 24 h.
 	DeadLetterAfter time.Duration
 
-	// Wake, if set, shortens the pauses of this relay's loop when more events are waiting or a retry
+	// Wake, if set, lets the relay wake its polling loop early when more events are waiting or a retry
 	// is due soon.
 	Wake *worker.Signal
 
@@ -67,16 +68,16 @@ type Config struct {
 	// relays.
 	Backlog *worker.Signal
 
-	// Poison distinguishes a bad event from an outage. The relays of a process share it. Defaults to
-	// a new detector.
+	// Poison detects whether a send fails because the event is bad or because of an outage. The relays
+	// of a process share it. Defaults to a new detector.
 	Poison *poison.Detector
 
-	// Observe, if set, is called with one of the Observed constants for each result of sending an
-	// event.
+	// Observe, if set, is called with each result of sending the event e, such as [ObservedSent] or
+	// [ObservedFailed].
 	Observe func(event string, e core.Event)
 
 	Clock clock.Clock    // defaults to the system clock
-	Rand  entropy.Source // for the lease token and jitter; defaults to crypto/rand
+	Rand  entropy.Source // randomness for lease tokens and retry jitter; defaults to crypto/rand
 }
 
 // The results of sending an event, as passed to Config.Observe.
@@ -132,12 +133,12 @@ type Relay struct {
 	token  string
 
 	mu     sync.Mutex
-	claims int // counts the batches claimed, to give each a unique lease token
+	claims int // counts attempts to lease a batch of events, to give each a unique lease token
 	size   int // maximum number of events in the next batch
 	cursor Cursor
 
-	// rejections counts consecutive CodeUnavailable errors by event ID. They are not stored as
-	// attempts, but must still lengthen the event's backoff.
+	// rejections counts, by event ID, the consecutive sends that failed because the queue was
+	// unavailable. They are not stored as attempts, but must still lengthen the event's backoff.
 	rejections map[string]int
 }
 
@@ -148,7 +149,8 @@ const firstBatch = 64
 // forever, because entries remain for events that another relay has since sent.
 const maxRejections = 10_000
 
-// NewRelay returns a relay with a random lease token.
+// NewRelay returns a relay that sends the events in store to publisher. It fails if config is
+// invalid.
 func NewRelay(store Store, publisher Publisher, config Config) (*Relay, error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
@@ -183,8 +185,8 @@ func (r *Relay) RunOnce(ctx context.Context) (int, error) {
 	return done, errors.Join(sendErr, err)
 }
 
-// claim fills in the lease token, limit and cursor of c, and leases a batch of events. It times out
-// after SendTimeout, to leave enough of the lease for sending.
+// claim leases the next batch of events, after setting the lease token, batch size and scan
+// position in c. It times out after SendTimeout, to leave enough of the lease for sending.
 func (r *Relay) claim(ctx context.Context, c *ClaimParams) ([]Row, error) {
 	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.config.SendTimeout)
 	defer cancel()
@@ -219,8 +221,8 @@ func (r *Relay) shouldDeadLetter(row Row, cause error) bool {
 	return permanent || row.Attempts >= r.config.MaxAttempts && (alive || r.failedFor(row.Attempts) >= r.config.DeadLetterAfter)
 }
 
-// countRejection counts another consecutive CodeUnavailable error for the event id, and returns the
-// previous count.
+// countRejection counts another consecutive send of the event id that failed because the queue was
+// unavailable, and returns the previous count.
 func (r *Relay) countRejection(id string) int {
 	before := r.rejections[id]
 	if len(r.rejections) >= maxRejections {
@@ -241,7 +243,7 @@ func (r *Relay) waits() backoff.Doubling {
 }
 
 // finish commits the outcome of a batch, even if ctx is canceled, and returns the number of events
-// that left the outbox. On error they are sent again later, with the same IDs and order.
+// that left the outbox. On error, the events are sent again later, with the same IDs and order.
 func (r *Relay) finish(ctx context.Context, f FinishParams) (int, error) {
 	ctx, cancel := r.config.Clock.WithTimeout(context.WithoutCancel(ctx), r.config.SendTimeout)
 	defer cancel()

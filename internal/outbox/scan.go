@@ -11,8 +11,8 @@ import (
 // These limits keep the cost of one scan for due events independent of the size of the backlog.
 const (
 	maxBatchBytes = 4 << 20  // a batch ends once its event bodies total this many bytes
-	maxListedBlob = 16 << 10 // scans omit larger bodies, which are then fetched by key
-	maxSkipped    = 1024     // a scan stops after skipping this many rows that are not due
+	maxListedBlob = 16 << 10 // scans omit event bodies over this many bytes; they are read separately
+	maxSkipped    = 1024     // a scan stops after skipping this many events that cannot be sent yet
 	minPage       = 64
 
 	// rescanPause is the delay before scanning again after a scan that found no due events but
@@ -26,7 +26,7 @@ type Cursor struct {
 	Slot  int
 	Group string
 
-	// More reports that the last scan stopped before it had seen every row.
+	// More reports that the last scan for due events stopped early, so more events may be waiting.
 	More bool
 }
 
@@ -120,9 +120,9 @@ func (s *scan) collect(ctx context.Context, after []store.Value, stop func(*Row)
 	return nil
 }
 
-// confirm repeats the scan that found candidates, and keeps each ordering group's rows up to its
-// last candidate. One scan is not a snapshot, so it may list a new row but miss that row's
-// predecessor. Every predecessor of a candidate committed before the second scan, which lists it.
+// confirm repeats the scan that found candidates, so that no event is sent before an earlier one of
+// its ordering group. A scan is not a snapshot, so the first may have missed such an earlier event,
+// but the second cannot. confirm returns each group's rows up to its last candidate.
 func (s *scan) confirm(ctx context.Context, start Cursor, candidates []Row) ([]Row, error) {
 	last := make(map[string]int64, len(candidates))
 	for _, row := range candidates {

@@ -21,8 +21,8 @@ const (
 	// sendLanes sends at a time.
 	maxConcurrentSends = 32
 
-	// slowRetry is how long a relay may spend on a batch that contains retries before a second
-	// goroutine starts to claim and send other events; see [worker.Substitute].
+	// slowRetry is how long the relay may spend sending a batch with previously failed events before
+	// it starts a second goroutine to send other events meanwhile; see [worker.Substitute].
 	slowRetry = 100 * time.Millisecond
 )
 
@@ -30,17 +30,17 @@ const (
 // results of those sends. See [lanesOf] for how a batch is divided.
 type lane struct {
 	rows  []Row // the events that have not been attempted yet
-	retry bool  // the first row has failed before, so it is sent alone
-	joint bool  // rows holds several ordering groups that failed only with CodeUnavailable
+	retry bool  // rows[0] has failed before, so it is sent alone to isolate its error
+	joint bool  // rows combines several ordering groups that failed only due to a queue outage
 
 	outcome FinishParams
 	err     error
-	elapsed time.Duration // time spent sending, for batch sizing; excludes retries sent alone
+	elapsed time.Duration // time spent in batch sends; determines the size of the next batch
 }
 
-// lanesOf splits a batch into lanes, which are sent independently. New events share the first lane.
-// Each ordering group that has failed gets a separate lane, so that an event whose sends time out
-// cannot use up the deadline of other events again.
+// lanesOf splits a batch of events into subsets (lanes) that are sent independently. New events
+// share the first lane. Each ordering group that has failed before gets its own lane, so that an
+// event whose sends keep timing out cannot make other events time out too.
 //
 // The groups that failed only because the queue was unavailable share one lane, so that the backlog
 // after an outage is still sent in batches.
@@ -127,8 +127,9 @@ func (r *Relay) sendLane(ctx context.Context, l *lane, until time.Time) {
 	}
 }
 
-// sendApart handles result, the error from sending several previously failed groups together. One
-// group may have failed or delayed the others, so it resends each group's unsent events separately.
+// sendApart is called when sending several ordering groups together has failed with the error
+// result. One group may have failed or delayed the others, so it resends each group's unsent events
+// separately.
 func (r *Relay) sendApart(ctx context.Context, l *lane, result error, until time.Time) {
 	var lanes []*lane
 	i := 0
@@ -168,8 +169,8 @@ func (r *Relay) send(ctx context.Context, rows []Row) error {
 	})
 }
 
-// Message converts the event to the message that is sent to the queue, with the installation ID
-// prefixed to its ID and group.
+// Message converts the event to a queue message. It prefixes the event's ID and ordering group with
+// the ID of the database (r.Installation), so that several databases can share a queue.
 func (r *Row) Message() queue.Message {
 	headers := map[string]string{"ce-time": r.At.UTC().Format(time.RFC3339Nano)}
 	maps.Copy(headers, r.Headers)
@@ -187,9 +188,10 @@ func (r *Row) Message() queue.Message {
 	}
 }
 
-// record updates l with the result of sending its first n events. If an event is dead-lettered, the
-// later events of its ordering group stay in l and are sent next. If it fails but will be retried,
-// they are left for a later batch, to keep their order.
+// record marks each of the first n events of l as sent, failed or dead-lettered, according to the
+// send's result. After a dead-lettered event, the later events of its ordering group stay in l to
+// be sent next. After an event that will be retried, they wait for a later batch, to keep their
+// order.
 func (r *Relay) record(ctx context.Context, l *lane, n int, result error) {
 	_, itemized := errors.AsType[queue.SendErrors](result)
 
@@ -230,8 +232,8 @@ func (r *Relay) noteSent(row Row) {
 }
 
 // noteFailed handles a failed send of row: it computes the time of the retry, or reports that the
-// row must be dead-lettered. specific is false if cause was returned for a whole batch; it may then
-// concern another event, so the row is not dead-lettered.
+// row must be dead-lettered. The specific argument says whether cause is known to concern this row
+// rather than its whole batch; if not, the row is never dead-lettered.
 func (r *Relay) noteFailed(row Row, cause error, specific bool) (_ Failure, dead bool) {
 	r.config.Observe(ObservedFailed, row.Event)
 

@@ -12,15 +12,15 @@ import (
 type Row struct {
 	core.Event
 	Installation core.InstallationID
-	Owner        string // name of the publishing service or, in a [Queue], of the subscription
-	Slot         int    // outbox partition, a hash of Group; relays lease whole partitions
-	Seq          int64  // sequence number that orders the events of a group
+	Owner        string // the publishing service's name; in a [Queue] table, the subscription's name
+	Slot         int    // outbox partition, hashed from the event's ordering group
+	Seq          int64  // position of the event in its ordering group; lower numbers are sent first
 	Attempts     int    // send attempts since the event was stored or redriven, including the current one
 
 	size      int       // length of Body in bytes; known even if a scan omitted Body
-	nextAt    time.Time // when the row is due again; zero until a send fails or [Queue] delivers it
+	nextAt    time.Time // earliest retry time; zero until a send fails or [Queue] delivers the row
 	lastError string
-	receipt   string // token of the row's current delivery from a [Queue]
+	receipt   string // identifies the latest delivery of the row to a [Queue] consumer
 }
 
 func (r *Row) same(other Row) bool { return r.ID == other.ID && r.Seq == other.Seq }
@@ -35,8 +35,9 @@ type Store interface {
 	// relays never hold the same group.
 	Claim(ctx context.Context, c ClaimParams) ([]Row, error)
 
-	// Finish records the outcome of a batch and releases its leases. A batch that is too large for
-	// one transaction is split, in order. Rows whose lease was lost are left unchanged and returned.
+	// Finish records which events of a claimed batch were sent or failed, and releases the batch's
+	// leases. A batch that is too large for one transaction is recorded in several, in order. Rows
+	// whose lease the relay no longer holds are left unchanged and returned as lost.
 	Finish(ctx context.Context, f FinishParams) (lost []Row, err error)
 
 	// Redrive moves a dead letter back to the front of its ordering group and resets its attempts. It
@@ -56,10 +57,11 @@ type ClaimParams struct {
 	Now    time.Time
 	Until  time.Time // when the lease on the claimed events ends
 	Limit  int
-	Cursor *Cursor // where to resume scanning; Claim advances it; optional
+	Cursor *Cursor // optional outbox position at which Claim resumes its scan; Claim updates it
 }
 
-// FinishParams hold the outcome of a batch. Rows that appear only in Batch were not attempted.
+// FinishParams tell Store.Finish the outcome of sending a batch of events. An event that is in
+// Batch but not in Sent, Failed or DeadLetters was not attempted.
 type FinishParams struct {
 	Relay       string
 	Now         time.Time
@@ -68,7 +70,7 @@ type FinishParams struct {
 	Failed      []Failure // events that stay in the outbox for a retry
 	DeadLetters []Failure // events to move to the dead letter table
 
-	keep []int // outbox partitions that stay leased until the rest of a split batch is recorded
+	keep []int // partitions to keep leased because a later transaction records more of this batch
 }
 
 // Failure describes a failed attempt to send an event.
@@ -76,12 +78,12 @@ type Failure struct {
 	Row
 	NextAt    time.Time // when the event may be retried
 	Reason    string
-	Uncounted bool // the queue was unavailable, so this attempt is not added to Attempts
+	Uncounted bool // the queue was down, so this failure is not counted in Row.Attempts
 }
 
 // Redrive holds the parameters of Store.Redrive.
 type Redrive struct {
-	EventID string // the Key of the [DeadLetter] to redrive
+	EventID string // selects the dead letter to retry, by its DeadLetter.Key
 	Body    []byte // replaces the stored body unless it is nil
 }
 
@@ -89,7 +91,7 @@ type Redrive struct {
 type Stats struct {
 	Waiting     int64
 	DeadLetters int64
-	OldestAt    time.Time // Event.At of the oldest waiting event; zero if there is none
+	OldestAt    time.Time // timestamp of the oldest unsent event; zero if there is none
 }
 
 // DeadLetter is an event that is no longer retried until an operator redrives it.

@@ -36,8 +36,8 @@ func eventColumns(r *Row, c *store.Columns) {
 }
 
 // waitingColumns declares the columns that the outbox and [Queue] tables have in common. The
-// primary key stores each ordering group contiguously and in order, so that a scan can skip a
-// blocked group in one step.
+// primary key stores the events of each ordering group contiguously and in order, so that a scan
+// can skip all of them in one step when the first is not yet due.
 func waitingColumns(owner string, r *Row, c *store.Columns) {
 	store.Text(c, owner, &r.Owner)
 	store.Int(c, "slot", &r.Slot)
@@ -51,8 +51,8 @@ func waitingColumns(owner string, r *Row, c *store.Columns) {
 	c.Time("next_attempt_at", &r.nextAt)
 }
 
-// slotPrefix and groupPrefix are the numbers of leading primary key columns that select one
-// partition and one ordering group.
+// Lengths of the primary key prefixes used in range scans of events. The first 2 columns (owner,
+// slot) select an outbox partition; the first 3 select an ordering group within it.
 const (
 	slotPrefix  = 2
 	groupPrefix = 3
@@ -103,13 +103,14 @@ var deadLetters = store.NewTable("outbox_dead_letters", func(p *DeadLetter, c *s
 	c.Time("dead_lettered_at", &p.DeadLetteredAt)
 }, store.Index{Name: "age", By: []string{"service", "dead_lettered_at"}})
 
-// queued is the table of [Queue]. It has one row per message and subscription.
+// queued is the table in which the database-backed [Queue] stores its messages, one row per message
+// and subscription.
 var queued = store.NewTable("queue_messages", func(r *Row, c *store.Columns) {
 	waitingColumns("subscription", r, c)
 	store.Text(c, "receipt", &r.receipt)
 })
 
-// topic lists the subscriptions of a service's [Queue].
+// topic is a table row that lists the subscriptions to which [Queue] delivers a service's messages.
 type topic struct {
 	service string
 	names   string // the subscription names, separated by spaces

@@ -28,7 +28,7 @@ type Tick uint64
 type Detector struct {
 	mu          sync.Mutex
 	ticks       Tick
-	succeeded   Tick // when the latest successful work began
+	succeeded   Tick // logical start time of the most recently started work that succeeded
 	succeededAt time.Time
 	failing     map[string]failure
 	sweptAt     time.Time
@@ -39,8 +39,8 @@ type failure struct {
 	latest time.Time
 }
 
-// Begin returns the tick at which some work starts. Pass it to [Detector.Succeeded] if the work
-// succeeds.
+// Begin returns a logical timestamp that marks the start of an attempt to process a message. Pass
+// it to [Detector.Succeeded] if the attempt succeeds.
 func (d *Detector) Begin() Tick {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -49,14 +49,15 @@ func (d *Detector) Begin() Tick {
 	return d.ticks
 }
 
-// Succeeded records the success of the work that started at the tick began.
+// Succeeded records that a message was processed successfully, which is evidence against an outage.
+// began is the value that [Detector.Begin] returned for that attempt.
 func (d *Detector) Succeeded(began Tick, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.succeeded, d.succeededAt = max(d.succeeded, began), now
 }
 
-// Failed records a failure of the message id.
+// Failed records a failed attempt to process the message with the given ID.
 func (d *Detector) Failed(id string, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -83,9 +84,9 @@ func (d *Detector) Remove(id string) {
 	delete(d.failing, id)
 }
 
-// IsPoison reports whether the message id fails because of its content rather than an outage. That
-// is the case if work that began after its first failure has succeeded, and the most recent success
-// is later than the time after.
+// IsPoison reports whether the message with the given ID fails because of its content rather than
+// an outage. Two conditions must hold: some work that began after the message's first failure has
+// succeeded, and the most recent success is later than the after argument.
 func (d *Detector) IsPoison(id string, after time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

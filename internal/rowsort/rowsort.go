@@ -3,7 +3,8 @@ package rowsort
 
 import "github.com/retryproof/retryproof/store"
 
-// By returns a function that compares rows by the given column positions.
+// By returns a comparison function for sorting rows. order lists the indexes of the columns to
+// compare, most significant first.
 func By(order []int) func(a, b store.Row) int {
 	return func(a, b store.Row) int {
 		for _, i := range order {
@@ -15,8 +16,9 @@ func By(order []int) func(a, b store.Row) int {
 	}
 }
 
-// ComparePrefix compares the leading columns of row, at the positions listed in order, with the
-// values in prefix. It returns a negative number, zero or a positive number.
+// ComparePrefix compares row with a partial sort key: row[order[i]] with prefix[i], for each value
+// in prefix. The result is negative if row sorts before prefix, zero if it matches, and positive
+// otherwise.
 func ComparePrefix(row store.Row, prefix []store.Value, order []int) int {
 	for i, v := range prefix {
 		if c := store.Compare(row[order[i]], v); c != 0 {

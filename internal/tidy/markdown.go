@@ -98,8 +98,8 @@ func findDeadLinks(r *Repo) {
 // codePath matches a code span that contains only a file path with a directory.
 var codePath = regexp.MustCompile("`([\\w.-]+(?:/[\\w.-]+)+\\.(?:css|go|html|js|json|md|mod|png|sh|sql|txt|yml))`")
 
-// findDeadPaths reports paths in code spans that exist relative to neither the repository
-// root nor the Markdown file.
+// findDeadPaths reports file paths in Markdown code spans that do not exist, whether resolved from
+// the repository root or from the Markdown file's directory.
 func findDeadPaths(r *Repo) {
 	for _, f := range r.files(markdown) {
 		for i, line := range f.Lines {

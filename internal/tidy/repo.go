@@ -17,12 +17,12 @@ import (
 // module and package is this one plus its directory.
 const rootModule = "github.com/retryproof/retryproof"
 
-// maxFileBytes is the size above which files are ignored.
+// maxFileBytes is the size of the largest file that the lint rules read; larger ones are ignored.
 const maxFileBytes = 4 << 20
 
-// A Problem is one violation of a rule.
+// A Problem is one violation of a lint rule.
 type Problem struct {
-	File    string // slash-separated, from the repository's root
+	File    string // slash-separated file path, relative to the repository root
 	Line    int    // line number, starting at 1; 0 means the whole file
 	Rule    string
 	Message string
@@ -35,12 +35,12 @@ func (p Problem) String() string {
 
 // File is one text file of the repository.
 type File struct {
-	Path  string // slash-separated, from the repository's root
-	Dir   string // Path's directory, "" for the root
+	Path  string // slash-separated file path, relative to the repository root
+	Dir   string // directory that contains the file; "" for the repository root
 	Text  string
 	Lines []string
-	// Go is the syntax tree of a Go file, nil for other files and for Go files
-	// that do not parse.
+	// Go is the syntax tree of a Go file. It is nil for other files, and for Go files that are
+	// generated or do not parse.
 	Go *ast.File
 	// Test is true for _test.go files.
 	Test bool
@@ -50,10 +50,10 @@ type File struct {
 type Repo struct {
 	FS    fs.FS
 	Fset  *token.FileSet
-	Files []*File // in the order of their paths
+	Files []*File // the repository's text files, sorted by path
 
 	broken []Problem // one problem for each Go file that does not parse
-	found  []Problem // the problems that the running rule has reported
+	found  []Problem // violations reported so far by the lint rule that is running
 	types  *typeChecker
 }
 
@@ -81,7 +81,8 @@ func Load(fsys fs.FS) (*Repo, error) {
 	return r, nil
 }
 
-// skipped reports whether to ignore a directory or file. In a worktree, .git is a file.
+// skipped reports whether the file or directory at path p is exempt from linting, as .git,
+// node_modules and testdata are. Files can match too, because .git is a file in a Git worktree.
 func skipped(p string) bool {
 	switch path.Base(p) {
 	case ".git", "node_modules", "testdata", ".retryproof":
@@ -130,7 +131,8 @@ func (r *Repo) files(keep func(*File) bool) []*File {
 	return slices.DeleteFunc(slices.Clone(r.Files), func(f *File) bool { return !keep(f) })
 }
 
-// goFiles returns the Go files without syntax errors for which keep returns true.
+// goFiles returns the Go files for which keep returns true, except those that are generated or have
+// syntax errors.
 func (r *Repo) goFiles(keep func(*File) bool) []*File {
 	return r.files(func(f *File) bool { return f.Go != nil && keep(f) })
 }
@@ -146,7 +148,8 @@ func (r *Repo) file(p string) *File {
 
 func (r *Repo) line(pos token.Pos) int { return r.Fset.PositionFor(pos, false).Line }
 
-// report records a problem. Check fills in the rule name.
+// report records a violation of the running lint rule at the given line of f. [Check] adds the
+// rule's name later.
 func (r *Repo) report(f *File, line int, format string, args ...any) {
 	r.found = append(r.found, Problem{File: f.Path, Line: line, Message: fmt.Sprintf(format, args...)})
 }
@@ -191,8 +194,8 @@ func defaultName(p string) string {
 	return base
 }
 
-// selected returns the import path and the name of an expression like time.Now,
-// and "" for anything else.
+// selected returns the import path and identifier of a package-qualified name such as time.Now, or
+// empty strings if n is anything else. names maps the file's package names to import paths.
 func selected(n ast.Node, names map[string]string) (importPath, name string) {
 	sel, ok := n.(*ast.SelectorExpr)
 	if !ok {

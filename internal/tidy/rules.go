@@ -5,15 +5,15 @@ import (
 	"slices"
 )
 
-// A Rule checks one convention.
+// A Rule is a lint check for one convention of this repository.
 type Rule struct {
 	// Name identifies the rule in reports, exemptions and testdata.
 	Name string
-	// Find reports the violations.
+	// Find scans the repository and records each violation of the rule with Repo.report.
 	Find func(*Repo)
 }
 
-// Rules lists every rule.
+// Rules lists the lint rules that [Check] runs on the repository.
 var Rules = []Rule{
 	{"parse", findSyntaxErrors},
 	{"config-field", findUndocumentedSettings},
@@ -34,7 +34,7 @@ var Rules = []Rule{
 
 func findSyntaxErrors(r *Repo) { r.found = r.broken }
 
-// Check runs all rules and returns the problems that are not exempt.
+// Check runs all lint rules on r and returns the violations, except those listed in exemptions.
 func Check(r *Repo) []Problem { return check(r, Rules, exemptions) }
 
 func check(r *Repo, rules []Rule, exempt []exemption) []Problem {

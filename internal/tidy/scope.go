@@ -14,10 +14,11 @@ var simulatedPath = regexp.MustCompile(`^((idempotency|sim)/.*` +
 	`|patterns/\w+/(delivery/|emulator/)?` +
 	`|(queue|store)/(memory/)?)?\w+\.go$`)
 
-// servicePackage is the package that skips or fails tests whose service is missing.
+// servicePackage is the helper package that skips or fails a test when a server that it needs, such
+// as PostgreSQL, is not available.
 const servicePackage = "internal/testservice"
 
-// An exemption disables one rule for one file.
+// An exemption disables one lint rule for one file.
 type exemption struct {
 	rule, file, reason string
 }

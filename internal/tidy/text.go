@@ -19,7 +19,8 @@ func (r *Repo) findLines(keep func(*File) bool, pattern *regexp.Regexp, hint str
 	}
 }
 
-// lockFile reports whether f holds checksums, which can match any pattern by chance.
+// lockFile reports whether f is a dependency lock file, such as go.sum. Its checksums could match a
+// lint rule's pattern by chance.
 func lockFile(f *File) bool {
 	base := path.Base(f.Path)
 	return base == "go.sum" || base == "go.work.sum" || base == "package-lock.json"
@@ -47,8 +48,8 @@ var sqlClock = regexp.MustCompile(`(?i)` + strings.Join([]string{
 	`\bstrftime\s*\([^)]*'now'`,
 }, "|"))
 
-// findSQLClocks reports clocks and randomness in SQL: in the string literals of
-// Go files below store, and in .sql files anywhere.
+// findSQLClocks reports SQL that reads the clock or generates random values, such as now(). It
+// searches all .sql files and the string literals of Go files in the store directory tree.
 func findSQLClocks(r *Repo) {
 	const hint = "SQL must not read the clock or generate random values; pass the value as a query argument"
 	isSQL := func(f *File) bool { return path.Ext(f.Path) == ".sql" }

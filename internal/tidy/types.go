@@ -26,7 +26,8 @@ func newTypeChecker(r *Repo) *typeChecker {
 	}
 }
 
-// Import implements types.Importer and fails on import cycles only.
+// Import implements types.Importer. It returns an empty package for a path that it cannot load, so
+// its only error is an import cycle.
 func (c *typeChecker) Import(p string) (*types.Package, error) {
 	if dir, ok := localDir(p); ok && len(c.sources(dir)) > 0 {
 		pkg, seen := c.packages[dir]

@@ -17,7 +17,7 @@ type Group struct {
 	running bool
 	start   func(Loop) // starts a loop; nil before Run and once it begins to shut down
 
-	failingSince sync.Map // maps a loop's name to the time.Time of its first consecutive failure
+	failingSince sync.Map // loop name to the time.Time at which its current run of failures began
 }
 
 // Add adds a loop, and starts it if the group is running.

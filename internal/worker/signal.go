@@ -13,13 +13,13 @@ import (
 // to use, and a nil Signal does nothing.
 type Signal struct {
 	mu       sync.Mutex
-	pending  bool          // Notify found no sleeping loop, so the next pause is skipped
-	limit    time.Duration // upper bound on the next pause, set by Expect; zero if there is none
+	pending  bool          // work was announced while no loop slept, so the next sleep is skipped
+	limit    time.Duration // cap on a loop's next sleep while work is expected soon; zero means none
 	sleepers map[*context.CancelFunc]bool
 }
 
-// Notify reports new work. It wakes one sleeping loop or, if none is sleeping, skips the next
-// pause.
+// Notify announces new work by waking one sleeping background loop. If none is sleeping, the next
+// loop that tries to sleep continues immediately.
 func (s *Signal) Notify() {
 	if s == nil {
 		return
@@ -35,8 +35,9 @@ func (s *Signal) Notify() {
 	s.pending = true
 }
 
-// Expect makes a loop poll sooner, for work that will become due without a call of Notify. The next
-// pause is at most d, and that limit then doubles until it reaches the loop's usual pause.
+// Expect makes a background loop poll sooner, because work will soon become due and nothing will
+// wake the loop for it. The loop's next sleep lasts at most d. That cap doubles after each sleep
+// until it reaches the loop's usual pause.
 func (s *Signal) Expect(d time.Duration) {
 	if s == nil {
 		return
@@ -49,8 +50,8 @@ func (s *Signal) Expect(d time.Duration) {
 	}
 }
 
-// sleep pauses for d, or for less if [Signal.Notify] or [Signal.Expect] has been called or ctx
-// ends.
+// sleep pauses a loop for up to d. It returns early if ctx ends or [Signal.Notify] announces new
+// work, and it shortens d to any cap that [Signal.Expect] has set.
 func (s *Signal) sleep(ctx context.Context, c clock.Clock, d time.Duration) {
 	ctx, wake := context.WithCancel(ctx)
 	defer wake()

@@ -62,11 +62,12 @@ func Go(ctx context.Context, f func(context.Context)) {
 	}
 }
 
-// maxSubstitutes bounds the copies of one loop that [Substitute] starts.
+// maxSubstitutes limits the extra copies of a loop that may run at once to cover for its slow
+// Loop.Step calls; see [Substitute].
 const maxSubstitutes = 16
 
-// Substitute keeps a loop working while one Loop.Step call is busy with something slow. After
-// delay, it runs a copy of the loop until stop is called.
+// Substitute lets a slow Loop.Step call, identified by ctx, avoid holding up other work. Once delay
+// has passed, it runs another copy of the same loop in a goroutine, until stop is called.
 func Substitute(ctx context.Context, delay time.Duration) (stop func()) {
 	c := runnerOf(ctx)
 	if c == nil {
@@ -128,8 +129,8 @@ func Supervise(ctx context.Context, f func() error) error {
 	}
 }
 
-// NextBatch returns the next batch size, given the current size and that the last batch had n items
-// and took elapsed. It aims for batches that take at most target, and grows only after a full
+// NextBatch adapts a batch size limit so that a batch takes at most target. size is the current
+// limit; the last batch had n items and took elapsed. The returned limit grows only after a full
 // batch.
 func NextBatch(size, n int, elapsed, target time.Duration) int {
 	if n >= size {

@@ -8,7 +8,8 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// watch returns l with a step that enforces l.Timeout and reports its result to [Group.Failing].
+// watch returns a copy of l whose Step is wrapped to enforce l.Timeout and to record failures for
+// [Group.Failing].
 func (g *Group) watch(l Loop, c clock.Clock) Loop {
 	step := l.Step
 	l.Step = func(ctx context.Context) (int, error) {
@@ -29,9 +30,9 @@ func (g *Group) watch(l Loop, c clock.Clock) Loop {
 	return l
 }
 
-// hiddenDeadline is a context that still expires but whose Deadline method reports none.
-// Transactions would otherwise use the long Loop.Timeout instead of their own default timeout, and
-// could hold locks that long.
+// hiddenDeadline is a context that still expires but whose Deadline method reports none. A database
+// transaction uses its short default timeout only if its context has no deadline; one that saw the
+// long Loop.Timeout could hold locks for that long.
 type hiddenDeadline struct{ context.Context }
 
 func (hiddenDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }

@@ -23,7 +23,7 @@ import (
 // Loop is a function that is called repeatedly in the background, and its schedule. The pauses
 // between calls get up to 25% of jitter.
 type Loop struct {
-	// Name appears in logs.
+	// Name identifies the loop in logs.
 	Name string
 
 	// Step does a bounded amount of work and returns the number of items that it processed.
@@ -33,7 +33,7 @@ type Loop struct {
 	// everything that Step calls has its own timeout.
 	Timeout time.Duration
 
-	// Idle is the pause after a call that found no work. Defaults to 100 ms.
+	// Idle is the pause after a call of Step that found no work. Defaults to 100 ms.
 	Idle time.Duration
 
 	// Polls marks a Step that polls a database. A slow call that found no work is then followed by a
@@ -48,11 +48,12 @@ type Loop struct {
 	// goroutine, which calls Step until it finds none. Defaults to 1.
 	Concurrency int
 
-	// SlowAfter, if set, starts another concurrent call of Step at this interval while a call is
-	// running, up to Concurrency, so that one slow item does not delay the others.
+	// SlowAfter, if set, keeps one slow item from delaying the others: each time a call of Step has
+	// run for another SlowAfter, one more concurrent call starts, up to Concurrency.
 	SlowAfter time.Duration
 
-	// MinBatch is the number of items that Step must process to be called again without a pause.
+	// MinBatch is the number of items that a call of Step must process for the next call to start
+	// immediately. After fewer items, the loop pauses. Defaults to 1.
 	MinBatch int
 
 	// Wake, if set, interrupts the pause between calls of Step when it is notified of new work.
@@ -61,15 +62,16 @@ type Loop struct {
 
 // Config configures [Run]. The zero value is valid.
 type Config struct {
-	// Grace is how long a running step may continue after cancellation. Defaults to 10 s.
+	// Grace is how long a Loop.Step call in progress may continue after the context passed to [Run]
+	// is canceled. Defaults to 10 s.
 	Grace time.Duration
 
 	// Logger receives one line when a step starts failing and one when it recovers.
 	// Defaults to slog.Default().
 	Logger *slog.Logger
 
-	Clock clock.Clock    // defaults to the system clock
-	Rand  entropy.Source // for jitter; defaults to crypto/rand
+	Clock clock.Clock    // times pauses and timeouts; defaults to the system clock
+	Rand  entropy.Source // randomizes the pauses between Loop.Step calls; defaults to crypto/rand
 }
 
 // Validate reports every invalid field.
@@ -144,15 +146,16 @@ type runner struct {
 }
 
 // quietPeriod is how long a failing loop must go without an error before it is logged as recovered,
-// unless it processes an item sooner. It exceeds the retry delay of events and messages, because a
-// loop that is waiting to retry also reports neither work nor errors.
+// unless it processes an item sooner. It is longer than the retry delay of a failed event or
+// message, so that the wait between two retries is not mistaken for recovery.
 const quietPeriod = 2 * time.Minute
 
-// pausePerPoll limits the load of a loop with [Loop.Polls]: after a call that found no work, the
-// loop pauses for this many times the duration of that call.
+// pausePerPoll limits the database load of a polling loop (see [Loop.Polls]): after a poll that
+// found no work, the loop pauses for this many times as long as the poll took.
 const pausePerPoll = 20
 
-// run calls Loop.Step until ctx ends, pausing whenever it finds too little work.
+// run calls Loop.Step repeatedly until ctx ends. It pauses after each call that processes no items,
+// or fewer than Loop.MinBatch.
 func (c *runner) run(ctx context.Context) {
 	idle, limit := cmp.Or(c.Idle, 100*time.Millisecond), cmp.Or(c.MaxBackoff, 10*time.Second)
 	idleFailures := 0

@@ -16,7 +16,8 @@ type Config struct {
 	// PSP is the external provider that the server calls with an idempotency key, such as a payment
 	// service provider (card processor).
 	PSP *PSP `json:"psp"`
-	// Resolver is the recovery process that queries the provider about unknown outcomes.
+	// Resolver is the background process that queries the external provider about calls whose outcome
+	// is unknown.
 	Resolver *Resolver `json:"resolver"`
 	// Relay publishes events from the transactional outbox.
 	Relay *Relay `json:"relay"`
@@ -27,7 +28,7 @@ type Config struct {
 	// Inbox is the table in which the worker records the IDs of handled messages, to skip
 	// duplicates.
 	Inbox *Inbox `json:"inbox"`
-	// Cache is a Valkey or Redis server that stores keys or deduplication IDs.
+	// Cache is a Valkey or Redis server that stores idempotency keys or the IDs of handled messages.
 	Cache *Cache `json:"dedup_cache"`
 }
 
@@ -47,17 +48,17 @@ type Server struct {
 	// recorded: "balancer" (by the load balancer's clock), "accept" (when the server has read the
 	// headers) or "pickup" (when a thread starts processing). Defaults to "accept".
 	Stamp string `json:"stamp" enum:"balancer,accept,pickup"`
-	// WaitBeforeStamp is the longest delay between sending a request and its arrival timestamp. It
-	// covers the network if Stamp is "balancer", adds the balancer's queue for "accept", and adds
-	// the server's queue for "pickup". No default.
+	// WaitBeforeStamp is the longest delay from a client sending a request until its arrival time is
+	// recorded. That is the network delay if Stamp is "balancer", plus the load balancer's queue if
+	// it is "accept", plus the server's queue too if it is "pickup". No default.
 	WaitBeforeStamp time.Duration `json:"wait_before_stamp"`
 	// WaitBeforeQueue is the longest delay before a request reaches the server's queue: the network
 	// plus the load balancer's queue. ShedAfter does not limit this delay, so the rules take
 	// ShedAfter into account only when this field is set. No default.
 	WaitBeforeQueue time.Duration `json:"wait_before_queue"`
 	// ShedAfter is how long a request may wait in the server's queue before it is rejected. If
-	// Stamp is "pickup", the wait before the arrival timestamp is then at most WaitBeforeQueue +
-	// ShedAfter. Defaults to no load shedding.
+	// arrival times are recorded after that queue (Stamp is "pickup"), they are therefore at most
+	// WaitBeforeQueue + ShedAfter later than the client's send. Defaults to no load shedding.
 	ShedAfter time.Duration `json:"shed_after"`
 	// Deadline is how long after its arrival a request may begin a side effect.
 	// Defaults to 5 s.
@@ -75,9 +76,10 @@ type Server struct {
 	BalancerTimeout time.Duration `json:"balancer_timeout"`
 	// ResponseTTL is how long responses are stored for replay. Defaults to 24 h.
 	ResponseTTL time.Duration `json:"answer_ttl"`
-	// Guard is the last safeguard against executing a retry as a new request: "durable" (a row kept
-	// as long as the record it protects), "window" (an idempotency key that expires) or "none"
-	// (only the provider's idempotency key). Defaults to "durable".
+	// Guard selects what keeps a late retry from executing as a new request: "durable" (a database
+	// row kept as long as the business record, such as the payment), "window" (an idempotency key
+	// that expires) or "none" (only the external provider's own deduplication). Defaults to
+	// "durable".
 	Guard string `json:"guard" enum:"durable,window,none"`
 	// GuardMemory is how long a retry is still recognized as a duplicate. Defaults to forever if
 	// Guard is "durable" and to ResponseTTL if it is "window". For "none" it defaults to, and is
@@ -89,16 +91,17 @@ type Server struct {
 type PSP struct {
 	// Timeout is the time limit for one call. No default.
 	Timeout time.Duration `json:"timeout"`
-	// CutOff selects what cancels a call to the provider: "timeout" (only Timeout) or "lease" (also
-	// the expiry of the calling server's or resolver's lease). Defaults to "timeout".
+	// CutOff selects when a call to the provider is cancelled: "timeout" (after Timeout) or "lease"
+	// (after Timeout or when the calling process's lease on the request expires, whichever is first).
+	// Defaults to "timeout".
 	CutOff string `json:"cut_off" enum:"timeout,lease"`
 	// KeyWindow is how long the provider retains idempotency keys. Defaults to 24 h.
 	KeyWindow time.Duration `json:"key_window"`
-	// WindowMargin is the final part of KeyWindow, in which the provider may be about to expire the
-	// key. From then on, recovery looks up a call's outcome instead of retrying it. Defaults to
-	// 1 h.
+	// WindowMargin is a safety margin before the provider expires an idempotency key. Once less than
+	// this remains of KeyWindow, a call with an unknown outcome is looked up instead of retried.
+	// Defaults to 1 h.
 	WindowMargin time.Duration `json:"window_margin"`
-	// Rate is the provider's limit in requests per second. Defaults to unlimited.
+	// Rate is the external provider's rate limit, in requests per second. Defaults to unlimited.
 	Rate float64 `json:"rate"`
 }
 
@@ -108,7 +111,8 @@ type Resolver struct {
 	// Lease is how long one resolver process owns an operation with an unknown outcome before
 	// another may take it over. Defaults to 15 s.
 	Lease time.Duration `json:"lease"`
-	// Rate limits provider requests per second across all resolvers. Defaults to 5.
+	// Rate limits the status queries per second that all resolver processes together send to the
+	// external provider. Defaults to 5.
 	Rate float64 `json:"rate"`
 }
 
@@ -139,8 +143,8 @@ type Queue struct {
 
 // Worker describes the message consumer.
 type Worker struct {
-	// Time is the longest time from delivery to acknowledgement, including the wait behind other
-	// messages in the batch. No default.
+	// Time is the longest time from a message's delivery until the consumer acknowledges it,
+	// including the wait behind other messages in the batch. No default.
 	Time time.Duration `json:"time"`
 }
 
@@ -197,7 +201,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// clone replaces *p with a pointer to a copy and returns it.
+// clone points *p at a shallow copy of its value and returns the new pointer, or nil if *p is nil.
 func clone[T any](p **T) *T {
 	if *p != nil {
 		*p = new(**p)

@@ -19,7 +19,8 @@ type Severity string
 const (
 	// Error marks settings under which an operation can be duplicated or lost.
 	Error Severity = "error"
-	// Warn means wasted time or work, spurious alerts, or a rule that could not be checked.
+	// Warn marks settings that waste time or work or cause spurious alerts, and rules that could not
+	// be checked.
 	Warn Severity = "warn"
 )
 
@@ -43,14 +44,16 @@ const (
 	// CodeClockMargin requires the delay before an expired lease is taken over to be at least the
 	// maximum clock skew.
 	CodeClockMargin = "clock-margin"
-	// CodeResponseTTL requires a stored response to outlive its request's lease.
+	// CodeResponseTTL requires a response to be stored for replay at least as long as the request's
+	// lease on its idempotency key, plus the margin for clock skew.
 	CodeResponseTTL = "response-ttl"
 	// CodeShedding requires the limit on a request's time in the server's queue (Server.ShedAfter)
 	// to be shorter than the server's deadline. Otherwise load shedding has no effect.
 	CodeShedding = "shedding"
 	// CodeBalancerTimeout requires the load balancer's timeout to exceed the server's deadline.
 	CodeBalancerTimeout = "balancer-timeout"
-	// CodePSPTimeout requires calls to the provider to end before the calling request's lease does.
+	// CodePSPTimeout requires a call to the external provider to end before the request that made it
+	// loses its lease on the idempotency key.
 	CodePSPTimeout = "psp-timeout"
 	// CodePSPWindow requires the provider to retain an idempotency key for as long as the call is
 	// retried.
@@ -67,8 +70,8 @@ const (
 	// CodeRelayLease requires the outbox relay's lease on a batch to be finite and to outlast a
 	// send.
 	CodeRelayLease = "relay-lease"
-	// CodeRelayWindow requires the queue's deduplication window to cover an event that is sent
-	// again after the outbox relay crashes.
+	// CodeRelayWindow requires the queue's deduplication window to be long enough to drop the
+	// duplicate when an event is sent again after the outbox relay crashes.
 	CodeRelayWindow = "relay-window"
 	// CodeWindowOnly reports consumers without an inbox (a table of handled message IDs). The
 	// queue's deduplication window does not stop redeliveries.
@@ -84,13 +87,13 @@ const (
 	CodeCacheEviction = "cache-eviction"
 )
 
-// Result is one evaluated rule.
+// Result describes one configuration rule and the values against which it was checked.
 type Result struct {
 	// Code identifies the rule.
 	Code string `json:"code"`
 	// Formula is the required condition, written with the configuration file's field names.
 	Formula string `json:"formula"`
-	// Numbers is Formula with the values in place of the names.
+	// Numbers is the rule's condition with the configured values filled in, such as "5s < 30s".
 	Numbers string `json:"numbers"`
 }
 
@@ -173,7 +176,7 @@ func (c Config) Report() Report {
 	return b.report
 }
 
-// builder accumulates a report.
+// builder checks the rules against a [Config] and collects the results in a [Report].
 type builder struct {
 	c      Config
 	report Report
@@ -185,8 +188,8 @@ func (b *builder) find(s Severity, code, formula, numbers, impact string) {
 	})
 }
 
-// invalid adds a finding for each out-of-range value in section, the part of the [Config] named
-// hop.
+// invalid adds a finding for each out-of-range value in one section of the [Config]. hop is the
+// section's name, such as "server".
 func (b *builder) invalid(hop string, section reflect.Value) {
 	const impact = "the value is out of range"
 	for f, v := range section.Fields() {
@@ -209,14 +212,14 @@ type term struct {
 	value time.Duration
 }
 
-// side is a sum of terms on one side of a comparison.
+// side lists the duration settings that are added up on one side of a rule's inequality.
 type side []term
 
 func (s side) expression() string {
 	return s.join(func(t term) string { return t.field })
 }
 
-// numbers formats the values, such as "5s + 20ms = 5.02s".
+// numbers formats the settings' durations and their total, such as "5s + 20ms = 5.02s".
 func (s side) numbers() string {
 	out := s.join(func(t term) string { return deadline.FormatDuration(t.value) })
 	if len(s) > 1 {
@@ -238,7 +241,7 @@ func (s side) unstated() bool {
 	return slices.ContainsFunc(s, func(t term) bool { return t.value == 0 })
 }
 
-// sum adds the terms, saturating at deadline.Forever.
+// sum returns the total of the settings' durations, capped at deadline.Forever.
 func (s side) sum() time.Duration {
 	var total time.Duration
 	for _, t := range s {
@@ -256,7 +259,7 @@ type formula struct {
 	code     string
 	severity Severity
 	left     side
-	op       string // one of ≥ > <
+	op       string // the comparison that must hold between left and right: "≥", ">" or "<"
 	right    side
 	impact   string
 	// fails, if set, reports whether the rule is violated and replaces the comparison of left and
@@ -280,7 +283,8 @@ func (f formula) holds() bool {
 	return f.left.sum() < f.right.sum()
 }
 
-// evaluate adds f to the report: as passed, as a finding, or as a warning if a setting is missing.
+// evaluate checks the rule f and adds it to the report as passed, as failed, or as unchecked (a
+// warning) if a setting that it needs is missing.
 func (b *builder) evaluate(f formula) {
 	expression := f.left.expression() + " " + f.op + " " + f.right.expression()
 	var missing []string

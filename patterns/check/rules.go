@@ -69,8 +69,8 @@ func (b *builder) offset() term {
 }
 
 // beforeStamp returns the settings that add up to the longest delay between a client sending a
-// request and its arrival time being recorded. Load shedding limits only the wait in the server's
-// own queue, so the wait before that queue is added to Server.ShedAfter.
+// request and its arrival time being recorded. Depending on the configuration, that is
+// Server.WaitBeforeStamp, or Server.WaitBeforeQueue with or without Server.ShedAfter.
 func (b *builder) beforeStamp() side {
 	s := b.c.Server
 	all := term{"server.wait_before_stamp", s.WaitBeforeStamp}

@@ -28,9 +28,9 @@ type Config struct {
 	// only pass through: the client controls its value. Required with TrustedProxies.
 	Headers []Header
 
-	// ClockSkew is how far a timestamp may be ahead of the local clock before it is reported as
-	// "future" instead of "ahead". It only affects metrics. Use the same value as in
-	// retryproof.Config. Defaults to 1 s.
+	// ClockSkew is how far a proxy's timestamp may be ahead of the local clock and still count as
+	// normal skew ([ObservedAhead]) rather than a wrong clock ([ObservedFuture]). It only affects
+	// metrics. Use the same value as in retryproof.Config. Defaults to 1 s.
 	ClockSkew time.Duration
 
 	// MaxAge is the age above which a proxy's timestamp is reported to Observe as "old", which
@@ -58,13 +58,13 @@ type Header struct {
 // Observation describes, for metrics, how a request's timestamp header was treated or why a [Gate]
 // rejected the request.
 type Observation struct {
-	// What is one of the Observed constants.
+	// What names the event that was observed, such as [ObservedUsed] or [ObservedShed].
 	What string
-	// Header is the name of the header that was read, or empty.
+	// Header is the name of the timestamp header that the observation concerns, or empty if none.
 	Header string
-	// Age is the time elapsed since the proxy's timestamp, since the request's arrival
-	// (ObservedShed) or since its first send (ObservedExpired). It is negative for a time in the
-	// future.
+	// Age is how old the proxy's timestamp was. For ObservedShed it is instead the time since the
+	// request arrived, and for ObservedExpired the time since the client first sent it. It is
+	// negative for a time in the future.
 	Age time.Duration
 }
 
@@ -73,13 +73,13 @@ type Observation struct {
 const (
 	ObservedUsed      = "used"      // the proxy's timestamp was used as the arrival time
 	ObservedMissing   = "missing"   // a trusted proxy sent no timestamp header
-	ObservedUntrusted = "untrusted" // an untrusted peer sent a timestamp, which was ignored
-	ObservedAhead     = "ahead"     // the timestamp is up to ClockSkew in the future; ignored
-	ObservedFuture    = "future"    // the timestamp is over ClockSkew in the future; ignored
-	ObservedOld       = "old"       // the timestamp is older than MaxAge but was still used
-	ObservedMalformed = "malformed" // the timestamp cannot be parsed
-	ObservedShed      = "shed"      // a Gate rejected a request queued for MaxWait or longer
-	ObservedExpired   = "expired"   // a Gate rejected a request first sent over Retention ago
+	ObservedUntrusted = "untrusted" // a timestamp header was ignored: its sender is not trusted
+	ObservedAhead     = "ahead"     // a proxy's timestamp was ignored: in the future by at most ClockSkew
+	ObservedFuture    = "future"    // a proxy's timestamp was ignored: in the future by more than ClockSkew
+	ObservedOld       = "old"       // a proxy's timestamp was used although older than Config.MaxAge
+	ObservedMalformed = "malformed" // a request's timestamp header cannot be parsed
+	ObservedShed      = "shed"      // a request was rejected after queueing for GateConfig.MaxWait
+	ObservedExpired   = "expired"   // a retry was rejected because its idempotency key may have expired
 )
 
 func (c Config) withDefaults() Config {
@@ -140,7 +140,8 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Arrivals determines the arrival time of requests. It is safe for concurrent use.
+// Arrivals determines when each HTTP request arrived, using the timestamp headers of trusted
+// proxies. It is safe for concurrent use.
 type Arrivals struct{ config Config }
 
 // New validates c and returns an Arrivals.
@@ -174,7 +175,8 @@ func (a *Arrivals) Arrived(r *http.Request) time.Time {
 }
 
 // evaluate returns the arrival time of r: the earliest valid timestamp from a trusted proxy, or the
-// current time if there is none or it is in the future. It reports the case to Config.Observe.
+// current time if there is none or it is in the future. It reports to Config.Observe whether a
+// timestamp was used.
 func (a *Arrivals) evaluate(r *http.Request) time.Time {
 	accepted := a.config.Clock.Now()
 	if !a.trusts(r.RemoteAddr) {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Forever is an unlimited duration. Use it as the retention of an idempotency key that is stored
-// permanently with the operation's row (a durable guard).
+// Forever is an unlimited duration. Use it as the retention of idempotency keys that are stored
+// permanently.
 const Forever time.Duration = math.MaxInt64
 
 // ConstraintError reports settings that violate a timing constraint.
@@ -25,9 +25,10 @@ func (e *ConstraintError) Error() string {
 	return "deadline: " + e.Constraint + " does not hold: " + e.Values + ": " + e.Risk
 }
 
-// CheckRetention checks that keys are stored for as long as retries can arrive: retention ≥
-// horizon. The horizon runs from the first send to the last retry, including manual retries by the
-// user. Pass [Forever] if keys are stored permanently. The error is a [*ConstraintError].
+// CheckRetention checks that idempotency keys are stored for as long as retries can arrive:
+// retention ≥ horizon. The horizon runs from the first send to the last retry, including manual
+// retries by the user. Pass [Forever] if keys are stored permanently. The error is a
+// [*ConstraintError].
 func CheckRetention(retention, horizon time.Duration) error {
 	e := &ConstraintError{Constraint: "key retention ≥ retry horizon"}
 	switch {
@@ -46,9 +47,10 @@ func CheckRetention(retention, horizon time.Duration) error {
 // CheckTimeouts checks that a request cannot start after its client has timed out: deadline + wait
 // + offset < clientTimeout.
 //
-// The wait is the longest time between the client's send and the arrival timestamp. The offset is
-// how far the proxy's clock may be ahead of the server's, or 0 if they share a clock. The error is
-// a [*ConstraintError].
+// deadline is how long after its arrival a request may still start. wait is the longest time from
+// the client's send until the arrival time is recorded. offset is how far the clock of the proxy
+// that records it may be ahead of the server's, or 0 if they share a clock. The error is a
+// [*ConstraintError].
 func CheckTimeouts(deadline, wait, offset, clientTimeout time.Duration) error {
 	e := &ConstraintError{
 		Constraint: "server deadline + wait before arrival + clock offset < client timeout",

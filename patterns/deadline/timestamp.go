@@ -28,8 +28,8 @@ var (
 // The range of valid proxy timestamps, in Unix seconds. A value outside it is treated as malformed,
 // because it indicates a wrong unit.
 const (
-	firstSecond = 1_000_000_000  // earliest valid timestamp: 2001-09-09
-	endSecond   = 10_000_000_000 // end of the valid timestamps: 2286-11-20
+	firstSecond = 1_000_000_000  // earliest valid proxy timestamp, in Unix seconds (2001-09-09)
+	endSecond   = 10_000_000_000 // proxy timestamps must be before this Unix time (2286-11-20)
 )
 
 // ParseTraceID returns the time in an X-Amzn-Trace-Id value set by an AWS Application Load

@@ -18,17 +18,18 @@ import (
 // [Transport.Header].
 const HeaderEnvoyTimeout = "X-Envoy-Upstream-Rq-Timeout-Ms"
 
-// Transport is an http.RoundTripper that limits each request to the [Budget] of its context and
-// rejects requests made inside a database transaction. Requests without a budget are sent
-// unchanged. The zero value is ready to use, and it is safe for concurrent use.
+// Transport is an http.RoundTripper that limits each request to the time budget of its context (see
+// [Budget]) and rejects requests made inside a database transaction. Requests without a budget are
+// sent unchanged. The zero value is ready to use, and it is safe for concurrent use.
 type Transport struct {
 	// Base sends the requests. Defaults to http.DefaultTransport.
 	Base http.RoundTripper
-	// Need is the minimum time that must remain until the context's [Budget] for a request to be
-	// sent. Defaults to 1 ms.
+	// Need is the minimum time that must be left in the context's time budget (see [Budget]). With
+	// less, the request is not sent. Defaults to 1 ms.
 	Need time.Duration
-	// Header names a request header to overwrite with the milliseconds left until the context's
-	// [Budget]. There is no standard name; use [HeaderEnvoyTimeout] with Envoy. Defaults to none.
+	// Header names a request header to overwrite with the milliseconds left in the context's time
+	// budget (see [Budget]). There is no standard name; use [HeaderEnvoyTimeout] with Envoy. Defaults
+	// to none.
 	Header string
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
@@ -80,7 +81,8 @@ func timedOut(ctx context.Context) bool {
 }
 
 // errInFlight returns the error for a request that was in flight when its time budget expired. The
-// server may have received it, so the outcome is Unknown even if cause is marked NotDone.
+// server may have received it, so the outcome is Unknown even if cause claims that nothing was
+// done.
 func errInFlight(cause error) error {
 	return &retryproof.Error{
 		Outcome: retryproof.Unknown,

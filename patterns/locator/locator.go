@@ -66,7 +66,8 @@ type Record struct {
 	ChangedAt time.Time
 }
 
-// Put is a request to create an item.
+// Put is a request to create the record that tracks an item, such as an email, unless its name was
+// used before.
 type Put struct {
 	Name
 	// Place is the initial location, such as "Inbox".
@@ -81,10 +82,11 @@ type Put struct {
 // Move is a request to change an item's place.
 type Move struct {
 	Name
-	// From is the expected current place and To is the destination. They must differ.
+	// From is where the item is expected to be, such as "Inbox", and To is its destination. They
+	// must differ.
 	From, To string
-	// Revision, if nonzero, must match Record.Revision. This stops a delayed duplicate from
-	// applying again after the item has returned to From.
+	// Revision, if nonzero, must match the item's Record.Revision. This stops a delayed duplicate
+	// of this Move from applying again after the item has returned to From.
 	Revision int64
 	Now      time.Time
 }
@@ -99,30 +101,32 @@ type Delete struct {
 // List selects a page of the items at one location, such as one user's "Inbox".
 type List struct {
 	Kind, Owner, Place string
-	// After is the last ID of the previous page, or empty for the first page.
+	// After is the ID of the last item on the previous page, or empty for the first page.
 	After string
 	// Limit is the maximum number of items to return.
 	Limit int
 }
 
-// Status is the outcome of a request. Only Created, Moved and Deleted change the record.
+// Status is the outcome of a Put, Move or Delete. Only Created, Moved and Deleted mean that the
+// item's record changed.
 type Status string
 
 const (
 	// Created means that this call created the item.
 	Created Status = "created"
-	// Exists means that Put found the same item, now at Record.Place.
+	// Exists means that Put changed nothing, because an item with the same name and fingerprint
+	// exists. Record.Place is its current location.
 	Exists Status = "exists"
 	// Moved means that this call moved the item.
 	Moved Status = "moved"
 	// AlreadyMoved means that Move found the item at its destination.
 	AlreadyMoved Status = "already_moved"
-	// Conflict means that Move did nothing, because the item was not at Move.From or did not have
-	// Move.Revision.
+	// Conflict means that Move did nothing, because the item was not at Move.From or its revision
+	// did not match Move.Revision.
 	Conflict Status = "conflict"
 	// Deleted means that this call deleted the item.
 	Deleted Status = "deleted"
-	// Gone means that the item was deleted earlier.
+	// Gone means that a Put, Move or Delete did nothing, because the item had already been deleted.
 	Gone Status = "gone"
 	// NotFound means that no item with this name was ever created.
 	NotFound Status = "not_found"
@@ -130,7 +134,7 @@ const (
 	Mismatch Status = "mismatch"
 )
 
-// Result is the outcome of a request and the resulting record.
+// Result is the outcome of a Put, Move or Delete, with the item's resulting record.
 type Result struct {
 	Status Status
 	// Record is the item's record after the request, or nil if Status is NotFound.

@@ -31,8 +31,8 @@ func (n Name) at() []store.Value {
 
 // Records stores locators, the records of where each item is. Each method is one transaction and is
 // safe to retry with the same arguments. An error with the outcome NotDone means that nothing was
-// written; after any other, the write may have committed. A failed condition is reported as a
-// [Status], not as an error.
+// written; after any other error, the write may have committed. An unmet precondition, such as a
+// missing item, is reported as a [Status], not as an error.
 type Records struct{ db store.DB }
 
 // In returns a Records that reads and writes db. To use it inside your own transaction, pass the

@@ -9,14 +9,14 @@ import (
 )
 
 const (
-	// ownedFor is how long after a notification's creation other processes leave it to the one that
-	// stored it, which therefore need not write a lease. That process starts sending within
-	// startWithin or not at all, so its send ends before another process may claim the
-	// notification.
+	// ownedFor is how long a new notification is reserved for the process that stored it, so that
+	// this process can send it without writing a lease. It starts sending within startWithin or not
+	// at all, so its send ends before another process may claim the notification.
 	ownedFor    = 20 * time.Second
 	startWithin = ownedFor - sendTimeout - 3*time.Second
 
-	// maxHeld limits the notifications in memory. The rest wait in the database.
+	// maxHeld limits the notifications that are queued in memory or being sent. The rest wait in
+	// the database.
 	maxHeld = 10_000
 
 	// recipientShare limits one recipient to 1/recipientShare of the concurrent sends and of the
@@ -55,8 +55,8 @@ func (n *Notifier) Start() (stop func()) {
 }
 
 // Submit queues a committed notification and returns without I/O, so a consumer can acknowledge its
-// message immediately. If the process crashes or its queue is full, RunOnce in any started notifier
-// picks the notification up 20 seconds after its creation.
+// message immediately. If the process crashes or its queue is full, RunOnce of any notifier on
+// which Start was called picks the notification up 20 seconds after its creation.
 //
 // Without [Notifier.Start], as in a Lambda function, Submit is the same as [Notifier.Finish].
 func (n *Notifier) Submit(ctx context.Context, k Key) error {
@@ -196,8 +196,8 @@ func (d *dispatcher) claim(ctx context.Context) (int, error) {
 }
 
 // enqueue adds a notification to its recipient's in-memory queue. If that queue is full, it drops
-// the notification from memory, to be claimed from the database later. The caller must have called
-// hold for it and must hold d.mu.
+// the notification from memory, to be claimed from the database later. The notification must be
+// registered with [dispatcher.hold], and the caller must hold d.mu.
 func (d *dispatcher) enqueue(j job) {
 	l := d.lanes[j.To]
 	if l == nil {

@@ -11,8 +11,8 @@
 //   - A recipient whose sends fail or hang uses a bounded share of the concurrency.
 //
 // Limitations: delivery is unordered and at least once. A crash before the result is stored, or
-// Finish racing with RunOnce, sends a duplicate. It has the same replace ID and so replaces the
-// first copy on screen.
+// Finish racing with RunOnce, sends a duplicate. It has the same Record.ReplaceID and so replaces
+// the first copy on screen.
 //
 // Crash points:
 //   - Before the result is stored: PENDING; RunOnce or the redelivered event sends it, possibly again.
@@ -94,11 +94,12 @@ const (
 // retryBackoff is the delay between attempts for one notification.
 var retryBackoff = backoff.Doubling{Min: 2 * time.Second, Max: 5 * time.Minute}
 
-// maxRetryAfter caps a provider's Retry-After.
+// maxRetryAfter is the longest retry delay that a provider can request with Retry-After.
 const maxRetryAfter = time.Hour
 
 // breakerThreshold is the number of consecutive failures that opens a recipient's circuit breaker.
-// Finish then skips the recipient, and background sends go to it one at a time.
+// While it is open, [Notifier.Finish] leaves the recipient's notifications for later, and
+// background sends go to the recipient one at a time.
 const breakerThreshold = 3
 
 // breakerBackoff is how long a recipient's circuit breaker stays open after consecutive failed
@@ -285,7 +286,7 @@ func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, caus
 
 var errOutdated = retryproof.Reject(retryproof.CodePermanent, "the notification was not sent because it is outdated", nil)
 
-// isPermanent reports whether err rules out further attempts.
+// isPermanent reports whether err from a send means that the notification must not be retried.
 func isPermanent(err error) bool {
 	if errors.Is(err, ErrNoRetry) {
 		return true

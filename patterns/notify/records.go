@@ -18,7 +18,8 @@ type row struct {
 	expires time.Time
 }
 
-// defaultRetention applies if Record.Retention is zero.
+// defaultRetention is how long a sent or rejected notification is stored if Record.Retention is
+// zero.
 const defaultRetention = 90 * 24 * time.Hour
 
 var notifications = store.NewTable("notifications", func(r *row, c *store.Columns) {

@@ -11,12 +11,13 @@ import (
 type State string
 
 const (
-	// Pending means that the notification is stored. It may or may not have been sent.
+	// Pending means that the notification is stored and not yet recorded as sent or rejected. An
+	// earlier attempt may already have delivered it.
 	Pending State = "PENDING"
 	// Sent means that the provider accepted the notification.
 	Sent State = "SENT"
-	// Rejected means that retries have stopped; see Record.Reason. An attempt with an unknown
-	// outcome may still have reached the recipient.
+	// Rejected means that the notification will not be attempted again; see Record.Reason. An
+	// attempt with an unknown outcome may still have reached the recipient.
 	Rejected State = "REJECTED"
 )
 
@@ -26,11 +27,11 @@ type Key struct {
 	Channel string
 
 	// Source is the scope in which EventID is unique. If events can come from several producers,
-	// combine the message's Source, Service and Type fields, as inbox deduplication does.
+	// build it from the Source, Service and Type fields of the message that delivered the event.
 	Source string
 
-	// Consumer names the service and subscription that sends the notification. It may be empty if
-	// only one does.
+	// Consumer names the event consumer (a service and its subscription) that sends the
+	// notification. It may be empty if only one consumer sends notifications.
 	Consumer string
 }
 
@@ -65,12 +66,13 @@ type Record struct {
 	Body  string
 	State State
 
-	// Retention is how long the notification is stored after it was sent, or after it was created
-	// if it was rejected. If its event is redelivered after that, the notification is sent again.
-	// Defaults to 90 days.
+	// Retention is how long the notification is kept, counted from when it was sent or, for a
+	// rejected one, from when it was created. If the event that caused it is redelivered after
+	// that, the notification is sent again. Defaults to 90 days.
 	Retention time.Duration
 
-	// Attempts counts recorded attempts. It excludes attempts interrupted by a crash.
+	// Attempts counts the recorded attempts to send the notification. It excludes attempts
+	// interrupted by a crash.
 	Attempts  int
 	CreatedAt time.Time
 	SentAt    time.Time
@@ -79,7 +81,7 @@ type Record struct {
 	// fails or [Store.Claim] leases the notification.
 	NextAt time.Time
 
-	// Reason is the error of the last failed attempt, or empty.
+	// Reason is the error message of the last failed attempt to send the notification, or empty.
 	Reason string
 }
 
@@ -111,7 +113,8 @@ func (rec Record) Check() error {
 // ClaimParams selects the notifications that [Store.Claim] leases.
 type ClaimParams struct {
 	Channel string
-	// Now selects notifications with NextAt at or before it.
+	// Now is the current time. It selects notifications whose next attempt (Record.NextAt) is due
+	// by then.
 	Now time.Time
 	// OverdueAt selects notifications that have no attempt scheduled (NextAt is zero) and were
 	// created at or before this time.
@@ -119,21 +122,21 @@ type ClaimParams struct {
 	// Until is the end of the lease. It is stored as NextAt, so that a claimed notification becomes
 	// due again at that time.
 	Until time.Time
-	// Limit is the maximum number to claim. Zero or less claims none.
+	// Limit is the maximum number of notifications to claim. Zero or less claims none.
 	Limit int
 }
 
-// Failure describes a failed attempt.
+// Failure describes a failed attempt to send a notification, for [Store.Fail] to record.
 type Failure struct {
 	Key
-	// Attempts is the value of Record.Attempts before the attempt. It ensures that only one of two
-	// concurrent attempts is recorded.
+	// Attempts is the value of Record.Attempts before the failed send. [Store.Fail] requires it to
+	// match, so that only one of two concurrent attempts is recorded.
 	Attempts int
-	// NextAt is when to try again.
+	// NextAt is when to retry sending the notification.
 	NextAt time.Time
 	// Rejected stops further attempts by moving the notification to REJECTED.
 	Rejected bool
-	// Reason is the error text. It must be UTF-8 without NUL bytes.
+	// Reason is the error message of the failed send. It must be UTF-8 without NUL bytes.
 	Reason string
 }
 
@@ -141,7 +144,7 @@ type Failure struct {
 type Store interface {
 	// Get returns a notification, or nil if it does not exist.
 	Get(ctx context.Context, k Key) (*Record, error)
-	// GetMany is like Get for several keys, and returns one entry per key.
+	// GetMany returns the notification for each key, or nil for one that does not exist.
 	GetMany(ctx context.Context, keys []Key) ([]*Record, error)
 	// MarkSent moves a notification from PENDING to SENT and increments Attempts. It returns false
 	// if the notification was not PENDING.

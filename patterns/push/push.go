@@ -17,8 +17,8 @@ type Notification struct {
 	ID string
 	// Type is the kind of message, such as "receipt". It is not sent to the provider.
 	Type string
-	// To is the recipient's ID. When passed to a driver, it is a device token, push subscription
-	// or email address.
+	// To is the recipient's ID. Before the notification reaches a provider's client, such as
+	// apns.Client, it is replaced by a device token, push subscription or email address.
 	To string
 	// ReplaceID identifies what the notification is about, such as a payment ID. On the device, it
 	// replaces an earlier notification with the same ReplaceID.

@@ -17,7 +17,7 @@ type Entry struct {
 	Reference string `json:"reference"`
 	// Ref is the provider's ID, such as "ch_1". It is empty in a local entry until it is known.
 	Ref string `json:"ref"`
-	// Amount is in the provider's minor units of Currency.
+	// Amount is in minor units of Currency, such as cents, as the provider defines them.
 	Amount   int64  `json:"amount"`
 	Currency string `json:"currency"`
 	// Formatted is the amount for display, such as "USD 30.00". Defaults to Amount and Currency.
@@ -55,9 +55,9 @@ const (
 	// Resolvable means that the application does not know the outcome and the provider has a final
 	// one, which Config.Settle can record locally.
 	Resolvable Kind = "resolvable"
-	// Unresolved means that the application's outcome stays unknown: the provider's entry is
-	// missing or pending, or it failed but another attempt outside the listed period may have
-	// succeeded.
+	// Unresolved means that the application still does not know an operation's outcome: the
+	// provider's entry is missing or pending, or it shows a failure but another attempt outside the
+	// listed period may have succeeded.
 	Unresolved Kind = "unresolved"
 )
 
@@ -70,17 +70,19 @@ type Difference struct {
 	Remote *Entry `json:"remote,omitempty"`
 	// Detail describes the difference for an operator.
 	Detail string `json:"detail"`
-	// Settled reports that the provider's outcome was recorded in place of the unknown local one.
+	// Settled reports that the application's entry, whose outcome was unknown, was updated with the
+	// provider's outcome.
 	Settled bool `json:"settled,omitempty"`
-	// Error is the message of the error returned by Ledger.Settle, if any. The write may still
-	// have committed; run the reconciliation again.
+	// Error is the error message if Ledger.Settle failed to store the provider's outcome locally.
+	// The write may still have committed; run the reconciliation again.
 	Error string `json:"error,omitempty"`
 }
 
 // Compare matches local and remote entries by Reference and returns their differences, ordered by
-// reference and kind. remote must include every remote entry for each local one, because a decline
-// proves failure only if it is the sole attempt. A remote success created more than late after its
-// local entry is reported as SettledLate. Compare has no side effects.
+// reference and kind. remote must include every remote entry for each local one, because a failed
+// remote entry proves that the operation failed only if there was no other attempt. A remote
+// success created more than late after its local entry is reported as SettledLate. Compare has no
+// side effects.
 func Compare(local, remote []Entry, late time.Duration) []Difference {
 	return compare(local, remote, late, func(*Entry) bool { return true })
 }
@@ -131,8 +133,8 @@ func amount(e *Entry) string {
 }
 
 // compareOne compares a local entry with theirs, the provider's entries for the same reference. If
-// complete is false, theirs may lack attempts, so a success in it is conclusive but a decline or
-// the absence of a success is not.
+// complete is false, some of the provider's entries may be missing from theirs, so a success in it
+// is conclusive but a failure or the absence of a success is not.
 func compareOne(l *Entry, theirs []*Entry, late time.Duration, complete bool) []Difference {
 	r, successes := pickRemote(theirs, l.Ref)
 	var out []Difference

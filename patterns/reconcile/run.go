@@ -13,7 +13,8 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
-// Remote lists the provider's records.
+// Remote lists the records that an external provider, such as a payment processor, keeps of the
+// application's operations.
 type Remote interface {
 	// List returns one page of the entries created in [from, to), in a stable order. Pass next
 	// as after to get the following page; it is empty on the last page.
@@ -61,7 +62,8 @@ func (c Config) Validate() error {
 type Report struct {
 	From time.Time `json:"from"`
 	To   time.Time `json:"to"`
-	// Local and Remote count the entries that were compared.
+	// Local and Remote are the numbers of the application's and the provider's entries that were
+	// compared.
 	Local  int `json:"local"`
 	Remote int `json:"remote"`
 	// Settled counts the unknown outcomes that were resolved. Failed counts those for which
@@ -76,10 +78,10 @@ func (r Report) Open() bool {
 	return slices.ContainsFunc(r.Differences, func(d Difference) bool { return !d.Settled })
 }
 
-// Run compares the application's entries (ours) with the provider's (theirs) for the period [from,
-// to). A provider's entry in the period is also compared with its local record if that lies outside
-// the period. A decline then does not resolve an unknown outcome, because a successful attempt may
-// lie outside the listed range.
+// Run compares the application's entries (ours) with the provider's (theirs) for the period
+// [from, to). A provider's entry in the period is compared with the application's even if the
+// latter lies outside the period. In that case, a failure at the provider does not resolve an
+// unknown outcome, because another attempt outside the period may have succeeded.
 //
 // Run returns an error, having changed nothing, if the period or config is invalid or a listing
 // fails. Errors from Ledger.Settle are reported in Difference.Error and do not stop the run.
@@ -159,8 +161,9 @@ func (r *Report) settle(ctx context.Context, ours Ledger) {
 	}
 }
 
-// listAll reads every page. Pages can shift during the listing and repeat an entry, so entries
-// are deduplicated by reference and name(entry); the last one wins.
+// listAll returns all pages of the local or remote entries created in [from, to). Pages can shift
+// during the listing and repeat an entry, so entries are deduplicated by reference and name(entry);
+// the last one wins.
 func listAll(ctx context.Context, side Remote, from, to time.Time, name func(Entry) string) ([]Entry, error) {
 	var out []Entry
 	index := map[[2]string]int{} // index in out by (reference, name)

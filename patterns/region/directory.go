@@ -13,17 +13,17 @@ import (
 )
 
 // Directory manages Regions that all write to one database. It stores the list of Regions in that
-// database along with each caller's home Region, which [Fence] checks, so no two Regions can
-// disagree about either. Adding or removing a Region never changes a caller's home; only
-// [Directory.Move] does.
+// database along with the home Region of each caller (a user or account), so no two Regions can
+// disagree about either. [Fence] checks the stored home on every write made for a caller. Adding or
+// removing a Region never changes a caller's home; only [Directory.Move] does.
 type Directory struct{ DB store.DB }
 
 // Member is a Region in a [Directory].
 type Member struct {
 	Name string `json:"name"`
-	// URL is the base URL to which other Regions send requests.
+	// URL is the base URL at which other Regions reach this one.
 	URL string `json:"url"`
-	// SeenAt is the time of the latest heartbeat, or zero if the Region has never run.
+	// SeenAt is the time of the Region's latest heartbeat, or zero if the Region has never run.
 	SeenAt time.Time `json:"seen_at,omitzero"`
 }
 
@@ -59,9 +59,10 @@ func (d Directory) Add(ctx context.Context, name, url string) error {
 	}})
 }
 
-// Remove removes a Region, if it exists. Stop the Region first, or it may become the home of a new
-// caller meanwhile. If it is still some caller's home, the error has CodeStateChanged. The last
-// Region can always be removed, which deletes every caller's home assignment.
+// Remove removes a Region, if it exists. Stop the Region first, or it may meanwhile become the home
+// Region of a new caller (a user or account). If it is still some caller's home, the error has
+// CodeStateChanged. The last Region can always be removed, which deletes every caller's home
+// assignment.
 func (d Directory) Remove(ctx context.Context, name string) error {
 	all, err := d.Members(ctx)
 	if err != nil {
@@ -120,10 +121,10 @@ func (d Directory) Heartbeat(ctx context.Context, name string, now time.Time) (t
 	}, members.At(store.S(name)))
 }
 
-// Move changes the caller's home to the given Region. It is one transaction and can be repeated.
-// Once it has returned nil, the previous home's [Fence] commits nothing more for the caller, even
-// if that Region is unreachable or paused. The error has CodeNotFound if the Region is not in the
-// directory.
+// Move changes the home Region of caller, a user or account, to the given Region. It is one
+// transaction and can be repeated. Once it has returned nil, the previous home's [Fence] commits
+// nothing more for the caller, even if that Region is unreachable or paused. The error has
+// CodeNotFound if the Region is not in the directory.
 //
 // Regions that each write to their own replica must use [Fence.Leave] and [Fence.Enter] instead.
 func (d Directory) Move(ctx context.Context, caller, to string) error {
@@ -140,8 +141,8 @@ func (d Directory) Move(ctx context.Context, caller, to string) error {
 	})
 }
 
-// EachCaller calls f with each caller that has a stored home Region, ordered by caller, and stops
-// at the first error.
+// EachCaller calls f with each caller (a user or account) that has a stored home Region, ordered by
+// caller, and stops at the first error.
 func (d Directory) EachCaller(ctx context.Context, f func(caller, home string) error) error {
 	var stopped error
 	err := callerHomes.Each(ctx, d.DB, store.List{}, func(p *homeRow) bool {

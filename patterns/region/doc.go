@@ -1,5 +1,6 @@
-// Package region assigns each caller a home Region that executes all of its requests. Without
-// this, two asynchronously replicated Regions could both execute the same request.
+// Package region assigns each caller (a user or account) a home Region that executes all of its
+// requests. Without this, two asynchronously replicated Regions could both execute the same
+// request.
 //
 //	homes := region.Homes{Regions: []string{"R1", "R2"}}
 //	router, err := region.New(region.Config{Here: "R1", Homes: homes, Regions: addresses, Caller: signedIn})

@@ -8,12 +8,13 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Fence wraps one Region's replica of a database and rejects writes for callers whose home is
-// another Region. The home is stored in a row, and every update for the caller is conditional on
-// that row. Only one Region at a time may change it, so safety does not depend on clocks.
+// Fence wraps one Region's replica of a database and rejects writes for callers (users or accounts)
+// that are assigned to another Region. A caller's Region, its home, is stored in a row, and every
+// update for the caller is conditional on that row. Only one Region at a time may change it, so
+// safety does not depend on clocks.
 //
 // If all Regions write to one database, [Directory.Move] moves a caller in one step. Between
-// replicas that each accept writes, a move has three:
+// replicas that each accept writes, a move has three steps:
 //
 //  1. [Fence.Leave] commits in the old home, which stops accepting the caller.
 //  2. The row replicates to the new home after all earlier commits.
@@ -30,22 +31,23 @@ type Fence struct {
 	store.DB
 	// Here is the name of this Region.
 	Here string
-	// Homes assigns each caller's initial home Region. The caller's first write stores that
-	// assignment, so later changes to Homes do not move the caller.
+	// Homes assigns each caller (a user or account) its initial home Region. The caller's first
+	// write stores that assignment, so later changes to Homes do not move the caller.
 	Homes Homes
-	// Replicated reports whether everything that a caller's previous home Region, from, wrote
-	// before [Fence.Leave] has been replicated to this one. If nil, commits are assumed to
-	// replicate in order, as in PostgreSQL. DynamoDB global tables are unordered: wait longer than
-	// their replication lag.
+	// Replicated reports whether this Region has received all writes that a user's or account's
+	// previous home Region (the parameter from) made before [Fence.Leave]. If nil, commits are
+	// assumed to replicate in order, as in PostgreSQL. DynamoDB global tables replicate out of
+	// order, so for them return true only after waiting longer than the replication lag.
 	Replicated func(ctx context.Context, from string) (bool, error)
 }
 
-// homeRow holds a caller's home Region and, while the caller is being moved, the destination
-// Region.
+// homeRow holds the home Region of a caller (a user or account) and, while the caller is being
+// moved, the destination Region.
 type homeRow struct {
 	caller, home, next string
-	// commits counts the caller's transactions through [Fenced.Transact]. Each increments it in
-	// order to lock this row against a concurrent move.
+	// commits counts the transactions that [Fenced.Transact] has committed for this user or
+	// account. Each increments it in order to lock this row against a concurrent move to another
+	// Region.
 	commits int64
 }
 
@@ -77,8 +79,8 @@ func errMoving() error {
 	return retryproof.Reject(retryproof.CodeUnavailable, "the caller is being moved to another home Region", nil)
 }
 
-// Home returns the caller's home Region according to this Region's replica. While the caller is
-// being moved to another Region, it returns an error with CodeUnavailable.
+// Home returns the home Region of caller, a user or account, according to this Region's replica.
+// While the caller is being moved to another Region, it returns an error with CodeUnavailable.
 func (f Fence) Home(ctx context.Context, caller string) (string, error) {
 	p, err := callerHomes.Find(ctx, f.DB, store.S(caller))
 	switch {
@@ -92,9 +94,10 @@ func (f Fence) Home(ctx context.Context, caller string) (string, error) {
 	return p.home, nil
 }
 
-// Update implements store.DB: it applies op only if this Region is the home of the caller set by
-// [WithCaller]. Otherwise it writes nothing and returns CodeOtherRegion, or CodeUnavailable while
-// the caller is being moved. Without a caller in ctx, op is applied unchecked.
+// Update implements store.DB: it applies op only if this Region is the home of the caller, the user
+// or account set by [WithCaller]. Otherwise it writes nothing and returns CodeOtherRegion, or
+// CodeUnavailable while the caller is being moved. Without a caller in ctx, op is applied
+// unchecked.
 func (f Fence) Update(ctx context.Context, op store.Op) error {
 	caller, ok := ctx.Value(callerKey{}).(string)
 	if !ok {
@@ -112,9 +115,10 @@ func (f Fence) Update(ctx context.Context, op store.Op) error {
 	return f.DB.Update(ctx, op)
 }
 
-// checkHome returns the row that stores the caller's home, and an error unless the home is this
-// Region. It inserts the row if it is missing: databases cannot lock an absent row, so
-// [Fence.Leave] would otherwise not conflict with concurrent writers.
+// checkHome returns the row that stores the home Region of caller, a user or account. It also
+// returns an error if the home is not this Region or the caller is being moved. It inserts the row
+// if it is missing: databases cannot lock an absent row, so [Fence.Leave] would otherwise not
+// conflict with concurrent writers.
 func (f Fence) checkHome(tx *store.Tx, caller string) (*homeRow, error) {
 	p := callerHomes.Get(tx, store.S(caller))
 	if p == nil {
@@ -133,9 +137,9 @@ func (f Fence) checkHome(tx *store.Tx, caller string) (*homeRow, error) {
 	return p, nil
 }
 
-// Leave starts moving a caller out of this Region. It is idempotent. The error is NotDone with
-// CodeOtherRegion if this is not the caller's home, and with CodeUnavailable if the caller is
-// already moving to a different Region.
+// Leave starts moving caller, a user or account, from this Region to another one. It is idempotent.
+// It changes nothing and returns CodeOtherRegion if this Region is not the caller's home, or
+// CodeUnavailable if the caller is already moving to a different Region.
 func (f Fence) Leave(ctx context.Context, caller, to string) error {
 	if to == "" || to == f.Here {
 		return retryproof.Reject(retryproof.CodeInvalid,
@@ -159,9 +163,9 @@ func (f Fence) Leave(ctx context.Context, caller, to string) error {
 	})
 }
 
-// Enter makes this Region the caller's home, completing a move that [Fence.Leave] started in the
-// old one. It is idempotent. Until Leave and all earlier writes have been replicated here, it
-// changes nothing and returns CodeConflict; retry later.
+// Enter makes this Region the home of caller, a user or account, completing a move that
+// [Fence.Leave] started in the old home Region. It is idempotent. Until Leave and all earlier
+// writes have been replicated here, it changes nothing and returns CodeConflict; retry later.
 func (f Fence) Enter(ctx context.Context, caller string) error {
 	seen, err := callerHomes.Find(ctx, f.DB, store.S(caller))
 	if err != nil {
@@ -193,21 +197,21 @@ func (f Fence) Enter(ctx context.Context, caller string) error {
 }
 
 // Fenced is a [Fence] that also implements store.Transactor, so that the application's own
-// transactions are rejected too if their caller's home is another Region.
+// transactions are rejected too if they run for a user or account whose home is another Region.
 type Fenced[T any] struct {
 	Fence
 	db store.Transactor[T]
 }
 
-// NewFenced wraps db so that it rejects writes for callers whose home Region is not f.Here. It
-// ignores f.DB.
+// NewFenced wraps db so that it rejects writes for users or accounts whose home Region is not
+// f.Here. It ignores f.DB.
 func NewFenced[T any](db store.Transactor[T], f Fence) Fenced[T] {
 	f.DB = db
 	return Fenced[T]{f, db}
 }
 
 // Within implements store.Transactor: it returns a store.DB that runs in tx and still rejects
-// writes for callers whose home is another Region.
+// writes for users or accounts whose home is another Region.
 func (f Fenced[T]) Within(tx T) store.DB {
 	in := f.Fence
 	in.DB = f.db.Within(tx)
@@ -215,8 +219,9 @@ func (f Fenced[T]) Within(tx T) store.DB {
 }
 
 // Transact implements store.Transactor: it runs do in a transaction that commits only if this
-// Region is the caller's home, which also protects the application's own tables. The row that
-// stores the home is locked only just before the commit, so one caller's transactions can overlap.
+// Region is the home of the user or account set by [WithCaller]. This also protects the
+// application's own tables. The row that stores the home is locked only just before the commit, so
+// one user's transactions can overlap.
 func (f Fenced[T]) Transact(
 	ctx context.Context,
 	opts store.TxOptions,

@@ -9,17 +9,19 @@ import (
 // assignment is deterministic, so all processes with the same Homes agree. With the zero value,
 // every Region serves every caller.
 type Homes struct {
-	// Regions lists the Regions across which callers are distributed by hash. Changing the list
-	// moves callers without the protection of a [Fence]. To populate a new Region, use Table or
-	// move callers explicitly instead. Defaults to none.
+	// Regions lists the Regions across which callers (users or accounts) are distributed by a hash
+	// of their IDs. Changing the list reassigns callers without a [Fence] to stop two Regions from
+	// serving the same one. To populate a new Region, use Table or move callers explicitly instead.
+	// Defaults to none.
 	Regions []string
-	// Table pins individual callers to Regions. Defaults to none.
+	// Table maps the IDs of individual users or accounts to fixed home Regions, overriding the
+	// assignment by hash. Defaults to none.
 	Table map[string]string
 }
 
-// Of returns the caller's home: its entry in Table, or else the Region with the highest rendezvous
-// hash. Adding a Region therefore moves no callers between existing Regions. The hash is the
-// SHA-256 of the Region name, a zero byte and the caller.
+// Of returns the home Region of caller, a user or account: its entry in Table, or else the Region
+// with the highest rendezvous hash. Adding a Region therefore moves no callers between existing
+// Regions. The hash is the SHA-256 of the Region name, a zero byte and the caller.
 func (h Homes) Of(caller string) string {
 	if home := h.Table[caller]; home != "" {
 		return home

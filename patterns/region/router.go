@@ -34,15 +34,16 @@ const (
 	HeaderForwarded = "Retryproof-Forwarded"
 )
 
-// Routing selects how to handle a request whose caller has another home Region. The local handler
-// never runs for such a request.
+// Routing selects how to handle a request from a user or account whose home is another Region. This
+// Region's handler never runs for such a request.
 type Routing int
 
 const (
-	// Forward proxies the request to the home Region.
+	// Forward proxies a request to the home Region of the user or account that sent it.
 	Forward Routing = iota
-	// Redirect responds with 307, which clients follow with the same method, body and key. Browser
-	// scripts cannot read the redirect target, so use Reject for web clients.
+	// Redirect responds with a 307 redirect to the caller's home Region. Clients follow it with the
+	// same method, body and idempotency key. Browser scripts cannot read the redirect target, so
+	// use Reject for web clients.
 	Redirect
 	// Reject responds with status 409 and the error code other-region. The body's "home" field
 	// holds the URL in the caller's home Region to which the client should send the request.
@@ -54,19 +55,20 @@ type Config struct {
 	// Here is the name of this Region. If empty, responses have no Retryproof-Region header.
 	Here string
 
-	// Regions maps each Region, including this one, to its base URL. Credentials are forwarded, so
-	// URLs must use https except on loopback. Defaults to none.
+	// Regions maps each Region, including this one, to its base URL. Forwarded requests carry the
+	// client's credentials, so URLs must use https except on loopback. Defaults to none.
 	Regions map[string]string
 
 	// Address overrides Regions, for a list that changes at run time. It returns the base URL of a
 	// Region, or "" for an unknown one, and must not block. Defaults to a lookup in Regions.
 	Address func(name string) string
 
-	// Homes maps callers to Regions. Defaults to serving every caller locally.
+	// Homes assigns each user or account the Region that serves it. By default, this Region serves
+	// them all.
 	Homes Homes
 
-	// Home returns a caller's home Region and takes precedence over Homes. Use [Fence.Home] if
-	// callers can move between Regions. Defaults to Homes.Of.
+	// Home returns the Region that serves caller, a user or account, and takes precedence over
+	// Homes. Use [Fence.Home] if callers can move between Regions. Defaults to Homes.Of.
 	Home func(ctx context.Context, caller string) (string, error)
 
 	// Caller returns the ID of the request's authenticated user or account, like the function of
@@ -78,8 +80,9 @@ type Config struct {
 	// rejected. Defaults to Forward.
 	Routing Routing
 
-	// Arrived returns a request's arrival time, which is forwarded to the home Region so that its
-	// deadline starts then; see [deadline.Arrivals]. Defaults to the current time.
+	// Arrived returns a request's arrival time, which is forwarded to the home Region so that the
+	// request's time limit there counts from that moment; see [deadline.Arrivals]. Defaults to the
+	// current time.
 	Arrived func(*http.Request) time.Time
 
 	// Timeout limits a forwarded request, measured from its arrival. Defaults to 30 s.
@@ -120,7 +123,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Router routes each request to its caller's home Region. It is safe for concurrent use.
+// Router routes each request to the home Region of the user or account that sent it. It is safe for
+// concurrent use.
 type Router struct {
 	config  Config
 	forward httputil.ReverseProxy
@@ -173,7 +177,8 @@ func New(c Config) (*Router, error) {
 	return r, nil
 }
 
-// Handler calls next for callers whose home is this Region and routes all other requests.
+// Handler calls next for requests from users or accounts whose home is this Region. Requests that
+// belong to another Region are forwarded, redirected or rejected, according to Config.Routing.
 func (r *Router) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, in *http.Request) {
 		if r.config.Here != "" {
@@ -207,7 +212,7 @@ func (r *Router) Handler(next http.Handler) http.Handler {
 
 type tripKey struct{}
 
-// trip holds the state of one forwarded request.
+// trip holds the state of one request that is forwarded to another Region.
 type trip struct {
 	to *url.URL
 	// connected is true once a connection to the home Region was obtained, so the request may have

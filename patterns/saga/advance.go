@@ -49,7 +49,7 @@ func (r *Runner) advance(ctx context.Context, rec Record) (Record, bool, error) 
 }
 
 // move stores the saga's new state, d.To. It returns the updated record, and false if the state was
-// not stored because another runner took over or the write failed.
+// not stored because another [Runner] took over the saga or the write failed.
 func (r *Runner) move(ctx context.Context, rec Record, d Decision, now time.Time) (Record, bool, error) {
 	next := rec
 	next.State, next.NextAt, next.Until = d.To, now, now.Add(r.config.Lease)
@@ -89,8 +89,8 @@ func (r *Runner) incompatible(
 }
 
 // act makes one attempt at an action or compensation, and records it in the saga's log before and
-// after the call. held is false if another runner took over. definite is true if the call succeeded
-// or was permanently rejected.
+// after the call. held is false if another [Runner] took over the saga. definite is true if the
+// call succeeded or was permanently rejected.
 func (r *Runner) act(
 	ctx context.Context,
 	d Definition,
@@ -182,8 +182,9 @@ func (r *Runner) observeEnd(rec Record, i int) {
 	}
 }
 
-// alert calls Config.Alert if the call in e has been attempted often enough. It returns the attempt
-// count at the latest alert, to be stored in Entry.Alerted.
+// alert calls Config.Alert if the action or compensation in the log entry e has been attempted
+// often enough to need an alert. It returns the attempt count at the latest alert, to be stored in
+// Entry.Alerted.
 func (r *Runner) alert(ctx context.Context, rec Record, e Entry, cause error) int {
 	if !alertDue(e, r.config.AlertAfter) {
 		return e.Alerted

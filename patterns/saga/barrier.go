@@ -13,31 +13,32 @@ import (
 // BarrierState is the state of a saga action as recorded by the service that executes it.
 type BarrierState string
 
-// States of a [Barrier], the record that a called service keeps of one action. The transitions are
-// STARTED → DONE → CANCELLED and STARTED → CANCELLED. A compensation that arrives before its
-// action inserts CANCELLED.
+// States of a [Barrier], the record that a service keeps of one action that a saga asked it to run.
+// The transitions are STARTED → DONE → CANCELLED and STARTED → CANCELLED. A compensation that
+// arrives before its action inserts CANCELLED.
 const (
 	BarrierStarted   BarrierState = "STARTED"
 	BarrierDone      BarrierState = "DONE"
 	BarrierCancelled BarrierState = "CANCELLED"
 )
 
-// Barrier is the record that a called service keeps of one action, unique by the action's
-// idempotency key. It deduplicates retries and blocks an action that arrives after its
+// Barrier is the record that a service keeps of one action that a saga asked it to run, unique by
+// the action's idempotency key. It deduplicates retries and blocks an action that arrives after its
 // compensation.
 type Barrier struct {
 	// Key is the action's idempotency key, Call.OriginalKey.
 	Key   string
 	State BarrierState
-	// Result is what the action returned, at most MaxResultBytes.
+	// Result is the output of the saga action, which is replayed to retries. Its size is at most
+	// MaxResultBytes.
 	Result    []byte
 	CreatedAt time.Time
 	UpdatedAt time.Time
 }
 
-// Barriers stores [Barrier] records in the called service's database. An error with the outcome
-// NotDone means that nothing was written; after any other, the write may have committed. Both
-// methods are safe to retry with the same arguments.
+// Barriers stores [Barrier] records in the database of a service that a saga calls. An error with
+// the outcome NotDone means that nothing was written; after any other error, the write may have
+// committed. Both methods are safe to retry with the same arguments.
 type Barriers interface {
 	// Mark inserts m, timestamped m.CreatedAt, unless its key exists, and returns the stored
 	// barrier. first reports whether this call inserted it, so it is false on a retry after a lost
@@ -89,11 +90,12 @@ func (m BarrierMove) Check() error {
 // the action never ran or was undone, and can no longer run.
 //
 // Limitations: an attempt without a recorded outcome is retried, so the called service must honor
-// the idempotency key. If an action only writes to the same database, skip STARTED and insert the
-// barrier in the same transaction as the rows.
+// the idempotency key. If an action only writes to the database that holds the barriers, skip the
+// STARTED state and insert the barrier in the action's own transaction.
 //
-// Crash points: after STARTED, the action is retried with the same key, and a compensation first
-// resolves its outcome. Between the undo and CANCELLED, the undo is retried with the same key.
+// Crash points: after the barrier is stored as STARTED, the action is retried with the same key,
+// and a compensation first resolves the action's outcome. After the undo but before CANCELLED is
+// stored, the undo is retried with the same key.
 type Participant struct {
 	barriers Barriers
 	clock    clock.Clock
@@ -167,9 +169,9 @@ func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
 // permanently blocks further attempts of the action.
 //
 // If an attempt has no recorded outcome, Cancel calls settle, which must retry the action with its
-// key or look it up. settle returns nil or Done if the action happened. It returns a [Permanent]
-// error only if the action did not happen and a delayed request can no longer take effect. After
-// any other error, the compensation must be retried.
+// key or look it up. settle returns nil, or an error with the outcome Done, if the action happened.
+// It returns a [Permanent] error only if the action did not happen and a delayed request can no
+// longer take effect. After any other error, the compensation must be retried.
 func (p *Participant) Cancel(
 	ctx context.Context,
 	c Call,

@@ -20,32 +20,33 @@ type Config struct {
 	// CallTimeout limits one attempt of an action or compensation. Defaults to 20 s.
 	CallTimeout time.Duration
 
-	// WriteTimeout limits one store write. Writes complete even during shutdown. Defaults to 5 s.
+	// WriteTimeout limits one write of a saga's progress to the database. Shutdown does not cancel
+	// such a write. Defaults to 5 s.
 	WriteTimeout time.Duration
 
-	// Lease is how long a runner owns a saga. It is renewed before every call and must be at least
-	// CallTimeout + WriteTimeout. Defaults to 30 s.
+	// Lease is how long a [Runner] has exclusive ownership of a saga. It is renewed before every
+	// action or compensation and must be at least CallTimeout + WriteTimeout. Defaults to 30 s.
 	Lease time.Duration
 
-	// ClockSkew is the extra time after a lease expires before another runner takes over. Defaults
-	// to 1 s.
+	// ClockSkew is the extra time that a [Runner] waits after another's lease expires before it
+	// takes over the saga. Defaults to 1 s.
 	ClockSkew time.Duration
 
-	// MinBackoff is the delay before the first retry of a call. It doubles with each attempt and
-	// is jittered to between 50% and 100%. Defaults to 2 s.
+	// MinBackoff is the delay before the first retry of an action or compensation. It doubles with
+	// each attempt and is jittered to between 50% and 100%. Defaults to 2 s.
 	MinBackoff time.Duration
 
-	// MaxBackoff is the maximum delay between attempts. Defaults to 15 min.
+	// MaxBackoff caps the delay between attempts of an action or compensation. Defaults to 15 min.
 	MaxBackoff time.Duration
 
 	// AlertAfter is the number of unsuccessful attempts of one action or compensation after which
 	// Alert is called. Retries continue. Defaults to 10.
 	AlertAfter int
 
-	// Alert notifies an operator of a call that keeps failing, or of a saga whose stored log does
-	// not match its definition. For a failing call, it is called after AlertAfter attempts and each
-	// time the count doubles. An alert is recorded after Alert returns, so a crash can duplicate it
-	// but not lose it. Optional.
+	// Alert notifies an operator of an action or compensation that keeps failing, or of a saga
+	// whose stored log does not match its definition. For a failing call, it is called after
+	// AlertAfter attempts and each time the count doubles. An alert is recorded after Alert
+	// returns, so a crash can duplicate it but not lose it. Optional.
 	Alert func(ctx context.Context, a Alarm)
 
 	// Clock is the time source. Defaults to clock.System().
@@ -54,7 +55,7 @@ type Config struct {
 	// Rand is the source of lease tokens and jitter. Defaults to crypto/rand.
 	Rand rand.Source
 
-	// Observe receives events for metrics and logs. Optional.
+	// Observe is called with each event in a saga's execution, for metrics and logs. Optional.
 	Observe func(Observation)
 }
 
@@ -68,47 +69,69 @@ type Alarm struct {
 	Cause error
 }
 
-// Panic is the error of an attempt that panicked.
+// Panic is the error reported when a saga's action or compensation panics.
 type Panic struct {
-	// Value is the argument of panic.
+	// Value is the value that was passed to panic.
 	Value any
-	// Stack is the trace from debug.Stack.
+	// Stack is the stack trace of the panic, from debug.Stack.
 	Stack []byte
 }
 
 // Error implements the error interface.
 func (p *Panic) Error() string { return fmt.Sprintf("the call panicked: %v", p.Value) }
 
-// Unwrap returns the value when it is an error.
+// Unwrap returns the value passed to panic if it is an error, or else nil.
 func (p *Panic) Unwrap() error {
 	err, _ := p.Value.(error)
 	return err
 }
 
-// Values of [Observation.What].
+// Kinds of event in a saga's execution, reported in [Observation.What].
 const (
-	ObservedCalled       = "called"       // an attempt was stored in the saga's log and is starting
-	ObservedDone         = "done"         // an action or compensation succeeded
-	ObservedRejected     = "rejected"     // the action failed permanently
-	ObservedNotDone      = "not_done"     // the call had no effect and will be retried
-	ObservedUnknown      = "unknown"      // the outcome is unknown; the call will be retried
-	ObservedCompensating = "compensating" // the saga starts to undo its steps
-	ObservedCompleted    = "completed"    // all actions succeeded
-	ObservedCompensated  = "compensated"  // all compensations succeeded
-	ObservedFenced       = "fenced"       // another runner took over the saga
-	ObservedIncompatible = "incompatible" // the saga's stored log does not match its definition
-	ObservedLostCommit   = "lost_commit"  // a store write may or may not have committed; retrying
-	ObservedReadBack     = "read_back"    // a read showed that an unacknowledged write had committed
-	ObservedDropped      = "dropped"      // a call's result exceeded MaxResultBytes; not stored
-	ObservedInterrupted  = "interrupted"  // an earlier runner stopped before recording the outcome
-	ObservedPanicked     = "panicked"     // an attempt panicked; its outcome is unknown
+	// ObservedCalled means that an attempt of an action or compensation was recorded and is about
+	// to start.
+	ObservedCalled = "called"
+	// ObservedDone means that a step's action or compensation succeeded.
+	ObservedDone = "done"
+	// ObservedRejected means that a step's action failed permanently.
+	ObservedRejected = "rejected"
+	// ObservedNotDone means that an attempt of an action or compensation failed and had no effect.
+	ObservedNotDone = "not_done"
+	// ObservedUnknown means that an attempt of an action or compensation may or may not have taken
+	// effect.
+	ObservedUnknown = "unknown"
+	// ObservedCompensating means that the saga has started to undo its steps.
+	ObservedCompensating = "compensating"
+	// ObservedCompleted means that the actions of all the saga's steps succeeded.
+	ObservedCompleted = "completed"
+	// ObservedCompensated means that the saga has finished undoing its steps.
+	ObservedCompensated = "compensated"
+	// ObservedFenced means that a write was rejected because another Runner took over the saga.
+	ObservedFenced = "fenced"
+	// ObservedIncompatible means that the saga's stored log of steps does not match its definition
+	// in the code.
+	ObservedIncompatible = "incompatible"
+	// ObservedLostCommit means that a database write may or may not have committed. The Runner
+	// retries such a write a few times.
+	ObservedLostCommit = "lost_commit"
+	// ObservedReadBack means that rereading the saga showed that a write with an unknown outcome
+	// had in fact committed.
+	ObservedReadBack = "read_back"
+	// ObservedDropped means that a step's result was not stored because it exceeded MaxResultBytes.
+	ObservedDropped = "dropped"
+	// ObservedInterrupted means that the process that ran a step's previous attempt stopped before
+	// recording its outcome.
+	ObservedInterrupted = "interrupted"
+	// ObservedPanicked means that an action or compensation panicked, so its outcome is unknown.
+	ObservedPanicked = "panicked"
 )
 
-// Observation is an event reported to Config.Observe.
+// Observation is an event in a saga's execution, reported to Config.Observe.
 type Observation struct {
-	// What is one of the Observed constants.
+	// What is the kind of event: one of the Observed constants, such as [ObservedCompleted].
 	What string
-	// ID and Saga are the saga's ID and definition name. Either may be empty.
+	// ID and Saga are the saga's ID and definition name. Either is empty if the event, such as a
+	// store retry, does not carry it.
 	ID   string
 	Saga string
 	// Step is the step's name, or empty if the event concerns the whole saga. Cancel is true if it

@@ -12,56 +12,58 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// cancelPart follows the saga ID in the idempotency key of every compensation, which keeps it
-// distinct from the keys of actions.
+// cancelPart is the segment after the saga ID in every compensation's idempotency key. It keeps
+// those keys distinct from the keys of actions.
 const cancelPart = "cancel"
 
 // MaxNameBytes is the longest name of a saga, a step or a compensation.
 const MaxNameBytes = 64
 
-// Func is an action or a compensation. It must pass c.Key to the service that it calls, because it
-// may run again, even concurrently in another process.
+// Func is a step's action or compensation. It must pass the idempotency key c.Key to the service
+// that it calls, because the Func may run again, even concurrently in another process.
 //
 // Its error is classified by [retryproof.OutcomeOf]:
 //   - nil or Done: the call succeeded, and its result is stored for later steps.
-//   - NotDone and [Permanent]: a rejected action starts compensation. A rejected compensation is
-//     retried, because a rejection does not prove that the action was undone.
+//   - NotDone (no effect) with a [Permanent] error: the call is rejected. A rejected action starts
+//     compensation. A rejected compensation is retried, because a rejection does not prove that the
+//     action was undone.
 //   - Any other NotDone: the call is retried.
 //   - Anything else: the outcome is UNKNOWN, and the call is retried with the same key. A panic is
 //     recovered, treated the same way and reported as a [*Panic] in Alarm.Cause.
 //
-// Any error after an external call must be Unknown, even if a local transaction rolled back.
+// An error returned after calling an external service must have the outcome Unknown, even if a
+// local transaction rolled back.
 type Func func(ctx context.Context, c Call) (result []byte, err error)
 
-// Call holds the arguments of a [Func].
+// Call holds the arguments passed to a step's action or compensation (a [Func]).
 type Call struct {
 	// Key is the idempotency key for the called service. It is the same on every attempt.
 	Key string
 
-	// OriginalKey is the key of the action that a compensation must undo or block. In an action it
-	// equals Key.
+	// OriginalKey is the idempotency key of the action that a compensation must undo or block. In an
+	// action it equals Key.
 	OriginalKey string
 
 	// SagaID and Saga are the saga's ID and definition name.
 	SagaID retryproof.ID
 	Saga   string
 
-	// Step is the step name, for both the action and its compensation.
+	// Step is the name of the step whose action or compensation is being called.
 	Step string
 
-	// Cancel is true for a compensation.
+	// Cancel is true if the step's compensation is being called, and false if its action is.
 	Cancel bool
 
 	// Input is the input with which the saga was started.
 	Input []byte
 
-	// Attempt is the number of this attempt of the call. It starts at 1 and counts attempts that
-	// were interrupted by a crash.
+	// Attempt is the number of this attempt of the action or compensation. It starts at 1 and counts
+	// attempts that were interrupted by a crash.
 	Attempt int
 
-	// StartedAt is the time of the call's first attempt. Providers keep idempotency keys for a
-	// limited time, often 24 h. After that, look up the outcome instead of repeating the request,
-	// which could be executed twice.
+	// StartedAt is when the action or compensation was first attempted. Providers keep idempotency
+	// keys for a limited time, often 24 h. After that, look up the outcome instead of repeating the
+	// request, which could be executed twice.
 	StartedAt time.Time
 
 	log []Entry
@@ -74,7 +76,7 @@ func (c Call) Result(step string) ([]byte, bool) {
 	return slices.Clone(e.Result), e.State == Done && !e.ResultDropped
 }
 
-// Step is one action with its compensation.
+// Step is one stage of a saga: an action and the optional compensation that undoes it.
 type Step struct {
 	// Name identifies the step, for example "charge", and is appended to the saga's ID to form the
 	// action's idempotency key. It must be at most MaxNameBytes of printable ASCII without spaces
@@ -84,11 +86,11 @@ type Step struct {
 	// Action performs the step. Required.
 	Action Func
 
-	// Cancel compensates the action. It is called whether the action succeeded, was rejected or has
-	// an unknown outcome. It must undo any effect or, if there is none yet, leave a record that
-	// rejects a delayed action (see [Participant]). It may return nil only when the effect is gone
-	// and can no longer occur. Leave Cancel unset if there is nothing to undo, as for a read-only
-	// step.
+	// Cancel compensates the action. It is called whether the action succeeded, was rejected or has an
+	// unknown outcome. It must undo any effect or, if there is none yet, store a record that makes the
+	// called service reject the action if it arrives later (see [Participant]). It may return nil only
+	// when the effect is gone and can no longer occur. Leave Cancel unset if there is nothing to undo,
+	// as for a read-only step.
 	Cancel Func
 
 	// CancelName identifies the compensation, for example "refund". Its idempotency key consists of
@@ -96,28 +98,29 @@ type Step struct {
 	// to Name.
 	CancelName string
 
-	// MaxAttempts starts compensation if the action is not DONE after this many attempts. It
-	// requires Cancel, because the outcome may be unknown. Defaults to 0, which retries forever.
+	// MaxAttempts is how many times the action is attempted before the saga gives up and starts
+	// compensating. Setting it requires a Cancel function, because an attempt may have taken effect.
+	// Defaults to 0, which retries forever.
 	MaxAttempts int
 }
 
 // ActionKey returns the idempotency key of the step's action in the saga with the given ID.
-// Call.Key is this key prefixed with the database's installation ID; see
+// Call.Key is this key prefixed with the ID of the database that stores the saga; see
 // [retryproof.InstallationID.Name].
 func (s Step) ActionKey(id retryproof.ID) string { return id.Sub(s.Name) }
 
 // CancelKey returns the idempotency key of the step's compensation in the saga with the given ID.
-// Call.Key is this key prefixed with the database's installation ID.
+// Call.Key is this key prefixed with the ID of the database that stores the saga.
 func (s Step) CancelKey(id retryproof.ID) string { return id.Sub(cancelPart, s.cancelName()) }
 
 func (s Step) cancelName() string { return cmp.Or(s.CancelName, s.Name) }
 
 // Definition lists the steps of one kind of saga. While sagas are running, steps may be appended
 // but not renamed, reordered or removed, because their idempotency keys would change. If a saga's
-// stored log of calls does not match the definition, the runner pauses that saga and calls
-// Config.Alert.
+// stored log of actions and compensations does not match the definition, the [Runner] pauses that
+// saga and calls Config.Alert.
 type Definition struct {
-	// Name identifies the definition. It is stored with every saga, so that a runner can find the
+	// Name identifies the definition. It is stored with every saga, so that a [Runner] can find the
 	// saga's steps.
 	Name string
 	// Steps run in order and are compensated in reverse order.
@@ -180,7 +183,8 @@ func (d Definition) Validate() error {
 	return nil
 }
 
-// checkName ensures that a name can be part of a key sent in an HTTP header.
+// checkName returns an error unless the name of a saga, step or compensation can be part of an
+// idempotency key in an HTTP header. what describes the named item in the error.
 func checkName(what, name string) error {
 	switch {
 	case name == "":

@@ -1,10 +1,11 @@
 // Package saga runs a sequence of steps across several services, each with its own commit, and
 // compensates them if a step fails.
 //
-// Every call has an idempotency key derived from the saga's ID: id.Sub(step) for an action and
-// id.Sub("cancel", name) for a compensation, prefixed with the installation ID. IDs cannot contain
-// ':' and no step can be named "cancel", so keys never collide. Calls are logged before they are
-// made, and after a crash any process can resume from the log with the same keys.
+// A [Runner] calls each step's action and, if necessary, its compensation. Every call has an
+// idempotency key derived from the saga's ID: id.Sub(step) for an action and id.Sub("cancel", name)
+// for a compensation, prefixed with the database's ID. IDs cannot contain ':' and no step can be
+// named "cancel", so keys never collide. Calls are logged before they are made, and after a crash
+// any process can resume from the log with the same keys.
 //
 // Guarantees:
 //   - A call is retried with the same key until its outcome is known or [Step.MaxAttempts] starts

@@ -8,28 +8,29 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
-// Command is the next thing that a runner must do for a saga.
+// Command is the next thing that a [Runner] must do for a saga.
 type Command int
 
 const (
-	// Nothing means that the saga has finished, so the runner has nothing to do.
+	// Nothing means that the saga has finished, so the [Runner] has nothing to do.
 	Nothing Command = iota + 1
 	// Wait means that the saga is not due until Decision.Until.
 	Wait
-	// Act means that the runner must record an attempt in the saga's log and then call the action
-	// or compensation of Decision.Step.
+	// Act means that the [Runner] must record an attempt in the saga's log and then call the action or
+	// compensation of Decision.Step.
 	Act
-	// Compensate means that an action has failed, so the runner must move the saga to COMPENSATING
+	// Compensate means that an action has failed, so the [Runner] must move the saga to COMPENSATING
 	// and undo the actions that were started.
 	Compensate
-	// Finish means that no call is left, so the runner must record the final state, Decision.To.
+	// Finish means that no action or compensation is left to run, so the [Runner] must record the
+	// saga's final state, Decision.To.
 	Finish
 	// Incompatible means that the saga's stored log does not match its definition, so an operator
 	// must intervene.
 	Incompatible
 )
 
-// Decision is what a runner must do next for a saga, as computed by [Next].
+// Decision is what a [Runner] must do next for a saga, as computed by [Next].
 type Decision struct {
 	Command Command
 	// Step is the index in Definition.Steps of the step to call. It is set if Command is Act.
@@ -40,13 +41,13 @@ type Decision struct {
 	To State
 	// Until is when the saga is next due. It is set if Command is Wait.
 	Until time.Time
-	// Problem describes how the log differs from the definition if Command is Incompatible, or
-	// which action failed if it is Compensate.
+	// Problem describes how the saga's stored log differs from its definition if Command is
+	// Incompatible, or which action failed if Command is Compensate.
 	Problem string
 }
 
-// Next decides what a runner must do next for the saga r. It is the saga state machine, a pure
-// function shared by the runner, the simulator and the tests.
+// Next decides what a [Runner] must do next for the saga r. It is the saga state machine, a pure
+// function shared by Runner, the simulator and the tests.
 func Next(d Definition, r Record, now time.Time) Decision {
 	if r.State.Final() {
 		return Decision{Command: Nothing}
@@ -112,9 +113,9 @@ func backward(d Definition, r Record) Decision {
 	return Decision{Command: Finish, To: Compensated}
 }
 
-// inDoubt returns the name of a started step whose action has no final outcome and that defines no
-// compensation, or "". While there is one, [Runner.Cancel] fails, because its effect could not be
-// undone.
+// inDoubt returns the name of a step that has no compensation and whose action has started but has
+// neither succeeded nor been rejected, or "" if there is none. Such a step makes [Runner.Cancel]
+// fail, because the action's effect could not be undone.
 func inDoubt(d Definition, r Record) string {
 	for _, s := range d.Steps {
 		e, begun := r.Entry(s.Name, false)
@@ -132,8 +133,8 @@ func reasonOf(e Entry) string {
 	)
 }
 
-// begin returns a copy of r whose log records a new STARTED attempt of the call that next selects,
-// and the index of that log entry.
+// begin returns a copy of the saga r with a new STARTED attempt logged for the action or
+// compensation that the Decision next selects. It also returns the index of that log entry.
 func begin(d Definition, r Record, next Decision, now time.Time) (Record, int) {
 	r = r.Clone()
 	s := d.Steps[next.Step]
@@ -153,9 +154,9 @@ func begin(d Definition, r Record, next Decision, now time.Time) (Record, int) {
 	return r, i
 }
 
-// conclude returns a copy of r in which log entry i holds the outcome of its latest attempt.
-// definite is true if the call succeeded or the action was permanently rejected, so that the saga
-// can continue without backoff.
+// conclude returns a copy of the saga r with the outcome of an attempt (result and err) recorded in
+// log entry i. definite is true if the attempt succeeded or an action was permanently rejected, so
+// that the saga can continue without backoff.
 func conclude(r Record, i int, result []byte, err error, now time.Time) (after Record, definite bool) {
 	r = r.Clone()
 	e := &r.Log[i]
@@ -186,16 +187,16 @@ func conclude(r Record, i int, result []byte, err error, now time.Time) (after R
 	return r, false
 }
 
-// alertDue reports whether an unfinished call needs an alert: the first is due when e.Attempts
-// reaches the threshold after, and another whenever the count has doubled. It uses stored counts,
-// so a crash does not lose an alert.
+// alertDue reports whether an unfinished action or compensation needs an alert: the first is due
+// when e.Attempts reaches the alert threshold (the parameter after), and another whenever the count
+// has doubled. It uses stored counts, so a crash does not lose an alert.
 func alertDue(e Entry, after int) bool {
 	return e.State != Done && e.State != Rejected && e.Attempts >= after &&
 		(e.Alerted == 0 || e.Attempts/2 >= e.Alerted)
 }
 
-// transientCodes are the error codes for which a call that had no effect (outcome NotDone) is
-// retried.
+// transientCodes are the error codes for which an action or compensation that had no effect
+// (outcome NotDone) is retried.
 var transientCodes = []retryproof.Code{
 	"",
 	retryproof.CodeConflict,
@@ -207,9 +208,10 @@ var transientCodes = []retryproof.Code{
 	retryproof.CodeUnknown,
 }
 
-// Permanent reports whether retrying a call that failed with err cannot succeed: err has the
-// outcome NotDone (no effect) and a code other than conflict, in-progress, read-only, too-late,
-// rate-limited, unavailable or unknown. Application codes such as "card-declined" are permanent.
+// Permanent reports whether retrying an action or compensation that failed with err cannot succeed:
+// err has the outcome NotDone (no effect) and a non-empty code other than conflict, in-progress,
+// read-only, too-late, rate-limited, unavailable or unknown. Application codes such as
+// "card-declined" are permanent.
 func Permanent(err error) bool {
 	return retryproof.OutcomeOf(err) == retryproof.NotDone &&
 		!slices.Contains(transientCodes, retryproof.CodeOf(err))

@@ -79,7 +79,8 @@ func (r *sagaRow) record() (*Record, error) {
 	return &r.Record, err
 }
 
-// Records implements [Store] and [Barriers]: it keeps sagas and barriers in tables of a store.DB.
+// Records implements [Store] and [Barriers]: it keeps sagas, and the [Barrier] records with which a
+// called service deduplicates saga actions, in tables of a store.DB.
 type Records struct{ db store.DB }
 
 var (
@@ -231,8 +232,9 @@ func (r Records) List(ctx context.Context, q Query) ([]Record, error) {
 	return out, cmp.Or(err, decodeErr)
 }
 
-// Mark implements [Barriers]: it inserts m unless its key exists. It returns the stored barrier and
-// reports whether this call inserted it.
+// Mark implements [Barriers]: it inserts m, a called service's record of one saga action, unless
+// the action's idempotency key is already recorded. It returns the stored record and reports
+// whether this call inserted it.
 func (r Records) Mark(ctx context.Context, m Barrier) (Barrier, bool, error) {
 	if err := m.Check(); err != nil {
 		return Barrier{}, false, err
@@ -255,8 +257,8 @@ func (r Records) Mark(ctx context.Context, m Barrier) (Barrier, bool, error) {
 	return existing.Barrier, existing.first, err
 }
 
-// Move implements [Barriers]: it changes a barrier's state from m.From to m.To, and returns false
-// if the barrier was not in state m.From.
+// Move implements [Barriers]: it changes the state of a [Barrier], a called service's record of one
+// saga action, from m.From to m.To. It returns false if the state was not m.From.
 func (r Records) Move(ctx context.Context, m BarrierMove) (bool, error) {
 	if err := m.Check(); err != nil {
 		return false, err

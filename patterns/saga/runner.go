@@ -17,11 +17,12 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// maxKeyBytes is the longest key that a call may carry: Stripe's limit for an
-// idempotency key (docs.stripe.com/api/idempotent_requests).
+// maxKeyBytes is the longest idempotency key allowed for an action or compensation. It equals
+// Stripe's limit (docs.stripe.com/api/idempotent_requests).
 const maxKeyBytes = 255
 
-// Runner advances sagas. It is safe for concurrent use; several runners may share a store.
+// Runner executes stored sagas, calling their actions and compensations in order. It is safe for
+// concurrent use; several runners may share a store.
 type Runner struct {
 	store       Store
 	config      Config
@@ -54,15 +55,16 @@ func New(records Store, config Config, definitions ...Definition) (*Runner, erro
 	return r, nil
 }
 
-// Start stores a new saga for a runner to execute. A retry with the same ID, name and fingerprint
+// Start stores a new saga for a [Runner] to execute. A retry with the same ID, name and fingerprint
 // returns the existing saga. A different name or fingerprint is rejected with CodeKeyReused. After
-// an Unknown error the saga may run; retry with the same ID.
+// an error with an unknown outcome, the saga may have been stored and may run; retry with the same
+// ID.
 //
 // s.Fingerprint defaults to a hash of the input; set it if equivalent inputs can have different
 // bytes. s.Now defaults to the current time.
 //
-// An ID that contains ':' is rejected as NotDone with CodeInvalid, because step "refund" of saga
-// "pay_7:cancel" would share its key with compensation "refund" of saga "pay_7".
+// An ID that contains ':' is rejected with CodeInvalid, because step "refund" of saga
+// "pay_7:cancel" would share its idempotency key with compensation "refund" of saga "pay_7".
 func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 	d, known := r.definitions[s.Name]
 	if !known {
@@ -115,7 +117,8 @@ func (r *Runner) Read(ctx context.Context, id retryproof.ID) (*Record, error) {
 }
 
 // RunOnce advances up to Config.Batch sagas as far as possible. It returns the number of sagas that
-// made progress: a call succeeded or was permanently rejected, or the saga's state changed.
+// made progress: an action or compensation succeeded or was permanently rejected, or the saga's
+// state changed.
 func (r *Runner) RunOnce(ctx context.Context) (int, error) {
 	moved := 0
 	for n := 0; n < r.config.Batch && ctx.Err() == nil; n++ {
@@ -155,9 +158,9 @@ func (r *Runner) Advance(ctx context.Context, id retryproof.ID) (Record, error) 
 // Cancel starts compensation of a running saga, for example on an operator's request or a timeout.
 // A saga that is already compensating or compensated is returned unchanged.
 //
-// The error is NotDone with CodeInProgress while another runner holds the lease, or while a step
-// without a compensation has an unknown outcome; retry later. It has CodePermanent if the saga is
-// COMPLETED.
+// It fails with CodeInProgress, and has no effect, while another runner holds the saga's lease, or
+// while a step without a compensation has an unknown outcome; retry later. It fails with
+// CodePermanent if the saga is COMPLETED.
 func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (Record, error) {
 	leased, err := r.lease(ctx, id)
 	if err != nil {
@@ -242,7 +245,7 @@ func (r *Runner) found(ctx context.Context, id retryproof.ID) (Record, error) {
 	return *rec, nil
 }
 
-// lease acquires the saga with the given ID, or any due saga if id is empty, under a new owner
+// lease acquires the saga with the given ID, or any due saga if id is empty, under a new lease
 // token. It returns nil if none is available. If the store's response is lost, no step runs and the
 // lease expires.
 func (r *Runner) lease(ctx context.Context, id retryproof.ID) (*Record, error) {

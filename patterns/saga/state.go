@@ -36,7 +36,7 @@ const (
 	NotDone EntryState = "NOT_DONE"
 	// Rejected means that the attempt had no effect and retrying the action cannot succeed.
 	Rejected EntryState = "REJECTED"
-	// Done means that the call succeeded.
+	// Done means that the action or compensation succeeded.
 	Done EntryState = "DONE"
 )
 
@@ -45,7 +45,8 @@ type Entry struct {
 	Step   string `json:"step"`
 	Cancel bool   `json:"cancel,omitempty"`
 
-	// Key is the call's idempotency key, without the installation ID that is prepended in Call.Key.
+	// Key is the idempotency key of the action or compensation. Call.Key is this key prefixed with the
+	// ID of the database that stores the saga.
 	Key   string     `json:"key"`
 	State EntryState `json:"state"`
 
@@ -57,7 +58,8 @@ type Entry struct {
 	// 0.
 	Alerted int `json:"alerted,omitempty"`
 
-	// Result is the return value of a DONE call, at most MaxResultBytes.
+	// Result is the return value of the action or compensation once it has succeeded, at most
+	// MaxResultBytes.
 	Result []byte `json:"result,omitempty"`
 
 	// ResultDropped is true if the result exceeded MaxResultBytes.
@@ -75,8 +77,8 @@ type Entry struct {
 // MaxResultBytes is the maximum size of Entry.Result. Larger results are dropped.
 const MaxResultBytes = 8 << 10
 
-// MaxInputBytes is the maximum size of Record.Input. The record is written twice per call, so
-// store large values elsewhere and pass their IDs.
+// MaxInputBytes is the maximum size of a saga's input, Record.Input. The whole record is rewritten
+// before and after every attempt of a step, so store large values elsewhere and pass their IDs.
 const MaxInputBytes = 64 << 10
 
 // Record is a stored saga.
@@ -101,17 +103,19 @@ type Record struct {
 	// Version starts at 1 and increases with every write, including the one that acquires a lease.
 	Version int64
 
-	// Owner is the random token of the runner that holds the saga's lease, or empty.
+	// Owner is the random token that identifies the current lease on the saga, or empty if no [Runner]
+	// holds one.
 	Owner string
 
 	// Until is the end of the owner's lease; zero without an owner.
 	Until time.Time
 
-	// SavedBy is the lease token of the runner whose Save was the latest write, or empty. A runner
-	// reads it to learn whether a Save whose COMMIT was not acknowledged took effect.
+	// SavedBy is the lease token under which the saga was last saved, or empty if it has been leased
+	// again since or was never saved. After an unacknowledged COMMIT, a [Runner] reads it to learn
+	// whether its [Save] took effect.
 	SavedBy string
 
-	// NextAt is the earliest time at which a runner makes the saga's next call.
+	// NextAt is the earliest time at which a [Runner] attempts the saga's next action or compensation.
 	NextAt    time.Time
 	CreatedAt time.Time
 	UpdatedAt time.Time

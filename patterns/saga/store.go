@@ -11,17 +11,18 @@ import (
 
 // Store persists sagas. Each method is one transaction.
 //
-// A NotDone error means that nothing was written. Any other error, including an unacknowledged
-// COMMIT, is Unknown. A failed condition is reported in the result, not as an error. Start and
-// Save are safe to retry with the same arguments. Implementations must read from the primary and
-// use the times passed in instead of their own clock.
+// An error with the outcome NotDone means that nothing was written. After any other, such as an
+// unacknowledged COMMIT, the write may have committed. A lease or version mismatch is reported in
+// the result, not as an error. Start and Save are safe to retry with the same arguments.
+// Implementations must read from the primary and use the times passed in instead of their own
+// clock.
 type Store interface {
-	// Start inserts a RUNNING saga with version 1 that any runner may lease immediately, unless the
-	// ID exists. It returns the stored saga, whose name or fingerprint may differ from those in s
-	// if it already existed.
+	// Start inserts a saga, unless one with the ID s.ID exists. The new saga is RUNNING, has version 1
+	// and can be leased immediately. It returns the stored saga, whose name or fingerprint may differ
+	// from those in s if it already existed.
 	Start(ctx context.Context, s Start) (Record, error)
-	// Lease makes l.Owner the owner of one saga that matches l (see [Lease]) and returns it, or nil
-	// if there is none.
+	// Lease grants l.Owner the lease on one unfinished, available saga and returns that saga, or nil
+	// if there is none. The [Lease] type describes how the saga is selected.
 	Lease(ctx context.Context, l Lease) (*Record, error)
 	// Save writes a saga's progress. It returns false, and writes nothing, if the saga has finished
 	// or its owner or version differs from s; see [Save].
@@ -42,20 +43,21 @@ type Start struct {
 	Now         time.Time
 }
 
-// Lease is a request to acquire the first saga, ordered by (NextAt, ID), that:
-//   - is not final and has one of Names;
-//   - is unleased or has an expired lease (Until + ClockSkew < Now);
+// Lease is a request to lease the first saga, ordered by (NextAt, ID), that:
+//   - has not finished and belongs to a definition listed in Names;
+//   - is unleased or has an expired lease (Record.Until + ClockSkew < Now);
 //   - is due (NextAt ≤ Now) or, if ID is set, has that ID.
 //
-// Acquiring a saga sets Owner and Until, increments Version and clears SavedBy. An unexpired
-// lease cannot be acquired again, even by its own owner after a lost response.
+// Leasing a saga sets its record's Owner and Until, increments Version and clears SavedBy. An
+// unexpired lease cannot be acquired again, even by its own owner after a lost response.
 type Lease struct {
-	// Names lists the saga definitions that the requesting runner can run. Other sagas are not
+	// Names lists the saga definitions that the requesting [Runner] can run. Other sagas are not
 	// leased.
 	Names []string
 	// ID selects one saga. If empty, the first due saga is selected.
 	ID retryproof.ID
-	// Owner is a token that identifies the runner's new lease, and Until is when that lease ends.
+	// Owner is a token that identifies the requested lease on the saga, and Until is when that lease
+	// ends.
 	Owner string
 	Now   time.Time
 	Until time.Time
@@ -64,8 +66,8 @@ type Lease struct {
 }
 
 // Save is a request to write a saga's progress. It applies only if the saga is not final and Owner
-// and Version match, even if the lease has expired. It increments Version and sets SavedBy and
-// UpdatedAt.
+// and Version match the stored saga, even if the lease has expired. It increments Version and sets
+// SavedBy and UpdatedAt.
 type Save struct {
 	ID retryproof.ID
 	// Owner and Version must match the stored saga. Take them from the record that was most
@@ -83,7 +85,7 @@ type Save struct {
 	Until time.Time
 }
 
-// KeepsLease reports whether the runner still holds the saga's lease once s has been written.
+// KeepsLease reports whether the [Runner] still holds the saga's lease once s has been written.
 func (s Save) KeepsLease() bool { return !s.State.Final() && !s.Until.IsZero() }
 
 // Query selects a page of sagas.
@@ -95,7 +97,8 @@ type Query struct {
 	Limit int
 }
 
-// Check validates the fields. Its errors have CodeInvalid and the outcome NotDone (no effect).
+// Check returns an error if a field is missing or invalid. The error has CodeInvalid and the
+// outcome NotDone (no effect).
 func (s Start) Check() error {
 	if s.ID == "" || s.Name == "" || s.Fingerprint == "" {
 		return store.Invalid("saga: Start.ID, Start.Name and Start.Fingerprint are required")
@@ -109,7 +112,8 @@ func (s Start) Check() error {
 	)
 }
 
-// Check validates the fields. Its errors have CodeInvalid and the outcome NotDone (no effect).
+// Check returns an error if a field is missing or invalid. The error has CodeInvalid and the
+// outcome NotDone (no effect).
 func (l Lease) Check() error {
 	if l.Owner == "" {
 		return store.Invalid("saga: Lease.Owner is required")
@@ -120,7 +124,8 @@ func (l Lease) Check() error {
 	return retryproof.CheckText("saga: Lease.Owner", l.Owner)
 }
 
-// Check validates the fields. Its errors have CodeInvalid and the outcome NotDone (no effect).
+// Check returns an error if a field is missing or invalid. The error has CodeInvalid and the
+// outcome NotDone (no effect).
 func (s Save) Check() error {
 	if s.ID == "" || s.Owner == "" {
 		return store.Invalid("saga: Save.ID and Save.Owner are required")

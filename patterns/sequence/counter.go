@@ -37,8 +37,8 @@ func NewCounter(journal Journal, id CounterID) (*Counter, error) {
 	return &Counter{journal: journal, id: id}, nil
 }
 
-// Next returns the next version number. It stores the number in the journal first, so that it is
-// never issued again.
+// Next returns the next version number. It stores the number in the counter's [Journal] first, so
+// that it is never issued again.
 func (c *Counter) Next(ctx context.Context) (int64, error) {
 	for {
 		current, err := c.journal.Load(ctx, c.id)
@@ -60,9 +60,10 @@ func (c *Counter) Next(ctx context.Context) (int64, error) {
 	}
 }
 
-// Restore raises the counter to at least accepted, the highest version that the server has accepted
-// (see [Store.Last]), after the app has lost its journal. Call it before the first action of a
-// newly installed app, and when the server reports a new action as Stale or Mismatch.
+// Restore repairs a counter whose stored value the app has lost. It raises the counter to at least
+// accepted, the highest version that the server has applied (see [Store.Last]). Call it before the
+// first action of a newly installed app, and when the server reports a new action as Stale or
+// Mismatch.
 func (c *Counter) Restore(ctx context.Context, accepted int64) error {
 	for {
 		current, err := c.journal.Load(ctx, c.id)

@@ -33,7 +33,8 @@ func OpenFileJournal(dir string) (*FileJournal, error) {
 	return &FileJournal{dir}, nil
 }
 
-// Load implements [Journal]: it returns the highest number for which the counter has a file, or 0.
+// Load implements [Journal]: it returns the highest number that the counter has issued, read from
+// the file names in the journal's directory, or 0.
 func (j *FileJournal) Load(ctx context.Context, id CounterID) (int64, error) {
 	if ctx.Err() != nil {
 		return 0, context.Cause(ctx)

@@ -35,7 +35,8 @@ func (id CounterID) at() []store.Value {
 	return []store.Value{store.S(id.Stream), store.S(id.Caller), store.S(id.Device)}
 }
 
-// Records implements [Store]: it keeps the latest write to each subject in a table of a store.DB.
+// Records implements [Store]: it keeps each counter's latest write to each object (Write.Subject)
+// in a table of a store.DB.
 type Records struct{ db store.DB }
 
 var _ Store = Records{}
@@ -44,8 +45,8 @@ var _ Store = Records{}
 // result of store.Transactor.Within.
 func In(db store.DB) Records { return Records{db} }
 
-// Apply implements [Store]: in one transaction, it stores w unless the subject already has a write
-// with the same or a higher version.
+// Apply implements [Store]: in one transaction, it stores w unless the object that it changes,
+// w.Subject, already has a write with the same or a higher version.
 func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
 	w, err := Check(w)
 	if err != nil {
@@ -76,8 +77,8 @@ func (r Records) Last(ctx context.Context, id CounterID) (*Mark, error) {
 	return &last[0], nil
 }
 
-// Recent implements [Store]: it returns one page of the counter's latest writes, one per subject,
-// highest version first.
+// Recent implements [Store]: it returns one page of the counter's latest writes, one per changed
+// object (Write.Subject), highest version first.
 func (r Records) Recent(ctx context.Context, id CounterID, after Mark, limit int) ([]Mark, error) {
 	q := store.List{Index: "newest", Prefix: id.at(), Limit: limit}
 	if after.Version > 0 {
@@ -91,8 +92,8 @@ func (r Records) Recent(ctx context.Context, id CounterID, after Mark, limit int
 	return out, err
 }
 
-// Get implements [Store]: it returns the counter's latest write to subject, or nil if there is
-// none.
+// Get implements [Store]: it returns the latest write that the counter id numbered for the object
+// named by subject, or nil if there is none.
 func (r Records) Get(ctx context.Context, id CounterID, subject string) (*Mark, error) {
 	row, err := marks.Find(ctx, r.db, append(id.at(), store.S(subject))...)
 	if err != nil || row == nil {

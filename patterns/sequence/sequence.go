@@ -1,14 +1,15 @@
-// Package sequence prevents a delayed request from overwriting a newer one. Each device numbers
-// its actions with a counter, and the server keeps a high-water mark per subject. Writes that set
-// absolute state are already idempotent; this package adds ordering.
+// Package sequence prevents a delayed request from overwriting a newer one. Each device numbers its
+// actions with a counter, and the server keeps a high-water mark, the highest number applied, for
+// each subject (the object being changed). Writes that set absolute state are already idempotent;
+// this package adds ordering.
 //
 // Guarantees:
-//   - A write is applied, by compare-and-set, only if its version is higher than the subject's
-//     mark.
+//   - A write is applied, by compare-and-set, only if its number, called its version, is higher
+//     than the subject's mark.
 //   - A duplicate of the latest write gets its stored result, and an older write gets the current
 //     state. Neither changes anything.
 //   - Reusing the latest version with different content is rejected.
-//   - Marks never expire. An app that lost its journal can get its last accepted action from
+//   - Marks never expire. An app that lost its local records can get its last accepted action from
 //     [Store.Last] or, if that action later failed, earlier ones from [Store.Recent].
 //
 // Limitations: writes from different devices are not ordered. The original result of an older
@@ -34,31 +35,34 @@ import (
 )
 
 // MaxValueBytes is the maximum size of [Write.Value]. It is small because the latest value of each
-// subject is stored forever.
+// object (Write.Subject) is stored forever.
 const MaxValueBytes = 8 << 10
 
-// Store persists the latest write to each subject as a high-water [Mark]. Each method is one
-// self-contained transaction.
+// Store persists the latest write to each object (Write.Subject) as a high-water [Mark]. Each
+// method is one self-contained transaction.
 //
-// A NotDone error means that nothing was written; any other error is Unknown. After an Unknown
-// error, retry the same write: [Duplicate] means that the first attempt committed.
+// An error with the outcome NotDone means that nothing was written. After any other error the
+// outcome is unknown, so retry the same write: [Duplicate] means that the first attempt committed.
 type Store interface {
-	// Apply stores w if its version is higher than that of the subject's latest write. It returns
-	// the status and the write that is now the latest.
+	// Apply stores w if its version is higher than that of the latest write to the same object,
+	// w.Subject. It returns the outcome, such as Applied or Stale, and the write that is now the
+	// latest.
 	Apply(ctx context.Context, w Write) (Result, error)
 	// Last returns the counter's stored write with the highest version, or nil. If a faulty device
-	// used one version for two subjects, it returns the write whose subject sorts first.
+	// used one version for two objects, it returns the write whose Subject sorts first.
 	Last(ctx context.Context, id CounterID) (*Mark, error)
-	// Recent returns up to limit of a counter's stored writes, ordered by descending Version and
-	// then by Subject. Pass the last [Mark] of the previous page as after, or the zero Mark for the
-	// first page. Only the latest write to each subject is stored, so use a separate subject per
-	// action to keep a full history.
+	// Recent returns up to limit of a counter's stored writes, ordered by descending Version and then
+	// by Subject. Pass the last [Mark] of the previous page as after, or the zero Mark for the first
+	// page. Only the latest write to each object (Write.Subject) is stored, so use a separate subject
+	// per action to keep a full history.
 	Recent(ctx context.Context, id CounterID, after Mark, limit int) ([]Mark, error)
-	// Get returns the counter's latest write to subject, or nil if there is none.
+	// Get returns the latest write that the counter id numbered for the object named by subject, or
+	// nil if there is none.
 	Get(ctx context.Context, id CounterID, subject string) (*Mark, error)
 }
 
-// CounterID identifies the counter with which one device of one caller numbers one kind of action.
+// CounterID identifies a version counter. There is one counter for each combination of
+// authenticated caller, device and kind of action.
 type CounterID struct {
 	// Stream is the kind of action being numbered, such as "likes".
 	Stream string
@@ -89,7 +93,8 @@ type Write struct {
 	// Fingerprint identifies the action's content. Defaults to the fingerprint of Value.
 	Fingerprint retryproof.Fingerprint
 
-	// Value is the new state or the result to store, at most MaxValueBytes.
+	// Value is the changed object's new state, or the action's result. It is returned to retries and
+	// must be at most MaxValueBytes.
 	Value []byte
 
 	// Now is the time of the write, stored as Mark.At for information. It does not affect ordering.
@@ -110,7 +115,8 @@ type Mark struct {
 	At time.Time
 }
 
-// Status is the outcome of a write. Only Applied changes the stored state.
+// Status is the outcome of a [Write], decided by comparing it with the latest stored one. Only
+// Applied changes the stored state.
 type Status string
 
 const (
@@ -129,12 +135,13 @@ const (
 // Result is the outcome of [Store.Apply].
 type Result struct {
 	Status Status
-	// Mark is the subject's latest write: the one just applied, or the one that was already stored.
+	// Mark is the latest write to the object named by Write.Subject: the one just applied, or the one
+	// that was already stored.
 	Mark Mark
 }
 
-// Next computes the result of applying w, given the subject's latest write or nil. It stores
-// nothing. w must have passed [Check].
+// Next computes the result of applying w. current is the latest write to the same object
+// (w.Subject), or nil. Next stores nothing. w must have passed [Check].
 func Next(current *Mark, w Write) Result {
 	switch {
 	case current == nil || current.Version < w.Version:

@@ -145,8 +145,8 @@ func (j *Job[R, E]) renewLease(ctx context.Context) error {
 	return j.lease(ctx, now.Add(j.config.Lease), now)
 }
 
-// lease sets the expiry of this process's lease on the job. It does not save progress made since
-// the last checkpoint.
+// lease extends or releases this process's lease on the job by storing a new expiry time. It does
+// not write a new checkpoint.
 func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
 	next := j.last
 	next.leasedTo = to

@@ -55,8 +55,8 @@ func (e *Event[E]) deadLetter(job string, reason error, now time.Time) *deadLett
 // rows, and DynamoDB allows 100 per transaction.
 const redriveBatch = 40
 
-// redrive retries the dead-lettered events that the current Program.Row accepts, and removes them
-// from the dead letters. The others stay stored.
+// redrive retries the job's dead-lettered events. Those for which Program.Row no longer fails are
+// processed and removed from the dead letters. The others stay stored.
 func (j *Job[R, E]) redrive(ctx context.Context, now time.Time) error {
 	var events []Event[E]
 	var rows []*deadLetter

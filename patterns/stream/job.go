@@ -31,7 +31,8 @@ type Position string
 // Source delivers events roughly in event-time order. An event more than Config.Horizon older than
 // the newest one is late: it is not counted, and the application must recompute its result.
 type Source[E any] interface {
-	// Seek moves to a checkpointed position. All later events are delivered again.
+	// Seek moves the source to a position stored in a checkpoint. All events after that position are
+	// delivered again.
 	Seek(ctx context.Context, at Position) error
 	// Read returns up to limit events, possibly none, and the position after them.
 	Read(ctx context.Context, limit int) ([]Event[E], Position, error)
@@ -103,12 +104,12 @@ type Config struct {
 	Observe func(what, id string)
 }
 
-// Events reported to Config.Observe.
+// Values of the what argument of Config.Observe: the reasons why an event was not counted.
 const (
 	ObservedDuplicate  = "duplicate"   // an event with this ID was already counted
-	ObservedReused     = "reused"      // the ID was reused with other content; recompute the result
-	ObservedLate       = "late"        // the event is beyond Config.Horizon; recompute its result
-	ObservedDeadLetter = "dead_letter" // Program.Row returned an error; the event is stored
+	ObservedReused     = "reused"      // same ID, different content; its result row needs a recount
+	ObservedLate       = "late"        // older than Config.Horizon; its result row needs a recount
+	ObservedDeadLetter = "dead_letter" // Program.Row failed; the event is kept as a dead letter
 )
 
 func (c Config) withDefaults() Config {
@@ -186,7 +187,7 @@ type Job[R comparable, E any] struct {
 	events    int
 	writtenAt time.Time
 
-	// touched holds the affected result for each event of the current batch.
+	// touched holds the result row that each event of the current batch affects.
 	touched []touched[R]
 }
 
@@ -327,8 +328,9 @@ func (j *Job[R, E]) count(ctx context.Context, now time.Time, events []Event[E],
 	return nil
 }
 
-// classify records the ID of an event that is new and not late, and returns "". For any other event
-// it returns ObservedDuplicate, ObservedReused or ObservedLate.
+// classify decides whether to count e. If its ID is new and its time is after the cutoff late, it
+// records the ID and returns "". Otherwise it returns the reason: ObservedDuplicate, ObservedReused
+// or ObservedLate.
 func (j *Job[R, E]) classify(e *Event[E], late time.Time) string {
 	id, fingerprint := digestOf(e.ID), j.program.Fingerprint(e.Data)
 	switch was, known := j.seen.marks[id]; {
@@ -343,14 +345,15 @@ func (j *Job[R, E]) classify(e *Event[E], late time.Time) string {
 	return ""
 }
 
-// touched holds the result that an event affects, or the error from Program.Row.
+// touched holds the cached result row that one event affects, or the error that Program.Row
+// returned for that event.
 type touched[R any] struct {
 	cell       *cell[R]
 	unreadable error
 }
 
-// touch sets j.touched to the result that each event affects, and loads the results that are not
-// cached from the checkpoint.
+// touch finds the result row that each event affects and lists those rows in j.touched. Rows that
+// are not yet cached are loaded from the last checkpoint.
 func (j *Job[R, E]) touch(ctx context.Context, events []Event[E]) error {
 	j.touched = j.touched[:0]
 	var missing []*cell[R]
@@ -381,8 +384,8 @@ func (j *Job[R, E]) cell(key R, missing []*cell[R]) (*cell[R], []*cell[R]) {
 	return c, missing
 }
 
-// load reads the values of the given cached results from the last checkpoint. After an error, the
-// job discards its in-memory state and restarts from the checkpoint.
+// load fills the given cache entries with their result rows as of the last checkpoint. After an
+// error, the job discards its in-memory state and restarts from the checkpoint.
 func (j *Job[R, E]) load(ctx context.Context, cells []*cell[R]) error {
 	if len(cells) == 0 {
 		return nil

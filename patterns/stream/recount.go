@@ -12,9 +12,9 @@ import (
 // the late event.
 const indexLag = time.Minute
 
-// Recounts returns the results that the application must recompute, because of a late event or a
-// reused event ID, and pass to [Job.Correct]. It lists those marked at least one minute ago, as of
-// the last checkpoint, oldest first.
+// Recounts returns the result rows that a late event or a reused event ID has marked for
+// recomputation, oldest first. The application must recompute them and pass them to [Job.Correct].
+// Only marks that are checkpointed and at least one minute old are included.
 func (j *Job[R, E]) Recounts(ctx context.Context, limit int) ([]R, error) {
 	var out []R
 	until := j.config.Clock.Now().Add(-indexLag)
@@ -30,13 +30,14 @@ func (j *Job[R, E]) Recounts(ctx context.Context, limit int) ([]R, error) {
 	return out, err
 }
 
-// Correct replaces results, such as those listed by [Job.Recounts], with values that the
+// Correct replaces result rows, such as those listed by [Job.Recounts], with values that the
 // application has recomputed from all events up to the last checkpoint. They are then no longer
 // marked for a recount.
 //
-// Call Save before recomputing. If an event arrives in the meantime, leave its result for a later
-// call; otherwise the event could be counted twice or not at all. Correct skips results marked less
-// than a minute ago, and does nothing unless this process is running the job.
+// Call [Job.Save] to write a checkpoint before recomputing. If the job then reads another event for
+// one of the rows, leave that row for a later call to Correct; otherwise the event could be counted
+// twice or not at all. Correct skips results marked less than a minute ago, and does nothing unless
+// this process is running the job.
 func (j *Job[R, E]) Correct(ctx context.Context, rows []R) error {
 	if !j.running {
 		return nil

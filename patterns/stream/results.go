@@ -72,8 +72,8 @@ func NewResults[R comparable](db store.DB, tables *Tables[R], job string) *Resul
 	return &Results[R]{db: db, tables: tables, job: job}
 }
 
-// LastBarrier returns the [Tag] of the latest checkpoint that a job's writer has started, or 0. It
-// changes with every checkpoint, even if the writer is another program, such as Apache Flink.
+// LastBarrier returns the [Tag] of the latest checkpoint started for a job, or 0. The Tag changes
+// with every checkpoint, even if another program, such as Apache Flink, writes the job's results.
 func LastBarrier(ctx context.Context, db store.DB, job string) (Tag, error) {
 	j, err := jobs.Find(ctx, db, store.S(job))
 	if j == nil {
@@ -82,8 +82,9 @@ func LastBarrier(ctx context.Context, db store.DB, job string) (Tag, error) {
 	return j.barrier, nil
 }
 
-// Replaced reports whether err means that another writer has taken over the job, or that the
-// database has lost this writer's checkpoint. In both cases nothing was written.
+// Replaced reports whether err means that another process has taken over writing the job's results,
+// or that the database has lost this process's last checkpoint, for example in a failover. In both
+// cases nothing was written.
 func Replaced(err error) bool { return retryproof.CodeOf(err) == retryproof.CodeStateChanged }
 
 var errReplaced = retryproof.Reject(retryproof.CodeStateChanged,
@@ -153,7 +154,8 @@ func (w *Results[R]) Barrier(ctx context.Context, id int64, now time.Time) (Tag,
 	return tag, err
 }
 
-// Write stores results. After an error, some may have been written; retry all of them.
+// Write inserts or replaces rows in the job's results table. After an error, some may have been
+// written; retry all of them.
 func (w *Results[R]) Write(ctx context.Context, rows []R, now time.Time) error {
 	return w.change(ctx, rows, nil, now)
 }
@@ -207,13 +209,14 @@ type State[R comparable] interface {
 }
 
 // Restore rolls the results table back to a checkpoint and returns the number of rows changed.
-// Results written since the checkpoint's call to Barrier are reset from state or deleted. Call it
-// after Start and before any write, and again after an error. The zero Tag means that there is no
+// checkpoint is the Tag that [Results.Barrier] returned when that checkpoint began. Rows written
+// since then are reset to their values in state, or deleted if state lacks them. Call Restore after
+// Start and before any write, and again after an error. The zero Tag means that there is no
 // checkpoint.
 //
 // The cost is proportional to the writes since that Barrier call. All rows are rewritten only if
-// the table has no record of the call, for example because it is empty, or has since continued from
-// another checkpoint and may have lost rows.
+// the table may be missing some: when the database has no record of the call, for example because
+// it is empty, or when a later writer has since started a checkpoint of its own.
 func (w *Results[R]) Restore(
 	ctx context.Context,
 	checkpoint Tag,

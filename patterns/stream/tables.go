@@ -62,8 +62,8 @@ func (t *Tables[R]) Schemas() []*store.Schema {
 	}
 }
 
-// key returns a row's primary key, which is the same in the results table and the checkpoint's
-// table.
+// key returns a row's primary key, which is the same in the table of latest results and the table
+// of checkpointed results.
 func (t *Tables[R]) key(job string, row R) []store.Value {
 	return t.results.Encode(&result[R]{job: job, row: row})[:t.results.Key]
 }
@@ -75,8 +75,9 @@ func (t *Tables[R]) empty(row R) R {
 	return t.results.Decode("", r).row
 }
 
-// Each calls f for a job's published results in key order until f returns false. prefix restricts
-// the leading key columns, and after is an exclusive start key. Both may be nil.
+// Each calls f for each of a job's latest result rows, in key order, until f returns false. prefix
+// gives the required values of the leading key columns, and after is an exclusive start key. Both
+// may be nil.
 func (t *Tables[R]) Each(
 	ctx context.Context,
 	db store.DB,
@@ -107,8 +108,8 @@ func (t *Tables[R]) Get(ctx context.Context, db store.DB, job string, keys []R) 
 	return out, nil
 }
 
-// read returns the stored row for each key, or nil, from the results table or the checkpoint's
-// table. It reads in batches if the database requires it.
+// read returns the stored row for each key, or nil if there is none. from selects the table: the
+// latest results or those of the last checkpoint. It reads in batches if the database requires it.
 func (t *Tables[R]) read(
 	ctx context.Context,
 	db store.DB,

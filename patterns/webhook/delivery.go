@@ -71,8 +71,8 @@ const storeTimeout = 5 * time.Second
 
 var retryBackoff = backoff.Doubling{Min: time.Second, Max: time.Hour}
 
-// attempt leases a delivery that the scheduler has admitted, sends it to its endpoint and records
-// the result.
+// attempt leases a pending webhook delivery, sends it to its endpoint and records the result. The
+// delivery must already count toward the concurrency limits; see scheduler.start.
 func (p *Publisher) attempt(ctx context.Context, found *delivery) {
 	defer p.scheduler.finish(found)
 

@@ -40,7 +40,8 @@ func (e Endpoint) Check() error {
 	return err
 }
 
-// keys validates the endpoint and decodes its secrets.
+// keys validates the endpoint's URL and secrets, and returns the secrets decoded as HMAC signing
+// keys.
 func (e Endpoint) keys() ([][]byte, error) {
 	u, err := url.Parse(e.URL)
 	switch {
@@ -85,7 +86,7 @@ type payload struct {
 // connection can be reused.
 const maxDrained = 64 << 10
 
-// post makes one request and returns nil if the endpoint acknowledged it.
+// post sends d to its endpoint in one HTTP request, and returns nil if the status is 2xx.
 func (p *Publisher) post(ctx context.Context, d *delivery) error {
 	ctx, cancel := p.config.Clock.WithTimeout(ctx, p.config.Timeout)
 	defer cancel()

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// maxRequests limits the concurrent webhook requests of a process. Once sharedRequests are in
-	// progress, only an endpoint with none in progress may start one, so that slow endpoints cannot
-	// use up the limit.
+	// maxRequests limits the concurrent webhook requests of a process. Once the number in progress
+	// reaches sharedRequests, new requests go only to endpoints that have none in progress, so that a
+	// few slow endpoints cannot use up the limit.
 	maxRequests    = 1024
 	sharedRequests = 256
 
@@ -50,7 +50,8 @@ type streak struct {
 	lastAt   time.Time
 }
 
-// start reports whether d may be attempted now. If so, the caller must call finish.
+// start reports whether the rate and concurrency limits allow an attempt of d now. If so, d counts
+// as in progress until the caller calls finish.
 func (s *scheduler) start(d *delivery, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -121,9 +122,9 @@ func (s *scheduler) swapCursor(next string) (previous string) {
 }
 
 // findDue returns the due deliveries that fit within the concurrency limits. They already count as
-// in progress, so the caller must attempt each one. Each page of the scan begins with a new
-// endpoint and its earliest deliveries, so one endpoint's backlog costs at most two queries,
-// whatever its size.
+// in progress, so the caller must attempt each one. It reads the deliveries in pages, ordered by
+// endpoint and due time, and skips the rest of an endpoint that fills a page. One endpoint's
+// backlog therefore costs at most two queries.
 func (p *Publisher) findDue(ctx context.Context) (due []*delivery, _ error) {
 	ctx, cancel := p.config.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()

@@ -1,9 +1,9 @@
 // Package webhook delivers the events of a transactional outbox to HTTP endpoints, signed as in the
 // Standard Webhooks specification (standardwebhooks.com).
 //
-// A [Publisher] is the Queue of a retryproof.Client. An event's Group names its endpoint, and its
-// Body must be JSON. The endpoint receives a POST with the headers webhook-id, webhook-timestamp and
-// webhook-signature, and this body:
+// Use a [Publisher] as the Queue of a retryproof.Client. An event's Group field names its endpoint,
+// and its Body must be JSON. The endpoint receives a POST with the headers webhook-id,
+// webhook-timestamp and webhook-signature, and this body:
 //
 //	{"type": Event.Type, "timestamp": Event.At, "data": Event.Body}
 //
@@ -11,7 +11,7 @@
 //   - An event is delivered at least once, or becomes a dead letter of the client's outbox, from
 //     where it can be redriven. Every copy has the same webhook-id.
 //   - A slow or failing endpoint does not delay the others, as long as fewer than 768 are slow at
-//     once. The relay only moves events to a table, and never waits for an endpoint.
+//     once. The outbox relay only moves events to a table, and never waits for an endpoint.
 //   - Events are not ordered, so one that an endpoint rejects does not block the rest.
 //
 // Crash points: if a process dies during a request, any replica sends the event again after
@@ -43,9 +43,9 @@ type Config struct {
 	// Required.
 	Service string
 
-	// Endpoint returns the URL and signing secrets of the endpoint called name, which is the Group
-	// of the event being sent. It is called for every attempt, so a new URL or secret also applies
-	// to waiting events. An error fails the attempt. Required.
+	// Endpoint returns the URL and signing secrets of the endpoint with the given name, which comes
+	// from the Group field of the event being sent. It is called for every attempt, so a new URL or
+	// secret also applies to waiting events. An error fails the attempt. Required.
 	Endpoint func(ctx context.Context, name string) (Endpoint, error)
 
 	// Transport sends the requests. The default connects only to public IP addresses and ignores
@@ -131,8 +131,9 @@ func New(db store.DB, config Config) (*Publisher, error) {
 // sendBatch is the number of events that Send stores per transaction.
 const sendBatch = 32
 
-// Send stores events for delivery by [Publisher.Run]. The outbox relay of a retryproof.Client calls
-// it. An event whose body is not JSON is rejected with CodePermanent.
+// Send stores events for delivery by [Publisher.Run]. It is called by the background task that
+// relays a retryproof.Client's outbox. An event whose body is not JSON is rejected with
+// CodePermanent.
 func (p *Publisher) Send(ctx context.Context, messages ...queue.Message) error {
 	defer p.wake.Notify()
 

@@ -43,7 +43,7 @@ type Window struct {
 	Observe func(what string, err error)
 }
 
-// Events reported to Window.Observe.
+// Results of [Window.Enter], as reported to Window.Observe.
 const (
 	ObservedEntered    = "entered"     // the request was admitted and counts toward the limit
 	ObservedRejected   = "rejected"    // other requests have used up the key's limit

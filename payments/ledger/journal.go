@@ -55,8 +55,9 @@ type Change struct {
 	seq int64
 }
 
-// changes holds the merchant postings that no [Feed] has confirmed as processed. It is a separate
-// table because a cursor into the journal would skip transactions that commit out of order.
+// changes holds the postings to merchant accounts that a [Feed] has yet to deliver and confirm. It
+// is a separate table because a cursor into the journal would skip transactions that commit out of
+// order.
 var changes = store.NewTable(ChangesTable, func(c *Change, to *store.Columns) {
 	store.Int(to, "seq", &c.seq)
 	store.Text(to, "ref", &c.Ref)

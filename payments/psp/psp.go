@@ -80,10 +80,11 @@ type ChargeRequest struct {
 	// Backup is opaque ASCII text that the PSP stores with the charge and returns with it, so that
 	// the payment can be rebuilt if the database loses it. Optional; see [AddBackup].
 	Backup string
-	// Unconfirmed creates the charge without trying the card, so that it can be canceled. This uses
-	// up the idempotency key, so a delayed charge request with the same Key is rejected. If that
-	// request arrived first, the error is CodeKeyReused. Method, Customer and ReceiptEmail are not
-	// sent, because an invalid value would make the PSP reject this request too.
+	// Unconfirmed creates the charge without trying the card. It is used to cancel a payment whose
+	// charge request may still be in flight: it uses up the idempotency key, so the PSP rejects
+	// that request if it arrives later. If it arrived first, the error is CodeKeyReused. Method,
+	// Customer and ReceiptEmail are not sent, because an invalid value would make the PSP reject
+	// the unconfirmed charge too.
 	Unconfirmed bool
 }
 
@@ -117,16 +118,17 @@ type Charge struct {
 	Replayed bool
 }
 
-// WebhookEvent is a verified PSP event about a charge, refund or dispute. For any other event, all
-// three are empty and the caller should acknowledge and ignore it.
+// WebhookEvent is a verified PSP event about a charge, refund or dispute. For any other event, the
+// Charge, Refund and Dispute fields are empty, and the caller should acknowledge and ignore it.
 type WebhookEvent struct {
 	// ID is the PSP's event ID, used to deduplicate deliveries.
 	ID   string
 	Type string
-	// Foreign reports that the event belongs to another account or mode (test or live),
-	// regardless of its reference. Charge, Refund and Dispute are then empty.
+	// Foreign reports that the event belongs to a PSP account or mode (test or live) other than the
+	// configured one, even if it names one of this service's payments. Charge, Refund and Dispute
+	// are then empty.
 	Foreign bool
-	// Charge is set for events about a charge that has a non-empty Reference.
+	// Charge is set for events about a charge, unless the charge has no Reference (payment ID).
 	Charge Charge
 	// Refund is set, with a non-empty ID, for events about a refund. Its Reference is empty if
 	// the refund was created outside this service, for example in the PSP's dashboard.

@@ -10,7 +10,8 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// Stripe's length limits for an idempotency key (in bytes) and a reference (in characters).
+// Stripe's length limits for an idempotency key (in bytes) and for the Reference field of a charge
+// or refund request (in characters).
 const (
 	MaxKey       = 255
 	MaxReference = 500
@@ -41,7 +42,8 @@ type RefundRequest struct {
 	Backup string
 }
 
-// Validate returns an error (NotDone, [retryproof.CodeInvalid]) listing any invalid fields.
+// Validate returns an error that lists any invalid fields. The error has the code
+// [retryproof.CodeInvalid] and the outcome NotDone.
 func (r RefundRequest) Validate() error {
 	var errs []error
 	need := func(ok bool, problem string) {
@@ -115,8 +117,9 @@ func RejectedRefund(r RefundRequest, reason, requestID string) Refund {
 	}
 }
 
-// RejectedCharge returns a Failed charge for a request whose rejection the PSP has stored under the
-// idempotency key and replayed, which proves that the key will never charge the card.
+// RejectedCharge returns a Failed charge for a request that the PSP has rejected for good. Use it
+// when a retry receives the rejection stored under the idempotency key, which proves that the key
+// will never charge the card.
 func RejectedCharge(r ChargeRequest, reason, requestID string) Charge {
 	return Charge{
 		Reference:   r.Reference,

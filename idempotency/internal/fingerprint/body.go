@@ -17,8 +17,9 @@ import (
 	"github.com/retryproof/retryproof/internal/httpx"
 )
 
-// These are the ways to parse a request body, each of which yields one numbered version of its
-// fingerprint. Two bodies are compared by the highest version that both have.
+// A request body is hashed once for each of these formats that it can be parsed as. The constants
+// are the version numbers of those hashes in the fingerprint; two bodies are compared by the
+// highest version that both have.
 const (
 	asBytes = 1 + iota
 	asForm

@@ -89,7 +89,7 @@ type canonicalizer struct {
 // written but still takes part in the duplicate check.
 type member struct {
 	name     string
-	folded   string // name as a case-insensitive decoder sees it
+	folded   string // name with its case folded, as a case-insensitive JSON decoder compares it
 	ignored  bool
 	from, to int
 }

@@ -70,7 +70,8 @@ func get(ctx context.Context, transport http.RoundTripper) error {
 	return response.Body.Close()
 }
 
-// network is an in-memory listener for one sequential client.
+// network is an in-memory net.Listener that a single client dials. It does not support concurrent
+// dials.
 type network struct {
 	accepted  chan net.Conn
 	closed    chan struct{}

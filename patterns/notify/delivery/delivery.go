@@ -11,9 +11,9 @@
 // Limitations: AtLeastOnce can send duplicates. Phones and browsers collapse them by replace ID; a
 // mailbox shows both.
 //
-// Crash points: until the outcome is recorded, AtLeastOnce has written nothing and sends again.
-// The other policies leave SENDING, which is treated as an unknown outcome after one minute. Once
-// recorded, the state is SENT.
+// Crash points: after a crash between the send and the recording of its outcome, the AtLeastOnce
+// policy sends again. The other policies leave a record in the state SENDING, which is treated as
+// an unknown outcome after one minute. Once success is recorded, the state is SENT.
 package delivery
 
 import (
@@ -41,7 +41,7 @@ type Provider interface {
 	Send(ctx context.Context, n push.Notification) (push.Receipt, error)
 }
 
-// Finder is implemented by providers that support status lookups.
+// Finder is implemented by providers that can be asked whether they accepted a given message.
 type Finder interface {
 	// Find looks up a message by its Notification.ID. It returns false only if the provider
 	// definitely did not accept the message, and an error if that cannot be determined yet.
@@ -65,16 +65,18 @@ const (
 	Lookup
 )
 
-// Channel is a provider with its delivery settings.
+// Channel is a notification provider together with its settings, such as whether to send again
+// after an unknown outcome.
 type Channel struct {
 	Provider
 	// Policy determines whether a message is sent again after an unknown outcome. Defaults to
 	// AtLeastOnce.
 	Policy Policy
-	// PolicyByType overrides Policy for notifications of the given types. Optional.
+	// PolicyByType maps a Notification.Type to the policy that replaces Policy for notifications of
+	// that type. Optional.
 	PolicyByType map[string]Policy
-	// Direct means that the provider uses the recipient's ID as the address, so devices are not
-	// registered. Defaults to false.
+	// Direct means that every notification is sent through this provider with the recipient's ID as
+	// the address, so it needs no device registration. Defaults to false.
 	Direct bool
 }
 
@@ -87,7 +89,8 @@ func (c Channel) policyFor(n push.Notification) Policy {
 
 // Config configures a [Sender].
 type Config struct {
-	// DB is the database. It must contain [Tables]. Required.
+	// DB stores the devices and delivery records. It must have the tables returned by [Tables].
+	// Required.
 	DB store.DB
 	// Channels maps a provider's name, as used in Device.Provider, to that provider and its
 	// delivery settings. Required.
@@ -193,9 +196,9 @@ func (s *Sender) Sends(ctx context.Context, message string) ([]Send, error) {
 }
 
 // Send implements [notify.Sender]: it sends n to each of the recipient's devices that still needs
-// it. It returns nil if at least one device received the message and none needs a retry. If the
-// only possible delivery was an AtMostOnce attempt with an unknown outcome, the error has the
-// outcome Unknown and wraps [notify.ErrNoRetry].
+// it. It returns nil if at least one device received the message and none needs a retry. If no
+// device is known to have received it and none needs a retry, but a send under the [AtMostOnce]
+// policy has an unknown outcome, the error has the outcome Unknown and wraps [notify.ErrNoRetry].
 func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 	to, err := devicesOf(ctx, s.DB, n.To)
 	if err != nil {
@@ -399,7 +402,8 @@ func (s *Sender) recordOutcome(
 	return Unknown, errors.Join(cause, s.record(ctx, r, Unknown, cause))
 }
 
-// release deletes the SENDING record of an attempt that sent nothing.
+// release deletes the delivery record r, stored as SENDING before the provider call, after that
+// call definitely sent nothing.
 func (s *Sender) release(ctx context.Context, r Send) error {
 	return s.DB.Update(ctx, store.Op{
 		Name: "delivery.release",

@@ -9,18 +9,18 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Device is a phone, browser or mailbox of a recipient.
+// Device is a phone, browser or mailbox at which a recipient receives notifications.
 type Device struct {
 	Recipient string
 	// ID identifies the app installation for its lifetime. Registering the same ID again replaces
 	// the address.
 	ID string
-	// Provider is a name in Config.Channels.
+	// Provider names the provider that sends to this device. It must be a key of Config.Channels.
 	Provider string
 	// Address is the device token, push subscription or email address. It grants the ability to
 	// send to the device, so it is never logged.
 	Address string
-	// SeenAt is the time of the latest registration.
+	// SeenAt is the time of the device's latest registration.
 	SeenAt time.Time
 }
 
@@ -28,7 +28,8 @@ type Device struct {
 type State string
 
 const (
-	// Sending means that an attempt is in progress or its process crashed.
+	// Sending means that the message is being sent to the device, or that the sending process
+	// crashed before recording the outcome.
 	Sending State = "SENDING"
 	// Unknown means that the provider may or may not have accepted the message.
 	Unknown State = "UNKNOWN"
@@ -40,7 +41,7 @@ const (
 
 // Send records the delivery of one message to one device.
 type Send struct {
-	// Message is the notification ID.
+	// Message is the ID of the notification being delivered (push.Notification.ID).
 	Message  string
 	Device   string
 	Provider string
@@ -50,7 +51,7 @@ type Send struct {
 	// provider's [push.Receipt].
 	MessageID, Replaces string
 	Reason              string
-	// At is when the state was written.
+	// At is when State was last written to the database.
 	At time.Time
 }
 
@@ -68,7 +69,8 @@ type deviceRow struct {
 	digest string
 }
 
-// Devices expire after 270 days, when Firebase considers an inactive token stale
+// devices is the table of registered devices. A row expires 270 days after its latest registration,
+// when Firebase considers an inactive token stale
 // (firebase.google.com/docs/cloud-messaging/manage-tokens).
 var devices = store.NewTable("devices", func(d *deviceRow, c *store.Columns) {
 	store.Text(c, "recipient", &d.Recipient)

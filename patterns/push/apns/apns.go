@@ -1,6 +1,6 @@
 // Package apns sends notifications through the Apple Push Notification service. It makes one
-// attempt per call. A duplicate with the same replace ID replaces the original on screen
-// (apns-collapse-id).
+// attempt per call. A duplicate with the same Notification.ReplaceID replaces the original on
+// screen (apns-collapse-id).
 package apns
 
 import (
@@ -27,7 +27,7 @@ const (
 
 // Config holds the APNs credentials and endpoint.
 type Config struct {
-	// Key is the content of the .p8 file of an authentication key. Required.
+	// Key is the content of the .p8 file of an APNs authentication key. Required.
 	Key []byte
 	// KeyID and TeamID are the ten-character IDs from the Apple developer account. Required.
 	KeyID, TeamID string

@@ -89,7 +89,7 @@ func (c *Client) request(ctx context.Context, n push.Notification) (*http.Reques
 }
 
 // responseError classifies an error response. The emulator returns 503 with the code "unavailable"
-// only before accepting a notification, so that response is NotDone.
+// only before accepting a notification, so that response has the outcome NotDone (not sent).
 func responseError(response *http.Response) error {
 	var problem struct {
 		Code   retryproof.Code `json:"code"`

@@ -45,7 +45,8 @@ type Journal interface {
 type Config struct {
 	// Clock provides timestamps and delays. Defaults to clock.System().
 	Clock clock.Clock
-	// Journal persists accepted notifications. If nil, they are kept in memory only.
+	// Journal persists the notifications that the emulator accepts. If nil, they are kept in memory
+	// only.
 	Journal Journal
 }
 
@@ -63,7 +64,8 @@ type Shown struct {
 	Alerts int64 `json:"alerts"`
 }
 
-// Totals holds counts across all devices.
+// Totals holds the numbers of displayed notifications and of alerts, summed over all emulated
+// devices.
 type Totals struct {
 	// Shown is the number of notifications displayed on all emulated devices.
 	Shown int64
@@ -72,8 +74,8 @@ type Totals struct {
 	Alerts int64
 }
 
-// Emulator is a push provider and its devices. It is safe for concurrent use, starts no
-// goroutines, and holds no lock during delays or journal writes.
+// Emulator is a fake push provider that tracks what each recipient's device displays. It is safe
+// for concurrent use, starts no goroutines, and holds no lock during delays or journal writes.
 type Emulator struct {
 	clock   clock.Clock
 	journal Journal
@@ -121,8 +123,8 @@ func New(ctx context.Context, config Config) (*Emulator, error) {
 }
 
 // Send accepts a notification and displays it on the device of n.To. The error has the outcome
-// NotDone for [FaultReject], invalid input and a canceled context, and Unknown for [FaultLoseReply]
-// and a failed journal write.
+// NotDone (not sent) for an injected [FaultReject], invalid input or a canceled context. It has the
+// outcome Unknown for an injected [FaultLoseReply] or a failed write to the [Journal].
 func (e *Emulator) Send(ctx context.Context, n push.Notification) error {
 	if err := Validate(n); err != nil {
 		return err
@@ -245,14 +247,16 @@ func (e *Emulator) Screen(to string) []Shown {
 	return out
 }
 
-// Totals returns the counts across all devices.
+// Totals returns the numbers of displayed notifications and of alerts, summed over all emulated
+// devices.
 func (e *Emulator) Totals() Totals {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.totals
 }
 
-// Validate reports all problems with n in one NotDone error with [retryproof.CodeInvalid].
+// Validate reports all invalid fields of n in one error, which has [retryproof.CodeInvalid] and the
+// outcome NotDone (not sent).
 func Validate(n push.Notification) error {
 	var problems []error
 	text := func(name, value string, limit int, required bool) {

@@ -8,7 +8,7 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// FaultKind is the type of an injected fault.
+// FaultKind is the type of failure that the emulator injects into a send.
 type FaultKind string
 
 const (
@@ -17,7 +17,7 @@ const (
 	FaultLoseReply FaultKind = "lose_reply"
 	// FaultReject makes the emulator reject the notification with a retryable error.
 	FaultReject FaultKind = "reject"
-	// FaultDelay accepts the notification after a delay.
+	// FaultDelay makes the emulator wait for Fault.Delay before it accepts the notification.
 	FaultDelay FaultKind = "delay"
 )
 
@@ -28,9 +28,10 @@ const maxDelay = 10 * time.Minute
 // send, and do not survive a restart.
 type Fault struct {
 	Kind FaultKind
-	// Next is the number of sends affected. Defaults to 1.
+	// Next is the number of upcoming sends into which the fault is injected. Defaults to 1.
 	Next int
-	// Delay postpones the send by up to ten minutes. Required for FaultDelay.
+	// Delay is how long the emulator waits before it handles an affected send, at most ten minutes.
+	// Required for FaultDelay.
 	Delay time.Duration
 	// To limits the fault to one recipient. Defaults to all recipients.
 	To string
@@ -87,8 +88,8 @@ func (e *Emulator) ClearFaults() {
 	e.faults = nil
 }
 
-// takeFault consumes one use of the first fault that matches the recipient. It returns the zero
-// Fault if none matches.
+// takeFault returns the first queued fault that applies to the given recipient, and decrements its
+// count of remaining sends. It returns the zero Fault if none matches.
 func (e *Emulator) takeFault(to string) Fault {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -43,7 +43,7 @@ type faultJSON struct {
 	To      string    `json:"to,omitempty"`
 }
 
-// Handler serves the provider over HTTP:
+// Handler serves the emulated push provider over HTTP:
 //
 //	POST   /send               {"to","replace_id","title","body"} → 204
 //	GET    /screen/{to}        the notifications on one device

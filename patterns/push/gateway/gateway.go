@@ -20,17 +20,20 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-// Client sends through a gateway. It is safe for concurrent use.
+// Client sends notifications through the HTTP API of an email or SMS gateway. It is safe for
+// concurrent use.
 type Client struct {
 	// URL is where messages are posted. Required.
 	URL string
-	// Token is the bearer token. Defaults to none.
+	// Token is the bearer token that authenticates requests to the email or SMS gateway. Defaults
+	// to none.
 	Token string
 	// HTTP sends the requests. Redirects are not followed. Defaults to a shared, pooled client.
 	HTTP *http.Client
 }
 
-// Send submits a notification. A 2xx response without a message ID is an unknown outcome.
+// Send posts a notification to the email or SMS gateway. A 2xx response without a message ID is
+// returned as an error with the outcome Unknown.
 func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
 	body, err := json.Marshal(map[string]string{"id": n.ID, "to": n.To, "title": n.Title, "body": n.Body})
 	if err != nil {
@@ -48,7 +51,8 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	return push.Receipt{}, push.StatusError(status, header, "")
 }
 
-// Find looks up a message by its Notification.ID. It implements delivery.Finder.
+// Find asks the email or SMS gateway whether it accepted the message with the given
+// Notification.ID. It implements delivery.Finder.
 func (c *Client) Find(ctx context.Context, id string) (push.Receipt, bool, error) {
 	receipt, status, header, err := c.do(
 		ctx,

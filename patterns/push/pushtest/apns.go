@@ -21,7 +21,7 @@ const (
 	App    = "com.example.shop"
 )
 
-// AppleKey generates an authentication key in .p8 format.
+// AppleKey generates an APNs authentication key in .p8 format.
 func AppleKey(t testing.TB) []byte {
 	t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -68,7 +68,8 @@ func ReadAPNs(r *http.Request) (Message, error) {
 		}))
 }
 
-// checkRules returns an error for each provider requirement that is not met.
+// checkRules returns an error that lists the push provider's requirements that a request violates.
+// rules maps each requirement's description to whether it is met.
 func checkRules(rules map[string]bool) error {
 	var errs []error
 	for what, ok := range rules { // order: every error is reported

@@ -25,7 +25,7 @@ type Browser struct {
 	auth []byte
 }
 
-// NewBrowser generates the keys of a subscription.
+// NewBrowser returns a fake browser with new keys for a Web Push subscription.
 func NewBrowser(t testing.TB) *Browser {
 	t.Helper()
 	b := &Browser{newKey(t), make([]byte, 16)}

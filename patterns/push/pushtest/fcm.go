@@ -25,7 +25,7 @@ type Google struct {
 	Rejects atomic.Bool
 }
 
-// NewGoogle starts a token server.
+// NewGoogle starts a fake Google OAuth token server.
 func NewGoogle(t testing.TB) *Google {
 	s := &Google{}
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -43,7 +43,8 @@ func NewGoogle(t testing.TB) *Google {
 	return s
 }
 
-// Account generates service account credentials in JSON format.
+// Account generates Google service account credentials, in JSON format, that obtain access tokens
+// from this fake server.
 func (s *Google) Account(t testing.TB) []byte {
 	t.Helper()
 	k, err := rsa.GenerateKey(rand.Reader, 2048)

@@ -1,5 +1,5 @@
-// Package pushtest is a conformance suite for push drivers. It runs them against a local server
-// that validates requests and injects faults.
+// Package pushtest is a conformance suite for push drivers, the clients of providers such as APNs
+// and FCM. It runs them against a local server that validates requests and injects faults.
 package pushtest
 
 import (
@@ -18,9 +18,9 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-// Driver is the push driver under test.
+// Driver is the push provider client under test, such as apns.Client.
 type Driver interface {
-	// Send submits a notification for one address.
+	// Send sends a notification to the device address n.To.
 	Send(ctx context.Context, n push.Notification) (push.Receipt, error)
 }
 
@@ -32,7 +32,7 @@ type Message struct {
 	Body  string `json:"body"`
 }
 
-// Response is a scripted HTTP response.
+// Response is an HTTP response for the fake provider to send.
 type Response struct {
 	Status int
 	Header map[string]string
@@ -52,17 +52,18 @@ type Rejection struct {
 // Provider describes the push service to test: how to open its driver, and how the fake server
 // reads requests and responds to them.
 type Provider struct {
-	// Open returns a driver connected to s and a valid device address.
+	// Open returns the driver under test, connected to s, and a valid device address to send to.
 	Open func(t *testing.T, s *httptest.Server) (d Driver, to string)
 	// Read decodes a request and reports every violation of the provider's requirements.
 	Read func(r *http.Request) (Message, error)
 	// Accepted is the response that the fake provider sends when it accepts a message.
 	Accepted Response
-	// Rejections lists the error responses to test.
+	// Rejections lists the provider's error responses to test, each with the error that the driver
+	// must return for it.
 	Rejections []Rejection
 }
 
-// Server is a fake provider with one device.
+// Server is a fake push provider that displays the messages it accepts on a single fake device.
 type Server struct {
 	*httptest.Server
 	provider Provider
@@ -126,7 +127,8 @@ func (s *Server) Reject(a Response) {
 	s.script(func(w http.ResponseWriter, _ *http.Request) bool { a.write(w); return false })
 }
 
-// DropResponse accepts the next message and closes the connection without responding.
+// DropResponse makes the server accept the next message and then abort the request without
+// responding.
 func (s *Server) DropResponse() {
 	s.script(func(http.ResponseWriter, *http.Request) bool { return true })
 }
@@ -158,7 +160,7 @@ func (s *Server) Want(t *testing.T, shown, alerts int) {
 	}
 }
 
-// Screen returns the displayed notifications in no particular order.
+// Screen returns the notifications displayed on the fake device, in no particular order.
 func (s *Server) Screen() []Message {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -169,7 +171,7 @@ func (s *Server) Screen() []Message {
 	return out
 }
 
-// Run runs the conformance suite for a driver.
+// Run runs the conformance suite against the push driver that p describes.
 func Run(t *testing.T, p Provider) {
 	for name, test := range map[string]func(*testing.T, *Server, Driver, push.Notification){ // order: parallel
 		"duplicate replaces the original notification": duplicate,

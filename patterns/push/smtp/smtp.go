@@ -1,6 +1,6 @@
-// Package smtp sends notifications as email. SMTP has neither idempotency keys nor replace IDs, so
-// the delivery.Policy determines how unknown outcomes are handled. All attempts use the same
-// Message-ID, which some mailboxes deduplicate.
+// Package smtp sends notifications as email. SMTP can neither deduplicate nor replace a message, so
+// delivery.Policy determines whether an email is sent again after an unknown outcome. All attempts
+// use the same Message-ID, which some mailboxes deduplicate.
 package smtp
 
 import (

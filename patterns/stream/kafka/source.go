@@ -60,8 +60,9 @@ const (
 	maxBuffered = 10_000
 )
 
-// NewSource returns a source for the topic in url, which has the format of [queuekafka.Open].
-// decode converts each message to an event. options override the client's defaults.
+// NewSource returns a source for the topic in url, such as kafka://host:9092/topic; see
+// [queuekafka.Open] for the format. decode converts each message to an event. options override the
+// Kafka client's defaults.
 func NewSource[E any](
 	url string,
 	decode func(queue.Message) stream.Event[E],

@@ -23,7 +23,8 @@ const (
 	// setupTimeout limits connecting and the queries that follow. It is long because creating a
 	// replication slot waits for open transactions.
 	setupTimeout = time.Minute
-	// silenceTimeout is how long an open connection may take to respond.
+	// silenceTimeout limits one Source.Read, so that a connection to an unresponsive server fails
+	// instead of hanging.
 	silenceTimeout = 10 * time.Second
 )
 

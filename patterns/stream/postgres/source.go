@@ -26,9 +26,10 @@ import (
 	"github.com/retryproof/retryproof/patterns/stream"
 )
 
-// Row is a row inserted into a published table. If the job's Program.Row cannot decode it, for
-// example after a schema change, it is kept as a dead letter until a later version can. Program.Row
-// should return [stream.ErrIgnored] for tables that it does not need.
+// Row is a row inserted into a table of the PostgreSQL publication. If the job's Program.Row cannot
+// decode it, for example after a schema change, it is kept as a dead letter until a later version
+// of the program can. Program.Row should return [stream.ErrIgnored] for tables that it does not
+// need.
 type Row struct {
 	Schema, Table string
 	// Columns holds values in PostgreSQL's text format. NULL columns are omitted.
@@ -161,8 +162,8 @@ func parse(at stream.Position) (pglogrepl.LSN, error) {
 	return lsn, nil
 }
 
-// slot returns the replication slot's status, creating the slot for a job without a checkpoint. It
-// returns an error if the WAL at the source's position is no longer available.
+// slot returns the replication slot's status, and first creates a missing slot if the job has no
+// checkpoint yet. It returns an error if the WAL at the source's position is no longer available.
 func (s *Source) slot(ctx context.Context) (Slot, error) {
 	slot, err := s.config.inspect(ctx, s.queries)
 	if err == nil && slot.Status == "" && s.next == 0 {

@@ -1,6 +1,6 @@
-// Package streamtest is a conformance suite for writers of a results table. Its crash scenarios
-// are in results.json, so that writers in other languages, such as payments/flink, can run them
-// too.
+// Package streamtest is a conformance suite for programs that write a stream job's results table.
+// Its crash scenarios are in results.json, so that programs in other languages, such as
+// payments/flink, can run them too.
 package streamtest
 
 import (
@@ -14,14 +14,14 @@ import (
 var script []byte
 
 // Writer is the implementation under test: a process that writes a stream job's results. A row is
-// formatted as "merchant day currency total count". Once another writer has taken over, its errors
-// must satisfy Table.Replaced.
+// formatted as "merchant day currency total count". Once another writer has taken over the table,
+// this writer's calls must fail with errors that satisfy Table.Replaced.
 type Writer interface {
 	// Start makes this writer the owner of the results table, like stream.Results.Start. run
 	// identifies one launch of the job, and attempt counts the restarts within it.
 	Start(run string, attempt int) error
-	// Restore rolls the results table back to a checkpoint. checkpoint is a value returned by
-	// Barrier, or 0 for none, and state holds all rows of that checkpoint.
+	// Restore rolls the results table back to a checkpoint. checkpoint is the value that Barrier
+	// returned when that checkpoint began, or 0 for none, and state holds all rows of that checkpoint.
 	Restore(checkpoint int64, state []string) error
 	Write(rows []string) error
 	// Barrier marks the start of checkpoint number id and returns the value that identifies it to
@@ -33,7 +33,7 @@ type Writer interface {
 type Table interface {
 	// Writer returns a new writer that has not started.
 	Writer() Writer
-	// Rows returns the published rows, sorted.
+	// Rows returns the rows currently in the results table, sorted.
 	Rows() []string
 	// Empty deletes all results and all records of earlier writers, as if the table were new.
 	Empty()

@@ -37,9 +37,10 @@ func (c *Core) CompleteChallenge(ctx context.Context, clientSecret string, passe
 	})
 }
 
-// OpenDispute disputes a charge, withdraws the funds and returns the dispute's ID. payment is the ID
-// of a PaymentIntent, or its payment_id metadata with or without the installation prefix. amount is
-// in minor units and defaults to the part that is not refunded. A charge can be disputed once.
+// OpenDispute disputes a charge, withdraws the funds and returns the dispute's ID. payment is the
+// ID of a PaymentIntent, or its payment_id metadata with or without the database ID prefix (ins_…).
+// amount is in minor units and defaults to the part that is not refunded. A charge can be disputed
+// once.
 func (c *Core) OpenDispute(ctx context.Context, payment string, amount int64) (id string, err error) {
 	err = c.change(ctx, c.intentOf(payment), func(k *call, w *writeRecord, now time.Time) error {
 		i := w.Intent

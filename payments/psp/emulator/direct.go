@@ -81,8 +81,8 @@ func withBackup(form url.Values, backup string) url.Values {
 	return form
 }
 
-// Find returns the PaymentIntents with the given reference, newest first. Search is eventually
-// consistent, so an empty result does not prove that no charge exists.
+// Find returns the PaymentIntents whose payment_id metadata equals reference, newest first. Search
+// is eventually consistent, so an empty result does not prove that no charge exists.
 func (d Direct) Find(ctx context.Context, reference string) ([]psp.Charge, error) {
 	form := url.Values{"query": {"metadata['" + referenceKey + "']:" + QuoteSearch(reference)}, "limit": {"100"}}
 	var out []psp.Charge
@@ -131,8 +131,8 @@ func (d Direct) Cancel(ctx context.Context, id string, reason psp.CancelReason) 
 }
 
 // Webhook verifies and parses a webhook, which must be signed within five minutes of now. The
-// result's Charge, Refund and Dispute are all empty for other event types, and for a charge without
-// a reference. Acknowledge such events with a 2xx status and ignore them.
+// result's Charge, Refund and Dispute are all empty if the event is about none of those, or about a
+// charge without payment_id metadata. Acknowledge such events with a 2xx status and ignore them.
 func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	if err := verify(d.Core.cfg.WebhookSecret, payload, header.Get(SignatureHeader), now); err != nil {
 		return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeUnauthorized, "invalid webhook signature", err)
@@ -238,8 +238,9 @@ func (d Direct) RetrieveRefund(ctx context.Context, id string) (psp.Refund, erro
 	return a.refund(false), nil
 }
 
-// FindRefunds returns the charge's refunds that have the given reference, newest first. Lists
-// are strongly consistent, but an empty result proves nothing while a request is in flight.
+// FindRefunds returns the charge's refunds that were created with the given
+// [psp.RefundRequest].Reference, newest first. Lists are strongly consistent, but an empty result
+// proves nothing while a request is in flight.
 func (d Direct) FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error) {
 	if reference == "" || chargeID == "" {
 		return nil, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "reference and charge ID are required"}
@@ -281,7 +282,8 @@ func (d Direct) ListDisputes(ctx context.Context, from, to time.Time, after stri
 	return window(ctx, d, "/v1/disputes", from, to, after, limit, apiObject.dispute)
 }
 
-// window returns one page of the objects created in [from, to).
+// window returns one page of the PaymentIntents, refunds or disputes at path that were created in
+// [from, to), converted by read, and the cursor of the next page.
 func window[T any](ctx context.Context, d Direct, path string, from, to time.Time, after string, limit int, read func(apiObject, bool) T) ([]T, string, error) {
 	size, err := psp.PageSize(limit)
 	if err != nil {
@@ -302,7 +304,8 @@ func window[T any](ctx context.Context, d Direct, path string, from, to time.Tim
 	return out, next, err
 }
 
-// list reads one page and returns the cursor of the next.
+// list returns one page of the list endpoint at path and the cursor of the next page, or "" if
+// there is none.
 func (d Direct) list(ctx context.Context, path string, form url.Values, after string, size int) ([]apiObject, string, error) {
 	form.Set("limit", strconv.Itoa(size))
 	if after != "" {

@@ -120,8 +120,8 @@ func (a reply) writeError() *retryproof.Error {
 	return out
 }
 
-// lookupError classifies a failed lookup. The outcome is always Unknown because the failure
-// is not evidence about the charge.
+// lookupError converts the error response to a read or cancel request into a *retryproof.Error. Its
+// outcome is always Unknown, because the failure does not show whether the card was charged.
 func (a reply) lookupError() error {
 	out := &retryproof.Error{Code: retryproof.CodeInvalid, Message: "the PSP returned " + strconv.Itoa(a.status) + " to request " + a.requestID}
 	switch {

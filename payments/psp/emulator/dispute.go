@@ -24,7 +24,8 @@ type dispute struct {
 	Created time.Time `json:"created"`
 }
 
-// held returns the amount that the dispute currently withholds from the account. d may be nil.
+// held returns the amount that the dispute currently withholds from the processor account's
+// balance. d may be nil.
 func (d *dispute) held() int64 {
 	if d == nil || d.Status == disputeInquiry || d.Status == disputeWon {
 		return 0
@@ -86,7 +87,8 @@ func (i *intent) renderDispute() *disputeJSON {
 	return j
 }
 
-// openDispute adds d to w.Intent and queues its webhooks. c.mu must be held.
+// openDispute attaches the dispute d to the PaymentIntent in w and queues the dispute's webhooks.
+// c.mu must be held.
 func (c *Core) openDispute(k *call, w *writeRecord, d dispute) {
 	i := w.Intent
 	d.ID, d.Seq = string(retryproof.Derive("dp", i.ID)), c.nextSeq()

@@ -152,7 +152,7 @@ func (c *Core) AddFaults(faults ...Fault) error {
 	return nil
 }
 
-// Faults returns the active rules, with Count set to the number of remaining uses.
+// Faults returns the active fault injection rules, with Count set to the number of remaining uses.
 func (c *Core) Faults() []Fault {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,10 +12,10 @@ import (
 
 // Journal is an append-only log of the emulator's state changes. Records are opaque.
 type Journal interface {
-	// Append returns nil once the record is durable. An error must mean that the record was not
-	// and will not be stored, so an implementation that loses a commit acknowledgement must check
-	// before returning. If the record was stored anyway, a retry with the same idempotency key
-	// replaces it instead of creating a duplicate.
+	// Append adds record to the journal and returns nil once it is durable. An error must mean that
+	// the record was not and will not be stored, so an implementation that loses a commit
+	// acknowledgement must check before returning. If the record was stored anyway, a retry of the
+	// API request with the same idempotency key replaces it instead of creating a duplicate.
 	Append(ctx context.Context, record []byte) error
 	// Replay calls f for each record in append order and returns the first error from f.
 	// f must not retain the slice.
@@ -77,7 +77,8 @@ type writeRecord struct {
 	Events      []event     `json:"events,omitempty"`
 }
 
-// reject makes the error f the response that is stored under the write's idempotency key.
+// reject sets the write's response to the error f. Retries with the same idempotency key receive
+// that error too.
 func (w *writeRecord) reject(f *failure) { w.Status, w.Body = f.status, f.body() }
 
 // webhookRecord records a successful webhook delivery.
@@ -86,7 +87,8 @@ type webhookRecord struct {
 	Delivered int    `json:"delivered"`
 }
 
-// methodRecord records a call to Core.SetMethod.
+// methodRecord is the journal record of a call to Core.SetMethod, which makes a payment method
+// approve or decline charges.
 type methodRecord struct {
 	Method      string `json:"method"`
 	DeclineCode string `json:"decline_code"`

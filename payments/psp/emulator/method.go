@@ -13,10 +13,10 @@ const defaultDecline = "generic_decline"
 // card is the behavior of a payment method. The zero value approves every charge.
 type card struct {
 	decline   string // the issuer's decline code, or "" to approve charges
-	challenge bool   // the card requires 3-D Secure, and any decline follows the challenge
+	challenge bool   // the card requires 3-D Secure; if it also declines, it does so after authentication
 	dispute   string // if set, each charge is disputed with this reason
 	inquiry   bool   // the card's disputes are inquiries, which move no money
-	refunds   Action // the fault applied to the card's refunds: Processing, FailLater or none
+	refunds   Action // how refunds behave: Processing (pending at first), FailLater, or "" (succeed)
 }
 
 // cardRefundDelay is how long after its creation a refund changes status, for the test cards whose

@@ -50,12 +50,14 @@ type intent struct {
 	ChargeID  string    `json:"charge_id,omitempty"`
 	ChargeKey string    `json:"charge_key,omitempty"`
 	ChargedAt time.Time `json:"charged_at,omitzero"`
-	// Refunded is the total of all refunds, including the failed ones listed in Returns.
+	// Refunded is the total amount of all refunds, including those that fail later, which are also
+	// listed in Returns.
 	Refunded int64      `json:"refunded,omitempty"`
 	Returns  []returned `json:"returns,omitempty"`
 }
 
-// returned is a refund amount that the bank returns at time At, which may be in the future.
+// returned is the amount of a failed refund and the time at which the bank returns it, which may be
+// in the future.
 type returned struct {
 	At     time.Time `json:"at"`
 	Amount int64     `json:"amount"`

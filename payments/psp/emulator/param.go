@@ -18,8 +18,8 @@ const (
 	maxMetadataValue = 500
 )
 
-// param is a parsed parameter: "metadata[payment_id]" is base metadata, key
-// payment_id; "expand[]" and "expand[0]" are base expand with the key "" or "0".
+// param is a form parameter name split at its brackets. "metadata[payment_id]" has the base
+// "metadata" and the key "payment_id"; "expand[]" has the base "expand" and an empty key.
 type param struct {
 	base, key string
 	nested    bool
@@ -200,5 +200,6 @@ func (f *form) limit() (int, *failure) {
 	return n, nil
 }
 
-// wantsCharge reports whether the request expands latest_charge.
+// wantsCharge reports whether the request asks for the full latest_charge object instead of its ID,
+// with Stripe's expand parameter.
 func (f *form) wantsCharge() bool { return len(f.expand) > 0 }

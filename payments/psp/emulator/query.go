@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// clause is one condition of a search: field, or metadata[field], equals value.
+// clause is one condition of a search query. It matches objects whose named field, or metadata key
+// if metadata is set, equals value.
 type clause struct {
 	field    string
 	metadata bool

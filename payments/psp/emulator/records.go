@@ -118,7 +118,8 @@ func (c *Core) RefundsAfter(n int) []RefundRecord {
 type WebhookRecord struct {
 	ID   string `json:"id"`
 	Type string `json:"type"`
-	// Expected and Delivered count scheduled and successful deliveries.
+	// Expected is how many times the webhook should be delivered, and Delivered is how many times
+	// it has been.
 	Expected  int `json:"expected"`
 	Delivered int `json:"delivered"`
 	// Failures counts failed attempts since the last delivery, in this process.

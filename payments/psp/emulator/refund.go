@@ -17,7 +17,8 @@ const (
 // refundKey is the metadata key that stores psp.RefundRequest.Reference.
 const refundKey = "refund_id"
 
-// Default codes for refund faults that have no DeclineCode.
+// The error codes of a refund that an injected fault rejects immediately (defaultRejection) or
+// fails later (defaultFailure), unless Fault.DeclineCode sets another.
 const (
 	defaultRejection = "charge_disputed"
 	defaultFailure   = "expired_or_canceled_card"
@@ -217,8 +218,9 @@ func (c *Core) applyRefundFault(k *call, r *refund, method string) {
 	}
 }
 
-// queueRefundEvents queues the webhooks for a refund. refund.created comes first, so that an
-// injected fault that affects only one webhook applies to an event that identifies the refund.
+// queueRefundEvents queues the webhooks for a refund. It queues refund.created first, so that a
+// fault injected for a single webhook hits that event and not charge.refunded, which does not
+// identify the refund.
 func (c *Core) queueRefundEvents(k *call, w *writeRecord, now time.Time) {
 	c.queueEvent(k, w, "refund.created", w.Refund.render(now), now)
 	if at := w.Refund.SettlesAt; !at.IsZero() {

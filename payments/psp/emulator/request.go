@@ -44,7 +44,8 @@ type Response struct {
 	Replayed bool
 }
 
-// fingerprint detects reuse of a key with different parameters.
+// fingerprint is a hash of a request, used to detect an idempotency key that is reused with
+// different parameters.
 type fingerprint = retryproof.Fingerprint
 
 func fingerprintOf(r Request) fingerprint {
@@ -62,7 +63,7 @@ type call struct {
 	fingerprint fingerprint
 	generation  int
 	form        *form
-	stored      *storedKey // response to replay, if any
+	stored      *storedKey // the response stored under the idempotency key, if the request is a retry
 	reserved    bool       // the idempotency key is marked as in use by this call
 	busy        string     // ID of the PaymentIntent that this call has locked
 	early       []string   // IDs of webhooks to deliver before responding
@@ -94,8 +95,8 @@ func (c *Core) Do(ctx context.Context, r Request) (Response, error) {
 	return c.reply(ctx, k, resp)
 }
 
-// arrive routes the request and applies the LoseRequest and RateLimited faults. For a write, it
-// then claims the idempotency key.
+// arrive finds the request's endpoint and applies any injected fault that drops or rate-limits the
+// request. For a POST, it then claims the idempotency key.
 func (c *Core) arrive(k *call) (*failure, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -123,8 +124,9 @@ func (c *Core) arrive(k *call) (*failure, error) {
 	return c.claim(k), nil
 }
 
-// claim checks the idempotency key to decide whether to replay, reject or execute a write.
-// c.mu must be held.
+// claim checks a POST request's idempotency key. It rejects the request, selects the stored
+// response to replay, or marks the key as in use so that the request can execute. c.mu must be
+// held.
 func (c *Core) claim(k *call) *failure {
 	if len(k.Key) > MaxKeyBytes {
 		return invalid("", "", "The Idempotency-Key is longer than 255 bytes.")
@@ -170,8 +172,8 @@ func (c *Core) claim(k *call) *failure {
 	return nil
 }
 
-// serve waits out any Delay fault set to BeforeEffect, and then serves a read, replays a stored
-// response or executes a write.
+// serve applies any injected delay that comes before execution. It then runs a GET request, or for
+// a POST returns the response stored under its idempotency key or executes it.
 func (c *Core) serve(ctx context.Context, k *call) (Response, error) {
 	defer c.release(k)
 	c.mu.Lock()
@@ -249,9 +251,9 @@ func (c *Core) execute(ctx context.Context, k *call) Response {
 	return Response{ID: k.id, Status: w.Status, Body: w.Body}
 }
 
-// plan builds the journal record of a POST request's changes and response, without applying it. If
-// it returns a failure, that error response is not stored under the idempotency key, so a retry
-// runs again.
+// plan computes a POST request's state changes and response as a journal record, without applying
+// them. If it returns an error response instead, that response is not stored under the idempotency
+// key, so a retry executes again.
 func (c *Core) plan(k *call, now time.Time) (*writeRecord, *failure) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

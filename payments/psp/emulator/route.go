@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// route is an API endpoint. parse validates the parameters. Then either read builds the response
-// or execute fills in the journal record; exactly one is set. All run with Core.mu held.
+// route is an API endpoint. Its parse function validates the parameters. Then either read builds
+// the response to a GET, or execute records the changes and response of a POST; exactly one of the
+// two is set. All three run with Core.mu held.
 type route struct {
 	operation Operation
 	id        string
@@ -175,8 +176,9 @@ func listIntents(c *Core, k *call, now time.Time) ([]byte, *failure) {
 	}.page(k)
 }
 
-// listing is the input of a list endpoint: all objects of one kind, and the candidates among them
-// to which the matches filter is applied. Both are sorted oldest first.
+// listing is the input of a list endpoint. all holds every object of one kind, and candidates is
+// the subset to consider, such as one payment's refunds. The endpoint returns the candidates for
+// which matches is true. Both slices are sorted oldest first.
 type listing struct {
 	kind            string
 	all, candidates []numbered
@@ -225,8 +227,8 @@ func (l listing) page(k *call) ([]byte, *failure) {
 	return encode(out), nil
 }
 
-// position returns where a page cursor, an object ID, falls in l.candidates: the number of
-// candidates older than that object. found is false if l.all has no such object.
+// position returns the index in l.candidates at which the object id, a page cursor, is or would be.
+// found is false if no such object exists in l.all.
 func (l listing) position(id string) (at int, found bool) {
 	for i := len(l.all) - 1; i >= 0 && id != ""; i-- {
 		if l.all[i].id == id {

@@ -117,13 +117,13 @@ type event struct {
 	Seq     int64           `json:"seq"`
 	Type    string          `json:"type"`
 	Due     time.Time       `json:"due"`
-	Times   int             `json:"times"` // deliveries to make: 1, or 2 for WebhookTwice, or 0 for WebhookNever
+	Times   int             `json:"times"` // how many times to deliver the webhook: 1, unless an injected fault makes it 0 or 2
 	Gap     time.Duration   `json:"gap,omitempty"`
 	Payload json.RawMessage `json:"payload"`
 
 	next      time.Time
 	delivered int
-	attempts  int // failures since the last successful delivery
+	attempts  int // failed delivery attempts since the last successful one
 	sending   bool
 	lastError string
 }

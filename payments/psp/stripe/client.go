@@ -83,18 +83,19 @@ func (c Config) validateURL() error {
 	return nil
 }
 
-// live reports whether the key charges real money: sk_live_…, rk_live_… (docs.stripe.com/keys).
+// live reports whether the API key is a live-mode key (sk_live_… or rk_live_…), which charges real
+// money (docs.stripe.com/keys).
 func (c Config) live() bool { return strings.Contains(c.APIKey, "_live_") }
 
-// String keeps the secrets out of logs.
+// String formats c without the API key and webhook secret, so that it is safe to log.
 func (c Config) String() string {
 	return fmt.Sprintf("stripe.Config{BaseURL: %q, Tolerance: %s}", c.BaseURL, c.Tolerance)
 }
 
-// GoString keeps the secrets out of %#v.
+// GoString formats c for %#v without the API key and webhook secret.
 func (c Config) GoString() string { return c.String() }
 
-// LogValue keeps the secrets out of slog.
+// LogValue formats c for slog without the API key and webhook secret.
 func (c Config) LogValue() slog.Value { return slog.StringValue(c.String()) }
 
 // Client charges cards. It is safe for concurrent use and keeps no state.
@@ -106,10 +107,11 @@ type Client struct {
 	tolerance time.Duration
 }
 
-// String keeps the secrets out of logs.
+// String returns only the type name, so that logging a Client does not reveal its secrets.
 func (c *Client) String() string { return "stripe.Client" }
 
-// GoString keeps the secrets out of %#v.
+// GoString returns only the type name, so that formatting a Client with %#v does not reveal its
+// secrets.
 func (c *Client) GoString() string { return c.String() }
 
 // New returns a client, or an error if cfg is invalid.

@@ -28,8 +28,9 @@ func (c *Client) ListDisputes(
 	return page(ctx, l, disputeOf, func(d psp.Dispute) string { return d.ID })
 }
 
-// disputeOf converts a dispute. Its status does not show whether funds have moved, so the amounts
-// come from its balance transactions (docs.stripe.com/api/disputes/object).
+// disputeOf converts a Stripe dispute to a psp.Dispute. A dispute's status does not show whether
+// funds have moved, so the amounts come from its balance transactions
+// (docs.stripe.com/api/disputes/object).
 func disputeOf(d *stripesdk.Dispute) psp.Dispute {
 	out := psp.Dispute{
 		ID:       d.ID,

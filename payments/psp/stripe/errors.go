@@ -23,8 +23,9 @@ import (
 // running. The outcome is Unknown. Retry with the same idempotency key.
 const CodeNoResponse retryproof.Code = "no-response"
 
-// declineOf converts a card error to a Charge. The PaymentIntent in the error takes precedence:
-// if it has succeeded or still can, the charge is not reported as Declined.
+// declineOf converts Stripe's card error to a declined Charge, and returns false for any other
+// error. If the PaymentIntent attached to the error has succeeded or still can, it returns that
+// state instead of Declined.
 func declineOf(err error, r psp.ChargeRequest) (psp.Charge, bool) {
 	var e *stripesdk.Error
 	if !errors.As(err, &e) || e.HTTPStatusCode != http.StatusPaymentRequired || e.Type != stripesdk.ErrorTypeCard {
@@ -171,7 +172,8 @@ func retryAfter(e *stripesdk.Error) time.Duration {
 	return time.Second
 }
 
-// lookupError sets the outcome to Unknown, because a failed lookup is not evidence about the charge.
+// lookupError sets the outcome of e, the error from reading a charge or refund, to Unknown. A
+// failed read does not show whether the charge or refund happened.
 func lookupError(e *retryproof.Error) error {
 	e.Outcome = retryproof.Unknown
 	if e.Code == CodeNoResponse || e.Code == retryproof.CodeUnavailable {

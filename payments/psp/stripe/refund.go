@@ -117,7 +117,8 @@ func (c *Client) FindRefunds(ctx context.Context, reference, chargeID string) ([
 	return out, nil
 }
 
-// checkLookup returns an error if ctx is done or id is empty.
+// checkLookup validates a request to read an object from Stripe. It returns an error if ctx is
+// done, or one with the message problem if id is empty.
 func checkLookup(ctx context.Context, id, problem string) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return &retryproof.Error{

@@ -37,7 +37,7 @@ type e2eResult struct {
 	CPURatio float64 `json:"cpu_ratio"`
 
 	// Backlog is the number of payments still waiting for their notification, and MemoryMB is the
-	// serve process's resident memory. Both are sampled after each quarter of --duration.
+	// resident memory of "retryproof serve". Both are sampled after each quarter of --duration.
 	Backlog  []int `json:"backlog"`
 	MemoryMB []int `json:"memory_mb"`
 }
@@ -86,8 +86,9 @@ func (c *Command) e2e(ctx context.Context, out cli.Output, store open.OpenedStor
 	return err
 }
 
-// baseline measures one-row commits for up to 3 seconds, after a warm-up that opens the
-// connections. It returns zero for stores other than SQLite and PostgreSQL.
+// baseline measures single-row INSERT transactions, against which the end-to-end result is
+// compared. It runs for up to 3 seconds, after a warm-up that opens the connections. It returns
+// zero for stores other than SQLite and PostgreSQL.
 func (c *Command) baseline(ctx context.Context, cpu cpuClock, kind string) (speed, error) {
 	table, err := openRaw(ctx, kind, c.Store, c.Clients)
 	if err != nil {

@@ -16,7 +16,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-const amount = 3000 // of every benchmark payment, in cents
+// amount is the amount of every benchmark payment, in cents.
+const amount = 3000
 
 func merchantID(client int) string { return "m" + strconv.Itoa(client) }
 
@@ -143,8 +144,8 @@ func (r *rig) subscriber(handle func(context.Context, *store.Tx, retryproof.Mess
 	return nil, errors.New("bench: Client.Tasks returned no consumer task for the subscription")
 }
 
-// creditMerchant makes the same writes as the payment service's subscriber: two ledger postings and
-// a pending notification.
+// creditMerchant is the inbox benchmark's message handler. It makes the same writes as the payment
+// service's subscriber: two ledger postings and a pending notification.
 func creditMerchant(_ context.Context, tx *store.Tx, m retryproof.Message) error {
 	now := time.Now()
 	notify.Add(tx, now, notify.Record{
@@ -162,8 +163,8 @@ func creditMerchant(_ context.Context, tx *store.Tx, m retryproof.Message) error
 
 func ignoreMessage(context.Context, *store.Tx, retryproof.Message) error { return nil }
 
-// syntheticQueue removes the broker from a measurement. It discards sent messages and generates a
-// new one for every Receive.
+// syntheticQueue is a fake queue that keeps the cost of a real broker out of a benchmark. It
+// discards sent messages and generates a new one for every Receive.
 type syntheticQueue struct {
 	prefix   string
 	groups   int

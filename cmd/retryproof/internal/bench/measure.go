@@ -32,7 +32,7 @@ func one(f func(ctx context.Context, client, n int) error) operation {
 	return func(ctx context.Context, client, n int) (int, error) { return 1, f(ctx, client, n) }
 }
 
-// speed holds the throughput, latency and CPU cost of an operation.
+// speed holds the throughput, latency and CPU cost that a benchmark measured.
 type speed struct {
 	PerSecond float64 `json:"per_second"`
 	P50ms     float64 `json:"p50_ms"`
@@ -81,8 +81,8 @@ func measure(ctx context.Context, cpu cpuClock, clients int, d time.Duration, op
 	}, err
 }
 
-// ratio returns a/b, or 0 if b was not measured (CPU time without /proc), because JSON cannot
-// represent infinity.
+// ratio returns a/b, or 0 if b is 0, because JSON cannot represent infinity. CPU times are 0 on
+// systems without /proc.
 func ratio(a, b float64) float64 {
 	if b == 0 {
 		return 0
@@ -98,12 +98,12 @@ func heap() float64 {
 	return float64(m.HeapAlloc)
 }
 
-// cpuClock reads the CPU time of this process and of a local PostgreSQL server. CPU time is much
-// less sensitive to other load on the machine than throughput is.
+// cpuClock reads the CPU time of the benchmarked process and of a local PostgreSQL server. CPU time
+// is much less sensitive to other load on the machine than throughput is.
 type cpuClock struct {
 	// server is the PID of PostgreSQL's main process (the postmaster), or 0 if it is unknown.
 	server int
-	// process is the PID whose CPU time is read. If it is empty, that of the current process is.
+	// process is the PID of the process to measure, or empty for the current process.
 	process string
 }
 
@@ -151,8 +151,8 @@ func (c cpuClock) now() time.Duration {
 // clockTick is the unit of CPU times in /proc on all Linux platforms that Go supports.
 const clockTick = 10 * time.Millisecond
 
-// processTime returns the CPU time of pid if it is a child of parent, and 0 otherwise. A parent of
-// -1 matches any process and includes the time of its exited children.
+// processTime returns the CPU time of process pid if it is a child of process parent, and 0
+// otherwise. If parent is -1, that check is skipped and the time includes pid's exited children.
 func processTime(pid string, parent int) time.Duration {
 	text, err := os.ReadFile("/proc/" + pid + "/stat")
 	if err != nil {

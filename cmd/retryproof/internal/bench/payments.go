@@ -21,17 +21,20 @@ import (
 // rig holds the database and queue that the benchmarks share, and builds the function that each one
 // measures. The card processor and push provider are stubs that return immediately.
 type rig struct {
-	db      store.DB
-	second  store.DB    // on PostgreSQL, a separate handle to db that models a second process
-	queue   queue.Queue // nil unless --queue is set
+	db store.DB
+	// second is the database handle for duplicate requests. On PostgreSQL it is opened separately
+	// from db, to simulate a second server process.
+	second  store.DB
+	queue   queue.Queue // the message broker given by --queue, or nil
 	clients int
 	runID   string // random prefix that keeps idempotency keys unique across benchmark runs
 }
 
 func (r *rig) key(client, n int) string { return fmt.Sprintf("%s-%d-%d", r.runID, client, n) }
 
-// prepare returns the operation that the named benchmark measures. The relay and workers benchmarks
-// consume a backlog of events, which prepare creates by sending payments for the duration fill.
+// prepare sets up the named benchmark and returns the function to measure. The "relay" and
+// "workers" benchmarks consume a backlog of events, which prepare creates by sending payments for
+// the duration fill.
 func (r *rig) prepare(ctx context.Context, name string, fill time.Duration) (operation, error) {
 	switch name {
 	case "once":
@@ -122,8 +125,8 @@ func (r *rig) pay(ctx context.Context, system *payments.System, client, n int) e
 	return nil
 }
 
-// untilEmpty turns step into an [operation] that ends a client's measurement, with errNoWork, as
-// soon as step processes nothing.
+// untilEmpty adapts step for a benchmark that drains a backlog. The returned function reports
+// errNoWork as soon as step processes nothing, which ends that benchmark client's measurement.
 func untilEmpty(step func(ctx context.Context, client int) (int, error)) operation {
 	return func(ctx context.Context, client, _ int) (int, error) {
 		done, err := step(ctx, client)

@@ -19,15 +19,15 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/proxy"
 )
 
-// proxyResult compares the proxy with httputil.ReverseProxy. The CPU time of each measurement covers
-// the client and the upstream too.
+// proxyResult is the output of the benchmark that compares "retryproof proxy" with
+// httputil.ReverseProxy. Each CPU time also includes the load generator and the upstream server.
 type proxyResult struct {
 	Store   string `json:"store"`
 	Clients int    `json:"clients"`
 
 	Direct    speed `json:"direct"`    // requests straight to the upstream, without a proxy
 	Reference speed `json:"reference"` // requests through a standard httputil.ReverseProxy
-	Plain     speed `json:"plain"`     // requests that retryproof proxy only passes through
+	Plain     speed `json:"plain"`     // requests that retryproof proxy forwards without deduplication
 	Keyed     speed `json:"keyed"`     // requests that retryproof proxy deduplicates by key
 
 	// CPURatio is the CPU time that retryproof proxy adds to a pass-through request, divided by
@@ -36,7 +36,8 @@ type proxyResult struct {
 }
 
 // proxyRounds is the number of rounds in the proxy benchmark. Each round briefly measures every
-// setup in turn, so that other load on the machine affects all of them alike.
+// setup (no proxy, httputil.ReverseProxy, retryproof proxy) in turn, so that other load on the
+// machine affects all of them alike.
 const proxyRounds = 10
 
 func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedStore) error {
@@ -118,7 +119,8 @@ func (c *Command) alternate(ctx context.Context, urls []string, results []*speed
 	return nil
 }
 
-// serveProxy runs the proxy with the server, limits and metrics that the proxy command uses.
+// serveProxy starts an in-process idempotency proxy in front of upstream, with the same HTTP
+// server, limits and metrics as "retryproof proxy".
 func serveProxy(ctx context.Context, upstream string, store open.OpenedStore) (address string, stop func(), err error) {
 	const file = "{upstream: {name: bench, url: %q}, routes: [{match: POST /keyed, anonymous: true}]}"
 	config, err := proxy.ParseConfig("bench", fmt.Appendf(nil, file, upstream))

@@ -19,11 +19,12 @@ type simResult struct {
 	Seeds     int     `json:"seeds"`
 	Payments  int     `json:"payments"`
 	PerSecond float64 `json:"per_second"`
-	// Calls and Steps are the simulated I/O calls and task switches per payment.
+	// Calls is the number of simulated I/O calls per payment, and Steps is the number of times per
+	// payment that the simulator switches between tasks.
 	Calls float64 `json:"calls_per_payment"`
 	Steps float64 `json:"steps_per_payment"`
-	// SwitchesPerSecond is the simulator's rate of task switches with a task that only yields, as a
-	// baseline. Ratio is the rate while simulating payments, divided by that baseline.
+	// SwitchesPerSecond is a baseline: how often per second the simulator can switch to a task that
+	// does no work. Ratio is the switch rate while simulating payments, divided by that baseline.
 	SwitchesPerSecond float64 `json:"bare_switches_per_second"`
 	Ratio             float64 `json:"ratio"`
 	// HeapMiB is the size of the live Go heap after the last simulation.

@@ -18,26 +18,29 @@ import (
 // streamResult is the output of bench stream.
 type streamResult struct {
 	Store string `json:"store"`
-	// PerSecond is the number of distinct events processed per CPU second, including checkpoints.
+	// PerSecond is the number of distinct events that the stream job processes per second of CPU
+	// time, including the time spent writing checkpoints.
 	PerSecond float64 `json:"events_per_cpu_second"`
 	OpenIDs   int     `json:"open_ids"`
 	BytesOfID float64 `json:"bytes_per_id"`
-	// LoadMS is the time in milliseconds that the daily totals job takes to start from a checkpoint
-	// that holds OpenIDs event IDs for deduplication.
+	// LoadMS is the time in milliseconds that the job computing merchants' daily totals takes to load
+	// a checkpoint of event IDs kept for deduplication. OpenIDs is the number of those IDs.
 	LoadMS   float64         `json:"start_with_ids_ms"`
 	Restores []restoreResult `json:"restores"`
 }
 
-// restoreResult is the time that the daily totals job takes to restart after a crash.
+// restoreResult is the time that the stream job computing merchants' daily totals takes to restart
+// after a crash.
 type restoreResult struct {
-	// Total is the number of stored results (daily totals). Since is how many of them were written
-	// after the last checkpoint.
+	// Total is the number of daily totals that the stream job had stored when it crashed. Since is
+	// how many of them were written after its last checkpoint.
 	Total int     `json:"results"`
 	Since int     `json:"written_since_checkpoint"`
 	MS    float64 `json:"ms"`
 }
 
-// syntheticSource is a stream source of synthetic payments. A limit of 0 means unlimited.
+// syntheticSource generates payment events for the stream benchmark. Its limit field is the number
+// of events to generate, or 0 for no limit.
 type syntheticSource struct {
 	n, limit, merchants int
 	start               time.Time
@@ -133,8 +136,8 @@ func (c *Command) stream(ctx context.Context, out cli.Output, opened open.Opened
 	return nil
 }
 
-// openIDs is the number of event IDs that the daily totals job must remember for deduplication
-// during the benchmark. That many events fall within the job's two-hour deduplication window.
+// openIDs is the number of event IDs that the benchmarked stream job must remember for
+// deduplication: that many generated events fall within its two-hour deduplication window.
 const openIDs = 1_000_000
 
 func (c *Command) streamSpeed(ctx context.Context, db store.DB, r *streamResult) error {
@@ -180,8 +183,9 @@ func (c *Command) streamSpeed(ctx context.Context, db store.DB, r *streamResult)
 	return err
 }
 
-// restoreTime returns the milliseconds that the daily totals job takes to restart after a crash.
-// The job has total results stored, of which since were updated after its last checkpoint.
+// restoreTime returns the milliseconds that the benchmarked stream job takes to restart after a
+// crash. total is the number of results that it has stored, and since is how many of them were
+// updated after its last checkpoint.
 func restoreTime(ctx context.Context, db store.DB, total, since int) (float64, error) {
 	name, horizon := fmt.Sprintf("restore-%d-%d", total, since), time.Second // loading IDs is measured separately
 	// Keep all events on one day, so that the later ones update checkpointed results.
@@ -226,8 +230,8 @@ func restoreTime(ctx context.Context, db store.DB, total, since int) (float64, e
 	return startTime(ctx, db, source, name, horizon)
 }
 
-// startTime returns the milliseconds that the daily totals job takes to start from its checkpoint.
-// It takes the fastest of ten starts, to filter out machine noise.
+// startTime returns the milliseconds that the benchmarked stream job takes to start from its
+// checkpoint. It takes the fastest of ten starts, to filter out machine noise.
 func startTime(ctx context.Context, db store.DB, source *syntheticSource, name string, horizon time.Duration) (float64, error) {
 	best := time.Hour
 	for range 10 {

@@ -148,8 +148,9 @@ func (t *traffic) pay(ctx context.Context, i int, due time.Time) error {
 	return t.deliverWebhooks(ctx, 64)
 }
 
-// deliverWebhooks delivers all but the newest keep webhooks. Holding those back makes a webhook
-// arrive after its payment has committed, as it usually does in production.
+// deliverWebhooks sends the stub card processor's queued webhooks to the payment service, oldest
+// first, until only keep of them remain. Holding those back makes a webhook arrive after its
+// payment has committed, as it usually does in production.
 func (t *traffic) deliverWebhooks(ctx context.Context, keep int) error {
 	for len(t.webhooks) > keep {
 		select {
@@ -166,7 +167,8 @@ func (t *traffic) deliverWebhooks(ctx context.Context, keep int) error {
 	return nil
 }
 
-// post sends a request and retries it while the service reports overload.
+// post sends a POST request to the payment service and retries it while the response is 429, 503 or
+// 409.
 func (t *traffic) post(ctx context.Context, path string, header http.Header, body string) error {
 	ctx, cancel := context.WithTimeout(ctx, e2ePatience)
 	defer cancel()
@@ -228,8 +230,8 @@ func (t *traffic) charge(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(intent)
 }
 
-// push is the stub push provider's handler. It records the latency of the payment whose order ID
-// ends the notification's text.
+// push is the stub push provider's handler. It takes the order ID from the last word of the
+// notification's text, and records that payment's latency from request to notification.
 func (t *traffic) push(w http.ResponseWriter, r *http.Request) {
 	var n struct{ Body string }
 	_ = json.NewDecoder(r.Body).Decode(&n) // a malformed one counts as unexpected

@@ -161,8 +161,8 @@ func (p *prober) hint(got response) string {
 	return "correct the request, or pass --success if this response means success"
 }
 
-// measureStep waits for the side effects of the request in s, and returns how much the side effect
-// counter has changed from before, its reading before that request.
+// measureStep waits for the side effects of the request in s, and returns how much they changed the
+// count of side effects. before is the count taken before that request.
 func (p *prober) measureStep(ctx context.Context, s sample, before reading) (float64, error) {
 	unique := s.request.unique
 	patience := p.shortWait()
@@ -263,8 +263,8 @@ func (p *prober) learnID(taken []sample) error {
 	return nil
 }
 
-// idRank ranks a response field as a candidate for the record ID; lower is better. It prefers
-// shallow fields, and among those the one named id.
+// idRank ranks how likely the response field f is to hold the created record's ID; lower is more
+// likely. It prefers the least nested fields, and among those the one named id.
 func idRank(f field) int {
 	rank := 2 * strings.Count(f.path, ".")
 	if snakeCase(f.name) != "id" {

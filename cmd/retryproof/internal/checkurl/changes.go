@@ -15,7 +15,8 @@ import (
 // different keys. Each first sends the changed request as a control, because a rejection proves
 // nothing about keys if that request is invalid anyway.
 
-// maxVariants is the maximum number of request fields that the other-body experiment changes.
+// maxVariants is the maximum number of request fields that are changed, one at a time, to test
+// whether the server detects an idempotency key that is reused for a different request.
 const maxVariants = 40
 
 // variant is a way to change one part of the request, such as one body field, to test how the
@@ -28,8 +29,9 @@ type variant struct {
 	unique bool // the variant gives the {unique} placeholder a new value
 }
 
-// variants returns one way to change the request for each body field and query parameter, and one
-// for --other-body. It leaves out ignored fields and the one that holds the idempotency key.
+// variants returns the changes used to test a reused idempotency key: one for each body field and
+// query parameter, and one that replaces the body with --other-body. It skips the fields named by
+// --ignore-field and the one that holds the key.
 func (r *recipe) variants() []variant {
 	var all []variant
 	if r.OtherBody != "" {
@@ -65,8 +67,8 @@ func (r *recipe) variants() []variant {
 	return all
 }
 
-// valid reports whether the server accepts the changed request when it has a new idempotency key.
-// That request may have a side effect, so the caller must call t.reset afterwards.
+// valid reports whether the server accepts a request with the change v and a new idempotency key.
+// That request may have a side effect, so the caller must restart the count with t.reset.
 func (t *trial) valid(ctx context.Context, v variant) (bool, error) {
 	if v.unique {
 		return true, nil
@@ -129,9 +131,9 @@ func otherBody(ctx context.Context, t *trial) error {
 }
 
 // reuseKey sends a request, then sends it again with the change v and the same idempotency key, and
-// returns the second response. If the server rejects the changed request, the original must still
-// be replayed. unnoticed is true if the server reported success for a significant change without
-// executing it.
+// returns the second response. If the server rejects the changed request, a retry of the original
+// must still return its result. unnoticed is true if the server reported success without executing
+// the changed request, although the change matters.
 func reuseKey(ctx context.Context, t *trial, v variant) (got response, unnoticed bool, err error) {
 	when := "a request with a reused key and a changed " + v.name
 	r := t.request()
@@ -177,17 +179,17 @@ func reuseKey(ctx context.Context, t *trial, v variant) (got response, unnoticed
 }
 
 // ignoresKey resends the finished request r with a new idempotency key, and reports whether it
-// succeeds without evidently creating another record. If so, the server may deduplicate by the
-// field that holds {unique} instead of by the key.
+// succeeds with no sign of a second record. If so, the server may deduplicate not by the key but by
+// the request field that holds the {unique} placeholder, such as an order number.
 func ignoresKey(ctx context.Context, t *trial, r request, first response) bool {
 	got, err := t.attempt(ctx, r.withKey(uuid.NewString()), "the same body with a new key")
 	same, known := t.sameRecord(ctx, first, got)
 	return err == nil && got.ok() && (same || !known)
 }
 
-// significant reports whether the server was wrong to ignore the change v to a request and replay
-// the first result. For changes that may be harmless, such as a new timestamp, it records a note
-// and returns false.
+// significant reports whether v, a change to a retried request, matters enough that the server was
+// wrong to ignore it and replay the first result. For changes that may be harmless, such as a new
+// timestamp, it adds a note to the report and returns false.
 func (t *trial) significant(v variant, first, got response) bool {
 	echoed := slices.ContainsFunc(first.fields, func(f field) bool { return f.echoes(v.field) })
 	switch {
@@ -226,10 +228,10 @@ func reuseKeyConcurrently(ctx context.Context, t *trial, v variant) error {
 	return t.reset(ctx)
 }
 
-// overlap sends a request at the same time as a changed copy, and verifies that they get different
-// records. It catches a server that stores results correctly but wrongly merges concurrent
-// requests, for example because their bodies are equal. If counted is set, it also verifies that
-// there were two side effects.
+// overlap sends a request at the same time as a copy modified by change, and verifies that they
+// create different records. It catches a server that stores results correctly but wrongly merges
+// concurrent requests, for example because their bodies are equal. If counted is set, it also
+// verifies that there were two side effects.
 func overlap(ctx context.Context, t *trial, change func(request) request, counted bool, what string) error {
 	when := what + ", sent while the first request was running"
 
@@ -311,9 +313,9 @@ func newKey(ctx context.Context, t *trial) error {
 	return t.reset(ctx)
 }
 
-// hasBusinessKey reports whether the server rejects a different request that has a new idempotency
-// key but reuses r's value for the {unique} placeholder. That value then identifies the order, like
-// an invoice number.
+// hasBusinessKey reports whether the server treats the field that holds the {unique} placeholder as
+// a unique business ID, like an invoice number. It does if it rejects a different request that has
+// a new idempotency key but the same value in that field as r.
 func hasBusinessKey(ctx context.Context, t *trial, r request) (bool, error) {
 	for _, v := range t.variants() {
 		if v.unique || v.field.perAttempt() || !t.contains(uniqueMark) {

@@ -119,7 +119,8 @@ func (c *Command) prober(out cli.Output) (*prober, error) {
 	}, nil
 }
 
-// checkOwnership rejects a remote target unless --i-own-this names its origin.
+// checkOwnership returns an error if u is on a remote host and the user has not confirmed owning it
+// with --i-own-this. The check's requests have real side effects.
 func (c *Command) checkOwnership(u *url.URL) error {
 	if c.DryRun || cli.Loopback(u.Hostname()) || strings.TrimSuffix(c.IOwnThis, "/") == origin(u) {
 		return nil

@@ -16,8 +16,8 @@ import (
 
 var word = regexp.MustCompile(`[\w-]+`)
 
-// locates reports whether the Location header of the response got points to the record that the
-// response first describes.
+// locates reports whether got's Location header points to the same record as the earlier response,
+// first.
 func locates(got, first response) bool {
 	at := got.location()
 	if at == "" {
@@ -316,9 +316,9 @@ func trimZeros(number string) string {
 	return strings.TrimSuffix(strings.TrimRight(number, "0"), ".")
 }
 
-// executed reports whether got comes from a new execution and is not a replay of the earlier
-// response, first. It compares record IDs, or else looks for an extra side effect, so the caller
-// must have verified all earlier side effects.
+// executed reports whether the server ran the request again to produce got, instead of replaying
+// the earlier response, first. It compares record IDs, or else looks for an extra side effect, so
+// the caller must have verified the count of all earlier side effects.
 func (t *trial) executed(ctx context.Context, first, got response) (bool, error) {
 	if same, known := t.sameRecord(ctx, first, got); known {
 		return !same, nil

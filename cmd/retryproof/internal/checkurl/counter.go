@@ -27,14 +27,14 @@ type counterKind int
 
 const (
 	noCounter counterKind = iota
-	// byTotal compares the total number of records before and after a request, so traffic from
-	// other clients disturbs it.
+	// byTotal counts a request's side effects as the change in the server's total number of records,
+	// so traffic from other clients distorts the count.
 	byTotal
-	// byRecord attributes side effects to a request by counting the records in the --count list
-	// that contain the value that the request sent for the {unique} placeholder.
+	// byRecord counts a request's side effects as the records listed at the --count URL that contain
+	// the random value that the request sent in place of {unique}.
 	byRecord
-	// byFilter attributes side effects to a request by substituting its {unique} value in --count,
-	// --select or --count-command, which then count only that request's records.
+	// byFilter counts a request's side effects with a query for just its records: the random value
+	// that it sent in place of {unique} is substituted in --count, --select or --count-command.
 	byFilter
 )
 
@@ -44,10 +44,11 @@ type counter struct {
 	kind counterKind
 	// step is how much one request changes the count, such as 2 for double-entry rows.
 	step float64
-	// idle is the longest time for which the count has been watched, with no requests sent, to
-	// detect traffic from other clients.
+	// idle is the longest time for which the checker has paused its requests and watched the count of
+	// side effects, to detect traffic from other clients.
 	idle time.Duration
-	lag  time.Duration // the longest delay seen between a response and its side effect
+	// lag is the longest observed delay from a response until its side effect appeared in the count.
+	lag time.Duration
 }
 
 // reading is the result of one query of the side effect counter (--count or --count-command).
@@ -75,8 +76,8 @@ func (p *prober) countedBy() string {
 	return "response IDs"
 }
 
-// counterHint is the advice appended to errors when the count of records does not match the
-// requests that were sent.
+// counterHint is the advice appended to errors when the number of records on the server under test
+// cannot be explained by the checker's own requests.
 const counterHint = "if the list at the --count URL is paginated, cached or changed by other clients, " +
 	"select a total (--select '$.total'), filter the list (--count '/orders?item={unique}') or use --count-command"
 
@@ -216,9 +217,9 @@ func selectRecords(body any, selector string) (reading, error) {
 	return r, nil
 }
 
-// countable picks what to count in a --count response when --select is not set: a numeric member
-// such as "total", or else the object's only array or only member. It returns false if there is
-// none.
+// countable picks what to count in the JSON object that the --count URL returned, if --select is
+// not set: a numeric member such as "total", or else the object's only array or only member. It
+// returns false if there is none.
 func countable(object map[string]any) (any, bool) {
 	for _, name := range []string{"total", "total_count", "totalCount", "count"} {
 		if total, ok := object[name].(float64); ok {
@@ -291,8 +292,9 @@ func (p *prober) settled(ctx context.Context, unique string) (reading, error) {
 	return last, err
 }
 
-// await polls until done returns true or patience has passed; a timeout is not an error. It records
-// in p.counter.lag the longest time that a side effect has taken to appear.
+// await polls until done returns true or the timeout patience has passed, which is not an error.
+// Callers wait for a side effect to appear, so it keeps the longest successful wait in
+// p.counter.lag.
 func (p *prober) await(ctx context.Context, patience time.Duration, done func() (bool, error)) error {
 	began := now()
 	for polls, pause := 0, 10*time.Millisecond; ; polls, pause = polls+1, min(pause*3/2, time.Second) {

@@ -152,7 +152,8 @@ func fileOr(text, dir string) (string, error) {
 // bytes as the first attempt.
 const boundary = "retryproof-7d1c0b5e9a3f4862"
 
-// multipartBody encodes fields in the syntax of curl's -F, followed by literal name=value fields.
+// multipartBody builds a multipart/form-data body. Each of fields has the syntax of curl's -F
+// option; each of literals is a name=value pair whose value is sent as it is.
 func multipartBody(fields, literals []string, dir string) (string, error) {
 	var b strings.Builder
 	for i, field := range slices.Concat(fields, literals) {

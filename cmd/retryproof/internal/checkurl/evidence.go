@@ -56,10 +56,10 @@ func (p *prober) try(ctx context.Context, e experiment) (*trial, error) {
 	}
 }
 
-// reproduces reports whether earlier runs of the experiment confirm the wrong side effect count m.
-// Their counts must be too high or too low like m's. Traffic from other clients disturbs the
-// experiment at random steps, so confirmation takes one earlier wrong count at the same step, or
-// two at any steps.
+// reproduces reports whether earlier runs of the experiment confirm m, a wrong count of side
+// effects. Only counts that are wrong in the same direction as m qualify. Other clients' traffic
+// can cause a wrong count at a random step of the experiment, so confirmation takes one earlier
+// wrong count at the same step as m, or two at any steps.
 func (m *miscount) reproduces(earlier []*miscount) bool {
 	alike := 0
 	for _, e := range earlier {
@@ -90,10 +90,10 @@ func (t *trial) run(ctx context.Context, e experiment) error {
 	return t.finish(ctx)
 }
 
-// confirm double-checks err if it is a server defect inferred from responses, and returns the error
-// to report. If too many side effects were counted, it adds their number to the defect's
-// description. A failed retry is not reported as a defect if an ordinary request fails too, for
-// example because a token has expired.
+// confirm double-checks err if it describes a defect of the server under test, and returns the
+// error to report. If there were too many side effects, it adds their number to the description. A
+// failed retry is not reported as a defect if a new, ordinary request fails too, for example
+// because the bearer token has expired.
 func (t *trial) confirm(ctx context.Context, err error) error {
 	var f *finding
 	if !errors.As(err, &f) {
@@ -121,9 +121,10 @@ func (t *trial) confirm(ctx context.Context, err error) error {
 	return f
 }
 
-// checkCounter returns an error if an unreliable side effect counter could explain the wrong count
-// m. The counter must stay constant while nothing is sent, and must count one ordinary request
-// correctly. recurrence is the time within which other traffic would show again, if it caused m.
+// checkCounter returns an error if m, a wrong count of side effects, could be the fault of --count
+// or --count-command and not of the server. The count must stay constant while nothing is sent, and
+// must reflect one ordinary request correctly. recurrence estimates how long to watch the idle
+// count to detect traffic from other clients.
 func (p *prober) checkCounter(ctx context.Context, m *miscount, recurrence time.Duration) error {
 	unreliable := func(problem string) error {
 		return fatalf("%s, but the count is unreliable, because %s: %s", m.Error(), problem, counterHint)
@@ -173,9 +174,9 @@ func (p *prober) checkCounter(ctx context.Context, m *miscount, recurrence time.
 	return err
 }
 
-// listsNewest reports whether a page of the --count list shows the newest records, and enough of
-// them for one experiment: the page has at least ten records, and this trial created its first or
-// last one.
+// listsNewest reports whether records, one page from the --count URL, shows the newest records and
+// enough of them for one experiment: there are at least ten, and the current experiment created the
+// first or the last.
 func (t *trial) listsNewest(records []string) bool {
 	const minPage = 10
 	if len(records) < minPage {

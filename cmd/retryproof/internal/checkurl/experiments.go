@@ -13,7 +13,7 @@ import (
 type experiment struct {
 	Code string `json:"code"`
 	Sent string `json:"sent"`
-	// Impact is what a failure of this experiment means for a customer, Fix is how to correct the
+	// Impact describes how customers are harmed if the API fails this test, Fix is how to correct the
 	// server, and Source is the URL of the specification or article that requires the behaviour.
 	Impact string `json:"harm"`
 	Fix    string `json:"mend"`

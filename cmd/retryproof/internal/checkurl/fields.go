@@ -156,8 +156,8 @@ func xmlFields(body string) []field {
 	return fields
 }
 
-// alternatives maps values such as currency codes to different valid ones. field.changed uses it
-// where changing a single character would make the request invalid.
+// alternatives maps request values, such as "USD", to different valid ones, such as "EUR".
+// field.changed uses it for values that would become invalid if one character were changed.
 var alternatives = map[string]string{
 	"true": "false", "false": "true",
 	"USD": "EUR", "EUR": "USD", "GBP": "USD", "JPY": "USD", "CAD": "USD", "AUD": "USD", "INR": "USD",
@@ -205,9 +205,9 @@ func snakeCase(name string) string {
 	return strings.Trim(nonWord.ReplaceAllString(name, "_"), "_")
 }
 
-// Patterns that classify fields by their conventional names. The checker needs them because a
-// server's behaviour cannot show whether a field describes the order itself or only one attempt to
-// place it. Users can add other per-attempt fields with --ignore-field.
+// Patterns that classify request and response fields by their conventional names. The checker needs
+// them because a server's behaviour cannot show whether a field, such as a timestamp, may differ
+// between attempts of one request. Users can name more such fields with --ignore-field.
 var (
 	// perAttempt matches the names of fields, such as request_id or timestamp, that may differ
 	// between a request and its retry, or between their responses.

@@ -33,8 +33,8 @@ func (r request) withoutKey() request {
 }
 
 // collide sends two different requests, a and b, whose idempotency keys a server might confuse.
-// accepted reports whether a was accepted. If b was then not executed, collision describes its
-// response.
+// accepted reports whether the server accepted a. If it then did not execute b, collision describes
+// its response to b; otherwise collision is empty.
 func collide(
 	ctx context.Context, t *trial, a, b request, when string,
 ) (accepted bool, collision string, err error) {

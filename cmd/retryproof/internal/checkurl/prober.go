@@ -59,7 +59,8 @@ type request struct {
 	unique, key string
 }
 
-// request returns the configured request with a new idempotency key and a new {unique} value.
+// request returns the request to test, with a new idempotency key and a new random value for the
+// {unique} placeholder.
 func (p *prober) request() request {
 	r := request{
 		url:    p.URL,
@@ -184,11 +185,11 @@ func (r response) retryAfter() time.Duration {
 	return d
 }
 
-// wait is how long a request with an unknown outcome is retried.
+// wait returns how long to keep retrying a request whose outcome is unknown: --wait or its default.
 func (p *prober) wait() time.Duration { return cmp.Or(p.Wait, defaultWait) }
 
-// shortWait returns how long to wait for the side effect or the replay of a request that has
-// already succeeded. It is --wait if that is set, and is otherwise derived from measured delays.
+// shortWait returns how long to wait, after a request has succeeded, for its side effect to appear
+// or for a retry to return its result. It is --wait if set, or else derived from measured delays.
 func (p *prober) shortWait() time.Duration {
 	return cmp.Or(p.Wait, min(defaultWait, 5*time.Second+10*(p.latency+p.counter.lag)))
 }

@@ -46,18 +46,20 @@ type recipe struct {
 	// sources records where each setting was given, keyed by its name in a recipe file.
 	sources map[string]source
 
-	// target and the fields below it are the parsed forms of URL, ID and the response rules. They
-	// are set by validate.
+	// target and the fields below it are the parsed forms of the settings URL, ID, Success,
+	// InProgress and Rejected. They are set by validate.
 	target                        *url.URL
 	idPath                        *jsonpath.Path
 	success, inProgress, rejected rules
 }
 
-// source records where a setting was given, for error messages.
+// source records where the user gave a setting, in a flag or at a line of a YAML recipe file, so
+// that error messages can point to it.
 type source struct {
 	// label prefixes errors about the setting: a flag name, or FILE:LINE:COLUMN and the field name.
 	label string
-	// items holds the error prefix of each item, if the setting is a list in a recipe file.
+	// items is set if the setting is a list in a YAML recipe file. It holds each item's position in
+	// the file, to prefix errors about that item.
 	items []string
 	dir   string // the directory against which relative file names are resolved
 }
@@ -66,7 +68,8 @@ func (r *recipe) errorf(field, format string, args ...any) error {
 	return fmt.Errorf("%s: %w", r.sources[field].label, fmt.Errorf(format, args...))
 }
 
-// itemError returns err prefixed with the place where item i of the list setting field was given.
+// itemError prefixes err with the flag or file position from which item i of a list setting came.
+// field is the setting's name.
 func (r *recipe) itemError(field string, i int, err error) error {
 	if items := r.sources[field].items; i < len(items) {
 		return fmt.Errorf("%s: %w", items[i], err)
@@ -158,7 +161,8 @@ func (c *Command) override(r *recipe) error {
 	return nil
 }
 
-// assign stores a flag's value in target, and reports whether the flag was given.
+// assign stores value, which comes from a command-line flag, in the setting that target points to.
+// If the flag was not given, it keeps the setting and returns false.
 func assign(target, value any) (given bool, err error) {
 	switch target := target.(type) {
 	case *string:

@@ -35,8 +35,8 @@ const notSelected = "not selected"
 type gap struct {
 	Code string `json:"code,omitempty"`
 	What string `json:"reason"`
-	// Flag is the command-line flag that would enable the missing test. It is empty if the
-	// experiment does not apply to this API.
+	// Flag is the command-line flag that the user must add for the skipped test to run. It is empty
+	// if the test does not apply to this API.
 	Flag string `json:"flag,omitempty"`
 }
 
@@ -56,7 +56,7 @@ type result struct {
 	// Severity is the severity (error or warning) of the defect that the experiment found. It is
 	// empty if there was none.
 	Severity check.Severity `json:"severity,omitempty"`
-	// Observed describes the incorrect behaviour that was seen.
+	// Observed describes what the server did wrong in this experiment.
 	Observed string `json:"came,omitempty"`
 	// Skipped is the reason the experiment did not run.
 	Skipped string `json:"skipped,omitempty"`
@@ -108,7 +108,7 @@ type report struct {
 	NotTested []gap    `json:"not_tested"`
 
 	failed  []string // the names of the experiments that make the check fail
-	printed int      // the number of Results that printNew has already processed
+	printed int      // how many of Results the progress output has already covered
 }
 
 func (r *report) add(res result) {
@@ -177,8 +177,8 @@ func (r *report) finish(p *prober, stopped error) {
 	}
 }
 
-// err returns the error that determines the command's exit code: nil for a pass, and otherwise a
-// failure or an inconclusive error.
+// err returns the error that determines the command's exit code: nil if the API passed, a plain
+// error if it failed, and a [cli.InconclusiveError] if the check could not decide.
 func (r *report) err() error {
 	switch r.Outcome {
 	case outcomeFail:

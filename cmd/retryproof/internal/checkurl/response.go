@@ -91,8 +91,8 @@ func (r response) reportsError() bool {
 // conventions describes how the server under test normally responds, as learned from the ordinary
 // requests that precede the experiments.
 type conventions struct {
-	// sample is the first ordinary request that was sent, with its response and time. Later
-	// responses are compared with it.
+	// sample is the first ordinary request sent before the experiments, with its response and its
+	// time. Later responses are compared with that response.
 	sample struct {
 		request
 		response
@@ -100,8 +100,9 @@ type conventions struct {
 	}
 	latency time.Duration // the shortest response time of an ordinary request
 
-	// idField is the path of the response field that holds the record ID, and idInLocation is set
-	// if the ID is in the Location header instead. Both are zero if --id is set or no ID was found.
+	// idField is the path of the response field detected to hold the created record's ID, and
+	// idInLocation is set if the ID is in the Location header instead. Both are zero if the user gave
+	// the path with --id, or if no ID was found.
 	idField      string
 	idInLocation bool
 

@@ -73,8 +73,8 @@ func (t *trial) together(ctx context.Context, requests []request) ([]response, e
 	return responses, all.Wait()
 }
 
-// staggered sends r and then 12 copies of it at even intervals. The copies are spread between from
-// and to, which are fractions of the server's measured response time.
+// staggered sends r and then 12 duplicates of it at even intervals. from and to bound the
+// duplicates' delays, as fractions of the server's measured response time.
 func (t *trial) staggered(ctx context.Context, r request, from, to float64) ([]response, error) {
 	const copies = 12
 
@@ -95,12 +95,11 @@ func (t *trial) staggered(ctx context.Context, r request, from, to float64) ([]r
 	return responses, all.Wait()
 }
 
-// fraction returns f times the server's measured response time.
+// fraction returns the server's measured response time multiplied by f.
 func (p *prober) fraction(f float64) time.Duration { return time.Duration(f * float64(p.latency)) }
 
-// agree retries r, which has already received the responses in earlier, until it succeeds. It
-// verifies that all successful responses report the same result and that r had exactly one side
-// effect.
+// agree retries r until it succeeds, and verifies that r had exactly one side effect and that all
+// successful responses report the same result. earlier holds the responses to previous attempts.
 func (t *trial) agree(
 	ctx context.Context, r request, earlier []response, when string, patience time.Duration,
 ) error {
@@ -130,7 +129,8 @@ func (t *trial) agree(
 	return t.verify(ctx, when)
 }
 
-// likeness scores how much a response resembles the response to an ordinary request.
+// likeness scores how closely got resembles the server's response to an ordinary first request. The
+// highest score picks the original among the responses to a request and its duplicates.
 func (p *prober) likeness(got response) (score int) {
 	for _, f := range p.sample.fields {
 		if same, ok := fieldAt(got.fields, f.path); ok {
@@ -232,14 +232,14 @@ func concurrentKeys(ctx context.Context, t *trial) error {
 // moment is a point in the life of a request at which a fault is injected.
 type moment struct {
 	name string
-	// reached blocks until the request gets to this moment, or until its context ends because the
-	// response has arrived.
+	// reached blocks until the request in flight gets to the point at which to inject the fault, or
+	// until the context ends because the response has arrived.
 	reached func(context.Context)
 }
 
-// moments returns the points in a request at which to inject a fault: the given fractions of the
-// response time, when the side effect becomes visible (if it can be counted), and when the response
-// arrives.
+// moments returns the points during a request at which to inject a fault: after each given fraction
+// of the measured response time, when the request's side effect becomes visible (if side effects
+// can be counted), and when the response arrives.
 func (t *trial) moments(fractions ...float64) []moment {
 	var all []moment
 	for _, f := range fractions {
@@ -313,8 +313,8 @@ func interrupt(ctx context.Context, t *trial, how delivery, when string, later b
 }
 
 // equivalent sends a request and retries it with a change that should not matter, such as new
-// tracing headers. The retry must return the same record. If the retry fails, that is an error if
-// severe is set, and otherwise a warning.
+// tracing headers. The retry must return the same record. If the retry fails, it reports a server
+// defect if severe is set, and otherwise a warning.
 func equivalent(ctx context.Context, t *trial, change func(request) request, when string, severe bool) error {
 	r := t.request()
 	first, err := t.create(ctx, r)

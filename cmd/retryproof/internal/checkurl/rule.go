@@ -69,7 +69,7 @@ func (r rule) matches(got response) bool {
 	return json.Unmarshal(got.body, &body) == nil && len(r.filter.Select(body)) > 0
 }
 
-// cover2xx reports whether any rule can match a 2xx response.
+// cover2xx reports whether any of the user's response rules in rs can match a 2xx status.
 func (rs rules) cover2xx() bool {
 	return slices.ContainsFunc(rs, func(r rule) bool {
 		return len(r.statuses) == 0 || slices.ContainsFunc(r.statuses, func(s string) bool { return s[0] == '2' })

@@ -8,9 +8,9 @@ import (
 
 // This file has the experiments that use one key as another caller or on another URL.
 
-// control verifies that the request is still valid after change, such as the use of another
-// caller's credentials, by sending it with a new idempotency key. counted reports whether --count
-// or --count-command saw its side effect; they may cover only one caller's records.
+// control verifies that the server accepts a request modified by change, such as one with another
+// caller's credentials, when it has a new idempotency key. counted reports whether --count or
+// --count-command saw its side effect; they may cover only one caller's records.
 func (t *trial) control(ctx context.Context, change func(request) request, flag string) (counted bool, err error) {
 	got, err := t.attempt(ctx, change(t.request()), "a request with "+flag)
 	if err != nil {
@@ -27,13 +27,13 @@ func (t *trial) control(ctx context.Context, change func(request) request, flag 
 	return counted, t.reset(ctx)
 }
 
-// scope describes a request from another caller or to another URL, for which the server must keep
-// idempotency keys separate from those of the original request.
+// scope describes a way to resend a request as another caller or to another URL. The server must
+// not treat that request as a retry, even though it has the same idempotency key.
 type scope struct {
 	change     func(request) request
 	flag, when string
-	// stranger is set if the request comes from another caller, who must not see the original
-	// request's record.
+	// stranger is set if the idempotency key is reused by a different caller, who must not see the
+	// record that the original request created.
 	stranger bool
 }
 
@@ -130,8 +130,8 @@ func otherURL(ctx context.Context, t *trial) error {
 	return scope{change: change, flag: "--other-url", when: "a request to another URL with the same key"}.separate(ctx, t)
 }
 
-// credentials returns a map from the name of each header that authenticates the request to "".
-// Passing it to withHeaders removes those headers.
+// credentials returns the request's authentication headers, each with an empty value. Passing the
+// map to withHeaders removes those headers from a request.
 func (r *recipe) credentials() map[string]string {
 	found := map[string]string{}
 	for name, value := range r.Headers { // order: independent

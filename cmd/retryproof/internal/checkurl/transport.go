@@ -35,9 +35,11 @@ func newTransport(config *tls.Config, timeout time.Duration) transport {
 	return transport{dial: new(net.Dialer).DialContext, tls: config, timeout: timeout}
 }
 
-// delivery modifies how a request is sent. The zero value sends it normally.
+// delivery holds options that delay or break the sending of a request, to simulate network faults.
+// The zero value sends it normally.
 type delivery struct {
-	// beforeLastByte is called when all but the last byte has been written.
+	// beforeLastByte is called when all but the last byte of the request has been written. It can
+	// block to delay the request's completion.
 	beforeLastByte func()
 	// truncate disconnects in the middle of the request body.
 	truncate bool
