@@ -33,9 +33,10 @@ type Config struct {
 	// [Operation] never runs again, even after its result has expired. Defaults to 30 days.
 	Retention time.Duration
 
-	// OperationRetention is how long the input of a finished [Operation] is stored, along with its
-	// result if that is at most 8 KiB. The operation's key and state are kept forever. The value
-	// must be at least Retention. Defaults to 90 days, or to Retention if that is longer.
+	// OperationRetention is how long the input of a finished [Operation] (an external call) is
+	// stored, along with its result if that is at most 8 KiB. The operation's key and state are
+	// kept forever. The value must be at least Retention. Defaults to 90 days, or to Retention if
+	// that is longer.
 	OperationRetention time.Duration
 
 	// InboxRetention is how long the IDs of handled messages are stored. It must exceed the time for
@@ -46,21 +47,21 @@ type Config struct {
 	// Defaults to 10 seconds.
 	Timeout time.Duration
 
-	// ClockSkew is the largest expected difference between the clocks of two replicas. When an
-	// attempt's lease on a request expires, another attempt waits this much longer before it takes
-	// the request over. Defaults to 1 second.
+	// ClockSkew is the largest expected difference between the clocks of two replicas of the
+	// service. When an attempt's lease on a request expires, another attempt waits this much longer
+	// before it takes the request over. Defaults to 1 second.
 	ClockSkew time.Duration
 
-	// KeyStore is an optional second database, such as Valkey, that caches the results of
-	// operations and their claims (the records of which attempt holds an idempotency key). If it is
-	// down or loses data, the main database alone detects duplicates. [Client.Run] does not prune
-	// it, so use a store that expires rows itself.
+	// KeyStore is an optional second database, such as Valkey, that caches the result of each
+	// [Operation] and which attempt holds its idempotency key. If it is down or loses data, the
+	// main database alone detects duplicates. [Client.Run] does not prune it, so use a store that
+	// expires rows itself.
 	KeyStore store.DB
 
 	// StrongClaims makes KeyStore, rather than the main database, decide which attempt holds an
-	// idempotency key. Set it if several Regions each write to their own replica of the main
-	// database. KeyStore must then be linearizable across Regions, as etcd is, and no operation
-	// runs while it is down.
+	// idempotency key. Set it if the service runs in several cloud regions that each write to their
+	// own replica of the main database. KeyStore must then be linearizable across regions, as etcd
+	// is, and no [Operation] runs while it is down.
 	StrongClaims bool
 
 	// FingerprintSecrets are optional HMAC keys for the stored fingerprints (hashes) of requests.
@@ -74,7 +75,8 @@ type Config struct {
 	// plain hashes. A retry whose secret has been removed gets [CodeUnavailable] and does not run.
 	FingerprintSecrets []string
 
-	// Outbox tunes how events are sent to Queue.
+	// Outbox tunes how published events are sent from the outbox table to the message broker,
+	// Config.Queue.
 	Outbox OutboxConfig
 
 	// Propagator carries trace context from the publisher of an event to its subscribers. The
@@ -134,17 +136,19 @@ type Observer interface {
 	Observe(Observation)
 }
 
-// Observation describes one step of the client's work. Component, Name and Event have few distinct
-// values and are suitable as metric labels.
+// Observation describes one step of a [Client]'s work, such as replaying a result or sending an
+// event, for an [Observer]. Component, Name and Event have few distinct values and are suitable as
+// metric labels.
 type Observation struct {
 	// Component is the part of the client that did the work: "once" ([Once]), "operation" (an
 	// [Operation]), "outbox" (sending events) or "inbox" (handling messages).
 	Component string
 
-	// Name is the name of the operation or subscription, if any.
+	// Name is the name of the [Operation] or subscription that the observation is about, if any.
 	Name string
 
-	// Event names what happened, as a metric label. For "once" and "operation":
+	// Event names what happened, as a metric label. When Component is "once" (a call to [Once]) or
+	// "operation" (an external call):
 	//
 	//	first           the request runs for the first time
 	//	replay          a duplicate got the stored result
@@ -178,7 +182,7 @@ type Observation struct {
 	// delivery expired before it was acknowledged).
 	Event string
 
-	// ID identifies the request, event or message.
+	// ID identifies the request, event or message that the observation is about.
 	ID string
 }
 

@@ -131,24 +131,26 @@ func (c *Client[Tx]) Discard(ctx context.Context, subscription, id string) error
 	return err
 }
 
-// Stats describes the backlog of one service.
+// Stats describes the backlog of one service: its unsent events, unhandled messages, dead letters
+// and operations that await an operator's review.
 type Stats struct {
 	OutboxEvents      int64     // number of events committed but not yet sent
 	OldestEventAt     time.Time // time of the oldest unsent event; zero if there is none
 	OutboxDeadLetters int64
 	InboxDeadLetters  int64
 
-	// Conflicts counts the operations that await an operator's review in package admin because
-	// their record contradicts other evidence, such as a provider's response.
+	// Conflicts counts the external calls that await an operator's review (see package admin)
+	// because their recorded outcome contradicts other evidence, such as a provider's response.
 	Conflicts int64
 
 	// ConsumerLag is the number of unhandled messages of the client's slowest subscription (see
-	// [Client.Lag]), or -1 if the broker did not respond. Without a Config.Queue, it covers every
-	// subscription stored for the service.
+	// [Client.Lag]), or -1 if the broker did not respond. If the database serves as the queue
+	// (Config.Queue is nil), it covers all of the service's subscriptions, not only this client's.
 	ConsumerLag int64
 }
 
-// Stats counts the service's unsent events, unhandled messages, dead letters and open conflicts.
+// Stats counts the service's unsent events, unhandled messages, dead letters, and external calls
+// whose recorded outcome is contradicted and awaits an operator's review.
 func (c *Client[Tx]) Stats(ctx context.Context) (Stats, error) {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
@@ -183,8 +185,8 @@ func (c *Client[Tx]) Lag(ctx context.Context, subscription string) (int64, error
 	return c.lag(ctx, c.inbox(subscription).Name())
 }
 
-// lag returns the number of unhandled messages of the named consumer, including those that were
-// queued in the database before Config.Queue was set.
+// lag returns the number of unhandled messages of the named consumer, including any left in the
+// database-backed queue from before the service switched to a broker (Config.Queue).
 func (c *Client[Tx]) lag(ctx context.Context, name string) (int64, error) {
 	n, err := c.source().Lag(ctx, name)
 	if err != nil || c.local != nil {

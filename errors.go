@@ -55,16 +55,16 @@ const (
 	// key is still running.
 	CodeInProgress = core.CodeInProgress
 
-	// CodeVoid ("void", 409) means that the idempotency key was voided: no request with it has
-	// taken effect, and none can run.
+	// CodeVoid ("void", 409) means that the idempotency key was voided (blocked from use): no
+	// request with it has taken effect, and none can run.
 	CodeVoid = core.CodeVoid
 
 	// CodeStateChanged ("state-changed", 409) means that the resource's current state does not
 	// allow the request, as when refunding a declined payment.
 	CodeStateChanged = core.CodeStateChanged
 
-	// CodeOtherRegion ("other-region", 409) means that the caller belongs to another Region of a
-	// multi-Region service, and must send the request there.
+	// CodeOtherRegion ("other-region", 409) means that the service runs in several cloud regions
+	// and another one serves this caller, which must send the request there.
 	CodeOtherRegion = core.CodeOtherRegion
 
 	// CodeResultExpired ("result-expired", 410) means that the request succeeded, but its result is
@@ -93,8 +93,8 @@ const (
 	// misconfiguration.
 	CodePermanent = core.CodePermanent
 
-	// CodeTooLate ("too-late", 503) means that the request waited in a queue until its deadline had
-	// passed, so this attempt did not run.
+	// CodeTooLate ("too-late", 503) means that the request reached its deadline before it could
+	// start, so this attempt did not run.
 	CodeTooLate = core.CodeTooLate
 
 	// CodeUnavailable ("unavailable", 503) means that a dependency, such as the database, is down.
@@ -122,9 +122,9 @@ func CodeOf(err error) Code { return core.CodeOf(err) }
 // effect and never will. cause may be nil.
 func Reject(code Code, message string, cause error) error { return core.Reject(code, message, cause) }
 
-// CheckExternalCall returns an error (NotDone, [CodePermanent]) if ctx carries a database
-// transaction, because a rollback could not undo a call to an external service. Clients of external
-// services should check it before each call.
+// CheckExternalCall returns an error with the outcome [NotDone] and the code [CodePermanent] if ctx
+// carries a database transaction, because a rollback could not undo a call to an external service.
+// Clients of external services should check it before each call.
 func CheckExternalCall(ctx context.Context) error {
 	if !core.InTransaction(ctx) {
 		return nil

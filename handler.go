@@ -21,7 +21,7 @@ type batchCall[Tx any] struct {
 	batch  *inbox.Batch
 
 	messages []Message
-	contexts []context.Context // for each message, the context that its middleware passed to next
+	contexts []context.Context // for each message, its context as the middleware passed it on
 }
 
 var (

@@ -14,16 +14,16 @@ import (
 	"github.com/retryproof/retryproof/internal/engine"
 )
 
-// storedInput caches the encoded and decoded input of the current Runner.Do call, to avoid decoding
-// it again. Other code, such as recovery, passes a nil *storedInput.
+// storedInput caches an operation's input, both encoded and decoded, during a Runner.Do call, to
+// avoid decoding it again. Outside Do, as in background recovery, the *storedInput is nil.
 type storedInput[In any] struct {
 	data  []byte
 	value In
 }
 
-// of returns the input stored in the operation's record g, which is the first attempt's input. A
-// retry's own input is not used: it may differ in fields outside the fingerprint, and providers
-// reject an idempotency key that is repeated with other parameters.
+// of returns the input that the operation's first attempt stored in g, its database record. A
+// retry's own input is not used: it may differ in fields that the fingerprint does not cover, and
+// providers reject an idempotency key that is reused with different parameters.
 func (s *storedInput[In]) of(g engine.Guard) (In, error) {
 	if s != nil && bytes.Equal(s.data, g.Input) {
 		return s.value, nil
@@ -42,9 +42,9 @@ func decodeInput[In any](data []byte) (In, error) {
 var errNoRepeat = errors.New("the provider call cannot be repeated safely because Operation.RetryFor " +
 	"is zero or has elapsed, or Recovery.RetryInline is set")
 
-// call runs Operation.Call and classifies its result. It uses a reply saved by an earlier attempt
-// instead, if there is one. It returns errNoRepeat if the call would be a repetition that
-// Operation.RetryFor does not allow.
+// call runs Operation.Call, or reuses a reply saved by an earlier attempt, and returns the outcome.
+// If repeat is set, it returns errNoRepeat instead of calling when Operation.RetryFor is zero or
+// has elapsed.
 func (r *Runner[Tx, In, Reply, Out]) call(ctx context.Context, g engine.Guard, input *storedInput[In], repeat bool) (engine.Finding, error) {
 	if g.SavedReply != nil {
 		return r.restore(g.SavedReply)
@@ -63,8 +63,8 @@ func (r *Runner[Tx, In, Reply, Out]) call(ctx context.Context, g engine.Guard, i
 	return r.finding("call", input, reply, err)
 }
 
-// query makes one recovery attempt for the operation g: it repeats Operation.Call if that is safe,
-// and falls back to Operation.Lookup.
+// query makes one attempt to learn the outcome of the unfinished operation g. It repeats
+// Operation.Call if that is safe, and falls back to Operation.Lookup.
 func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) (engine.Finding, error) {
 	callErr := errNoRepeat
 	if !r.op.Recovery.RetryInline || g.SavedReply != nil {
@@ -99,8 +99,9 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 	return f, nil
 }
 
-// finding converts the reply and error of Call or Lookup to an engine.Finding: a success, a
-// permanent failure or a mismatch. Any other error establishes no outcome and is returned as it is.
+// finding classifies the result of Operation.Call or Operation.Lookup as a success, a permanent
+// failure, or a mismatch between the provider's record and the operation's input. Any other error
+// leaves the outcome unknown and is returned unchanged.
 func (r *Runner[Tx, In, Reply, Out]) finding(source string, input *storedInput[In], reply Reply, err error) (engine.Finding, error) {
 	f := engine.Finding{Source: source, State: engine.Unknown}
 	if mismatch, ok := errors.AsType[*MismatchError](err); ok {
@@ -180,8 +181,8 @@ func (r *Runner[Tx, In, Reply, Out]) hook(input *storedInput[In], state engine.S
 	}
 }
 
-// withResult returns a commitFunc that runs hook and returns result as the operation's stored
-// result. It returns nil if hook is nil.
+// withResult returns a commitFunc that runs hook and then returns result, the bytes to store as the
+// operation's result. It returns nil if hook is nil.
 func withResult(hook engine.Hook, result []byte) commitFunc {
 	if hook == nil {
 		return nil
@@ -196,8 +197,9 @@ type savedReply struct {
 	Failure *Failure `json:"failure,omitempty"`
 }
 
-// saveReply encodes reply as a savedReply. It returns nil if encoding would lose data, as is common
-// for the types of an SDK. Recovery then has to query the provider again.
+// saveReply encodes a provider's reply so that it can be stored and committed later. It returns nil
+// if encoding would lose data, as is common for SDK types; recovery must then query the provider
+// again.
 func saveReply[Reply any](reply Reply) []byte {
 	data, err := encode("reply", reply)
 	if err != nil || codec.Check[Reply]() != nil || codec.CheckUntyped(reply) != nil {

@@ -78,9 +78,9 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 
 // Propagator carries trace context from [Client.Publish] to the handlers of [Client.Subscribe].
 //
-// The default propagator copies the W3C headers "traceparent" and "tracestate" unchanged. They pass
-// from an HTTP request served by package idempotency, or from a message being handled, to the
-// events that its handler publishes.
+// The default propagator copies the W3C headers "traceparent" and "tracestate" unchanged from an
+// incoming HTTP request or message to the events that its handler publishes. For HTTP, the request
+// must be served through package idempotency.
 type Propagator interface {
 	// Inject adds the trace context of ctx to headers, under lowercase names.
 	Inject(ctx context.Context, headers map[string]string)
@@ -111,8 +111,8 @@ func (c *Client[Tx]) headersOf(ctx context.Context, e Event) map[string]string {
 
 func (c *Client[Tx]) outbox() outbox.Records { return outbox.In(c.db, c.config.Service) }
 
-// warnIfUnsent logs a warning if this client has published events but has neither a Config.Queue
-// nor a subscription, and no other process has relayed them for a minute.
+// warnIfUnsent logs a warning if events have waited in the outbox for a minute and this client
+// publishes events but has nowhere to send them: neither a Config.Queue nor a subscription.
 func (c *Client[Tx]) warnIfUnsent(ctx context.Context) error {
 	if c.config.Queue != nil || !c.published.Load() || len(c.subscriptions()) > 0 {
 		return nil

@@ -22,7 +22,7 @@ type Record[In any] struct {
 	// idempotency key was voided before any request used it.
 	Input In
 
-	Reference string // the provider's ID, such as a charge ID, once the state is final
+	Reference string // the provider's ID for the result, such as a charge ID; set once State is final
 	Attempts  int    // retries so far, by background recovery or by the client
 	CreatedAt time.Time
 	UpdatedAt time.Time
@@ -65,8 +65,9 @@ func (r *Runner[Tx, In, Reply, Out]) Get(ctx context.Context, id ID) (Record[In]
 	return newRecord[In](g)
 }
 
-// Unresolved returns up to limit PENDING and UNKNOWN records, in the order in which recovery is due.
-// A record whose input cannot be decoded is returned without it, along with an error.
+// Unresolved returns up to limit PENDING and UNKNOWN records, ordered by when background recovery
+// is due to handle them. A record whose input cannot be decoded is returned without it, along with
+// an error.
 func (r *Runner[Tx, In, Reply, Out]) Unresolved(ctx context.Context, limit int) ([]Record[In], error) {
 	if err := checkLimit(limit); err != nil {
 		return nil, err
@@ -104,23 +105,25 @@ type ReportResult string
 
 // The possible results of [Runner.Report].
 const (
-	// ReportApplied means that the report finished the operation.
+	// ReportApplied means that [Runner.Report] stored the reported outcome as the operation's final
+	// result.
 	ReportApplied ReportResult = "applied"
 
 	// ReportDuplicate means that a report with the same EventID was already received.
 	ReportDuplicate ReportResult = "duplicate"
 
-	// ReportConflict means that the report contradicts the operation's record. A conflict is
-	// recorded for an operator to review in package admin.
+	// ReportConflict means that the outcome passed to [Runner.Report] contradicts the operation's
+	// stored record. The conflict is saved for an operator to review with package admin.
 	ReportConflict ReportResult = "conflict"
 
-	// ReportIgnored means that the report changed nothing, because it agrees with the operation's
-	// record or states no final outcome.
+	// ReportIgnored means that [Runner.Report] changed nothing, because the reported outcome agrees
+	// with the operation's stored record or is not final.
 	ReportIgnored ReportResult = "ignored"
 )
 
-// Report finishes a PENDING or UNKNOWN operation with a reported outcome, running Commit or Abort
-// as usual. It returns [CodeNotFound], and records nothing, if there is no such operation.
+// Report finishes a PENDING or UNKNOWN operation with an outcome that the provider announced, in a
+// webhook for example. It runs Operation.Commit for a success and Operation.Abort for a failure. It
+// returns [CodeNotFound], and records nothing, if there is no such operation.
 func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id ID, report Report[Reply]) (ReportResult, error) {
 	if err := cmp.Or(CheckExternalCall(ctx), checkName("Report.Source", report.Source)); err != nil {
 		return "", err
@@ -159,24 +162,27 @@ func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id ID, report R
 
 // Resolution is an operator's decision about an unknown outcome.
 type Resolution[Reply any] struct {
-	// State is StateSucceeded, StateFailed, or StateVoid if the call never reached the provider.
+	// State is the outcome that the operator decided on: StateSucceeded, StateFailed, or, if the call
+	// never reached the provider, StateVoid.
 	State State
 
-	Reply   Reply    // the provider's reply, passed to Commit if State is StateSucceeded
+	Reply   Reply    // the provider's reply, passed to Operation.Commit if State is StateSucceeded
 	Failure *Failure // the error that retries get if State is StateFailed; optional
 
 	Actor  string // the operator who decided; required, at most 200 bytes
 	Reason string // the evidence for the decision; required, at most 1,000 bytes
 }
 
-// Resolve records an operator's decision on the outcome of an UNKNOWN operation, and runs its
-// Commit or Abort. If the provider contradicts the decision later, a conflict is recorded.
-// Repeating a resolution is harmless. If the provider has reported a success and only Commit is
-// failing, resolving as VOID is rejected, and resolving as FAILED records a conflict.
+// Resolve records an operator's decision on the outcome of an UNKNOWN operation, and runs
+// Operation.Commit or Operation.Abort accordingly. If the provider contradicts the decision later,
+// a conflict is recorded for review. Repeating a resolution is harmless. If the operation is
+// UNKNOWN only because Commit keeps failing after the provider reported success, resolving it as
+// VOID is rejected, and resolving it as FAILED records a conflict.
 //
-// It returns [CodeNotFound], [CodeStateChanged] if the operation is final or its request is still
-// running, or [CodeInProgress] if the resolution is FAILED or VOID and recovery is calling the
-// provider at that moment. A PENDING operation whose process has crashed counts as UNKNOWN.
+// It returns [CodeNotFound] if there is no such operation, [CodeStateChanged] if the operation is
+// final or its request is still running, or [CodeInProgress] if the resolution is FAILED or VOID
+// and recovery is calling the provider at that moment. A PENDING operation whose process has
+// crashed counts as UNKNOWN.
 func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id ID, resolution Resolution[Reply]) error {
 	err := errors.Join(
 		CheckExternalCall(ctx),

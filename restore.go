@@ -13,10 +13,11 @@ import (
 // a restore from backup or an asynchronous failover. Until it is recreated, [Runner.Void] would
 // wrongly void its key, and [Runner.Do] would treat a retry as new.
 //
-// Restore stores the input and runs Prepare, but does not call the provider. Finish the operation
-// with [Runner.Report], or leave it to recovery. createdAt is when the provider first received the
-// request. Operation.RetryFor counts from that time, so the call is not repeated after the provider
-// has expired its idempotency key.
+// Restore stores the input and runs Operation.Prepare, but does not call the provider. Finish the
+// operation with [Runner.Report], or leave it to background recovery. createdAt is when the
+// provider first received the request. The period in which the call may be retried
+// (Operation.RetryFor) starts then, so the call is not repeated after the provider has expired its
+// idempotency key.
 //
 // It reports false, and changes nothing, if the request has a record. It is safe to repeat.
 func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope Scope, in In, createdAt time.Time) (bool, error) {

@@ -23,9 +23,10 @@ type Runner[Tx, In, Reply, Out any] struct {
 	resolver *engine.Resolver
 }
 
-// Define registers an operation and adds its recovery to [Client.Run]. Call it at start-up in every
-// replica. name has the same syntax as Config.Service. It is part of the key that the provider
-// receives, so it must never change. The error names every invalid field.
+// Define registers an operation and adds the background task that recovers its interrupted requests
+// to [Client.Run]. Call it at start-up in every replica. name is 1 to 64 letters, digits, '.', '_'
+// or '-'. The idempotency key that the provider receives is derived from it, so it must never
+// change. A validation error lists every invalid field of op.
 func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx, In, Reply, Out]) (*Runner[Tx, In, Reply, Out], error) {
 	if err := errors.Join(require(c != nil, "Define requires a non-nil Client"), checkName("the operation's name", name), op.validate()); err != nil {
 		return nil, err
@@ -105,13 +106,13 @@ func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
 	return engine.Split(keys, guards)
 }
 
-// Do runs the operation once per scope and returns its result, which is the same whether this
-// call, an earlier one or recovery produced it. scope.Key is required, and scope.Endpoint defaults
-// to the operation's name. Do must not be called inside a transaction. Once the input is stored,
-// canceling ctx no longer stops the call.
+// Do runs the operation once per scope (endpoint, caller and idempotency key) and returns its
+// result, which is the same whether this call, an earlier one or background recovery produced it.
+// scope.Key is required, and scope.Endpoint defaults to the operation's name. Do must not be called
+// inside a transaction. Once the input is stored, canceling ctx no longer stops the external call.
 //
-// The error is nil only if the result is committed. Otherwise it is the error of Prepare, a
-// rejection from Call, or has one of these codes:
+// The error is nil only if the result is committed. Otherwise it is the error of Operation.Prepare,
+// a rejection from Operation.Call, or has one of these codes:
 //   - [CodeFailed]: the error is a [*Failure].
 //   - [CodeInProgress], [CodeUnknown], [CodeUnavailable], [CodeTooLate]: the operation may still
 //     succeed. Retry with the same key.
@@ -162,10 +163,10 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In,
 	return r.result(ctx, d, options.info)
 }
 
-// Void returns the outcome of the request with the given scope, as [Runner.Do] would for a retry.
-// If the idempotency key has no record, Void blocks the key and returns [CodeVoid]: a delayed
-// request with that key can then never run, so the client may safely start over. Void never cancels
-// an operation that has begun.
+// Void makes sure that a request that has not begun never runs. If the idempotency key in scope has
+// no record, Void blocks the key and returns [CodeVoid], so the client may safely start over with a
+// new key. Otherwise it returns the request's outcome, as [Runner.Do] would for a retry. Void never
+// cancels an operation that has begun.
 func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope Scope) (out Out, info Info, err error) {
 	request, err := r.newRequest(ctx, scope)
 	info.ID = request.GuardID
@@ -180,7 +181,8 @@ func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope Scope) (out
 	return out, info, err
 }
 
-// ID computes the ID of the request with the given scope, whether or not that request has run yet.
+// ID computes the operation ID for the endpoint, caller and idempotency key in scope, whether or
+// not that request has run yet.
 func (r *Runner[Tx, In, Reply, Out]) ID(scope Scope) ID {
 	scope.Endpoint = cmp.Or(scope.Endpoint, r.name)
 	if r.op.ID != nil {
@@ -209,8 +211,8 @@ func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope Scope
 	)
 }
 
-// result converts the engine's decision about a request to the result and error that Do returns,
-// and fills in info.
+// result converts the idempotency engine's decision about a request, such as to replay a stored
+// result, to the result and error that Do returns, and fills in info.
 func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decision, info *Info) (Out, error) {
 	var zero Out
 	var stored []byte

@@ -173,9 +173,9 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	return err
 }
 
-// addDrain adds a task that handles the messages that were queued in the database before
-// Config.Queue was set. The task keeps polling, because replicas without a broker may add more
-// during a deployment.
+// addDrain adds a background task that handles the messages that were queued in the database before
+// the service switched to a broker (Config.Queue). The task keeps polling, because replicas that
+// have not switched yet may add more during a deployment.
 func (c *Client[Tx]) addDrain(name string, apply inbox.Handler, config inbox.Config) error {
 	consumer, err := inbox.New(c.databaseQueue(), c.inbox(name), apply, config)
 	if err == nil {
@@ -238,9 +238,9 @@ func (c *Client[Tx]) afterSubscribing(step func(context.Context) (int, error)) f
 	}
 }
 
-// Unsubscribe deletes a retired subscription and its waiting messages from the database. A
-// subscription keeps collecting events until it is deleted. With a Config.Queue, delete it at the
-// broker instead. After an error, call Unsubscribe again.
+// Unsubscribe deletes a subscription that the service no longer consumes, and its waiting messages,
+// from the database. A subscription keeps collecting events until it is deleted. If Config.Queue is
+// set, delete the subscription at the broker instead. After an error, call Unsubscribe again.
 func (c *Client[Tx]) Unsubscribe(ctx context.Context, name string) error {
 	err := errors.Join(
 		checkName("the subscription's name", name),

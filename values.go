@@ -6,8 +6,9 @@ import (
 	"github.com/retryproof/retryproof/internal/codec"
 )
 
-// Fingerprinter is implemented by inputs that choose which of their fields identify a request, for
-// example to ignore a client timestamp. Other inputs are fingerprinted by their whole encoding.
+// Fingerprinter is implemented by a request's input type to choose which fields must match when an
+// idempotency key is reused, for example to ignore a client timestamp. For other input types, the
+// whole encoded input is compared.
 type Fingerprinter interface {
 	Fingerprint() Fingerprint
 }
@@ -43,7 +44,7 @@ func checkType[T any](what string) error {
 	return nil
 }
 
-// maxValueBytes is the maximum size of an encoded input or result.
+// maxValueBytes is the maximum size of a request's input or result after it is encoded.
 const maxValueBytes = 16 << 20
 
 func encode[T any](what string, v T) ([]byte, error) {

@@ -1,6 +1,6 @@
 // Package faults tests recovery with real processes, drivers and servers. It contains only tests.
 //
-// Each round puts a service under load and injects faults. It then measures how long every replica
-// takes to serve again, and waits until the database and the providers agree with the responses
-// that the clients received. See docs/guides/break-it.md for the flags and results.
+// Each test round puts a service under load and injects faults. It then measures how long every
+// replica takes to serve again, and waits until the database and the external services agree with
+// the responses that the clients received. See docs/guides/break-it.md for the flags and results.
 package faults

@@ -9,26 +9,29 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// Attempt is one run of a handler under a [Middleware]. Its methods are safe for concurrent use.
+// Attempt is one run of an HTTP handler that an idempotency [Middleware] wraps. A retried request
+// can have several. Its methods are safe for concurrent use.
 type Attempt struct {
-	// ID identifies the request, and is the same for all its attempts. It is empty for a request
-	// without a key, which [OptionalKey] allows and which is not recorded.
+	// ID identifies the request, and is the same for all its attempts. It is empty if the request
+	// has no idempotency key (see [OptionalKey]). Such a request is not recorded.
 	ID retryproof.ID
 
 	// Rerun reports that the handler is running again for this key, so an earlier attempt may have
-	// taken effect. That happens only if [External].RetryFor is set.
+	// taken effect. That happens only if [External].RetryFor allows a retry after an unknown
+	// outcome.
 	Rerun bool
 
 	key     string
 	request *middlewareRequest
 	outer   *Attempt // the attempt of another Middleware that wraps this one, if any
 
-	// keyUsed reports that the handler has called DerivedKey. It and the following fields are
-	// atomic because a handler can outlive its request, as under http.TimeoutHandler.
+	// keyUsed reports that the handler has called DerivedKey to get an idempotency key for an
+	// external service, and so may have called that service. It and the following fields are atomic
+	// because a handler can outlive its request, as under http.TimeoutHandler.
 	keyUsed  atomic.Bool
 	finished atomic.Bool
-	reported atomic.Pointer[outcome] // the outcome that the handler passed to Report
-	nested   atomic.Pointer[outcome] // the outcome of an idempotent route inside the handler
+	reported atomic.Pointer[outcome] // whether the request took effect, if the handler called Report
+	nested   atomic.Pointer[outcome] // whether a nested idempotent handler, if any, took effect
 }
 
 type attemptKey struct{}
@@ -44,7 +47,8 @@ func AttemptFrom(ctx context.Context) *Attempt {
 // attempt of the request. For several calls, append a different suffix for each.
 //
 // Once DerivedKey has been called, the middleware assumes that an external call was made. A
-// response such as 400 then leaves the outcome unknown instead of releasing the key.
+// response such as 400 then leaves the outcome unknown instead of freeing the client's idempotency
+// key for reuse.
 func (a *Attempt) DerivedKey() string {
 	a.keyUsed.Store(true)
 	return a.key
@@ -78,8 +82,9 @@ func (a *Attempt) Report(err error) {
 	a.reported.Store(&result)
 }
 
-// outcome returns the outcome of a handler that has returned: the one that it passed to Report,
-// else that of a nested idempotent route, else the one inferred from its response.
+// outcome determines whether the request took effect, once its handler has returned. It uses the
+// first available of: the outcome that the handler passed to Report, the outcome of a nested
+// idempotent handler, and the response in rec.
 func (a *Attempt) outcome(rec *recorder, trustRejections bool) outcome {
 	if reported := a.reported.Load(); reported != nil {
 		return *reported
@@ -94,7 +99,8 @@ func (a *Attempt) outcome(rec *recorder, trustRejections bool) outcome {
 	return classify(rec, sideEffect && !trusted)
 }
 
-// defaultStatus returns the status for a handler that returns without writing a response.
+// defaultStatus returns the HTTP status for a handler that returns without writing a response: 503
+// if it reported that nothing happened, 422 if it reported a failure, and otherwise 200.
 func (a *Attempt) defaultStatus() int {
 	switch reported := a.reported.Load(); {
 	case reported == nil:

@@ -9,8 +9,9 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// readBody reads at most limit bytes, regardless of Content-Length. It fails if outer middleware has
-// consumed the body, because different requests would then have the same fingerprint.
+// readBody reads r's body, and fails if it exceeds limit bytes, regardless of Content-Length. It
+// also fails if outer middleware has consumed the body, because different requests would then look
+// like duplicates.
 func readBody(r *http.Request, limit int64) ([]byte, error) {
 	if r.ContentLength > limit && r.Header.Get("Expect") != "" {
 		return nil, tooLarge(limit) // reading would send 100 Continue and start the upload

@@ -19,7 +19,8 @@ import (
 type Payment struct {
 	// ID is derived from the caller and the idempotency key.
 	ID retryproof.ID
-	// Installation identifies the database that holds the payment.
+	// Installation is the random ID of the database that holds the payment. It prefixes the payment's
+	// keys in external systems; see [Payment.Key].
 	Installation retryproof.InstallationID
 	// Caller is the client that created the payment: a buyer's name, or a name such as "merchant m1".
 	Caller string
@@ -28,15 +29,15 @@ type Payment struct {
 	IdempotencyKey retryproof.Key
 	OrderID        string
 	MerchantID     string
-	// Amount is in minor units of Currency. It is 0 if the idempotency key was voided before the
-	// payment request arrived.
+	// Amount is in minor units of Currency. It is 0 if the idempotency key was voided (blocked from
+	// use) before the payment request arrived.
 	Amount int64
 	// Currency is an uppercase ISO 4217 code.
 	Currency string
 	// Method is the processor's ID of the payment method.
 	Method string
-	// State is stored as PENDING until it is final. [Reader] returns UNKNOWN instead if the outcome
-	// of the processor call is unknown.
+	// State is stored as PENDING until the payment has a final outcome. [Reader] returns UNKNOWN in
+	// place of PENDING if it is not known whether the card processor made the charge.
 	State retryproof.State
 	// ChargeID is the processor's ID of the charge, once it is known.
 	ChargeID string
@@ -44,27 +45,29 @@ type Payment struct {
 	DeclineCode string
 	// ClientSecret is set while the buyer can complete a 3-D Secure challenge. Do not log it.
 	ClientSecret string
-	// Refunded is the sum of the successful and unresolved refunds, including those made at the
-	// processor and excluding reversed ones. Only an [Adjustment] can make it exceed Amount.
+	// Refunded is the amount that is refunded or reserved for refunds whose outcome is still open. It
+	// includes refunds made directly at the card processor, but not those that the bank returned. It
+	// can exceed Amount only through an [Adjustment], which records a change made at the processor.
 	Refunded int64
-	// Disputed is the amount that disputes have withdrawn and not returned.
+	// Disputed is the amount that chargebacks have taken from the merchant, less any that was
+	// returned.
 	Disputed int64
-	// Trace is the W3C traceparent of the first request, if any.
+	// Trace is the W3C traceparent of the request that created the payment, if it had one.
 	Trace     string
 	CreatedAt time.Time
 	// UpdatedAt is the time of the last state change or cancellation request.
 	UpdatedAt time.Time
 }
 
-// Key returns the payment's identifier in external systems: Key() is its reference at the
-// processor, and Key("charge") is the idempotency key of its charge.
+// Key returns a key that identifies the payment in external systems. Key() is the reference stored
+// with the charge at the card processor, and Key("charge") is the charge request's idempotency key.
 func (p Payment) Key(parts ...string) string { return p.Installation.Name(p.ID.Sub(parts...)) }
 
 // remaining returns the amount that can still be refunded.
 func (p Payment) remaining() int64 { return p.Amount - p.Refunded - p.Disputed }
 
-// neverBegan reports whether p only stands for an idempotency key that was voided before its
-// payment request arrived.
+// neverBegan reports whether p is only a placeholder for an idempotency key that was voided
+// (blocked from use) before any payment request with that key arrived.
 func (p Payment) neverBegan() bool { return p.State == retryproof.StateVoid && p.Amount == 0 }
 
 // Refund is a row of the refunds table. Fields without a comment mean the same for the refund as
@@ -81,22 +84,24 @@ type Refund struct {
 	State    retryproof.State
 	// RefundID is the processor's ID of the refund, once it is known.
 	RefundID string
-	// FailureCode is the reason for a FAILED or reversed refund.
+	// FailureCode is the reason that the refund FAILED, or that the bank returned it after it had
+	// succeeded.
 	FailureCode string
 	Trace       string
 	CreatedAt   time.Time
 	UpdatedAt   time.Time
 }
 
-// Key returns the refund's identifier in external systems: Key() is its reference at the processor,
-// and Key("refund") is the idempotency key sent with it.
+// Key returns a key that identifies the refund in external systems. Key() is the reference stored
+// with the refund at the card processor, and Key("refund") is the refund request's idempotency key.
 func (r Refund) Key(parts ...string) string { return r.Installation.Name(r.ID.Sub(parts...)) }
 
 // Reversed reports whether the bank returned the refund after it had succeeded. Its State stays
 // SUCCEEDED, and an [Adjustment] restores the merchant's balance.
 func (r Refund) Reversed() bool { return r.State == retryproof.StateSucceeded && r.FailureCode != "" }
 
-// reserved returns the part of Payment.Refunded that the refund accounts for. r may be nil.
+// reserved returns the amount that r contributes to Payment.Refunded: r.Amount, or 0 if r is nil,
+// failed, voided or reversed.
 func (r *Refund) reserved() int64 {
 	if r == nil || r.State == retryproof.StateFailed || r.State == retryproof.StateVoid || r.Reversed() {
 		return 0

@@ -23,9 +23,10 @@ type Total struct {
 	// Day is a date in the merchant's time zone, such as 2026-12-22.
 	Day      string `json:"day"`
 	Currency string `json:"currency"`
-	// Total is the sum of payments and adjustments minus refunds, in minor units.
+	// Total is the sum of payments and adjustments (such as disputes) minus refunds, in minor currency
+	// units.
 	Total int64 `json:"total"`
-	// Count is the number of payments, refunds and adjustments.
+	// Count is the number of payments, refunds and adjustments (such as disputes) summed in Total.
 	Count int64 `json:"count"`
 }
 
@@ -46,11 +47,11 @@ func totalColumns(t *Total, c *store.Columns) {
 const TotalsJob = "totals"
 
 // Movement is an input of the job that sums daily totals: a merchant's credit or debit, given
-// either as a journal posting or as an event from a log such as a Kafka topic.
+// either as a ledger posting or as an event from a log such as a Kafka topic.
 type Movement struct {
 	ledger.Posting
 	At time.Time
-	// Message, if set, is a raw event that has yet to be decoded into Posting and At.
+	// Message, if set, is a queue message that has yet to be decoded into the fields Posting and At.
 	Message *queue.Message `json:",omitempty"`
 }
 
@@ -89,7 +90,8 @@ func (m Movement) read() (Movement, error) {
 	return Movement{Posting: posting, At: e.At}, nil
 }
 
-// TotalsProgram sums movements by merchant, day and currency. zone returns a merchant's time zone.
+// TotalsProgram returns the stream program that sums merchants' credits and debits by merchant, day
+// and currency. zone returns a merchant's time zone.
 func TotalsProgram(zone func(merchantID string) *time.Location) stream.Program[Total, Movement] {
 	return stream.Program[Total, Movement]{
 		Tables: totals,
@@ -118,13 +120,13 @@ func TotalsProgram(zone func(merchantID string) *time.Location) stream.Program[T
 	}
 }
 
-// ledgerSource is the default input of the daily totals job. It reads from a [ledger.Feed] the
-// merchant postings that are not in the totals yet.
+// ledgerSource is the default input of the job that sums each merchant's daily totals. It reads
+// from a [ledger.Feed] the credits and debits that are not in the totals yet.
 type ledgerSource struct{ *ledger.Feed }
 
-// Seek implements [stream.Source]: it restarts at the oldest posting in the [ledger.Feed]. It
-// ignores the position, because a posting that is already in the saved totals has either been
-// deleted from the feed or is recognized as a duplicate by its Ref.
+// Seek implements [stream.Source]: it restarts at the oldest posting in the [ledger.Feed] and
+// ignores the given position. That is safe because a posting that is already in the saved daily
+// totals has either been deleted from the feed or is recognized as a duplicate by its Ref.
 func (s ledgerSource) Seek(context.Context, stream.Position) error {
 	s.Restart()
 	return nil
@@ -176,8 +178,9 @@ func (s *System) initTotals() (err error) {
 	return err
 }
 
-// TotalsOnce adds one batch of new postings to the merchants' daily totals, and recounts any days
-// that are due. With Config.ExternalTotals, it leaves the adding to the external job.
+// TotalsOnce adds one batch of new ledger postings to the merchants' daily totals, and checks the
+// totals against the ledger if a check is due. With Config.ExternalTotals, another program adds the
+// postings instead.
 func (s *System) TotalsOnce(ctx context.Context) (int, error) {
 	run := s.totals.RunOnce
 	if s.config.ExternalTotals {
@@ -190,7 +193,7 @@ func (s *System) TotalsOnce(ctx context.Context) (int, error) {
 	return n, err
 }
 
-// maxDays limits the date range of one totals request.
+// maxDays limits the date range of one request for a merchant's daily totals.
 const maxDays = 366
 
 // showTotals serves GET /merchants/{id}/totals.

@@ -15,10 +15,10 @@ import (
 // The daily recount checks each day once, after it has ended. This file repairs totals sooner, or
 // again, after a replay, a restore or an upgrade, and covers those that an external job computes.
 
-// staleDay is a day whose merchant totals may differ from the journal and must be recounted.
+// staleDay is a day whose merchant totals may differ from the ledger and must be recomputed.
 type staleDay struct {
 	day   string
-	dueAt time.Time // when the day's totals are next checked against the journal
+	dueAt time.Time // when the day's merchant totals are next checked against the ledger
 }
 
 var staleDays = store.NewTable("totals_stale_days", func(d *staleDay, c *store.Columns) {
@@ -28,7 +28,7 @@ var staleDays = store.NewTable("totals_stale_days", func(d *staleDay, c *store.C
 	c.Time("due_at", &d.dueAt)
 })
 
-// markStale schedules the merchants' daily totals to be recomputed from the journal, for the days
+// markStale schedules the merchants' daily totals to be recomputed from the ledger, for the days
 // that overlap [from, to] in any time zone.
 func (s *System) markStale(ctx context.Context, from, to time.Time) error {
 	now := s.deps.Clock.Now()
@@ -45,9 +45,9 @@ func (s *System) markStale(ctx context.Context, from, to time.Time) error {
 	return nil
 }
 
-// markStaleIfExternal schedules the daily totals of [from, to] to be recomputed from the journal if
-// Config.ExternalTotals is set. An external totals job reads the queue and can miss postings; the
-// built-in job reads the journal and does not need this.
+// markStaleIfExternal schedules the merchants' daily totals of [from, to] to be recomputed from the
+// ledger if another program computes them (Config.ExternalTotals). Such a program reads the queue
+// and can miss postings; the built-in job reads the ledger and does not need this.
 func (s *System) markStaleIfExternal(ctx context.Context, from, to time.Time) error {
 	if !s.config.ExternalTotals {
 		return nil
@@ -55,7 +55,7 @@ func (s *System) markStaleIfExternal(ctx context.Context, from, to time.Time) er
 	return s.markStale(ctx, from, to)
 }
 
-// recountStale checks the merchants' totals against the journal for up to ten of the days that
+// recountStale checks the merchants' totals against the ledger for up to ten of the days that
 // markStale has scheduled and that are due.
 func (s *System) recountStale(ctx context.Context) error {
 	var due []*staleDay
@@ -72,10 +72,10 @@ func (s *System) recountStale(ctx context.Context) error {
 	return err
 }
 
-// recountStaleDay checks one day's merchant totals against the journal. It schedules the day again
-// if some totals were skipped because postings were still being added. It also does so if the day
-// has not ended and an external job's totals were corrected, because new postings do not update a
-// correction.
+// recountStaleDay checks one day's merchant totals against the ledger. It schedules another check
+// if it skipped totals that were still receiving postings. It also schedules one if it overrode an
+// external program's total for a day that has not ended, because new postings do not update the
+// overriding value.
 func (s *System) recountStaleDay(ctx context.Context, stale *staleDay) error {
 	began := s.deps.Clock.Now()
 	result, err := s.recount(ctx, stale.day)
@@ -103,14 +103,14 @@ func dayHasEnded(day string, now time.Time) bool {
 	return day <= now.Add(-dayEnds).Format(time.DateOnly)
 }
 
-// corrections holds daily totals computed from the journal. With Config.ExternalTotals, each is
-// served in place of a total that the external job got wrong. The job's own table cannot be
-// corrected, because the job would overwrite the row from its internal state.
+// corrections holds merchants' daily totals that are served in place of wrong ones from an external
+// program (Config.ExternalTotals). They are computed from the ledger. The program's own table
+// cannot be corrected, because the program would overwrite the row from its internal state.
 var corrections = store.NewTable("totals_corrections", totalColumns)
 
-// correctExternal compares the daily totals computed from the journal with those in shown, which an
-// external job computed. Where they differ, it stores the journal's total in the corrections table;
-// where they agree, it deletes any stored correction.
+// correctExternal compares the daily totals in journal, computed from the ledger, with those in
+// shown, computed by an external program. Where they differ, it stores the ledger's total in the
+// corrections table; where they agree, it deletes any stored correction.
 func (s *System) correctExternal(ctx context.Context, journal, shown []Total) error {
 	keys := each(journal, func(t Total) store.Key { return corrections.Of(corrections.Encode(&t)) })
 	return s.deps.DB.Update(ctx, store.Op{Name: "totals.correct", Reads: keys, Decide: func(tx *store.Tx) error {
@@ -127,8 +127,9 @@ func (s *System) correctExternal(ctx context.Context, journal, shown []Total) er
 	}})
 }
 
-// applyCorrections returns list, a merchant's daily totals, with the rows of the corrections table
-// for the days in (after, last] replacing or adding to its entries.
+// applyCorrections merges the corrections table, which holds totals recomputed from the ledger,
+// into list, a merchant's daily totals. For the days in (after, last], each correction replaces the
+// entry with the same day and currency, or is inserted if there is none.
 func (s *System) applyCorrections(ctx context.Context, list []Total, merchant, after, last string) ([]Total, error) {
 	prefix := []store.Value{store.S(merchant)}
 	scan := store.List{Prefix: prefix, After: append(prefix, store.S(after))}
@@ -158,9 +159,9 @@ type externalJob struct {
 }
 
 // followExternal deletes a batch of postings from the [ledger.Feed], which nothing else reads when
-// an external job computes the daily totals. It does so only while that job keeps saving
-// checkpoints. If the job stalls, postings therefore accumulate in the feed, and the age of the
-// oldest one reveals the stall.
+// an external program computes the merchants' daily totals. It deletes nothing unless that program
+// has saved a checkpoint in the last minute, so the age of the feed's oldest posting reveals a
+// stall.
 func (s *System) followExternal(ctx context.Context) (int, error) {
 	const aliveFor = time.Minute
 

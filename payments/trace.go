@@ -10,8 +10,8 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// Tracer creates spans for distributed tracing. The W3C traceparent of a request is stored with
-// its payment and travels with the event, so a trace continues across hops and restarts.
+// Tracer creates spans for distributed tracing. The W3C traceparent of a request is stored with its
+// payment and sent with the payment's events, so a trace continues across the queue and restarts.
 type Tracer interface {
 	// Start starts a child of the span in ctx. If ctx has no span, it uses parent, a W3C traceparent,
 	// instead. Call end with the result of the work.
@@ -27,7 +27,7 @@ func (noTracer) Start(ctx context.Context, _, _ string) (context.Context, func(e
 }
 func (noTracer) Parent(context.Context) string { return "" }
 
-// sender returns the push provider, wrapped for tracing if there is a Tracer.
+// sender returns the push notification sender, wrapped for tracing if a Tracer is configured.
 func (s *System) sender() notify.Sender {
 	if _, off := s.deps.Tracer.(noTracer); off {
 		return s.deps.Push
@@ -35,7 +35,8 @@ func (s *System) sender() notify.Sender {
 	return tracedPush{s.deps.Push, s.deps.Tracer, s.reader}
 }
 
-// tracedQueue creates a span for each send and makes it the message's parent.
+// tracedQueue is a queue that starts a trace span for each message that it sends, and puts that
+// span in the message's traceparent header.
 type tracedQueue struct {
 	queue.Queue
 	tracer Tracer
@@ -66,8 +67,8 @@ type tracedPush struct {
 	reader Reader
 }
 
-// Send implements [notify.Sender]: it sends the notification in a "push" span. A retry has no span
-// in ctx, so it joins the trace stored with the payment.
+// Send implements [notify.Sender]: it sends the notification inside a trace span named "push". If
+// ctx has no span, as on a retry, the new span joins the trace stored with the payment.
 func (p tracedPush) Send(ctx context.Context, n push.Notification) error {
 	parent := ""
 	if p.tracer.Parent(ctx) == "" {

@@ -9,9 +9,9 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// transfer is the stored input of a charge or a refund. It holds everything that the processor
-// call and the commit need, so that recovery can finish without the request. Later releases must
-// be able to decode it.
+// transfer is the stored input of a charge or a refund. It holds everything needed to call the card
+// processor and record the result, so that recovery can finish without the HTTP request. Later
+// releases must be able to decode it.
 type transfer struct {
 	RefundID   retryproof.ID `json:"refund_id,omitempty"` // the ID of the refund, or empty for a charge
 	PaymentID  retryproof.ID `json:"payment_id"`
@@ -24,8 +24,8 @@ type transfer struct {
 	ChargeID   string        `json:"charge_id,omitempty"`      // the processor's ID of the charge; set only for a refund
 	Trace      string        `json:"trace,omitempty"`
 
-	// RebuiltFrom is the creation time of the processor's record if the database lost the request and
-	// it was rebuilt from that record. It is otherwise zero.
+	// RebuiltFrom is set only if the database lost this charge or refund, for example in a restore,
+	// and it was rebuilt from the card processor's record. It is that record's creation time.
 	RebuiltFrom time.Time `json:"rebuilt_from,omitzero"`
 
 	// ByMerchant reports that the merchant created the payment. Buyer is then the merchant's own ID
@@ -39,7 +39,7 @@ type transfer struct {
 	ReceiptEmail string `json:"receipt_email,omitempty"`
 }
 
-// caller returns the name of the client that created the payment.
+// caller returns who created the payment: a buyer's name, or a name such as "merchant m1".
 func (t transfer) caller() string {
 	if t.ByMerchant {
 		return asMerchant + t.MerchantID
@@ -47,8 +47,8 @@ func (t transfer) caller() string {
 	return t.Buyer
 }
 
-// namedBuyer returns the merchant's ID for its customer if the merchant created the payment, and
-// otherwise "".
+// namedBuyer returns the customer ID that a merchant supplied when it created the payment. It
+// returns "" if a buyer created the payment.
 func (t transfer) namedBuyer() string {
 	if t.ByMerchant {
 		return t.Buyer
@@ -56,11 +56,12 @@ func (t transfer) namedBuyer() string {
 	return ""
 }
 
-// id returns the ID of the payment or refund, which is also the ID of its operation.
+// id returns the ID of the refund, or of the payment if t is a charge. The retryproof operation
+// that executes t has the same ID.
 func (t transfer) id() retryproof.ID { return cmp.Or(t.RefundID, t.PaymentID) }
 
-// rebuilt reports whether the request was recreated from the processor's record after the database
-// lost it. The processor has already run such a request, so the service must not reject it.
+// rebuilt reports whether t was recreated from the card processor's record after the database lost
+// it. The processor has already run such a charge or refund, so the service must not reject it.
 func (t transfer) rebuilt() bool { return !t.RebuiltFrom.IsZero() }
 
 // Fingerprint implements [retryproof.Fingerprinter]: it hashes the fields that a retry must repeat.
@@ -85,33 +86,39 @@ func (t transfer) Fingerprint() retryproof.Fingerprint {
 	}.Fingerprint()
 }
 
-// outcome is the status of a charge or a refund.
+// outcome is the state of a charge or a refund, with its ID at the card processor and its failure
+// code.
 type outcome struct {
 	state retryproof.State
 	ref   string // the processor's ID of the charge or refund, if known
-	code  string // the reason for a failure
+	code  string // the decline or failure code, such as "insufficient_funds"
 }
 
-// record is a charge or a refund as the processor or the database lists it.
+// record is a charge or a refund in a form common to the card processor and the local database, so
+// that the two can be compared.
 type record struct {
 	outcome
-	// reference is the payment or refund ID. In a record from the processor, it is prefixed with the
-	// installation ID.
+	// reference is this service's ID of the payment or refund. In a record from the card processor, it
+	// is prefixed with the ID of the database that created it (the installation ID).
 	reference string
 	amount    int64
 	currency  string
 	createdAt time.Time
 
-	backup   string // the encrypted copy of the request; set only in the processor's records
-	replayed bool   // the processor returned its stored response to an earlier call with this key
+	// backup is an encrypted copy of the charge or refund request. The card processor stores it so
+	// that a lost request can be rebuilt. It is empty in a record from the database.
+	backup string
+	// replayed reports that the card processor had already seen the request's idempotency key and
+	// returned its stored response.
+	replayed bool
 
 	secret      string // the client secret of a charge that requires 3-D Secure
 	confirmable bool   // the charge failed, but can still succeed with another card until it is canceled
-	rejection   error  // the processor's rejection of the request, if that is why it failed
+	rejection   error  // set if the card processor rejected the charge or refund request itself
 }
 
-// localID returns the payment or refund ID in r.reference, without the installation prefix that it
-// has at the processor.
+// localID returns the payment or refund ID in r.reference, without the prefix that identifies this
+// database to the card processor.
 func (r record) localID() retryproof.ID {
 	_, id, _ := retryproof.CutInstallation(r.reference)
 	return retryproof.ID(id)
@@ -187,9 +194,10 @@ func stateOf(s psp.State) retryproof.State {
 	return retryproof.StateUnknown
 }
 
-// The journal's accounts. A payment moves money from the processor to a transit account when it
-// succeeds, and on to the merchant when it is credited, so the transit balance is the amount not
-// yet credited. A refund goes the other way through a separate transit account.
+// The accounts of the double-entry ledger. A payment moves money from the card processor's account
+// to a transit account when it succeeds, and on to the merchant's account when the merchant is
+// credited, so the transit balance is the amount not yet credited. A refund goes the other way
+// through a separate transit account.
 const (
 	accountPSP      = "psp:clearing"
 	accountTransit  = "payments:transit"
@@ -198,10 +206,10 @@ const (
 	accountMerchant = "merchant:"
 )
 
-// MerchantAccount returns the name of a merchant's account in the journal.
+// MerchantAccount returns the name of a merchant's account in the ledger.
 func MerchantAccount(merchantID string) string { return accountMerchant + merchantID }
 
-// entry returns the postings that move an amount from one account to another.
+// entry returns the two ledger postings that move an amount from one account to another.
 func entry(ref, from, to string, amount int64, currency string) []ledger.Posting {
 	return []ledger.Posting{
 		{Account: from, Currency: currency, Amount: -amount, Ref: ref},
@@ -209,13 +217,14 @@ func entry(ref, from, to string, amount int64, currency string) []ledger.Posting
 	}
 }
 
-// The types of the events that the service publishes. Events are ordered per merchant.
+// The event types for a successful payment and a successful refund. Events are ordered per merchant.
 const (
 	EventSucceeded = "payment.succeeded"
 	EventRefunded  = "refund.succeeded"
 )
 
-// eventBody is the body of every event type.
+// eventBody is the JSON body of the events that the service publishes about payments, refunds and
+// disputes.
 type eventBody struct {
 	RefundID   retryproof.ID `json:"refund_id,omitempty"`
 	PaymentID  retryproof.ID `json:"payment_id"`
@@ -225,13 +234,13 @@ type eventBody struct {
 	MerchantID string        `json:"merchant_id"`
 	Amount     int64         `json:"amount"`
 	Currency   string        `json:"currency"`
-	// At is the time of the success. It determines the day in the merchant's totals, however late
-	// the event is applied.
+	// At is when the reported change happened, such as a payment's success. It determines which of the
+	// merchant's daily totals includes the amount, however late the event is handled.
 	At time.Time `json:"at"`
-	// DuplicateOf is an earlier successful payment for the same order, if any.
+	// DuplicateOf is the ID of an earlier successful payment for the same order, if any.
 	DuplicateOf retryproof.ID `json:"duplicate_of,omitempty"`
-	// AdjustmentID is set in the event of an [Adjustment]. Reason is the adjustment's reason or, in
-	// the event of a failed payment or refund, the failure code.
+	// AdjustmentID is set if the event reports an [Adjustment], such as a dispute. The Reason field
+	// holds that adjustment's reason, or the failure code of a failed payment or refund.
 	AdjustmentID retryproof.ID `json:"adjustment_id,omitempty"`
 	Reason       string        `json:"reason,omitempty"`
 

@@ -12,19 +12,20 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// The results of a webhook in addition to "applied", "duplicate" and "conflict", which are those of
-// retryproof.ReportResult. They appear in the response and as metric labels.
+// The results of handling a card processor's webhook, in addition to "applied", "duplicate" and
+// "conflict" from retryproof.ReportResult. They appear in the HTTP response and as metric labels.
 const (
-	webhookPending           = "pending"            // the event's charge or refund has no final outcome yet
-	webhookLate              = "late"               // the outcome was already final, and the event does not conflict
-	webhookUnknownPayment    = "unknown_payment"    // the database has no such payment or refund
-	webhookEarly             = "early"              // no such payment or refund yet; rejected so that it is sent again
+	webhookPending           = "pending"            // the webhook's charge or refund has no final outcome yet
+	webhookLate              = "late"               // consistent with a payment or refund that is already final
+	webhookUnknownPayment    = "unknown_payment"    // the webhook's payment or refund is not in the database
+	webhookEarly             = "early"              // payment or refund not stored yet; the processor must resend
 	webhookOtherAccount      = "other_account"      // the event is for another processor account or mode (test or live)
-	webhookOtherInstallation = "other_installation" // the event's charge or refund was not made through this database
+	webhookOtherInstallation = "other_installation" // the webhook's charge or refund was not made by this deployment
 )
 
-// webhook serves POST /webhooks/psp. Each event is applied once. Every valid event that was
-// processed gets a 2xx response, or the processor would redeliver it for days.
+// webhook serves POST /webhooks/psp, which receives the card processor's events and applies each
+// once. Every valid event that was processed gets a 2xx response, because the processor would
+// otherwise redeliver it for days.
 func (s *System) webhook(r *http.Request) (any, error) {
 	body, err := s.readWebhook(r)
 	if err != nil {
@@ -51,9 +52,9 @@ func (s *System) webhook(r *http.Request) (any, error) {
 	return map[string]string{"result": result}, nil
 }
 
-// rejectWebhook counts a webhook that failed verification and returns the error for the response.
-// It also logs one that is correctly signed but malformed, because a genuine event from the
-// processor is then being dropped.
+// rejectWebhook increments the metric for a webhook that failed verification and returns the error
+// to respond with. If the webhook is correctly signed but malformed, it also logs err, because a
+// genuine event from the card processor is being dropped.
 func (s *System) rejectWebhook(err error) error {
 	if retryproof.CodeOf(err) != retryproof.CodeInvalid {
 		s.deps.Metrics.Add("retryproof_webhooks_total", 1, "result", "rejected")
@@ -65,8 +66,8 @@ func (s *System) rejectWebhook(err error) error {
 	return invalid("the webhook has a valid signature but cannot be parsed")
 }
 
-// routeWebhook applies a verified event to its payment or refund, and returns the result for the
-// response, such as "applied" or "duplicate".
+// routeWebhook applies a webhook event with a valid signature to its payment or refund. It returns
+// the result to put in the HTTP response, such as "applied" or "duplicate".
 func (s *System) routeWebhook(ctx context.Context, event psp.WebhookEvent) (string, error) {
 	if event.Foreign { // its reference could match by accident or by intent, so it is not evidence
 		return webhookOtherAccount, nil
@@ -113,8 +114,8 @@ func (s *System) routeWebhook(ctx context.Context, event psp.WebhookEvent) (stri
 	return bookingResult(s.book(ctx, payment, movement{adjustments: reversal}, "webhook "+event.ID))
 }
 
-// adjustByWebhook records the dispute or external refund that a webhook reports, and returns the
-// result for the response, such as "applied" or "duplicate".
+// adjustByWebhook records a webhook's dispute, or its refund made directly at the card processor.
+// It returns the result to put in the HTTP response, such as "applied" or "duplicate".
 func (s *System) adjustByWebhook(ctx context.Context, event psp.WebhookEvent, m movement) (string, error) {
 	if len(m.adjustments) == 0 {
 		return webhookPending, nil
@@ -149,8 +150,10 @@ func bookingResult(booked int, err error) (string, error) {
 // the processor could disable an endpoint that keeps failing.
 const earlyWebhookAge = time.Hour
 
-// missingPayment handles an event about a payment or refund that is not in the database and cannot be
-// rebuilt. The event ID is not recorded, so a redelivery applies if the payment appears later.
+// missingPayment handles a webhook about a payment or refund that is not in the database and cannot
+// be rebuilt from the card processor's record. If the event is recent and reports a final state, it
+// returns an error so that the processor redelivers it. The event ID is not recorded, so a
+// redelivery takes effect if the payment appears later.
 func (s *System) missingPayment(event psp.WebhookEvent, r record) (string, error) {
 	if !r.state.Final() || s.deps.Clock.Now().Sub(event.At) >= earlyWebhookAge {
 		return webhookUnknownPayment, nil
@@ -164,9 +167,9 @@ func (s *System) missingPayment(event psp.WebhookEvent, r record) (string, error
 	}
 }
 
-// report applies the processor's record of a charge or refund, from a webhook or a lookup, to the
-// operation id. It returns a result such as "applied" or "duplicate". If report.EventID is set, it
-// is stored in the same transaction, to deduplicate redeliveries.
+// report updates the payment or refund id with the state that the card processor reported in a
+// webhook or a query response. It returns a result such as "applied" or "duplicate". If
+// report.EventID is set, it is stored in the same transaction, to deduplicate redeliveries.
 func (o *operation) report(
 	ctx context.Context,
 	id retryproof.ID,
@@ -203,10 +206,9 @@ func (o *operation) report(
 	return webhookPending, nil
 }
 
-// isExpectedChange reports whether the processor's record r differs from the stored final outcome
-// for a legitimate reason, and so is not a conflict. That happens because a state can change at the
-// processor: a refund can succeed and then fail, and a declined charge can still be open for
-// another card.
+// isExpectedChange reports whether the card processor's record r differs from the stored final
+// outcome for a legitimate reason, and so needs no operator review. A refund can succeed and later
+// fail at the processor, and a declined charge can stay open for another card.
 func (o *operation) isExpectedChange(ctx context.Context, stored retryproof.Record[transfer], r record) (bool, error) {
 	ref, _ := retryproof.UnescapeID(stored.Reference) // the library escapes it a second time
 	switch {
@@ -226,11 +228,11 @@ func (o *operation) isExpectedChange(ctx context.Context, stored retryproof.Reco
 	return current.state == retryproof.StateFailed, nil
 }
 
-// HeaderVerifier is implemented by a [PSP] that can reject a webhook from its headers alone, so that
-// the body is never read.
+// HeaderVerifier is implemented by a card processor client ([PSP]) that can reject a webhook from
+// its headers alone, so that the body is never read.
 type HeaderVerifier interface {
-	// VerifyHeader returns an error, as Webhook would, if no payload could make the signature valid
-	// at the given time.
+	// VerifyHeader returns an error if the webhook's signature header cannot be valid at time now,
+	// whatever the body. The error is the one that PSP.Webhook would return.
 	VerifyHeader(header http.Header, now time.Time) error
 }
 
@@ -243,7 +245,8 @@ const (
 	maxLargeWebhooks  = 16
 )
 
-// readWebhook reads an unverified body, subject to maxWebhookBytes and maxLargeWebhooks.
+// readWebhook reads a webhook's body before its signature is verified. It limits the body's size
+// and the number of large bodies that are read concurrently.
 func (s *System) readWebhook(r *http.Request) ([]byte, error) {
 	if v, ok := s.deps.PSP.(HeaderVerifier); ok {
 		if err := v.VerifyHeader(r.Header, s.deps.Clock.Now()); err != nil {

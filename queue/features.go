@@ -11,7 +11,8 @@ type Features struct {
 	// DedupScope is the scope in which the broker detects duplicates: one producer session, one
 	// message group or the whole queue.
 	DedupScope DedupScope
-	// DedupExtends reports that sending a duplicate restarts the message's DedupWindow.
+	// DedupExtends reports that sending a duplicate of a message restarts the period (DedupWindow)
+	// during which further duplicates are dropped.
 	DedupExtends bool
 	// DedupEndsAtAck reports that the broker stops dropping a message's duplicates once the message
 	// is acknowledged, even if DedupWindow has not passed.
@@ -26,11 +27,12 @@ type Features struct {
 	// Visibility is the time after which an unacknowledged message is redelivered. Zero means that
 	// a delivery lasts until the receiver disconnects.
 	Visibility time.Duration
-	// ExtendsVisibility reports that Extend restarts the visibility timeout.
+	// ExtendsVisibility reports whether the driver supports [Queue.Extend], which postpones a
+	// message's redelivery by restarting its visibility timeout.
 	ExtendsVisibility bool
 
-	// MaxMessageBytes is the largest body that is accepted together with 3,000 bytes of attributes
-	// and headers. Zero means that the limit is unknown.
+	// MaxMessageBytes is the largest message body that the broker accepts, provided that the message's
+	// other fields and headers total at most 3,000 bytes. Zero means that the limit is unknown.
 	MaxMessageBytes int
 }
 
@@ -44,7 +46,7 @@ const (
 	// DedupPerGroup detects duplicates only among messages with the same [Message.Group], like SQS
 	// with DeduplicationScope=messageGroup.
 	DedupPerGroup
-	// DedupPerQueue detects duplicates across all producers and groups.
+	// DedupPerQueue detects duplicates in the whole queue, whatever their producer or [Message.Group].
 	DedupPerQueue
 )
 

@@ -77,14 +77,14 @@ type Queue interface {
 	// size limit. The result is constant and requires no I/O.
 	Features() Features
 
-	// Send returns nil once the broker has stored every message or dropped it as a duplicate.
-	// Otherwise [ErrorAt] returns each message's result: nil, an error with the outcome NotDone
-	// (not stored; with CodePermanent if a retry cannot succeed) or one with the outcome Unknown
-	// (possibly stored). A retry must keep the message's Source, Type and ID.
+	// Send publishes messages. It returns nil once the broker has stored each one or dropped it as a
+	// duplicate. Otherwise [ErrorAt] extracts each message's result from the error: nil (stored), the
+	// outcome NotDone (not stored) or the outcome Unknown (possibly stored). A NotDone error has
+	// CodePermanent if a retry cannot succeed. A retry must keep the message's Source, Type and ID.
 	//
-	// A message is never stored unless those before it in the same group and call were. Other
-	// groups are not affected by a failure. If no subscription exists, Send either keeps the
-	// messages for the first one or fails with NotDone. Send does not retain its arguments.
+	// If a message is not stored, neither are the later messages of its group in the same call; other
+	// groups are not affected. If no subscription exists, Send either keeps the messages for the first
+	// subscription or fails with NotDone. Send does not retain its arguments.
 	Send(ctx context.Context, messages ...Message) error
 
 	// Subscribe creates a durable subscription unless it exists. It receives every message sent

@@ -58,7 +58,7 @@ type replica struct {
 	handler http.Handler
 	tasks   func() []retryproof.Task
 	stats   func(context.Context) (retryproof.Stats, error)
-	second  bool // this is the extra replica for a concurrent duplicate; it gets no faults
+	second  bool // set on the extra replica that handles a concurrent duplicate request without faults
 
 	ctx   context.Context //nolint:containedctx // the lifetime of the process
 	crash context.CancelFunc
@@ -91,8 +91,8 @@ func (r *replica) forbidInTransaction(ctx context.Context, name string) {
 }
 
 // before is called just before step s, a commit or external call. It returns the fault planned for
-// s, if any, and injects it if it precedes the step. After an error, the step must not run. notDone
-// is the error to inject for a failed connection.
+// s, if any, and injects the faults that occur before a step, such as a failed connection, for
+// which it returns notDone. If before returns an error, the caller must not run the step.
 func (r *replica) before(s step, notDone error) (f fault, err error) {
 	if r.crashed() {
 		return "", errCrashed
@@ -121,9 +121,10 @@ func (r *replica) before(s step, notDone error) (f fault, err error) {
 	return f, nil
 }
 
-// after is called just after a commit or external call that returned err, and injects fault f if it
-// is one that follows the step. It returns the error that the application should see: errCrashed
-// for a crash, the argument unknown for a lost response, and otherwise err.
+// after injects fault f if it belongs just after a commit or external call, such as a lost
+// response. err is the real result of that commit or call. It returns the error that the
+// application should see: errCrashed for a crash, the unknown parameter for a lost response, and
+// otherwise err.
 func (r *replica) after(f fault, err, unknown error) error {
 	switch f {
 	case crashAfter:
@@ -181,7 +182,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return response, nil
 }
 
-// database injects faults around the commits of a real driver.
+// database wraps a real database driver and injects faults just before and after its commits.
 type database[Tx any] struct {
 	store.Transactor[Tx]
 	replica *replica

@@ -1,24 +1,25 @@
 // Package retrytest verifies that an HTTP handler or a subscriber is safe to retry. It runs in an
 // ordinary Go test, on the application's own router and database driver.
 //
-// [Run] sends a request to find its commits and external calls. It then sends a new request for
-// each way in which one of them can fail, retries as a client would, and checks that the request
-// took effect exactly once. A failure lists the steps of a sequence with the fewest faults.
+// [Run] sends a request to discover the commits and external calls that its handler makes. It then
+// sends a new request for each way in which one of them can fail, retries as a client would, and
+// checks that the request took effect exactly once. If a check fails, it reports the steps of the
+// failing run with the fewest faults.
 //
 // # Faults
 //
 // Each commit and external call is subjected to a crash before it, a crash after it, a connection
-// failure and a lost response. Transactions also get a serialization failure. These faults are tried
-// singly and then in pairs. In separate runs, a second replica handles a duplicate while the first is
-// held just before or after the step, or stalls there until its leases expire. Every sequence ends
-// with a restart, a retry and a redelivery of every event.
+// failure and a lost response. Transactions also get a serialization failure. These faults are
+// tried singly and then in pairs. In separate runs, a second replica handles a duplicate while the
+// first is held just before or after the commit or call, or stalls there until its leases expire.
+// Every sequence ends with a restart, a retry and a redelivery of every event.
 //
 // # Limits
 //
 // Faults are injected only into calls made through a [Process]. Writes that bypass it are detected
-// by their effect on the counts. A crash cancels the request's context, fails all further calls of
-// the Process and discards the response, but it cannot stop goroutines or reset global variables.
-// Events pass through an in-memory queue.
+// by their effect on the totals that Case.Count returns. A crash cancels the request's context,
+// fails all further calls of the Process and discards the response, but it cannot stop goroutines
+// or reset global variables. Events pass through an in-memory queue.
 package retrytest
 
 import (
@@ -40,10 +41,10 @@ type Counts map[string]int64
 // Case describes one request or message and its effects. Start, Count and either Request or Message
 // are required. Its functions are called on the test's goroutine, so they may call t.Fatal.
 type Case[Tx any] struct {
-	// Start builds the application on p and returns its router, which may be nil if the case uses
-	// Message. It is called for every replica and restart. Create in-memory state inside Start, so
-	// that a crash loses it, and fake providers outside. Do not call p.Client.Run; the test runs
-	// the client's tasks itself.
+	// Start builds the application on p and returns its router, which may be nil if the case sets
+	// Message instead of Request. It is called for every replica and restart. Create in-memory state
+	// inside Start, so that a crash loses it, and create fakes of external services outside it. Do not
+	// call p.Client.Run; the test runs the client's tasks itself.
 	Start func(p *Process[Tx]) (http.Handler, error)
 
 	// Request builds the HTTP request under test. It is called once for each idempotency key that
@@ -60,18 +61,19 @@ type Case[Tx any] struct {
 	// during the test.
 	Count func() Counts
 
-	// Want is the change that one request should cause in each total from Count. A missing entry
-	// defaults to 1. An entry such as "event:order.placed" checks the number of distinct published
-	// events of that type.
+	// Want is the change that one request should cause in each total that Count returns. A total that
+	// is not listed should grow by 1. A key such as "event:order.placed" checks the number of distinct
+	// published events of that type.
 	Want Counts
 
-	// Status is the HTTP status expected of the final response. Defaults to any 2xx or 3xx. The
-	// test retries any other response with status 408, 409, 425, 429 or 5xx, and a 202 with a
-	// Retry-After header.
+	// Status is the HTTP status expected of the final response. Defaults to any 2xx or 3xx. The test
+	// retries the request after a 408, 409, 425, 429 or 5xx. After a 202 or the expected Status, it
+	// retries only if the response has a Retry-After header.
 	Status int
 
-	// AllowUnknown accepts a request that has no final response after a fault, provided that no
-	// effect is duplicated. Use it for operations that can require manual resolution.
+	// AllowUnknown lets the test pass if a request never gets a final response after a fault, provided
+	// that no effect is duplicated. Use it for operations whose outcome an operator may have to
+	// resolve manually.
 	AllowUnknown bool
 
 	// AllowDifferentReplay accepts a retry whose status or body differs from the first response.
@@ -81,7 +83,8 @@ type Case[Tx any] struct {
 	// to 2. The number of fault sequences to test grows exponentially with it.
 	MaxFaults int
 
-	// Config configures Process.Client. Service, Queue, Clock and Logger are replaced by the test's.
+	// Config configures the retryproof client that each simulated process gets (Process.Client). The
+	// test overrides its Service, Queue, Clock and Logger fields.
 	Config retryproof.Config
 }
 

@@ -19,14 +19,14 @@ import (
 )
 
 const (
-	// maxRounds is the maximum number of attempts by the simulated client. The first retry is
-	// immediate, and the delay then doubles from firstDelay, which is long enough for a crashed
-	// attempt's lease to expire by default. The attempts span about two hours of simulated time.
+	// maxRounds is the maximum number of times that the test sends one request. The first retry is
+	// immediate. The delay then starts at firstDelay, which outlasts the default lease of a crashed
+	// attempt, and doubles. The attempts span about two hours of simulated time.
 	maxRounds  = 11
 	firstDelay = 15 * time.Second
 
-	// maxTaskRuns limits how often runTasks repeats the background tasks, in case one always
-	// reports progress.
+	// maxTaskRuns limits how many times runTasks runs each background task, so that a task that always
+	// reports more work done cannot make the test loop forever.
 	maxTaskRuns = 100
 
 	// stallTime is how far the clock advances while a replica is stalled. It exceeds a default
@@ -207,8 +207,8 @@ func (s *scenario[Tx]) complete(ctx context.Context) (err error) {
 
 const eventPrefix = "event:"
 
-// count returns the totals from Case.Count, plus the number of published events for each "event:"
-// entry in Case.Want.
+// count returns the totals from Case.Count. For each key of the form "event:TYPE" in Case.Want, it
+// adds the number of published events of that type.
 func (s *scenario[Tx]) count() Counts {
 	counts := Counts{}
 	maps.Copy(counts, s.Count())
@@ -254,12 +254,12 @@ func (s *scenario[Tx]) checkCounts(finished bool) error {
 	return errors.Join(errs...)
 }
 
-// housekeeping lists the client's background tasks that the test skips. "prune" would delete other
-// tests' rows early, because the test's clock runs ahead, and "admin" would register every scenario
-// as a service in the database.
+// housekeeping lists the retryproof client's background tasks that the test skips. "prune" would
+// delete other tests' rows early, because the test's clock runs ahead, and "admin" would register
+// every scenario as a service in the database.
 var housekeeping = []string{"prune", "admin"}
 
-// runTasks runs the background tasks whose names start with prefix until none makes progress.
+// runTasks runs the background tasks whose names start with prefix until none finds more work.
 func (r *replica) runTasks(prefix string) {
 	for range maxTaskRuns {
 		progress := 0

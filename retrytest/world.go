@@ -27,7 +27,7 @@ type world struct {
 	race func(fault)
 
 	mu            sync.Mutex
-	healed        bool // fault injection has ended, and steps are no longer recorded
+	healed        bool // fault injection has ended; commits and calls are no longer recorded
 	steps         []step
 	lines         []string
 	failure       error

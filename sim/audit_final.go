@@ -41,8 +41,8 @@ func (a *auditor) inProgress(t *transfer) bool {
 	return false
 }
 
-// has reports whether the database holds an evidence row of the given kind, such as an alert or a
-// resolution, for this payment or refund.
+// has reports whether the audit trail of this payment or refund has a row of the given kind, such
+// as an alert to an operator or a record of how its outcome was resolved.
 func (t *transfer) has(kind string) bool { return slices.Contains(t.evidence, kind) }
 
 // unprovable reports whether the payment or refund t is right to stay UNKNOWN because no retry can

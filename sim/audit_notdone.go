@@ -22,8 +22,8 @@ type requestHistory struct {
 	reportedNotDone bool
 	// executedAt is when the payment processor executed the operation, or 0 if it has not.
 	executedAt time.Duration
-	// rowLost is set if the operation had no row after a failover, so the service cannot know
-	// whether it was executed.
+	// rowLost is set if the payment or refund had no database row after a failover, so the service
+	// cannot know whether it was executed.
 	rowLost bool
 }
 

@@ -80,7 +80,7 @@ func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
 }
 
 // transitioned audits a write to an operation's row. If the write makes the state final, it notes
-// whether the service must also store an evidence row, which records how the outcome was
+// whether the service must also store an audit trail row that records how the outcome was
 // determined.
 func (a *auditor) transitioned(by *Process, row *store.Access) {
 	t := a.transfer(row.Key.At[0].Text)
@@ -119,9 +119,9 @@ func (a *auditor) anyUnknown() bool {
 	return slices.ContainsFunc(a.unfinished, func(t *transfer) bool { return t.state == retryproof.StateUnknown })
 }
 
-// failover resets the auditor's view to the promoted replica, which lacks the commits made after
-// the given time. A payment reported as final since then may be reported as processing again, but
-// never with another result.
+// failover resets the auditor's copy of the database to match the promoted replica, which lacks the
+// commits made after the given time. A payment that became final in a lost commit may be reported
+// as processing again, but never with a different result.
 func (a *auditor) failover(after time.Duration) {
 	for _, t := range a.transfers {
 		if t.settledAt > after {

@@ -20,17 +20,17 @@ const (
 	ViolationLostEffect    = "lost-effect"          // the ledger and the payment processor disagree
 	ViolationWrongAmount   = "wrong-amount"         // the wrong amount was moved or reported
 	ViolationCrossCaller   = "cross-caller-answer"  // a caller received another caller's response
-	ViolationContradictory = "contradictory-answer" // a final result changed or was misreported
+	ViolationContradictory = "contradictory-answer" // a request's final result changed or was misreported
 	ViolationVoidedRan     = "voided-ran"           // an operation reported as void was executed
 	ViolationFalseNotDone  = "told-nothing-ran"     // a request reported as not executed was executed
-	ViolationStacked       = "stacked-notification" // a buyer was notified twice
-	ViolationMissingNotice = "missing-notification" // a buyer was never notified
+	ViolationStacked       = "stacked-notification" // a buyer got the same push notification twice
+	ViolationMissingNotice = "missing-notification" // a buyer was not notified of a payment or refund
 	ViolationLostEvent     = "lost-event"           // an event was never published
 	ViolationStuck         = "stuck"                // work was unfinished when the simulation ended
 	ViolationUnbalanced    = "unbalanced"           // the ledger's entries or balances do not add up
-	ViolationSinkWrong     = "sink-wrong"           // a merchant's daily totals differ from the ledger
-	ViolationNoEvidence    = "no-evidence"          // a resolution or conflict is missing from the evidence table
-	ViolationInvariant     = "invariant"            // the invariant check in Subject.Check failed
+	ViolationSinkWrong     = "sink-wrong"           // a merchant's daily totals do not sum to its balance
+	ViolationNoEvidence    = "no-evidence"          // no audit trail row explains a resolved outcome
+	ViolationInvariant     = "invariant"            // the user's invariant check, Subject.Check, failed
 )
 
 // Violation is a failed invariant.
@@ -54,37 +54,38 @@ type transfer struct {
 	isRefund  bool
 	paymentID string // for a refund, the ID of the refunded payment
 
-	// What the payment processor has done.
+	// The fields in this group record what the payment processor did for the payment or refund.
 	executions  []string // IDs of the charges or refunds that the processor made
 	amount      int64    // total amount that the processor charged or refunded
 	refunded    int64    // sum of a payment's refunds, except those that will fail
-	attributed  int      // number of executions already counted against the order, in auditor.orders
+	attributed  int      // how many of the payment's charges have been added to auditor.orders
 	failing     bool     // the refund is pending and will fail
 	reversed    bool     // the refund succeeded and the bank will reverse it
 	storedError bool     // the processor replays an error for the idempotency key
 
-	// What the payment service's database holds.
+	// The fields in this group mirror the payment service's database rows for the payment or refund.
 	caller, order string
-	state         retryproof.State // the operation's state, or empty if it has no row
+	state         retryproof.State // the stored state, or empty if there is no operation row
 	createdAt     time.Time
-	due           time.Time        // when recovery may take over the unfinished operation
-	evidence      []string         // kind of each evidence row, such as "alert" or "resolution"
+	due           time.Time        // when background recovery may take over the unfinished payment or refund
+	evidence      []string         // kinds of its audit trail rows, such as "alert" or "resolution"
 	settledAs     retryproof.State // first final state that was committed
 	settledAt     time.Duration
-	// needsEvidence is set if recovery, a webhook or an operator made the state final. An evidence
-	// row must then record why.
+	// needsEvidence is set if background recovery, a webhook or an operator made the state final. The
+	// audit trail (the evidence table) must then record how the outcome was determined.
 	needsEvidence bool
-	// rolledBack is set if a failover lost the commit of the final state. The event that the lost
-	// transaction wrote to the outbox may still be published.
+	// rolledBack is set if a database failover lost the transaction that made the payment or refund
+	// final. The outbox event of that transaction may still be published.
 	rolledBack bool
 	credits    int // number of merchant credits, or of debits for a refund
 	credited   int64
 	creditedAt time.Duration
-	markedSent bool // the notification is recorded as sent
+	markedSent bool // the database records the push notification as sent
 
 	cancelPending bool // the database holds a request to cancel the payment
 
-	// What HTTP responses, queue messages and push notifications have reported.
+	// The fields in this group record what HTTP responses, queue messages and push notifications have
+	// reported about the payment or refund.
 	cancelAccepted    bool
 	published, pushes int
 	reportedVoid      bool
@@ -95,8 +96,8 @@ type auditor struct {
 	w         *World
 	violation *Violation
 
-	// foreignEvents is set if the queue carries the events of a [Subject] instead of payment
-	// events, so the auditor does not check them.
+	// foreignEvents is set when a user's service (a [Subject]) is simulated instead of the payment
+	// service. The auditor then does not check the events on the queue.
 	foreignEvents bool
 
 	transfers  []*transfer
@@ -106,7 +107,7 @@ type auditor struct {
 	intents []*Intent
 	byName  map[string]*Intent
 	byOrder map[string]*Intent
-	orders  map[string][]string // charge IDs by order, across payments
+	orders  map[string][]string // IDs of the processor's charges for each order, across all its payments
 
 	// seenRefunds is the number of the payment processor's refunds that have been audited.
 	seenRefunds int
@@ -114,13 +115,14 @@ type auditor struct {
 	responses map[string]*keyHistory     // response history by caller and idempotency key
 	requests  map[string]*requestHistory // request history by operation ID
 
-	// alreadyNotified maps a consumer process to the payment or refund whose event it is handling,
-	// if the notification was already marked as sent. Another push is then a violation.
+	// alreadyNotified maps a consumer process to the payment or refund whose event it is handling, if
+	// the database had already marked that event's push notification as sent. The process must not
+	// send the notification again.
 	alreadyNotified map[*Process]*transfer
 
-	// externalOnly skips the checks on internal database state. It is set when a built-in [Mutant]
-	// is active, because a mutant counts as detected only if it causes damage that a buyer or
-	// merchant would notice.
+	// externalOnly skips the checks on internal database state. It is set when a built-in [Mutant] (a
+	// deliberate bug) is active, because a mutant counts as detected only if it causes damage that a
+	// buyer or merchant would notice.
 	externalOnly bool
 }
 
@@ -163,8 +165,8 @@ func (a *auditor) watch(i *Intent) {
 // ID.
 func (i *Intent) order() string { return i.Buyer + " " + i.Order }
 
-// localID strips the installation ID prefix from an ID. The prefix would make traces differ between
-// databases.
+// localID strips from an ID the prefix that identifies the database (the installation ID). The
+// prefix is random, so it would make the traces of identical simulations differ.
 func localID(name string) string {
 	if _, id, ok := retryproof.CutInstallation(name); ok {
 		return id
@@ -172,7 +174,8 @@ func localID(name string) string {
 	return name
 }
 
-// transfer returns the record for a payment, refund or event ID, creating it if necessary.
+// transfer returns the auditor's record of a payment or refund, creating it if necessary. id is the
+// ID of the payment or refund, or of an event about it.
 func (a *auditor) transfer(id string) *transfer {
 	id, _, _ = strings.Cut(localID(id), ":SUCCEEDED")
 	id, _, _ = strings.Cut(id, ":FAILED")
@@ -196,7 +199,7 @@ func (a *auditor) refund(id, paymentID string) *transfer {
 }
 
 // charged audits a new charge at the payment processor. A payment or order must be charged at most
-// once, and never if it was reported as void.
+// once, and never if the service reported it as void (guaranteed never to run).
 func (a *auditor) charged(r emulator.ChargeRecord) {
 	t := a.transfer(r.Reference)
 	t.executions = append(t.executions, r.ID)
@@ -220,8 +223,9 @@ func (a *auditor) checkVoid(t *transfer) {
 }
 
 // attribute adds a payment's new charges to its order, and checks that the order is charged once
-// and for the right amount. The order is unknown until the payment's row is written, so attribute
-// runs again then. If the row is never written, checkFinal reports the unrecorded charge.
+// and for the right amount. The auditor learns the order from the payment's database row, so it
+// calls attribute again when that row is written. If it never is, checkFinal reports the unrecorded
+// charge.
 func (a *auditor) attribute(t *transfer) {
 	if t.order == "" || len(t.executions) == t.attributed {
 		return
@@ -238,7 +242,8 @@ func (a *auditor) attribute(t *transfer) {
 }
 
 // checkRefunds audits the payment processor's new refunds. Each must execute once, and together
-// they must not exceed the charge. action is the fault that was injected into them, if any.
+// they must not exceed the charge. action is the fault, if any, that makes the processor delay
+// these refunds or fail them later.
 func (a *auditor) checkRefunds(action emulator.Action) {
 	for _, r := range a.w.core.RefundsAfter(a.seenRefunds) {
 		a.seenRefunds++
@@ -337,9 +342,9 @@ func (a *auditor) pushed(p *Process, n push.Notification) {
 	}
 }
 
-// notified returns the payment or refund that a push notification is about, which is normally its
-// ReplaceID. If that is empty, it matches the order ID in the text and prefers a payment or refund
-// that has not been pushed yet.
+// notified returns the payment or refund that push notification n is about. Normally n.ReplaceID
+// holds its ID. If that is empty, notified matches the order ID in n.Body, and prefers a payment or
+// refund that has had no notification yet.
 func (a *auditor) notified(n push.Notification) *transfer {
 	if n.ReplaceID != "" {
 		return a.transfer(n.ReplaceID)

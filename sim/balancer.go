@@ -39,7 +39,8 @@ func (w *World) Arrivals(p *Process) (func(*http.Request) time.Time, error) {
 
 func stampOf(at time.Time) string { return fmt.Sprintf("t=%d.%06d", at.Unix(), at.Nanosecond()/1000) }
 
-// stamp adds the load balancer's address and arrival time to m.
+// stamp marks request m as forwarded by the load balancer: it sets the remote address and the
+// arrival time header. It may inject a fault that corrupts either one.
 func (w *World) stamp(m *Message) {
 	now := w.balancer.clockNow()
 	m.remote, m.stamps = balancerAddress, []string{stampOf(now)}
@@ -63,7 +64,8 @@ func (w *World) corruptStamp(m *Message, now time.Time) {
 	w.record("lb", "stamp", "corrupted", m.Label)
 }
 
-// queued draws how long a request waits in the load balancer's queue.
+// queued returns a random duration, possibly 0, for which a request waits in the load balancer's
+// queue.
 func (w *World) queued(label string) time.Duration {
 	if !w.chance(w.chaos.Queue) {
 		return 0

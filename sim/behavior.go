@@ -9,19 +9,20 @@ import (
 // service's safeguards. A correct service tolerates every setting. The zero value is a well-behaved
 // buyer.
 type Behavior struct {
-	// SameOrders gives all buyers the same order IDs, merchant and amount, as in a subscription.
+	// SameOrders gives all buyers the same order IDs, merchant and amount, as in monthly subscription
+	// billing.
 	SameOrders bool
 	// Edit is the probability that a buyer retries with a different amount under the same
 	// idempotency key.
 	Edit float64
-	// PayAgain is the probability that a buyer retries with a new key after a decline.
+	// PayAgain is the probability that a buyer retries a declined payment with a new idempotency key.
 	PayAgain float64
 	// Late is the probability that a buyer without a final response retries once more, after the
 	// server's record of the idempotency key has expired.
 	Late float64
-	// Restore is the probability that a buyer resends a request after the server's record of its
-	// idempotency key has expired, even if it already has a final response, like an app restored
-	// from a backup.
+	// Restore is the probability that a buyer's late retry (see Late) also resends requests that
+	// already have a final response, like an app restored from a backup. By then the server's record
+	// of their idempotency keys has expired.
 	Restore float64
 	// ShortTimeout is the probability that a buyer's timeout is only 1 to 3 s.
 	ShortTimeout float64
@@ -31,8 +32,9 @@ type Behavior struct {
 	CheckStatus, CheckStatusFirst float64
 	// TrustNotDone is the probability that a buyer stops when a request is reported as not executed.
 	TrustNotDone float64
-	// TrustDeadline makes all buyers pay again with a new key if no payment exists once the
-	// server's request deadline has passed; see [Buyer.TrustsDeadline].
+	// TrustDeadline makes every buyer without a final response wait out the server's request deadline
+	// and then, if no payment exists, pay again with a new idempotency key; see
+	// [Buyer.TrustsDeadline].
 	TrustDeadline bool
 	// Refund is the probability that a buyer requests refunds. Refunding selects which refunds, and
 	// defaults to a random choice.
@@ -43,7 +45,7 @@ type Behavior struct {
 	Challenge, CancelEarly float64
 	// Adjust is the probability that a charge is disputed or refunded in the processor's dashboard.
 	Adjust float64
-	// Pause is the longest delay between attempts. Defaults to 2 s.
+	// Pause is the longest delay between a buyer's attempts to send a request. Defaults to 2 s.
 	Pause time.Duration
 }
 
@@ -115,27 +117,27 @@ func (w *World) partitioned() bool {
 }
 
 // edit makes buyers retry half of their orders with a different amount under the same idempotency
-// key. A buyer then gets a 422 and stops retrying, so edit also enables recovery of PENDING
-// payments.
+// key. A buyer then gets a 422 and stops retrying, so edit also makes background recovery finish
+// payments that are left PENDING.
 func (p *Plan) edit() {
 	p.Behavior.Edit, p.Config.ResolveUnknownOnly = 0.5, false
 }
 
 // expireProcessorKeys makes the payment processor expire idempotency keys after the given time, and
-// configures the service to match. The service's one-minute safety margin covers a process pause, a
-// slow or duplicated request, and twice the clock skew.
+// configures the payment service to stop relying on a key one minute earlier. That margin covers a
+// process pause, a slow or duplicated request, and twice the clock skew.
 func (o *Options) expireProcessorKeys(after time.Duration) {
 	o.KeyRetention, o.Config.PSPWindow, o.Config.PSPWindowMargin = after, after, time.Minute
 }
 
-// trustAfter is how long a buyer waits before assuming that a request can no longer start. It
-// covers the server's 5 s deadline, up to 4.6 s in transit to the load balancer, commit latency and
-// clock skew.
+// trustAfter is how long a buyer waits before assuming that the server will never start its
+// request. It covers the server's 5 s request deadline, up to 4.6 s in transit to the load
+// balancer, commit latency and clock skew.
 const trustAfter = 13 * time.Second
 
-// trustDeadline makes buyers assume that a request cannot start after the server's deadline. It
-// removes the faults that break that assumption: process pauses, late commits and corrupted arrival
-// timestamps.
+// trustDeadline makes buyers assume that the server never starts a request after the request's
+// deadline. It disables the faults that break that assumption: process pauses, late commits and
+// corrupted arrival timestamps.
 func (p *Plan) trustDeadline() {
 	p.Behavior.TrustDeadline = true
 	c := &p.Chaos
@@ -143,8 +145,8 @@ func (p *Plan) trustDeadline() {
 	c.MaxSlow, c.Skew = min(c.MaxSlow, 500*time.Millisecond), min(c.Skew, 100*time.Millisecond)
 }
 
-// deliverWebhooksOnly drops processor responses for a minute but delivers webhooks, some of them late,
-// so that webhooks race with recovery.
+// deliverWebhooksOnly makes the simulation drop the payment processor's responses for a minute but
+// deliver its webhooks, some of them late, so that webhooks race with background recovery.
 func (p *Plan) deliverWebhooksOnly() {
 	p.Partition = Partition{For: time.Minute, DeliverWebhooks: true}
 	p.Chaos.WebhookFault, p.Behavior.Pause = 1, 15*time.Second

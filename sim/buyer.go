@@ -11,8 +11,8 @@ import (
 
 // Intent is an order that a buyer wants to pay exactly once.
 type Intent struct {
-	// Name is unique within a run. Buyer, Order, Merchant and Amount are sent to the API. Different
-	// buyers may use the same order ID.
+	// Name labels the order in traces, and is unique within a simulation. Buyer, Order, Merchant and
+	// Amount are sent to the API. Different buyers may use the same order ID.
 	Name, Buyer, Order, Merchant string
 	Amount                       int64
 
@@ -22,7 +22,7 @@ type Intent struct {
 	EditedFrom int
 
 	// Challenged selects a card that requires 3-D Secure. CancelsEarly makes the buyer cancel the
-	// payment after a 202 response.
+	// payment after a 202 response, while its outcome is still unknown.
 	Challenged, CancelsEarly bool
 	secret                   string // 3-D Secure client secret of the latest challenge
 
@@ -33,7 +33,8 @@ type Intent struct {
 	// yet. PaymentID comes from the latest response.
 	Done, PaymentID string
 
-	// Renewed counts how often the buyer switched to a new key. VoidedKeys lists the keys that were voided.
+	// Renewed counts how often the buyer switched to a new idempotency key. VoidedKeys lists the
+	// earlier keys that the server voided, so that they can never run.
 	Renewed    int
 	VoidedKeys []string
 }
@@ -60,8 +61,9 @@ type Buyer struct {
 	// ChecksLast, ChecksBetween and ChecksFirst make the buyer query the status of its idempotency
 	// key after the last attempt, between attempts and before the first attempt, respectively.
 	ChecksLast, ChecksBetween, ChecksFirst bool
-	// TrustsDeadline makes the buyer pay with a new key if no payment exists once the server's deadline has
-	// passed. That is safe only if the server enforces the deadline from the time of arrival.
+	// TrustsDeadline makes a buyer without a final response wait out the server's request deadline and
+	// then, if no payment exists, pay with a new idempotency key. That is safe only if the server
+	// measures the deadline from the request's arrival at the load balancer.
 	TrustsDeadline bool
 	// TrustsNotDone makes the buyer give up when a response states that the request was not executed.
 	TrustsNotDone bool
@@ -75,7 +77,7 @@ type Buyer struct {
 	KeyOf func(i *Intent, try int) string
 }
 
-// body returns the JSON body of the intent's payment request.
+// body returns the JSON body of a request to pay the given amount for order i.
 func body(i *Intent, amount int64) []byte {
 	const format = `{"amount":%d,"currency":"USD","merchant_id":%q,"order_id":%q,"payment_method":%q}`
 	method := "pm_1"
@@ -199,8 +201,8 @@ func (i *Intent) replaceVoidedKey() {
 	i.renew()
 }
 
-// renew switches the intent to a new idempotency key. After three switches it gives up and marks
-// the intent VOID.
+// renew gives the order a new idempotency key. After three new keys it gives up instead, and sets
+// the order's final result to VOID.
 func (i *Intent) renew() {
 	if i.Renewed++; i.Renewed > 3 {
 		i.Done = "VOID"

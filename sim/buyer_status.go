@@ -18,7 +18,7 @@ func paymentScope(caller, key string) retryproof.Scope {
 }
 
 // resolveKey builds the request that queries the status of an idempotency key. The server voids the
-// key if it has no record of it.
+// key if it has no record of it, so that a delayed request with that key can never run.
 func resolveKey(b *Buyer, i *Intent, key string) Message {
 	return Message{Label: i.Name + " status", Path: "/payments/resolve", Token: b.Name, Key: key}
 }

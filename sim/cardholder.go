@@ -38,8 +38,9 @@ func (p *Plan) drawCardholders(r *rand.Rand) {
 	}
 }
 
-// whileUnresolved reacts to a 202 response to a payment. Depending on the intent, the buyer starts
-// the 3-D Secure challenge in the response, cancels the payment, or does nothing.
+// whileUnresolved reacts to a 202 response, which means that the payment for order i is not final
+// yet. Depending on i's settings, the buyer starts the 3-D Secure challenge in the response,
+// cancels the payment, or does nothing.
 func (b *Buyer) whileUnresolved(w *World, p *Process, i *Intent, r Reply) {
 	var body struct {
 		ID     string `json:"id"`
@@ -225,8 +226,8 @@ func (a *auditor) checkCanceled(t *transfer) {
 	}
 }
 
-// faultyLister injects faults, as faultyPSP does, into the calls that list the payment processor's
-// charges, refunds and disputes.
+// faultyLister injects faults into the calls that list the payment processor's charges, refunds and
+// disputes. They get the same faults as other calls to the processor.
 type faultyLister struct {
 	faultyPSP
 	in payments.Lister

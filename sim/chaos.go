@@ -5,10 +5,11 @@ import (
 	"time"
 )
 
-// Chaos holds the probability of each fault, per call. The zero value injects no faults.
+// Chaos configures the faults that a simulation injects, mostly as probabilities per call to a
+// database or another service. The zero value injects no faults.
 type Chaos struct {
-	// Reject is the probability that a call fails before it takes effect, with outcome
-	// retryproof.NotDone.
+	// Reject is the probability that a call to a database or another service fails without taking
+	// effect, with outcome retryproof.NotDone.
 	Reject float64
 	// Lose is the probability that a call takes effect but its response is lost, like an
 	// unacknowledged COMMIT.
@@ -16,7 +17,7 @@ type Chaos struct {
 	// Late is the probability that a database update returns an unknown outcome and commits up to
 	// MaxLate afterwards. Some of these transactions hold their row locks until then.
 	Late float64
-	// Slow is the probability that a call is delayed by up to MaxSlow.
+	// Slow is the probability that a simulated network call is delayed by up to MaxSlow.
 	Slow float64
 	// Duplicate is the probability that an API request, a payment processor request or a queue
 	// message is delivered twice.
@@ -50,13 +51,13 @@ type Chaos struct {
 	// client forged.
 	Stamp float64
 
-	// Skew is the largest clock offset in either direction.
+	// Skew is the most by which a process's clock is ahead of or behind the simulation's true time.
 	Skew time.Duration
 	// Drift is the largest error in the rate of a process's clock; 1e-5 is 10 ppm.
 	Drift float64
 
-	// MaxSlow, MaxLate, MaxPause, MaxOutage and MaxQueue are the longest durations of the Slow,
-	// Late, Pause, Outage and Queue faults.
+	// MaxSlow, MaxLate, MaxPause, MaxOutage and MaxQueue are the longest durations of a slow call, a
+	// late commit's delay, a process pause, a database outage and a wait at the load balancer.
 	MaxSlow, MaxLate, MaxPause, MaxOutage, MaxQueue time.Duration
 }
 

@@ -8,17 +8,17 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// simContext is a context with a deadline in virtual time. The scheduler finds it with Value, even
-// below contexts that package context derived from it, and so needs no goroutine to wake a waiting
-// task when the deadline passes.
+// simContext is a context with a deadline in virtual time. The scheduler finds it through Value,
+// even if standard contexts wrap it, and so needs no goroutine to wake a waiting task when the
+// deadline passes.
 type simContext struct {
-	// Context is the parent. If package context created it, it can be canceled without notifying
-	// the scheduler.
+	// Context is the parent context. A parent from the standard context package can be canceled
+	// without the scheduler being notified.
 	context.Context
 	above    *simContext
 	deadline time.Time
-	// at is the deadline in scheduler time. Most contexts are canceled well before their deadline,
-	// so a timer is set only when a task might wait until the deadline.
+	// at is the deadline on the scheduler's virtual clock. Most contexts are canceled well before
+	// their deadline, so a timer is set only when a task might wait until the deadline.
 	at      time.Duration
 	timer   *timer
 	s       *Scheduler
@@ -96,15 +96,15 @@ func (c *simContext) isOver() bool {
 	return c.over
 }
 
-// arm schedules the end of the context at its deadline.
+// arm sets a scheduler timer that cancels c at its deadline.
 func (c *simContext) arm() {
 	if c.timer == nil && !c.over {
 		c.timer = c.s.at(c.at, nil, func() { c.end(context.DeadlineExceeded) })
 	}
 }
 
-// armUntil sets the deadline timer of c and of each ancestor, if that deadline is at or before
-// wake, the time until which a task is about to wait.
+// armUntil starts the deadline timers of c and its ancestors before a task waits until the time
+// wake. It skips deadlines that are later than wake.
 func (c *simContext) armUntil(wake time.Duration) {
 	for ; c != nil; c = c.above {
 		if c.at <= wake {
@@ -143,7 +143,8 @@ func (c *simContext) end(cause error) {
 	}
 }
 
-// processClock implements clock.Clock with a process's offset and drift.
+// processClock implements clock.Clock for a simulated process, whose clock may be offset from true
+// time and may drift.
 type processClock struct{ p *Process }
 
 // Clock returns the process's virtual clock.
@@ -151,7 +152,8 @@ func (p *Process) Clock() clock.Clock { return processClock{p} }
 
 func (c processClock) Now() time.Time { return c.p.clockNow() }
 
-// real converts a duration on the process's clock to scheduler time.
+// real converts a duration on the process's clock to one on the scheduler's clock, which does not
+// drift.
 func (c processClock) real(d time.Duration) time.Duration {
 	return time.Duration(float64(d) / (1 + c.p.drift))
 }
@@ -165,9 +167,9 @@ func (c processClock) Sleep(ctx context.Context, d time.Duration) error {
 	return err
 }
 
-// waitable returns the nearest simContext that can cancel ctx, or nil. Every simContext has a
-// deadline, so if ctx has none, it either has no such ancestor or was detached from it by
-// context.WithoutCancel.
+// waitable returns the nearest simContext that can cancel ctx, or nil. It returns nil for a ctx
+// without a deadline: every simContext has one, so such a ctx either has no simContext ancestor or
+// was detached from it by context.WithoutCancel.
 func waitable(ctx context.Context) *simContext {
 	if _, bounded := ctx.Deadline(); !bounded {
 		return nil

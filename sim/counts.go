@@ -41,11 +41,12 @@ type Counts struct {
 	Refunds         int `json:"refunds"`
 	RefundsResolved int `json:"refunds_resolved"`
 	RefundsRejected int `json:"refunds_refused"`
-	// Challenges counts 3-D Secure challenges, and EarlyCancels accepted cancellations of unresolved payments.
+	// Challenges counts 3-D Secure challenges. EarlyCancels counts the cancellations that were
+	// accepted before the payment's outcome was known.
 	Challenges   int `json:"challenges"`
 	EarlyCancels int `json:"early_cancels"`
 	// Adjustments counts the disputes and other changes made at the payment processor that were
-	// posted to the ledger, and Reconciled those of them that a reconciliation posted.
+	// posted to the ledger. Reconciled counts those that were posted by a reconciliation run.
 	Adjustments int `json:"adjustments"`
 	Reconciled  int `json:"adjustments_reconciled"`
 	// Resolutions counts an operator's manual resolutions, and LateResolutions those that arrived after

@@ -137,8 +137,8 @@ func readName(keys []store.Key) string {
 	return "read " + keys[0].Table.Name
 }
 
-// subjectOf returns the first column of the first of keys. The trace shows it as the database
-// call's [Event.Subject].
+// subjectOf returns a label for a database call in the trace ([Event.Subject]): the first primary
+// key column of keys[0], or "" if keys is empty.
 func subjectOf(keys []store.Key) string {
 	if len(keys) == 0 {
 		return ""
@@ -307,7 +307,8 @@ func renumber(tx *store.Tx, rows []store.Access) []store.Access {
 	return rows
 }
 
-// Within implements store.Transactor: it returns tx, which is already a store.DB.
+// Within implements store.Transactor, which converts a transaction to a store.DB. It returns tx
+// unchanged, because the simulator's transactions already have that type.
 func (d *DB) Within(tx store.DB) store.DB { return tx }
 
 // Transact implements store.Transactor with the optimistic transactions of package memory. Each

@@ -29,9 +29,9 @@ func paymentScenario(seed uint64, grayFailure bool) Plan {
 	return p
 }
 
-// refundScenario extends paymentScenario: the buyer voids its first idempotency key with a status
-// check, pays with a new key and requests a partial refund. With grayFailure, the processor's first
-// response to the refund is lost too.
+// refundScenario extends paymentScenario: the buyer checks the status of its first idempotency key
+// before using it, which voids the key, then pays with a new key and requests a partial refund.
+// With grayFailure, the payment processor's first response to the refund is lost too.
 func refundScenario(seed uint64, grayFailure bool) Plan {
 	p := paymentScenario(seed, grayFailure)
 	p.Behavior = Behavior{CheckStatusFirst: 1, Refund: 1, Refunding: RefundPart}
@@ -46,10 +46,11 @@ func failoverScenario(seed uint64, grayFailure bool) Plan {
 	return p
 }
 
-// ExhaustiveResult is the result of [Exhaust].
+// ExhaustiveResult is the result of [Exhaust], which injects faults at each call in turn.
 type ExhaustiveResult struct {
-	// Calls holds the number of calls at which faults were injected, by scenario. The order is
-	// payment, refund and failover, each first without and then with a lost processor response.
+	// Calls holds, for each scenario of [Exhaust], the number of calls at which faults were
+	// injected. The scenarios are payment, refund and failover, in that order, each first without
+	// and then with a lost response from the payment processor.
 	Calls [6]int
 	// Runs is the number of simulations run, one for each combination of call and injected fault.
 	Runs       int
@@ -64,9 +65,11 @@ var (
 	regionFaults     = []string{FailRegion}
 )
 
-// Exhaust runs fixed scenarios once for every combination of call and fault. The payment and refund
-// scenarios get a crash before the call, a crash after it, a lost response and a rejection. The
-// failover scenario loses its home Region. If stop is not nil, it can end the search after any run.
+// Exhaust simulates fixed scenarios repeatedly, injecting one fault per run, until it has tried
+// every fault at every call to an external system. In the payment and refund scenarios the faults
+// are a crash before the call, a crash after it, a lost response and a rejection. In the failover
+// scenario the primary Region fails. If stop is not nil, it is called after each run and can end
+// the search by returning true.
 func Exhaust(seed uint64, mutants []Mutant, stop func(ExhaustiveResult) bool) (ExhaustiveResult, error) {
 	var e ExhaustiveResult
 	// finish records a run's violation and reports whether to stop.

@@ -25,19 +25,20 @@ const (
 	CrashAfter   = "crash-after"  // kill the process before it receives the response
 	LoseResponse = "lose"         // execute the call, but report an unknown outcome
 	Reject       = "reject"       // fail the call without executing it
-	FailRegion   = "fail-region"  // fail the primary Region before the call
+	FailRegion   = "fail-region"  // take down the primary Region before the call
 
 	// PauseBefore, CommitLate and Outage need a duration, so only a [ScriptedFault] can request
 	// them.
 	PauseBefore = "pause-before" // suspend the process before the call
-	CommitLate  = "commit-late"  // report an unknown outcome, keep the locks and commit later
-	Outage      = "outage"       // commit, lose the response, then reject database calls
+	CommitLate  = "commit-late"  // report an unknown outcome, hold the row locks and commit later
+	Outage      = "outage"       // commit, lose the response, then make the database unavailable
 )
 
 // Injection is one fault to inject at one call of a simulation. [Exhaust] uses it to inject a fault
 // at every call in turn.
 type Injection struct {
-	// Call is the number of the call, counted from 1 across all processes.
+	// Call selects the call that gets the fault. Calls to external systems are numbered from 1
+	// across all processes.
 	Call int
 	// Do is the kind of fault to inject, such as [CrashBefore].
 	Do string
@@ -57,8 +58,9 @@ type callFaults struct {
 	crashBefore, crashAfter bool
 	slow, pause             time.Duration
 
-	// These faults apply only to database calls: a lock conflict, a commit that is delayed by late
-	// and behaves as lateMode selects, and an outage of the given duration.
+	// These faults apply only to database calls. conflict causes a lock conflict, late is how long
+	// the commit is delayed, lateMode is how it behaves meanwhile, and outage is how long the
+	// database stays unavailable.
 	conflict     bool
 	late, outage time.Duration
 	lateMode     lateMode

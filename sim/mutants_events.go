@@ -64,7 +64,7 @@ func randomEventIDs(in *Incarnation) {
 	deduplicateBy(in, cutRandomSuffix)
 }
 
-// queueHook edits messages as they are sent or received.
+// queueHook wraps a queue so that a mutant can modify messages as they are sent or received.
 type queueHook struct {
 	queue.Queue
 	send    func(*queue.Message)
@@ -93,8 +93,8 @@ func (q queueHook) Receive(ctx context.Context, name string, limit int, wait tim
 }
 
 // deduplicateBy makes the consumer treat deliveries of one event as distinct if suffixOf returns
-// different suffixes for them. The suffix is added to the inbox key and also to the ledger
-// reference, which would otherwise reject the duplicate.
+// different suffixes for them. The suffix is appended to the event ID in the inbox's key and also
+// in the ledger's keys, which would otherwise reject the duplicate.
 func deduplicateBy(in *Incarnation, suffixOf func(*queue.Delivery) string) {
 	suffixes := map[string]string{} // by event ID, for its latest delivery
 	in.Queue = queueHook{Queue: in.Queue, receive: func(d *queue.Delivery) {
@@ -122,7 +122,7 @@ func cutRandomSuffix(d *queue.Delivery) string {
 }
 
 // trustQueue makes the consumer recognize redeliveries of a message, but rely on the queue to drop
-// duplicate sends of an event. That is safe only if the queue never expires an ID.
+// duplicate sends of an event. That is safe only if the queue's deduplication window never ends.
 func trustQueue(in *Incarnation) {
 	deduplicateBy(in, func(d *queue.Delivery) string { return fmt.Sprintf(":%d", d.SentAt.UnixMicro()) })
 }
@@ -137,9 +137,9 @@ func onQueue(change func(*queue.Features)) func(*Plan) {
 	}
 }
 
-// omitIDsFromBody moves an event's IDs from the message body to its attributes, which content-based
-// deduplication in SQS ignores, so distinct events can look like duplicates. The Type field stands
-// in for the attributes.
+// omitIDsFromBody moves an event's IDs from the message body to the message attributes. SQS's
+// content-based deduplication ignores attributes, so distinct events can look like duplicates.
+// queue.Message.Type stands in for the attributes.
 func omitIDsFromBody(in *Incarnation) {
 	in.Queue = queueHook{
 		Queue: in.Queue,

@@ -33,8 +33,8 @@ func (h updateHook) Update(ctx context.Context, op store.Op) error {
 	return h.DB.Update(ctx, op)
 }
 
-// newClaim returns the claim (the idempotency key's row) that op would write to an empty database,
-// or nil.
+// newClaim returns the claim row (the record of an idempotency key) that op would write to an empty
+// database. It returns nil if op does not claim a key.
 func newClaim(op store.Op) store.Row {
 	if op.Name != opBegin {
 		return nil
@@ -307,7 +307,8 @@ func readFromReplica(now func() time.Time) RowFilter {
 	}
 }
 
-// rekeyedCharges replaces the idempotency key of each charge.
+// rekeyedCharges wraps the payment processor's client and replaces the idempotency key of each
+// charge request with the result of its key function.
 type rekeyedCharges struct {
 	payments.PSP
 	key func(psp.ChargeRequest) string

@@ -11,8 +11,8 @@ import (
 // "event-time-expiry" mutant. It is measured in processing time, not event time.
 const IDRetention = 2 * time.Hour
 
-// crashingTotals returns a [Mutant.Plan] function that applies the faults t to the daily totals job
-// and makes crashes frequent.
+// crashingTotals returns a [Mutant.Plan] function that injects the faults configured in t into the
+// daily totals job and makes process crashes frequent.
 func crashingTotals(t Totals) func(*Plan) {
 	return func(p *Plan) {
 		p.Totals, p.Regions = t, nil
@@ -21,15 +21,16 @@ func crashingTotals(t Totals) func(*Plan) {
 	}
 }
 
-// lateOrders delays each buyer's last order until the daily totals job has expired the first
-// payments' deduplication IDs, and then redelivers those payments to the job.
+// lateOrders changes the plan so that each buyer's last order waits until the daily totals job has
+// expired the IDs with which it deduplicates the earlier payments. Those payments are then
+// redelivered to the job.
 func lateOrders(p *Plan) {
 	p.Totals, p.Regions = Totals{Redeliver: true, LateOrders: true}, nil
 	p.IntentsEach = max(p.IntentsEach, 2)
 }
 
-// skipFlush hides from the daily totals job the totals that it wrote after its last checkpoint, so
-// a restart does not reset them.
+// skipFlush makes the daily totals job, when it restarts, overlook the totals that it wrote after
+// its last checkpoint, so it fails to roll them back.
 func skipFlush(func() time.Time) RowFilter {
 	return RowFilter{List: func(l store.List, rows []store.Row) []store.Row {
 		if l.Index == "tags" {
@@ -39,10 +40,9 @@ func skipFlush(func() time.Time) RowFilter {
 	}}
 }
 
-// tagByCompletion corrupts the checkpoint tag that the daily totals job stores with each total, so
-// that a restart misses totals that it should reset. It stores the tag of the last checkpoint known
-// to be complete, which is one too old: a checkpoint counts as complete only once the next one
-// starts.
+// tagByCompletion makes the daily totals job tag each total with too old a checkpoint number, so
+// that a restart misses totals that it should roll back. It uses the last checkpoint known to be
+// complete, which is one behind: a checkpoint counts as complete only once the next one starts.
 func tagByCompletion(func() time.Time) RowFilter {
 	var last, complete int64
 	return RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
@@ -61,8 +61,8 @@ func tagByCompletion(func() time.Time) RowFilter {
 	}}
 }
 
-// deduplicateInCache drops the ledger changes that the daily totals job has read before, even if a
-// restart has since discarded their results.
+// deduplicateInCache makes the daily totals job skip every ledger change that it has read before,
+// even if a restart has since rolled back the change's effect on the totals.
 func deduplicateInCache(func() time.Time) RowFilter {
 	seen := map[store.Key]bool{}
 	return RowFilter{List: func(l store.List, rows []store.Row) []store.Row {

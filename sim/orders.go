@@ -12,17 +12,17 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// The values of [Plan.Workload].
+// The services that a simulation can run, selected by [Plan.Workload].
 const (
 	WorkloadPayments = "payments" // simulate the payment service
 	WorkloadOrders   = "orders"   // simulate a sample order service built on the library
 )
 
-// orderRoute is a kind of request to the order service.
+// orderRoute is an HTTP endpoint of the sample order service.
 type orderRoute struct {
 	method, path string
-	// publishes is set if the handler runs under Keys.Tx and publishes an event, which must cause
-	// exactly one shipment.
+	// publishes is set if the route's handler runs in a transaction (Keys.Tx) and publishes an
+	// event, for which the subscriber must record exactly one shipment.
 	publishes bool
 	charges   bool
 }
@@ -37,14 +37,15 @@ var orderRoutes = []orderRoute{
 	{method: http.MethodPost, path: "/webhooks/disputes"},
 }
 
-// orderIntent is everything observed about one request and its retries.
+// orderIntent holds the responses and side effects observed for one request to the sample order
+// service, across all of its retries.
 type orderIntent struct {
 	orderRoute
 	name string
 
-	response  *Reply         // the first final response
+	response  *Reply         // the first final response, which retries must repeat
 	notDone   []string       // IDs of the attempts that were reported as having had no effect
-	entries   []journalEntry // the request's committed effects, other than shipments
+	entries   []journalEntry // side effects committed by the request's handler
 	shipments int
 	charged   int
 	declined  bool
@@ -60,8 +61,8 @@ type orderAuditor struct {
 	byName  map[string]*orderIntent
 }
 
-// runOrders simulates the order service: each buyer sends one request to every route and retries it
-// until it gets a final response.
+// runOrders simulates the sample order service: each buyer sends one request to every HTTP route
+// and retries it until it gets a final response.
 func runOrders(p Plan) (Result, error) {
 	if len(p.Mutants) > 0 {
 		return Result{}, errors.New("sim: mutants apply only to the payments workload")

@@ -24,7 +24,7 @@ type journalEntry struct {
 	id      string
 	intent  string
 	attempt string // ID of the HTTP request attempt that wrote the entry, if any
-	shipped bool   // the entry is a shipment, written by the event subscriber
+	shipped bool   // whether the entry records a shipment, made on receiving an order's event
 }
 
 var journal = store.NewTable("journal", func(e *journalEntry, c *store.Columns) {
@@ -49,8 +49,8 @@ var journalHeads = store.NewTable("journal_heads", func(h *journalHead, c *store
 	store.Int(c, "entries", &h.entries)
 })
 
-// headerOutcome is the response header in which a failed webhook handler reports to the auditor
-// whether it may have taken effect, as the retryproof.Outcome of its error.
+// headerOutcome is the response header in which a failed webhook handler tells the simulation's
+// auditor whether it may have taken effect. Its value is the retryproof.Outcome of the error.
 const headerOutcome = "Outcome"
 
 func newOrderService(env Env, cards *cardProcessor, observer retryproof.Observer) (http.Handler, error) {
@@ -138,7 +138,8 @@ func (s *orderService) write(ctx context.Context, tx store.DB, entry journalEntr
 	}})
 }
 
-// changeOrder returns a handler that writes a row, publishes an event and responds with status.
+// changeOrder returns a handler that, in one transaction, records an order change and publishes an
+// "order.changed" event. It responds with the given HTTP status.
 func (s *orderService) changeOrder(status int) func(http.ResponseWriter, *http.Request, store.DB) error {
 	return func(w http.ResponseWriter, r *http.Request, tx store.DB) error {
 		entry := entryFor(r)
@@ -172,8 +173,9 @@ func (s *orderService) deposit(r *http.Request) (string, error) {
 	return retryproof.Once(r.Context(), s.client, scope, entry.intent, apply)
 }
 
-// dispute handles a dispute webhook by recording a conflict for an operator to review. The
-// conflict's detail is the ID of the HTTP attempt, so the auditor can tell which one committed.
+// dispute handles a dispute webhook by recording a conflict for an operator to review. It stores
+// the HTTP attempt's ID as the conflict's detail, so that the simulation's auditor can tell which
+// attempt committed.
 func (s *orderService) dispute(r *http.Request) (string, error) {
 	entry := entryFor(r)
 	_, err := s.client.RecordConflict(r.Context(), retryproof.ID(entry.intent), "bank", entry.attempt)

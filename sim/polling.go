@@ -21,11 +21,13 @@ type backlog struct {
 	leases        dueRows // outbox partitions (slots) that a relay has leased, with their expiry
 	notifications dueRows // unsent notifications, with the time at which they are due
 
-	// totalsUntil is the time until which the daily totals job may have work, and so keeps polling.
+	// totalsUntil is the time until which the daily totals job keeps polling, because it may still
+	// have work.
 	totalsUntil time.Duration
 }
 
-// dueRows is a set of database rows, in key order, each with the time at which it is next due.
+// dueRows is a set of database rows that await background processing, sorted by key, each with the
+// time at which it is next due.
 type dueRows []dueRow
 
 type dueRow struct {

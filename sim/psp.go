@@ -139,7 +139,8 @@ func (w *World) loseReply(op string) bool {
 	return false
 }
 
-// deliverer sends the processor's webhooks to the API through the faulty network.
+// deliverer sends the payment processor's webhooks to the payment service through the simulated
+// faulty network.
 type deliverer struct{ w *World }
 
 // Deliver implements emulator.Deliverer: it posts a webhook to an API node and returns an error

@@ -12,8 +12,9 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// Regions adds a second Region with its own processes, queue and asynchronous replica. All
-// processes write to the first Region, the home, until it fails and the replica is promoted.
+// Regions configures a simulation with two Regions (data centers). The second has its own
+// processes, queue and asynchronous database replica. All processes write to the first Region, the
+// home, until it fails and the replica is promoted.
 type Regions struct {
 	// Lag is the replication lag.
 	Lag time.Duration
@@ -31,7 +32,7 @@ type Regions struct {
 	QueueDownFor time.Duration
 }
 
-// site is the infrastructure of one Region.
+// site holds the database and the queue of one simulated Region.
 type site struct {
 	db     store.DB
 	queue  *queuememory.Queue
@@ -65,12 +66,13 @@ func (w *World) Database(region int) store.DB { return w.sites[region].db }
 // Replicas returns the replicated database, or nil without Options.Regions.
 func (w *World) Replicas() *replicas.Database { return w.replicas }
 
-// HomeFailed reports whether the first Region has failed.
+// HomeFailed reports whether the first (primary) Region has failed.
 func (w *World) HomeFailed() bool { return w.homeFailed }
 
-// FailHome fails the first Region: its processes die, its unreplicated commits are lost and its
-// queue becomes unreachable. The second Region is promoted automatically if its nodes were booted
-// with loops set to true; see [World.Boot]. FailHome does nothing if there is only one Region.
+// FailHome takes down the first (primary) Region: its processes die, its unreplicated commits are
+// lost and its queue becomes unreachable. The second Region is promoted automatically if its nodes
+// run their own background loops; see [World.Boot]. FailHome does nothing if there is only one
+// Region.
 func (w *World) FailHome() {
 	r := w.options.Regions
 	if w.homeFailed || r == nil {
@@ -138,9 +140,9 @@ func (w *World) watchCredits() {
 	})
 }
 
-// needsSingleRegion reports whether the plan relies on state that an asynchronous failover can lose
-// despite all safeguards: a voided key, a request fingerprint, a refund, or the record of a charge
-// whose key has expired at the payment processor.
+// needsSingleRegion reports whether the plan is unsafe with a Region failover because it relies on
+// data that asynchronous replication can lose: a voided idempotency key, a request fingerprint, a
+// refund, or the record of a charge whose key has expired at the payment processor.
 func (p *Plan) needsSingleRegion() bool {
 	h := p.Behavior
 	clientsRelyOnState := h.Edit+h.CheckStatus+h.CheckStatusFirst+h.TrustNotDone+h.Refund > 0 || h.TrustDeadline

@@ -24,8 +24,8 @@ type Message struct {
 	// Queued is how long the request waits between its arrival at the load balancer and the start
 	// of the handler.
 	Queued time.Duration
-	// stamps holds the values of the arrival-time header, and remote is the request's source
-	// address. The load balancer sets both.
+	// stamps holds the values of the header that records when the request reached the load
+	// balancer, and remote is the request's source address. The load balancer sets both.
 	stamps []string
 	remote string
 }

@@ -32,9 +32,9 @@ func (w *World) routing(n *Node) *region.Config {
 // moveInterval is the longest pause between two attempts to move the merchants to another Region.
 const moveInterval = 4 * time.Second
 
-// moveMerchants acts as an operator who keeps moving all merchants between the Regions, through the
-// faulty network, so that moves race with payments and are interrupted. After a failure of the first
-// Region, the operator moves them to the second until that succeeds.
+// moveMerchants simulates an operator who repeatedly changes every merchant's home Region, with
+// fault injection, so that these moves race with payments and are interrupted. Once the first
+// Region has failed, the operator retries moving all merchants to the second until that succeeds.
 func (w *World) moveMerchants() {
 	var finished bool
 	var next func()
@@ -76,7 +76,8 @@ func (w *World) moveAll(d region.Directory, to string) error {
 
 func bearer(h http.Header) string { return strings.TrimPrefix(h.Get("Authorization"), "Bearer ") }
 
-// regionTransport carries a process's requests to another Region's API.
+// regionTransport is an http.RoundTripper that carries a process's requests to another Region's API
+// over the simulated network.
 type regionTransport struct {
 	w *World
 	p *Process

@@ -15,7 +15,7 @@ import (
 // The op argument is the call's name, as in [StoreCall]. Like store.Op.Decide, the functions can run
 // several times per update. They must copy a row before modifying it.
 type RowFilter struct {
-	// Begin is called before an update reads its rows.
+	// Begin is called at the start of the database update op, before it reads any rows.
 	Begin func(op store.Op)
 	// Key returns the key under which a row is actually stored, given the key that the caller used.
 	Key func(op string, key store.Key) store.Key

@@ -20,10 +20,11 @@ type Result struct {
 	// Payments counts the distinct payments or, under [WorkloadOrders], the distinct requests.
 	Payments int
 	Counts   Counts
-	// Hits lists the sequence numbers of the random decisions that injected a fault, for use in
-	// Options.Suppress. It is set only if there was a violation.
+	// Hits lists the sequence numbers of the random decisions that injected a fault. Adding one to
+	// Options.Suppress reruns the plan without that fault. Hits is set only if an invariant was
+	// violated.
 	Hits []uint64
-	// Violation is the first violation, or nil.
+	// Violation is the first invariant violation that the simulation found, or nil.
 	Violation *Violation
 	// Trace is the simulation's event history. It is nil unless Options.KeepTrace is set.
 	Trace *Trace
@@ -47,7 +48,7 @@ type Plan struct {
 	// GrayFailure drops the payment processor's first response to a charge and its first response
 	// to a refund.
 	GrayFailure bool
-	// Behavior configures the buyers.
+	// Behavior configures how the simulated buyers retry, cancel and refund.
 	Behavior Behavior
 	// Operator adds an operator who resolves unknown outcomes manually.
 	Operator bool

@@ -54,7 +54,8 @@ type timer struct {
 	run      func()
 }
 
-// at adds a timer. The seed determines the order of timers with the same time.
+// at adds a timer that resumes t, or calls run, at time when. The seed determines the order of
+// timers with the same time.
 func (s *Scheduler) at(when time.Duration, t *task, run func()) *timer {
 	// A task waits for one timer at a time, so it reuses the same one.
 	var e *timer
@@ -125,7 +126,8 @@ func (s *Scheduler) suspend() {
 	}
 }
 
-// wait blocks the current task for d. If c is not nil and ends first, wait returns its cause.
+// wait blocks the current task for d. If the context c is not nil and is canceled or expires first,
+// wait returns the cause.
 func (s *Scheduler) wait(c *simContext, d time.Duration) error {
 	t := s.current
 	if t.process.dead {

@@ -8,8 +8,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// The payment service's tables that the auditor and the mutants inspect. If the service renames
-// one, this package panics at startup.
+// The payment service's tables that the simulator's invariant checks and mutants inspect. If the
+// service renames one, this package panics at startup.
 var (
 	claimsTable        = tableNamed("operation_claims")
 	operationsTable    = tableNamed("operations")

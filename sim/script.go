@@ -15,9 +15,9 @@ import (
 
 // ScriptedFault is a fault at a specific call of a specific process.
 type ScriptedFault struct {
-	// Node is the name of the process. Op is the call's name in the trace, such as "psp charge" or
-	// "operation.begin". The special name "set deadline" matches Clock.WithTimeout and supports only
-	// PauseBefore.
+	// Node names the process that gets the fault, and Op the call, as it appears in the trace, such
+	// as "psp charge" or "operation.begin". The special Op "set deadline" matches Clock.WithTimeout
+	// and supports only PauseBefore.
 	Node, Op string
 	// Nth selects which matching call gets the fault. Calls are counted from 1, starting when the
 	// fault is passed to [World.Script]. Defaults to 1.
@@ -31,13 +31,14 @@ type ScriptedFault struct {
 // Script adds faults, each of which is injected once, at the call that it matches.
 func (w *World) Script(faults ...ScriptedFault) { w.script = append(w.script, faults...) }
 
-// Unscript cancels a node's pending scripted faults.
+// Unscript cancels the faults that [World.Script] scheduled for the named node and that have not
+// been injected yet.
 func (w *World) Unscript(node string) {
 	w.script = slices.DeleteFunc(w.script, func(f ScriptedFault) bool { return f.Node == node })
 }
 
-// scripted counts a call named op against the pending scripted faults and returns the fault that is
-// now due, or the zero value. If that is PauseBefore, scripted also performs the pause.
+// scripted is called for each call named op, and returns the [ScriptedFault] to inject into it, or
+// the zero value if none is due. If the fault is PauseBefore, scripted also performs the pause.
 func (x *link) scripted(op string) ScriptedFault {
 	w := x.w
 	i := slices.IndexFunc(w.script, func(f ScriptedFault) bool { return f.Node == x.p.Name && f.Op == op })
@@ -70,8 +71,8 @@ func (c scriptedClock) WithTimeout(ctx context.Context, d time.Duration) (contex
 }
 
 // Call runs do as a call from process p to an external system, with tracing and fault injection.
-// kind selects the latency in Options.Latency, and op and subject label the call in the trace. do
-// must not block.
+// kind, such as "psp", selects the latency in Options.Latency. op and subject label the call in the
+// trace. The function do must not block.
 func Call[T any](ctx context.Context, w *World, p *Process, kind, op, subject string, do func() (T, error)) (T, error) {
 	return call(&link{w, p}, ctx, kind, op, subject, do)
 }
@@ -90,20 +91,22 @@ func (w *World) Running() string {
 // RunningTask returns a comparable value that identifies the running task.
 func (w *World) RunningTask() any { return w.current }
 
-// KillRunning crashes the running process. op describes the point of the crash in the trace.
-// KillRunning does not return.
+// KillRunning crashes the simulated process whose task is running, and does not return. op labels
+// the crash in the trace.
 func (w *World) KillRunning(op string) {
 	w.crash(w.current.process, op, "")
 }
 
-// AddProcess creates a process that runs the caller's own code instead of the payment service. It
-// also returns the simulated dependencies that the service would get.
+// AddProcess creates a simulated process in which the caller can run its own code instead of the
+// payment service. It also returns the process's simulated dependencies, such as its database and
+// clock.
 func (w *World) AddProcess(name string) (*Process, payments.Deps) {
 	p := w.NewProcess(name)
 	return p, *w.incarnate(p).Deps
 }
 
-// LoseReplies drops the processor's next n responses to op, such as "psp charge".
+// LoseReplies drops the payment processor's next n responses to calls named op, such as "psp
+// charge".
 func (w *World) LoseReplies(op string, n int) { w.losing[op] += n }
 
 // Processor returns the payment processor emulator.
@@ -138,5 +141,5 @@ func (w *World) ReadLog(level topic.Isolation) []topic.Record {
 	return out
 }
 
-// Violation returns the first violation, or nil.
+// Violation returns the first invariant violation found so far, or nil.
 func (w *World) Violation() *Violation { return w.audit.violation }

@@ -77,7 +77,7 @@ func with(set map[uint64]bool, more []uint64) map[uint64]bool {
 	return out
 }
 
-// Fault locates an injected fault in a trace.
+// Fault describes where an injected fault first shows in a simulation's trace.
 type Fault struct {
 	// Event is the first event that the fault changed, such as a lost response or a crash.
 	Event Event
@@ -107,8 +107,8 @@ func (s Shrunk) Faults() ([]Fault, error) {
 	return out, nil
 }
 
-// firstDifference locates a fault by comparing a trace with that of the same plan without that
-// fault. It returns false if the faulty trace has no event that differs.
+// firstDifference finds where a fault took effect by comparing the traces of two runs, one with the
+// fault and one without. It returns false if no event in the faulty trace differs.
 func firstDifference(faulty, without []Event) (Fault, bool) {
 	at := 0
 	for at < len(faulty) && at < len(without) && faulty[at] == without[at] {

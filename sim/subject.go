@@ -46,8 +46,9 @@ type Env struct {
 	// Queue is a connection, with faults, to a broker shared by all processes.
 	Queue queue.Queue
 
-	// External runs do as a call to an external service. The call may be rejected, delayed, lose its
-	// response or crash the process. The function must not block.
+	// External runs do as a call to an external service, which the trace shows under name. The
+	// simulator may reject or delay the call, lose its response, or crash the process. do must not
+	// block.
 	External func(ctx context.Context, name string, do func() error) error
 
 	// Poll runs step repeatedly in the background of this process, waiting for interval between
@@ -64,21 +65,21 @@ type subjectRun struct {
 	handler [2]http.Handler
 	done    []int
 	active  int   // number of requests that have no final response yet
-	err     error // an error that prevents simulating, as opposed to a violation
+	err     error // an error that aborts the simulation, such as a failed Subject.Handler
 
 	attempts   int                  // requests served so far
 	served     func(Message, Reply) // called with every request and its response
-	unfinished func() int           // counts the events that are still to be handled
+	unfinished func() int           // counts published events that no subscriber has handled yet
 }
 
 // headerAttempt is the request header that numbers each delivery of a request, including duplicates
 // made by the network.
 const headerAttempt = "X-Request-Id"
 
-// ExploreHandler simulates the given number of seeds, starting at from, with a new Subject for each.
-// It returns the first violation, or nil. The rule is [ViolationInvariant] if Check failed, and
-// [ViolationStuck] if an intent had no final response 10 minutes after the faults stopped. The error
-// reports an invalid Subject.
+// ExploreHandler tests an HTTP service under random faults. It simulates the given number of seeds,
+// starting at from, each with a new Subject from build, and returns the first violation, or nil.
+// Violation.Rule is [ViolationInvariant] if Subject.Check failed, and [ViolationStuck] if a request
+// had no final response 10 minutes after the faults stopped. The error reports an invalid Subject.
 func ExploreHandler(from uint64, seeds int, build func() Subject) (*Violation, error) {
 	if seeds < 1 {
 		return nil, fmt.Errorf("sim: seeds is %d; it must be at least 1", seeds)
@@ -145,7 +146,8 @@ func (r *subjectRun) run(s Subject) (Result, error) {
 	return w.result(intents, faultyCalls), nil
 }
 
-// busy reports whether a request still lacks a final response, or an event is still to be handled.
+// busy reports whether a client is still waiting for a final response, or the service under test
+// has published an event that it has not handled yet.
 func (r *subjectRun) busy() bool {
 	return r.active > 0 || r.w.QueueStats().Depth > 0 || r.unfinished() > 0
 }
@@ -234,7 +236,8 @@ func isFinal(status int) bool {
 	return status < 500
 }
 
-// serve handles one delivery of m in process p.
+// serve passes one copy of the HTTP request m to the handler h of process p, and records the
+// request and its response in the trace.
 func (r *subjectRun) serve(p *Process, h http.Handler, m Message) (Reply, error) {
 	r.attempts++
 	header := http.Header{headerAttempt: {strconv.Itoa(r.attempts)}}

@@ -85,9 +85,9 @@ var totalsTables = payments.TotalsProgram(func(string) *time.Location { return t
 // lateOrder is how long each buyer waits before its last order if Totals.LateOrders is set.
 const lateOrder = 3 * time.Hour
 
-// restartTotals schedules a restart of the daily totals job after the orders that Totals.LateOrders
-// delays. It adds one to *left, the number of active clients, until 20 minutes after the restart,
-// so that the simulation keeps running.
+// restartTotals schedules a restart of the daily totals job for 30 minutes after the buyers place
+// their delayed orders (see Totals.LateOrders). To keep the simulation running until 20 minutes
+// after the restart, it counts itself in *left, the number of active clients.
 func (w *World) restartTotals(left *int) {
 	*left++
 	w.After(lateOrder+30*time.Minute, func() {

@@ -38,10 +38,11 @@ type Options struct {
 
 	// Chaos sets the probabilities of random faults.
 	Chaos Chaos
-	// Inject adds one fault at a chosen call, identified by its number in the simulation.
+	// Inject adds one fault, such as a crash, at the nth call that the simulated processes make to a
+	// database, queue or provider.
 	Inject Injection
-	// Suppress holds the sequence numbers of random fault decisions, as listed in Result.Hits, that
-	// must not inject their fault. [Shrink] uses it to remove faults.
+	// Suppress lists random faults to skip, by the numbers that Result.Hits reported for them in an
+	// earlier run. [Shrink] uses it to find the faults that a failure depends on.
 	Suppress map[uint64]bool
 	// Mutants lists the deliberate defects to apply. Each disables one safeguard of the payment
 	// service.
@@ -65,9 +66,10 @@ type Options struct {
 	Partition Partition
 	// NoWebhooks disables the processor's webhooks.
 	NoWebhooks bool
-	// ListRecords lets the service list the payment processor's records, as "retryproof serve"
-	// does. The service then stores an encrypted copy of each request at the processor, for use
-	// after a database restore, and checks the processor before it voids a key.
+	// ListRecords lets the service list the payment processor's charges and refunds, as "retryproof
+	// serve" does. The service then attaches an encrypted copy of each request to its call to the
+	// processor, for use after a database restore. It also checks the processor before it voids
+	// (blocks) an unused idempotency key.
 	ListRecords bool
 
 	// KeepTrace keeps the trace's events in addition to its hash.
@@ -88,15 +90,15 @@ type World struct {
 	// The state of fault injection.
 	chaos     Chaos
 	faulty    bool // random faults are enabled
-	healed    bool // faults have stopped: restarts are fast and new clocks are accurate
+	healed    bool // fault injection has ended: restarts are fast and new processes have no clock skew
 	healedAt  time.Duration
 	calls     int
-	decisions uint64          // number of random fault decisions so far
+	decisions uint64          // number of random choices so far of whether to inject a fault
 	hits      []uint64        // sequence numbers of the random decisions that injected a fault
-	script    []ScriptedFault // pending scripted faults
-	losing    map[string]int  // number of processor responses still to drop, by call name
+	script    []ScriptedFault // faults passed to World.Script and not yet injected
+	losing    map[string]int  // number of payment processor responses still to drop, by call name
 	locks     []rowLock
-	filters   []RowFilter // row filters of the active mutants
+	filters   []RowFilter // alter database reads and writes to implement Options.Mutants
 
 	// The payment service's nodes and their pending work.
 	nodes       []*Node
@@ -106,25 +108,26 @@ type World struct {
 
 	// The simulated databases and queues.
 	home       store.DB       // the current primary database, without fault injection
-	accessed   []store.Access // buffer that DB.execute reuses for accessed rows
+	accessed   []store.Access // reusable buffer for the rows that an update reads or writes
 	homeFailed bool
 	sites      []*site // each Region's database and queue
 	replicas   *replicas.Database
 	log        *topic.Topic       // the Kafka-like log; nil unless Options.Log is set
 	read       [logPartitions]int // next offset to read in each partition of the log
 
-	// The emulated payment processor and push provider, and the processes outside the service.
-	// Those processes never crash, and only the load balancer's clock can be skewed.
+	// The emulated payment processor (core) and push provider (phones), and the simulated processes
+	// that are not part of the payment service. Those processes never crash, and of their clocks only
+	// the load balancer's can be skewed.
 	core                         *emulator.Core
 	phones                       *pushemulator.Emulator
 	processor, outside, balancer *Process
-	pumping                      bool // a task is delivering webhooks
+	pumping                      bool // a simulated goroutine is delivering the processor's webhooks
 
 	// Changes that start at the payment processor: 3-D Secure challenges, disputes and refunds made
 	// in its dashboard.
-	adjust    float64 // probability that a charge is disputed or refunded in the dashboard
-	adjusted  bool    // the ledger may have to record a dispute, dashboard refund or reversal
-	outsiders int     // number of running tasks that may still change a charge
+	adjust    float64 // probability that a charge is disputed, or refunded at the processor
+	adjusted  bool    // a charge may have been disputed, refunded or reversed at the processor
+	outsiders int     // number of goroutines simulating a 3-D Secure challenge, dispute or refund
 }
 
 // Node is an instance of the payment service that performs one role. It persists across restarts.
@@ -134,7 +137,8 @@ type Node struct {
 	Name string
 	// System is the payment service instance in the node's current process.
 	System *payments.System
-	// Handler serves the API. It is nil for other roles, and may be replaced until the next restart.
+	// Handler serves the payment API. It is nil unless Role is "api". Callers may replace it, for
+	// example to add middleware; a restart resets it.
 	Handler http.Handler
 
 	region int
@@ -142,8 +146,9 @@ type Node struct {
 	loops  bool // the node runs its background loop itself, without calls to Step
 	starts int
 
-	// idle is the background loop's task while it waits for work. The loop polls again when work is
-	// due, but between the times notBefore and notAfter; lag is a random delay added to that.
+	// idle is the simulated goroutine of the background loop while it waits for work. It polls again
+	// when work is due, but no earlier than notBefore and no later than notAfter. lag is a random
+	// delay added to the resulting time.
 	idle                     *task
 	notBefore, notAfter, lag time.Duration
 }
@@ -202,7 +207,8 @@ func NewWorld(o Options) (*World, error) {
 	return w, err
 }
 
-// FixedRand is a constant rand.Source. It gives every simulated database the same installation ID.
+// FixedRand is a constant rand.Source. It gives every simulated database the same installation ID,
+// the normally random ID that identifies a database.
 type FixedRand struct{}
 
 // Uint64 implements rand.Source: it always returns 1.

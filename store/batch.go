@@ -46,8 +46,8 @@ type panicError struct{ value any }
 
 func (panicError) Error() string { return "store: Decide panicked" }
 
-// tryRecover calls op.Decide once through [Tx.try], but converts a panic to an error so that the
-// other updates of a group commit proceed.
+// tryRecover calls op.Decide once through [Tx.try], but converts a panic to an error, so that the
+// other updates batched in the same transaction can still commit.
 func (tx *Tx) tryRecover(op Op) (misses readMiss, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -124,9 +124,10 @@ func (r *rowCache) keep(tx *Tx) {
 	}
 }
 
-// Trusted reports whether the next batch should use the cache instead of reading the database.
-// After writes based on the cache have failed, it returns false for an exponentially growing number
-// of batches. Such writes assume that uncached rows are absent, but in a retry storm most exist.
+// Trusted reports whether the next batch of updates should use the cache instead of reading the
+// database. After writes based on the cache have failed, it returns false for an exponentially
+// growing number of batches. This avoids wasted writes in a retry storm, when most uncached rows,
+// which such writes assume to be absent, already exist.
 func (r *rowCache) Trusted() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

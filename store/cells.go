@@ -9,7 +9,7 @@ const maxLinearCells = 24
 // buffers is the working memory of a transaction. [Run] reuses it between updates.
 type buffers struct {
 	cells   []*cell       // one cache entry per row; spare capacity holds entries for reuse
-	byKey   map[Key]*cell // cells by row key; nil until there are more than maxLinearCells
+	byKey   map[Key]*cell // index of cells by row key; nil for up to maxLinearCells rows
 	changed []*cell
 	undo    []undoEntry
 }

@@ -4,8 +4,8 @@ package store
 // list of features, so that a database needs only the tables that the application uses.
 type Feature string
 
-// The features that can be selected. A subscription without a broker needs both FeatureOutbox and
-// FeatureInbox.
+// These features each select a group of the library's tables for the database to include.
+// Subscribing to events without a message broker needs both FeatureOutbox and FeatureInbox.
 const (
 	// FeatureKeys selects the idempotency key tables, which retryproof.Once and transactional HTTP
 	// handlers need.

@@ -13,10 +13,11 @@ import (
 
 // GroupConfig configures [GroupCommit]. The zero value is valid.
 type GroupConfig struct {
-	// Lanes is the maximum number of transactions in flight. Defaults to 1.
+	// Lanes is the maximum number of group commits (transactions shared by concurrent updates) in
+	// flight. Defaults to 1.
 	Lanes int
 
-	// Max is the maximum number of updates per transaction. Defaults to 64.
+	// Max is the maximum number of updates that share one database transaction. Defaults to 64.
 	Max int
 
 	// WriteSpeculative, if set, lets updates skip the database read by using cached rows that this
@@ -25,8 +26,8 @@ type GroupConfig struct {
 	// and return [ErrRaced].
 	WriteSpeculative func(ctx context.Context, writes []Write) error
 
-	// Instance is the [Instance] that the driver passes to [Run]. It supplies the installation ID and
-	// row versions. Required with WriteSpeculative.
+	// Instance is the [Instance] that the driver passes to [Run]. It holds the database's ID and
+	// issues new row versions. Required if WriteSpeculative is set.
 	Instance *Instance
 }
 
@@ -48,7 +49,7 @@ type group struct {
 	recent rowCache
 
 	mu      sync.Mutex
-	busy    int // transactions in flight
+	busy    int // number of group commits in flight
 	waiting []*waiter
 }
 
@@ -88,9 +89,9 @@ func (g *group) Update(ctx context.Context, op Op) error {
 	}
 }
 
-// leave returns the error for a caller whose context was canceled while it waited for a group
-// commit. If its update is still queued, it is removed and writes nothing. If the update has
-// already started, its outcome is Unknown.
+// leave returns the error for w, an Update call whose context was canceled while it waited for a
+// group commit. If the update is still queued, it is removed and writes nothing. If it has already
+// started, its outcome is Unknown.
 func (g *group) leave(w *waiter) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -102,8 +103,8 @@ func (g *group) leave(w *waiter) error {
 }
 
 // start runs the waiting updates in batches, with at most GroupConfig.Lanes transactions in flight.
-// While one is in flight, another starts only for a full batch, because a commit costs the database
-// more than its rows do. The caller must hold g.mu.
+// While one is in flight, another starts only for a full batch, because the commit is the most
+// expensive part of a transaction. The caller must hold g.mu.
 func (g *group) start() {
 	for g.busy < g.config.Lanes && len(g.waiting) > 0 && (g.busy == 0 || len(g.waiting) >= g.config.Max) {
 		n := min(len(g.waiting), g.config.Max)
@@ -141,8 +142,9 @@ func (g *group) run(ws []*waiter) {
 	}
 }
 
-// speculate commits the updates in ws that can run on cached rows without a database read. It
-// returns the others, or all of ws if that commit was rejected.
+// speculate commits those updates in ws that can run on cached rows, without reading the database.
+// It returns the updates that still have to run: the others, or all of ws if the commit was
+// rejected, for example because a cached row was stale.
 func (g *group) speculate(ctx context.Context, ws []*waiter) []*waiter {
 	if g.config.WriteSpeculative == nil || !g.recent.Trusted() {
 		return ws

@@ -24,12 +24,13 @@ func (i *identity) text() string {
 	return i.value
 }
 
-// Identities is the table of permanent name-value pairs, such as the installation ID, that
-// [Identify] and [LoadID] use. Every driver must create it.
+// Identities is the table of permanent name-value pairs, such as the database's installation ID,
+// that [Identify] and [LoadID] use. Every driver must create it.
 var Identities = identities.Schema
 
-// LoadID reads the installation ID from db into instance, generating it on first use. Replicas and
-// restored backups have the same ID. If r is nil, crypto/rand is used.
+// LoadID reads the installation ID, the random ID that permanently identifies a database, from db
+// into instance. It generates and stores the ID on first use. Replicas and restored backups have
+// the same ID. If r is nil, crypto/rand is used.
 func LoadID(ctx context.Context, db DB, instance *Instance, r rand.Source) error {
 	if r == nil {
 		r = entropy.System()

@@ -20,9 +20,9 @@ type Expiry struct {
 	// After is how long a row is kept after the time in the first column of Index.
 	After time.Duration
 
-	// OptIn turns expiry off unless the application sets a retention for the table in [Pruner.Keep].
-	// Use it for rows that prevent duplicates when only the application knows how late a duplicate can
-	// arrive.
+	// OptIn keeps rows forever unless the application sets a retention period for the table in
+	// [Pruner.Keep]. Use it for deduplication records, when only the application knows how late a
+	// duplicate can arrive.
 	OptIn bool
 
 	end func(tx *Tx, key Key, now time.Time) bool
@@ -34,9 +34,9 @@ func (t *Table[T]) Expires(e Expiry) *Table[T] {
 	return t
 }
 
-// EndedBy makes the [Pruner] call end for each expired row instead of deleting it. end must delete
-// or update the row and return true, or return false to leave it unchanged. An unchanged row is
-// listed again and counts toward [Pruner.Batch] in every later call. Call [Table.Expires] first.
+// EndedBy replaces the [Pruner]'s deletion of each expired row with a call to end. end must either
+// delete or update the row and return true, or leave it unchanged and return false. An unchanged
+// row takes up a place in every later batch ([Pruner.Batch]). Call [Table.Expires] before EndedBy.
 func (t *Table[T]) EndedBy(end func(tx *Tx, t *Table[T], v *T, now time.Time) bool) *Table[T] {
 	t.Expiry.end = func(tx *Tx, k Key, now time.Time) bool {
 		v := t.Get(tx, k.Values()...)

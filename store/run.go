@@ -10,7 +10,7 @@ import (
 
 const (
 	maxAttempts = 4   // most attempts that Run makes at an update that fails with ErrRaced
-	maxReruns   = 100 // most calls of Op.Decide per attempt; it reruns after each fetch of rows
+	maxReruns   = 100 // limit on Op.Decide calls per attempt; each read of an unfetched row restarts it
 )
 
 // Session is one attempt at an update: a database transaction, or a savepoint in the application's

@@ -32,10 +32,10 @@ type Op struct {
 	// Name identifies the kind of update in traces and logs, such as "outbox.finish". Optional.
 	Name string
 
-	// Deferred allows a driver, inside [Transactor.Transact], to hold the writes back and send them
-	// together with COMMIT. If one then fails, for example on a duplicate key, Transact rolls back
-	// with CodeConflict. Deferred writes are visible to later calls on the same DB and respect
-	// savepoints.
+	// Deferred allows a driver, inside [Transactor.Transact], to buffer the update's writes and send
+	// them together with COMMIT. If a write then fails, for example on a duplicate key, Transact
+	// rolls back with CodeConflict. Buffered writes are visible to later calls on the same DB, and a
+	// rollback to an earlier savepoint discards them.
 	Deferred bool
 
 	// Reads lists rows to fetch before Decide runs. Every other row that Decide reads costs an extra
@@ -47,8 +47,8 @@ type Op struct {
 	// error, nothing is written and Update returns that error.
 	Decide func(*Tx) error
 
-	// Now is the caller's current time. Timestamps from [Tx.Stamp] and new row versions exceed it.
-	// Defaults to the latest time seen by an earlier update.
+	// Now is the caller's current time. The row versions and [Tx.Stamp] timestamps that the update
+	// generates are later than Now. Defaults to the latest time seen by an earlier update.
 	Now time.Time
 
 	// Wait limits how long the update waits for a lock. Defaults to the driver's lock timeout.
@@ -78,17 +78,18 @@ type List struct {
 	// MaxBlob bytes, for callers that do not need them. A driver may ignore it.
 	MaxBlob int
 
-	// Summary, if set, requests the number of matching rows and the minimum of one column instead of
-	// the rows themselves, regardless of Limit. A driver either fills it in and returns no rows, or
-	// ignores it. [Table.Count] sets it.
+	// Summary, if set, asks for the number of matching rows and their smallest value in
+	// Summary.Column instead of the rows themselves, regardless of Limit. A driver either fills it in
+	// and returns no rows, or ignores it and returns rows as usual. [Table.Count] sets it.
 	Summary *Summary
 }
 
-// Summary holds the number of rows that a [List] query matches and the minimum of one column.
+// Summary is the result of an aggregate [List] query: the number of matching rows, and the smallest
+// value that they have in the column that the caller names in Column.
 type Summary struct {
 	Column string // the integer column whose minimum is wanted; set by the caller
 	Rows   int64
-	Min    Value // the smallest value in Column, or NULL if it has no values
+	Min    Value // the smallest value of Column in the matching rows; NULL if none has a value
 }
 
 // UpdateResult runs decide as one atomic update, like [DB.Update], and returns the value that it
@@ -138,9 +139,9 @@ var ErrAborted = errors.New("transaction aborted")
 // transaction itself, so part of the transaction may have been committed.
 var ErrEnded = core.ErrEnded
 
-// Ended reports that the function passed to [Transactor.Transact] ended the transaction in a way
-// that the driver could not intercept, such as a COMMIT on the underlying connection. The outcome
-// is Unknown. cause is the function's error and may be nil.
+// Ended returns the error for a transaction that the function passed to [Transactor.Transact] ended
+// itself, in a way that the driver could not intercept, such as a COMMIT on the underlying
+// connection. The outcome is Unknown. cause is the function's error and may be nil.
 func Ended(cause error) error {
 	return &core.Error{
 		Outcome: core.Unknown,

@@ -8,8 +8,9 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// ShortWait is the lock timeout for updates that should give up quickly: group commits, which would
-// delay other callers, and background work, which can run later.
+// ShortWait is the lock timeout for work that should give up quickly: a transaction shared by
+// several callers' updates, where waiting would delay them all, and background work, which can run
+// later.
 const ShortWait = 100 * time.Millisecond
 
 // InParts calls do with the whole list and, if that fails with CodeTooLarge, recursively with each

@@ -20,7 +20,8 @@ type Schema struct {
 	// Key is the number of leading columns that form the primary key. They are never NULL.
 	Key int
 
-	// Fixed is the number of leading columns that are immutable; see also [Schema.Versioned].
+	// Fixed is the number of leading columns that are immutable: they keep the values with which the
+	// row was inserted. See also [Schema.Versioned].
 	Fixed int
 
 	// RarelyChanges reports that few rows are ever updated, so a driver should not reserve free space
@@ -122,8 +123,8 @@ func NewTable[T any](name string, columns func(*T, *Columns), indexes ...Index) 
 	return &Table[T]{s, columns}
 }
 
-// Decode converts the row r to a T, or returns nil if r is nil. id is the installation ID of the
-// database that r came from, for a field bound with [Columns.Installation].
+// Decode converts the row r to a T, or returns nil if r is nil. id identifies the database that r
+// came from. It is copied to the field of T that [Columns.Installation] designates, if any.
 func (t *Table[T]) Decode(id core.InstallationID, r Row) *T {
 	if r == nil {
 		return nil
@@ -155,8 +156,9 @@ func (t *Table[T]) Encode(v *T) Row {
 // the heap, which would otherwise cost an allocation per row.
 var columnsPool = sync.Pool{New: func() any { return new(Columns) }}
 
-// mapRow calls the table's columns function on v, with start as the initial state. If start.read is
-// set, this decodes that row into v. If start.write is set, it encodes v and returns the row.
+// mapRow converts between v and a row by calling the columns function that was passed to
+// [NewTable]. If start.read is set, it decodes that row into v. If start.write is set, it encodes v
+// and returns the row.
 func (t *Table[T]) mapRow(v *T, start Columns) Row {
 	c := columnsPool.Get().(*Columns)
 	defer columnsPool.Put(c)
@@ -202,10 +204,12 @@ func (t *Table[T]) Add(tx *Tx, v *T) {
 // Delete reads the row and deletes it if it exists.
 func (t *Table[T]) Delete(tx *Tx, key ...Value) { tx.put(t.At(key...), nil) }
 
-// Drop deletes the row without reading it. Use it when the update does not depend on the row.
+// Drop deletes the row with the given key. Unlike [Table.Delete], it does not read the row first.
+// Use it when the update does not depend on the row's contents.
 func (t *Table[T]) Drop(tx *Tx, key ...Value) { tx.drop(t.At(key...)) }
 
-// Columns binds columns to struct fields. The same calls declare, encode and decode a row.
+// Columns maps a table's columns to struct fields, in the function passed to [NewTable]. That one
+// function serves to declare the table, to encode a row and to decode a row.
 type Columns struct {
 	declare *Schema
 	read    Row
@@ -214,14 +218,16 @@ type Columns struct {
 	id      core.InstallationID
 }
 
-// Installation sets *p to the installation ID when a row is decoded. It adds no column.
+// Installation sets *p, when a row is decoded, to the ID of the database that the row came from
+// (see [DB.ID]). It adds no column to the table.
 func (c *Columns) Installation(p *core.InstallationID) {
 	if c.read != nil {
 		*p = c.id
 	}
 }
 
-// Key makes the preceding columns the primary key. By default, all columns are part of it.
+// Key makes the columns declared before this call the primary key. Without a call to Key, all
+// columns are part of the primary key.
 func (c *Columns) Key() {
 	if c.declare != nil {
 		c.declare.Key = len(c.declare.Columns)
@@ -254,8 +260,9 @@ func (c *Columns) Sums() {
 	}
 }
 
-// column processes one column in c's current mode. When declaring a table it adds the column, and
-// when encoding it appends v to the row. When decoding it returns the stored value and true.
+// column handles one column according to what c is being used for. When declaring a table it adds
+// the column to the schema, and when encoding a row it appends v. When decoding a row it returns
+// the stored value and true.
 func (c *Columns) column(name string, kind Kind, v Value) (Value, bool) {
 	switch {
 	case c.declare != nil:
@@ -269,29 +276,29 @@ func (c *Columns) column(name string, kind Kind, v Value) (Value, bool) {
 	return v, false
 }
 
-// Text binds a string column. Values must be valid UTF-8 without NUL bytes.
+// Text maps the string field *p to a text column. Values must be valid UTF-8 without NUL bytes.
 func Text[T ~string](c *Columns, name string, p *T) {
 	if v, ok := c.column(name, String, S(*p)); ok {
 		*p = T(v.Text)
 	}
 }
 
-// Raw binds a string to a binary column. Use it for input that may not be valid UTF-8.
+// Raw maps the string field *p to a binary column. Use it for input that may not be valid UTF-8.
 func Raw[T ~string](c *Columns, name string, p *T) {
 	if v, ok := c.column(name, Blob, Value{Kind: Blob, Text: string(*p)}); ok {
 		*p = T(v.Text)
 	}
 }
 
-// Int binds a 64-bit integer column.
+// Int maps the field *p to a 64-bit integer column.
 func Int[T ~int | ~int64](c *Columns, name string, p *T) {
 	if v, ok := c.column(name, Integer, N(*p)); ok {
 		*p = T(v.Int)
 	}
 }
 
-// Sequence binds a key column that records the order of inserts. Set the field to [Tx.Stamp] before
-// inserting a row.
+// Sequence maps the field *p to a key column that records the order of inserts. Set the field to
+// [Tx.Stamp] before inserting a row.
 //
 // The PostgreSQL and MySQL drivers replace a positive value with the next number of a database
 // sequence, because timestamps from several hosts do not reflect the order in which the
@@ -304,7 +311,7 @@ func (c *Columns) Sequence(name string, p *int64) {
 	Int(c, name, p)
 }
 
-// Bool binds a boolean, stored as 0 or 1.
+// Bool maps the boolean field *p to an integer column that holds 0 or 1.
 func (c *Columns) Bool(name string, p *bool) {
 	n := 0
 	if *p {
@@ -314,7 +321,7 @@ func (c *Columns) Bool(name string, p *bool) {
 	*p = n != 0
 }
 
-// Time binds a time, stored as Unix microseconds and decoded in UTC. The zero time is NULL.
+// Time maps the field *p to a column of Unix microseconds, decoded in UTC. The zero time is NULL.
 func (c *Columns) Time(name string, p *time.Time) {
 	v := Value{}
 	if !p.IsZero() {
@@ -328,7 +335,7 @@ func (c *Columns) Time(name string, p *time.Time) {
 	}
 }
 
-// Bytes binds a binary column. A nil slice is NULL.
+// Bytes maps the field *p to a binary column. A nil slice is stored as NULL.
 func (c *Columns) Bytes(name string, p *[]byte) {
 	v := Value{}
 	if *p != nil {
@@ -342,8 +349,8 @@ func (c *Columns) Bytes(name string, p *[]byte) {
 	}
 }
 
-// rows runs the query without passing invalid strings to the driver. An invalid prefix matches
-// nothing, and an invalid cursor is truncated to its valid part.
+// rows runs the query on db without passing it strings that have a NUL byte or invalid UTF-8. Such
+// a string in l.Prefix matches no rows, and in l.After it is cut off before the first bad byte.
 func (l List) rows(ctx context.Context, db DB) ([]Row, error) {
 	invalid := func(v Value) bool { return !v.storable() }
 	if l.Limit <= 0 || slices.ContainsFunc(l.Prefix, invalid) {
@@ -389,8 +396,9 @@ func (t *Table[T]) Each(ctx context.Context, db DB, l List, f func(*T) bool) err
 	}
 }
 
-// Count returns the number of rows whose primary key starts with prefix, and the minimum of an
-// integer column, which is NULL if it has no values. SQL drivers run one query; others list the rows.
+// Count returns the number of rows whose primary key starts with prefix, and their smallest value
+// in the named integer column, or NULL if none has a value. SQL drivers run one aggregate query;
+// other drivers list the rows.
 func (t *Table[T]) Count(ctx context.Context, db DB, column string, prefix ...Value) (int64, Value, error) {
 	at := slices.IndexFunc(t.Columns, func(c Column) bool { return c.Name == column })
 	if at < 0 || t.Columns[at].Kind != Integer {

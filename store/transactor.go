@@ -26,13 +26,14 @@ type Transactor[T any] interface {
 
 // TxOptions configures [Transactor.Transact]. The zero value is a plain transaction.
 type TxOptions struct {
-	// Name identifies the kind of transaction in traces and logs, such as "once". Optional.
+	// Name identifies the kind of transaction in traces and logs. For example, retryproof.Once uses
+	// "once". Optional.
 	Name string
 
-	// Lock names an advisory lock. While one transaction holds it, another fails immediately with
-	// CodeInProgress. It only avoids wasted work, so a driver without locks may ignore it. It is also
-	// ignored if all rows in Reads exist, so that duplicates of a completed request can read its
-	// stored result concurrently.
+	// Lock names an advisory lock for the transaction to take. If another transaction holds it,
+	// Transact fails immediately with CodeInProgress. The lock only avoids wasted work, so a driver
+	// without locks may ignore it. It is also ignored if all rows in Reads exist, so that duplicates
+	// of a completed request can read its stored result concurrently.
 	Lock string
 
 	// Isolation is the minimum isolation level.
@@ -96,7 +97,8 @@ func (p portable) Transact(ctx context.Context, opts TxOptions, f func(context.C
 
 func (portable) Within(tx *Tx) DB { return rowTx{tx} }
 
-// rowTx adapts a running [Tx] to the [DB] interface, for the Within method of [Portable].
+// rowTx implements [DB] on top of a running [Tx], so that its reads and updates are part of that
+// Tx. The Within method of a [Portable] transactor returns it.
 type rowTx struct{ tx *Tx }
 
 func (r rowTx) ID() core.InstallationID { return r.tx.instance.id }

@@ -9,22 +9,23 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Tx is a row transaction: a cache of fetched rows plus buffered writes. Access it through the
-// methods of [Table]. It is valid only during [Op.Decide] and is not safe for concurrent use.
+// Tx is the transaction in which [Op.Decide] reads and writes rows. It caches the rows that have
+// been fetched and buffers the writes until commit. Access it through the methods of [Table]. It is
+// valid only during Op.Decide and is not safe for concurrent use.
 type Tx struct {
 	buffers
 	instance *Instance
-	retained bool  // a group commit reads the buffers after the update, so do not recycle them
-	invalid  error // first invalid write in the current call of Op.Decide
+	retained bool  // keeps the buffers out of bufferPool, because a group commit still reads them
+	invalid  error // error for the first invalid write in the current call of Op.Decide
 	newest   int64 // highest row version or timestamp seen; Stamp returns a higher one
 
 	// State for assuming that a row is absent without reading it; see Table.GetFresh.
-	assumeAbsent bool    // GetFresh may report a row as absent without reading it
+	assumeAbsent bool    // whether Table.GetFresh may report a row as absent without reading it
 	assumed      []*cell // rows that the current call of Op.Decide assumed to be absent
 
 	// State for using rows that this process wrote recently instead of reading them.
 	cached      func(Key) Row // if set, supplies rows from memory in place of database reads
-	cachedReads []*cell       // rows that the current call of Op.Decide read while cached was set
+	cachedReads []*cell       // rows that the current Op.Decide call read, possibly from a stale cache
 }
 
 // cell is a transaction's cache entry for one row: its stored value and its buffered changes.
@@ -35,15 +36,15 @@ type cell struct {
 
 func compareCells(a, b *cell) int { return CompareKeys(a.key, b.key) }
 
-// state is a row's stored value and buffered changes in a transaction. A rollback restores it from
-// the undo log.
+// state is what a transaction knows about one row: its value in the database and its buffered
+// changes. It is saved before each write, so that the write can be rolled back.
 type state struct {
-	known   bool // the stored field is set; false if a counter was incremented without a read
+	known   bool // whether state.stored is valid; false for a counter row incremented without a read
 	assumed bool // the row is assumed to be absent, which has not been verified yet
 	dirty   bool
 	stored  Row // row in the database; nil if absent, empty if Table.Drop deleted it unread
 	current Row // row after the buffered writes
-	add     Row // pending counter increments
+	add     Row // amounts to add to the row's counter columns at commit
 }
 
 // undoEntry records a row's state before a buffered write, so that the write can be rolled back.
@@ -52,7 +53,8 @@ type undoEntry struct {
 	before state
 }
 
-// readMiss is the panic value that unwinds Decide when it reads rows that are not cached.
+// readMiss lists rows that Op.Decide tried to read before they were fetched. It is used as a panic
+// value to stop Decide, which runs again once the rows have been fetched.
 type readMiss []Key
 
 // Instance is the state that [Run] keeps for an open database: the installation ID and the last
@@ -146,9 +148,9 @@ func (tx *Tx) found(k Key, row Row) *cell {
 	return c
 }
 
-// errRecreated rejects deleting and recreating a row in one commit, because a Write cannot change
-// immutable columns. If two updates of a group commit did so together, the second is retried in a
-// separate transaction.
+// errRecreated is the error for deleting and recreating a row in one commit. The two would merge
+// into one Write, which cannot change the row's immutable columns. If the delete and the insert
+// come from two updates that share a commit, the second is retried in a separate transaction.
 var errRecreated = Invalid("store: a row cannot be deleted and recreated in one transaction")
 
 func (tx *Tx) put(k Key, row Row) {
@@ -169,9 +171,9 @@ func (tx *Tx) put(k Key, row Row) {
 	tx.change(c).current = row
 }
 
-// insert buffers a new row without reading it first; the primary key rejects a duplicate at commit.
-// Unlike with [Table.GetFresh], Op.Decide was never told that the row is absent, so an error from
-// Decide can be returned without first reading the row to confirm that.
+// insert buffers a new row without checking that its key is free; the primary key rejects a
+// duplicate at commit. Unlike [Table.GetFresh], it does not tell Op.Decide that the row is absent,
+// so the row need not be read later if Decide fails.
 func (tx *Tx) insert(k Key, row Row) {
 	if tx.lookup(&k) != nil {
 		tx.put(k, row)
@@ -212,7 +214,8 @@ func (tx *Tx) add(k Key, row Row) {
 	c.add = sum
 }
 
-// addCounters adds the counters of b to those of a, which may be nil.
+// addCounters returns the sum of rows a and b of table t, adding each counter (non-key) column. a
+// may be nil. It fails if a counter overflows.
 func addCounters(t *Schema, a, b Row) (Row, error) {
 	if a == nil {
 		return b, nil
@@ -289,10 +292,12 @@ type Write struct {
 	// Row is the complete new row, or nil to delete.
 	Row Row
 
-	// Insert requires that the row does not exist. Otherwise the session fails with [ErrRaced].
+	// Insert requires that the row does not exist yet. If it does, [Session.Write] fails with
+	// [ErrRaced].
 	Insert bool
 
-	// Add means that Row holds counter increments. An absent row counts as zero.
+	// Add means that Row holds amounts to add to the stored row's counter columns, instead of new
+	// values. If the row does not exist, its counters start at zero.
 	Add bool
 
 	// Old is the row as it was read, or nil if it was absent or not read.

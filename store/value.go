@@ -84,10 +84,12 @@ func CompareKeys(a, b Key) int {
 	return 0
 }
 
-// storable reports whether every driver can store v.
+// storable reports whether every driver can store v. Only a String with a NUL byte or invalid UTF-8
+// cannot be stored.
 func (v Value) storable() bool { return v.Kind != String || v.Text == "" || core.IsText(v.Text) }
 
-// valid reports whether a row with this key could be stored.
+// valid reports whether a row with this key could be stored, that is, whether the key's String
+// values are valid UTF-8 without NUL bytes.
 func (k Key) valid() bool {
 	return !slices.ContainsFunc(k.Values(), func(v Value) bool { return !v.storable() })
 }

@@ -137,7 +137,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (code int
 	return exitFailure
 }
 
-// noValue matches the parser's error for a trailing flag without a value.
+// noValue matches the command-line parser's error when the last argument is a flag that lacks its
+// value.
 var noValue = regexp.MustCompile(`expected \S+ value but got "EOL"[^;]*`)
 
 // oneLine formats err on a single line without terminal control characters.

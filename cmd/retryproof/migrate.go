@@ -85,7 +85,8 @@ func (c *migrateCommand) Run(ctx context.Context, out cli.Output) (err error) {
 	return printBackfills(ctx, s, out)
 }
 
-// printBackfills lists the data migrations, which serve applies in the background.
+// printBackfills prints whether each data migration of the payment service is applied or pending.
+// "retryproof serve" applies them in the background.
 func printBackfills(ctx context.Context, db store.DB, out cli.Output) error {
 	backfills, err := payments.NewReader(db).Backfills(ctx)
 	for _, b := range backfills {

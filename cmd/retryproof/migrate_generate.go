@@ -12,7 +12,8 @@ import (
 	"github.com/retryproof/retryproof/store/migration"
 )
 
-// generateFlags configures "migrate generate".
+// generateFlags holds the flags of "retryproof migrate generate", which writes SQL migrations for
+// goose or golang-migrate.
 type generateFlags struct {
 	Dialect   string          `help:"SQL dialect: postgres, mysql or sqlite. Required." placeholder:"NAME"`
 	Format    string          `help:"Migration tool: goose (default) or golang-migrate." placeholder:"TOOL"`

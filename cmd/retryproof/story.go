@@ -17,7 +17,8 @@ type storyCommand struct {
 	Run  storyRunCommand  `cmd:"" help:"Simulate one failure scenario (branch), or all of them. Exits 1 if a simulation does not produce the scenario's expected result."`
 }
 
-// storyListCommand lists the failure scenarios (branches) and the parameters that --set accepts.
+// storyListCommand lists the failure scenarios (branches) that "story run" can simulate, and the
+// parameters that its --set flag accepts.
 type storyListCommand struct {
 	cli.FormatFlag
 }
@@ -77,8 +78,8 @@ func (c *storyRunCommand) Run(out cli.Output) error {
 	return c.print(out, results)
 }
 
-// print writes the scenarios' results. It returns an error if any differs from what its scenario
-// predicts.
+// print writes the scenarios' results. It returns an error if a simulation did not produce its
+// scenario's expected result.
 func (c *storyRunCommand) print(out cli.Output, results []story.Result) error {
 	var err error
 	var failed []string

@@ -2,5 +2,6 @@
 
 package main
 
-// keepPrivate is a no-op on systems without Unix file modes.
+// keepPrivate does nothing on this platform. On Unix, it makes new files accessible only to their
+// owner.
 func keepPrivate() {}

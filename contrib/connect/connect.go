@@ -51,11 +51,10 @@ type Config struct {
 // key; see [retryproof.Once]. Other methods pass through. It returns an error if a name matches no
 // unary method that is linked into the program.
 //
-// The method gets the transaction from its context, through [retryproof.Client.Tx] or by querying
-// through the store's Pool() handle, which joins the transaction in a context. An error rolls back,
-// frees the key and reaches the client unchanged. The method runs again after a serialization
-// failure, so it must not call external services. A stream with a key is rejected with
-// UNIMPLEMENTED.
+// The method gets the transaction from its context with [retryproof.Client.Tx]. Queries made with
+// that context on the store's Pool() also run in the transaction. An error rolls back, frees the
+// key and reaches the client unchanged. The method runs again after a serialization failure, so it
+// must not call external services. A stream with a key is rejected with UNIMPLEMENTED.
 func Tx[T any](client *retryproof.Client[T], config Config) (connect.Interceptor, error) {
 	server, err := rpc.NewServer(client, rpc.Config(config))
 	if err != nil {
@@ -64,9 +63,11 @@ func Tx[T any](client *retryproof.Client[T], config Config) (connect.Interceptor
 	return interceptor[T]{server}, nil
 }
 
-// Do runs op once per idempotency key of the current RPC, and converts its error with [Error]. With
-// the header "Prefer: wait=N", a duplicate waits for the running call. A replay gets the header
-// "Idempotency-Replayed: true". The calling method must not be listed in Config.Methods.
+// Do runs op, a call to an external service, once per idempotency key. It takes the key from the
+// current RPC, and converts op's error to an RPC error with [Error]. With the header "Prefer:
+// wait=N", a duplicate waits for the running call. A replay gets the header "Idempotency-Replayed:
+// true". The calling method must not be listed in Config.Methods, because those run in a
+// transaction.
 func Do[T, In, Reply, Out any](
 	ctx context.Context, op *retryproof.Runner[T, In, Reply, Out], caller string, in In,
 ) (out Out, err error) {
@@ -85,9 +86,9 @@ func Do[T, In, Reply, Out any](
 var errNoCall = retryproof.Reject(retryproof.CodePermanent,
 	"retryconnect: the context is not from a Connect RPC; pass the Connect handler's context", nil)
 
-// Scope returns the scope of the current RPC: its method, its idempotency key and caller, which
-// must be the authenticated user or tenant ID. An error is an RPC error that can be returned to the
-// client as it is.
+// Scope returns the scope of the current RPC: the method, idempotency key and caller that together
+// identify the request. caller must be the authenticated user or tenant ID. Any error is an RPC
+// error that can be returned to the client unchanged.
 func Scope(ctx context.Context, caller string) (retryproof.Scope, error) {
 	call, ok := connect.CallInfoForHandlerContext(ctx)
 	if !ok {

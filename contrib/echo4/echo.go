@@ -24,9 +24,9 @@ var errNoContext = retryproof.Reject(retryproof.CodePermanent,
 
 // Tx returns middleware that runs the handler in a transaction, once per idempotency key, as
 // [idempotency.Keys.Tx] does. The handler runs again after a serialization failure, and values
-// stored with c.Set survive such a rerun. It gets the transaction from c.Request().Context(),
-// through [retryproof.Client.Tx] or by querying through the store's Pool() handle, which joins the
-// transaction in a context. GET, HEAD, OPTIONS and TRACE pass through.
+// stored with c.Set survive such a rerun. It gets the transaction by passing c.Request().Context()
+// to [retryproof.Client.Tx]. Queries made with that context on the store's Pool() also run in the
+// transaction. GET, HEAD, OPTIONS and TRACE pass through.
 //
 // A returned error always rolls back. If no response was written, the error then reaches earlier
 // middleware and Echo.HTTPErrorHandler as usual.
@@ -51,7 +51,8 @@ func Middleware(m *idempotency.Middleware) echo.MiddlewareFunc {
 	})))
 }
 
-// Handler is like echo.WrapHandler, but also supports [Caller]. Use it for [idempotency.Serve] and
+// Handler is like echo.WrapHandler, but also lets a [Caller] function read the authenticated user
+// from the echo context. Use it for the handlers returned by [idempotency.Serve] and
 // [idempotency.VoidHandler]. Route parameters are available from Request.PathValue.
 func Handler(h http.Handler) echo.HandlerFunc {
 	return func(c echo.Context) error { return serve(c, h, nil) }
@@ -73,7 +74,8 @@ func Caller(caller func(c echo.Context) (string, error)) func(*http.Request) (st
 	}
 }
 
-// request carries echo's state through the net/http handlers of package idempotency.
+// request holds a request's echo context, its echo handler and that handler's result. It travels in
+// the request's context, because package idempotency passes on only net/http types.
 type request struct {
 	c    echo.Context
 	next echo.HandlerFunc

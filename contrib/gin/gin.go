@@ -11,7 +11,8 @@
 // [Middleware] respond with 500 instead and run nothing.
 //
 // The handlers after [Tx] or [Middleware] run on a copy of the gin.Context. Earlier middleware sees
-// their keys and errors once c.Next returns, and finds the chain aborted even after a success.
+// the values and errors that they set once c.Next returns, and finds the chain aborted even after a
+// success.
 package retrygin
 
 import (
@@ -40,9 +41,9 @@ var (
 )
 
 // Tx returns middleware that runs the remaining handlers in a transaction, once per idempotency
-// key, as [idempotency.Keys.Tx] does. They run again after a serialization failure. They reach the
-// transaction through [retryproof.Client.Tx] or by querying through the store's Pool() handle,
-// which joins the transaction in a context. GET, HEAD, OPTIONS and TRACE pass through.
+// key, as [idempotency.Keys.Tx] does. They run again after a serialization failure. They get the
+// transaction from their context with [retryproof.Client.Tx]. Queries made with that context on the
+// store's Pool() also run in the transaction. GET, HEAD, OPTIONS and TRACE pass through.
 //
 // c.Error, c.Abort and their variants always roll back. If no response was written, earlier
 // middleware can render c.Errors as usual, and the status defaults to 500.
@@ -98,7 +99,8 @@ func safeMethod(c *gin.Context) bool {
 	return false
 }
 
-// Handler is like gin.WrapH, but also supports [Caller]. Use it for [idempotency.Serve] and
+// Handler is like gin.WrapH, but also lets a [Caller] function read the authenticated user from the
+// gin context. Use it for the handlers returned by [idempotency.Serve] and
 // [idempotency.VoidHandler]. Route parameters are available from Request.PathValue.
 func Handler(h http.Handler) gin.HandlerFunc {
 	return func(c *gin.Context) { serve(c, h) }
@@ -126,13 +128,14 @@ func Caller(router *gin.Engine, caller func(c *gin.Context) (string, error)) fun
 	}
 }
 
-// request carries gin's state through the net/http handlers of package idempotency.
+// request holds a request's gin.Context and the result of running its gin handlers. It travels in
+// the request's context, because package idempotency passes on only net/http types.
 type request struct {
 	original *gin.Context
-	lastRun  *gin.Context // the copy of original on which the handlers last ran; nil if they never did
+	lastRun  *gin.Context // the gin.Context copy on which the route's handlers last ran, or nil
 
-	completed      bool // the last run of the handlers ended without an error or abort
-	innerCompleted bool // a nested retrygin handler succeeded, so its c.Abort is not a failure
+	completed      bool // the route's handlers ended their last run without an error or abort
+	innerCompleted bool // nested retrygin middleware, which always calls c.Abort, succeeded
 }
 
 type requestKey struct{}
@@ -175,8 +178,7 @@ func serve(c *gin.Context, h http.Handler) {
 }
 
 // runHandlers runs the rest of gin's handler chain on a copy of the gin.Context, and returns that
-// copy and the last error. After an error, it changes a status below 400 to 500, unless the status
-// was already written.
+// copy and the last error. After an error, it changes an unsent response status below 400 to 500.
 func runHandlers(w http.ResponseWriter, r *http.Request) (*gin.Context, error) {
 	state, _ := r.Context().Value(requestKey{}).(*request)
 	run := fork(state.original)

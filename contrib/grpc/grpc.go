@@ -49,10 +49,10 @@ type Config struct {
 // key; see [retryproof.Once]. Other methods pass through. It returns an error if a name matches no
 // unary method that is linked into the program.
 //
-// The method gets the transaction from its context, through [retryproof.Client.Tx] or by querying
-// through the store's Pool() handle, which joins the transaction in a context. An error rolls back,
-// frees the key and reaches the client unchanged. The method runs again after a serialization
-// failure, so it must not call external services.
+// The method gets the transaction from its context with [retryproof.Client.Tx]. Queries made with
+// that context on the store's Pool() also run in the transaction. An error rolls back, frees the
+// key and reaches the client unchanged. The method runs again after a serialization failure, so it
+// must not call external services.
 func Tx[T any](client *retryproof.Client[T], config Config) (grpc.UnaryServerInterceptor, error) {
 	server, err := rpc.NewServer(client, rpc.Config(config))
 	if err != nil {
@@ -82,9 +82,11 @@ func Tx[T any](client *retryproof.Client[T], config Config) (grpc.UnaryServerInt
 	}, nil
 }
 
-// Do runs op once per idempotency key of the current RPC, and converts its error with [Error]. With
-// the metadata "prefer: wait=N", a duplicate waits for the running call. A replay gets the header
-// "idempotency-replayed: true". The calling method must not be listed in Config.Methods.
+// Do runs op, a call to an external service, once per idempotency key. It takes the key from the
+// current RPC, and converts op's error to an RPC error with [Error]. With the metadata "prefer:
+// wait=N", a duplicate waits for the running call. A replay gets the header "idempotency-replayed:
+// true". The calling method must not be listed in Config.Methods, because those run in a
+// transaction.
 func Do[T, In, Reply, Out any](
 	ctx context.Context, op *retryproof.Runner[T, In, Reply, Out], caller string, in In,
 ) (out Out, err error) {
@@ -99,9 +101,9 @@ func Do[T, In, Reply, Out any](
 	return out, Error(err)
 }
 
-// Scope returns the scope of the current RPC: its method, its idempotency key and caller, which
-// must be the authenticated user or tenant ID. An error is an RPC error that can be returned to the
-// client as it is.
+// Scope returns the scope of the current RPC: the method, idempotency key and caller that together
+// identify the request. caller must be the authenticated user or tenant ID. Any error is an RPC
+// error that can be returned to the client unchanged.
 func Scope(ctx context.Context, caller string) (retryproof.Scope, error) {
 	scope, err := requestOf(ctx).Scope(caller)
 	return scope, Error(err)

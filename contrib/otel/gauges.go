@@ -16,8 +16,9 @@ type gauge struct {
 	value            int64 // the current reading; negative if it is unknown and must not be reported
 }
 
-// gauges converts s to gauge readings. retryproof.status.up must come first, because read reports
-// only the first gauge when the status query fails.
+// gauges converts a service's status, such as its outbox backlog, to gauge readings. The gauge
+// retryproof.status.up must come first, because only the first one is reported when the status
+// query fails.
 func (o *observer) gauges(s admin.Status) []gauge {
 	age := func(t time.Time) int64 {
 		if t.IsZero() {
@@ -64,9 +65,10 @@ func (o *observer) registerGauges(meter metric.Meter, source *admin.Admin) error
 	return err
 }
 
-// read queries the service's status and returns the gauge readings. If the query fails, it returns
-// only retryproof.status.up, as 0. It logs the error instead of returning it, because an error from
-// a callback can make the OpenTelemetry SDK drop the whole export.
+// read queries the service's outbox, inbox and operation counts and returns them as gauge readings.
+// If the query fails, it returns only the gauge retryproof.status.up, with the value 0. It logs the
+// error instead of returning it, because an error from a callback can make the OpenTelemetry SDK
+// drop the whole export.
 func (o *observer) read(ctx context.Context, source *admin.Admin) []gauge {
 	ctx, cancel := o.client.Clock.WithTimeout(ctx, statusTimeout)
 	defer cancel()

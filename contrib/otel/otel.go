@@ -38,7 +38,8 @@ import (
 
 const scopeName = "github.com/retryproof/retryproof/contrib/otel"
 
-// Config configures [Instrument]. The zero value uses the global providers.
+// Config configures [Instrument]. The zero value uses OpenTelemetry's global meter and tracer
+// providers.
 type Config struct {
 	// MeterProvider receives the metrics. Defaults to otel.GetMeterProvider().
 	MeterProvider metric.MeterProvider
@@ -49,7 +50,8 @@ type Config struct {
 	// Propagator carries the trace from Publish to subscribers. Defaults to W3C Trace Context.
 	Propagator propagation.TextMapPropagator
 
-	// Attributes are added to every metric and span. Set them if a process has several clients.
+	// Attributes are added to every metric and span. Use them to distinguish several retryproof
+	// clients in one process.
 	Attributes []attribute.KeyValue
 }
 
@@ -92,15 +94,15 @@ type observer struct {
 	tracer   trace.Tracer
 	count    metric.Int64Counter
 	duration metric.Float64Histogram
-	labels   sync.Map // metric attributes cached by labelsOf; maps series to metric.MeasurementOption
+	labels   sync.Map // cache from label values (type series) to their metric.MeasurementOption
 }
 
 var _ retryproof.SpanObserver = (*observer)(nil)
 
 type series struct{ component, name, event, outcome string }
 
-// labelsOf returns the metric attributes for s. It caches them, because attribute sets are
-// expensive to build.
+// labelsOf returns the OpenTelemetry attributes for the label values in s. It caches them, because
+// attribute sets are expensive to build.
 func (o *observer) labelsOf(s series) metric.MeasurementOption {
 	cached, _ := o.labels.Load(s)
 	if option, ok := cached.(metric.MeasurementOption); ok {

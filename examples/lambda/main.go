@@ -76,7 +76,7 @@ func (f *function) handle(ctx context.Context, event events.SQSEvent) (events.SQ
 type deposit struct {
 	ID      string `json:"id"`
 	Account string `json:"account"`
-	Amount  int64  `json:"amount"` // cents
+	Amount  int64  `json:"amount"` // amount to credit, in cents
 }
 
 func (f *function) credit(ctx context.Context, body string) error {
@@ -103,8 +103,9 @@ func (f *function) credit(ctx context.Context, body string) error {
 
 type item = map[string]types.AttributeValue
 
-// runTasks runs the client's background tasks until they have no more work. It replaces Client.Run,
-// because Lambda freezes the process between invocations.
+// runTasks runs the retryproof client's background tasks, such as deleting expired keys, until they
+// have no more work. It replaces Client.Run, because Lambda freezes the process between
+// invocations.
 func (f *function) runTasks(ctx context.Context) error {
 	for _, task := range f.client.Tasks() {
 		for {

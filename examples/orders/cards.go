@@ -19,12 +19,13 @@ type Cards struct {
 	HTTP *http.Client // defaults to http.DefaultClient
 }
 
-// Charge is the processor's record of a payment.
+// Charge is the card processor's record of a payment.
 type Charge struct {
 	ID string `json:"id"`
 }
 
-// Charge charges the account's card. The processor deduplicates by key.
+// Charge charges the account's card. key is the idempotency key, which the card processor uses to
+// deduplicate.
 func (c Cards) Charge(ctx context.Context, key string, in TopUp) (Charge, error) {
 	body, err := json.Marshal(in)
 	if err != nil {
@@ -40,7 +41,7 @@ func (c Cards) Charge(ctx context.Context, key string, in TopUp) (Charge, error)
 	return c.fetchCharge(request)
 }
 
-// Find looks up the charge that was made with key.
+// Find looks up the charge that was made with the given idempotency key.
 func (c Cards) Find(ctx context.Context, key string, _ TopUp) (Charge, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.URL+"/charges/"+url.PathEscape(key), http.NoBody)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 // they may differ between deliveries and would make a redelivery look like a different request.
 type deposit struct {
 	Account string `json:"account"`
-	Amount  int64  `json:"amount"` // cents
+	Amount  int64  `json:"amount"` // amount transferred, in cents
 }
 
 // receiveDeposit handles the bank's webhook, which follows the Standard Webhooks specification.

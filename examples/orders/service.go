@@ -35,14 +35,15 @@ type Config struct {
 	// Authenticate verifies a request's credentials and returns the name of its account.
 	Authenticate func(*http.Request) (string, error)
 
-	// Cards is the card processor.
+	// Cards is the client for the card processor, which charges cards for top-ups.
 	Cards Cards
 
-	// WebhookSecret verifies the bank's webhooks: "whsec_" followed by base64.
+	// WebhookSecret is the signing secret of the bank's deposit webhooks: "whsec_" followed by
+	// base64.
 	WebhookSecret string
 }
 
-// Service is the order service.
+// Service is the example order service. It takes orders, card top-ups and bank deposits over HTTP.
 type Service struct {
 	client   *retryproof.Client[pgx.Tx]
 	config   Config

@@ -15,13 +15,13 @@ import (
 // TopUp is a request to charge an account's card and add the amount to its balance.
 type TopUp struct {
 	Account string `json:"account"`
-	Amount  int64  `json:"amount"` // cents
+	Amount  int64  `json:"amount"` // amount to charge and credit, in cents
 }
 
-// Receipt is the result of a top-up.
+// Receipt is the result of topping up an account by card: the charge's ID and the new balance.
 type Receipt struct {
 	Charge  string `json:"charge"`
-	Balance int64  `json:"balance"` // cents
+	Balance int64  `json:"balance"` // account balance after the top-up, in cents
 }
 
 type topUpRunner = retryproof.Runner[pgx.Tx, TopUp, Charge, Receipt]

@@ -16,7 +16,8 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// Chi serves POST /orders from a sub-router. userID verifies the request's credentials.
+// Chi returns a chi router that runs POST /orders in a transaction, once per idempotency key.
+// userID verifies the request's credentials and returns the user's ID.
 func Chi(client *retryproof.Client[pgx.Tx], userID func(*http.Request) (string, error), createOrder http.HandlerFunc) http.Handler {
 	keys := idempotency.New(client, idempotency.Config{Caller: userID})
 
@@ -27,7 +28,8 @@ func Chi(client *retryproof.Client[pgx.Tx], userID func(*http.Request) (string, 
 	return router
 }
 
-// Gin serves POST /orders. authenticate stores the verified user under "userID".
+// Gin returns a gin router that runs POST /orders in a transaction, once per idempotency key.
+// authenticate must store the verified user's ID in the gin context under "userID".
 func Gin(client *retryproof.Client[pgx.Tx], authenticate, createOrder gin.HandlerFunc) http.Handler {
 	router := gin.New()
 	router.ContextWithFallback = true // required: *gin.Context then carries the transaction
@@ -40,7 +42,8 @@ func Gin(client *retryproof.Client[pgx.Tx], authenticate, createOrder gin.Handle
 	return router
 }
 
-// Echo serves POST /orders. authenticate stores the verified user under "userID".
+// Echo returns an echo router that runs POST /orders in a transaction, once per idempotency key.
+// authenticate must store the verified user's ID in the echo context under "userID".
 func Echo(client *retryproof.Client[pgx.Tx], authenticate echo.MiddlewareFunc, createOrder echo.HandlerFunc) http.Handler {
 	userID := func(c *echo.Context) (string, error) { return echo.ContextGet[string](c, "userID") }
 	keys := idempotency.New(client, idempotency.Config{Caller: retryecho.Caller(userID)})

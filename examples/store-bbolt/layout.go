@@ -15,7 +15,8 @@ func bucket(t *store.Schema, index string) []byte { return []byte(t.Name + "/" +
 // entry is a bucket entry. It maps a primary key to a row, or an index key to a primary key.
 type entry struct{ bucket, key, value []byte }
 
-// entriesOf returns the entry for a row and one for each index that includes it.
+// entriesOf returns the bbolt key-value pairs that store a row: one for the row itself, and one for
+// each index that includes it.
 func entriesOf(t *store.Schema, row store.Row) []entry {
 	if row == nil {
 		return nil

@@ -19,7 +19,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Store is a bbolt store. It is safe for concurrent use.
+// Store keeps retryproof's tables in a bbolt database file. It is safe for concurrent use.
 type Store struct {
 	store.DB // the bbolt file, wrapped so that concurrent updates share one commit
 	file     *file
@@ -27,12 +27,13 @@ type Store struct {
 
 // file implements store.DB on a bbolt file, with one transaction per call.
 type file struct {
-	store.Instance // provides the ID method, which returns the installation ID
+	store.Instance // provides the ID method, which returns the database's random identifier
 	db             *bbolt.DB
 	writeToken     chan struct{} // write lock that supports a timeout; receive to lock, send to unlock
 }
 
-// Open opens or creates a file with the tables of package retryproof and any additional tables.
+// Open opens or creates a bbolt database file with the tables of package retryproof and any
+// additional tables.
 func Open(path string, tables ...*store.Schema) (*Store, error) {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second})
 	if err != nil {

@@ -27,7 +27,8 @@ func (v *view) checkOpen(ctx context.Context) error {
 	return nil
 }
 
-// ID implements [store.DB]: it returns the installation ID stored in the file.
+// ID implements [store.DB]: it returns the database's random identifier, which is stored in the
+// bbolt file.
 func (v *view) ID() retryproof.InstallationID { return v.file.ID() }
 
 // Update implements [store.DB]: it applies op within the open transaction, without committing.
@@ -75,8 +76,8 @@ func (v *view) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return rows, nil
 }
 
-// session implements store.Session for one update. Its transaction holds bbolt's write lock, so the
-// rows that it reads cannot change before it writes.
+// session implements store.Session for one atomic read-modify-write of rows. Its transaction holds
+// bbolt's write lock, so the rows that it reads cannot change before it writes.
 type session struct{ *view }
 
 // Read implements store.Session: it fetches rows by primary key within the update's transaction.
@@ -107,7 +108,7 @@ func (s session) Write(_ context.Context, writes []store.Write) error {
 	return nil
 }
 
-// Abort implements store.Session. There is nothing to undo before Write.
+// Abort implements store.Session. It does nothing, because a session changes no data until Write.
 func (session) Abort(context.Context) {}
 
 func (s session) replace(k store.Key, row store.Row) error {

@@ -130,9 +130,9 @@ type eofBody struct {
 	io.ReadCloser
 	onEOF func() error
 
-	mu       sync.Mutex // held during Read
+	mu       sync.Mutex // held during Read; guards finished and err
 	finished bool       // Read has returned io.EOF or another error
-	err      error      // the error that onEOF returned
+	err      error      // the onEOF callback's error, which Read returns in place of io.EOF
 }
 
 // Read reads from the body and calls onEOF at its end. An error from onEOF is returned in place of
@@ -153,9 +153,9 @@ func (b *eofBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close drains the body before closing it, because JSON decoders stop before io.EOF and onEOF would
-// otherwise never run. It does not drain while a Read is blocked, since Close must interrupt that
-// Read.
+// Close drains the body before closing it, because JSON decoders stop before io.EOF and the onEOF
+// callback would otherwise never run. It does not drain while a Read is blocked, since Close must
+// interrupt that Read.
 func (b *eofBody) Close() error {
 	finished := true
 	if b.mu.TryLock() {

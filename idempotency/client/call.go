@@ -26,18 +26,18 @@ const maxBufferedBytes = 64 << 10
 // call is the state of one RoundTrip, including its retries. Every attempt sends the same
 // idempotency key and body.
 //
-// Only a final response closes the request's journal entry. Any other ending, including a crash,
-// leaves the entry open and its outcome unknown.
+// Only a response that settles the outcome marks the request as finished in the [Journal]. Any
+// other ending, including a crash, leaves it pending, with an unknown outcome.
 type call struct {
 	*Transport
 	request *http.Request
 	body    replayBody
-	entry   Entry // the journal entry as of the start of the call, with this call counted in entry.inDoubt
+	entry   Entry // the request's journal entry, as saved when this RoundTrip began
 
-	inDoubt  bool                // an attempt of this call may have taken effect
+	inDoubt  bool                // an HTTP attempt of this RoundTrip has an unknown outcome
 	complete bool                // the last response body was read to its end
 	stored   bool                // the last response is the server's stored result for the key
-	problem  idempotency.Problem // the problem details of the last response
+	problem  idempotency.Problem // the last response's error body (RFC 9457), if any
 }
 
 // send sends the request and retries it until the response is final, Config.MaxAttempts is reached
@@ -115,8 +115,8 @@ func (c *call) end(d disposition, resp *http.Response, err error) (*http.Respons
 	return resp, nil
 }
 
-// abort ends a call whose request body can no longer be read. The error has the outcome Unknown if
-// an earlier attempt of the call may have taken effect.
+// abort ends a RoundTrip whose request body can no longer be read. The returned error has the
+// outcome retryproof.Unknown if an earlier attempt may have taken effect.
 func (c *call) abort(err error) error {
 	if recordErr := c.record(dispositionRejected); recordErr != nil {
 		return errors.Join(recordErr, err)
@@ -170,8 +170,9 @@ func (c *call) sendOnce(body io.ReadCloser, waitForEarlier bool) (*http.Response
 	return resp, nil
 }
 
-// classify returns what the client should do after resp, such as retry or release the key, and the
-// Retry-After delay. It also updates c.problem, c.inDoubt and c.stored.
+// classify returns what the client should do after resp, such as retry or stop using the
+// idempotency key, and the Retry-After delay. It also records in c the response's problem details,
+// whether the server stored it, and whether the outcome is now unknown.
 func (c *call) classify(resp *http.Response) (disposition, time.Duration) {
 	c.problem = readProblem(resp)
 	d := dispositionOf(resp, c.problem, c.config.Strict)
@@ -188,7 +189,8 @@ func ParseRetryAfter(value string, now time.Time) (time.Duration, bool) {
 	return httpx.ParseRetryAfter(value, now)
 }
 
-// unknownOutcome returns the error for a call that ended without a response.
+// unknownOutcome wraps err in an error that states that the request may have taken effect. It is
+// for a RoundTrip that ended without a response.
 func (c *call) unknownOutcome(err error) error {
 	return &retryproof.Error{
 		Outcome: retryproof.Unknown,
@@ -253,8 +255,8 @@ func leavesDoubt(d disposition, status int) bool {
 }
 
 // record writes the outcome of the last response to the journal, retrying if a concurrent call
-// changed the entry. The write outlives the caller's context by up to AttemptTimeout, so that a
-// final outcome is not lost.
+// changed the entry. The write ignores cancellation of the request's context and may take up to
+// Config.AttemptTimeout, so that a final outcome is not lost.
 func (c *call) record(d disposition) error {
 	ctx, cancel := c.config.Clock.WithTimeout(context.WithoutCancel(c.request.Context()), c.config.AttemptTimeout)
 	defer cancel()
@@ -282,10 +284,11 @@ func (c *call) record(d disposition) error {
 // nextEntry returns the journal entry e updated with this call's outcome. An entry that has
 // succeeded never changes.
 //
-// A rejection applies only to one attempt, so it releases the idempotency key only if no other
-// attempt may have taken effect. A permanent failure that the server has stored applies to all
-// attempts, and always releases the key. One that is not marked as stored may come from a proxy
-// (402 for an exhausted quota, for example), so it is treated as a rejection.
+// Releasing the idempotency key makes the request use a new one when it is next sent. A rejection
+// applies only to one attempt, so it releases the key only if no other attempt may have taken
+// effect. A permanent failure that the server has stored applies to all attempts, and always
+// releases the key. One that is not marked as stored may come from a proxy (402 for an exhausted
+// quota, for example), so it is treated as a rejection.
 func (c *call) nextEntry(e Entry, d disposition) Entry {
 	switch {
 	case e.state == entryDone:

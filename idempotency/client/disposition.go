@@ -11,23 +11,25 @@ import (
 )
 
 // disposition classifies a response by what the client does next: retry, keep the idempotency key
-// for later, release the key, or record a success.
+// for later, give up the key because the request had no effect, or record a success.
 type disposition int
 
 const (
-	// dispositionKeep means that the response is not final, but an immediate retry would not help.
-	// The call ends and the idempotency key is kept.
+	// dispositionKeep means that the response, such as a 401, does not settle the request's
+	// outcome, but an immediate retry would not help. The caller gets the response, and the
+	// idempotency key is kept for a later retry.
 	dispositionKeep disposition = iota
 
 	// dispositionRetry means that the request should be retried with the same key.
 	dispositionRetry
 
-	// dispositionRejected means that this attempt was rejected before it ran. The idempotency key
-	// is released, unless another attempt may have taken effect.
+	// dispositionRejected means that this attempt was rejected before it ran. The next send gets a
+	// new idempotency key, unless another attempt may have taken effect.
 	dispositionRejected
 
-	// dispositionDeclined means that the request failed permanently. The idempotency key is
-	// released if the server has stored the response, or if no other attempt may have taken effect.
+	// dispositionDeclined means that the request failed permanently. The next send gets a new
+	// idempotency key if the server has stored the failure for replay, or if no other attempt may
+	// have taken effect.
 	dispositionDeclined
 
 	// dispositionDone means that the request succeeded.
@@ -37,14 +39,16 @@ const (
 // headerStripeReplayed marks a replayed response from Stripe.
 const headerStripeReplayed = "Idempotent-Replayed"
 
-// closesKey reports whether p shows that no request with its idempotency key has taken effect or
-// ever will: the key was voided, or its first request failed.
+// closesKey reports whether the error response p shows that no request with its idempotency key has
+// taken effect or ever will: the server has voided (blocked) the key, or its first request failed.
 func closesKey(p idempotency.Problem) bool {
 	return p.Code == retryproof.CodeVoid || p.Code == retryproof.CodeKeyReused && p.FirstState == "FAILED"
 }
 
-// dispositionOf classifies resp by its status, headers, body and problem details p, following the
-// table in the package documentation. strict is Config.Strict.
+// dispositionOf decides what the client does after resp, such as retry or record a success, from
+// its status, headers, body and problem details p. It follows the table in the package
+// documentation. If strict is set, a 2xx counts as a success only if its headers or body confirm
+// it.
 func dispositionOf(resp *http.Response, p idempotency.Problem, strict bool) disposition {
 	status, final := resp.StatusCode, markedStored(resp.Header)
 	switch {
@@ -91,9 +95,9 @@ func conflictDisposition(resp *http.Response, p idempotency.Problem) disposition
 	return dispositionKeep
 }
 
-// successDisposition classifies a 2xx response. The status alone does not prove success, because it
-// may come from an intermediary, such as a captive portal or a gateway that has only queued the
-// request.
+// successDisposition decides whether a 2xx response is a success, a failure or not final yet. The
+// status alone does not prove success, because it may come from an intermediary, such as a captive
+// portal or a gateway that has only queued the request.
 func successDisposition(resp *http.Response, strict bool) disposition {
 	state, readable := bodyState(resp)
 	switch state {
@@ -123,7 +127,8 @@ func successDisposition(resp *http.Response, strict bool) disposition {
 	return dispositionDone
 }
 
-// markedStored reports whether h identifies a final response that the server has stored.
+// markedStored reports whether the response headers h show that the server has stored this response
+// as the final result for the idempotency key.
 func markedStored(h http.Header) bool {
 	return h.Get(idempotency.HeaderReplayed) == "true" ||
 		h.Get(idempotency.HeaderExpires) != "" ||

@@ -28,8 +28,8 @@
 //
 // After a key is released, the next use of the intent generates a new one. "State" is the "state"
 // member of a JSON object in the first 64 KiB of a body without Content-Encoding. Every 5xx is an
-// unknown outcome, because even "unavailable" or "too-late" may leave a claim on the server. The
-// JavaScript client follows the same table.
+// unknown outcome, because even "unavailable" or "too-late" may leave the key claimed on the
+// server. The JavaScript client follows the same table.
 //
 // Within one call, the transport retries after network errors, 202, a non-final state, malformed
 // JSON, 408, 425, 429, 5xx except 511, 409 "in-progress", and a 409 that has Retry-After but no

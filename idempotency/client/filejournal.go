@@ -18,24 +18,27 @@ import (
 	"github.com/retryproof/retryproof/internal/durable"
 )
 
-// fileJournal stores one JSON file per intent, named after a digest of the intent.
+// fileJournal is a [Journal] that stores one JSON file per intent (logical request), named after a
+// digest of the intent's name.
 //
 // Each change holds an OS file lock, which is released if the process dies. It writes and syncs a
 // temporary file, renames it and syncs the directory, so a crash leaves the old or the new entry.
 type fileJournal struct {
 	dir string
 
-	// mu[n] is acquired before lock file n, so that only one goroutine polls each file lock.
+	// mu has one mutex for each of the journal's lock files. A goroutine acquires the mutex first,
+	// so that only one at a time polls for the file's lock.
 	mu [lockFiles]sync.Mutex
 }
 
 // OpenFileJournal returns a crash-safe Journal in dir, which it creates if necessary. Several
-// processes may share the directory. A corrupt file is an error and never results in a new key.
+// processes may share the directory. A corrupt file is an error and never causes a request to be
+// sent with a new idempotency key.
 //
-// The files contain keys, so the directory is created with mode 0700 and the files with 0600. It
-// must be on a local file system with working locks and fsync. Exclude it from temporary-file
-// cleaners, to which the lock files look unused. A process that is suspended while it holds a lock
-// blocks other callers until their contexts end.
+// The files contain idempotency keys, so the directory is created with mode 0700 and the files with
+// 0600. It must be on a local file system with working locks and fsync. Exclude it from
+// temporary-file cleaners, to which the lock files look unused. A process that is suspended while
+// it holds a lock blocks other callers until their contexts end.
 func OpenFileJournal(dir string) (Journal, error) {
 	j := &fileJournal{dir: dir}
 	if info, err := os.Stat(dir); err == nil && info.IsDir() {
@@ -57,8 +60,8 @@ func journalError(err error) error {
 	return fmt.Errorf("client: journal: %w", err)
 }
 
-// Update implements [Journal]: under a file lock, it reads the intent's file, applies change, and
-// durably replaces or deletes the file.
+// Update implements [Journal]: under a file lock, it reads the file of the named request (intent),
+// applies change to its entry, and durably replaces or deletes the file.
 func (j *fileJournal) Update(ctx context.Context, intent string, change func(Entry) Entry) error {
 	return journalError(j.locked(ctx, fileName(intent), func() error {
 		stored, err := readEntry(j.path(intent))
@@ -109,8 +112,8 @@ func (j *fileJournal) Prune(ctx context.Context, before time.Time) (int, error) 
 	return n, journalError(errors.Join(err, j.removeTemps(ctx, before)))
 }
 
-// removeTemps deletes the temporary files, older than before, that crashes have left. It takes each
-// file's lock, so it never deletes one that is being written.
+// removeTemps deletes the temporary files that crashes have left and that were last modified before
+// the given time. It takes each file's lock, so it never deletes one that is being written.
 func (j *fileJournal) removeTemps(ctx context.Context, before time.Time) error {
 	names, err := filepath.Glob(filepath.Join(j.dir, "*"+tempSuffix))
 	for i := 0; i < len(names) && err == nil; i++ {
@@ -128,18 +131,21 @@ const (
 	entrySuffix = ".json"
 	tempSuffix  = ".tmp"
 	lockSuffix  = ".lock"
-	// lockFiles is the number of lock files, and so the maximum number of concurrent writes.
+	// lockFiles is the number of lock files over which journal entries are spread, and so the
+	// maximum number of concurrent writes.
 	lockFiles = 32
 )
 
-// fileName returns the name, without a suffix, of the file that holds an intent's journal entry.
+// fileName returns the name, without a suffix, of the file that holds a request's journal entry.
+// intent is the application's name for the request.
 func fileName(intent string) string { return string(retryproof.Derive("intent", intent)) }
 
 func (j *fileJournal) path(intent string) string {
 	return filepath.Join(j.dir, fileName(intent)+entrySuffix)
 }
 
-// locked runs work with exclusive access, across processes, to the files with the given name.
+// locked runs work with exclusive access, across processes, to one journal entry's file and its
+// temporary file. name is their name without a suffix.
 func (j *fileJournal) locked(ctx context.Context, name string, work func() error) error {
 	n := 0
 	if name != "" {
@@ -204,7 +210,7 @@ func (j *fileJournal) all(ctx context.Context) ([]Entry, error) {
 }
 
 // readEntry returns the entry in a file, or the zero Entry if the file does not exist. Errors never
-// quote the content, which may include a key.
+// quote the content, which may include an idempotency key.
 func readEntry(path string) (Entry, error) {
 	text, err := os.ReadFile(path) //nolint:gosec // the name is a digest inside the journal directory
 	if errors.Is(err, fs.ErrNotExist) {
@@ -226,8 +232,9 @@ func readEntry(path string) (Entry, error) {
 	return e, nil
 }
 
-// write durably replaces an entry. The caller holds the intent's lock, so the temporary file can
-// have a fixed name, and one left by a crash is overwritten.
+// write durably replaces the file of a journal entry by renaming a temporary file. The caller holds
+// the entry's lock, so the temporary file can have a fixed name, and one left by a crash is
+// overwritten.
 func (j *fileJournal) write(e Entry) error {
 	temp := filepath.Join(j.dir, fileName(e.Intent)+tempSuffix)
 	f, err := os.OpenFile(temp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600) //nolint:gosec // see readEntry

@@ -8,8 +8,9 @@ import (
 	"syscall"
 )
 
-// tryLock locks f without blocking, until f is closed or the process exits. Lock files are never
-// deleted, because two processes could then lock different files with the same name.
+// tryLock tries to lock f without blocking, and reports whether it did. The lock lasts until f is
+// closed or the process exits. Lock files are never deleted, because two processes could then lock
+// different files with the same name.
 func tryLock(f *os.File) (bool, error) {
 	for {
 		switch err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); {

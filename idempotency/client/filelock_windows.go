@@ -16,8 +16,9 @@ const (
 
 var lockFileEx = syscall.NewLazyDLL("kernel32.dll").NewProc("LockFileEx")
 
-// tryLock locks f without blocking, until f is closed or the process exits. Lock files are never
-// deleted, because two processes could then lock different files with the same name.
+// tryLock tries to lock f without blocking, and reports whether it did. The lock lasts until f is
+// closed or the process exits. Lock files are never deleted, because two processes could then lock
+// different files with the same name.
 func tryLock(f *os.File) (bool, error) {
 	var from syscall.Overlapped // byte 0
 	ok, _, err := lockFileEx.Call(f.Fd(), lockExclusive|lockFailImmediately, 0, 1, 0,

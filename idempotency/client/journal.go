@@ -15,7 +15,8 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// entryState is the state of a request in a [Journal]: open, done or released.
+// entryState is the state of a request in a [Journal]: open (no final response yet), done
+// (succeeded) or released (had no effect).
 type entryState string
 
 const (
@@ -26,8 +27,8 @@ const (
 	// before recording the success gets a replay when it sends the request again.
 	entryDone entryState = "done"
 
-	// entryReleased means that the request had no effect. The next request with the same intent
-	// name gets a new idempotency key.
+	// entryReleased means that the request had no effect. The next request with the same name (see
+	// [WithIntent]) gets a new idempotency key.
 	entryReleased entryState = "released"
 )
 
@@ -43,23 +44,24 @@ type Entry struct {
 	// Key is the idempotency key that is sent with every attempt of the request.
 	Key retryproof.Key
 
-	// Method and URL help to identify and resume the request. URL omits the user info and query,
-	// which may contain secrets.
+	// Method and URL are those of the HTTP request, so that the application can recognize a pending
+	// request and send it again. URL omits the user info and query, which may contain secrets.
 	Method string
 	URL    string
 
-	// CreatedAt is when the key was generated. UpdatedAt is the time of the last change.
+	// CreatedAt is when the idempotency key was generated. UpdatedAt is when the entry last
+	// changed.
 	CreatedAt time.Time
 	UpdatedAt time.Time
 
 	state       entryState
 	fingerprint retryproof.Fingerprint // hash of the request's method, URL and body
-	attempt     int                    // 1 for the intent's first key, incremented for each new key
-	revision    int                    // counts writes under the current key, for compare-and-set
+	attempt     int                    // number of idempotency keys generated for this request
+	revision    int                    // compare-and-set version; restarts at 1 when Key changes
 
 	// inDoubt counts the RoundTrip calls with this key that are in flight or have an unknown
 	// outcome. While it is zero, nothing can have taken effect, so a request with a different body
-	// may reuse the key, and a rejection releases the key.
+	// may reuse the key, and after a rejection the next send gets a new key.
 	inDoubt int
 }
 
@@ -83,7 +85,7 @@ func (e *Entry) fields() map[string]any {
 	}
 }
 
-// MarshalBinary encodes the whole entry, including its key.
+// MarshalBinary encodes the whole entry for storage, including its idempotency key.
 func (e Entry) MarshalBinary() ([]byte, error) { return json.Marshal(e.fields()) }
 
 // errCorruptEntry reports a journal entry that cannot be decoded. It does not quote the data, which
@@ -115,13 +117,14 @@ func (e Entry) Format(s fmt.State, _ rune) {
 	_, _ = fmt.Fprintf(s, "%+v", plainEntry(e))
 }
 
-// MarshalJSON encodes the entry for logs, with a digest in place of the key.
+// MarshalJSON encodes the entry for logs, with a digest in place of the idempotency key.
 func (e Entry) MarshalJSON() ([]byte, error) {
 	e.Key = retryproof.Key(e.Key.String())
 	return e.MarshalBinary()
 }
 
-// UnmarshalJSON always fails, because [Entry.MarshalJSON] omits the key.
+// UnmarshalJSON always fails, because [Entry.MarshalJSON] omits the idempotency key. Use
+// [Entry.UnmarshalBinary] to restore an entry.
 func (e *Entry) UnmarshalJSON([]byte) error {
 	return &retryproof.Error{
 		Outcome: retryproof.NotDone,
@@ -144,9 +147,10 @@ func (e Entry) valid() bool {
 //
 // Implementations must be safe for concurrent use by all goroutines and processes that share them.
 type Journal interface {
-	// Update atomically replaces the entry of an intent with the result of change, and returns once
-	// that is durable, even if it is unchanged. The zero Entry stands for no entry, both as the
-	// argument and as the result. Update may call change more than once.
+	// Update atomically replaces the entry of the request named intent with the result of change.
+	// It returns only once the entry is durable, even if change did not modify it. The zero Entry
+	// stands for no entry, both as the argument and as the result. Update may call change more than
+	// once.
 	Update(ctx context.Context, intent string, change func(Entry) Entry) error
 
 	// Pending lists the entries that have no final response yet, ordered by CreatedAt and then
@@ -154,8 +158,8 @@ type Journal interface {
 	Pending(ctx context.Context) ([]Entry, error)
 
 	// Prune deletes entries that are not pending and were last updated before the given time. It
-	// returns their number. A pruned intent gets a new key on its next use, so prune only intents that the
-	// application can no longer retry.
+	// returns their number. A pruned request gets a new idempotency key if it is sent again, so
+	// prune only requests that the application can no longer retry.
 	Prune(ctx context.Context, before time.Time) (int, error)
 }
 
@@ -164,10 +168,11 @@ func NewMemoryJournal() Journal { return &memoryJournal{entries: map[string]Entr
 
 type memoryJournal struct {
 	mu      sync.Mutex
-	entries map[string]Entry // the latest entry of each intent
+	entries map[string]Entry // by request name (Entry.Intent)
 }
 
-// Update implements [Journal]: it applies change to the intent's entry in the map, under a mutex.
+// Update implements [Journal]: it applies change to the map entry of the request named intent,
+// under a mutex.
 func (m *memoryJournal) Update(_ context.Context, intent string, change func(Entry) Entry) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -180,9 +185,9 @@ func (m *memoryJournal) Update(_ context.Context, intent string, change func(Ent
 	return nil
 }
 
-// openEntry returns the journal's entry for e.Intent. If there is none, or its key was released, it
-// stores e with its new key and reports created. Concurrent callers all get the same key, and only
-// one creates the entry.
+// openEntry returns the journal's entry for the request named e.Intent. If there is none, or that
+// request ended without effect, it stores e, which has a new idempotency key, and reports created.
+// Concurrent callers all get the same key, and only one creates the entry.
 func openEntry(ctx context.Context, j Journal, e Entry) (current Entry, created bool, err error) {
 	err = j.Update(ctx, e.Intent, func(stored Entry) Entry {
 		current, created = stored, stored.attempt == 0 || stored.state == entryReleased
@@ -197,7 +202,7 @@ func openEntry(ctx context.Context, j Journal, e Entry) (current Entry, created 
 
 // saveEntry stores e only if the journal's entry has not changed since e was read, and never
 // overwrites a success with another state. It returns the current entry and whether e was stored.
-// This compare-and-set is needed because concurrent calls for one intent can finish in any order.
+// This compare-and-set is needed because concurrent sends of one request can finish in any order.
 func saveEntry(ctx context.Context, j Journal, e Entry) (current Entry, saved bool, err error) {
 	err = j.Update(ctx, e.Intent, func(stored Entry) Entry {
 		unchanged := stored.Key == e.Key && stored.attempt == e.attempt && stored.revision == e.revision
@@ -217,8 +222,8 @@ func saveEntry(ctx context.Context, j Journal, e Entry) (current Entry, saved bo
 }
 
 // disposable reports whether e can be deleted from the journal immediately, which is so for a
-// finished request that was sent without [WithIntent]. Such an entry is named after its idempotency
-// key, so a retry already has the key and does not need the entry.
+// finished request that the application did not name with [WithIntent]. Such an entry is named
+// after its idempotency key, so a retry already has the key and does not need the entry.
 func disposable(e Entry) bool { return !e.Pending() && isAnonymous(e.Intent) }
 
 // Pending implements [Journal]: it returns the entries that have no final response, oldest first.
@@ -251,12 +256,12 @@ func prunable(e Entry, before time.Time) bool {
 	return !e.Pending() && e.UpdatedAt.Before(before)
 }
 
-// anonymousPrefix starts the journal name that is generated for a request sent without
-// [WithIntent].
+// anonymousPrefix starts the generated name of a journal entry whose request the application did
+// not name with [WithIntent].
 const anonymousPrefix = "key:"
 
-// anonymousIntent returns the journal name for a request sent without [WithIntent]: anonymousPrefix
-// followed by a digest of its idempotency key.
+// anonymousIntent returns the name of the journal entry for a request that the application did not
+// name with [WithIntent]: anonymousPrefix followed by a digest of its idempotency key.
 func anonymousIntent(key retryproof.Key) string {
 	return anonymousPrefix + string(retryproof.Derive("call", string(key)))
 }

@@ -95,7 +95,7 @@ func Handler(config Config) http.Handler {
 	})
 }
 
-// load returns the embedded files, keyed by URL path.
+// load returns the embedded web pages and their assets, keyed by URL path.
 func load() map[string]file {
 	files := map[string]file{}
 	add := func(at string, from fs.FS, name string) {

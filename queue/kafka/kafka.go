@@ -35,7 +35,8 @@ var _ queue.Queue = (*Queue)(nil)
 
 // Config configures a [Queue]. The zero value is valid for an existing topic.
 type Config struct {
-	// Topic is used if the URL has none. Defaults to retryproof.events.
+	// Topic is the Kafka topic to use if the URL passed to [Open] names none. Defaults to
+	// retryproof.events.
 	Topic string
 
 	// Partitions, if positive, creates a missing topic with that many partitions. It is the maximum
@@ -44,19 +45,20 @@ type Config struct {
 	Partitions int
 
 	// Replicas is the replication factor of a new topic and the minimum for an existing one. A new
-	// topic gets min.insync.replicas=2 with three or more, and flush.messages=1 otherwise.
-	// Defaults to 3, or the number of brokers if that is lower.
+	// topic gets min.insync.replicas=2 if it has three or more replicas, and flush.messages=1
+	// otherwise. Defaults to 3, or the number of brokers if that is lower.
 	Replicas int
 
-	// InboxRetention is how long subscribers keep the IDs of handled messages for deduplication.
-	// Open rejects a topic with longer retention, because rereading the topic would apply old
+	// InboxRetention is how long subscribers keep the IDs of handled messages for deduplication. Open
+	// rejects a topic that retains messages for longer, because rereading the topic would apply old
 	// messages twice. Defaults to 30 days.
 	InboxRetention time.Duration
 
 	// Visibility is the time after which an unacknowledged message is redelivered. Defaults to 30 seconds.
 	Visibility time.Duration
 
-	// Logger receives reports of lost messages and the client's warnings. Defaults to slog.Default().
+	// Logger receives reports of lost messages and the Kafka client's warnings. Defaults to
+	// slog.Default().
 	Logger *slog.Logger
 }
 
@@ -84,7 +86,7 @@ type Queue struct {
 	cfg       Config
 	options   []kgo.Opt // connection options for the admin, producer and consumer clients
 	admin     *kadm.Client
-	largest   int // the size limit of a record batch
+	largest   int // the size limit of a Kafka record batch, in bytes
 	producers producerPool
 	receivers broker.Receivers
 }

@@ -29,7 +29,7 @@ type member struct {
 	group    string
 	receiver *broker.Receiver
 	client   *kgo.Client
-	cancel   context.CancelFunc // aborts the client's requests
+	cancel   context.CancelFunc // aborts the Kafka client's in-flight requests
 
 	// committing serializes offset commits, so that an older checkpoint cannot overwrite a newer
 	// one.
@@ -45,7 +45,8 @@ type partition struct {
 	// member.committing.
 	committed string
 
-	// read and inherited are used only by the goroutine that runs member.fetch, and need no lock.
+	// The fields read and inherited need no lock, because only the goroutine that fetches records from
+	// Kafka (member.fetch) uses them.
 	read int64 // the next offset to fetch; zero if nothing has been committed or read
 	// inherited is the partition's end offset at the first fetch. Another process may already have
 	// delivered the records before it.
@@ -216,8 +217,9 @@ func (m *member) buffer(ctx context.Context, fetched kgo.FetchTopicPartition) {
 	}
 }
 
-// handleError logs a fetch error or passes it on to Receive. It skips a record batch that is too
-// large to decompress, and returns an empty record in its place for the inbox to dead-letter.
+// handleError handles a partition's fetch error. It logs data loss, and reports most other errors
+// through Receive. If a record batch is too large to decompress, it skips the batch and returns one
+// empty record in its place, which the subscriber's inbox then dead-letters.
 func (m *member) handleError(fetched kgo.FetchTopicPartition) []*kgo.Record {
 	if large, ok := errors.AsType[*kgo.ErrDecompressTooLarge](fetched.Err); ok {
 		m.q.cfg.Logger.Error("skipping a record batch that decompresses to more than 64 MiB", "group", m.group, "error", large)

@@ -21,18 +21,18 @@ type Transform func(ctx context.Context, r *kgo.Record) ([]*kgo.Record, error)
 
 // TransformerConfig configures a [Transformer].
 type TransformerConfig struct {
-	// Group is the consumer group. Required.
+	// Group is the Kafka consumer group that reads the input topic. Required.
 	Group string
 
-	// TransactionalID identifies this instance and must be unique among running ones. Reusing an
-	// ID fences the previous instance and aborts its open transaction. Required.
+	// TransactionalID is the Kafka transactional.id and must be unique among running Transformers.
+	// Reusing an ID fences the previous instance and aborts its open transaction. Required.
 	TransactionalID string
 
 	// Batch is the maximum number of input records per transaction. Defaults to 500.
 	Batch int
 
-	// Timeout limits a transaction. If an instance crashes and is not replaced, consumers of its
-	// output are blocked for this long. Defaults to 40 seconds.
+	// Timeout is the Kafka transaction timeout. If a Transformer crashes and is not replaced,
+	// consumers of its output are blocked for this long. Defaults to 40 seconds.
 	Timeout time.Duration
 
 	// Logger receives the Kafka client's warnings and errors. Defaults to slog.Default().
@@ -68,8 +68,9 @@ type Transformer struct {
 	cfg       TransformerConfig
 	transform Transform
 	options   []kgo.Opt
-	session   *kgo.GroupTransactSession // created by the first RunOnce, and again after a failure
-	fenced    error
+	// session is the transactional Kafka client. RunOnce creates it on first use and after a failure.
+	session *kgo.GroupTransactSession
+	fenced  error
 }
 
 // NewTransformer returns a Transformer that consumes the topic in url; see [Open] for the format.

@@ -86,8 +86,8 @@ func (m *member) run(ctx context.Context) {
 	}
 }
 
-// ping checks that the subscription's other processes are alive. Given the previous counts in
-// before, it returns the number of consecutive missed pings by member ID.
+// ping pings the other processes that share the subscription. It returns, by member ID, how many
+// consecutive pings each has missed; before holds those counts from the previous call.
 func (m *member) ping(ctx context.Context, before map[string]int) map[string]int {
 	m.mu.Lock()
 	members := m.state.Members
@@ -126,9 +126,9 @@ func (m *member) Close() {
 	}
 }
 
-// sync saves this process's checkpoints in the subscription's key-value entry, removes the members
-// in gone and rebalances the partitions. It rereads the entry first if reload is set, and retries
-// if another process wrote the entry concurrently.
+// sync saves this process's checkpoints in the subscription's key-value entry, removes the
+// processes listed in gone and rebalances the partitions. It rereads the entry first if reload is
+// set, and retries if another process wrote the entry concurrently.
 func (m *member) sync(ctx context.Context, reload bool, gone []string) error {
 	ctx, cancel := context.WithTimeout(ctx, broker.RequestTimeout)
 	defer cancel()
@@ -176,8 +176,9 @@ func (m *member) reload(ctx context.Context) error {
 	return nil
 }
 
-// update rebalances the partitions, writes the subscription's state with the current checkpoints if
-// it has changed, and then starts reading the partitions that this process has gained.
+// update removes the processes in gone from the subscription and rebalances its partitions. It
+// saves the assignments and checkpoints to the key-value bucket if they have changed, and then
+// starts reading the partitions that this process has gained.
 func (m *member) update(ctx context.Context, gone []string) error {
 	next := m.state.rebalance(m.id, gone)
 	for i, r := range m.readers {

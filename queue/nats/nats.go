@@ -105,8 +105,8 @@ type Queue struct {
 	receivers broker.Receivers
 
 	created atomic.Int64 // when the stream was created, in Unix nanoseconds
-	// unsaved holds, by subscription key, the states that could not be saved because JetStream's
-	// storage was full.
+	// unsaved holds, for each subscription, the checkpoints and partition assignments (a state value)
+	// that could not be saved because JetStream's storage was full.
 	unsaved  sync.Map
 	trimming sync.Once
 	// life is the context of the background goroutines. Close cancels it.

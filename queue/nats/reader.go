@@ -38,23 +38,27 @@ var errOutOfSync = errors.New("JetStream consumer no longer exists or has skippe
 type reader struct {
 	*member
 	index int
-	// created is the stream's creation time, which shows whether the stream has been recreated.
+	// created is the creation time of the stream that this reader started on. A different time on the
+	// server means that the stream has been deleted and recreated.
 	created     time.Time
 	partition   *broker.Partition
 	cancel      context.CancelFunc
 	interrupted chan struct{}
-	// stopped is set once the partition has been released. It is guarded by member.mu.
+	// stopped is set once this process has given up the reader's partition. It is guarded by
+	// member.mu.
 	stopped bool
 
-	// progress guards lastRead and keeps it consistent with the partition's checkpoint.
+	// progress guards lastRead, the position of the last message read, so that it is saved and reset
+	// together with the partition's checkpoint.
 	progress sync.Mutex
 	lastRead landmark
 
 	next uint64 // the stream sequence to resume from
-	// delivered is the consumer sequence number of the last message received, for detecting gaps.
+	// delivered is the JetStream consumer sequence number of the last message received. A gap in these
+	// numbers means that a message was lost in transit.
 	delivered uint64
-	// inherited counts the unread messages that were stored before this reader started, and that
-	// another process may therefore have delivered. It is -1 until known.
+	// inherited counts the unread messages that were already in the partition when this reader
+	// started. The partition's previous owner may have delivered them. It is -1 until known.
 	inherited int64
 }
 

@@ -28,7 +28,7 @@ const (
 	maxAtomic = 1000
 
 	// messageOverhead is the number of bytes added to a message's size before it is checked against
-	// the limit. It covers the atomic batch headers and the server's storage header.
+	// the maximum message size. It covers JetStream's atomic batch headers and storage header.
 	messageOverhead = 192
 )
 
@@ -144,7 +144,7 @@ func (q *Queue) publishAtomic(ctx context.Context, encoded []*natsgo.Msg, indexe
 	return nil
 }
 
-// JetStream error codes that the client has no constants for.
+// JetStream error codes for which the nats.go library has no constants.
 const (
 	codeAccountResourcesExceeded = 10002
 	codeInsufficientResources    = 10023

@@ -24,7 +24,9 @@ type state struct {
 	Partitions []partitionState `json:"partitions"`
 
 	revision uint64 // the key-value entry's revision; zero if the entry does not exist
-	reset    bool   // the stored checkpoints did not match the stream and were discarded
+	// reset reports that the stored checkpoints were discarded because the stream was recreated or
+	// truncated, or the number of partitions changed.
+	reset bool
 }
 
 type partitionState struct {
@@ -41,8 +43,8 @@ type landmark struct {
 	UnixNano int64  `json:"time"`
 }
 
-// lostFrom reports whether the stream has been truncated so that it lost the message that l
-// identifies. A message that was removed by normal trimming does not count as lost.
+// lostFrom reports whether the stream has lost its newest messages, including the one that l
+// identifies. An old message that was purged after its acknowledgement does not count as lost.
 func (l landmark) lostFrom(ctx context.Context, stream jetstream.Stream) (bool, error) {
 	if last := stream.CachedInfo().State.LastSeq; l.Sequence == 0 || l.Sequence > last {
 		return l.Sequence > last, nil
@@ -57,9 +59,9 @@ func (l landmark) lostFrom(ctx context.Context, stream jetstream.Stream) (bool, 
 
 func stateKey(subscription string) string { return broker.SafeName(subscription, 100) }
 
-// rebalance returns s as updated by the process with ID self. That process joins the subscription
-// and removes the members in gone. Partitions are assigned to members round-robin: it releases
-// those assigned to others, and takes its own once they have no owner.
+// rebalance returns a copy of s in which the process self is a member of the subscription and the
+// processes in gone are not. Partitions are assigned to members round-robin. self releases the
+// partitions assigned to others, and takes those assigned to it once they have no owner.
 func (s state) rebalance(self string, gone []string) state {
 	s.Members, s.Partitions = slices.Clone(s.Members), slices.Clone(s.Partitions)
 	if !slices.Contains(s.Members, self) {
@@ -79,8 +81,9 @@ func (s state) rebalance(self string, gone []string) state {
 	return s
 }
 
-// load reads a subscription's state from the key-value bucket. If there is none, or it does not
-// match the stream, load returns a state that starts at the beginning of the stream.
+// load reads a subscription's state from the key-value bucket. If there is none, or the stream has
+// since been recreated, truncated or repartitioned, it returns a state that starts at the beginning
+// of the stream.
 func (q *Queue) load(ctx context.Context, key string) (s state, err error) {
 	switch entry, err := q.states.Get(ctx, key); {
 	case err == nil:

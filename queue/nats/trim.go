@@ -90,9 +90,9 @@ func (q *Queue) windowStart(ctx context.Context, stream jetstream.Stream) (uint6
 	return low + 1, nil
 }
 
-// keepForConsumers returns the first stream sequence that trimming must keep: keep, or a lower one
-// that another application's consumer still needs. It queries each consumer by name, because
-// ListConsumers omits those that are offline.
+// keepForConsumers returns the stream sequence before which messages may be purged: the lower of
+// keep and the first sequence that another application's JetStream consumer still needs. It queries
+// each consumer by name, because ListConsumers omits those that are offline.
 func keepForConsumers(ctx context.Context, stream jetstream.Stream, keep uint64) (uint64, error) {
 	var names []string
 	lister := stream.ConsumerNames(ctx)
@@ -120,9 +120,9 @@ func keepForConsumers(ctx context.Context, stream jetstream.Stream, keep uint64)
 	return keep, lister.Err()
 }
 
-// keepForSubscriptions returns, for each partition, the first stream sequence that trimming must
-// keep: keep, or a lower one that a subscription has not acknowledged. It returns nil if nothing
-// may be removed.
+// keepForSubscriptions returns, for each partition, the stream sequence before which messages may
+// be purged: the lower of keep and the first sequence that any subscription has not acknowledged.
+// It returns nil if nothing may be purged.
 func (q *Queue) keepForSubscriptions(ctx context.Context, created time.Time, keep uint64) ([]uint64, error) {
 	bucket, err := q.js.Stream(ctx, "KV_"+q.cfg.bucket())
 	if err != nil {

@@ -102,7 +102,8 @@ func dedupWindowExtends(r *run) {
 }
 
 // quietWithin calls Receive once and asserts that it returns nothing, because a duplicate must have
-// been dropped. It asserts nothing if run.elapsed had already reached until.
+// been dropped. It asserts nothing if Receive began at or after until, the time since the driver
+// was opened at which the deduplication window may have ended.
 func (r *run) quietWithin(until time.Duration) {
 	r.Helper()
 	if ds := r.receive(10); len(ds) > 0 && r.polledAt < until {

@@ -41,9 +41,9 @@ func restartKeepsAcksBehindFailure(r *run) {
 	r.quiet()
 }
 
-// crashKeepsAttempts simulates a message that crashes its receiver on every delivery. Its Attempt
-// must keep growing, or it would never be dead-lettered. The Attempt of the next message in its
-// group must not grow.
+// crashKeepsAttempts tests a message that crashes its receiver on every delivery. Its
+// Delivery.Attempt count must keep growing, or it would never be dead-lettered. The count of the
+// next message in its group must not grow.
 func crashKeepsAttempts(r *run) {
 	r.openShort()
 	r.needs(r.d.Crash != nil && r.f.Order == queue.FIFO, "Driver.Crash and FIFO")

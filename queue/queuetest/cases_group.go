@@ -99,8 +99,8 @@ func (r *run) blocked() (queue.Delivery, int) {
 	return r.next("first"), 1
 }
 
-// othersProceed sends messages to other groups and asserts that they are delivered while the group
-// named "blocked" is not.
+// othersProceed asserts that a blocked message group does not hold up others. It sends messages to
+// 40 other groups and expects all of them, and none from the group named "blocked".
 func (r *run) othersProceed() {
 	r.Helper()
 	const n = 40

@@ -43,13 +43,14 @@ type Driver struct {
 	// Connections that are opened later must work normally.
 	Silence func()
 
-	// Inject publishes m's headers and body as another application would, with the broker's own
-	// client instead of the driver. All injected messages belong to one ordering group. It puts
-	// m.ID, unless it is empty, in the broker's standard message ID.
+	// Inject publishes m's headers and body as another application would, with the broker's own client
+	// instead of the driver. All injected messages belong to one ordering group. It puts m.ID, unless
+	// it is empty, in the broker's native message ID field.
 	Inject func(t testing.TB, m queue.Message)
 }
 
-// Open returns a new Driver and registers its cleanup with t.
+// Open creates an empty queue for one test case, with the deduplication window and visibility
+// timeout in w, and registers its cleanup with t.
 type Open func(t testing.TB, w Windows) Driver
 
 // Traits holds the conformance suite's timing and size tolerances for a driver. The zero value
@@ -65,14 +66,15 @@ type Traits struct {
 	// Settle is how long the suite waits to confirm that nothing is delivered.
 	Settle time.Duration
 
-	// SizeSlack is the number of bytes by which an accepted body may exceed MaxMessageBytes.
+	// SizeSlack is the number of bytes by which a message body may exceed the driver's declared
+	// Features.MaxMessageBytes without being rejected.
 	SizeSlack int
 
 	// SingleSubscription declares that the queue supports only one subscription. The suite then
 	// expects Subscribe to reject a second name.
 	SingleSubscription bool
 
-	// short is the visibility timeout that test cases request when they wait for it to expire.
+	// short is the visibility timeout for test cases that wait for a delivery to time out.
 	short time.Duration
 }
 

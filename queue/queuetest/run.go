@@ -25,15 +25,16 @@ type run struct {
 	d            Driver
 	began        time.Time
 	virtual      time.Duration
-	polledAt     time.Duration // the elapsed time when the last Receive began
+	polledAt     time.Duration // when the last Receive began, measured from when the driver was opened
 
-	// short is set if the test case uses short timeouts, which a slow machine can miss.
+	// short is set if the test case uses a short visibility timeout or deduplication window, which can
+	// expire too early on a slow machine.
 	short bool
-	// looked is the time that run.elapsed last returned. The gaps between its calls show whether
-	// the machine has stalled.
+	// looked is the previous clock reading of run.elapsed. A long gap until the next reading shows
+	// that the machine has stalled.
 	looked time.Duration
-	// stall is the longest gap between two calls of run.elapsed. A long gap indicates a slow
-	// machine.
+	// stall is the longest real time that passed between two consecutive clock readings by
+	// run.elapsed. A long stall means that the machine may be too slow for the test's timeouts.
 	stall time.Duration
 	// last is set on the test case's final repetition, when a failure can no longer restart it.
 	last bool
@@ -48,8 +49,8 @@ type run struct {
 // longer timeouts.
 type tooSlow struct{}
 
-// startOver logs why and aborts the test case so that it is repeated with longer timeouts. On the
-// last repetition it does nothing.
+// startOver logs the reason why and aborts the test case, which is then repeated with longer
+// timeouts. It does nothing if no repetitions are left.
 func (r *run) startOver(why string) {
 	if !r.last {
 		r.Logf("restarting the test case because the machine stalled for %v: %s", r.stall, why)
@@ -108,7 +109,7 @@ var long = Windows{DedupWindow: 5 * time.Minute, Visibility: 10 * time.Minute}
 
 func (r *run) open() { r.openWith(long) }
 
-// openShort opens the driver with a visibility timeout that a case can wait for.
+// openShort opens the driver with a visibility timeout short enough for a test to wait it out.
 func (r *run) openShort() {
 	r.openWith(Windows{DedupWindow: 5 * time.Minute, Visibility: r.tr.short})
 }
@@ -266,7 +267,8 @@ func (r *run) step(due time.Duration) time.Duration {
 	return max(due-now, clock.Precision)
 }
 
-// quietUntil asserts that no message is delivered until run.elapsed reaches until.
+// quietUntil asserts that no message is delivered before the time until, which is measured from
+// when the driver was opened.
 func (r *run) quietUntil(until time.Duration) {
 	r.Helper()
 	for {

@@ -14,8 +14,9 @@ import (
 )
 
 // progress holds the delivery counts of a partition's unacknowledged messages, keyed by a hash of
-// source, type and ID. The server's x-delivery-count is unsuitable: a crash raises it for every
-// prefetched message, so one poison message would get hundreds of healthy ones dead-lettered.
+// each message's source, type and ID. RabbitMQ's x-delivery-count is unsuitable: a crash raises it
+// for every prefetched message, so one poison message would get hundreds of healthy ones
+// dead-lettered.
 type progress map[string]int
 
 // consumer reads the queue of one partition on its own AMQP channel, and tracks the delivery counts

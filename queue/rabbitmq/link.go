@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// heartbeat is the AMQP heartbeat timeout. The client disconnects after 1.5 times as long, and
-	// the server releases the connection's partitions after up to 3 times as long.
+	// heartbeat is the AMQP heartbeat timeout. The AMQP library closes a silent connection after 1.5
+	// times as long. RabbitMQ takes up to 3 times as long to free that connection's queues for other
+	// consumers.
 	heartbeat = 6 * time.Second
 	// setupTimeout limits the time to declare exchanges and queues. Each new quorum queue must wait
 	// for a Raft election.
@@ -74,8 +75,8 @@ func (l *link) connect(ctx context.Context) (*amqp.Connection, error) {
 	return conn, nil
 }
 
-// open returns a new channel on which setup has succeeded. The client ignores contexts, so setup
-// may still be running when open returns an error; the channel is closed afterwards.
+// open returns a new AMQP channel on which setup has succeeded. The AMQP library ignores contexts,
+// so setup may still be running when open returns an error; the channel is closed afterwards.
 func (l *link) open(ctx context.Context, setup func(*amqp.Channel) error) (*amqp.Channel, error) {
 	opened, failed := make(chan *amqp.Channel), make(chan error, 1)
 	go func() {

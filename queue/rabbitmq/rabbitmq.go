@@ -50,7 +50,8 @@ type Config struct {
 	// Defaults to 1 MiB.
 	MaxMessageBytes int
 
-	// Logger receives reports of lost messages. Defaults to slog.Default().
+	// Logger logs an error when a RabbitMQ queue is found deleted, which loses its messages. Defaults
+	// to slog.Default().
 	Logger *slog.Logger
 }
 

@@ -92,16 +92,16 @@ func (q *Queue) publish(ctx context.Context, batch *broker.Batch, encoded []amqp
 	}
 }
 
-// publisher is a channel in confirm mode that one Send uses at a time.
+// publisher is an AMQP channel, with publisher confirms enabled, that one Send uses at a time.
 type publisher struct {
 	ch       *amqp.Channel
 	returned chan amqp.Return
 	closed   chan *amqp.Error
 }
 
-// unconfirmed returns the error for a message that RabbitMQ did not confirm. Its outcome is
-// Unknown, unless the server closed the channel with a rejection and the message was the only one
-// in flight (only is true): the rejection then applies to it, and is permanent.
+// unconfirmed returns the error for a message that RabbitMQ did not confirm. The outcome is
+// normally Unknown. The error is a permanent rejection if the server closed the channel with
+// PRECONDITION_FAILED and only is true, meaning that no other message was in flight to cause it.
 func (p *publisher) unconfirmed(cause error, only bool) error {
 	if len(p.closed) > 0 {
 		reason := <-p.closed

@@ -23,7 +23,8 @@ const (
 
 func slotOf(group string) string { return strconv.Itoa(int(crc32.ChecksumIEEE([]byte(group)) % slots)) }
 
-// topology is the name of a subscription's headers exchange and the prefix of its queues.
+// topology is the base name of a subscription's RabbitMQ objects: it names the subscription's
+// headers exchange and prefixes the names of its queues.
 type topology string
 
 func (q *Queue) topology(subscription string) topology {

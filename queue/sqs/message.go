@@ -77,7 +77,7 @@ func encode(m queue.Message) envelope {
 	return e
 }
 
-// isText reports whether SQS accepts body unchanged.
+// isText reports whether body is text that SQS accepts without base64 encoding.
 func isText(body []byte) bool {
 	return utf8.Valid(body) && !bytes.ContainsFunc(body, func(r rune) bool {
 		return r < 0x20 && r != '\t' && r != '\n' && r != '\r' || r == 0xfffe || r == 0xffff

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	day = 24 * 60 * 60 // in seconds, the unit of MessageRetentionPeriod
+	day = 24 * 60 * 60 // one day in seconds, the unit of SQS's MessageRetentionPeriod
 
 	// minReceives is the lowest maxReceiveCount accepted in a queue's redrive policy. With a lower
 	// one, SQS could remove a failing message before retryproof's inbox dead-letters it.
@@ -70,7 +70,8 @@ func (q *Queue) openSingle(ctx context.Context) error {
 	return nil
 }
 
-// openQueue finds or creates a queue and verifies its settings.
+// openQueue finds or creates an SQS FIFO queue and returns its URL and attributes. It fails if the
+// attributes could lose, delay or reorder messages.
 func (q *Queue) openQueue(ctx context.Context, name string) (url string, settings map[string]string, err error) {
 	name += ".fifo"
 	switch found, err := q.sqs.GetQueueUrl(ctx, &sqs.GetQueueUrlInput{QueueName: &name}); {

@@ -55,8 +55,8 @@ const setupTimeout = 30 * time.Second
 
 // Config configures a [Queue]. The zero value is valid.
 type Config struct {
-	// Name is the topic or queue, if the URL has none. The suffix ".fifo" is optional.
-	// Defaults to "retryproof".
+	// Name is the name of the SNS topic or SQS queue, used if the URL passed to [Open] names none. The
+	// suffix ".fifo" is optional. Defaults to "retryproof".
 	Name string
 
 	// Visibility is the time after which an unacknowledged message is redelivered, in whole seconds.
@@ -66,7 +66,8 @@ type Config struct {
 	// AWS provides credentials and client settings. Defaults to the SDK's default configuration.
 	AWS *aws.Config
 
-	// Logger receives reports of lost messages. Defaults to slog.Default().
+	// Logger logs problems that lose messages, such as a deleted SQS queue. Defaults to
+	// slog.Default().
 	Logger *slog.Logger
 }
 

@@ -24,11 +24,13 @@ var bookingID = retryproof.DeriveScoped("book",
 // flight is a booking saga that reserves a seat and charges a card.
 type flight struct {
 	st *stage
-	// seat is the state of the airline's one seat: FREE, HELD or SOLD. barriers are the records
-	// with which the airline rejects duplicate and already cancelled calls.
+	// seat is the state of the airline's one seat: FREE, HELD or SOLD. barriers records the saga
+	// calls that the airline has received, so that it can reject duplicates and calls that arrive
+	// after their cancellation.
 	seat     string
 	barriers saga.Barriers
-	// delayHold makes the first seat reservation call reach the airline only at Params.LateAt.
+	// delayHold delays the first call to reserve the seat, so that it reaches the airline at
+	// Params.LateAt.
 	delayHold bool
 	// cancelled makes the airline reject the ticket sale.
 	cancelled bool
@@ -58,8 +60,8 @@ func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner) {
 	return p, r
 }
 
-// observe adds the progress that the saga runner reports, such as a started or compensated step, to
-// the timeline.
+// observe adds a line to the scenario's timeline for the saga progress that o reports, such as a
+// started or compensated step.
 func (f *flight) observe(tag string, o saga.Observation) {
 	what := map[string]string{
 		saga.ObservedCalled:       "STARTED, before the call",
@@ -87,7 +89,7 @@ func (f *flight) observe(tag string, o saga.Observation) {
 	f.st.addLine("saga log", tag, "log", what)
 }
 
-// definition returns the booking's steps: hold the seat, charge the card, issue the ticket.
+// definition returns the booking saga's steps: hold the seat, charge the card, issue the ticket.
 func (f *flight) definition(d payments.Deps, tag string) saga.Definition {
 	airline, bank := saga.NewParticipant(f.barriers, d.Clock), saga.NewParticipant(saga.In(f.st.store),
 		d.Clock)
@@ -253,7 +255,8 @@ func (f *flight) book(tag, server string) {
 	})
 }
 
-// recordFinals records the final state of the saga, the seat and any refunds.
+// recordFinals adds the final state of the booking saga, the seat and any refunds to the scenario's
+// result.
 func (f *flight) recordFinals() {
 	rec, err := saga.In(f.st.store).Read(background, bookingID)
 	f.st.recordErr(err)

@@ -68,8 +68,9 @@ func wakeConstraints(p Params) []constraint {
 // lease, receives the payment provider's response.
 func takeoverDoneAt(p Params) time.Duration { return p.ClientTimeout + p.Network + 2*p.PSPLatency }
 
-// crashSteps returns the steps of a crash or pause scenario: the first payment request with the
-// faults in first, then the steps in more, then the delivery of the payment's event.
+// crashSteps returns the steps of a scenario in which a server crashes or pauses. first is the
+// initial payment request, of which the caller supplies only the faults. It is followed by more,
+// and then by the delivery of the payment's outbox event.
 func crashSteps(p Params, first step, more ...step) []step {
 	first.do, first.node, first.tag, first.amount = doPay, "api-1", "A1", p.Amount
 	return append(append([]step{first}, more...), deliverySteps(p, takeoverDoneAt(p))...)
@@ -79,14 +80,14 @@ func retryStep(p Params) step {
 	return step{at: p.ClientTimeout, do: doPay, node: "api-2", tag: "A2", amount: p.Amount}
 }
 
-// resumedSnapshot returns a step that takes a snapshot after a paused server has resumed at
-// Params.WakeAt.
+// resumedSnapshot returns a step that records the state of the system shortly after a paused server
+// has resumed at Params.WakeAt.
 func resumedSnapshot(p Params) step {
 	return step{at: p.WakeAt + 2*p.PSPLatency, do: doSnapshot, tag: "woken", shown: p.WakeAt}
 }
 
-// pauseAt returns a request step in which server api-1 pauses before its nth call of op and resumes
-// at Params.WakeAt.
+// pauseAt returns a step for the first payment request, during which server api-1 pauses before its
+// nth call named op and resumes at Params.WakeAt.
 func pauseAt(p Params, op string, nth int) step {
 	return step{
 		held: true,
@@ -209,8 +210,9 @@ func pauseBranches() []scenario {
 	}}
 }
 
-// expectation is a function that records an expected and an observed value: either [checks.given]
-// or [checks.chosen].
+// expectation records one comparison of an observed value with the expected one. It is
+// [checks.given] if the acceptance specification prescribes the value, and [checks.chosen]
+// otherwise.
 type expectation func(what string, got, want any)
 
 // expectCharge checks that there is exactly one charge, one merchant credit and one notification.
@@ -227,8 +229,8 @@ func expectCharge(p Params, r *Result, c *checks, check expectation, at time.Dur
 	c.chosen("notifications shown, alerts", fmt.Sprint(r.Notifications), fmt.Sprint(Notifications{1, 1}))
 }
 
-// expectCrash makes the checks of expectCharge, and also checks that the phone's retry receives 201
-// SUCCEEDED.
+// expectCrash checks the outcome of a server crash: the card is charged exactly once (see
+// expectCharge) and the phone's retry receives 201 SUCCEEDED.
 func expectCrash(p Params, r *Result, c *checks, check expectation, at time.Duration, attempts int) {
 	expectCharge(p, r, c, check, at, attempts)
 	check("A2, the phone's retry", r.response("A2"),

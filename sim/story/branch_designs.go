@@ -20,9 +20,9 @@ type design struct {
 	approach, why string
 	noRetry       bool
 	handle        func(n *naive) func(server) error
-	// double, keyed and records are the expected outcome. double means a second charge, keyed means
-	// that the retry is deduplicated, and records is the number of records in the design's
-	// Kafka-like log, if it has one.
+	// double, keyed and records are the design's expected outcome. double means that the card is
+	// charged twice, keyed that the retry is deduplicated, and records is the number of records in
+	// the design's Kafka-like log, if it has one.
 	double, keyed bool
 	records       int
 }
@@ -190,8 +190,9 @@ func exactlyOnceLog(n *naive) func(server) error {
 	}
 }
 
-// compareDesigns runs each alternative design and the real payment service in separate simulations,
-// and records one comparison row for each.
+// compareDesigns simulates a lost charge response under each alternative design, such as a lock or
+// two-phase commit, and under the real payment service. It adds one row to a comparison table for
+// each.
 func compareDesigns(st *stage) {
 	for _, w := range designs() {
 		s := scenario{id: "six-ways " + w.approach, program: func(sub *stage) { w.run(sub, st) }}
@@ -213,8 +214,8 @@ func compareDesigns(st *stage) {
 	st.baseline = &r
 }
 
-// run simulates one payment under this design, with the provider's first response lost, and adds
-// the outcome to parent's comparison table.
+// run simulates one payment under this design, with the payment provider's first response lost, and
+// adds the outcome to the table of compared designs in parent.
 func (w design) run(st, parent *stage) {
 	n, p := newNaive(st), st.p
 	st.w.LoseReplies(sim.OpPSPCharge, 1)
@@ -244,7 +245,7 @@ func (w design) run(st, parent *stage) {
 	parent.variants = append(parent.variants, row)
 }
 
-// plainKey replaces the random suffix of a key with "(random)".
+// plainKey returns an idempotency key for display, with its random suffix replaced by "(random)".
 func plainKey(key string) string {
 	if word, _, random := strings.Cut(key, "-"); random {
 		return word + " (random)"
@@ -252,8 +253,8 @@ func plainKey(key string) string {
 	return key
 }
 
-// expectSixWays checks the charges and the last response of each of the six alternative designs and
-// of the real payment service.
+// expectSixWays checks the comparison of six alternative designs, such as a lock or two-phase
+// commit, with the real payment service: what each one charged, and its last response to the phone.
 func expectSixWays(p Params, r *Result, c *checks) {
 	first := Seconds(p.Network + p.PSPLatency)
 	for _, w := range designs() {

@@ -10,7 +10,8 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// The ID of the user's device, and the social media post that the user likes and then unlikes.
+// The ID of the simulated user's device, and the social media post that the user likes and then
+// unlikes in the scenario about out-of-order requests.
 const (
 	device = "D1"
 	post   = "post 7"
@@ -36,8 +37,8 @@ func (st *stage) nextSequence() (int64, error) {
 	return st.counter.Next(background)
 }
 
-// reinstall simulates reinstalling the phone app, which loses its idempotency key and its sequence
-// counter.
+// reinstall simulates reinstalling the phone app, which loses its stored idempotency key and the
+// counter that numbers its actions.
 func (st *stage) reinstall() {
 	st.counter, st.lastResponse = st.newCounter("payments", 0), "nothing"
 	st.addLine("phone", "reinstall", "forget",
@@ -68,8 +69,9 @@ func (st *stage) restoreDevice(a Response, body responseBody) {
 // lastWriter is an unversioned store in which the last write to arrive wins.
 type lastWriter map[string]string
 
-// runLikes applies a like, an unlike and a retry of the like to two stores: one that compares
-// sequence numbers and one in which the last write wins.
+// runLikes simulates a user who likes a post and unlikes it, while the device also retries the
+// like. Each request is applied to two stores: one that compares sequence numbers and one in which
+// the last write wins.
 func runLikes(st *stage) {
 	p, d := st.w.AddProcess("api-1")
 	naiveStore, counter := lastWriter{}, st.newCounter("likes", st.p.FirstNumber-1)
@@ -107,8 +109,8 @@ func runLikes(st *stage) {
 	st.setFinal(post+", without versions", naiveStore[post])
 }
 
-// react sends one like or unlike, with sequence number n, to the server, which applies it to both
-// the versioned and the unversioned store.
+// react sends a like or unlike of a post, with sequence number n, to the server. The server applies
+// it both to a store that compares sequence numbers and to naiveStore, where the last write wins.
 func (st *stage) react(
 	p *sim.Process, d payments.Deps, naiveStore lastWriter, tag, what string, n int64, value string, lost bool,
 ) {

@@ -52,9 +52,9 @@ func (b *mailProvider) Find(ctx context.Context, id string) (push.Receipt, bool,
 	return push.Receipt{}, b.mails > 0, ctx.Err()
 }
 
-// mailRow is one email delivery policy to compare. If record is false, sends are not recorded, so
-// every redelivery of the message sends an email. want is the expected number of emails for each of
-// mailCases.
+// mailRow is one row of a table that compares email delivery policies. If record is false, the
+// worker does not record its sends, so every redelivery from the queue sends another email. want is
+// how many emails should arrive if the call that timed out was accepted, and if it was not.
 type mailRow struct {
 	name   string
 	policy delivery.Policy
@@ -75,8 +75,9 @@ var mailRows = []mailRow{
 // mailCases are the two possible outcomes of an email provider call that timed out.
 var mailCases = [2]string{"accepted", "not accepted"}
 
-// runEmails delivers a message that triggers an email three times, for each policy in mailRows and
-// each outcome in mailCases, and records how many emails arrive.
+// runEmails counts how many emails arrive when the queue delivers the same message three times and
+// the first call to the email provider times out. It tries each delivery policy in mailRows with
+// each outcome of that call in mailCases.
 func runEmails(st *stage) {
 	for _, row := range mailRows {
 		for i, first := range mailCases {

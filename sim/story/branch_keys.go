@@ -7,7 +7,8 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// stepGap is the delay between an event in a scenario and a step that must follow it.
+// stepGap is the delay that scenarios leave between an event and a step that depends on it, so that
+// their order is fixed.
 const stepGap = 450 * time.Millisecond
 
 func storeBranches() []scenario {
@@ -66,8 +67,8 @@ func storeBranches() []scenario {
 	}}
 }
 
-// webhookBranches returns the scenario in which the provider's webhook settles the payment before
-// recovery runs.
+// webhookBranches returns the scenario in which the payment provider's webhook settles a payment
+// with an unknown outcome before background recovery does.
 func webhookBranches() []scenario {
 	return []scenario{{
 		id:    "W",

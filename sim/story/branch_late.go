@@ -7,9 +7,9 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// lateSteps returns the steps in which the first request (A1) waits in a server's queue until the
-// phone has timed out and checked the payment's status with statusCheck. If that finds no payment,
-// the buyer pays again with a new idempotency key.
+// lateSteps returns the steps in which the first payment request (A1) waits in a server's queue
+// until the phone has timed out and queried the payment's status with statusCheck. If that query
+// finds no payment, the buyer pays again with a new idempotency key.
 func lateSteps(p Params, statusCheck action) []step {
 	b1 := step{do: doPay, node: "api-2", tag: "B1", amount: p.Amount, key: keyK2}
 	done := max(p.QueuedUntil+p.HandOver, p.ClientTimeout+p.Network) + 2*p.PSPLatency
@@ -64,8 +64,8 @@ func lateConstraints(p Params) []constraint {
 	}
 }
 
-// stampConstraints extend lateConstraints: the queued first request (A1) must either be rejected as
-// past its deadline or finish within it.
+// stampConstraints add one requirement to lateConstraints: the first payment request (A1), which
+// waits in a server's queue, must either leave the queue after its deadline or finish before it.
 func stampConstraints(p Params) []constraint {
 	return append(lateConstraints(p), constraint{tooLate(p) ||
 		p.QueuedUntil+p.HandOver+2*p.PSPLatency < p.Network+p.Deadline,
@@ -270,8 +270,9 @@ func raceConstraints(p Params) []constraint {
 	}
 }
 
-// expectRace checks the outcome of a race between a delayed payment request and a status check that
-// voids its key. The first to insert the payment's unique row wins.
+// expectRace checks the outcome of a race between a delayed payment request and a status query that
+// voids the request's idempotency key if it is unused. The first to insert the payment's unique row
+// wins.
 func expectRace(p Params, r *Result, c *checks) {
 	claim, row, settled := raceTimes(p)
 	ask := Seconds(p.StatusCheckAt)

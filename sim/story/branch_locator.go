@@ -13,8 +13,8 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// The ID of the email in the mailbox scenario ("M"), its two folders, and how many times the job
-// that parses it is delivered.
+// Constants of the scenario in which a job that parses an email is redelivered: the email's ID, the
+// mailbox's two folders, and how many times the job is delivered.
 const (
 	mail        = "m9"
 	inboxFolder = "Inbox"
@@ -24,8 +24,8 @@ const (
 
 var mailName = locator.Name{Kind: "mail", Owner: buyer, ID: mail}
 
-// folders is the naive mailbox design: the set of folders that contain the email. It inserts the
-// email whenever the target folder lacks it, even after a move or deletion.
+// folders is a naive mailbox that records only which folders contain the scenario's one email. A
+// redelivered job therefore inserts the email again after the user has moved or deleted it.
 type folders map[string]bool
 
 func (f folders) put(folder string) bool {
@@ -56,8 +56,9 @@ type mailbox struct {
 	naiveStore folders
 }
 
-// runMailbox delivers the job that parses an email into the inbox three times: by default once at
-// the start, again after the user moves the email, and again after the user deletes it.
+// runMailbox simulates three deliveries of a job that parses an email and puts it in the user's
+// inbox. By default one comes at the start, one after the user moves the email, and one after the
+// user deletes it.
 func runMailbox(st *stage) {
 	p, d := st.w.AddProcess("w1")
 	_, broker := st.w.AddProcess("queue") // the queue must survive worker crashes
@@ -93,8 +94,8 @@ func runMailbox(st *stage) {
 	st.setFinal("condition on the locator", b.located())
 }
 
-// mailTimes returns the times at which the email is parsed, moved and deleted, in chronological
-// order.
+// mailTimes returns, in chronological order, the times at which a worker parses the scenario's
+// email and at which the user moves and deletes it.
 func mailTimes(p Params) []time.Duration {
 	out := append(parseTimes(p), p.MoveAt, p.DeleteAt)
 	slices.Sort(out)

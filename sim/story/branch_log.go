@@ -20,7 +20,7 @@ var levels = map[topic.Isolation]string{
 }
 
 // logSteps returns the main scenario's steps until the payment settles, followed by three runs of
-// the outbox relay. The fault crashes is injected into the first run.
+// the outbox relay. crashes is the fault to inject into the relay's first run.
 func logSteps(p Params, crashes sim.ScriptedFault) []step {
 	return append(lostResponseSteps(p), []step{
 		{at: p.ResolveAt, do: doResolve, node: "resolver", tag: "resolve"},
@@ -99,9 +99,9 @@ func (st *stage) readLog() {
 	}
 }
 
-// expectLog checks the Kafka-like log after the relay has crashed on its first run and resent the
-// event once its lease expired. by is the producer's name in the output. open means that the crash
-// left the first log transaction uncommitted.
+// expectLog checks the Kafka-like log after the outbox relay has crashed on its first run and
+// resent the event once its lease expired. by is the expected name of the records' producer. open
+// means that the crash left the first log transaction uncommitted.
 func expectLog(p Params, r *Result, c *checks, by string, open bool) {
 	settled := predict(p, byID).settledAt
 	sends := []time.Duration{p.RelayAt}

@@ -17,7 +17,8 @@ var (
 )
 
 // lostResponseSteps returns the first part of the main scenario (timeline events 1 to 9): the
-// provider charges the card, its response is lost, and the phone retries.
+// payment provider charges the card, the provider's response is lost, and the buyer's phone
+// retries.
 func lostResponseSteps(p Params) []step {
 	return []step{
 		{
@@ -36,8 +37,9 @@ func lostResponseSteps(p Params) []step {
 	}
 }
 
-// recoverySteps returns the second part of the main scenario (timeline events 10 to 19): recovery
-// settles the payment, the relay sends its event three times, and workers consume it.
+// recoverySteps returns the second part of the main scenario (timeline events 10 to 19): background
+// recovery settles the payment, the outbox relay sends the payment's event three times, and workers
+// consume it.
 func recoverySteps(p Params) []step {
 	return []step{
 		{at: p.ResolveAt, do: doResolve, node: "resolver", tag: "resolve"},
@@ -73,7 +75,8 @@ func mainSteps(p Params) []step {
 	}...)
 }
 
-// mainNumbers groups the lines of the main scenario's timeline into 20 numbered events.
+// mainNumbers holds the rules that group the lines of the main scenario's timeline into 20 numbered
+// events, from the buyer's first tap to the last retry.
 var mainNumbers = []eventRule{
 	{n: 1, tag: "A1", ops: []string{"tap"}},
 	{n: 2, tag: "A1", ops: []string{"claim"}, where: "api-1"},
@@ -100,7 +103,7 @@ var mainNumbers = []eventRule{
 }
 
 // mainConstraints require parameters that keep the main scenario's steps in the order that
-// [predict] assumes.
+// [predict] assumes when it computes the expected results.
 func mainConstraints(p Params) []constraint {
 	return []constraint{
 		{p.CopyAt > p.Network, "network < copy_at: a duplicate cannot arrive before its original"},

@@ -12,20 +12,21 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// errPSPTimeout is returned when a server of an alternative design gets no response from the
-// payment provider before its deadline.
+// errPSPTimeout reports that the payment provider did not respond before the deadline. Only the
+// simplified designs that are compared with the payment service return it.
 var errPSPTimeout = errors.New("the payment provider timed out")
 
-// server is an API server of an alternative design. It calls the payment provider directly, without
-// the payment service.
+// server is a simulated API server that calls the payment provider directly. It runs one of the
+// simplified designs that are compared with the payment service.
 type server struct {
 	name string
 	p    *sim.Process
 	d    payments.Deps
 }
 
-// naive is the harness for alternative designs, which charge the card without the payment service.
-// It simulates two servers, the payment provider and a phone.
+// naive is the harness for the simplified designs that are compared with the payment service, such
+// as charging without an idempotency key. It simulates two servers, the payment provider and a
+// phone.
 type naive struct {
 	st      *stage
 	servers []server
@@ -48,12 +49,14 @@ func newNaive(st *stage) *naive {
 	return n
 }
 
-// charge calls the provider within the server's deadline. An empty key disables idempotency.
+// charge makes server s charge the card at the payment provider, within the request deadline. key
+// is the charge's idempotency key, or "" for none.
 func (n *naive) charge(s server, key string) error {
 	return n.chargeAs(s, key, "order-"+order+"-"+entropy.Token(s.d.Rand)[:8])
 }
 
-// chargeAs is like [naive.charge], but sends the given payment reference instead of a random one.
+// chargeAs charges the card like [naive.charge], but labels the charge with the given order
+// reference instead of a random one.
 func (n *naive) chargeAs(s server, key, reference string) error {
 	ctx, cancel := s.d.Clock.WithTimeout(context.Background(), n.st.p.Deadline)
 	defer cancel()
@@ -74,7 +77,8 @@ func (n *naive) chargeAs(s server, key, reference string) error {
 	return nil
 }
 
-// pay sends a request from the phone to s. handle runs after the network latency plus wait.
+// pay sends a payment request from the buyer's phone to server s, which runs handle after the
+// network latency plus an extra delay of wait.
 func (n *naive) pay(tag string, s server, wait time.Duration, handle func(server) error) {
 	st, sent := n.st, n.st.w.Now()
 	st.addLine("phone", tag, "tap",

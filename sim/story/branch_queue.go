@@ -9,8 +9,8 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// hopSteps returns the main scenario's steps without the buyer's last retry, with fault injected
-// into the first worker (w1).
+// hopSteps returns the main scenario's steps, except for the buyer's last retry, and injects fault
+// into the first queue worker (w1).
 func hopSteps(p Params, fault sim.ScriptedFault) []step {
 	steps := append(lostResponseSteps(p), recoverySteps(p)...)
 	for i := range steps {
@@ -50,8 +50,8 @@ func queueBranches() []scenario {
 	}}
 }
 
-// expectDuplicates checks the outcome when the queue detects no duplicates: it stores every send,
-// but the merchant is credited only once.
+// expectDuplicates checks the outcome when the queue fails to deduplicate a resent event: it stores
+// every copy, but the merchant is credited only once.
 func expectDuplicates(p Params, r *Result, c *checks, d dedup) {
 	q := predict(p, d)
 	c.given("duplicates dropped by the queue", r.Queue.Dropped, 0)
@@ -141,8 +141,8 @@ func expectPushes(p Params, r *Result, c *checks, shown func(deliveries int64) i
 }
 
 // expectNotified checks the outcome when a worker crashes before sending its push notification. If
-// rule is true, the "finish-unfinished" safeguard is enabled and the redelivery sends the
-// notification; otherwise it is never sent.
+// rule is true, the safeguard that retries unsent notifications ("finish-unfinished") is enabled,
+// so the redelivered message sends it; otherwise it is never sent.
 func expectNotified(p Params, r *Result, c *checks, rule bool) {
 	q := predict(p, byID)
 	var alerts []time.Duration
@@ -168,7 +168,8 @@ func expectNotified(p Params, r *Result, c *checks, rule bool) {
 	c.given("pushes", timeList(r.times("push")), timeList(alerts))
 }
 
-// queueFeatures returns the features of an SQS FIFO queue with the configured durations.
+// queueFeatures returns the features of an SQS FIFO queue with p's deduplication window and
+// visibility timeout. perGroup limits deduplication to each message group.
 func (p Params) queueFeatures(perGroup bool) *queue.Features {
 	f := memory.SQSFIFO()
 	f.DedupWindow, f.Visibility = p.QueueWindow, p.Visibility

@@ -13,8 +13,8 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// The payment service's default recovery timeout and backoff, and the largest value allowed for the
-// retry_budget parameter.
+// The payment service's default timeout and backoff limits for recovering an unknown outcome, and
+// the largest value allowed for the scenario parameter retry_budget.
 const (
 	recoveryTimeout = 15 * time.Second
 	minBackoff      = 2 * time.Second
@@ -22,7 +22,8 @@ const (
 	maxRetryBudget  = 8
 )
 
-// describeRefund describes how the provider handled the refund request at the given time.
+// describeRefund returns the timeline line for a refund request that the payment provider handled
+// at the given time: either it made a new refund or it replayed an earlier response.
 func (st *stage) describeRefund(at time.Duration) (op, what string) {
 	for _, r := range st.w.Processor().Refunds() {
 		if r.At.Sub(sim.Epoch) == at {
@@ -33,7 +34,8 @@ func (st *stage) describeRefund(at time.Duration) (op, what string) {
 	return "replay", "duplicate key: replays its response, no new refund"
 }
 
-// refundRows joins the ledger's refunds with the provider's records.
+// refundRows returns the scenario's refunds, each with its state in the ledger and the details that
+// the payment provider recorded.
 func (st *stage) refundRows() []Refund {
 	var out []Refund
 	for _, id := range st.refunds {
@@ -67,8 +69,9 @@ func (st *stage) refundState(id retryproof.ID) string {
 	return "no row"
 }
 
-// reconcile compares the ledger with the provider's records and settles unknown outcomes
-// that are final at the provider.
+// reconcile compares the ledger with the payment provider's records, and settles each payment or
+// refund whose outcome is unknown in the ledger but final at the provider. It returns how many it
+// settled.
 func (st *stage) reconcile(ctx context.Context, n *sim.Node) (int, error) {
 	st.addLine(n.Name, st.tags[n.Name], "reconcile",
 		"compares the ledger with the PSP's list of charges and refunds")
@@ -89,8 +92,8 @@ func (st *stage) reconcile(ctx context.Context, n *sim.Node) (int, error) {
 	return got.Refunds.Settled + got.Payments.Settled, err
 }
 
-// recoveryTimes returns the times at which recovery retries the refund: Params.RetryBudget
-// attempts, after which it alerts an operator, and one more.
+// recoveryTimes returns the times at which background recovery retries a refund with an unknown
+// outcome. There are Params.RetryBudget attempts before it alerts an operator, and one after.
 func recoveryTimes(p Params) []time.Duration {
 	var out []time.Duration
 	for i := range p.RetryBudget + 1 {

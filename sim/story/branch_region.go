@@ -102,8 +102,9 @@ func failoverBranches() []scenario {
 	}}
 }
 
-// expectFailure checks the outcome of a Region failover. charges and credits are the expected
-// counts if the payment's SUCCEEDED state was not replicated before the failure.
+// expectFailure checks the outcome of a Region failover. charges and credits are the numbers of
+// card charges and merchant credits to expect if the payment's SUCCEEDED state was not replicated
+// before the failure.
 func expectFailure(p Params, r *Result, c *checks, charges, credits int) {
 	// Whether the settlement and the deletion of the outbox row reached R2.
 	settled, deleted := predict(p, byID).settledAt+p.Lag < p.FailAt, p.RelayAt+p.Lag < p.FailAt
@@ -242,8 +243,8 @@ func doubleClaimBranches() []scenario {
 	}}
 }
 
-// expectClaims checks the outcome of a request that reaches two Regions. both reports whether both
-// Regions are expected to succeed in claiming its idempotency key.
+// expectClaims checks the outcome when two Regions receive the same payment request. both is true
+// if each Region is expected to succeed in claiming the request's idempotency key.
 func expectClaims(p Params, r *Result, c *checks, both bool) {
 	calls, credits, response, violation, balance := 1, 1, "409 in-progress", "none", p.Opening+
 		p.Amount+p.OtherAmount

@@ -192,7 +192,8 @@ func expectLateOriginal(p Params, r *Result, c *checks) {
 		"book_7:seat UNKNOWN, book_7:cancel:release DONE")
 }
 
-// expectFlight checks the booking saga's final state, its seat, its log and its charges.
+// expectFlight checks the outcome of the flight booking saga: its final state, the seat's state,
+// the saga log and the card charges.
 func expectFlight(
 	p Params, r *Result, c *checks, state, seat string, charged []time.Duration, attempts int, log string,
 ) {

@@ -9,8 +9,8 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// jobStep returns a step that calls do for the correct stream job and, if the scenario has one, for
-// its deliberately broken copy.
+// jobStep returns a scenario step that calls do for the stream job that sums payments by merchant
+// and, if the scenario has one, for a deliberately broken copy of that job.
 func jobStep(at time.Duration, tag string, do func(*totals)) step {
 	return step{
 		at:  at,
@@ -47,21 +47,23 @@ func duplicateStep(at time.Duration) step {
 // stream.
 func readAt(p Params) time.Duration { return predict(p, byID).settledAt + p.StreamDelay }
 
-// declinedReadAt returns when the stream job reads the declined payment.
+// declinedReadAt returns when the stream job reads the scenario's declined payment from the
+// ledger's change stream.
 func declinedReadAt(p Params) time.Duration {
 	return p.DeclineAt + p.Network + 2*p.PSPLatency + p.StreamDelay
 }
 
-// paidSteps returns the main scenario's steps until the payment settles and the stream job has read
-// it.
+// paidSteps returns the main scenario's steps until the payment has settled and the stream job that
+// sums payments by merchant has read it.
 func paidSteps(p Params) []step {
 	return append(lostResponseSteps(p),
 		step{at: p.ResolveAt, do: doResolve, node: "resolver", tag: "resolve"},
 		startStep(p.CheckpointAt, "c"), pollStep(readAt(p), "S1"))
 }
 
-// restoreSteps returns the steps in which version 1 of the stream job counts a declined payment by
-// mistake and crashes. Version 2 then restores the last checkpoint and replays the changes since.
+// restoreSteps returns the steps in which a buggy version of the stream job adds a declined payment
+// to a merchant's total and crashes. A fixed version then restores the last checkpoint and replays
+// the ledger changes made since.
 func restoreSteps(p Params) []step {
 	return append(paidSteps(p), []step{
 		{
@@ -146,8 +148,8 @@ func copyConstraints(p Params) []constraint {
 		})
 }
 
-// isLate reports whether the duplicate change that arrives at Params.LateCopyAt is older than
-// Params.Horizon, the maximum event age that the stream job accepts.
+// isLate reports whether the duplicate ledger change that reaches the stream job at
+// Params.LateCopyAt is older than Params.Horizon, the maximum event age that the job accepts.
 func isLate(p Params) bool {
 	return predict(p, byID).settledAt+p.Horizon <= p.LateCopyAt-time.Second-p.StreamDelay
 }
@@ -157,8 +159,8 @@ func streamBranches() []scenario {
 		[]scenario{outageBranch(), transactionalSinkBranch()})
 }
 
-// withStreamMutant returns an environment that runs, next to the correct stream job, a second one
-// with the named safeguard disabled.
+// withStreamMutant returns a scenario setup that runs two stream jobs side by side: the correct
+// one, and one in which the safeguard named rule is disabled.
 func withStreamMutant(rule string) func(Params) environment {
 	return func(Params) environment { return environment{streamMutant: rule} }
 }
@@ -274,8 +276,8 @@ func expectHorizon(p Params, r *Result, c *checks) {
 	c.given("m1 after the duplicate", r.final("after the duplicate"), "m1 "+amount(p.Opening+p.Amount))
 }
 
-// outageBranch returns the scenario in which the stream job is down for hours and then receives old
-// changes again.
+// outageBranch returns the scenario in which the stream job that sums payments is down for hours
+// and then receives ledger changes that it has already counted.
 func outageBranch() scenario {
 	saved := func(p Params) time.Duration { return max(readAt(p), p.CheckpointAt+p.CheckpointEvery) }
 	return scenario{
@@ -319,8 +321,8 @@ func outageBranch() scenario {
 	}
 }
 
-// transactionalSinkBranch returns the scenario in which readers see the stream job's totals only as
-// of its last checkpoint.
+// transactionalSinkBranch returns the scenario in which the stream job commits its payment totals
+// only at checkpoints, so readers see them as of the last checkpoint.
 func transactionalSinkBranch() scenario {
 	next := func(p Params) time.Duration { return p.CheckpointAt + p.CheckpointEvery }
 	return scenario{

@@ -13,10 +13,12 @@ import (
 // deadline counted from the load balancer's timestamp.
 type deadlinePolicy struct {
 	approach string
-	// wait returns the longest time that a request can wait before its deadline starts counting.
+	// wait returns the longest time that a request can be queued before the server records its
+	// arrival time, from which its deadline is counted.
 	wait  func(Params) time.Duration
 	world environment
-	// stopped reports whether the policy rejects the delayed first request (A1).
+	// stopped reports whether the policy rejects the phone's first payment request, which the
+	// scenario delays in a queue.
 	stopped func(Params) bool
 }
 
@@ -36,8 +38,9 @@ func deadlinePolicies() []deadlinePolicy {
 }
 
 // timeoutInequality formats "deadline + wait < client timeout" with its values and whether it
-// holds. Instead of adding, it finds the left side by searching for the largest timeout that
-// deadline.CheckTimeouts rejects, so the output also tests that function.
+// holds. wait is how long a request can be queued before its deadline starts. To test
+// deadline.CheckTimeouts too, it prints the largest timeout which that function rejects in place of
+// the sum.
 func timeoutInequality(p Params, wait time.Duration) string {
 	fails := func(timeout time.Duration) bool {
 		return deadline.CheckTimeouts(p.Deadline, wait, 0, timeout) != nil
@@ -54,8 +57,8 @@ func inequality(left, relation, right string, holds bool) string {
 		choose(holds, "holds", "fails"))
 }
 
-// runVariant runs scenario s in a separate simulation and adds its outcome as a row of the
-// comparison table.
+// runVariant runs scenario s, one of several designs being compared, in a separate simulation and
+// adds its outcome to st.variants. approach names the design, and why explains its outcome.
 func (st *stage) runVariant(s scenario, approach, why string) Result {
 	r, err := s.run(st.p)
 	st.recordErr(err)
@@ -77,8 +80,8 @@ func (st *stage) runVariant(s scenario, approach, why string) Result {
 	return r
 }
 
-// compareDeadlines runs the scenario in which the first request waits in a queue, once under each
-// of deadlinePolicies.
+// compareDeadlines compares the ways in which a server can reject a request that has waited too
+// long. For each of deadlinePolicies, it runs a scenario that delays a payment request in a queue.
 func compareDeadlines(st *stage) {
 	for i, w := range deadlinePolicies() {
 		r := st.runVariant(scenario{
@@ -93,15 +96,15 @@ func compareDeadlines(st *stage) {
 	}
 }
 
-// guard describes one way to deduplicate an idempotency key: approach names the database record
-// that does it, memory is how long that record is kept, and id is the scenario that uses it.
+// guard describes one way to detect a retried payment. approach names the database record that
+// detects it, memory is how long that record is kept, and id is the scenario that uses it.
 type guard struct {
 	id, approach string
 	memory       time.Duration
 }
 
-// guardsOf returns the two ways of deduplicating an idempotency key that are compared: the
-// permanent payment row and the expiring key record.
+// guardsOf returns the two ways of detecting a retried payment that a scenario compares: by the
+// payment's permanent row, and by the expiring record of its idempotency key.
 func guardsOf(p Params) []guard {
 	return []guard{
 		{"main", "the durable row is the guard", deadline.Forever},
@@ -109,9 +112,10 @@ func guardsOf(p Params) []guard {
 	}
 }
 
-// retentionInequality formats "retention ≥ retry horizon" with its values and whether it holds. It
-// finds the left side by searching for the longest horizon that deadline.CheckRetention accepts, so
-// the output also tests that function.
+// retentionInequality formats "memory ≥ horizon" with its values and whether it holds. memory is
+// how long an idempotency key is kept, and horizon how late a retry can arrive. To test
+// deadline.CheckRetention too, it prints the longest horizon which that function accepts in place
+// of memory.
 func retentionInequality(memory, horizon time.Duration) string {
 	left := "forever"
 	if memory != deadline.Forever {
@@ -156,9 +160,9 @@ func formulaBranches() []scenario {
 	}}
 }
 
-// guarantee formats the expected outcome of a design, given whether its timing condition, such as
-// "retention ≥ retry horizon", holds. If it does there must be one charge; otherwise the given
-// number.
+// guarantee formats the expected outcome of one compared design, as in "holds; charges: 1". holds
+// is whether the design meets its timing condition, such as "key retention ≥ time of the last
+// retry". If it does, one charge is expected; otherwise the given number of charges.
 func guarantee(holds bool, charges int) string {
 	if holds {
 		return "holds; charges: 1"
@@ -166,8 +170,9 @@ func guarantee(holds bool, charges int) string {
 	return fmt.Sprintf("fails; charges: %d", charges)
 }
 
-// observedGuarantee formats whether the design's timing condition, such as "retention ≥ retry
-// horizon", held and how many charges it made, for comparison with the result of [guarantee].
+// observedGuarantee formats the observed outcome of one compared design, as in "holds; charges: 1":
+// whether its timing condition, such as "key retention ≥ time of the last retry", held, and how
+// many charges it made. [guarantee] formats the expected outcome.
 func (w Variant) observedGuarantee() string {
 	word := choose(strings.HasSuffix(w.Why, " holds"), "holds", "fails")
 	return fmt.Sprintf("%s; charges: %d", word, len(w.Charges))

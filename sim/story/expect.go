@@ -87,7 +87,7 @@ func timeList(list []time.Duration) string {
 	return text
 }
 
-// sortCharges sorts charges by time and numbers them in that order.
+// sortCharges sorts list by time in place, sets the IDs to ch_1, ch_2 and so on, and returns it.
 func sortCharges(list []Charge) []Charge {
 	slices.SortStableFunc(list, func(a, b Charge) int { return cmp.Compare(a.At, b.At) })
 	for i := range list {

@@ -11,8 +11,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// sendMutant returns a mutant that passes every message that the relay sends through change. n
-// numbers the sends from 1, across restarts.
+// sendMutant returns a deliberate defect (a mutant) that calls change to rewrite each message
+// before the outbox relay sends it. n numbers the sends from 1, across restarts.
 func sendMutant(change func(m queue.Message, n int) queue.Message) sim.Mutant {
 	n := 0
 	return sim.Mutant{Deps: func(l *sim.Incarnation) { l.Queue = changedSends{l.Queue, change, &n} }}
@@ -33,8 +33,8 @@ func (c changedSends) sendOne(ctx context.Context, m queue.Message) error {
 	return c.Queue.Send(ctx, c.change(m, *c.n))
 }
 
-// countedBody returns a mutant that adds the attempt number to each event's body, which defeats
-// content-based deduplication.
+// countedBody returns a deliberate defect (a mutant) that adds the attempt number to the body of
+// each event that the outbox relay sends, which defeats content-based deduplication.
 func countedBody() sim.Mutant {
 	return sendMutant(func(m queue.Message, n int) queue.Message {
 		m.Body = fmt.Appendf(nil, `{"attempt":%d,%s`, n, m.Body[1:]) // the body is a JSON object
@@ -42,8 +42,8 @@ func countedBody() sim.Mutant {
 	})
 }
 
-// changedGroup returns a mutant that sends each resend of an event to a new message group, which
-// defeats per-group deduplication.
+// changedGroup returns a deliberate defect (a mutant) that puts each resend of an event in a new
+// FIFO message group, which defeats a queue that deduplicates only within a group.
 func changedGroup() sim.Mutant {
 	return sendMutant(func(m queue.Message, n int) queue.Message {
 		if n > 1 {
@@ -53,8 +53,9 @@ func changedGroup() sim.Mutant {
 	})
 }
 
-// withoutNotificationRecords keeps notifications out of the database. Every delivery finds its
-// notification PENDING, as if the worker had rebuilt it from the message.
+// withoutNotificationRecords returns a deliberate defect (a mutant) that keeps push notification
+// records out of the database. A worker that receives a message again therefore finds its
+// notification still PENDING, even if it was sent.
 func withoutNotificationRecords() sim.Mutant {
 	pending := map[store.Key]store.Row{}
 	holdBack := func(w store.Write) bool {
@@ -78,7 +79,8 @@ func withoutNotificationRecords() sim.Mutant {
 	return sim.Mutant{Rows: func(func() time.Time) sim.RowFilter { return filter }}
 }
 
-// without returns the simulator's mutant that disables the named safeguard.
+// without returns the deliberate defect (mutant) that disables the payment service's safeguard
+// named rule. It panics if the name is unknown.
 func without(rule string) sim.Mutant {
 	t, err := sim.MutantOf(rule)
 	if err != nil {

@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-// names assigns short display names to derived IDs in order of appearance: pay_7 for the
-// first payment, pay_9 for the second.
+// names assigns short display names to the long IDs in a scenario's output, in order of appearance:
+// pay_7 for the first payment, pay_9 for the second.
 type names struct {
-	prefix   string // installation prefix of external IDs, omitted from the output
+	prefix   string // database-specific prefix of IDs sent to providers; omitted from the output
 	known    []Name
 	payments int
 	charges  int
-	events   int // number of random event IDs registered so far
+	events   int // number of outbox events with a random ID that have been given a display name
 	refunds  int
 	// second reports whether the scenario also uses a second idempotency key, displayed as K2.
 	second       bool
@@ -24,7 +24,8 @@ func (n *names) find(id string) string {
 	return first(n.known, func(k Name) bool { return k.ID == id }).Name
 }
 
-// payment returns a payment's display name, registering it and its event on first use.
+// payment returns the display name, such as pay_7, for a payment ID. On first use it also names the
+// payment's SUCCEEDED event, such as ev_7.
 func (n *names) payment(id string) string {
 	if name := n.find(id); name != "" {
 		return name
@@ -36,8 +37,8 @@ func (n *names) payment(id string) string {
 	return name
 }
 
-// event gives a random event ID the display name ev_7a, ev_7b and so on. Event IDs that are derived
-// from a payment ID are named by [names.payment] instead.
+// event assigns the next display name (ev_7a, ev_7b and so on) to an outbox event ID that has a
+// random suffix. IDs without one are named by [names.payment] instead.
 func (n *names) event(id string) {
 	if derived, _, random := strings.Cut(id, ":SUCCEEDED:"); random && n.find(id) == "" {
 		n.events++

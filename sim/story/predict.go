@@ -33,8 +33,8 @@ type dedup int
 
 const (
 	byID     dedup = iota // the queue drops a duplicate with the same event ID
-	never                 // the queue stores a duplicate behind the original, in its group
-	newGroup              // the queue stores a duplicate in a separate message group
+	never                 // the queue keeps a duplicate, in the original's FIFO message group
+	newGroup              // the queue keeps a duplicate, in another FIFO message group
 )
 
 // predict computes the expected sequence of events in the main scenario. d is how the queue treats
@@ -76,9 +76,9 @@ func (q *prediction) predictRelay(p Params, d dedup) {
 	}
 }
 
-// predictWorkers predicts the queue deliveries and push notifications. The first worker crashes
-// after its push, so its message is redelivered after the visibility timeout. The second worker
-// drains the queue.
+// predictWorkers computes when the queue should deliver the payment's event and when the buyer
+// should get push notifications. The first worker crashes after sending a notification, so its
+// message is redelivered after the visibility timeout. The second worker drains the queue.
 func (q *prediction) predictWorkers(p Params, d dedup) {
 	type message struct {
 		sent, until time.Duration

@@ -11,9 +11,10 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// instrument applies the scenario's environment to a process and adds its queue and push calls to
-// the timeline. It detects a send by watching the counters of the queue and the push provider,
-// because a process that crashes during a call never sees the call's result.
+// instrument applies the scenario's settings (st.env) to a starting process, and wraps its queue
+// and push clients so that their calls appear in the timeline. The wrappers detect a send from the
+// counters of the queue and the push provider, because a process that crashes during a call never
+// sees the call's result.
 func (st *stage) instrument(l *sim.Incarnation) {
 	p := l.Process()
 	l.Queue = recordedQueue{l.Queue, st, p}

@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// The names of the database calls that appear in the timeline.
+// The names of the database calls that a scenario's timeline reports, as in sim.StoreCall.Name.
 const (
 	opClaim            = "claim.begin" // claims an idempotency key, if keys are in a separate database
 	opCompleteClaim    = "claim.complete"
@@ -90,7 +90,8 @@ func (st *stage) operationName(op row) string {
 	return st.names.payment(string(op.id()))
 }
 
-// recordClaim records an attempt to claim or void an idempotency key.
+// recordClaim adds to the timeline a request's attempt to claim an idempotency key, or to void it
+// (block it from being used).
 func (st *stage) recordClaim(claim access) {
 	if claim.text("endpoint") != scopeK1.Endpoint {
 		return
@@ -202,7 +203,7 @@ func (st *stage) recordTakeover(call sim.StoreCall) {
 		tag, choose(op.before.exists(), "finds", "inserts"), name, op.state()))
 }
 
-// recordTransition records an attempt to change an operation's state.
+// recordTransition adds to the timeline an attempt to change the state of a payment or refund.
 func (st *stage) recordTransition(call sim.StoreCall) {
 	op, webhook := accessTo(call, operationsTable), accessTo(call, inboxTable)
 	if !op.exists() {
@@ -238,8 +239,8 @@ func (st *stage) recordTransition(call sim.StoreCall) {
 	}
 }
 
-// recordStateChange adds to the timeline an operation's state change and the ledger, outbox and
-// evidence rows that committed with it.
+// recordStateChange adds to the timeline the state change of a payment or refund, and the ledger
+// postings, outbox event and audit record that committed with it.
 func (st *stage) recordStateChange(call sim.StoreCall, op access) {
 	name, by := st.operationName(op.row), st.actor(op.text("changed_by"))
 	st.from[by] = choose(op.state().Final(), fromCharge, fromLedgerRow)

@@ -55,8 +55,8 @@ func (st *stage) openRegion2() error {
 	return st.w.Replicas().Sync(background)
 }
 
-// failHome fails the first Region and restarts the second Region's processes on their local
-// replica.
+// failHome simulates an outage of the first (home) Region, and restarts the second Region's
+// processes so that they use their local database replica.
 func (st *stage) failHome() {
 	st.addLine("ledger", "failure", "fail", "the Region fails: writes not yet replicated to R2 are lost")
 	st.w.FailHome()
@@ -116,8 +116,9 @@ type localWindows struct {
 	session topic.Session
 }
 
-// offerReminder returns a step function that submits a fixed reminder to the deduplication cache
-// and the Kafka-like log of node's Region, and records whether each detects it as a duplicate.
+// offerReminder returns a scenario step that submits an overdue-invoice reminder to the
+// deduplication cache and the Kafka-like log in node's Region. The step records whether each of
+// them detects the reminder as a duplicate.
 func offerReminder(node, tag string) func(*stage) {
 	return func(st *stage) {
 		place := "R1"

@@ -62,8 +62,8 @@ func (st *stage) message(s step) (sim.Message, string) {
 	return m, what
 }
 
-// send delivers the step's HTTP request to node n. Status checks and network duplicates arrive
-// without network latency.
+// send delivers the scenario step's HTTP request to node n. Requests for a payment's status, and
+// duplicates made by the network, arrive without network latency.
 func (st *stage) send(s step, n *sim.Node) {
 	m, what := st.message(s)
 	travel := st.p.Network
@@ -129,8 +129,9 @@ func amountOf(body []byte) int64 {
 // responseBody holds the response fields that the scenarios use.
 type responseBody struct {
 	Code, State string
-	// Action and Payment are the sequence number and the payment of a device's last action. Counter
-	// is the highest sequence number that the device has used.
+	// These fields come from GET /devices/{id}/last-action. A device numbers its payment requests:
+	// Action is the number of its last one, Payment is that request's payment, and Counter is the
+	// highest number that the device has used.
 	Action  int64
 	Counter int64
 	Payment struct{ ID, State string }
@@ -177,7 +178,8 @@ func (st *stage) handleResponse(s step, where string, m sim.Message, r sim.Reply
 	st.followUp(s, a, body)
 }
 
-// recordResponse adds a response to the result and the timeline.
+// recordResponse adds the API response a to the scenario's result and timeline. where names the
+// server that sent it, and why is appended to its description.
 func (st *stage) recordResponse(where string, s step, a Response, why string) {
 	st.responses = append(st.responses, a)
 	what := "responds to " + a.Request + ": " + a.summary() + why
@@ -192,8 +194,9 @@ func (st *stage) recordResponse(where string, s step, a Response, why string) {
 	st.addLine(where, a.Request, "answer", what)
 }
 
-// followUp schedules the phone's next request after a status check: s.ifUnused if the key was
-// unused or is void, or s.ifPending if the payment is still in progress.
+// followUp schedules the phone's next request after it has checked a payment's status in step s:
+// s.ifUnused if the idempotency key was unused or is void, or s.ifPending if the payment is still
+// in progress.
 func (st *stage) followUp(s step, a Response, body responseBody) {
 	next := s.ifPending
 	switch {

@@ -138,9 +138,9 @@ type Response struct {
 	Status    int     `json:"status"`
 	Code      string  `json:"code"`
 	BodyState string  `json:"body_state"`
-	// From is the source of the response: "charge" if the request made the charge itself, or
-	// "key record" or "ledger row" if it read a stored result. It is empty for errors, except the
-	// rejection of a voided key.
+	// From is where the response's content came from: "charge" if the request made the charge itself,
+	// "key record" if it read the idempotency key's record, or "ledger row" if it read the stored
+	// payment. It is empty for errors, except the rejection of a voided key.
 	From string `json:"from"`
 	// Lost reports that the phone did not receive the response.
 	Lost bool `json:"lost"`
@@ -254,12 +254,14 @@ type KeyRecord struct {
 	// record itself expires.
 	Until     Seconds `json:"in_progress_until,omitempty"`
 	ExpiresAt Seconds `json:"expires_at,omitempty"`
-	// Holds is what a COMPLETE record stores: "final response", or "pending response" if retries are
-	// served from the payment's current state. It is empty in other states.
+	// Holds is what a COMPLETE record stores: "final response" if it has a response to replay, or
+	// "pending response" if retries get the payment's current state instead. It is empty in other
+	// states.
 	Holds string `json:"holds,omitempty"`
 }
 
-// final reports whether the record alone determines the response to a retry.
+// final reports whether a retry can be served from the key's record without reading the payment:
+// the key is void, or the record holds the final response.
 func (k KeyRecord) final() bool { return k.State == keyVoid || k.Holds == holdsFinal }
 
 // String formats the record on one line.

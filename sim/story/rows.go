@@ -72,8 +72,8 @@ type access struct {
 	written bool
 }
 
-// inserted reports whether the call created the row. The field written is not enough to recognize a
-// message's first delivery, because a duplicate also writes the inbox row, to extend its retention.
+// inserted reports whether the database call created the row. Checking a.written is not enough,
+// because a duplicate message also writes its existing inbox row, to extend its retention.
 func (a access) inserted() bool { return a.written && !a.before.exists() }
 
 // accesses returns the rows of one table that a call read or wrote.
@@ -87,7 +87,8 @@ func accesses(call sim.StoreCall, table string) []access {
 	return out
 }
 
-// accessTo returns the first existing row of a table that a call read or wrote, or an absent row.
+// accessTo returns the first row of table that the database call read or wrote and that exists
+// after the call. It returns the zero value if there is none.
 func accessTo(call sim.StoreCall, table string) access {
 	return first(accesses(call, table), access.exists)
 }

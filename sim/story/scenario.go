@@ -64,14 +64,16 @@ type environment struct {
 	unstamped, sheds bool
 	// webhookTwice redelivers the payment provider's charge webhook at Params.WebhookAgainAt.
 	webhookTwice bool
-	// devices adds device sequence numbers to the phone's requests.
+	// devices makes the phone send its device ID and an increasing sequence number with each payment
+	// request.
 	devices bool
-	// regions adds a second Region. multiWriter lets each Region write to its local replica.
+	// regions, if set, runs the service in two cloud Regions with a replicated database. multiWriter
+	// lets each Region write to its local replica.
 	regions     *sim.Regions
 	multiWriter bool
-	// streamMutant names a safeguard to disable in a second copy of the stream job.
-	// transactionalSink shows readers only the job's checkpointed totals. rewindSource makes the
-	// job reread all changes after a restart.
+	// These fields configure the stream job that sums payments by merchant. streamMutant names a
+	// safeguard to disable in a second copy of the job. transactionalSink shows readers only
+	// checkpointed totals. rewindSource makes the job reread all ledger changes after a restart.
 	streamMutant                    string
 	transactionalSink, rewindSource bool
 }
@@ -83,8 +85,8 @@ const (
 	doPay        action = iota // the phone sends a payment request
 	doDuplicate                // the network delivers a duplicate of a request
 	doGet                      // the phone reads the payment's status
-	doVoid                     // the phone checks its key's status, voiding it if unused
-	doLastAction               // the phone looks up the device's last action
+	doVoid                     // the phone checks its idempotency key, blocking it if still unused
+	doLastAction               // the phone looks up the last payment that it sent
 	doCancel                   // the phone cancels the payment
 	doReconcile                // the ledger is reconciled with the provider's records
 	doResolve                  // recovery of unknown outcomes runs once
@@ -100,8 +102,8 @@ type step struct {
 	at   time.Duration
 	do   action
 	node string
-	// tag is the step's label in the timeline, such as "A1" or "relay 1". shown is the time to
-	// display for a snapshot step.
+	// tag is the step's label in the timeline, such as "A1" (the first request) or "relay 1". If the
+	// step takes a snapshot, shown is the time that the report displays for it.
 	tag   string
 	shown time.Duration
 	// amount, body, lost and held apply to steps that send a request. amount is the payment amount,
@@ -121,7 +123,7 @@ type step struct {
 	ifUnused, ifPending *step
 	// run is the function that a step with the action doRun calls.
 	run func(*stage)
-	// faults are injected into the step's calls.
+	// faults are the failures, such as a crash or a pause, to inject while the step runs.
 	faults []sim.ScriptedFault
 }
 
@@ -129,7 +131,7 @@ type step struct {
 type eventRule struct {
 	n int
 	// tag and ops select timeline lines by Line.Tag and Line.Op; if empty, they match every line.
-	// where, if set, overrides the actor shown for the event.
+	// where, if set, overrides Event.Where, the component (such as "phone") shown for the event.
 	tag   string
 	ops   []string
 	where string

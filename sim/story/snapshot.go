@@ -49,7 +49,8 @@ func (st *stage) snapshot(shown time.Duration) *Snapshot {
 	return out
 }
 
-// database returns the running process's database, without faults or observation.
+// database returns the database of the Region that the running process writes to. Calls on it get
+// no injected faults and do not appear in the timeline.
 func (st *stage) database() store.DB { return st.w.Database(st.activeRegion()) }
 
 func (st *stage) reader() payments.Reader { return payments.NewReader(st.database()) }

@@ -56,13 +56,14 @@ type stage struct {
 	claimKey store.Key
 	names    *names
 	lines    []Line
-	// deps maps a process name to its current dependencies.
+	// deps maps a process name to the database, queue and other dependencies that it last started
+	// with.
 	deps map[string]*payments.Deps
 	// tags maps a process name to the label of the step that it is executing.
 	tags        map[string]string
 	tasks       map[any]string    // label of the scenario step that each simulated task belongs to
-	owners      map[string]string // label of the request, such as "A1", that owns each lease token
-	from        map[string]string // source of each request's response (Response.From), by label
+	owners      map[string]string // maps a lease token to its request's label, such as "A1"
+	from        map[string]string // maps a request's label, such as "A1", to its Response.From
 	responses   []Response
 	credits     []Credit
 	transitions map[retryproof.ID][]Transition
@@ -71,8 +72,8 @@ type stage struct {
 	changes     []change // ledger changes for the stream job to read
 	hooks       []Webhook
 	sends       []Send
-	// variants are the rows of the table in a scenario that compares designs. baseline is the
-	// result of the unmodified payment service in that comparison.
+	// variants holds one row per design in a scenario that compares alternative designs of the
+	// payment service. baseline is the result of the unmodified service in that comparison.
 	variants     []Variant
 	baseline     *Result
 	lastResponse string
@@ -83,7 +84,7 @@ type stage struct {
 	// declined counts the payment provider's responses that decline a card, including replays.
 	declined     int
 	totals       []*totals
-	localWindows map[string]*localWindows // each Region's unreplicated deduplication state, by name
+	localWindows map[string]*localWindows // deduplication cache and log of each Region, by Region name
 	// counter generates the sequence numbers with which the phone numbers its actions.
 	counter *sequence.Counter
 	// collected is the number of trace events already converted to timeline lines.

@@ -57,14 +57,16 @@ type totals struct {
 	rule string
 	db   store.DB
 	job  *stream.Job[turnover, change]
-	// version is the job's version, counted from 1. next is the index of the next ledger change to
-	// read, and copies are duplicate changes waiting to be delivered.
+	// version counts the stream job's starts, each of which runs the next version of its code. next
+	// is the index of the next ledger change to read, and copies are duplicate changes waiting to be
+	// delivered.
 	version, next int
 	copies        []change
-	// ready is the time at which the job's input resumes delivering changes after a restart.
+	// ready is the virtual time at which the stream job can read ledger changes again after a
+	// restart.
 	ready time.Duration
-	// seen, if not nil, is a deduplication cache outside the job's checkpoint, so restoring a
-	// checkpoint does not roll it back.
+	// seen, if not nil, holds the IDs of the ledger changes already read, to drop duplicates. It is a
+	// deliberate defect: it is not checkpointed, so restoring a checkpoint does not roll it back.
 	seen      map[string]bool
 	lastShown string
 	sink      map[string]int64
@@ -176,8 +178,9 @@ func (t *totals) Seek(_ context.Context, at stream.Position) error {
 	return nil
 }
 
-// Read implements stream.Source: it returns pending duplicates, the ledger changes that have become
-// readable, and a heartbeat that advances event time.
+// Read implements stream.Source. It returns any duplicates that the scenario has injected, the
+// ledger changes that are at least Params.StreamDelay old, and an empty event that advances the
+// job's event time.
 func (t *totals) Read(_ context.Context, _ int) ([]stream.Event[change], stream.Position, error) {
 	now := t.st.w.Now()
 	if now < t.ready {

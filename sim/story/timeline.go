@@ -22,8 +22,8 @@ type Line struct {
 	// Op is the machine-readable kind of the line, such as "claim", "charge" or "lost".
 	Op   string `json:"op"`
 	What string `json:"what"`
-	// place is the line's position relative to the simulator's trace, used to order lines with the
-	// same time.
+	// place orders lines that have the same time. It is derived from the number of events in the
+	// simulator's trace when the line's action occurred.
 	place int
 }
 
@@ -56,7 +56,8 @@ func (st *stage) addLineAt(place int, where, tag, op, what string) {
 	})
 }
 
-// narrate completes, sorts and numbers the timeline, and stores it in r.
+// narrate adds the remaining trace events to the scenario's timeline, sorts its lines by time,
+// groups them into numbered events and stores them in r.
 func (st *stage) narrate(r *Result) {
 	st.collect()
 	slices.SortStableFunc(st.lines, func(a, b Line) int {
@@ -143,7 +144,8 @@ func describeTimeout(e sim.Event) (op, what string) {
 	return "", ""
 }
 
-// describeCharge describes how the provider handled the charge request at the given time.
+// describeCharge returns the timeline's Line.Op and Line.What for the charge request that the
+// payment provider handled at the given time: a new charge, a decline or a replay.
 func (st *stage) describeCharge(at time.Duration) (op, what string) {
 	for _, c := range st.charges() {
 		if c.At == Seconds(at) {
@@ -207,8 +209,9 @@ func (st *stage) events() []Event {
 	return out
 }
 
-// text returns the line's description. It is prefixed with the line's actor (l.Where), unless that
-// is the actor where.
+// text returns the line's description, prefixed with the component that acted, as in "relay:
+// crashes". It omits the prefix if l.Where equals the argument where or already starts the
+// description.
 func (l Line) text(where string) string {
 	if l.Where == where || strings.HasPrefix(l.What, l.Where) {
 		return l.What

@@ -35,7 +35,8 @@ var (
 		"the count must be redistributed across the shards")
 )
 
-// newRetryer configures fast SDK retries. They are safe because they reuse the request token.
+// newRetryer returns an AWS SDK retryer with short backoffs. Retrying a transaction is safe because
+// every attempt has the same ClientRequestToken, by which DynamoDB deduplicates.
 func newRetryer() aws.Retryer {
 	return retry.NewStandard(func(o *retry.StandardOptions) {
 		o.MaxAttempts, o.RateLimiter = 6, ratelimit.None
@@ -79,8 +80,9 @@ func rejected(err error) bool {
 	return errors.As(err, &dial) && dial.Op == "dial"
 }
 
-// commit sends actions as one TransactWriteItems call. sums holds the positions of the actions that
-// increment a counter shard; if only their conditions fail, commit returns errFull.
+// commit sends actions as one TransactWriteItems call. sums holds the indexes of the actions that
+// increment a shard of a counter, each conditional on the shard staying within its limit. If only
+// those conditions fail, commit returns errFull.
 func (d *database) commit(ctx context.Context, actions []types.TransactWriteItem, sums []int) error {
 	if d.singleItem {
 		return d.commitOne(ctx, actions)

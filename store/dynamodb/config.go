@@ -61,12 +61,12 @@ type Config struct {
 	// lifetime of a ClientRequestToken. Defaults to 20 seconds.
 	Timeout time.Duration
 
-	// Clock times the backoff between retries and seeds the row versions, which are timestamps.
-	// Defaults to the system clock.
+	// Clock times the backoff between retries and supplies the starting value for row versions, which
+	// are timestamps. Defaults to the system clock.
 	Clock clock.Clock
 
-	// Rand generates request tokens, jitter and the installation ID. It must be safe for concurrent
-	// use. Defaults to crypto/rand.
+	// Rand generates DynamoDB's ClientRequestTokens, retry jitter and the permanent ID of a new
+	// database (its installation ID). It must be safe for concurrent use. Defaults to crypto/rand.
 	Rand rand.Source
 }
 

@@ -21,9 +21,15 @@ import (
 // Each index entry is a separate item, written in the same transaction as the row. Unlike a global
 // secondary index, this is strongly consistent.
 const (
-	partitionKey = "pk" // attribute with values like "payments#3", or "payments/due#3" for an index
-	sortKey      = "sk"
-	rowKey       = "row_at" // attribute of an index entry that holds the sort key of its row
+	// partitionKey names the DynamoDB partition key attribute. Its values hold a table name, an
+	// optional index name and a partition number, as in "payments#3" or "payments/due#3".
+	partitionKey = "pk"
+
+	sortKey = "sk"
+
+	// rowKey names the attribute in which a secondary index entry stores the sort key of the row that
+	// it points to.
+	rowKey = "row_at"
 )
 
 type item = map[string]types.AttributeValue
@@ -103,18 +109,22 @@ func indexed(t *store.Schema, index string, row store.Row) (string, bool) {
 	return encode(at), at[0].Kind != store.Null
 }
 
-// DynamoDB limits sort keys to 1,024 bytes, but an index may have four 512-byte strings. A long
-// string is therefore replaced by its first bytes and a SHA-256 digest of the whole string.
-// Distinct strings stay distinct, but those that share these first bytes sort by digest.
+// DynamoDB limits sort keys to 1,024 bytes, but an index key may consist of four 512-byte strings.
+// A string of maxString bytes or more is therefore replaced by its first keptPrefix bytes and a
+// SHA-256 digest of the whole string. Distinct strings stay distinct, but those that share these
+// first bytes sort by digest.
 const (
-	maxSort    = 1023 // longest sort key in bytes; List appends one more to end a range
+	// maxSort is the maximum length of a sort key in bytes. It is one below DynamoDB's limit, because
+	// List appends a byte to a key to form the bound of a range.
+	maxSort = 1023
+
 	maxString  = 240
 	keptPrefix = maxString - sha256.Size
 )
 
-// These byte sequences encode a string in a sort key. Each zero byte (zero) becomes 00 FF
-// (escaped), and 00 01 (end) terminates the string, so a string sorts before any longer one that
-// starts with it.
+// zero, escaped and end are the byte sequences that encode a string in a sort key. Each 00 byte in
+// the string is escaped as 00 FF, and 00 01 marks its end, so a string sorts before any longer one
+// that starts with it.
 var zero, escaped, end = []byte{0}, []byte{0, 0xff}, []byte{0, 1}
 
 // encode serializes values so that bytewise order matches store.Compare.
@@ -202,9 +212,9 @@ func rowOf(t *store.Schema, parts ...item) (sum store.Row) {
 	return sum
 }
 
-// share returns the portion of total that shard i of a counter gets when total is split n ways.
-// Each shard is limited to its share of MinInt64 and MaxInt64, so adding up the shards cannot
-// overflow.
+// share returns shard i's part when total is split evenly over the n shards of a counter. It also
+// gives each shard's bounds, as its part of MinInt64 and MaxInt64, so that adding up the shards
+// cannot overflow.
 func share(total int64, i, n int) int64 {
 	each, rest := total/int64(n), total%int64(n)
 	if rest < 0 {

@@ -83,7 +83,8 @@ type cursor struct {
 	parts    []*part
 }
 
-// part is the query state of one partition.
+// part tracks a paginated query of one DynamoDB partition: the items fetched but not yet consumed,
+// and where the next page starts.
 type part struct {
 	name  string
 	items []item

@@ -146,7 +146,8 @@ func (d *database) session(wait time.Duration) *session {
 	}
 }
 
-// session is one attempt at an update. It takes no locks and records the items it read.
+// session implements store.Session for one attempt at an update. It takes no locks; it records the
+// items that it reads, so that its write fails if one of them has changed.
 type session struct {
 	d      *database
 	wait   time.Duration
@@ -225,8 +226,9 @@ func (s *session) write(ctx context.Context, writes []store.Write, appActions []
 	})
 }
 
-// readDropped returns writes with Write.Old filled in for indexed rows that store.Table.Drop
-// deletes without a read. The old values are needed to find and delete their index entries.
+// readDropped reads the rows that writes delete without having read them (store.Table.Drop), if
+// their table has indexes, and returns writes with Write.Old filled in for them. The old values are
+// needed to find and delete the rows' index entries.
 func (s *session) readDropped(ctx context.Context, writes []store.Write) ([]store.Write, error) {
 	var unread []store.Key
 	for _, w := range writes {

@@ -12,8 +12,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Tx is an application transaction. DynamoDB has no interactive transactions, so added actions and
-// writes through [Store.Within] are buffered and sent together at commit.
+// Tx is an application transaction. DynamoDB has no interactive transactions, so the actions passed
+// to [Tx.Add] and the writes made through [Store.Within] are buffered and sent together at commit.
 type Tx struct {
 	rows       store.DB
 	mu         sync.Mutex

@@ -14,8 +14,9 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Limits of DynamoDB: docs.aws.amazon.com/amazondynamodb/latest/developerguide/ServiceQuotas.html and
-// …/Constraints.html.
+// DynamoDB limits the actions per transaction (maxActions), the bytes per item (maxItem) and the
+// bytes per transaction (maxBytes). See ServiceQuotas.html and Constraints.html at
+// docs.aws.amazon.com/amazondynamodb/latest/developerguide.
 const (
 	maxActions = 100
 	maxItem    = 400 << 10
@@ -75,11 +76,11 @@ type transaction struct {
 	// seen holds the items that were read and still need a condition in this transaction to verify
 	// that they are unchanged.
 	seen map[itemKey]item
-	// tables holds the schema of each item in seen.
+	// tables maps the key of each item that was read to the schema of its store table.
 	tables  map[itemKey]*store.Schema
 	actions []types.TransactWriteItem
-	// sums holds the positions of the actions that increment a counter shard. Their conditions fail if
-	// the shard would exceed its limit.
+	// sums holds the indexes in actions of the updates that increment a shard of a counter. A failed
+	// condition at one of these indexes can mean that the shard would overflow.
 	sums  []int
 	bytes int
 	err   error
@@ -214,9 +215,9 @@ func (tx *transaction) write(w store.Write) {
 	}
 }
 
-// add adds an action that increments one shard of a counter row: its default shard, or a random one
-// if busy reports contention. If that shard would exceed its limit, the transaction fails with
-// errFull.
+// add adds an action that increments a counter row, which is split over several items (shards). It
+// picks the shard by hashing the row's key, or at random if busy is true, to avoid contention. If
+// the shard would overflow its share of the int64 range, the transaction fails with errFull.
 func (tx *transaction) add(w store.Write, busy bool) {
 	t, all := w.Key.Table, tx.d.itemKeys(w.Key)
 	n := tx.d.partitionFor(all[0].sort)
@@ -257,8 +258,8 @@ func (tx *transaction) add(w store.Write, busy bool) {
 	tx.update(all[n], expression, aws.String(strings.Join(conditions, " AND ")), e)
 }
 
-// rebalance applies the increment w to a counter row and splits the new total evenly over its
-// shards, all of which must have been read.
+// rebalance applies the increment w to a counter row and splits the new total evenly over the items
+// (shards) that store the counter, all of which must have been read.
 func (tx *transaction) rebalance(w store.Write) {
 	t, all := w.Key.Table, tx.d.itemKeys(w.Key)
 	parts := make([]item, len(all))

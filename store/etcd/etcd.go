@@ -43,11 +43,12 @@ type Config struct {
 	// Defaults to "retryproof:".
 	Prefix string
 
-	// Timeout limits each call. A leader election takes 1 to 2 seconds. Defaults to 1 second.
+	// Timeout limits each request to etcd. Defaults to 1 second, so requests may time out during an
+	// etcd leader election, which takes 1 to 2 seconds.
 	Timeout time.Duration
 
-	// TLS configures etcds:// connections, instead of the URL's parameters. Defaults to the system's
-	// root certificates.
+	// TLS configures etcds:// connections, as an alternative to the URL's cacert, cert and key
+	// parameters. Defaults to trusting the system's root certificates.
 	TLS *tls.Config
 }
 

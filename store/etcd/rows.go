@@ -38,8 +38,8 @@ func (c *cluster) writeSpeculative(ctx context.Context, writes []store.Write) er
 	return s.Write(ctx, writes)
 }
 
-// session is one attempt at an update. It records the values that it reads and makes its write
-// conditional on them being unchanged.
+// session implements store.Session for one attempt at an update. It records the values that it
+// reads and makes its write conditional on them being unchanged.
 type session struct {
 	*cluster
 	found map[store.Key]string

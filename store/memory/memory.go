@@ -28,7 +28,8 @@ type Store struct {
 // New returns an empty database.
 func New() *Store { return NewFrom(entropy.System()) }
 
-// NewFrom returns an empty database whose installation ID is generated from r.
+// NewFrom is like [New], but uses r to generate the random ID that identifies the database (its
+// installation ID).
 func NewFrom(r rand.Source) *Store {
 	d := &Store{tables: map[*store.Schema]*table{}}
 	d.SetID(core.NewInstallationID(entropy.Token(r)))
@@ -75,7 +76,8 @@ func (d *Store) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return out, nil
 }
 
-// before reports whether row sorts before the start of the requested range.
+// before reports whether row sorts before the start of the range that l requests. order lists the
+// positions of the columns to compare.
 func before(row store.Row, l store.List, order []int) bool {
 	if l.After != nil {
 		return rowsort.ComparePrefix(row, l.After, order) <= 0
@@ -95,8 +97,9 @@ func (d *Store) table(schema *store.Schema) *table {
 
 func (d *Store) row(key *store.Key) store.Row { return d.table(key.Table).get(key) }
 
-// Session returns direct access to the rows, for drivers built on this one. It bypasses the store's
-// lock, so only one goroutine at a time may use the store.
+// Session returns a store.Session that reads and writes the in-memory rows directly, for drivers
+// that wrap this store. It bypasses the store's lock, so only one goroutine at a time may use the
+// store.
 func (d *Store) Session() store.Session { return session{d} }
 
 // session implements store.Session directly on the in-memory tables. The caller must hold Store.mu.

@@ -15,12 +15,12 @@ type Backfill struct {
 	// Version orders the backfills of a service and must never change. Required.
 	Version int
 
-	// Name describes the backfill in listings.
+	// Name is a human-readable description of the backfill, which [Backfills.Status] reports.
 	Name string
 
 	// Step migrates one bounded batch after cursor, which is empty at first, and returns the next
-	// cursor, or "" at the end. It must be idempotent: batches are repeated after a crash, and
-	// replicas may run the same one concurrently. Required.
+	// cursor, or "" at the end. It must be idempotent: batches are repeated after a crash, and several
+	// instances of the service may run the same batch concurrently. Required.
 	Step func(ctx context.Context, cursor string) (next string, err error)
 }
 
@@ -39,7 +39,8 @@ type Backfills struct {
 	List []Backfill
 
 	// Rollout is the pause between a backfill's first and second pass over the data. It must exceed
-	// the time for which two releases run side by side. Defaults to 1 hour.
+	// the time for which the old and new releases of the service run side by side during a deployment.
+	// Defaults to 1 hour.
 	Rollout time.Duration
 
 	// Clock measures the pause between a backfill's two passes (Rollout). Defaults to the system
@@ -72,7 +73,7 @@ var progress = store.NewTable("backfills", func(p *Progress, c *store.Columns) {
 	store.Raw(c, "next_batch", &p.cursor)
 })
 
-// Tables returns the table that [Backfills] needs.
+// Tables returns the table in which [Backfills] stores its progress.
 func Tables() []*store.Schema { return []*store.Schema{progress.Schema} }
 
 // Status returns the progress of each backfill in the list.

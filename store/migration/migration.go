@@ -30,7 +30,7 @@ type Config struct {
 	// Features limits the library's tables to those of the listed features. If nil, all are included.
 	Features []store.Feature
 
-	// Tables lists additional tables, such as saga.Tables().
+	// Tables lists store tables to include in addition to the library's own, such as saga.Tables().
 	Tables []*store.Schema
 
 	// Namespace is the PostgreSQL schema, or the table name prefix for MySQL and SQLite. It must match
@@ -90,9 +90,13 @@ func (c Config) validate() error {
 	return sqltable.CheckFeatures(c.Features)
 }
 
-// schema generates the statements for one dialect and namespace.
+// schema generates the migration SQL for one SQL dialect and one PostgreSQL schema or table name
+// prefix.
 type schema struct {
-	target    string // "dialect/namespace", as recorded in migration comments
+	// target is the SQL dialect and the schema or table prefix, such as "postgres/retryproof".
+	// Generated migrations record it in their comments.
+	target string
+
 	preamble  string // SQL that precedes the statements of the first migration
 	steps     func([]*store.Schema, sqltable.Found) []sqltable.Step
 	indexName func(*store.Schema, string) string
@@ -119,8 +123,8 @@ func (c Config) schema() schema {
 	}
 }
 
-// script returns the SQL for the parts of tables that the past migrations do not create (up), and
-// the SQL that reverts it (down).
+// script returns the SQL that creates the tables, columns and indexes that past migrations have not
+// created (up), and the SQL that drops them again (down).
 func (s schema) script(tables []*store.Schema, past history) (up, down string) {
 	for _, t := range tables {
 		steps := s.steps([]*store.Schema{t}, past.found)

@@ -27,7 +27,7 @@ type Config struct {
 	// features. If nil, all are included.
 	Features []store.Feature
 
-	// Tables lists additional tables, such as saga.Tables().
+	// Tables lists store tables to include in addition to the library's own, such as saga.Tables().
 	Tables []*store.Schema
 
 	// Prefix is prepended to the store's table names. Defaults to "retryproof_".
@@ -41,8 +41,9 @@ type Config struct {
 	// used for [Store.Tables], [Store.Migrate] and [Store.Drop].
 	SkipSchemaCheck bool
 
-	// AllowUnsafe lists the unsafe durability settings, such as "sync_binlog", and the non-InnoDB
-	// application tables whose risk you accept. Opening the store fails for any that is not listed.
+	// AllowUnsafe names the risks that you accept: server variables whose values can lose commits,
+	// such as "sync_binlog", and application tables that do not use InnoDB. Opening the store fails if
+	// it finds such a variable or table that is not listed.
 	AllowUnsafe []string
 
 	// LockTimeout limits how long Update waits for a lock before failing with CodeConflict. It is
@@ -54,7 +55,8 @@ type Config struct {
 	// seconds.
 	Timeout time.Duration
 
-	// Rand generates the installation ID of a new database. Defaults to crypto/rand.
+	// Rand generates the random ID that permanently identifies a new database (its installation ID).
+	// Defaults to crypto/rand.
 	Rand rand.Source
 }
 

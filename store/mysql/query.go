@@ -142,7 +142,7 @@ func (d *database) selectList(l store.List) string {
 	return strings.Join(columns, ", ")
 }
 
-// writeStatements returns the statements that apply sorted writes.
+// writeStatements returns the SQL statements that apply writes, which must be sorted by key.
 func (d *database) writeStatements(writes []store.Write) (statements []string, err error) {
 	for len(writes) > 0 {
 		t, batch := d.table(writes[0].Key.Table), writes[:batchLength(writes)]

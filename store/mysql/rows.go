@@ -19,8 +19,8 @@ type executor struct {
 	failure error
 
 	// avoidGaps makes updates lock only the rows that exist in the transaction's snapshot, which
-	// avoids InnoDB gap locks. It is set under REPEATABLE READ until the snapshot proves stale; see
-	// nestedSession.Read.
+	// avoids InnoDB gap locks. It is true under REPEATABLE READ until nestedSession.Read finds a row
+	// that has changed since the snapshot was taken.
 	avoidGaps bool
 }
 

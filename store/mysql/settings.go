@@ -27,12 +27,13 @@ var isolationNames = []string{
 	store.Serializable:   "SERIALIZABLE",
 }
 
-// requirement lists the safe values of a server variable, the recommended one first.
+// requirement lists the values of one MySQL server variable that the store accepts as safe, the
+// recommended one first.
 type requirement struct {
 	name     string
 	safe     []string
 	risk     string
-	binlog   bool // the requirement applies only if the binary log is enabled
+	binlog   bool // the variable is checked only if MySQL's binary log is enabled
 	waivable bool // an unsafe value is accepted if Config.AllowUnsafe names the variable
 }
 

@@ -139,7 +139,8 @@ func (s *Store) initialize(ctx context.Context) error {
 // the original handle, not on this one.
 func (s *Store) Pool() *sql.DB { return s.pool.DB }
 
-// Close closes the store and [Store.Pool], but not a handle passed to [New].
+// Close closes the store and the *sql.DB that [Store.Pool] returns, but not a *sql.DB passed to
+// [New].
 func (s *Store) Close() error {
 	s.stopSweeps()
 	err := s.pool.DB.Close()

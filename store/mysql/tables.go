@@ -47,7 +47,8 @@ func (s *Store) Tables(ctx context.Context) ([]Step, error) {
 	return d.dialect.Steps(d.config.Tables, found), err
 }
 
-// declared returns the store's table with the given prefixed name, or nil.
+// declared returns the schema in Config.Tables whose MySQL table name, including Config.Prefix, is
+// name. It returns nil if there is none.
 func (d *database) declared(name string) *store.Schema {
 	for _, t := range d.config.Tables {
 		if d.config.Prefix+t.Name == name {
@@ -174,7 +175,8 @@ func (d *database) exists(ctx context.Context, t *store.Schema) (bool, error) {
 	return len(rows) > 0, err
 }
 
-// catalog runs a metadata query of up to three columns. NULL is returned as "".
+// catalog runs a query for schema metadata that selects up to three columns, and returns its rows
+// as strings. NULL becomes "".
 func (d *database) catalog(ctx context.Context, query string, args ...any) (out [][3]string, err error) {
 	ctx, cancel := d.bound(ctx, 2*d.config.Timeout) // The catalog is slow on a server with many tables.
 	defer cancel()

@@ -24,9 +24,9 @@ func defaultTimeout(ctx context.Context, timeout time.Duration) (context.Context
 }
 
 // idleMargin is added to idle_in_transaction_session_timeout to make it longer than any wait for a
-// lock. When a frozen process has several transactions queued on one row, the waiters then fail
-// before the holder does. Otherwise each would inherit the lock and hold it for another full
-// timeout.
+// lock. If a frozen process has several transactions queued for one row lock, the waiting ones then
+// time out before the lock holder does. Otherwise each would get the lock in turn and hold it for
+// another full timeout.
 const idleMargin = time.Second
 
 // serverTimeouts returns the statement_timeout and idle_in_transaction_session_timeout with which
@@ -45,9 +45,10 @@ func (d *database) serverTimeouts(ctx context.Context) (statement, idle string) 
 	return stricter(remaining, d.settings.statementTimeout), stricter(remaining+idleMargin, d.settings.idleTimeout)
 }
 
-// enterColumns is the part of a SELECT list that sets the statement and idle timeouts and tries the
-// advisory lock, if there is one. All three are scoped to the transaction, so they work through a
-// pooler and leave the application's connection unchanged.
+// enterColumns is the part of a SELECT list that sets up a new transaction: it sets the statement
+// and idle timeouts, and tries to take the advisory lock $3 unless that is NULL. All three are
+// scoped to the transaction, so they work through a pooler and leave the application's connection
+// unchanged.
 const enterColumns = `,
 	set_config('statement_timeout', $1, true),
 	set_config('idle_in_transaction_session_timeout', $2, true),
@@ -70,9 +71,9 @@ func (d *database) lockID(name string) int64 {
 	return int64(binary.BigEndian.Uint64(sum[:]))
 }
 
-// beginScript returns SQL that verifies the primary, begins a transaction without an advisory lock
-// and sets its timeouts, all in one round trip. Unlike the query primary.enter, it takes no
-// snapshot in that transaction, so the application may still use SET TRANSACTION.
+// beginScript returns SQL that checks that the server is the primary, begins a transaction without
+// an advisory lock and sets its timeouts, all in one round trip. It runs no query inside that
+// transaction, so no snapshot is taken and the application may still use SET TRANSACTION.
 func (d *database) beginScript(ctx context.Context, isolation store.Isolation) string {
 	statement, idle := d.serverTimeouts(ctx)
 	return "BEGIN; " + d.primary.Load().check + "; COMMIT; " +

@@ -15,7 +15,9 @@ import (
 // bufferedRows implements pgx.Rows over a result that has been read completely. Code written for a
 // pool may run a statement while it iterates over rows, but a transaction has only one connection.
 type bufferedRows struct {
-	tx        *managedTx      // nil if the query failed before it reached a transaction
+	// tx is the transaction that ran the query, or nil if the query failed before it could use one.
+	tx *managedTx
+
 	ctx       context.Context // the query's context
 	fields    []pgconn.FieldDescription
 	tag       pgconn.CommandTag

@@ -24,7 +24,7 @@ type Config struct {
 	// features. If nil, all are included.
 	Features []store.Feature
 
-	// Tables lists additional tables, such as saga.Tables().
+	// Tables lists store tables to include in addition to the library's own, such as saga.Tables().
 	Tables []*store.Schema
 
 	// Schema is the PostgreSQL schema for the store's tables. It must differ from the application's
@@ -39,8 +39,8 @@ type Config struct {
 	// used for [Store.Tables], [Store.Migrate] and [Store.Drop].
 	SkipSchemaCheck bool
 
-	// MaxConns limits the store's private connections, which are opened in addition to the
-	// application's pool. It must exceed Lanes. Defaults to 8.
+	// MaxConns limits the connections that the store opens for itself, in addition to the
+	// application's pool. It must exceed Lanes, the number of concurrent group commits. Defaults to 8.
 	MaxConns int
 
 	// Lanes is the maximum number of group commits (transactions shared by concurrent updates) in
@@ -51,25 +51,27 @@ type Config struct {
 	// commit). Defaults to 64.
 	MaxGroup int
 
-	// Pooled declares that the store connects through a transaction pooler such as PgBouncer, which is
-	// normally detected automatically. The store's own connections then use no session state or named
-	// prepared statements, and every call verifies that it reached the primary.
+	// Pooled declares that the store connects through a transaction pooler such as PgBouncer. The
+	// store normally detects this by itself. The store's own connections then use no session state or
+	// named prepared statements, and every call verifies that it reached the primary.
 	Pooled bool
 
 	// LockTimeout limits how long Update waits for a row lock before failing with CodeConflict.
 	// Defaults to 10 seconds.
 	LockTimeout time.Duration
 
-	// Timeout limits each attempt to connect and each call on the store's private connections; an
-	// update gets LockTimeout on top. If the process stalls in such a transaction for Timeout plus one
-	// second, the server releases its locks. Transact uses the deadline of its context instead.
-	// Defaults to 10 seconds.
+	// Timeout limits each attempt to connect and each call on the connections that the store opens for
+	// itself; Update may take Timeout plus LockTimeout. If the process stalls for Timeout plus one
+	// second in a transaction on one of them, the server releases its locks. Transact uses the
+	// deadline of its context instead. Defaults to 10 seconds.
 	Timeout time.Duration
 
-	// Clock seeds the row versions, which are timestamps. Defaults to the system clock.
+	// Clock supplies the starting value for row versions, which are timestamps that increase with
+	// every write. Defaults to the system clock.
 	Clock clock.Clock
 
-	// Rand generates the installation ID of a new database. Defaults to crypto/rand.
+	// Rand generates the random ID that permanently identifies a new database (its installation ID).
+	// Defaults to crypto/rand.
 	Rand rand.Source
 }
 

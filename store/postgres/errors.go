@@ -139,10 +139,10 @@ func notDone(err error) error {
 	return retryproof.Reject(code, "postgres: "+message, redactError(err))
 }
 
-// withOtherHosts chooses the error to report when the store has rejected a server, for example as a
-// replica. Normally that is known, the reason for the rejection. If err is a failure to connect to
-// several hosts, it returns an error that lists them all, because rejecting a standby is expected
-// and the operator needs to see why the other hosts failed.
+// withOtherHosts chooses the error to report after the store has rejected a server, such as a
+// replica. Normally it returns the argument known, which is the reason for the rejection. If err is
+// a failure to connect to several hosts, it returns an error that lists them all, because the
+// operator needs to see why the other hosts failed.
 func withOtherHosts(known *retryproof.Error, err error) error {
 	connect, ok := errors.AsType[*pgconn.ConnectError](err)
 	if !ok || known.Err != nil || len(listHosts(&pgx.ConnConfig{Config: *connect.Config})) == 1 {

@@ -26,7 +26,8 @@ type primary struct {
 	check string
 
 	// enter is the first query of an application transaction. It fails unless the server is the
-	// current primary, sets the timeouts and tries the advisory lock; see [enterColumns].
+	// current primary. It also sets the transaction's timeouts and tries to take the advisory lock
+	// named by TxOptions.Lock; see [enterColumns].
 	enter string
 
 	// host is the address at which this primary was found, if the URL lists several hosts. It is nil
@@ -38,8 +39,9 @@ const (
 	// currentTimeline is an SQL expression for a primary's WAL timeline ID, in hexadecimal.
 	currentTimeline = "left(pg_walfile_name(pg_current_wal_lsn()), 8)"
 
-	// formerPrimary is the text that the query primary.check puts into its error on a server with an
-	// older WAL timeline, so that the store can tell a former primary from a replica.
+	// formerPrimary is the text that identifies a server that is no longer the primary, as opposed to
+	// a replica. The query in primary.check fails with this text in its error message if the server's
+	// WAL timeline is older than the current primary's.
 	formerPrimary = "a former primary"
 )
 
@@ -129,9 +131,10 @@ func (d *database) replacePrimary(known, next *primary) bool {
 	return true
 }
 
-// detectRewind makes the store accept an older WAL timeline if h, the host of the current primary,
-// now reports one. That proves that the cluster has discarded the newer timeline, after a restore
-// or because the former primary became the leader again. An unreachable host is no such proof.
+// detectRewind handles a cluster that has returned to an older WAL timeline, after a restore or
+// because the former primary became the leader again. If h is the current primary's host and the
+// server found there reports an older timeline, the store accepts that timeline from then on. A
+// primary that is merely unreachable never has this effect.
 func (d *database) detectRewind(h host, found server) {
 	known := d.primary.Load()
 	if at, ok := known.seenAt(); ok && at == h && found.cluster == known.cluster && found.timeline < known.timeline {
@@ -139,7 +142,8 @@ func (d *database) detectRewind(h host, found server) {
 	}
 }
 
-// seenAt returns the primary's host, if it is known. p may be nil.
+// seenAt returns the address at which the primary server p was found, or false if p is nil or its
+// address is not known yet.
 func (p *primary) seenAt() (host, bool) {
 	if p == nil || p.host.Load() == nil {
 		return host{}, false

@@ -37,9 +37,9 @@ func chainOnNotice(previous pgconn.NoticeHandler) pgconn.NoticeHandler {
 	}
 }
 
-// checkReplicated takes err, the result of a COMMIT, and returns it unchanged, except that a
-// success becomes an Unknown outcome if the synchronous standby did not confirm the commit. conn is
-// nil for drivers other than pgx.
+// checkReplicated returns an error with the outcome Unknown if a COMMIT on conn succeeded without
+// confirmation from the synchronous standby. Otherwise it returns err, the result of that COMMIT.
+// It counts every unknown outcome in d.unconfirmed. conn is nil for drivers other than pgx.
 func (d *database) checkReplicated(conn *pgx.Conn, err error) error {
 	var marks map[string]any
 	if conn != nil {

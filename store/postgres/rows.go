@@ -24,11 +24,13 @@ type statements struct {
 type forms struct {
 	read, lock, insert, update, remove, add string
 
-	// number is an INSERT that omits the sequence column, so that the database assigns its value.
+	// number is an INSERT that omits the table's auto-numbered column (Schema.Sequence), so that the
+	// database assigns its value.
 	number string
 
-	// check is an UPDATE that also takes the expected row versions and the row count. It fails with a
-	// division by zero unless every row matches, which stops the COMMIT pipelined after it.
+	// check is an UPDATE for optimistic locking: it takes each row's expected version and the number
+	// of rows. Unless every row has its expected version, it fails with a deliberate division by
+	// zero, which stops the COMMIT pipelined after it.
 	check string
 }
 
@@ -55,7 +57,8 @@ func arguments(columns []store.Column, array string) string {
 	return strings.Join(out, ", ")
 }
 
-// updateColumns returns the columns that an update takes: the key and the mutable columns.
+// updateColumns returns the columns whose values are the arguments of t's UPDATE statement: the
+// primary key columns and the mutable columns.
 func updateColumns(t *store.Schema) []store.Column {
 	return slices.Concat(t.Columns[:t.Key], t.Columns[t.Fixed:])
 }
@@ -98,7 +101,8 @@ func newForms(name string, t *store.Schema, source func([]store.Column) string) 
 	return f
 }
 
-// queue adds sorted writes to b, using one statement per table and kind of write.
+// queue adds the SQL for writes, which must be sorted by key, to b: one statement per table and
+// kind of write. If speculative is set, an UPDATE fails if a row's version has changed.
 func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
 	for i, end := 0, 0; i < len(writes); i = end { //nolint:wastedassign // it declares end
 		t := writes[i].Key.Table
@@ -242,8 +246,8 @@ func (d *database) list(ctx context.Context, q sender, l store.List) ([]store.Ro
 const preferBitmapScan = `SELECT set_config('enable_bitmapscan', 'on', true),
 	set_config('enable_indexscan', 'off', true)`
 
-// summarize fills in l.Summary with the count and minimum of the matching rows. conn must be one of
-// the store's private connections.
+// summarize fills in l.Summary with the number of rows that l matches and their smallest value in
+// l.Summary.Column. conn must be one of the store's private connections.
 func (d *database) summarize(ctx context.Context, conn sender, l store.List) error {
 	statement, values := d.Dialect.List(l, nil)
 

@@ -13,8 +13,9 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// durableCommit is the statement that overrides synchronous_commit=off for one transaction. A
-// commit that precedes an external call or a response must survive a server crash.
+// durableCommit is the statement that overrides synchronous_commit=off for one transaction. The
+// store's commits must survive a server crash, because callers go on to call external services or
+// respond to clients.
 const durableCommit = "SET LOCAL synchronous_commit = on"
 
 func (d *database) Update(ctx context.Context, op store.Op) error {
@@ -101,7 +102,7 @@ type session struct {
 	db          *database
 	conn        *pgxpool.Conn
 	next        *pgx.Batch // statements for the next round trip
-	speculative bool       // writes are based on cached rows, so UPDATEs check the row version
+	speculative bool       // rows came from a cache, so UPDATEs must check that their versions are current
 	err         error      // error of the last round trip
 }
 

@@ -23,8 +23,8 @@ type SQL struct {
 	pool   *apptx.SQLPool
 }
 
-// base is an unexported alias of Store. Embedding it gives [SQL] the methods of Store without an
-// exported field through which the pgx versions of overridden methods could be called.
+// base is an unexported alias of Store, which [SQL] embeds to inherit its methods. Embedding Store
+// directly would export the field, and callers could then reach the pgx methods that SQL overrides.
 type base = Store
 
 var _ store.Transactor[*sql.Tx] = (*SQL)(nil)
@@ -177,8 +177,9 @@ type sqlConn struct {
 	conn *sql.Conn
 }
 
-// begin starts the transaction, tries the advisory lock, if there is one, and returns the rows for
-// config.Keys. It is the database/sql counterpart of pgxConn.begin.
+// begin starts the transaction, tries to take the advisory lock named lock unless that is empty,
+// and reads the rows with the primary keys config.Keys. It is the database/sql counterpart of
+// pgxConn.begin.
 func (c *sqlConn) begin(ctx context.Context, config apptx.Config, lock string) (rows []store.Row, err error) {
 	if config.Stale {
 		if rows, err = c.Read(ctx, config.Keys); err != nil {
@@ -198,7 +199,8 @@ func (c *sqlConn) begin(ctx context.Context, config apptx.Config, lock string) (
 	return rows, checkLock(acquired, rows)
 }
 
-// enter starts the transaction and tries the advisory lock, if there is one.
+// enter starts the transaction and, unless lock is empty, tries to take the advisory lock of that
+// name without waiting. acquired is false if another transaction holds it.
 func (c *sqlConn) enter(ctx context.Context, isolation store.Isolation, lock string) (acquired bool, err error) {
 	if lock == "" {
 		return true, c.Exec(ctx, c.db.beginScript(ctx, isolation))

@@ -37,18 +37,19 @@ type database struct {
 	settings settings
 	tables   sync.Map // maps each *store.Schema to its generated *statements
 
-	// hiddenRoles is set once the application has switched database roles in a way that its SQL text
-	// does not reveal. The store then always restores its own role for its statements.
+	// hiddenRoles is set once the application has switched database roles in a way that the store
+	// cannot see in the SQL text, such as inside an SQL function. From then on, the store always
+	// switches to its own role before running its statements in an application transaction.
 	hiddenRoles atomic.Bool
 
 	// unconfirmed counts commits with an unknown outcome, which the synchronous standby may not have
 	// received. While it is nonzero, calls first wait for replication (awaitReplication).
 	unconfirmed atomic.Int64
 
-	original  *pgxpool.Config // unmodified pool configuration, used to check hosts for a promotion
-	connected atomic.Bool     // the pool field is set, so background goroutines may read it
+	original  *pgxpool.Config // unmodified pool configuration, used to look for a new primary
+	connected atomic.Bool     // true once database.pool is set and background goroutines may use it
 	primary   atomic.Pointer[primary]
-	probing   sync.Map // hosts that are being checked for a promotion
+	probing   sync.Map // set of hosts that are being checked to see if one is the new primary
 	monitor   monitor
 }
 
@@ -126,8 +127,9 @@ func parseURL(url string) (*pgxpool.Config, error) {
 	return parsed, nil
 }
 
-// isDefaultSchema is a query for whether unqualified names resolve to schema $1, now or once it
-// exists. The latter happens if $1 is the role's name, with which the default search_path starts.
+// isDefaultSchema is a query that reports whether $1 is the connection's default schema, or will be
+// once it is created. The latter applies if $1 is the role's name and search_path starts with
+// "$user", as it does by default.
 const isDefaultSchema = `SELECT coalesce(current_schema() = $1, false)
 	OR $1 = current_user AND current_setting('search_path') ~ '^ *"?[$]user'`
 
@@ -242,9 +244,9 @@ func (d *database) configure(pool *pgxpool.Config) {
 	}
 }
 
-// sessionParams are set on the store's private connections. They force index lookups, so that a
-// plan cached for an empty table stays good as the table grows. The lock timeout is the short one
-// that group commits use.
+// sessionParams are the PostgreSQL settings of the store's private connections. They force index
+// lookups, so that a plan cached for an empty table stays good as the table grows. They also set a
+// short lock timeout, [store.ShortWait], and TCP keepalives.
 var sessionParams = map[string]string{
 	"plan_cache_mode":   "force_generic_plan",
 	"enable_seqscan":    "off",
@@ -262,7 +264,8 @@ var sessionParams = map[string]string{
 	"tcp_user_timeout":        "15000",
 }
 
-// settings holds the server and role defaults that the store adapts to.
+// settings holds the PostgreSQL session settings that affect how the store runs transactions: the
+// role, the default isolation level, synchronous_commit and the timeouts.
 type settings struct {
 	role        string
 	isolation   store.Isolation

@@ -13,7 +13,9 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Step is a migration step. Its fields are Object (such as "table payments"), Applied, SQL and Undo.
+// Step is one step of a schema migration. Its fields are Object (what it creates, such as "table
+// payments"), Applied (whether that already exists), SQL (the statement that creates it) and Undo
+// (the statement that reverts the step).
 type Step = sqltable.Step
 
 // Tables returns the migration steps for the store's tables and whether each has been applied.

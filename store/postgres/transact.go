@@ -43,9 +43,9 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 }
 
 // Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx
-// may also be a transaction that you began yourself on the same database; its current role must
-// then have access to the store's tables. Updates that are not held back until COMMIT run under a
-// savepoint, so a duplicate key does not abort tx.
+// may come from Transact or be a transaction that you began yourself on the same database, whose
+// current role must then have access to the store's tables. Each update runs under a savepoint, so
+// a duplicate key does not abort tx, unless [store.Op.Deferred] postpones it until COMMIT.
 func (s *Store) Within(tx pgx.Tx) store.DB {
 	switch tx := tx.(type) {
 	case nil:
@@ -87,9 +87,9 @@ func isolationOf(level pgx.TxIsoLevel) store.Isolation {
 	}
 }
 
-// checkLock returns a CodeInProgress error if the advisory lock of TxOptions.Lock was not acquired,
-// unless all rows (those of TxOptions.Reads) exist. The request has then already completed, and
-// duplicates may read its stored result without the lock.
+// checkLock returns a CodeInProgress error if the transaction did not acquire its advisory lock
+// (TxOptions.Lock). It makes an exception if every row requested in TxOptions.Reads exists: the
+// original request has then completed, and duplicates may read its stored result without the lock.
 func checkLock(acquired bool, rows []store.Row) error {
 	absent := func(row store.Row) bool { return row == nil }
 	if acquired || len(rows) > 0 && !slices.ContainsFunc(rows, absent) {
@@ -134,8 +134,8 @@ type pgxConn struct {
 	largeObjects pgx.Tx // dummy pgx.Tx that exists only to provide pgx's large object API
 }
 
-// begin starts the transaction, tries the advisory lock, if there is one, and returns the rows for
-// config.Keys, all in one round trip.
+// begin starts the transaction, tries to take the advisory lock named lock unless that is empty,
+// and reads the rows with the primary keys config.Keys, all in one round trip.
 func (c *pgxConn) begin(ctx context.Context, config apptx.Config, lock string) (rows []store.Row, err error) {
 	if lock == "" && len(config.Keys) == 0 {
 		return nil, notDone(c.Exec(ctx, c.db.beginScript(ctx, config.Isolation)))

@@ -128,8 +128,9 @@ func (t *managedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 
 var errBatchBegin = store.Invalid("postgres: Batch.BeginTx cannot be used inside a transaction; call Begin")
 
-// observedBatch reports a batch's error to the transaction on Close, so that a conflict is detected
-// even if the application discards the error.
+// observedBatch wraps the results of a pgx batch. Its Close records the batch's error in the
+// transaction, so that Transact detects a serialization failure or deadlock even if the application
+// discards the error.
 type observedBatch struct {
 	pgx.BatchResults
 	scope *apptx.Scope

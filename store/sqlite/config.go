@@ -13,15 +13,15 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Config configures a store.
+// Config configures an SQLite store; see [Open] and [New].
 type Config struct {
 	// Path is the database file, optionally prefixed with "sqlite:" or "file:". Its directory must
 	// exist. ":memory:" is a private database that is discarded on Close. [Open] requires Path, and
 	// [New] requires it to be empty.
 	Path string
 
-	// Features limits the library's tables that are required and created to those of the listed
-	// features. If nil, all are included.
+	// Features lists the library features that the application uses, such as [store.FeatureOutbox].
+	// Only their tables are required and created. If nil, all features are included.
 	Features []store.Feature
 
 	// Tables lists additional tables, such as saga.Tables().

@@ -59,8 +59,8 @@ func resultCode(err error) int {
 
 func primaryCode(err error) int { return resultCode(err) & 0xff }
 
-// notDone converts an error that occurred before COMMIT, so that nothing was written, to a store
-// error.
+// notDone converts an SQLite error to a store error that reports that nothing was written. Use it
+// only for errors that occur before COMMIT.
 func notDone(err error) error {
 	if err == nil || retryproof.CodeOf(err) != "" || errors.Is(err, store.ErrRaced) {
 		return err

@@ -29,11 +29,12 @@ type database struct {
 	writer   *sql.Conn
 	prepared *sqltable.Prepared
 
-	// Connections for reads. Nil if the database has only one connection.
+	// The connection pool for the store's reads. Nil if the database has only one connection.
 	readerDB *sql.DB
 	reader   sqltable.Query
 
-	// Connections for the application. Nil for Open(":memory:").
+	// app is the connection pool for the application's own queries. It is nil if Open was called with
+	// the path ":memory:".
 	app *sql.DB
 }
 
@@ -83,7 +84,8 @@ func (d *database) acquireApp(ctx context.Context) (*sql.Conn, func(), error) {
 	return apptx.From(d.app)(ctx)
 }
 
-// withWriter calls f with the write connection. tx runs the store's statements on it.
+// withWriter calls f with exclusive use of the write connection. f also receives tx, a helper that
+// reads and writes the store's tables on that connection.
 func (d *database) withWriter(ctx context.Context, f func(conn *sql.Conn, tx sqltable.Tx) error) error {
 	conn, release, err := d.acquireWriter(ctx)
 	if err != nil {

@@ -51,7 +51,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	return s.initialize(ctx)
 }
 
-// New returns a store that uses db for everything and opens no connections of its own.
+// New returns a store that runs all of its queries on db and opens no connections of its own.
 //
 // Durability and concurrency depend on db's settings; see [Config.DSN] for the recommended ones.
 // New rejects settings with which a crash can corrupt the database. An in-memory database must be
@@ -164,8 +164,9 @@ func (s *Store) openHandle(option string) (*sql.DB, error) {
 
 // Close closes the store and [Store.Pool], but not a handle passed to [New].
 //
-// After [Open], it waits for the current commit and checkpoints the WAL, so that the main file alone
-// is a complete backup. If another process has the file open, the last one to close does that.
+// For a store created by [Open], it waits for the current commit and checkpoints the WAL, so that a
+// copy of the database file alone is a complete backup. If several processes have the file open,
+// the last one to close it does the checkpoint.
 func (s *Store) Close() (err error) {
 	s.closeOnce.Do(func() {
 		for _, closer := range slices.Backward(s.closers) {

@@ -41,8 +41,9 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 }
 
 // Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx
-// may also be a transaction that you began yourself on the same file. Updates that are not held
-// back until COMMIT run under a savepoint, so a failure leaves tx usable.
+// may come from Transact or be a transaction that you began yourself on the same file. Each update
+// runs under a savepoint, so a failure leaves tx usable, unless [store.Op.Deferred] postpones it
+// until COMMIT.
 func (s *Store) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
 
 // Pool returns a handle for the application's tables that joins the transaction in the context, if

@@ -161,7 +161,7 @@ func check[T comparable](fx *fixture, what string, got, want T) {
 	}
 }
 
-// wantInvalid checks that err is NotDone with CodeInvalid.
+// wantInvalid fails the test unless err has the code CodeInvalid and the outcome NotDone.
 func (fx *fixture) wantInvalid(what string, err error) {
 	fx.Helper()
 	check(fx, what+": code", retryproof.CodeOf(err), retryproof.CodeInvalid)
@@ -206,7 +206,8 @@ func describe(t *thing) string {
 	return fmt.Sprintf("%q %d %q %d %v %q %s", t.kind, t.number, t.label, t.size, t.note == nil, t.note, t.due.UTC())
 }
 
-// order runs the range query l and returns the keys of its rows in order, such as "a1 b0".
+// order runs the range query l on the test table and returns the keys of the rows in order. Each
+// key is a string followed by a number, so two rows might give "a1 b0".
 func (fx *fixture) order(db store.DB, l store.List) string {
 	fx.Helper()
 	var out []string

@@ -108,8 +108,8 @@ func invalidStrings(fx *fixture) {
 	check(fx, "row", describe(fx.thing("text", 0)), "absent")
 }
 
-// addToSums returns an update that writes a row, adds 1 to the counter "before" and adds n to the
-// counter "full", which may overflow.
+// addToSums returns an update for the counter overflow test. It writes an ordinary row, adds 1 to a
+// counter named "before", and adds n to a counter named "full", which is the one that may overflow.
 func addToSums(n int64) store.Op {
 	return op(func(tx *store.Tx) {
 		things.Put(tx, &thing{kind: "beside", size: n})

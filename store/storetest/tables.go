@@ -39,7 +39,8 @@ func raw(s *store.Schema) *store.Table[store.Row] {
 	}, s.Indexes...)
 }
 
-// bindColumn binds v to column in c, with the binding function that suits the column's kind.
+// bindColumn maps v to column in c, by calling store.Text, store.Int, c.Time or c.Bytes according
+// to the column's kind and whether it may be NULL.
 func bindColumn(v *store.Value, column store.Column, notNull bool, c *store.Columns) {
 	switch column.Kind {
 	case store.String:
@@ -69,8 +70,9 @@ func bindColumn(v *store.Value, column store.Column, notNull bool, c *store.Colu
 	}
 }
 
-// extremeRow returns test row n: 0 has the minimum values, 1 the maximum, and the rest are random.
-// Indexed values have the maximum ID length and are incompressible.
+// extremeRow returns the nth boundary test row for t. Row 0 has empty, NULL or minimum values, row
+// 1 has the maximum integers, and later rows have random ones. Except in row 0, indexed strings are
+// retryproof.MaxIDBytes long and random, so that the database cannot compress them.
 func extremeRow(t *store.Table[store.Row], n int) store.Row {
 	random := rand.New(rand.NewPCG(uint64(n), uint64(len(t.Name))))
 	text := func(length int) string {

@@ -83,8 +83,8 @@ func Open(c Config) (*DB, error) {
 // Close closes the connections.
 func (db *DB) Close() error { return db.client.Close() }
 
-// call runs request through the circuit breaker. If the breaker is open or the server returns an
-// error, the outcome is NotDone. If the server does not respond, it is Unknown.
+// call runs request through the circuit breaker. Its error has the outcome NotDone (no effect) if
+// the breaker is open or the server returns an error, and Unknown if the server does not respond.
 func (db *DB) call(request func() error) error {
 	err := db.breaker.begin()
 	known := err != nil

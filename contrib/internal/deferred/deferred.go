@@ -1,9 +1,10 @@
 // Package deferred lets a framework render a handler's error after its transaction has rolled back.
 //
 // When a handler returns an error without responding, the gin or echo adapter writes a placeholder
-// response inside Keys.Tx. Keys.Tx forwards the placeholder only if the client should see the
-// handler's error, and not after a transaction conflict or an unknown outcome. A [Writer] then
-// withholds the placeholder, so that the framework can render the error itself.
+// response inside the transactional route, idempotency.Keys.Tx. That route forwards the placeholder
+// only if the client should see the handler's error, and not after a transaction conflict or an
+// unknown outcome. A [Writer] then withholds the placeholder, so that the framework can render the
+// error itself.
 package deferred
 
 import "net/http"
@@ -17,18 +18,18 @@ func Placeholder(w http.ResponseWriter) {
 	w.WriteHeader(http.StatusBadRequest)
 }
 
-// Writer is an http.ResponseWriter that forwards every response except one written by
-// [Placeholder].
+// Writer is an http.ResponseWriter that forwards every response except the one that [Placeholder]
+// writes in place of a handler's error, which gin or echo renders later.
 type Writer struct {
 	http.ResponseWriter
 
-	// Withheld reports that the response came from [Placeholder] and was not sent, so the framework
-	// still has to render the handler's error.
+	// Withheld reports that the response was only a [Placeholder] for a handler's error and was not
+	// sent, so gin or echo still has to render that error.
 	Withheld bool
 }
 
-// WriteHeader forwards the status, unless the response came from [Placeholder]. In that case it
-// sends nothing and sets Withheld.
+// WriteHeader forwards the status, unless the response is a [Placeholder] for a handler's error
+// that is rendered later. In that case it sends nothing and sets Withheld.
 func (w *Writer) WriteHeader(status int) {
 	if w.Header().Get(marker) == "" {
 		w.ResponseWriter.WriteHeader(status)

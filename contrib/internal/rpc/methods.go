@@ -10,8 +10,9 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// resolveMethods returns the response type of each selected method. It rejects a name that selects
-// nothing, since a typo would otherwise leave a method unprotected.
+// resolveMethods returns the response type of each unary RPC method that matches one of names. It
+// rejects a name that matches nothing, since a typo would otherwise leave a method without
+// deduplication.
 func resolveMethods(names []string) (map[string]protoreflect.MessageType, error) {
 	if len(names) == 0 {
 		return nil, errors.New("at least one RPC method to deduplicate must be listed")

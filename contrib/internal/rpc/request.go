@@ -39,8 +39,8 @@ const maxWaitSeconds = 30
 
 var preferWait = regexp.MustCompile(`(?i)(?:^|,)\s*wait\s*=\s*"?(\d+)`)
 
-// Wait returns the option that makes a duplicate wait for the running call, for as long as the
-// request's "prefer: wait=N" metadata (RFC 7240) asks and at most 30 seconds.
+// Wait returns the option that makes a duplicate RPC wait for the original to finish, for as long
+// as the request's "prefer: wait=N" metadata (RFC 7240) asks and at most 30 seconds.
 func (r Request) Wait() retryproof.Option {
 	var seconds int
 	if match := preferWait.FindStringSubmatch(strings.Join(r.Header("Prefer"), ",")); match != nil {
@@ -83,7 +83,7 @@ func canonical(m proto.Message) ([]byte, error) {
 	return json.Marshal(value)
 }
 
-// AddAll appends the values of src to dst under canonical names.
+// AddAll appends the values of src to dst under canonical header names, such as "Content-Type".
 func AddAll(dst http.Header, src map[string][]string) {
 	for name, values := range src {
 		for _, value := range values {

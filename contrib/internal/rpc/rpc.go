@@ -47,7 +47,8 @@ func NewServer[Tx any](client *retryproof.Client[Tx], config Config) (*Server[Tx
 	return &Server[Tx]{client: client, config: config, responses: responses}, nil
 }
 
-// Handles reports whether Config.Methods selects method.
+// Handles reports whether the named RPC method is one that s deduplicates, as listed in
+// Config.Methods.
 func (s *Server[Tx]) Handles(method string) bool { return s.responses[method] != nil }
 
 // Response is the result of an RPC: its message or error, and its metadata.
@@ -61,7 +62,7 @@ type Response struct {
 // storedResponse is the part of an RPC's Response that is stored and replayed to duplicate calls.
 type storedResponse struct {
 	Body   []byte              `json:"body,omitempty"`
-	Header map[string][][]byte `json:"header,omitempty"` // values are bytes because metadata may be binary
+	Header map[string][][]byte `json:"header,omitempty"` // headers to replay; values may be binary
 }
 
 var errMethodFailed = errors.New("the RPC method returned an error")
@@ -125,8 +126,8 @@ func (s *Server[Tx]) Serve(ctx context.Context, r Request, input any, method fun
 	return last, nil
 }
 
-// scope returns the caller, method and idempotency key of r. It authenticates first, so that an
-// unauthorized caller cannot learn whether a key exists.
+// scope returns the authenticated user or tenant, the method and the idempotency key of r. It
+// authenticates first, so that an unauthorized caller cannot learn whether a key exists.
 func (s *Server[Tx]) scope(ctx context.Context, r Request) (retryproof.Scope, error) {
 	if ctx.Err() != nil {
 		return retryproof.Scope{}, retryproof.Reject(retryproof.CodeUnavailable, "the RPC was canceled before it ran", nil)
@@ -190,8 +191,8 @@ func (s *Server[Tx]) replay(method string, stored storedResponse) (Response, err
 }
 
 // rolledBackByMethod reports whether err is a rollback caused by the RPC method's own error, which
-// the client should then receive. It reports false after a transaction conflict, which the method
-// may have mistaken for another error.
+// the client should then receive. It reports false after a lock or write conflict, because the
+// method's error may then be only a symptom of the conflict.
 func rolledBackByMethod(err error) bool {
 	return errors.Is(err, errMethodFailed) &&
 		retryproof.OutcomeOf(err) == retryproof.NotDone &&

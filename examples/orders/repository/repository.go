@@ -22,7 +22,7 @@ type Order struct {
 	ID      int64  `json:"id"`
 	Account string `json:"account"`
 	Item    string `json:"item"`
-	Amount  int64  `json:"amount"` // cents
+	Amount  int64  `json:"amount"` // price of the order, in cents
 }
 
 // ErrInsufficientFunds reports that an account's balance does not cover an order.
@@ -33,7 +33,7 @@ const (
 	insert = "INSERT INTO orders (account, item, amount) VALUES ($1, $2, $3) RETURNING id"
 )
 
-// Beginner is a pgx pool, connection or transaction.
+// Beginner can begin a transaction. A pgx pool, connection or transaction implements it.
 type Beginner interface {
 	Begin(ctx context.Context) (pgx.Tx, error)
 }

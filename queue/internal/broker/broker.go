@@ -53,7 +53,7 @@ func Bounded(ctx context.Context, d time.Duration) (context.Context, context.Can
 // Problems collects validation errors.
 type Problems []error
 
-// Check records an error unless ok is true.
+// Check adds a validation error, formatted as by fmt.Errorf, to p if ok is false.
 func (p *Problems) Check(ok bool, format string, args ...any) {
 	if !ok {
 		*p = append(*p, fmt.Errorf(format, args...))

@@ -11,7 +11,7 @@ import (
 const (
 	bufferBytes    = 32 << 20
 	partitionBytes = 256 << 10
-	entryOverhead  = 600 // approximate memory per message besides its content
+	entryOverhead  = 600 // approximate bytes of memory per buffered message, excluding its content
 )
 
 // Partition buffers the messages and tracks the progress of one broker partition (an ordered log)
@@ -25,8 +25,8 @@ type Partition struct {
 	unacked  int
 	added    int
 	bytes    int
-	read     int64 // the offset after the last message passed to Add
-	next     int64 // the offset after the highest delivered message
+	read     int64 // one past the offset of the last message read from the broker
+	next     int64 // one past the highest offset delivered to the application
 	released bool
 	// room is closed when the buffer has space again. It is nil unless reading is paused.
 	room chan struct{}

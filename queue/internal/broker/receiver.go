@@ -31,11 +31,13 @@ type Feed interface {
 
 // Receiver buffers the messages of one subscription in this process and delivers them by group.
 type Receiver struct {
-	name   string
-	feed   Feed
-	saving chan struct{} // a lock that serializes Feed.Save and guards the field saved
-	// saved is the value of the change counter, version, at the last successful Feed.Save. If it is
-	// lower than version, there are unsaved checkpoints.
+	name string
+	feed Feed
+	// saving is a channel used as a mutex. It is held while checkpoints are saved to the broker
+	// (Feed.Save), and guards Receiver.saved.
+	saving chan struct{}
+	// saved is the value that the change counter Receiver.version had when checkpoints were last saved
+	// to the broker. If it is lower than version, there are unsaved changes.
 	saved uint64
 
 	mu        sync.Mutex
@@ -106,8 +108,8 @@ func (r *Receiver) take(limit int) (out []queue.Delivery, mustSave bool) {
 	return out, mustSave
 }
 
-// saveCounts stores the delivery counts of out at the broker and then returns the deliveries that
-// are still valid. If the save fails, it requeues them without counting the attempt.
+// saveCounts stores at the broker the attempt counts of the deliveries in out, and returns those
+// whose receipts are still valid. If the save fails, it requeues them without counting the attempt.
 func (r *Receiver) saveCounts(ctx context.Context, out []queue.Delivery) ([]queue.Delivery, error) {
 	err := r.save(ctx)
 

@@ -22,7 +22,8 @@ type Entry struct {
 	// Inherited reports that the process that previously consumed the partition may already have
 	// delivered the message.
 	Inherited bool
-	// OnAck, if set, forwards the acknowledgement to the broker.
+	// OnAck, if set, is called when the application acknowledges the message, so that the driver can
+	// send the acknowledgement to the broker.
 	OnAck func() error
 
 	group     *group
@@ -48,7 +49,7 @@ type group struct {
 	entries []*Entry
 	// inFlight is the number of entries, from the front, that are delivered and await an Ack.
 	inFlight int
-	until    time.Time // when the visibility timeout or the Nack delay ends
+	until    time.Time // when the group's visibility timeout or its delay after a Nack ends
 	// turn breaks ties between groups whose timeout or delay ends at the same time: the one that
 	// was blocked first becomes ready first.
 	turn uint64
@@ -60,16 +61,17 @@ type groupKey struct {
 	name      string
 }
 
-// maxReach limits the distance, in messages of the partition, between the first and the last
-// message of one group that are delivered together. A saved [Checkpoint] lists every unacknowledged
-// message before the last delivered one, so this limits its growth.
+// maxReach limits how far apart in the partition, counted in messages, two messages of one group
+// can be and still be delivered in the same batch. This limits the size of a saved [Checkpoint],
+// which lists every unacknowledged message before the last delivered one.
 const maxReach = 1000
 
 // Scheduler decides which messages of a subscription to deliver next, with the semantics of
 // queue.FIFO. It is deterministic, does no I/O and is not safe for concurrent use.
 type Scheduler struct {
 	visibility time.Duration
-	// prefix starts every receipt, so that receipts from another scheduler never match.
+	// prefix starts every delivery receipt (the ID passed to Ack or Nack), so that a receipt from
+	// another scheduler never matches.
 	prefix     string
 	now        time.Time
 	groups     map[groupKey]*group
@@ -80,7 +82,8 @@ type Scheduler struct {
 	deliveries uint64
 }
 
-// NewScheduler returns an empty scheduler whose receipts start with prefix.
+// NewScheduler returns an empty scheduler that redelivers unacknowledged messages after visibility.
+// The receipts that identify its deliveries start with prefix.
 func NewScheduler(visibility time.Duration, prefix string) *Scheduler {
 	return &Scheduler{
 		visibility: visibility,
@@ -116,10 +119,10 @@ func (s *Scheduler) Add(e *Entry, name string) {
 	g.entries = append(g.entries, e)
 }
 
-// Take delivers up to limit messages. A redelivery is returned alone, so that a message that
-// crashes its receiver does not raise the delivery counts of others. After a Nack, which rules out
-// a crash, the redelivery comes with the later messages of its group instead, so that the inbox can
-// try them to find out whether only the first message fails.
+// Take returns up to limit deliveries. A redelivery is normally returned alone, so that a message
+// that crashes the process does not raise the delivery counts of others. A redelivery after a Nack,
+// which rules out a crash, comes with the later messages of its group, so that the receiver can
+// test whether only the first message fails.
 func (s *Scheduler) Take(limit int) []queue.Delivery {
 	var out []queue.Delivery
 	for len(s.ready) > 0 && len(out) < limit {
@@ -180,9 +183,9 @@ func (s *Scheduler) Ack(receipt string) *Entry {
 	return e
 }
 
-// Nack schedules the message with this receipt for redelivery after delay, and returns it. Later
-// deliveries of its group are cancelled and do not count as attempts. Nack returns nil if the
-// receipt is stale.
+// Nack schedules the message with this receipt for redelivery after delay, and returns it. The
+// in-flight deliveries behind it in its group are cancelled and do not count as attempts. Nack
+// returns nil if the receipt is stale.
 func (s *Scheduler) Nack(receipt string, delay time.Duration) *Entry {
 	e := s.receipts[receipt]
 	if e == nil {
@@ -203,8 +206,8 @@ func (s *Scheduler) Nack(receipt string, delay time.Duration) *Entry {
 	return e
 }
 
-// Extend restarts the visibility timeout of the delivery's group. It returns false and does nothing
-// if the receipt is stale.
+// Extend restarts the visibility timeout of the delivery with this receipt. All in-flight messages
+// of its group share that timeout. Extend returns false and does nothing if the receipt is stale.
 func (s *Scheduler) Extend(receipt string) bool {
 	e := s.receipts[receipt]
 	if e != nil {
@@ -255,8 +258,9 @@ func (s *Scheduler) block(g *group, d time.Duration) {
 	heap.Push(&s.blocked, g)
 }
 
-// unblock takes a group with no deliveries in flight out of s.blocked. The group becomes ready, is
-// blocked again until its Nack delay ends, or is deleted if it is empty.
+// unblock removes g, a message group with no deliveries in flight, from the timer heap s.blocked.
+// The group then becomes deliverable, waits out the rest of a Nack delay, or is deleted if it is
+// empty.
 func (s *Scheduler) unblock(g *group) {
 	heap.Remove(&s.blocked, g.at)
 	switch {

@@ -18,8 +18,9 @@ type Batch struct {
 	Valid []int
 }
 
-// NewBatch validates messages. It calls prepare for each valid one, so that the driver can encode
-// or reject it. A rejected message causes the rest of its group to be skipped.
+// NewBatch validates messages and returns them as a Batch. It calls prepare with the index of each
+// valid one, so that the driver can encode or reject it. After an invalid or rejected message, the
+// later messages of its group fail with queue.ErrSkipped.
 func NewBatch(ctx context.Context, messages []queue.Message, prepare func(i int) error) *Batch {
 	b := &Batch{Messages: messages, Results: make(queue.SendErrors, len(messages))}
 	failed := map[string]bool{}

@@ -19,9 +19,9 @@ const HeaderRoom = 10_000
 // protocol binding in binary content mode).
 // Source: https://github.com/cloudevents/spec/tree/main/cloudevents/bindings
 type Binding struct {
-	// Prefix precedes attribute names, such as "ce_".
+	// Prefix, such as "ce_", is prepended to a CloudEvents attribute's name to form its header name.
 	Prefix string
-	// Escaped reports that attribute values are percent-encoded.
+	// Escaped reports that CloudEvents attribute values are percent-encoded in the broker's headers.
 	Escaped bool
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/retryproof/retryproof/queue/queuetest"
 )
 
-// Subscription is the name of the subscription that Next, Benchmark and Interop receive from.
+// Subscription is the name of the subscription that this package's test helpers receive from.
 const Subscription = "test"
 
 const patience = 90 * time.Second
@@ -139,8 +139,8 @@ func Ack(t testing.TB, q queue.Queue, d queue.Delivery, want bool) {
 	}
 }
 
-// Drain acknowledges messages until it has seen n distinct IDs. Like an inbox it ignores
-// duplicates, and it asserts that the remaining IDs ascend within each group.
+// Drain receives and acknowledges messages until it has seen n distinct IDs. It ignores duplicates,
+// and stops the test unless the IDs within each message group arrive in ascending order.
 func Drain(t testing.TB, q queue.Queue, subscription string, n int) {
 	t.Helper()
 	seen, last := map[string]bool{}, map[string]string{}

@@ -17,9 +17,9 @@ import (
 //go:embed interop.py
 var interopScript string
 
-// Interop exchanges events with a Python program that uses only the broker's usual client library,
-// which pip installs from requirement. The program checks the event sent through q and replies with
-// its own.
+// Interop tests that q can exchange events with a Python program that uses only the broker's usual
+// client library. requirement is that library's pip package. The program checks an event sent
+// through q and replies with its own.
 func Interop(t *testing.T, q queue.Queue, requirement, broker, url, topic string) {
 	t.Helper()
 	testservice.Interop(t)

@@ -14,7 +14,7 @@ type Network struct {
 	t testing.TB
 
 	mu        sync.Mutex
-	proxies   map[string]string // broker address to proxy address
+	proxies   map[string]string // maps each broker's address to the address of its TCP proxy
 	pipes     []*pipe
 	listeners []net.Listener
 	down      bool
@@ -44,7 +44,7 @@ func (n *Network) URL(raw string) string {
 	return u.String()
 }
 
-// DialContext connects to address through a proxy.
+// DialContext connects to the broker at address through one of n's fault-injecting TCP proxies.
 func (n *Network) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	proxy, err := n.proxy(address)
 	if err != nil {

@@ -23,7 +23,8 @@ type Rows interface {
 	Session(ctx context.Context) (store.Session, error)
 }
 
-// ID implements store.DB: it returns the installation ID of the transaction's database.
+// ID implements store.DB: it returns the permanent random ID that identifies the transaction's
+// database.
 func (s *Scope) ID() core.InstallationID { return s.tx.Instance.ID() }
 
 // Read implements store.DB: it reads the rows inside the transaction, or returns them from memory
@@ -106,8 +107,8 @@ func (t *transaction) cached(keys []store.Key) (rows []store.Row, ok bool) {
 	return rows, true
 }
 
-// query calls read under the store's database role. It first sends the writes that were held back
-// for COMMIT, so that read sees them.
+// query calls read under the database role that the store was opened with. It first sends any
+// writes that were buffered to be sent with COMMIT, so that read sees them.
 func (t *transaction) query(ctx context.Context, read func() error) error {
 	if err := t.flush(ctx); err != nil {
 		return err
@@ -115,8 +116,8 @@ func (t *transaction) query(ctx context.Context, read func() error) error {
 	return t.asStoreRole(ctx, read)
 }
 
-// flush sends the writes that were held back for COMMIT. Their updates have already reported
-// success, so if sending fails, the whole transaction must roll back.
+// flush sends the writes that were buffered to be sent with COMMIT. The Update calls that made them
+// have already reported success, so if sending fails, the whole transaction must roll back.
 func (t *transaction) flush(ctx context.Context) error {
 	if len(t.deferred) == 0 {
 		return nil
@@ -144,9 +145,9 @@ func (t *transaction) canDefer(writes []store.Write) bool {
 	})
 }
 
-// lazySession is a store.Session that opens a real session only when it needs the database. An
-// update therefore costs no round trip if the rows that it reads were found absent when the
-// transaction began and its inserts are held back until COMMIT.
+// lazySession is a store.Session that opens a database session only when it must read or write.
+// This saves all round trips for an update that reads only rows already known to be absent and
+// whose inserts are held back until COMMIT.
 type lazySession struct {
 	tx         *transaction
 	deferrable bool
@@ -207,7 +208,8 @@ func (l *lazySession) Abort(ctx context.Context) {
 	}
 }
 
-// SortedKeys returns keys sorted, without duplicates and without keys that cannot be stored.
+// SortedKeys returns keys sorted, without duplicates and without keys that contain invalid UTF-8 or
+// a NUL byte, which cannot be stored.
 func SortedKeys(keys []store.Key) (sorted []store.Key) {
 	_, _ = store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
 		sorted = keys

@@ -16,9 +16,15 @@ type Scope struct {
 	tx        *transaction
 	parent    *Scope // enclosing scope; nil for the root, which is the transaction itself
 	savepoint string // name of the savepoint; empty for the root scope
-	committed bool   // the application has called Commit on this scope, which is the root
-	wrote     bool   // a write was made through this scope or a committed nested one
-	shared    bool   // rolling back this scope would also undo a write of an outer scope
+
+	// committed is true once the application has called Commit on the outermost scope. The real COMMIT
+	// is sent later, when the application's function returns.
+	committed bool
+
+	// wrote is true once a write was made through this scope or through a nested scope that committed.
+	wrote bool
+
+	shared bool // rolling back this scope would also undo a write of an outer scope
 }
 
 // noteWrite records that a write through s succeeded. It sets Scope.shared on every scope nested in
@@ -96,8 +102,8 @@ func (t *transaction) intercept(ctx context.Context, statement string, run func(
 }
 
 // Expose must be called before the application gets the raw connection, whose statements bypass
-// [Scope.Do]. It sends the writes held back for COMMIT, and from then on assumes that the
-// application may set savepoints and switch roles.
+// [Scope.Do]. It sends the writes that were buffered to be sent with COMMIT, and from then on
+// assumes that the application may set savepoints and switch roles.
 func (s *Scope) Expose(ctx context.Context) error {
 	return s.locked(ctx, func(t *transaction) error { return t.admit(ctx, setsSavepoint|setsRole) })
 }
@@ -119,8 +125,9 @@ func (t *transaction) admit(ctx context.Context, found traits) error {
 	return nil
 }
 
-// Observe records an error that a statement reported after [Scope.Do] returned, so that a conflict
-// is detected even if the application ignores it. It returns err.
+// Observe records an SQL error that appeared after [Scope.Do] returned, such as when a pgx batch is
+// closed, so that a serialization failure or deadlock is detected even if the application ignores
+// it. It returns err.
 func (s *Scope) Observe(err error) error {
 	if err != nil {
 		s.tx.mutex <- struct{}{}
@@ -160,9 +167,9 @@ func (s *Scope) Begin(ctx context.Context, isolation store.Isolation) (*Scope, e
 	return nested, nil
 }
 
-// Commit releases the savepoint, or rolls it back if that fails. On the root scope it sends nothing
-// and only keeps a later Rollback from taking effect, because the store has more to write before
-// the real COMMIT.
+// Commit releases the savepoint, or rolls it back if that fails. If s is the transaction itself
+// rather than a savepoint, Commit only disables a later Rollback: the store sends the real COMMIT
+// later, after its own remaining writes.
 func (s *Scope) Commit(ctx context.Context) error {
 	err := s.locked(ctx, func(t *transaction) error {
 		if s.savepoint == "" {

@@ -36,7 +36,8 @@ type SQLPool struct {
 	running sync.Map // maps each *sql.Tx that was passed to the application to its *joined
 }
 
-// joined is a running transaction or savepoint and the real connection that it runs on.
+// joined is a running transaction or savepoint that calls on an [SQLPool] take part in, together
+// with the database connection that it runs on.
 type joined struct {
 	scope *Scope
 	conn  sqltable.Query
@@ -51,9 +52,10 @@ var errLimited = misuse(
 	"call SetMaxOpenConns on the original *sql.DB, not on Pool() or GORM's DB()",
 )
 
-// NewSQLPool returns the pool for owner, a store. A call on the pool joins the transaction of owner
-// that its context carries, and otherwise uses a connection from acquire. tables is used only by
-// [SQLPool.Within].
+// NewSQLPool returns an [SQLPool] for the store owner. A call on the pool runs in that store's
+// transaction if its context carries one, and otherwise on a connection from acquire.
+// [SQLPool.Within] uses tables to access the store's tables in transactions that the application
+// began itself.
 func NewSQLPool(owner store.DB, tables *sqltable.DB, acquire Acquire) *SQLPool {
 	p := &SQLPool{owner: owner, tables: tables, acquire: acquire}
 	p.DB = sql.OpenDB(connector{p})
@@ -144,8 +146,9 @@ type virtualConn struct {
 	conn    *sql.Conn
 	release func()
 
-	// Between BeginTx and Commit or Rollback, one of these is set: plain for an ordinary transaction,
-	// or joined for a transaction that the store manages or a savepoint in it.
+	// plain is the open transaction if it is an ordinary database/sql one. If it is a transaction that
+	// the store manages, or a savepoint in one, joined is set instead. Both are nil outside a
+	// transaction.
 	plain  *sql.Tx
 	joined *joined
 

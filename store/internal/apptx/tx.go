@@ -16,7 +16,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Conn is a driver's open transaction. Its methods are never called concurrently.
+// Conn is an open database transaction, as implemented by each SQL store driver. Its methods are
+// never called concurrently.
 type Conn interface {
 	Rows
 
@@ -43,18 +44,21 @@ type Conn interface {
 	AsStoreRole(ctx context.Context, f func() error) error
 }
 
-// Config describes a transaction that has begun.
+// Config holds the connection and settings of a transaction that a driver has begun and passes to
+// [Run].
 type Config struct {
 	Conn      Conn
 	Instance  *store.Instance
 	Isolation store.Isolation
 	Now       time.Time
 
-	// Keys holds the keys of TxOptions.Reads, sorted, and Rows the rows that were fetched for them.
+	// Keys holds the sorted keys of the rows that the driver prefetched for the transaction
+	// (store.TxOptions.Reads). Rows holds those rows in the same order.
 	Keys []store.Key
 	Rows []store.Row
 
-	// Stale is true if Rows were read before the transaction began, so they may have changed since.
+	// Stale is true if the prefetched rows (Config.Rows) were read before the transaction began, so
+	// they may have changed since.
 	Stale bool
 
 	// HiddenRoles is a flag shared by all transactions of a store. It is set once the application has
@@ -74,8 +78,9 @@ var ErrClosed = misuse(
 	"for work that outlives the transaction, use a context that is not derived from the handler's",
 )
 
-// ErrForeign is returned by a store's Pool when the context carries a transaction of a type that
-// the pool cannot join, such as a pgx.Tx for a database/sql pool.
+// ErrForeign is returned by a store's connection pool (Store.Pool) when the context carries a
+// transaction of a type that the pool cannot run statements in, such as a pgx.Tx for a database/sql
+// pool.
 var ErrForeign = misuse(
 	"store: the context carries a transaction of a type that this pool cannot join",
 	"use the Pool method of the store that began the transaction",
@@ -113,20 +118,31 @@ func IsConflict(err error) bool {
 type transaction struct {
 	Config
 
-	// mutex guards Conn and the fields below. It is a channel so that waiting can be canceled.
+	// mutex guards the connection (Conn) and the transaction's mutable state. It is a channel so that
+	// waiting can be canceled.
 	mutex chan struct{}
 
 	scopes     []*Scope // open scopes, root first; empty once the transaction has ended
 	savepoints int      // number of savepoints set so far, used to name the next one
 	failure    error    // if set, the transaction must roll back
 	conflicted bool     // a statement hit a serialization failure or deadlock
-	unchecked  bool     // a statement failed since the last Conn.Check
-	roleSet    bool     // the application may have switched database roles (SET ROLE)
-	untracked  bool     // the application may have set savepoints with its own SQL statements
+
+	// unchecked is true if a statement has failed since Conn.Check last verified that the transaction
+	// is still open.
+	unchecked bool
+
+	roleSet bool // the application may have switched database roles (SET ROLE)
+
+	// untracked is true if the application may have set savepoints with its own SQL statements, which
+	// this package cannot track.
+	untracked bool
 
 	deferred   []store.Write
 	prefetched map[store.Key]store.Row
-	existing   map[store.Key]bool // rows known to exist; a duplicate insert must fail before COMMIT
+
+	// existing holds the keys of rows known to exist. An insert with such a key is sent immediately
+	// instead of with COMMIT, so that its caller gets the duplicate key error.
+	existing map[store.Key]bool
 }
 
 // Run calls f with a [Scope] for the transaction that config describes. It commits if f returns
@@ -249,8 +265,9 @@ func (t *transaction) asStoreRole(ctx context.Context, f func() error) error {
 }
 
 // detectRole treats a permission error as a sign that the application switched database roles
-// unnoticed. It returns a retryable conflict instead, and makes the retry and all later
-// transactions restore the store's role for the store's statements. Other errors are unchanged.
+// without this package noticing, and converts it to a retryable conflict. The retry and all later
+// transactions then switch back to the store's role for the store's own statements. Other errors
+// are returned unchanged.
 func (t *transaction) detectRole(err error) error {
 	const insufficientPrivilege = "42501"
 	if t.roleSet || t.HiddenRoles == nil || SQLState(err) != insufficientPrivilege {

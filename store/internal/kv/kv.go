@@ -75,7 +75,8 @@ func jsonOf(v any) string {
 // still considers it valid.
 const grace = time.Minute
 
-// TTL returns how long after now the written row must be kept, or 0 if it never expires.
+// TTL returns the time to live, counted from now, of the row that w writes, or 0 if the row never
+// expires.
 func TTL(w store.Write, now time.Time) time.Duration {
 	e := w.Key.Table.Expiry
 	if e == nil || e.OptIn || w.Row == nil {

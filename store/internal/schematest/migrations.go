@@ -32,8 +32,9 @@ var (
 	}, store.Index{Name: "urgent", By: []string{"priority"}})
 )
 
-// Migrations tests generated migrations with goose and with golang-migrate. It installs the tables
-// of one feature, upgrades to all features and a changed table, and migrates down.
+// Migrations tests the output of migration.Generate with goose and with golang-migrate. It creates
+// only the idempotency key tables and a test table, then adds the library's other tables and alters
+// the test table, and finally migrates down.
 func Migrations(t *testing.T, create func(*testing.T) Database) {
 	testservice.Interop(t)
 	for _, format := range []string{"goose", "golang-migrate"} {

@@ -52,9 +52,9 @@ func Select(features []store.Feature, extra []*store.Schema) []*store.Schema {
 // Exists reports whether a table is in the database's catalog.
 type Exists func(context.Context, *store.Schema) (bool, error)
 
-// Partial returns a view of db in which a library table reads as empty if it is not in selected and
-// does not exist in the database. This lets pruning and statistics, which visit every table, work
-// on a partial schema. Writing to such a table still fails.
+// Partial returns a view of db in which any of the library's tables reads as empty if it is neither
+// in selected nor in the database. Pruning and statistics visit every table, and this lets them
+// work when only some tables were created. Writing to such a table still fails.
 //
 // The catalog is checked on each such read. Assuming that the table is absent would hide the rows
 // of a feature that is migrated and used but not selected.

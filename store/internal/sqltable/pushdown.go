@@ -29,7 +29,8 @@ var summarySchema = &store.Schema{
 }
 
 // ListResult decodes the result of a statement from [Dialect.List] by calling scan with the schema
-// of its rows. If l.Summary is set, it fills that in and returns no rows.
+// of its rows. If l.Summary is set, it stores the query's row count and the minimum of
+// l.Summary.Column there and returns no rows.
 func ListResult(l store.List, scan func(*store.Schema) ([]store.Row, error)) ([]store.Row, error) {
 	if l.Summary == nil {
 		return scan(l.Table)
@@ -46,8 +47,8 @@ func sequenceColumn(t *store.Schema) int {
 	return slices.IndexFunc(t.Columns, func(c store.Column) bool { return c.Name == t.Sequence })
 }
 
-// Numbers reports whether w inserts a row whose sequence column (store.Columns.Sequence) gets its
-// value from the database instead of from w.
+// Numbers reports whether w inserts a row whose auto-numbered column (store.Columns.Sequence) gets
+// its value from the database instead of from w.
 func (d Dialect) Numbers(w store.Write) bool {
 	t := w.Key.Table
 	return w.Insert && d.Sequence != "" && t.Sequence != "" && w.Row[sequenceColumn(t)].Int > 0

@@ -64,7 +64,7 @@ func (t Tx) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	return t.DB.Read(t.statementContext(ctx), t.Query, keys, false)
 }
 
-// List runs a range query.
+// List runs the range query l inside the transaction and returns the matching rows.
 func (t Tx) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return t.DB.Rows(t.statementContext(ctx), t.Query, l)
 }
@@ -109,7 +109,8 @@ func (t Tx) Session(ctx context.Context) (store.Session, error) {
 type Session struct {
 	Tx Tx
 
-	// Commit and Rollback are the statements that end the session.
+	// Commit is the SQL statement that commits the session's transaction or releases its savepoint.
+	// Rollback holds the statements that undo its writes instead.
 	Commit   string
 	Rollback []string
 
@@ -122,8 +123,8 @@ func (s Session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error
 	return s.Tx.DB.Read(s.Tx.statementContext(ctx), s.Tx.Query, keys, true)
 }
 
-// Write implements store.Session: it applies the writes and runs the Commit statement. On failure
-// it rolls back.
+// Write implements store.Session: it applies the writes and then runs the SQL statement in
+// s.Commit. On failure it rolls back.
 func (s Session) Write(ctx context.Context, writes []store.Write) error {
 	if err := s.Tx.Write(ctx, writes); err != nil {
 		s.Abort(ctx)
@@ -166,7 +167,7 @@ func (d *DB) Read(ctx context.Context, q Query, keys []store.Key, lock bool) ([]
 	return out, nil
 }
 
-// Rows runs a range query.
+// Rows runs the range query l on q and returns the matching rows.
 func (d *DB) Rows(ctx context.Context, q Query, l store.List) ([]store.Row, error) {
 	statement, args := d.List(l, d.selectList(l.Table))
 	return ListResult(l, func(t *store.Schema) ([]store.Row, error) { return d.scan(ctx, q, t, statement, args) })
@@ -185,8 +186,13 @@ func (d *DB) selectList(t *store.Schema) []string {
 // statements holds the SQL for one table.
 type statements struct {
 	read, insert, update, remove, add string
-	check                             string // UPDATE conditional on the expected row version
-	number                            string // INSERT that omits the auto-numbered column
+
+	// check is an UPDATE statement that changes the row only if it still has the expected version.
+	check string
+
+	// number is an INSERT statement that omits the auto-numbered column, so that the database assigns
+	// it.
+	number string
 }
 
 func (d *DB) table(t *store.Schema) *statements {
@@ -232,7 +238,7 @@ func (d *DB) table(t *store.Schema) *statements {
 	return s
 }
 
-// statementFor returns the statement and arguments for a write.
+// statementFor returns the INSERT, UPDATE or DELETE statement that applies w, and its arguments.
 func (d *DB) statementFor(w store.Write) (string, []any) {
 	s := d.table(w.Key.Table)
 	switch key := w.Key.Values(); {
@@ -330,8 +336,8 @@ type Preparer interface {
 	PrepareContext(ctx context.Context, statement string) (*sql.Stmt, error)
 }
 
-// Prepared is a Query that caches prepared statements. The cache is bounded because statements are
-// generated only from table declarations.
+// Prepared implements [Query] by preparing each SQL statement once and caching it. The cache needs
+// no eviction, because all statements are generated from a fixed set of table schemas.
 type Prepared struct {
 	On    Preparer
 	cache sync.Map // maps statement text to its prepared *sql.Stmt

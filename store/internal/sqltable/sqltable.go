@@ -15,20 +15,23 @@ type Dialect struct {
 	// Types maps each kind of store value to its SQL column type.
 	Types map[store.Kind]string
 
-	// Mark is the prefix of a numbered placeholder: "$" or "?".
+	// Mark is the prefix of a numbered SQL parameter: "$" for $1 in PostgreSQL, or "?" for ?1 in
+	// SQLite.
 	Mark string
 
 	// Prefix is prepended to table names, for example "retryproof.".
 	Prefix string
 
-	// Options is appended to CREATE TABLE, followed by MutableOptions if rows are updated.
+	// Options is SQL appended to every CREATE TABLE statement. MutableOptions is appended after it for
+	// tables whose rows are updated often.
 	Options, MutableOptions string
 
 	// Lock is appended to a SELECT to lock its rows.
 	Lock string
 
-	// Sequence is appended to the definition of a store.Columns.Sequence column, to number the rows
-	// that are inserted without it. If it is empty, the caller's values are stored.
+	// Sequence is the SQL clause that makes the database auto-number a store.Columns.Sequence column
+	// when an INSERT omits it. If it is empty, the database stores the values that the caller
+	// supplies.
 	Sequence string
 
 	// HexBlobs selects binary columns as hex text, so that decoding does not depend on PostgreSQL's
@@ -40,7 +43,8 @@ type Dialect struct {
 	Uninterruptible bool
 }
 
-// WithLibraryTables returns the tables that every store needs plus extra, without duplicates.
+// WithLibraryTables returns all of the library's own tables plus those in extra, without
+// duplicates.
 func WithLibraryTables(extra []*store.Schema) []*store.Schema {
 	var tables []*store.Schema
 	for _, t := range slices.Concat(retryproof.Tables(), extra, []*store.Schema{store.Identities}) {
@@ -176,7 +180,8 @@ func (d Dialect) Drop(tables []*store.Schema) (script string) {
 	return script
 }
 
-// Missing returns an error for the first step that has not been applied, or nil.
+// Missing returns an error that names the table, column or index of the first unapplied migration
+// step and carries hint as advice. It returns nil if all steps have been applied.
 func Missing(steps []Step, hint string) error {
 	for _, s := range steps {
 		if !s.Applied {

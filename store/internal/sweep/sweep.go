@@ -32,7 +32,8 @@ func (t Trigger) Request() {
 	}
 }
 
-// Serve calls f after each request, with a pause between calls, until ctx is canceled.
+// Serve calls f whenever [Trigger.Request] has been called, waiting at least pause between calls,
+// until ctx is canceled.
 func (t Trigger) Serve(ctx context.Context, pause time.Duration, f func()) {
 	for clock.System().Sleep(ctx, pause) == nil {
 		select {

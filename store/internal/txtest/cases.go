@@ -154,9 +154,9 @@ func unfinishedSavepoint(t *testing.T, fx Fixture) {
 	fx.Want(t, "[]", "[]")
 }
 
-// savepointWithOtherWrites tests writes made outside a nested transaction while it is open. On a
-// plain pool they would survive its rollback. Under a savepoint they cannot, so the rollback must
-// make the whole transaction fail.
+// savepointWithOtherWrites tests writes made outside a nested transaction while it is open. Rolling
+// back to its savepoint would silently undo them too, unlike with separate transactions, so that
+// rollback must make the whole transaction fail.
 func savepointWithOtherWrites(t *testing.T, fx Fixture) {
 	for _, write := range []func(context.Context) error{
 		func(ctx context.Context) error { return fx.Exec(ctx, Insert(2)) },

@@ -33,8 +33,9 @@ type service[T any] struct {
 	table string
 }
 
-// RunClient tests operations and subscriptions through the public API. fx.DB must be a
-// store.Transactor[T]. table is the name for a new application table.
+// RunClient tests external calls (retryproof.Operation) and event subscriptions through a
+// retryproof.Client. fx.DB must be a store.Transactor[T]. table is the name for a new application
+// table.
 func RunClient[T any](t *testing.T, fx Fixture, table string) {
 	columns := "id bigint PRIMARY KEY"
 	if !fx.ImmediateConstraints {
@@ -73,7 +74,7 @@ func (s service[T]) insertOrphan(ctx context.Context) error {
 	return s.Exec(ctx, "INSERT INTO "+s.table+" VALUES (-1, -2)")
 }
 
-// count returns the number of rows among the 100 IDs that start at first.
+// count returns the number of rows in the test table with IDs from first to first+99.
 func (s service[T]) count(t *testing.T, first int) (rows int) {
 	query := fmt.Sprintf("SELECT count(*) FROM %s WHERE id BETWEEN %d AND %d", s.table, first, first+99)
 	Must(t, s.Each(t.Context(), query, func(n int) error {
@@ -233,7 +234,7 @@ func (s service[T]) subscription(t *testing.T) {
 	s.wantRows(t, 500, 0)
 }
 
-// runUntil runs the client's background work until done reports true.
+// runUntil runs the retryproof.Client's background tasks until done reports true.
 func (s service[T]) runUntil(t *testing.T, done func() bool) {
 	t.Helper()
 	var wg sync.WaitGroup

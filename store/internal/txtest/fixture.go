@@ -27,8 +27,8 @@ type Tx struct {
 	Commit, Rollback func(ctx context.Context) error
 }
 
-// Fixture hides the difference between pgx and database/sql. Its database has empty orders and
-// Events tables.
+// Fixture gives the tests one interface to a store, whether it uses pgx or database/sql. Its
+// database has two empty tables: "orders" and [Events].
 type Fixture struct {
 	DB       store.DB
 	Transact func(context.Context, store.TxOptions, func(context.Context, Tx) error) error
@@ -89,7 +89,8 @@ func FromSQL(db store.Transactor[*sql.Tx], pool *sql.DB) Fixture {
 	}
 }
 
-// Execer adapts an Exec method by discarding its result.
+// Execer wraps an SQL exec function, such as sql.DB.ExecContext, in a function that takes only a
+// context and a statement and returns only the error.
 func Execer[R any](exec func(context.Context, string, ...any) (R, error)) func(context.Context, string) error {
 	return func(ctx context.Context, statement string) error {
 		_, err := exec(ctx, statement)
@@ -121,7 +122,7 @@ func (fx Fixture) Want(t *testing.T, orders, events string) {
 	}
 }
 
-// Insert returns a statement that inserts an order.
+// Insert returns an SQL statement that inserts a row with the given id into the orders test table.
 func Insert(id int) string { return fmt.Sprintf("INSERT INTO orders (id) VALUES (%d)", id) }
 
 // Publish inserts id into [Events] with Op.Deferred set, so the driver may hold the insert back

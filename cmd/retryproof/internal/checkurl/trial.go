@@ -11,7 +11,7 @@ import (
 )
 
 // Descriptions of what a server defect means for a customer, for the report's "impact" line.
-// Several experiments share them.
+// Several of the idempotency tests share them.
 const (
 	paidTwice   = "the customer pays twice"
 	notExecuted = "the customer sees success for a request that was not executed"
@@ -19,18 +19,18 @@ const (
 	wrongResult = "a client that lost the first response acts on a wrong or incomplete result"
 )
 
-// finding is a defect that an experiment observed in the server. An experiment returns nil if it
-// passed, a *finding, a *miscount for a wrong number of side effects, or any other error if it is
-// inconclusive.
+// finding is a defect that an idempotency test (an experiment) observed in the server. A test
+// returns nil if it passed, a *finding for a defect, a *miscount for a wrong number of side
+// effects, or any other error if it is inconclusive.
 type finding struct {
 	severity check.Severity
 	observed string
-	// impact is what the defect means for a customer. If it is empty, the report uses
-	// experiment.Impact.
+	// impact is what the server's defect means for a customer, such as "the customer pays twice".
+	// If it is empty, the report uses the failed test's default, experiment.Impact.
 	impact string
 
-	// altered is the part of a replay that differs from the first response, such as a field's path.
-	// It is empty for other findings.
+	// altered is the part of the response to a retry that differs from the first response, such as
+	// a JSON field's path. It is empty for other kinds of defect.
 	altered string
 }
 
@@ -58,25 +58,28 @@ func (m *miscount) excess() bool { return m.made > float64(m.want) }
 // when the counter is a sum of money.
 const tolerance = 1e-3
 
-// trial is one run of an experiment. It tracks the side effects that its requests should have.
+// trial is one run of an idempotency test (an experiment) against the server. It tracks the side
+// effects that its requests should have.
 type trial struct {
 	*prober
-	// patient is set when the experiment is repeated after a wrong count of side effects. It makes
-	// verify wait longer for them.
+	// patient is true if this run repeats a test that counted the wrong number of side effects. It
+	// makes verify wait longer for side effects to appear.
 	patient bool
 
-	// base is the side effect counter's total at the last reset. It is used only if side effects
-	// are counted by comparing totals (byTotal).
+	// base is the total that --count or --count-command reported when counting last restarted; side
+	// effects are measured as the increase over it. It is used only if they cannot be attributed to
+	// individual requests (byTotal).
 	base float64
-	// seen holds the side effects counted for each request, keyed by its {unique} value. The counts
-	// are used only if the counter can attribute side effects to requests (byRecord or byFilter).
+	// seen holds the number of side effects of each request, keyed by the random value that
+	// replaced the request's {unique} placeholder. The numbers are used only if side effects can be
+	// attributed to individual requests (byRecord or byFilter).
 	seen map[string]float64
-	// unread holds the {unique} values of the requests sent since the last successful verify, whose
-	// side effects must be counted again.
+	// unread lists the requests sent since the number of side effects was last verified, whose side
+	// effects must be counted again. Each is identified by the value of its {unique} placeholder.
 	unread []string
 	want   int
-	// records holds the record IDs that new requests have returned, to detect one that is returned
-	// twice.
+	// records holds the IDs of the records (such as orders) that the server has returned for new
+	// requests, to detect two different requests getting the same record.
 	records map[string]bool
 
 	warnings []*finding
@@ -89,7 +92,7 @@ func (t *trial) warn(impact, format string, args ...any) {
 	t.warnings = append(t.warnings, f)
 }
 
-// note adds a remark to the experiment's result about server behaviour that is unusual but correct.
+// note adds a remark to this test's result about server behaviour that is unusual but correct.
 func (t *trial) note(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(t.notes, text) {
 		t.notes = append(t.notes, text)
@@ -109,8 +112,8 @@ func (t *trial) reset(ctx context.Context) error {
 	return err
 }
 
-// watch makes the trial count any side effects of r, which it recognizes by r's {unique} value.
-// Unlike expect, it does not raise the expected number.
+// watch includes r's side effects in the observed count. They are recognized by the random value
+// that replaced r's {unique} placeholder. Unlike expect, it does not raise the expected count.
 func (t *trial) watch(r request) {
 	t.seen[r.unique] += 0
 	if !slices.Contains(t.unread, r.unique) {
@@ -118,14 +121,15 @@ func (t *trial) watch(r request) {
 	}
 }
 
-// expect records that a request should have one side effect.
+// expect records that r should cause exactly one side effect on the server, by raising the expected
+// total by one.
 func (t *trial) expect(r request) {
 	t.watch(r)
 	t.want++
 }
 
-// made returns the number of side effects since the last reset. The unit is the amount by which one
-// request changes the counter, so one execution counts as 1.
+// made returns the number of side effects observed on the server since the last reset. The raw
+// count is divided by the amount that one request adds to it, so one execution counts as 1.
 func (t *trial) made(ctx context.Context) (float64, error) {
 	switch t.counter.kind {
 	case noCounter:
@@ -161,7 +165,8 @@ func (t *trial) made(ctx context.Context) (float64, error) {
 	return sum / t.counter.step, nil
 }
 
-// verify waits for the expected side effects, and returns a *miscount if their number differs.
+// verify waits for the server to produce the expected number of side effects, and returns a
+// *miscount if it produces fewer or more.
 func (t *trial) verify(ctx context.Context, when string) error {
 	patience := t.shortWait()
 	if t.patient {
@@ -185,8 +190,8 @@ func (t *trial) verify(ctx context.Context, when string) error {
 	return nil
 }
 
-// excess waits briefly for delayed side effects. It returns the number counted since the last
-// reset, and whether that is more than the trial expects.
+// excess waits briefly for delayed side effects on the server. It returns the number counted since
+// the last reset, and whether that is more than the requests sent should have caused.
 func (t *trial) excess(ctx context.Context) (made float64, more bool, err error) {
 	if t.counter.kind == noCounter {
 		return 0, false, nil
@@ -203,7 +208,8 @@ func (t *trial) excess(ctx context.Context) (made float64, more bool, err error)
 	return made, made > float64(t.want)+tolerance, err
 }
 
-// create sends a new request, which must succeed and have one side effect.
+// create sends a request with a new idempotency key and returns an error unless it succeeds. It
+// raises the expected number of side effects on the server by one.
 func (t *trial) create(ctx context.Context, r request) (response, error) {
 	got, err := t.retry(ctx, r, t.wait())
 	if err != nil {
@@ -217,7 +223,8 @@ func (t *trial) create(ctx context.Context, r request) (response, error) {
 	return got, t.checkNew(r, got, "a request with a new key")
 }
 
-// checkNew verifies that the response to a new request is not that of an earlier one.
+// checkNew returns an error if the server responded to the new request r with the record that
+// belongs to an earlier request.
 func (t *trial) checkNew(r request, got response, when string) error {
 	if got.id != "" && t.records[got.id] {
 		return violation(notExecuted, "%s returned the record of another request: %s", when, got)
@@ -227,8 +234,8 @@ func (t *trial) checkNew(r request, got response, when string) error {
 	return t.checkOwner(r, got, when)
 }
 
-// checkOwner returns a finding if got, the response to r, contains the {unique} value of another
-// request of this trial instead of r's.
+// checkOwner returns an error if got, the response to r, belongs to another request of this test
+// run: it contains the random value of that request's {unique} placeholder instead of r's.
 func (t *trial) checkOwner(r request, got response, when string) error {
 	if !t.sample.mentions(t.sample.unique) || got.mentions(r.unique) {
 		return nil
@@ -243,7 +250,8 @@ func (t *trial) checkOwner(r request, got response, when string) error {
 	return nil
 }
 
-// replay retries a request that has succeeded, and compares the response with the first.
+// replay resends a request that has succeeded, and checks that the server's response matches first,
+// the original response.
 func (t *trial) replay(ctx context.Context, r request, first response, when string) error {
 	t.watch(r)
 	got, err := t.retry(ctx, r, t.shortWait())
@@ -265,7 +273,8 @@ func conventionHint(got response) string {
 	return " (if clients treat this response as success, pass its status to --success)"
 }
 
-// resolve retries a request with an unknown outcome until it succeeds.
+// resolve resends a request whose outcome is unknown until the server under test returns success.
+// It returns an error if that does not happen within the time limit patience.
 func (t *trial) resolve(
 	ctx context.Context, r request, when string, patience time.Duration,
 ) (response, error) {
@@ -302,9 +311,9 @@ func (t *trial) warnTemporary(got response, when string) {
 			"(if clients retry after this response, pass its status to --in-progress)", when, got)
 }
 
-// finish ends a trial by sending one more ordinary request and verifying the count of side effects.
-// That shows that --count or --count-command still works, and exposes duplicates that were still
-// waiting in the server's job queue.
+// finish ends a test run by sending one more ordinary request and verifying the number of side
+// effects on the server. That shows that --count or --count-command still counts them, and exposes
+// duplicates that were still waiting in the server's job queue.
 func (t *trial) finish(ctx context.Context) error {
 	if t.counter.kind == noCounter {
 		return nil

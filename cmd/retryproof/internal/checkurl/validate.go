@@ -17,7 +17,9 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 )
 
-// validate checks every setting and applies the defaults.
+// validate checks the description of the request to test and the checker's other settings, and
+// applies the defaults. literalFields are NAME=VALUE multipart form fields whose values are never
+// read from a file.
 func (r *recipe) validate(literalFields []string) error {
 	if err := r.validateRequest(); err != nil {
 		return err
@@ -306,8 +308,8 @@ func (r *recipe) validateExperiments() error {
 	return errors.Join(r.checkCodes("only", r.Only), r.checkCodes("skip", r.Skip))
 }
 
-// repeatsHeaders reports whether headers is not empty and the request already has all of them with
-// the same values.
+// repeatsHeaders reports whether adding headers would leave the request under test unchanged,
+// because it already has all of them with the same values. It is false if headers is empty.
 func (r *recipe) repeatsHeaders(headers map[string]string) bool {
 	merged := maps.Clone(r.Headers)
 	maps.Copy(merged, headers)
@@ -324,7 +326,7 @@ func (r *recipe) checkCodes(field string, codes []string) error {
 	return nil
 }
 
-// displayURL returns the URL without its user information.
+// displayURL returns the URL under test without any user name and password, for printing.
 func (r *recipe) displayURL() string {
 	if r.target.User == nil {
 		return r.URL

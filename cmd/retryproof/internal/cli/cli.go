@@ -29,7 +29,7 @@ type Output struct {
 	Stdout, Stderr io.Writer
 }
 
-// JSON prints a value on one line.
+// JSON writes v to standard output as one line of JSON.
 func (o Output) JSON(v any) error {
 	e := json.NewEncoder(o.Stdout)
 	e.SetEscapeHTML(false)
@@ -53,16 +53,16 @@ func (t Table) Row(cells ...any) { fmt.Fprintln(t, clip.Row(cells...)) }
 // MisuseError reports invalid flags or arguments. It results in exit code 2.
 type MisuseError struct{ error }
 
-// Misuse wraps a non-nil error in a MisuseError.
+// Misuse marks a non-nil error as caused by invalid flags or arguments (exit code 2).
 func Misuse(err error) error { return MisuseError{err} }
 
-// Misusef formats a MisuseError.
+// Misusef returns a [MisuseError] (invalid flags or arguments) with a formatted message.
 func Misusef(format string, args ...any) error { return Misuse(fmt.Errorf(format, args...)) }
 
 // InconclusiveError reports a check that neither passed nor failed. It results in exit code 3.
 type InconclusiveError struct{ error }
 
-// Inconclusivef formats an InconclusiveError.
+// Inconclusivef returns an [InconclusiveError] with a message formatted as by fmt.Errorf.
 func Inconclusivef(format string, args ...any) error {
 	return InconclusiveError{fmt.Errorf(format, args...)}
 }
@@ -85,7 +85,8 @@ var (
 	packages   = regexp.MustCompile(`\b(payments|retryproof|deadline): |\b(Gate)?Config\.`)
 )
 
-// InFlags rewrites a configuration error to name flags instead of Go fields and packages.
+// InFlags rewrites a configuration error for command-line users: it replaces Go field names with
+// their flags, such as Deadline with --deadline, and removes package prefixes.
 func InFlags(err error) error {
 	text := packages.ReplaceAllString(err.Error(), "")
 	return errors.New(fieldNames.ReplaceAllStringFunc(text, func(field string) string { return flagOf[field] }))

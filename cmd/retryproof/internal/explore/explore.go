@@ -50,7 +50,8 @@ type Report struct {
 	Hash string `json:"hash"`
 }
 
-// Run runs the simulations and prints a report. It returns an error if there is a violation.
+// Run runs the fault-injection simulations and prints a report. It returns an error if one of them
+// violates a guarantee, for example by charging a card twice.
 func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	if err := c.check(); err != nil {
 		return cli.Misuse(err)
@@ -89,7 +90,8 @@ func (c *Command) Help() string {
 		"leave some kind of fault or recovery untested."
 }
 
-// check rejects invalid values and flags that would be ignored.
+// check returns an error for an invalid flag value, or for a combination of flags in which one
+// would be ignored.
 func (c *Command) check() error {
 	switch {
 	case c.seeds() < 1:
@@ -116,7 +118,7 @@ func (c *Command) plan(seed uint64, mutants []sim.Mutant) sim.Plan {
 	return p
 }
 
-// seeds returns --seeds or its default.
+// seeds returns the number of simulations to run: --seeds, or 1000 by default.
 func (c *Command) seeds() int {
 	if c.Seeds == nil {
 		return 1000
@@ -124,9 +126,9 @@ func (c *Command) seeds() int {
 	return *c.Seeds
 }
 
-// cleanSummary returns the last line of a report that has no violations. If --without disabled a
-// safeguard, a violation was expected, so the line points that out and includes tried, which
-// describes what was simulated.
+// cleanSummary returns the report's last line for when no simulation violated a guarantee. If
+// --without disabled a safeguard, a violation was expected, so the line says that it was not found
+// in tried, a description of the simulations that ran.
 func (c *Command) cleanSummary(tried string) string {
 	if len(c.Without) == 0 {
 		return "no violations found"
@@ -241,9 +243,9 @@ func (c *Command) print(out cli.Output, r Report) error {
 	return err
 }
 
-// conclude prints an explanation of each violation and returns an error if there was any. It also
-// fails if 1000 or more payment simulations with all safeguards on never exercised some kind of
-// fault.
+// conclude prints an explanation for each simulation that violated a guarantee, and returns an
+// error if any did. It also returns an error for incomplete coverage: if some kind of fault never
+// occurred in 1000 or more payment simulations with all safeguards on.
 func (c *Command) conclude(out cli.Output, results []sim.Result, mutants []sim.Mutant, r Report) error {
 	if len(r.Violations) == 0 {
 		if missing := r.Counts.Missing(); len(missing) > 0 && r.Seeds >= 1000 && len(mutants) == 0 && !c.orders() {
@@ -282,8 +284,8 @@ func (c *Command) command(seed uint64) string {
 	return s
 }
 
-// explain reduces a failing simulation to the faults that its violation needs, and prints those
-// faults and a timeline of events.
+// explain minimizes a failing simulation: it removes injected faults for as long as a guarantee is
+// still violated. It prints the remaining faults and a timeline of events.
 func (c *Command) explain(out cli.Output, r sim.Result, mutants []sim.Mutant) error {
 	s := sim.Shrink(c.plan(r.Seed, mutants), r, 400)
 	faults, err := s.Faults()
@@ -318,8 +320,8 @@ func (c *Command) explain(out cli.Output, r sim.Result, mutants []sim.Mutant) er
 	return err
 }
 
-// exhaust implements --exhaustive: it injects each kind of fault at every call of fixed scenarios,
-// and prints the result.
+// exhaust implements --exhaustive: it simulates fixed payment, refund and failover scenarios,
+// trying each kind of fault at every I/O call in turn, and prints the result.
 func (c *Command) exhaust(ctx context.Context, out cli.Output, mutants []sim.Mutant) error {
 	began := time.Now()
 	e, err := sim.Exhaust(c.From, mutants, func(e sim.ExhaustiveResult) bool {

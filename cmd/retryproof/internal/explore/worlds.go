@@ -25,8 +25,8 @@ type Worlds struct {
 	}
 }
 
-// OpenWorlds opens the database named by --store. A simulation must not block, so the drivers are
-// configured to report a held lock as a conflict.
+// OpenWorlds opens the database at url (--store) for running simulations. A simulation must not
+// block, so the driver is configured to return a conflict error instead of waiting for a lock.
 func OpenWorlds(ctx context.Context, url string) (w Worlds, err error) {
 	switch {
 	case url == "memory":
@@ -84,7 +84,7 @@ func (w Worlds) runPlan(ctx context.Context, p sim.Plan) (sim.Result, error) {
 	return r, errors.Join(err, store.Empty(context.WithoutCancel(ctx), w.db, payments.Tables()))
 }
 
-// Close closes the store.
+// Close closes the database that the simulations run on, if there is one.
 func (w Worlds) Close() {
 	if w.db != nil {
 		_ = w.db.Close() // the database is empty, so nothing can be lost

@@ -78,7 +78,8 @@ func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q Op
 	return q, nil
 }
 
-// sizing holds the URL parameters "partitions" and "replicas". Zero selects the default.
+// sizing holds the queue's partition and replica counts, from the "partitions" and "replicas"
+// parameters of the broker URL. Zero selects the default.
 type sizing struct{ partitions, replicas int }
 
 // cutSizing removes the "partitions" and "replicas" parameters from url and returns their values.
@@ -148,7 +149,8 @@ func dialNATS(ctx context.Context, url, stream string, size sizing, log *slog.Lo
 	return openedNATS(q, q.Close), nil
 }
 
-// embeddedNATS starts a server that syncs every message to disk before it is acknowledged.
+// embeddedNATS starts an in-process NATS server that stores its data in dir, and connects to it.
+// The server syncs every message to disk before acknowledging it.
 func embeddedNATS(ctx context.Context, stream, dir string, log *slog.Logger) (OpenedQueue, error) {
 	server, err := embedded.Start(embedded.Config{Dir: dir, Logger: log})
 	if err != nil {

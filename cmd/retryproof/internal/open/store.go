@@ -29,7 +29,7 @@ type OpenedStore struct {
 	Kind string
 }
 
-// SchemaMode selects how missing tables are handled.
+// SchemaMode selects what [Store] does if the database lacks some of the required tables.
 type SchemaMode int
 
 const (

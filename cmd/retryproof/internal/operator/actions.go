@@ -12,7 +12,8 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
-// recheckCommand schedules an immediate status check at the payment provider.
+// recheckCommand implements "operator recheck", which makes the server query the payment provider
+// now for the outcome of a payment or refund.
 type recheckCommand struct {
 	paymentArg
 	Refund string `help:"Query the provider for the outcome of this refund, instead of the payment that it belongs to." placeholder:"ID"`
@@ -38,7 +39,8 @@ type resolveCommand struct {
 	Reason    string `help:"How you verified the outcome of the payment or refund. Stored as evidence with your name." required:""`
 }
 
-// Run sends the outcome that the operator verified to the server, and prints the updated payment.
+// Run sends the server the outcome of a payment or refund that an operator has verified manually,
+// and prints the updated payment.
 func (v *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	if strings.TrimSpace(v.Reason) == "" {
 		return cli.Misusef("--reason is empty: describe how you verified the outcome; it is stored as evidence")
@@ -66,7 +68,8 @@ type redriveCommand struct {
 	ID  string `arg:"" name:"ID" help:"ID of the dead letter or conflict, as listed by 'operator dead-letters'."`
 }
 
-// Run makes the server retry the dead letter, or dismiss the conflict, that has the given ID.
+// Run makes the server retry the failed event, message or webhook with the given ID. If the ID is
+// that of a conflict with the payment provider's records, the server dismisses it instead.
 func (r *redriveCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	if r.ID == "" {
 		return cli.Misusef("ID is empty: use an ID from operator dead-letters")

@@ -17,7 +17,7 @@ type listCommand struct {
 	cli.FormatFlag
 }
 
-// Run lists unresolved payments and refunds.
+// Run lists the payments and refunds that have no final outcome yet.
 func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	var list struct {
 		Unknown []struct {
@@ -69,7 +69,8 @@ type deadLettersCommand struct {
 	cli.FormatFlag
 }
 
-// Run lists dead letters and conflicts.
+// Run lists dead letters (failed events, messages and webhooks), and conflicts between the database
+// and the payment provider's records.
 func (p *deadLettersCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	var list struct {
 		DeadLetters []struct {
@@ -110,7 +111,7 @@ type findCommand struct {
 	cli.FormatFlag
 }
 
-// Run prints the payments that match the query.
+// Run prints the payments that match the search term, such as an order ID or an idempotency key.
 func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	var list struct {
 		Found []struct {
@@ -155,7 +156,7 @@ func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 // statusCommand implements "operator status", which prints the backlog of events and messages.
 type statusCommand struct{}
 
-// Run prints the server's backlog status as JSON.
+// Run prints, as JSON, the server's backlog of events and messages waiting to be sent or handled.
 func (*statusCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	text, err := c.call(ctx, http.MethodGet, "/operator/status", nil)
 	if err != nil {

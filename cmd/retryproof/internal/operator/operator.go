@@ -20,7 +20,8 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// Command groups the subcommands for inspection and manual intervention.
+// Command is "retryproof operator". Its subcommands inspect a running server's payments and dead
+// letters, and resolve them manually.
 type Command struct {
 	API         string             `name:"api" help:"Base URL of the payment service. The operator's bearer token is read from RETRYPROOF_OPERATOR_TOKEN." default:"http://127.0.0.1:8080"`
 	List        listCommand        `cmd:"" help:"List payments and refunds that have no final outcome yet."`
@@ -105,7 +106,8 @@ func (c *Command) call(ctx context.Context, method, path string, body any) ([]by
 	return nil, fmt.Errorf("operator: %s: %s", p.Code, p.Detail)
 }
 
-// callJSON is like call but also decodes the JSON response.
+// callJSON sends a request to the operator API and decodes the JSON body of its 200 response,
+// storing the result in into. It also returns the raw body.
 func (c *Command) callJSON(ctx context.Context, method, path string, body, into any) ([]byte, error) {
 	text, err := c.call(ctx, method, path, body)
 	if err != nil {

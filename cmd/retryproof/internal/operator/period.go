@@ -30,7 +30,8 @@ type reconcileCommand struct {
 	cli.FormatFlag
 }
 
-// period returns the half-open interval selected by the flags.
+// period returns the time range selected by --day, or by --from and --to. It includes from and
+// excludes to.
 func (r *periodFlags) period() (from, to time.Time, err error) {
 	if r.Day != "" && r.To == "" {
 		if from, err = time.Parse(time.DateOnly, r.Day); err != nil {
@@ -55,8 +56,8 @@ func (r *periodFlags) period() (from, to time.Time, err error) {
 	return from, to, err
 }
 
-// Run makes the server compare the period with the provider's records, and prints the differences.
-// It fails if any remains unresolved.
+// Run makes the server compare the payments and refunds of the selected period with the payment
+// provider's records, and prints the differences. It fails if any difference remains unresolved.
 func (r *reconcileCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	from, to, err := r.period()
 	if err != nil {
@@ -84,11 +85,12 @@ func (r *reconcileCommand) Run(ctx context.Context, c *Command, out cli.Output) 
 	return err
 }
 
-// replayCommand applies the payment and refund events of a period that the queue has lost.
+// replayCommand implements "operator replay". After the queue has lost data, it rebuilds the
+// payment and refund events of a given period and applies those that are missing.
 type replayCommand struct{ periodFlags }
 
-// Run makes the server rebuild the period's events from the payment records and apply those that
-// the queue lost. It prints how many were checked and applied.
+// Run makes the server rebuild the events of the selected period from its payment records, and
+// apply those that the queue lost. It prints how many events were checked and applied.
 func (r *replayCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	from, to, err := r.period()
 	if err != nil {
@@ -107,7 +109,8 @@ func (r *replayCommand) Run(ctx context.Context, c *Command, out cli.Output) err
 // be changed to the singular.
 var ones = regexp.MustCompile(`(: |, )1 (local record|difference)s`)
 
-// writeReconciled writes a summary line followed by a table of differences.
+// writeReconciled writes r, the result of comparing payments or refunds with the provider's
+// records: a line of counts labelled with what, then a table of the differences.
 func writeReconciled(w io.Writer, what string, r reconcile.Report) error {
 	var text bytes.Buffer
 	if err := r.WriteText(&text); err != nil {

@@ -19,7 +19,8 @@ type showCommand struct {
 	cli.FormatFlag
 }
 
-// Run prints the payment.
+// Run fetches the payment with the given ID from the server, and prints it with its refunds and
+// history.
 func (s *showCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	var p paymentView
 	text, err := c.callJSON(ctx, http.MethodGet, s.path(""), nil, &p)

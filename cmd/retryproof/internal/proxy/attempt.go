@@ -25,9 +25,9 @@ import (
 // the lease on the request's idempotency key.
 //
 // Neither a response nor a closed connection proves that the upstream has stopped working on the
-// request; only the end of upstream.deadline does. busyUntil is that time, and no instance sends
-// the request again before it. For the first attempt, it is computed from when the key was first
-// stored. A later attempt (a rerun) writes it to the database as markBusyUntil.
+// request. Only the end of its configured time limit, upstream.deadline, does. busyUntil is that
+// time, and no proxy instance resends the request before it. The first attempt computes it from
+// when the key was stored; a later attempt stores a new value in the database (markBusyUntil).
 type attempt struct {
 	*exchange
 	claim  *idempotency.Attempt
@@ -36,8 +36,12 @@ type attempt struct {
 	busyUntil time.Time
 	sentAt    time.Time
 	graphQL   bool
-	found     *idempotency.Response // result fetched from the upstream after forwarding failed
-	connected atomic.Bool           // true once the request may have reached the upstream
+
+	// found is the request's result, obtained by querying the upstream after forwarding ended in an
+	// error. It is nil if none was obtained.
+	found *idempotency.Response
+
+	connected atomic.Bool // true once the request may have reached the upstream
 }
 
 // serveAttempt is the handler that the idempotency middleware calls when it has no response to
@@ -56,8 +60,8 @@ func serveAttempt(w http.ResponseWriter, r *http.Request) {
 }
 
 // recover handles a client's retry of a request whose earlier outcome is unknown. It reports true
-// if the request may be sent to the upstream again. Otherwise it has responded, with the result
-// that the route's lookup found or with 503.
+// if the request may be sent to the upstream again. Otherwise it has responded, either with the
+// earlier result, found by querying the upstream, or with 503.
 func (a *attempt) recover(w http.ResponseWriter, r *http.Request) bool {
 	ctx, p := r.Context(), a.proxy
 	began := time.Now() // an empty result says nothing about work that ends after the lookup began
@@ -101,8 +105,9 @@ func (a *attempt) recover(w http.ResponseWriter, r *http.Request) bool {
 
 var errSendWindow = errors.New("the request was not sent, because recording it in the database and connecting to the upstream took too long")
 
-// send forwards the request once, on a new connection. The upstream could close a reused idle
-// connection just as the request is sent, which would look the same as a crash after it arrived.
+// send forwards the request to the upstream once, on a new connection. A reused connection could be
+// closed by the upstream just as the request is sent, and the proxy could not tell that from a
+// crash after the request arrived.
 func (a *attempt) send(w http.ResponseWriter, r *http.Request) {
 	a.sentAt = time.Now()
 	remaining := a.busyUntil.Sub(a.sentAt) - a.proxy.config.Upstream.Deadline
@@ -146,8 +151,8 @@ func (a *attempt) send(w http.ResponseWriter, r *http.Request) {
 // which it must finish the request. After that time the proxy may send the request again.
 const headerDeadline = "Idempotency-Deadline"
 
-// rewrite builds the request for the upstream. It adds the deadline header, and replaces the
-// client's idempotency key with a derived key that is unique across callers.
+// rewrite builds the request for the upstream. It adds the Idempotency-Deadline header, and
+// replaces the client's idempotency key with one derived from it that is unique across callers.
 func (a *attempt) rewrite(r *httputil.ProxyRequest) {
 	h := r.Out.Header
 	for _, name := range [...]string{idempotency.HeaderKey, "Connection", "Expect", "Upgrade"} {
@@ -251,7 +256,8 @@ func (a *attempt) relay(resp *http.Response) {
 // before it may be sent again. The upstream may still be working on it.
 const overduePeriods = 10
 
-// handleError responds when the upstream's response is missing or cannot be relayed.
+// handleError responds to the client when the upstream's response is missing or cannot be passed
+// on. It sends the request's result if querying the upstream finds it, and 503 otherwise.
 func (a *attempt) handleError(w http.ResponseWriter, r *http.Request, cause error) {
 	ctx, p := r.Context(), a.proxy
 

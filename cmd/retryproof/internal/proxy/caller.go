@@ -118,8 +118,8 @@ func (p *Proxy) digest(values []string) string {
 	return fmt.Sprintf("%s%x", secretPrefix, mac.Sum(nil)[:20])
 }
 
-// byForwardAuth returns an identifier that sends each request's headers to the configured
-// authentication endpoint, and reads the user's ID from the response.
+// byForwardAuth returns a function that identifies a request's caller. It sends the request's
+// headers to the configured authentication endpoint, and reads the user's ID from the response.
 func (p *Proxy) byForwardAuth(s forwardAuthSettings) identifier {
 	find := p.config.source.jsonPath("caller.forward_auth.select", s.Select)
 
@@ -180,8 +180,8 @@ func idOf(value any) string {
 	return ""
 }
 
-// byJWT returns an identifier that verifies each request's JWT and identifies the caller by its
-// claims (by default "sub"), which stay the same when the token is refreshed.
+// byJWT returns a function that verifies each request's JWT and identifies the caller by its claims
+// (by default "sub"), which stay the same when the token is refreshed.
 func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
 	methods := []string{"HS256", "HS384", "HS512"}
 	key := jwt.Keyfunc(func(*jwt.Token) (any, error) { return []byte(s.Secret), nil })

@@ -22,7 +22,8 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 )
 
-// Command runs the proxy.
+// Command holds the flags of "retryproof proxy", which runs a reverse proxy that deduplicates
+// requests by idempotency key.
 type Command struct {
 	Config string `help:"YAML configuration file; see docs/reference/proxy.md." placeholder:"FILE"`
 	Check  bool   `help:"Validate the configuration and exit, without connecting to the database or listening on a port."`
@@ -69,7 +70,8 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	return server.LimitShutdown(ctx, func() error { return s.run(ctx, out) })
 }
 
-// load returns the configuration from the file or the flags.
+// load returns the proxy's validated configuration, read from the --config file or, without one,
+// built from the other flags.
 func (c *Command) load() (config *Config, err error) {
 	switch {
 	case c.Config == "":

@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// Config is a validated configuration. docs/reference/proxy.md describes each setting.
+// Config is the proxy's validated configuration. docs/reference/proxy.md describes each setting.
 type Config struct {
 	settings
 
@@ -25,7 +25,7 @@ type Config struct {
 	secrets  []string // keys for hashing request fingerprints; see cli.FingerprintSecrets
 }
 
-// settings is the structure of the YAML file.
+// settings is the structure of the proxy's YAML configuration file.
 type settings struct {
 	Listen         string           `yaml:"listen"`
 	Store          string           `yaml:"store"`
@@ -156,7 +156,7 @@ func ParseConfig(name string, text []byte) (*Config, error) {
 
 var (
 	serviceName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,58}$`)
-	headerName  = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]+$") // a valid header or cookie name
+	headerName  = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]+$") // matches a valid header or cookie name
 	secretName  = regexp.MustCompile(`(?i)^authorization$|cookie|token|api-?key|secret|jwt`)
 )
 

@@ -46,8 +46,9 @@ type grantKey struct {
 	route        *route
 }
 
-// grants caches the upstream's CORS decisions, for responses that the proxy produces itself. An
-// expired entry is still used while the upstream is unreachable.
+// grants caches which browser origins the upstream allows, so that replays and the proxy's own
+// errors get the same CORS headers. An expired entry is still used while the upstream is
+// unreachable.
 type grants struct {
 	mu    sync.Mutex
 	cache map[grantKey]grant

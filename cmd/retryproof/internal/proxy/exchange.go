@@ -23,7 +23,10 @@ type exchange struct {
 
 	relayedStatus int  // status of the upstream's response to this request, or 0 if there is none
 	addedWait     bool // true if the proxy, not the client, set the "Prefer: wait" header
-	inProgress    bool // a duplicate's 409 is held back, for Write to send with the configured status
+
+	// inProgress is true if the response is the 409 for a duplicate of a request that is still
+	// running. WriteHeader does not send it, so that Write can use the configured status instead.
+	inProgress bool
 }
 
 type exchangeKey struct{}
@@ -99,16 +102,18 @@ func (x *exchange) endpoint() string {
 	return x.method + " " + host + x.path
 }
 
-// forwardedMark separates the Host from the X-Forwarded-Host in a stored endpoint, as in "POST
-// a.example|b.example/orders". It cannot occur in either name, because hostName escapes it.
+// forwardedMark separates the Host from the X-Forwarded-Host in the string that scopes an
+// idempotency key to an endpoint, as in "POST a.example|b.example/orders". It cannot occur in
+// either host name, because hostName escapes it.
 const forwardedMark = "|"
 
 func hostName(host string) string {
 	return url.PathEscape(strings.ToLower((&url.URL{Host: host}).Hostname()))
 }
 
-// WriteHeader implements http.ResponseWriter: it adds CORS headers and sends the status. It holds
-// back the 409 for a concurrent duplicate, which Write sends with the configured status instead.
+// WriteHeader implements http.ResponseWriter: it adds CORS headers and sends the status. The
+// exception is the 409 for a duplicate of a request that is still in progress: Write sends that
+// response, with the status configured in duplicates.status.
 func (x *exchange) WriteHeader(status int) {
 	if status < http.StatusOK {
 		x.ResponseWriter.WriteHeader(status)
@@ -131,9 +136,10 @@ func (x *exchange) WriteHeader(status int) {
 	}
 }
 
-// Write implements http.ResponseWriter. It gives the error for a concurrent duplicate the HTTP
-// status set in duplicates.status, and passes other bodies through. It relies on the idempotency
-// middleware calling WriteHeader first and writing an error body in one call.
+// Write implements http.ResponseWriter. If body is the error for a duplicate of a request still in
+// progress, Write sends it with the HTTP status configured in duplicates.status. Other bodies pass
+// through. It relies on the idempotency middleware calling WriteHeader first and writing an error
+// body in one call.
 func (x *exchange) Write(body []byte) (int, error) {
 	if !x.inProgress {
 		return x.ResponseWriter.Write(body)

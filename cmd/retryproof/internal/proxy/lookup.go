@@ -23,19 +23,27 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// lookup is the upstream query that finds the outcome of a request whose response was lost.
+// lookup is the query that the proxy sends to the upstream to find the outcome of a request whose
+// response was lost.
 //
-// Its result is used only after a failure, when a misconfigured lookup would cause a duplicate or
-// return another request's record. Both possible results are therefore verified. A record is
-// trusted only if the same query finds nothing for a key that was never sent. An empty result is
-// trusted only if the lookup has found requests that are known to have succeeded.
+// Its result is needed only after a failure, when a misconfigured lookup would cause a duplicate or
+// return another request's record. The proxy therefore tests ("verifies") both possible results. A
+// record is trusted only if the same query finds nothing for an idempotency key that was never
+// sent. An empty result is trusted only if the lookup has found requests known to have succeeded.
 type lookup struct {
 	lookupSettings
-	id   string // hash of the settings, so that a changed lookup is verified again
+
+	// id is a hash of the lookup query's settings. The proxy stores the results of testing the
+	// query under it, so a changed query is tested again.
+	id string
+
 	find *jsonpath.Path
 
 	verifying atomic.Bool
-	nextCheck atomic.Int64 // earliest time to verify the lookup again, in Unix nanoseconds
+
+	// nextCheck is the earliest time, in Unix nanoseconds, at which the proxy tests again that this
+	// upstream query finds a request known to have succeeded.
+	nextCheck atomic.Int64
 }
 
 var placeholder = regexp.MustCompile(`\{[^{}]*\}`)
@@ -69,8 +77,9 @@ func (c *Config) newLookup(at string, p pattern, s lookupSettings) *lookup {
 	}
 }
 
-// target returns the lookup's path and query, with {key} replaced by key and each of the route's
-// wildcards by its entry in values.
+// target returns the path and query of the request that asks the upstream for an outcome. In the
+// configured template, it replaces {key} with the idempotency key, and each route wildcard, such as
+// {id}, with its entry in values.
 func (l *lookup) target(key string, values map[string][]string) string {
 	fill := func(template string, escape func([]string) string) string {
 		return placeholder.ReplaceAllStringFunc(template, func(name string) string {
@@ -92,9 +101,9 @@ func (l *lookup) target(key string, values map[string][]string) string {
 // $.orders[0].
 var container = regexp.MustCompile(`^\$\.(\w+)[.\[]`)
 
-// record returns, as JSON, the upstream's record of a request (such as an order) from the decoded
-// body of a lookup response. It applies the select setting and takes the first element of a list.
-// It returns nil for an empty result.
+// record extracts the upstream's record of a request (such as an order) from value, the decoded
+// response to the proxy's lookup request, and returns it as JSON. It applies the JSONPath in
+// lookup.select and takes the first element of a list. It returns nil for an empty result.
 func (l *lookup) record(value any) ([]byte, error) {
 	// Otherwise a body such as {"error": "timeout"} would pass for an empty list.
 	if m := container.FindStringSubmatch(l.Select); m != nil {
@@ -133,10 +142,10 @@ func reportsError(value any) bool {
 	return failed && !present(object["id"])
 }
 
-// absence is the status and media type of a lookup response that means "no record", such as "404
-// text/html". Each kind must be verified separately before it is trusted. If a lookup normally
-// returns an empty list, a 404 may come from a router without backends or from an old version
-// without the endpoint, and proves nothing.
+// absence describes how the upstream reported "no record" when the proxy queried it for a request's
+// outcome: a status and media type, such as "404 text/html". Each form is tested separately before
+// it is trusted. If the upstream normally returns an empty list, a 404 may come from a router
+// without backends or from an old version without the endpoint, and proves nothing.
 type absence string
 
 func absenceOf(status int, header http.Header) absence {
@@ -144,21 +153,23 @@ func absenceOf(status int, header http.Header) absence {
 	return absence(fmt.Sprintf("%d %.64s", status, mediaType))
 }
 
-// subject returns the database key of the timestamp (markLookupPassed) at which this lookup last
-// passed verification. There is one key for each kind of empty response, given by none.
+// subject returns the database key that stores when this lookup (the upstream query for a request's
+// outcome) last passed its test. Each form of the upstream's "no record" response, given by none,
+// is tested separately and has its own key.
 func (l *lookup) subject(none absence) string { return l.id + " " + string(none) }
 
-// search runs a route's [lookup] for one request: it queries the upstream for the record that has
-// the request's derived idempotency key.
+// search finds out whether the upstream executed one request. Using the route's [lookup], it
+// queries for the record that has the idempotency key that the proxy sent with the request.
 type search struct {
 	proxy *Proxy
 	match
-	from *http.Request // client request whose host and credentials the query reuses
+	from *http.Request // the client's request; the upstream query reuses its host and credentials
 	key  string
 }
 
-// query sends the lookup request for key and returns the upstream's record as JSON. If there is
-// none, the record is nil and the [absence] identifies the kind of empty response.
+// query asks the upstream for its record of the request with the given idempotency key, and returns
+// it as JSON. If there is none, the record is nil and the [absence] describes the upstream's "no
+// record" response.
 func (s search) query(ctx context.Context, key string) ([]byte, absence, error) {
 	r, err := s.proxy.newSubrequest(ctx, s.from, s.lookup.target(key, s.values))
 	if err != nil {
@@ -201,9 +212,10 @@ var (
 		"check lookup.path and lookup.select, and that the upstream stores the idempotency key that it receives")
 )
 
-// run looks up the request at the upstream and returns a response built from its record, or nil if
-// there is none. After finding a record, it also queries a key that was never sent, and fails if
-// that finds one too. The [absence] describes the empty response to whichever query found nothing.
+// run queries the upstream for its record of the request and returns a response built from it, or
+// nil if there is none. After finding a record, it also queries an idempotency key that was never
+// sent, and fails if that finds a record too. The [absence] describes the "no record" response to
+// whichever query found nothing.
 func (s search) run(ctx context.Context) (*idempotency.Response, absence, error) {
 	record, none, err := s.query(ctx, s.key)
 	if record == nil {
@@ -224,9 +236,9 @@ func (s search) run(ctx context.Context) (*idempotency.Response, absence, error)
 	return &idempotency.Response{Status: s.lookup.Status, Header: header, Body: record}, none, nil
 }
 
-// decoy returns a key that was never sent, to test that a lookup really filters by key. It replaces
-// only the last characters of the request ID within key, so it also exposes an upstream that
-// compares only a prefix.
+// decoy returns an idempotency key that was never sent, to test that the upstream really filters by
+// key when it is queried for a request's outcome. It randomizes only the last characters of the
+// request ID within key, so it also exposes an upstream that compares only a prefix.
 func decoy(key string) string {
 	var noise [6]byte
 	_, _ = rand.Read(noise[:]) // never fails
@@ -235,8 +247,8 @@ func decoy(key string) string {
 	return key[:max(end-2*len(noise), 0)] + hex.EncodeToString(noise[:]) + key[end:]
 }
 
-// poll repeats the lookup with backoff until it finds the request's record. The last try is made at
-// the time until.
+// poll queries the upstream repeatedly, with backoff, until it finds the upstream's record of the
+// request. The last query is made at the deadline until.
 func (s search) poll(ctx context.Context, until time.Time) (*idempotency.Response, absence, error) {
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
 		remaining := time.Until(until)
@@ -254,20 +266,22 @@ func (s search) poll(ctx context.Context, until time.Time) (*idempotency.Respons
 }
 
 const (
-	// verifyInterval is how often each instance tests that a route's lookup finds a request known
-	// to have succeeded. The test is repeated because a new release of the upstream can break the
-	// lookup.
+	// verifyInterval is how often each proxy instance tests a route's lookup (the upstream query
+	// for a request's outcome), by checking that it finds a request known to have succeeded. The
+	// test is repeated because a new release of the upstream can break the lookup.
 	verifyInterval = 5 * time.Second
 
-	// distrustPeriod is how long a lookup's empty results stay untrusted after it fails
-	// verification. Only a verification that passes after this period restores trust, so a lookup
-	// that works only sometimes, as on a lagging replica, stays untrusted.
+	// distrustPeriod is how long the proxy disbelieves "no record" results from a route's lookup
+	// (the upstream query for a request's outcome) after the lookup fails a test. Only a test that
+	// passes after this period restores trust, so a lookup that works only sometimes, as on a
+	// lagging replica, stays untrusted.
 	distrustPeriod = 10 * time.Minute
 )
 
-// verifyLater checks in the background that the lookup finds a request that has just succeeded. The
-// record must appear by busyUntil, the upstream's deadline: after that, the proxy would take an
-// empty result as proof that the request had no effect, and send it again.
+// verifyLater tests the route's lookup (the upstream query for a request's outcome) in the
+// background, by checking that it finds a request that has just succeeded. The record must appear
+// by busyUntil, the request's deadline: after that, the proxy would take an empty result as proof
+// that a request had no effect, and send it again.
 func (s search) verifyLater(busyUntil time.Time) {
 	p, l := s.proxy, s.lookup
 	if time.Now().UnixNano() < l.nextCheck.Load() || !l.verifying.CompareAndSwap(false, true) {
@@ -299,9 +313,9 @@ func (s search) verifyLater(busyUntil time.Time) {
 	})
 }
 
-// distrust records in the database that the route's lookup returned a wrong result. No proxy
-// instance then resends requests on this route until the lookup passes verification again, at least
-// distrustPeriod later.
+// distrust records in the database that the route's lookup (the upstream query for a request's
+// outcome) returned a wrong result. No proxy instance then resends requests on this route until the
+// lookup passes a test again, at least distrustPeriod later.
 func (s search) distrust(ctx context.Context, cause error) {
 	p := s.proxy
 	if err := p.state.advance(ctx, markLookupFailed, s.lookup.id, time.Now()); err != nil {
@@ -313,9 +327,9 @@ func (s search) distrust(ctx context.Context, cause error) {
 		"until it is fixed, requests with an unknown outcome are not resent to the upstream", "route", s.text, "error", cause)
 }
 
-// verified reports whether an empty lookup result of the kind none can be trusted to mean that the
-// upstream has no record. The lookup must have passed verification with that kind of result, more
-// than distrustPeriod after its last failure.
+// verified reports whether the proxy can believe the upstream when a lookup request gets the "no
+// record" response described by none. The lookup must have passed a test that involved that form of
+// response, more than distrustPeriod after it last failed one.
 func (s search) verified(ctx context.Context, none absence) (bool, error) {
 	passedAt, err := s.proxy.state.get(ctx, markLookupPassed, s.lookup.subject(none))
 	if err != nil {
@@ -330,9 +344,9 @@ var errNeedsCaller = errors.New("this request's outcome stays unknown until the 
 	"to let the proxy query the upstream for the outcome in the background, " +
 	"give the route a lookup with credentials in lookup.headers")
 
-// recoverInBackground implements idempotency.External.Lookup: it runs the route's lookup to resolve
-// an unknown outcome whose client never retries. Callers' credentials are not stored, so if callers
-// are authenticated, the lookup needs its own in lookup.headers.
+// recoverInBackground implements idempotency.External.Lookup: it queries the upstream for the
+// unknown outcome of a request whose client never retries. Callers' credentials are not stored, so
+// if callers are authenticated, the query needs its own in the route's lookup.headers setting.
 func (p *Proxy) recoverInBackground(ctx context.Context, key, endpoint string) (*idempotency.Response, error) {
 	method, target, _ := strings.Cut(endpoint, " ")
 	slash := max(strings.IndexByte(target, '/'), 0)

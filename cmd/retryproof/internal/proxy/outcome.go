@@ -20,10 +20,10 @@ import (
 type outcome string
 
 const (
-	byStatus  outcome = ""          // idempotency.Middleware infers the outcome from the HTTP status
+	byStatus  outcome = ""          // no explicit outcome; the middleware infers it from the status
 	succeeded outcome = "succeeded" // the request took effect; its response is stored for replay
 	failed    outcome = "failed"    // the request failed for good; its response is stored for replay
-	rejected  outcome = "rejected"  // the request had no effect; its key is released for a retry
+	rejected  outcome = "rejected"  // the request had no effect and may run again on a retry
 	unknown   outcome = "unknown"   // the request may or may not have taken effect
 )
 
@@ -36,12 +36,16 @@ var reports = map[outcome]error{
 	unknown:   errors.New("the upstream's response is inconclusive: the request may have taken effect"),
 }
 
-// rule assigns an outcome to the responses that meet all of its conditions.
+// rule is one entry in a route's outcomes setting. It decides whether a request took effect if the
+// upstream's response matches its status and any Location and body conditions.
 type rule struct {
-	status   int
-	location string // a prefix of the path in the Location header
-	find     *jsonpath.Path
-	outcome  outcome
+	status int
+
+	// location, if set, limits the rule to responses whose Location header has this path prefix.
+	location string
+
+	find    *jsonpath.Path
+	outcome outcome
 }
 
 func (c *Config) newRule(at string, s ruleSettings) rule {
@@ -82,9 +86,10 @@ func (r rule) matches(result upstreamResult) bool {
 	return err == nil && slices.ContainsFunc(r.find.Select(value), present)
 }
 
-// classify returns the outcome of an upstream response. The first matching rule of the route
-// decides. Otherwise defaults cover the responses whose status can mislead, such as redirects,
-// timeouts and GraphQL errors with status 200.
+// classify decides from an upstream response whether the request took effect. The first of the
+// route's configured rules that matches decides. If none does, built-in defaults cover the
+// responses whose status can mislead, such as redirects, timeouts and GraphQL errors with status
+// 200.
 func classify(rules []rule, result upstreamResult) outcome {
 	for _, r := range rules {
 		switch {
@@ -111,9 +116,10 @@ func classify(rules []rule, result upstreamResult) outcome {
 	return byStatus
 }
 
-// classifyRedirect returns the outcome of a redirect. It is normally succeeded, as after a form
-// submission. It is rejected (the upstream's handler never ran) for a 301 to the request's own
-// path, and for a redirect to a login page that has that path as a parameter.
+// classifyRedirect decides from a redirect whether the request took effect. Normally it did, as
+// after a form submission, and the outcome is succeeded. In two cases the upstream's handler never
+// ran, and the outcome is rejected: a 301 to the request's own path, and a redirect to a login page
+// with that path in a query parameter.
 func classifyRedirect(result upstreamResult) outcome {
 	if result.location == nil {
 		return unknown
@@ -138,9 +144,9 @@ func classifyRedirect(result upstreamResult) outcome {
 	return succeeded
 }
 
-// isAmbiguousLogin reports whether a response redirects to a login page and matches no rule. Its
-// outcome is unclear: a sign-up form redirects there after it has succeeded, but Rails' Devise does
-// so instead of running the handler.
+// isAmbiguousLogin reports whether a response redirects to a login page and matches none of the
+// route's outcome rules. Such a request may or may not have run: a sign-up form redirects there
+// after it has succeeded, but Rails' Devise redirects there instead of running the handler.
 func isAmbiguousLogin(rules []rule, result upstreamResult) bool {
 	redirect := result.status >= http.StatusMultipleChoices && result.location != nil
 	return redirect && isLoginPage(result.location.Path) &&
@@ -153,8 +159,8 @@ func isLoginPage(path string) bool {
 }
 
 // classifyErrors returns the outcome of a 200 response: succeeded, unless the body is a GraphQL
-// error. GraphQL omits "data" only if execution never began, so the outcome is then rejected (no
-// effect). If "data" or all its fields are null, a mutation may have failed halfway, and the
+// error. If such an error has no "data" member, execution never began, and the outcome is rejected
+// (no effect). If "data" or all its fields are null, a mutation may have failed halfway, and the
 // outcome is unknown.
 func classifyErrors(result upstreamResult) outcome {
 	if !bytes.Contains(result.body, []byte(`"errors"`)) {
@@ -201,7 +207,8 @@ func isGraphQL(body []byte) bool {
 		(strings.Contains(request.Query, "{") || present(request.Extensions["persistedQuery"]))
 }
 
-// decodeJSON decodes one value and keeps its numbers exact.
+// decodeJSON decodes text, which must hold exactly one JSON value. Numbers become json.Number, so
+// that they lose no precision.
 func decodeJSON(text []byte) (value any, err error) {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber()

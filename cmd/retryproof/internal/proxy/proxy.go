@@ -24,7 +24,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Proxy is an http.Handler that forwards every request and deduplicates the configured routes.
+// Proxy is an http.Handler that forwards requests to the upstream service. On the configured
+// routes, it deduplicates them by idempotency key.
 type Proxy struct {
 	config  *Config
 	log     *slog.Logger
@@ -41,15 +42,15 @@ type Proxy struct {
 
 	warnings sync.Map // maps each warning's text to the *rate.Limiter that throttles its logging
 
-	mu         sync.Mutex // keeps spawn from starting a goroutine once Close has begun
+	mu         sync.Mutex // keeps background goroutines from starting once Close has begun
 	lifetime   context.Context
 	stop       context.CancelFunc
 	background sync.WaitGroup
 }
 
 // operationName is the name of the retryproof.Operation under which the proxy records forwarded
-// requests. It is part of every stored key and must not change. All routes share it, so that
-// editing a route does not discard that route's keys.
+// requests. Stored idempotency keys are scoped by it, so it must not change. All routes share it,
+// so that editing a route does not discard that route's keys.
 const operationName = "forward"
 
 const (
@@ -67,8 +68,8 @@ var metricHelp = map[string]string{
 	metricUnauthorized: "Proxied and admin requests rejected because of missing or invalid credentials.",
 }
 
-// New returns a proxy that stores its keys in db. Call [Proxy.Close] when it has served its last
-// request.
+// New returns a proxy that stores idempotency keys and responses in db. Call [Proxy.Close] when it
+// has served its last request.
 func New(config *Config, db store.DB, log *slog.Logger) (_ *Proxy, err error) {
 	p := &Proxy{
 		config:  config,
@@ -115,8 +116,8 @@ func New(config *Config, db store.DB, log *slog.Logger) (_ *Proxy, err error) {
 	return p, nil
 }
 
-// protect creates the library client, and the idempotency middleware that handles the deduplicated
-// routes.
+// protect sets up deduplication for the configured routes: it creates the retryproof.Client and the
+// idempotency middleware that their requests pass through.
 func (p *Proxy) protect() (err error) {
 	c := p.config
 	p.client, err = retryproof.New(store.Portable(p.state.db), retryproof.Config{
@@ -243,7 +244,7 @@ func (p *Proxy) warn(message string, args ...any) {
 	}
 }
 
-// spawn runs f in the background until Close.
+// spawn runs f in a goroutine. Close cancels f's context and waits for f to return.
 func (p *Proxy) spawn(f func(context.Context)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -253,8 +254,8 @@ func (p *Proxy) spawn(f func(context.Context)) {
 	}
 }
 
-// Close stops the proxy's background work (verifying lookups and refreshing JWT keys), and closes
-// idle connections to the upstream.
+// Close stops the proxy's background work (testing its queries for request outcomes, and refreshing
+// JWT keys), and closes idle connections to the upstream.
 func (p *Proxy) Close() {
 	p.mu.Lock()
 	p.stop()

@@ -18,7 +18,7 @@ type route struct {
 	anonymous   bool
 	optionalKey bool
 	rerun       bool
-	lookup      *lookup // upstream query that resolves unknown outcomes; nil if not configured
+	lookup      *lookup // queries the upstream for a request's outcome; nil if not configured
 	rules       []rule
 }
 

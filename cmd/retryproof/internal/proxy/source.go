@@ -23,8 +23,8 @@ import (
 // discard. A setting is named by its path, such as "routes[0].lookup.path".
 type source struct {
 	name   string
-	places map[string]string // where each setting was given: "FILE:LINE:COLUMN", or a flag
-	err    error             // the first decoding or validation error
+	places map[string]string // maps each setting's path to "FILE:LINE:COLUMN", or to its flag
+	err    error             // the first error from decoding or validating the configuration
 }
 
 func newSource(name string) *source { return &source{name: name, places: map[string]string{}} }
@@ -33,9 +33,9 @@ func index(path string, i int) string { return fmt.Sprintf("%s[%d]", path, i) }
 
 func (s *source) has(path string) bool { return s.places[path] != "" }
 
-// locate returns a setting's path prefixed with its position in the file, for error messages. A
-// setting that is not in the file gets its nearest parent's position. For one set by a flag, it
-// returns the flag.
+// locate returns "FILE:LINE:COLUMN: path" for the setting at path, to begin an error message. A
+// setting that is not in the file gets its nearest parent's position. For a setting given by a
+// flag, it returns the flag's name.
 func (s *source) locate(path string) string {
 	for at := path; at != ""; at = at[:max(strings.LastIndexAny(at, ".["), 0)] {
 		switch place := s.places[at]; {
@@ -48,7 +48,8 @@ func (s *source) locate(path string) string {
 	return strings.TrimSuffix(s.name+": "+path, ": ")
 }
 
-// wrap turns a problem with a setting into a usage error.
+// wrap returns err as a usage error, prefixed with the file position or flag of the setting at
+// path.
 func (s *source) wrap(path string, err error) error {
 	return cli.Misusef("%s: %w", s.locate(path), err)
 }
@@ -65,7 +66,8 @@ func (s *source) require(ok bool, path, format string, args ...any) {
 	}
 }
 
-// jsonPath parses an optional JSONPath (RFC 9535).
+// jsonPath parses text, the value of the setting at path, as a JSONPath (RFC 9535). It returns nil
+// if text is empty, and records a syntax error in s.err.
 func (s *source) jsonPath(path, text string) *jsonpath.Path {
 	if text == "" {
 		return nil
@@ -77,7 +79,8 @@ func (s *source) jsonPath(path, text string) *jsonpath.Path {
 
 var syntaxError = regexp.MustCompile(`^yaml: line (\d+): (.*)`)
 
-// decode fills in the settings that the file contains, and leaves the others unchanged.
+// decode parses the YAML configuration in text and sets the fields of into that it mentions. The
+// other fields keep their values. Any error is recorded in s.err.
 func (s *source) decode(text []byte, into *settings) {
 	var document, second yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
@@ -189,7 +192,8 @@ func (s *source) decodeScalar(path, text string, into reflect.Value) {
 
 var variable = regexp.MustCompile(`\$\{\w+\}`)
 
-// expand replaces each ${NAME} with that environment variable.
+// expand replaces each ${NAME} in text with the value of the environment variable NAME. An unset or
+// empty variable is recorded as an error in the setting at path.
 func (s *source) expand(path, text string) string {
 	return variable.ReplaceAllStringFunc(text, func(reference string) string {
 		name := strings.Trim(reference, "${}")

@@ -16,9 +16,15 @@ type mark struct {
 
 // The kinds of timestamps ([mark]) that the proxy instances share through the database.
 const (
-	markBusyUntil    = "busy_until"    // until when the upstream may be working on a request
-	markLookupPassed = "lookup_passed" // when a lookup last passed verification, per kind of empty response
-	markLookupFailed = "lookup_failed" // when a route's lookup last failed verification
+	markBusyUntil = "busy_until" // time until which the upstream may be running a request
+
+	// markLookupPassed is when a route's lookup (the upstream query for a request's outcome) last
+	// passed a test. One is stored for each form of the upstream's "no record" response.
+	markLookupPassed = "lookup_passed"
+
+	// markLookupFailed is when a route's lookup (the upstream query for a request's outcome) last
+	// returned a wrong result in a test.
+	markLookupFailed = "lookup_failed"
 )
 
 var marks = store.NewTable("proxy_marks", func(m *mark, c *store.Columns) {
@@ -42,8 +48,9 @@ type state struct {
 
 const stateTimeout = 5 * time.Second
 
-// get returns the shared timestamp of the given kind, such as markBusyUntil, for subject (a request
-// or lookup). It returns the zero time if there is none.
+// get returns a timestamp that the proxy instances share through the database, or the zero time if
+// there is none. kind selects its meaning, such as markBusyUntil, and subject identifies the
+// request or upstream lookup query that it is about.
 func (s state) get(ctx context.Context, kind, subject string) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
@@ -55,15 +62,17 @@ func (s state) get(ctx context.Context, kind, subject string) (time.Time, error)
 	return m.at, nil
 }
 
-// advance sets the stored timestamp for kind and subject to at, unless it is already later. It
-// ignores the cancellation of ctx, because it is also called just after a request has timed out.
+// advance moves the shared timestamp identified by kind and subject forward to at; it keeps a later
+// one. It ignores the cancellation of ctx, because it is also called just after a request has timed
+// out.
 func (s state) advance(ctx context.Context, kind, subject string, at time.Time) error {
 	_, err := s.advanceFrom(ctx, kind, subject, at, at)
 	return err
 }
 
-// advanceFrom atomically sets the stored timestamp for kind and subject to at, and reports true. If
-// the timestamp is later than limit, it changes nothing and reports false.
+// advanceFrom is a compare-and-set on the shared timestamp identified by kind and subject. If the
+// stored timestamp is later than limit, it changes nothing and reports false. Otherwise it stores
+// at and reports true.
 func (s state) advanceFrom(ctx context.Context, kind, subject string, limit, at time.Time) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stateTimeout)
 	defer cancel()

@@ -150,8 +150,8 @@ var notInherited = []string{
 	"X-Http-Method-Override", "X-Idempotency-Key", "X-Method-Override",
 }
 
-// newSubrequest returns a GET request with the host and credentials of from. target is
-// a path on the upstream or a URL.
+// newSubrequest returns a GET request that the proxy sends on its own behalf, with the host and
+// credentials of the client's request from. target is a path on the upstream, or a full URL.
 func (p *Proxy) newSubrequest(ctx context.Context, from *http.Request, target string) (*http.Request, error) {
 	onUpstream := strings.HasPrefix(target, "/")
 	if onUpstream {

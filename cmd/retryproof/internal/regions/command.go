@@ -54,7 +54,7 @@ func withDirectory(ctx context.Context, url string, fn func(region.Directory) er
 	return err
 }
 
-// find returns the named Region, or the zero Member.
+// find returns the entry in members for the Region with the given name, or the zero Member.
 func find(members []region.Member, name string) region.Member {
 	if i := slices.IndexFunc(members, func(m region.Member) bool { return m.Name == name }); i >= 0 {
 		return members[i]
@@ -211,8 +211,9 @@ func (c *moveCommand) Run(ctx context.Context, parent *Command, out cli.Output) 
 	})
 }
 
-// checkRegions returns an error if --from or --to is not a listed Region. Without --force, it also
-// does if the --to Region is not running, or if its URL leads to another Region or installation.
+// checkRegions returns an error if --from or --to is not a registered Region. Unless --force is
+// set, it also returns one if the --to Region is not running, or if the server at its URL belongs
+// to another Region or uses another database.
 func (c *moveCommand) checkRegions(ctx context.Context, d region.Directory) error {
 	members, err := d.Members(ctx)
 	if err != nil {
@@ -239,7 +240,8 @@ func (c *moveCommand) checkRegions(ctx context.Context, d region.Directory) erro
 	return nil
 }
 
-// each calls f for each merchant that the flags select.
+// each calls f for each merchant to move: those in --merchant, or all that are assigned to the
+// Region in --from.
 func (c *moveCommand) each(ctx context.Context, d region.Directory, f func(merchant string) error) error {
 	for _, merchant := range c.Merchant {
 		if err := f(merchant); err != nil {
@@ -258,9 +260,9 @@ func (c *moveCommand) each(ctx context.Context, d region.Directory, f func(merch
 	})
 }
 
-// move makes the Region "to" the merchant's home, the Region that handles its payments. It retries
-// with backoff, because the merchant's concurrent payments compete for the database row that
-// records the home.
+// move assigns the merchant to the Region (deployment) named to, which then handles its payments.
+// It retries with backoff, because the merchant's concurrent payments compete for the database row
+// that records the assignment.
 func move(ctx context.Context, d region.Directory, merchant, to string) error {
 	const retries, timeout = 20, 30 * time.Second
 

@@ -24,14 +24,16 @@ const (
 	stepTimeout       = 15 * time.Second
 )
 
-// Config describes the Region of a serve process.
+// Config describes the Region (one of several deployments that share a database) to which this
+// "retryproof serve" process belongs.
 type Config struct {
 	Name     string
 	Settings Settings
 	Logger   *slog.Logger
 }
 
-// Node is one serve process in a Region.
+// Node is one "retryproof serve" process in a Region, one of several deployments that share a
+// database.
 //
 // If a node finds that another Region has different settings or uses another database, it fails to
 // start. A node that is already running only logs the difference, so that one misconfigured process
@@ -52,12 +54,13 @@ type Node struct {
 	disagreements atomic.Int64
 }
 
-// heartbeat is this node's latest sign of life: the timestamp that it wrote to its Region's SeenAt
-// in the database, and the local time at which that write committed.
+// heartbeat is this process's latest sign of life. value is the timestamp that it wrote to the
+// database to show that its Region is running, and at is the local time when that write committed.
 type heartbeat struct{ value, at time.Time }
 
-// Admit returns an error unless a process with this configuration may join the Regions that the
-// database at url lists. It writes nothing, so it can run before the migrations.
+// Admit returns an error unless the database at url lists the Region (deployment) c.Name, and the
+// Regions that respond use the same database and settings. It writes nothing, so it can run at
+// startup before the schema migrations.
 func Admit(ctx context.Context, url string, c Config) error {
 	return withDirectory(ctx, url, func(d region.Directory) error {
 		n, err := NewNode(ctx, d.DB, c, func(context.Context) error { return nil })
@@ -73,8 +76,9 @@ func Admit(ctx context.Context, url string, c Config) error {
 	})
 }
 
-// RequireNone returns an error if any Region has ever run on db. It guards the start of a process
-// without --region, which would handle payments regardless of each merchant's home Region.
+// RequireNone returns an error if a server has ever run on db with --region. It keeps a server
+// without that flag from starting, because it would handle payments of merchants that are assigned
+// to other deployments (Regions).
 func RequireNone(ctx context.Context, db store.DB) error {
 	members, err := region.Directory{DB: db}.Members(ctx)
 	for _, m := range members {
@@ -85,9 +89,9 @@ func RequireNone(ctx context.Context, db store.DB) error {
 	return err
 }
 
-// NewNode returns the Node for this process, or an error if db does not list the Region c.Name.
-// checkAccount must return an error only on evidence that this process uses a different card
-// processor account than the rest of the installation.
+// NewNode returns the Node for this server process, or an error if the Region (deployment) c.Name
+// is not registered in db. checkAccount must return an error only on evidence that this process
+// uses a different card processor account than the other servers that share db.
 func NewNode(ctx context.Context, db store.DB, c Config, checkAccount func(context.Context) error) (*Node, error) {
 	n := &Node{
 		config:       c,
@@ -120,12 +124,12 @@ func (n *Node) reload(ctx context.Context) ([]region.Member, error) {
 // cached, and reloaded with every heartbeat.
 func (n *Node) Address(name string) string { return find(*n.members.Load(), name).URL }
 
-// Disagreements returns the number of configuration mismatches that the latest check found between
-// this node and the other Regions or the card processor account.
+// Disagreements returns the number of configuration mismatches found by the latest periodic check:
+// other Regions with a different database or settings, or a wrong card processor account.
 func (n *Node) Disagreements() int64 { return n.disagreements.Load() }
 
-// ServeHTTP responds with this Region's name, installation ID, settings and latest heartbeat as
-// JSON, for other Regions to compare with their own.
+// ServeHTTP responds with the name, installation (database) ID, settings and latest heartbeat of
+// this server's Region as JSON, for the other Regions (deployments) to compare with their own.
 func (n *Node) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	d := description{
 		Region:       n.config.Name,
@@ -143,9 +147,9 @@ func (n *Node) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	_ = json.NewEncoder(w).Encode(d) // fails only if the client has disconnected
 }
 
-// Join compares this node's database and settings with those of the other Regions, as [Admit] did
-// earlier, and starts the heartbeats. Call it once [Node.ServeHTTP] is reachable: if two Regions
-// start together, at least one of them then sees the other.
+// Join compares this server's database and settings with those of the other Regions (deployments),
+// as [Admit] did earlier, and starts writing heartbeats. Call it once [Node.ServeHTTP] is
+// reachable: if two Regions start together, at least one of them then sees the other.
 func (n *Node) Join(ctx context.Context) error {
 	n.serving.Store(true)
 
@@ -161,8 +165,8 @@ func (n *Node) Join(ctx context.Context) error {
 	return nil
 }
 
-// Tasks returns the node's background tasks: writing heartbeats, and periodically comparing its
-// configuration with that of the other Regions.
+// Tasks returns this server's background tasks: writing heartbeats to the database, and comparing
+// its configuration with that of the other Regions (deployments that share the database).
 func (n *Node) Tasks() []retryproof.Task {
 	return []retryproof.Task{
 		{Name: "region:heartbeat", RunOnce: n.beat, Interval: heartbeatInterval, Timeout: stepTimeout},
@@ -170,8 +174,8 @@ func (n *Node) Tasks() []retryproof.Task {
 	}
 }
 
-// beat writes the current time to the database to show that this Region is running (a heartbeat),
-// and reloads the list of Regions.
+// beat writes the current time to the database to show that this Region (deployment) is running,
+// and reloads the list of all Regions.
 func (n *Node) beat(ctx context.Context) (int, error) {
 	if !n.joined.Load() {
 		return 0, nil
@@ -200,8 +204,8 @@ func (n *Node) recheck(ctx context.Context) (int, error) {
 	return 0, err
 }
 
-// disagreement is a configuration mismatch between this node and another Region, or between its
-// card processor account and the installation's.
+// disagreement is a configuration mismatch: another Region (deployment) has a different database or
+// settings, or this server uses the wrong card processor account.
 type disagreement struct {
 	error
 	// foreign is true if the server at a Region's listed URL turned out to be a different Region,
@@ -209,9 +213,9 @@ type disagreement struct {
 	foreign bool
 }
 
-// check compares this node's database and settings with those of every Region that responds,
-// verifies the card processor account, and returns the mismatches. A Region that is down is
-// skipped; it makes the same comparison when it starts.
+// check compares this server's database and settings with those of every Region (deployment) that
+// responds, checks that it uses the right card processor account, and returns the mismatches. A
+// Region that is down is skipped; it makes the same comparison when it starts.
 func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 	before := *n.members.Load()
 	peers := make([]*description, len(before))
@@ -254,9 +258,10 @@ func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 	return found, nil
 }
 
-// cannotStart returns an error if any of the mismatches in found must keep this node from starting.
-// All of them do, with one exception: if this node's Region has run before, a listed URL that leads
-// to the wrong server is tolerated, so that one mistyped URL cannot block restarts.
+// cannotStart returns an error if any of the configuration mismatches in found must keep this
+// server from starting. All of them do, with one exception: if this server's Region has run before,
+// a Region whose registered URL leads to the wrong server is tolerated, so that one mistyped URL
+// cannot block restarts.
 func (n *Node) cannotStart(found []disagreement) error {
 	isNew := find(*n.members.Load(), n.config.Name).SeenAt.IsZero()
 	for _, d := range found {

@@ -20,18 +20,18 @@ import (
 // other Regions.
 const Path = "/region"
 
-// Settings maps the name of each setting that must be the same in all Regions to its value. The
-// values are served without authentication, so they must not be secret.
+// Settings holds, by name, the settings that must be the same in all Regions (deployments that
+// share a database). The values are served without authentication, so they must not be secret.
 type Settings map[string]string
 
-// description is the JSON that a Region serves at [Path], so that other Regions can check that it
-// uses the same database and settings.
+// description is the JSON that a Region (one deployment of the service) serves at [Path], so that
+// other Regions can check that it uses the same database and settings.
 type description struct {
 	Region       string                    `json:"region"`
 	Installation retryproof.InstallationID `json:"installation"`
 	Settings     Settings                  `json:"settings"`
-	// Heartbeat is the timestamp that the Region wrote to its database (as SeenAt) moments ago. If
-	// another Region reads an older one, the two use separate copies of the database.
+	// Heartbeat is a timestamp that the reporting Region wrote to its database moments ago. If
+	// another Region finds an older one in its own database, the two are using separate copies.
 	Heartbeat time.Time `json:"heartbeat,omitzero"`
 }
 
@@ -39,8 +39,8 @@ type description struct {
 // a Region that is down must not delay the start of another.
 const fetchTimeout = 3 * time.Second
 
-// NewTransport returns a transport for requests to other Regions. It drops connections that have
-// gone silent.
+// NewTransport returns a transport for requests to other Regions (deployments). It uses keep-alive
+// probes to detect and close connections that have stopped responding.
 func NewTransport() http.RoundTripper {
 	const probe = 5 * time.Second
 
@@ -83,7 +83,8 @@ func fetch(ctx context.Context, transport http.RoundTripper, m region.Member) (d
 	return d, nil
 }
 
-// is returns an error unless d describes the Region m of the given installation.
+// is checks that d, a server's report about itself, came from the expected server. It returns an
+// error unless d has the name of Region m and the installation (database) ID id.
 func (d description) is(m region.Member, id retryproof.InstallationID) error {
 	switch {
 	case d.Installation != id:
@@ -97,9 +98,9 @@ func (d description) is(m region.Member, id retryproof.InstallationID) error {
 	return nil
 }
 
-// agrees returns an error unless the Region m, which d describes, has the given settings and writes
-// to the same database as this process. m must have been read from that database after d was
-// fetched, so that it includes the heartbeat in d.
+// agrees returns an error unless the other Region m, which reported d about itself, has the given
+// settings and writes to the same database as this process. It checks the latter by looking for d's
+// heartbeat timestamp in m, so m must have been read from the database after d was fetched.
 func (d description) agrees(m region.Member, settings Settings) error {
 	if m.SeenAt.Before(d.Heartbeat) {
 		return fmt.Errorf("this database lacks the latest commits of Region %s, "+

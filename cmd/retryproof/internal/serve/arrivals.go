@@ -20,8 +20,8 @@ type arrivalFlags struct {
 	MaxWait        time.Duration `name:"max-wait" help:"Reject requests that have waited longer than this since a load balancer received them, according to --arrival-header. With 0, only --deadline applies." default:"0"`
 }
 
-// openArrivals makes each request's deadline start when a load balancer received it, if
-// --trusted-proxies and --arrival-header are set.
+// openArrivals makes each request's time limit (--deadline) count from when a load balancer
+// received the request. It does nothing unless --trusted-proxies and --arrival-header are set.
 func (s *service) openArrivals(context.Context) error {
 	f := s.flags
 	if len(f.TrustedProxies) == 0 && f.ArrivalHeader == "" {

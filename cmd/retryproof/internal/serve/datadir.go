@@ -65,7 +65,8 @@ func lastDatabase(data string) string {
 	return string(path)
 }
 
-// markStarted records that the database has been initialized, if it is an SQLite file.
+// markStarted writes the SQLite database's path to a marker file in the data directory, so that a
+// later start can detect that the database was lost. It does nothing for other kinds of database.
 func markStarted(data, store string) error {
 	path, ok := databasePath(data, store)
 	if !ok || lastDatabase(data) == path {

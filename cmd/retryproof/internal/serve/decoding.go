@@ -16,8 +16,9 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// slot returns the configuration of the PostgreSQL replication slot for --totals decoding. Its name
-// includes the installation ID, because slot names are global to a PostgreSQL server.
+// slot returns the configuration of the PostgreSQL replication slot from which merchants' daily
+// totals are computed with --totals=decoding. The slot's name includes the database's random
+// installation ID, because slot names are global to a PostgreSQL server.
 func (s *service) slot() pglog.Config {
 	return pglog.Config{
 		URL:  cmp.Or(s.flags.DecodingURL, s.flags.Store),
@@ -25,9 +26,9 @@ func (s *service) slot() pglog.Config {
 	}
 }
 
-// openDecoding makes the merchants' daily totals read ledger postings through PostgreSQL logical
-// decoding. Every process monitors the replication slot, even one that is not currently running the
-// totals job.
+// openDecoding sets up PostgreSQL logical decoding as the source of the ledger postings from which
+// merchants' daily totals are computed. Every process monitors the replication slot, even one that
+// is not currently computing the totals.
 func (s *service) openDecoding(ctx context.Context) error {
 	slot := s.slot()
 	source, err := pglog.NewSource(slot)
@@ -57,8 +58,9 @@ func (s *service) openDecoding(ctx context.Context) error {
 	return nil
 }
 
-// sameDatabase returns an error unless --decoding-url (slot) and --store lead to the same database.
-// Another database's ledger postings would corrupt the daily totals.
+// sameDatabase returns an error unless slot (from --decoding-url) and store (from --store) connect
+// to the same database. Another database's ledger postings would corrupt the merchants' daily
+// totals.
 func sameDatabase(ctx context.Context, slot, store pglog.Config) error {
 	got, err := slot.Database(ctx)
 	want, storeErr := store.Database(ctx)
@@ -69,7 +71,8 @@ func sameDatabase(ctx context.Context, slot, store pglog.Config) error {
 		got, want)
 }
 
-// warnUnusedSlot logs a warning if a replication slot remains after decoding was turned off.
+// warnUnusedSlot logs a warning if the PostgreSQL replication slot of an earlier run with
+// --totals=decoding still exists. An unread slot retains WAL until the disk is full.
 func (s *service) warnUnusedSlot(ctx context.Context) {
 	config := s.slot()
 	if slot, err := config.Inspect(ctx); err == nil && slot.Status != "" {
@@ -81,35 +84,37 @@ func (s *service) warnUnusedSlot(ctx context.Context) {
 // ledgerSchema is the PostgreSQL schema that holds the payment service's tables.
 const ledgerSchema = "retryproof"
 
-// staleAfter is the age beyond which a ledger posting read from the WAL is ignored, and the table
-// of postings not yet in the daily totals is scanned instead. An idle replication slot can return
-// old postings that the totals already include because they were recounted from the ledger. A
-// recount does not record posting IDs for deduplication, so they would be counted twice.
+// staleAfter is the age beyond which a ledger posting read from the write-ahead log is ignored; the
+// table of postings not yet in the merchants' daily totals is scanned instead. While the
+// replication slot was idle, the totals may have been recomputed from the ledger. They would then
+// include an old posting without recording its ID, and it would be counted twice.
 const staleAfter = time.Minute
 
-// walSource feeds the daily totals job with ledger postings. It reads inserts into the ledger's
-// changes table from PostgreSQL's write-ahead log (WAL).
+// walSource supplies ledger postings to the job that computes merchants' daily totals. Each posting
+// is also inserted into a changes table, and walSource reads those inserts from PostgreSQL's
+// write-ahead log (WAL).
 //
-// A row is deleted from that table once a checkpoint of the totals includes it, so the table always
-// holds the postings that are not yet counted. It is scanned at each start, to cover postings made
-// while no replication slot existed. A posting read from both the table and the WAL is deduplicated
-// by its Ref.
+// A row is deleted from that table once the saved totals include it, so the table always holds the
+// postings that are not yet counted. It is scanned at each start, to cover postings made while no
+// replication slot existed. A posting read from both the table and the WAL is deduplicated by its
+// Ref.
 type walSource struct {
 	source *pglog.Source
 	list   *ledger.Feed
 	log    *slog.Logger
 	clock  clock.Clock
-	// at is the WAL position read so far. lost is the position that Seek could not resume from,
-	// which made it recreate the replication slot. lost may be a position on another server, so
-	// Confirm never passes it to the new slot.
+	// at is the position in the write-ahead log that has been read so far. lost is the last
+	// position that the replication slot could not resume from, which made Seek recreate the slot.
+	// lost may come from another PostgreSQL server, so Confirm never passes it to the new slot.
 	at, lost stream.Position
-	// listing is true while Read scans the table of uncounted postings instead of reading the WAL.
+	// listing is true while Read scans the table of ledger postings not yet in the merchants' daily
+	// totals, instead of reading PostgreSQL's write-ahead log.
 	listing bool
 }
 
-// Seek implements stream.Source: it resumes at a WAL position and starts a scan of the table of
-// ledger postings not yet in the daily totals. If the replication slot no longer has that position,
-// Seek recreates the slot.
+// Seek implements stream.Source: it resumes reading the write-ahead log at the given position, and
+// starts a scan of the table of ledger postings not yet in the merchants' daily totals. If the
+// replication slot no longer has that position, Seek recreates the slot.
 func (d *walSource) Seek(ctx context.Context, at stream.Position) error {
 	d.at = at
 	d.rescan()
@@ -133,9 +138,9 @@ func (d *walSource) rescan() {
 	d.listing = true
 }
 
-// Read implements stream.Source: it returns up to limit ledger postings for the daily totals. They
-// come from the table of uncounted postings while a scan of it is in progress, and otherwise from
-// the WAL.
+// Read implements stream.Source: it returns up to limit ledger postings to add to the merchants'
+// daily totals. They come from the table of postings not yet in those totals while a scan of it is
+// in progress, and otherwise from PostgreSQL's write-ahead log.
 func (d *walSource) Read(ctx context.Context, limit int) (out []stream.Event[payments.Movement], _ stream.Position, _ error) {
 	add := func(c *ledger.Change) {
 		out = append(out, stream.Event[payments.Movement]{
@@ -172,9 +177,9 @@ func (d *walSource) Read(ctx context.Context, limit int) (out []stream.Event[pay
 	return out, at, err
 }
 
-// Confirm implements stream.Source. Once a checkpoint of the daily totals includes the postings
-// read so far, it deletes them from the table of uncounted postings, and lets PostgreSQL discard
-// the WAL up to at.
+// Confirm implements stream.Source. It is called once the saved daily totals of the merchants
+// include every ledger posting read so far. It deletes those postings from the table of pending
+// ones, and lets PostgreSQL discard its write-ahead log up to the position at.
 func (d *walSource) Confirm(ctx context.Context, at stream.Position) error {
 	if err := d.list.Confirm(ctx); err != nil || at == d.lost {
 		return err
@@ -182,8 +187,8 @@ func (d *walSource) Confirm(ctx context.Context, at stream.Position) error {
 	return d.source.Confirm(ctx, at)
 }
 
-// SetFence sets a check that must pass before counted postings are deleted from the ledger's
-// changes table. The payment service uses it to confirm that the checkpoint that counted them still
-// exists. A failover can lose both that checkpoint and the replication slot, which leaves the table
-// as the only source of those postings.
+// SetFence sets a check that must pass before postings are deleted from the table of ledger
+// postings not yet in the merchants' daily totals. The payment service's check is that the saved
+// totals (the checkpoint) that include those postings still exist. A database failover can lose
+// both that checkpoint and the replication slot, leaving the table as the postings' only source.
 func (d *walSource) SetFence(fence func(*store.Tx) error) { d.list.SetFence(fence) }

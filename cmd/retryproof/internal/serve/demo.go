@@ -20,8 +20,9 @@ import (
 // demoOpening holds the demo merchants' opening balances in cents.
 var demoOpening = map[string]int64{"m1": 12_000, "m2": 0}
 
-// mountDemo registers the demo's fault controls and provider emulators. The payment emulator is
-// also mounted at /v1/ because Stripe's clients require a base URL without a path.
+// mountDemo registers the demo's HTTP endpoints: failure simulations, fault injection and the
+// emulated payment and push providers. The payment emulator is also mounted at /v1/ because
+// Stripe's clients require a base URL without a path.
 func (s *service) mountDemo(mux *http.ServeMux) {
 	o := &s.emulators
 	mux.HandleFunc("GET /story/branches", listStory)
@@ -44,8 +45,8 @@ func (s *service) mountDemo(mux *http.ServeMux) {
 	}
 }
 
-// requireSameOrigin rejects cross-site requests and non-loopback hosts, because the demo has public
-// tokens and unauthenticated fault injection.
+// requireSameOrigin rejects cross-site requests and non-loopback hosts, because the demo has
+// publicly known bearer tokens and unauthenticated fault injection.
 func requireSameOrigin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !cli.Loopback((&url.URL{Host: r.Host}).Hostname()) || isCrossSite(r) {
@@ -124,7 +125,8 @@ func (s *service) serveFaults(core *pspemulator.Core) http.Handler {
 	})
 }
 
-// setFaults replaces the emulator's injected faults.
+// setFaults replaces the faults injected into the emulated payment provider with those enabled in
+// f. A slow charge takes one second longer than deadline.
 func setFaults(core *pspemulator.Core, f phoneFaults, deadline time.Duration) error {
 	core.ClearFaults()
 	var faults []pspemulator.Fault

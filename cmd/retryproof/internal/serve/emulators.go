@@ -20,15 +20,15 @@ type emulators struct {
 	// webhooks is the URL that receives the payment emulator's webhooks.
 	webhooks     string
 	wakeWebhooks worker.Signal
-	// core is the payment emulator, and pspControl and pspAPI are its HTTP handlers; all are nil
-	// with a real provider. pspControl allows fault injection without an API key; pspAPI always
-	// requires one. sharedKey is true if that key came from STRIPE_API_KEY, so other processes can
-	// use it.
+	// core is the emulated payment provider, and pspControl and pspAPI are its HTTP handlers; all
+	// are nil with a real provider. pspControl allows fault injection without an API key; pspAPI
+	// always requires one. sharedKey is true if that key came from STRIPE_API_KEY instead of being
+	// random, so that other processes can call the emulator too.
 	core               *loader[*pspemulator.Core]
 	pspControl, pspAPI http.Handler
 	sharedKey          bool
-	// phones is the push emulator, or nil if it is not in use. webPushKey is the public VAPID key,
-	// or empty unless Web Push is enabled.
+	// phones is the emulated push notification provider, or nil if it is not in use. webPushKey is
+	// the public VAPID key that browsers subscribe with, or empty unless Web Push is enabled.
 	phones     *loader[*pushemulator.Emulator]
 	webPushKey string
 }
@@ -54,7 +54,7 @@ func (o *emulators) wait(ctx context.Context) error {
 
 // loader holds a provider emulator that is being restored in the background from its saved state.
 type loader[T any] struct {
-	ready  chan struct{} // closed once value or err is set
+	ready  chan struct{} // closed when loading ends, after value or err is set
 	cancel context.CancelFunc
 	value  T
 	err    error
@@ -72,14 +72,14 @@ func startLoader[T any](ctx context.Context, read func(context.Context) (T, erro
 	return c
 }
 
-// stop cancels loading and waits for it to return.
+// stop cancels the loading of the emulator's saved state, and waits for its goroutine to exit.
 func (c *loader[T]) stop() error {
 	c.cancel()
 	<-c.ready
 	return nil
 }
 
-// loaded reports whether loading has succeeded.
+// loaded reports, without blocking, whether the emulator's saved state has loaded successfully.
 func (c *loader[T]) loaded() bool {
 	select {
 	case <-c.ready:
@@ -103,7 +103,8 @@ func (c *loader[T]) wait(ctx context.Context) error {
 	}
 }
 
-// handler serves the emulator once it has loaded, and the fallback until then.
+// handler returns a handler that calls fallback until the emulator has loaded its saved state, and
+// from then on the handler that newHandler creates for the emulator.
 func (c *loader[T]) handler(newHandler func(T) http.Handler, fallback http.HandlerFunc) http.Handler {
 	made := sync.OnceValue(func() http.Handler { return newHandler(c.value) })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

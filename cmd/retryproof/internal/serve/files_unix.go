@@ -31,7 +31,8 @@ func private(mode os.FileMode, own bool) bool {
 }
 
 // lockDir locks the data directory until the returned function is called or the process exits. The
-// emulators' files in it allow only one writer: two processes would not see each other's charges.
+// provider emulators' state files in it allow only one writer: two processes would not see each
+// other's charges.
 func lockDir(dir string) (func() error, error) {
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {

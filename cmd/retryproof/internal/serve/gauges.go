@@ -27,8 +27,9 @@ func gauge[T any](m *promMetrics, name string, read func(context.Context) (T, er
 	})
 }
 
-// watchStore registers the library's metrics, and gauges for how far the daily totals and the
-// comparisons with the provider's records are behind.
+// watchStore registers the metrics of the retryproof client. It also adds gauges for the lag of two
+// kinds of background job: computing merchants' daily totals, and comparing the database with the
+// payment provider's records.
 func watchStore(m *promMetrics, client *retryproof.Client[*store.Tx], db store.DB) error {
 	age := func(at time.Time) float64 {
 		if at.IsZero() {
@@ -59,7 +60,8 @@ func watchQueue(m *promMetrics, q open.OpenedQueue) {
 	}
 }
 
-// watchConsumer registers the consumer lag gauge.
+// watchConsumer registers the gauge for how long messages wait in the queue before the payment
+// service receives them.
 func watchConsumer(m *promMetrics, system *payments.System) {
 	lag := func(context.Context) (time.Duration, error) { return system.ConsumerLag(), nil }
 	gauge(m, "retryproof_consumer_lag_seconds", lag, time.Duration.Seconds)

@@ -19,7 +19,8 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// openProcessor connects to the Stripe-compatible API in --psp, or starts the emulator.
+// openProcessor connects to the payment provider: the Stripe-compatible API at the URL in --psp or,
+// without a URL, a built-in emulator that it starts.
 func (s *service) openProcessor(ctx context.Context) error {
 	config := stripe.Config{
 		BaseURL:       s.flags.PSP,
@@ -128,10 +129,10 @@ func (s *service) deliverWebhooks(ctx context.Context) error {
 	return nil
 }
 
-// checkEmulatorAccount rejects a database whose payments were charged by a different emulator. An
-// emulator that lost its saved state (psp.db) has no idempotency keys, so recovery would charge
-// cards again. The check compares a random account ID, which is stored in psp.db so that it is lost
-// along with the keys.
+// checkEmulatorAccount returns an error if the payments in db were charged by a different instance
+// of the emulated payment provider. An emulator that lost its state file (psp.db) has no
+// idempotency keys, so retried charges would run again. The check compares a random account ID,
+// which is stored in psp.db so that it is lost along with the keys.
 func checkEmulatorAccount(ctx context.Context, db store.DB, core *pspemulator.Core, dir string) error {
 	if core.Account() == "" {
 		if err := core.OpenAccount(ctx, entropy.Token(entropy.System())); err != nil {

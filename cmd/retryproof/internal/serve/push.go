@@ -26,8 +26,9 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// pushProviders maps --push names to their constructors. By default smtp resends an email whose
-// outcome is unknown, because a duplicate receipt is better than none.
+// pushProviders maps each notification provider name in --push to the provider's constructor. By
+// default the smtp provider resends an email that may already have been sent, because a duplicate
+// payment receipt is better than none.
 var pushProviders = map[string]func(o *emulators, s *secrets) (delivery.Channel, error){
 	"apns": func(_ *emulators, s *secrets) (delivery.Channel, error) {
 		c, err := apns.New(apns.Config{
@@ -160,8 +161,8 @@ func withPolicies(channel delivery.Channel, name string, policies map[string]str
 	return channel
 }
 
-// openPush opens the notification providers. Those that address recipients by user ID are called
-// directly; the others are called for each registered device.
+// openPush opens the notification providers in --push. Those that address recipients by user ID are
+// called once per notification; the others once for each of the user's registered devices.
 func (s *service) openPush(ctx context.Context) error {
 	names := s.flags.Push
 	if len(names) == 0 && s.tokens.demo {
@@ -213,8 +214,8 @@ func (s *service) openPush(ctx context.Context) error {
 	return err
 }
 
-// userProvider adapts a notify.Sender, which sends to a user ID as the push emulator does, to the
-// provider interface that a delivery.Channel requires.
+// userProvider adapts a notify.Sender, such as the push emulator's client, to the provider
+// interface of a delivery.Channel. Such a sender addresses a user ID rather than a device.
 type userProvider struct{ notify.Sender }
 
 func (p userProvider) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {

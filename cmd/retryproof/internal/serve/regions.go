@@ -23,8 +23,9 @@ type regionFlags struct {
 	Routing string `help:"What to do with a payment or refund whose merchant is assigned to another Region (deployment of this service): forward it there, redirect (307), reject (409 with that Region's URL), or local (merchants are not assigned; any Region serves them)." enum:"forward,redirect,reject,local" name:"cross-region" default:"forward"`
 }
 
-// routings maps each --cross-region value to the handling of requests that arrive outside the
-// merchant's home Region. "local" is absent, because with it any Region serves any merchant.
+// routings maps each --cross-region value to what a server does with a request whose merchant is
+// assigned to another Region (deployment). "local" is absent, because with it any Region serves any
+// merchant.
 var routings = map[string]region.Routing{
 	"forward":  region.Forward,
 	"redirect": region.Redirect,
@@ -49,7 +50,7 @@ func (c *Command) regionConfig(log *slog.Logger) regions.Config {
 }
 
 // admitRegion returns an error if this server's database or settings differ from those of the other
-// Regions. It runs at startup, before anything is written.
+// Regions (deployments of the service). It runs at startup, before anything is written.
 func (c *Command) admitRegion(ctx context.Context, log *slog.Logger) error {
 	switch {
 	case c.Region != "":
@@ -69,7 +70,8 @@ func (s *service) requireRegion(ctx context.Context) error {
 	return regions.RequireNone(ctx, s.store.DB)
 }
 
-// openRegion sets up heartbeats, configuration checks and request routing for --region. It must run
+// openRegion sets up this server as part of the deployment named by --region: its heartbeats, its
+// configuration checks against other deployments, and the routing of requests to them. It must run
 // after openStore and openProcessor.
 func (s *service) openRegion(ctx context.Context) (err error) {
 	c := s.flags
@@ -101,9 +103,9 @@ func (s *service) openRegion(ctx context.Context) (err error) {
 }
 
 // checkAccount detects a wrong card processor account: it returns an error if the processor finds
-// none of a sample of this installation's charges from the last 24 hours. Idempotency keys are
-// scoped to an account, so a retry in a Region with another account would be charged again. If the
-// processor is unreachable, it returns nil.
+// none of a sample of the charges that the database recorded in the last 24 hours. Idempotency keys
+// are scoped to an account, so a retry on a server with another account would be charged again. If
+// the processor is unreachable, it returns nil.
 func (s *service) checkAccount(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
@@ -130,8 +132,9 @@ func (s *service) checkAccount(ctx context.Context) error {
 		"set --psp and STRIPE_API_KEY to the same processor account on all servers that share the database", missing)
 }
 
-// inRegion wraps next to add this Region's name to every response as a header, and to serve GET
-// /region, from which other Regions read its settings. Without --region it returns next.
+// inRegion wraps next to add the name of this server's Region (deployment) to every response as a
+// header, and to serve GET /region, from which other Regions read its settings. Without --region it
+// returns next.
 func (s *service) inRegion(next http.Handler) http.Handler {
 	if s.region == nil {
 		return next
@@ -147,9 +150,9 @@ func (s *service) inRegion(next http.Handler) http.Handler {
 	})
 }
 
-// joinRegions compares this server's database and settings with those of the other Regions, and
-// starts its heartbeats. The listener must already be serving, so that the others can query this
-// Region.
+// joinRegions compares this server's database and settings with those of the other Regions
+// (deployments), and starts writing heartbeats to the database. The listener must already be
+// serving, so that the others can query this server.
 func (s *service) joinRegions(ctx context.Context) error {
 	if s.region == nil {
 		return nil

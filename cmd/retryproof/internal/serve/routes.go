@@ -43,7 +43,8 @@ func (s *service) guarded(h http.Handler) http.Handler {
 	return onlyCleanPaths(h)
 }
 
-// admin returns the handler for --admin-listen. Health checks are served on both listeners.
+// admin returns the handler for --admin-listen: the operator API and console, metrics, and health
+// checks. The public listener serves the health checks too.
 func (s *service) admin(api http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	for _, pattern := range []string{"/operator/", "/currencies", "/healthz", "/readyz"} {

@@ -60,7 +60,8 @@ type Command struct {
 	LogLevel       string        `name:"log-level" help:"Log level: debug, info, warn or error." enum:"debug,info,warn,error" default:"info"`
 }
 
-// limitFlags limit how many declined payments and voided idempotency keys each caller may have.
+// limitFlags limit how many declined payments each caller may have in 10 minutes, and how many
+// unused idempotency keys it may void (block from ever running).
 type limitFlags struct {
 	MaxDeclines         int `name:"max-declines" help:"Declined payments allowed per buyer in 10 minutes; beyond that, the buyer's new payments get 429. 0 means no limit." default:"10"`
 	MaxMerchantDeclines int `name:"max-merchant-declines" help:"Declined payments allowed in 10 minutes among those that one merchant creates; beyond that, its new payments get 429. Each successful payment lowers the count by one. 0 means no limit." default:"50"`
@@ -78,8 +79,8 @@ func (f limitFlags) apply(config *payments.Config) {
 // should not exhaust memory.
 const maxLoops = 1000
 
-// minDuration is the minimum for duration flags. Below it even a healthy database would time out and
-// every payment would be rejected.
+// minDuration is the minimum for --deadline, --margin and --response-ttl. With a shorter deadline,
+// even a healthy database would time out and every payment would be rejected.
 const minDuration = 100 * time.Millisecond
 
 // Run runs the payment service until ctx is cancelled, then waits up to 25 seconds for in-flight
@@ -242,12 +243,14 @@ func (c *Command) check() error {
 	return errors.Join(append(errs, c.checkProviders())...)
 }
 
-// emulated is the --psp and --push value that selects the embedded emulator.
+// emulated is the --psp or --push value that selects a built-in emulator in place of a real payment
+// or push notification provider.
 const emulated = "emulator"
 
-// checkProviders validates --psp and --push. Outside the demo --psp must be set, and so must --push
-// with --tokens, so that nothing is emulated or skipped by accident. The demo must not use a live
-// Stripe key, because its tokens are public.
+// checkProviders validates the payment (--psp) and notification (--push) providers. So that nothing
+// is emulated or skipped by accident, --psp is required outside the demo, and --push is required if
+// buyers have bearer tokens (--tokens). The demo must not use a live Stripe key, because its bearer
+// tokens are public.
 func (c *Command) checkProviders() error {
 	var errs []error
 	demo := c.Tokens == "" && c.Merchants == ""
@@ -274,7 +277,8 @@ func (c *Command) checkProviders() error {
 	return errors.Join(errs...)
 }
 
-// warnOpen logs a warning for each listener that is exposed to the network.
+// warnOpen logs a warning if a listener on a non-loopback address has no TLS, or if the public
+// listener exposes /metrics and the operator console to the network.
 func (c *Command) warnOpen(log *slog.Logger) {
 	for flag, address := range map[string]string{"listen": c.Listen, "admin-listen": c.AdminListen} {
 		if host, _, err := net.SplitHostPort(address); err != nil || cli.Loopback(host) {

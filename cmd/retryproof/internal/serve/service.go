@@ -35,8 +35,8 @@ type service struct {
 	tokens  *tokens
 	metrics *promMetrics
 	server  *server.Server
-	// region is nil without --region, traces without an OTLP endpoint, and arrivals without
-	// --trusted-proxies.
+	// region, traces and arrivals are optional features. region is nil unless --region is set,
+	// traces unless an OTLP endpoint is set, and arrivals unless --trusted-proxies is set.
 	region    *regions.Node
 	traces    *traces
 	arrivals  *deadline.Arrivals
@@ -52,8 +52,8 @@ type service struct {
 	closers []func() error
 }
 
-// compose opens the dependencies and builds the payment system. address is this server's base URL,
-// which receives the emulator's webhooks.
+// compose opens the database, queue and providers, and builds the payment system from them. address
+// is this server's base URL, to which the emulated payment provider sends its webhooks.
 func (s *service) compose(ctx context.Context, address string) (err error) {
 	c := s.flags
 	s.emulators.webhooks = address + "/webhooks/psp"
@@ -162,8 +162,8 @@ func (s *service) openQueue(ctx context.Context) error {
 	return nil
 }
 
-// openWindow connects to the Valkey server in --window, if set. It is used to decline an order that
-// is paid again with a different idempotency key.
+// openWindow connects to the Valkey server in --window, if set. That server remembers recently paid
+// orders, so that a second payment with a different idempotency key can be declined.
 func (s *service) openWindow(ctx context.Context) (err error) {
 	if s.flags.Window != "" {
 		s.deps.Window, err = s.openValkey(ctx, "window", s.flags.Window)
@@ -171,8 +171,9 @@ func (s *service) openWindow(ctx context.Context) (err error) {
 	return err
 }
 
-// openKeys connects to the separate idempotency key store in --keys, if set. Valkey is only a
-// cache, and the database still detects duplicates. With etcd, etcd itself detects them.
+// openKeys connects to the separate idempotency key store in --keys, if set. If that store is
+// Valkey, it is only a cache and the main database still detects duplicate requests. If it is etcd,
+// etcd detects them.
 func (s *service) openKeys(ctx context.Context) (err error) {
 	switch url := s.flags.Keys; {
 	case s.flags.strongClaims():
@@ -202,7 +203,8 @@ func (s *service) openEtcd(ctx context.Context, flag, url string) (store.DB, err
 	return db, nil
 }
 
-// openValkey connects to Valkey. Payments work without it, so an outage is only a warning.
+// openValkey connects to the Valkey (or Redis) server at url. Payments work without it, so if it is
+// unavailable, openValkey only logs a warning.
 func (s *service) openValkey(ctx context.Context, flag, url string) (store.DB, error) {
 	logging.Disable() // the client logs every failed connection
 	db, err := valkey.Open(valkey.Config{

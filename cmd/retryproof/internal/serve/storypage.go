@@ -41,8 +41,8 @@ func newStoryView() *storyView {
 // storyBranch is one failure scenario (branch) in the list that the /story page shows.
 type storyBranch struct {
 	story.Branch
-	// Defaults holds the parameters whose default in this scenario differs from that in the main
-	// one.
+	// Defaults maps parameter names to their defaults in this failure scenario, where those differ
+	// from the defaults of the scenario named "main".
 	Defaults map[string]string `json:"defaults,omitempty"`
 }
 
@@ -154,7 +154,8 @@ func storyBranches() []storyBranch {
 	return out
 }
 
-// writeStoryError writes a problem+json error that lists the valid scenarios and parameters.
+// writeStoryError writes a problem+json error for GET /story/run. It lists the failure scenarios
+// and parameters that can be simulated.
 func writeStoryError(w http.ResponseWriter, status int, detail string) {
 	code := retryproof.CodeInvalid
 	if status >= http.StatusInternalServerError {

@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 )
 
-// tokens holds the tokens of buyers, merchants and operators.
+// tokens holds the bearer tokens that authenticate buyers, merchants and operators.
 type tokens struct {
 	*server.Tokens
 	demo bool
@@ -27,8 +27,8 @@ func demoTokens() *tokens {
 	})}
 }
 
-// openTokens loads the token files. A role without a file has no tokens. With no files at all it
-// returns the demo tokens.
+// openTokens loads the bearer tokens of buyers, merchants and operators from the given files. A
+// role without a file has no tokens. With no files at all it returns the demo's fixed tokens.
 func openTokens(buyers, merchants, operators string) (*tokens, error) {
 	if buyers == "" && merchants == "" {
 		if operators != "" {
@@ -47,11 +47,12 @@ func openTokens(buyers, merchants, operators string) (*tokens, error) {
 	return &tokens{Tokens: loaded}, err
 }
 
-// hasLiveKey reports whether the processor's API key moves real money.
+// hasLiveKey reports whether STRIPE_API_KEY is a live-mode key, which moves real money.
 func hasLiveKey() bool { return strings.Contains(os.Getenv("STRIPE_API_KEY"), "_live_") }
 
-// withoutOperators rejects operators' tokens on every route, so that a leaked one is useless without
-// access to --admin-listen. The response does not reveal that the token is valid.
+// withoutOperators wraps the public handler to treat a request with an operator's bearer token as
+// unauthenticated, so that a leaked token is useless without access to --admin-listen. The response
+// does not reveal that the token is valid.
 func (s *service) withoutOperators(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if who, known := s.tokens.Bearer(r); known && who.Role == server.Operator {

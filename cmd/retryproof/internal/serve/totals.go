@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 )
 
-// totalsFlags configure merchants' daily totals.
+// totalsFlags configure how each merchant's daily payment totals are computed.
 type totalsFlags struct {
 	Totals      string            `help:"How each merchant's daily payment totals are computed: serve (poll the database), decoding (PostgreSQL logical decoding; requires wal_level = logical and a REPLICATION role) or external (a separate job, such as Apache Flink)." enum:"serve,decoding,external" default:"serve"`
 	DecodingURL string            `name:"decoding-url" type:"address" env:"RETRYPROOF_DECODING_URL" help:"PostgreSQL URL for logical decoding when --totals=decoding. Set it to use another role or bypass a connection pooler. Must be the same database as --store. Use file:PATH to read the URL from a file. Default: --store." placeholder:"URL"`
@@ -41,7 +41,8 @@ func readZones(names map[string]string) (func(merchant string) *time.Location, e
 	return func(merchant string) *time.Location { return cmp.Or(zones[merchant], zones[allMerchants]) }, errors.Join(errs...)
 }
 
-// openTotals configures the source and time zones of the daily totals.
+// openTotals configures the merchants' daily payment totals: how they are computed (--totals), and
+// each merchant's time zone (--time-zones).
 func (s *service) openTotals(ctx context.Context) (err error) {
 	if s.config.TimeZone, err = readZones(s.flags.TimeZones); err != nil {
 		return cli.Misuse(err)

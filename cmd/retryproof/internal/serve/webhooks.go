@@ -54,9 +54,9 @@ func (f *webhookFile) endpoint(merchant string) (webhook.Endpoint, bool) {
 	return endpoint, ok
 }
 
-// reload reads the --webhooks file and applies any change. After an error it keeps the previous
-// endpoints, whereas a broken token file revokes its tokens: a merchant without an endpoint would
-// miss its events.
+// reload reads the merchants' webhook endpoints from the --webhooks file and applies any change.
+// After an error it keeps the previous endpoints, because a merchant without one would miss its
+// events. (A broken file of bearer tokens, by contrast, revokes them.)
 func (f *webhookFile) reload(context.Context) (int, error) {
 	text, err := os.ReadFile(f.path)
 	if err != nil {

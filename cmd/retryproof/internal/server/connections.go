@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Limits for connections that have not presented a valid token.
+// Limits for connections that have not presented a valid bearer token.
 const (
 	anonymousReadTimeout  = 15 * time.Second
 	anonymousWriteTimeout = 30 * time.Second
@@ -18,20 +18,21 @@ const (
 	anonymousShare = 4
 )
 
-// connLimiter limits open connections. At the limit it closes a connection of the caller that has the
-// most, so one caller can use all spare connections but cannot lock out others. Until a connection
-// has presented a token, its caller is its address.
+// connLimiter limits open connections. At the limit it closes a connection of the caller that has
+// the most, so one caller can use all spare connections but cannot lock out others. A caller is
+// identified by its bearer token or, until it has presented one, by its remote address.
 type connLimiter struct {
 	maxConns, maxAnonymous int
 
 	mu   sync.Mutex
 	open map[net.Conn]*connInfo
-	// anonymousCount counts open unauthenticated connections; seen counts all accepted ones.
+	// anonymousCount is the number of open unauthenticated connections. seen is the number of
+	// connections accepted so far, including closed ones.
 	anonymousCount, seen int
 }
 
-// holder is the caller that a connection counts against: the remote address or, once a request has
-// authenticated on the connection, the identity of the latest token.
+// holder is the caller whose connection count includes a given connection: the remote address or,
+// once a request on it has authenticated, the owner of the latest bearer token.
 type holder struct {
 	host string
 	who  Identity
@@ -67,7 +68,8 @@ func newConnLimiter(maxConns int) *connLimiter {
 	return &connLimiter{maxConns: maxConns, maxAnonymous: maxConns / anonymousShare, open: map[net.Conn]*connInfo{}}
 }
 
-// accept tracks a new connection. It is an http.Server.ConnContext hook.
+// accept starts tracking a new connection, and closes a connection if that exceeds a limit. It is
+// an http.Server.ConnContext hook.
 func (l *connLimiter) accept(ctx context.Context, c net.Conn) context.Context {
 	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
 	l.mu.Lock()
@@ -152,8 +154,8 @@ func (l *connLimiter) hold(r *http.Request, n int) {
 }
 
 // authenticate wraps next so that a request with a valid bearer token marks its connection as
-// authenticated. It also resets the read and write deadlines: the timeout is the buyers parameter
-// for a buyer's token, and the others parameter for any other role.
+// authenticated. Such a request also gets new read and write deadlines: the timeout is buyers if it
+// comes from a buyer, and others if it comes from a merchant or an operator.
 func (l *connLimiter) authenticate(tokens *Tokens, buyers, others time.Duration, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		who, known := tokens.Bearer(r)

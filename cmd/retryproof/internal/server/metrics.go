@@ -30,7 +30,8 @@ type Metrics struct {
 	counters map[string]*prometheus.CounterVec
 }
 
-// NewMetrics returns a registry with the Go runtime's metrics. help maps names to help texts.
+// NewMetrics returns a registry with the Go runtime's metrics. help maps the names of the counters
+// and gauges that are added later to their Prometheus help texts.
 func NewMetrics(help map[string]string) *Metrics {
 	m := &Metrics{
 		help:     help,
@@ -78,7 +79,7 @@ func (m *Metrics) Gauge(name string, read func() float64) {
 	m.registry.MustRegister(prometheus.NewGaugeFunc(options, read))
 }
 
-// Handler serves the metrics.
+// Handler returns the HTTP handler that Prometheus scrapes.
 func (m *Metrics) Handler() http.Handler {
 	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{Registry: m.registry})
 }

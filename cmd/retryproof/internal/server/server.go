@@ -16,10 +16,12 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 )
 
-// MinConnections is the lowest valid Config.MaxConnections.
+// MinConnections is the lowest valid Config.MaxConnections. It leaves two connections for
+// unauthenticated clients, which may use only a quarter of the maximum.
 const MinConnections = 2 * anonymousShare
 
-// Config configures a [Server]. Set either Tokens or StallTimeout.
+// Config configures a [Server]. Set Tokens if the server authenticates its clients, and
+// StallTimeout otherwise.
 type Config struct {
 	// CertFile and KeyFile are PEM files that enable TLS. They are reloaded when they change.
 	CertFile, KeyFile string
@@ -27,12 +29,12 @@ type Config struct {
 	// MaxConnections limits open connections. It is lowered to fit the open file limit.
 	MaxConnections int
 
-	// AccessLog logs every request on the public listener.
+	// AccessLog enables a log line for every request that [Server.Serve] handles.
 	AccessLog bool
 
 	// Tokens holds the valid bearer tokens, for a server that authenticates its clients. Clients
-	// without one get short timeouts and at most a quarter of the connections. BuyerTimeout limits
-	// reading and responding to a request with a buyer's token.
+	// without one get short timeouts and at most a quarter of the connections. BuyerTimeout is the
+	// read and write timeout for a request whose bearer token has the Buyer role.
 	Tokens       *Tokens
 	BuyerTimeout time.Duration
 
@@ -44,7 +46,8 @@ type Config struct {
 	Log *slog.Logger
 }
 
-// Server serves one public listener and any number of private ones.
+// Server is an HTTP server with one public listener for API clients, and any number of private ones
+// for health checks, metrics and the operator console.
 type Server struct {
 	config Config
 	tls    *tls.Config // nil without TLS
@@ -76,7 +79,8 @@ func (s *Server) newHTTPServer() *http.Server {
 	}
 }
 
-// URL returns the base URL of the public listener.
+// URL returns the base URL at which [Server.Serve] serves listener: https if TLS is configured, and
+// http otherwise.
 func (s *Server) URL(listener net.Listener) string {
 	if s.tls != nil {
 		return "https://" + listener.Addr().String()
@@ -84,7 +88,8 @@ func (s *Server) URL(listener net.Listener) string {
 	return "http://" + listener.Addr().String()
 }
 
-// Serve serves the public listener. After [Server.Shutdown] it returns http.ErrServerClosed.
+// Serve serves handler to API clients on listener, with the configured TLS, connection limit and
+// timeouts. After [Server.Shutdown] it returns http.ErrServerClosed.
 func (s *Server) Serve(listener net.Listener, handler http.Handler) error {
 	c := s.config
 	limiter := newConnLimiter(connectionLimit(c.MaxConnections, c.Log))
@@ -111,7 +116,8 @@ func (s *Server) Serve(listener net.Listener, handler http.Handler) error {
 	return s.public.Serve(listener)
 }
 
-// Shutdown closes the public listener and waits for its requests until ctx ends.
+// Shutdown closes the listener passed to [Server.Serve], and waits until its requests finish or ctx
+// ends.
 func (s *Server) Shutdown(ctx context.Context) error { return s.public.Shutdown(ctx) }
 
 // ServePrivate serves handler (such as health checks, metrics and the console) on a separate
@@ -132,7 +138,8 @@ func (s *Server) ServePrivate(listener net.Listener, handler http.Handler) (stop
 	return private.Close
 }
 
-// CheckAddress validates a listen address. The error starts with the quoted address.
+// CheckAddress returns an error unless address is a listen address of the form host:port. The
+// error's text starts with address in quotes.
 func CheckAddress(address string) error {
 	_, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -144,7 +151,8 @@ func CheckAddress(address string) error {
 	return nil
 }
 
-// ParseNetwork parses an IP address or a CIDR range. The error starts with the quoted text.
+// ParseNetwork parses an IP address or a CIDR range. If text is neither, the error message starts
+// with text in quotes.
 func ParseNetwork(text string) (netip.Prefix, error) {
 	if addr, err := netip.ParseAddr(text); err == nil {
 		return netip.PrefixFrom(addr, addr.BitLen()), nil

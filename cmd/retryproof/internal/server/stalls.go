@@ -10,9 +10,9 @@ import (
 
 // limitStalls ends a request whose client stops sending or receiving for longer than timeout.
 //
-// Once a request has arrived in full, the limiter does not close its connection to make room until
-// the response is complete. A flood of idle connections or unfinished uploads can thus displace
-// only other such connections.
+// Once a request has arrived in full, limiter does not evict its connection in favor of a new one
+// until the response is complete. A flood of idle connections or unfinished uploads can thus
+// displace only other such connections.
 func limitStalls(limiter *connLimiter, timeout time.Duration, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		g := &stallGuard{
@@ -111,7 +111,7 @@ func (g *stallGuard) FlushError() error {
 	return g.controller.Flush()
 }
 
-// Unwrap supports http.ResponseController.
+// Unwrap returns the underlying writer, for http.ResponseController.
 func (g *stallGuard) Unwrap() http.ResponseWriter { return g.ResponseWriter }
 
 type guardedBody struct {

@@ -20,7 +20,7 @@ import (
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 )
 
-// Role is the access level that a token grants.
+// Role is the access level that a bearer token grants.
 type Role int
 
 // The roles that a bearer token can grant. The payment service uses all three, and the proxy only
@@ -37,14 +37,14 @@ type Identity struct {
 	Name string
 }
 
-// tokenList maps token hashes to identities. Hashing keeps tokens out of memory dumps and logs, and
-// prevents timing attacks on the lookup.
+// tokenList maps the hash of each bearer token to its owner. Hashing keeps tokens out of memory
+// dumps and logs, and prevents timing attacks on the lookup.
 type tokenList map[[sha256.Size]byte]Identity
 
-// TokenFile is the token file for one role.
+// TokenFile describes a JSON file that maps the bearer tokens of one role to their owners' names.
 type TokenFile struct {
-	Setting string // the flag or configuration key that names the file
-	Path    string // path of the JSON file; empty if the role has no tokens
+	Setting string // the flag or configuration key that set Path; shown in error messages
+	Path    string // path of the JSON file of bearer tokens; empty if the role has none
 	Role    Role
 	Names   string // what error messages call a token's owner, such as "merchant"
 
@@ -57,18 +57,20 @@ type TokenFile struct {
 // tokens can be recognized and rejected in production.
 const sampleSuffix = "-has-this-token"
 
-// Tokens holds the currently valid tokens, reloaded when their files change.
+// Tokens holds the bearer tokens that the server accepts. They are loaded from files, and reloaded
+// when the files change.
 type Tokens struct {
 	files []TokenFile
 	now   atomic.Pointer[tokenList]
-	// known holds the identities that have a token.
+	// known is the set of owners (role and name) that have a valid bearer token.
 	known atomic.Pointer[map[Identity]bool]
-	// read holds the files' sizes and modification times at the last successful load. failed
+	// read holds the token files' sizes and modification times at the last successful load. failed
 	// identifies the last load error that was logged, so that it is logged only once.
 	read, failed string
 }
 
-// FixedTokens returns tokens that never change.
+// FixedTokens returns a set of bearer tokens that is never reloaded. identities maps each token to
+// its owner.
 func FixedTokens(identities map[string]Identity) *Tokens {
 	t, list := &Tokens{}, tokenList{}
 	for token, who := range identities {
@@ -79,8 +81,8 @@ func FixedTokens(identities map[string]Identity) *Tokens {
 	return t
 }
 
-// LoadTokens reads the token files. To reload them when they change, add [Tokens.ReloadTask] to a
-// retryproof.Client.
+// LoadTokens reads the valid bearer tokens from files. To reload them when they change, add
+// [Tokens.ReloadTask] to a retryproof.Client.
 func LoadTokens(files ...TokenFile) (*Tokens, error) {
 	t := &Tokens{}
 	for _, f := range files {
@@ -93,12 +95,12 @@ func LoadTokens(files ...TokenFile) (*Tokens, error) {
 	return t, t.load()
 }
 
-// ReloadTask returns the background task that reloads changed files.
+// ReloadTask returns the background task that reloads the bearer token files when they change.
 func (t *Tokens) ReloadTask(log *slog.Logger) retryproof.Task {
 	return retryproof.Task{Name: "tokens", RunOnce: t.reloader(log), Interval: 2 * time.Second}
 }
 
-// state returns a string that changes when any file's size or modification time does.
+// state returns a string that changes when the size or modification time of any token file does.
 func (t *Tokens) state() string {
 	var out strings.Builder
 	for _, f := range t.files {
@@ -115,9 +117,9 @@ func fileState(path string) string {
 	return fmt.Sprintln(path, info.Size(), info.ModTime().UnixNano())
 }
 
-// load replaces the current tokens with the contents of the files. It fails closed: a file that
-// is missing or invalid grants nothing, and neither does a token listed in two files. The other
-// files still take effect.
+// load replaces the valid bearer tokens with the contents of the files. It fails closed: a file
+// that is missing or invalid grants nothing, and neither does a token listed in two files. The
+// other files still take effect.
 func (t *Tokens) load() error {
 	var errs []error
 	all, seen := tokenList{}, tokenList{}
@@ -181,15 +183,17 @@ func (t *Tokens) reloader(log *slog.Logger) func(context.Context) (int, error) {
 	}
 }
 
-// Length limits of a token and of its owner's name, in bytes. A buyer's name is also the recipient
-// address of push notifications, so names have the push emulator's limit for addresses.
+// The minimum length of a bearer token and the maximum length of its owner's name, in bytes. Push
+// notifications are addressed to a buyer's name, so a name must fit the recipient field of the
+// emulated push service.
 const (
 	minToken = 16
 	maxName  = pushemulator.MaxToBytes
 )
 
-// parseTokens parses {"token": "name", …}. It rejects duplicate tokens, tokens that are invalid in
-// an Authorization header, and names that cannot be stored. Errors never include a token.
+// parseTokens parses a JSON object that maps bearer tokens to their owners' names. It rejects
+// duplicate tokens, tokens that are invalid in an Authorization header, and names that cannot be
+// stored. Errors never include a token.
 func parseTokens(text []byte, role Role, name string) (tokenList, error) {
 	if len(bytes.TrimSpace(text)) == 0 {
 		return tokenList{}, nil // emptying a file revokes all of its tokens
@@ -222,7 +226,8 @@ func parseTokens(text []byte, role Role, name string) (tokenList, error) {
 	return list, nil
 }
 
-// As returns an authenticator that accepts only tokens with role r.
+// As returns a function that looks up a bearer token and returns its owner's name. The function
+// reports false unless the token has role r.
 func (t *Tokens) As(r Role) func(token string) (string, bool) {
 	return func(token string) (string, bool) {
 		who, known := (*t.now.Load())[sha256.Sum256([]byte(token))]
@@ -239,7 +244,8 @@ func (t *Tokens) replace(list tokenList) {
 	t.now.Store(&list)
 }
 
-// Knows returns a function that reports whether a name has a token with role r.
+// Knows returns a function that reports whether the named user has a valid bearer token with role
+// r.
 func (t *Tokens) Knows(r Role) func(name string) bool {
 	return func(name string) bool { return (*t.known.Load())[Identity{r, name}] }
 }

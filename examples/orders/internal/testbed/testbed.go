@@ -59,7 +59,7 @@ func NewDatabase(ctx context.Context, server string) (pool *pgxpool.Pool, drop f
 // DeclinedAmount is the amount, in cents, that a [Processor] declines.
 const DeclinedAmount = 4002
 
-// Processor is a fake card processor that deduplicates by key.
+// Processor is a fake card processor that charges at most once per idempotency key.
 type Processor struct {
 	// AfterCharge, if set, runs between recording a charge and responding.
 	AfterCharge func()

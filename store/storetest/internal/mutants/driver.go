@@ -19,7 +19,8 @@ import (
 // state is an immutable snapshot of all rows.
 type state map[store.Key]store.Row
 
-// steps holds the functions of the reference driver that a mutant replaces to introduce its bug.
+// steps holds the replaceable parts of the in-memory store driver. Each deliberately broken driver
+// (mutant) overrides some of them to introduce its bug.
 type steps struct {
 	// get reads rows in the order of the keys.
 	get func(d *driver, keys []store.Key) []store.Row
@@ -31,14 +32,17 @@ type steps struct {
 	same func(was, now store.Row) bool
 	// write applies w to next, the snapshot that is about to be committed.
 	write func(next state, w store.Write) error
-	// commit makes next the current snapshot, unless err reports that a write failed.
+	// commit makes next the database's committed rows. err is the error of a failed write, if any; a
+	// correct driver then commits nothing and returns it.
 	commit func(ctx context.Context, d *driver, next state, err error) error
-	// open returns the DB passed to an application transaction's function. The correct one is tx,
-	// which holds the transaction's private copy of the rows of d.
+	// open returns the DB that the function passed to driver.Within works on. A correct driver
+	// returns tx, which holds the transaction's private copy of the rows of d.
 	open func(d, tx *driver) store.DB
-	// rollback ends a failed application transaction.
+	// rollback is called when tx, a transaction on d, has failed. A correct driver does nothing,
+	// because tx wrote only to its private copy of the rows.
 	rollback func(d, tx *driver)
-	// reopen returns the data that a second or restarted process sees. The correct result is d.
+	// reopen returns the rows that a second or restarted process sees, given the committed rows d. A
+	// correct driver returns d itself.
 	reopen func(d *data) *data
 	// id returns the installation ID.
 	id func(instance *store.Instance) retryproof.InstallationID
@@ -52,12 +56,14 @@ type data struct {
 	now state
 }
 
-// driver is a minimal correct driver. It takes no locks and validates reads at commit.
+// driver is a minimal, correct in-memory store driver, from which the deliberately broken ones are
+// derived. It takes no row locks; at commit it checks that the rows it read are unchanged.
 type driver struct {
 	steps
 	*data
 	instance *store.Instance
-	// outer is the enclosing application transaction, if any.
+	// outer is the transaction that this driver runs in, if driver.Within created it, and otherwise
+	// nil.
 	outer  *session
 	closed bool
 }
@@ -108,7 +114,8 @@ func (d *driver) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return d.list(d.snapshot(), l), d.ended(ctx, d)
 }
 
-// Within runs fn on a private copy of the data and replays its writes at commit.
+// Within runs fn in a transaction. fn works on a private copy of the rows, and its writes are
+// applied to d if it returns nil.
 func (d *driver) Within(ctx context.Context, fn func(store.DB) error) error {
 	s := d.begin()
 	tx := &driver{instance: d.instance, steps: d.steps, data: &data{now: s.base}, outer: s}
@@ -215,8 +222,8 @@ func ended(ctx context.Context, d *driver) error {
 
 func list(s state, l store.List) []store.Row { return listBy(store.Compare, false)(s, l) }
 
-// listBy returns a list function that sorts with compare. If nulls is set, it includes rows whose
-// indexed column is NULL.
+// listBy returns an implementation of range queries that orders values with compare. If nulls is
+// set, it wrongly includes rows whose first indexed column is NULL.
 func listBy(compare func(a, b store.Value) int, nulls bool) func(state, store.List) []store.Row {
 	return func(s state, l store.List) []store.Row {
 		order := l.Table.Order(l.Index)
