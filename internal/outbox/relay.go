@@ -250,7 +250,7 @@ func (r *Relay) finish(ctx context.Context, f FinishParams) (int, error) {
 	f.Now = r.config.Clock.Now()
 	lost, err := r.store.Finish(ctx, f)
 	if err != nil {
-		return 0, fmt.Errorf("outbox: mark events as sent: %w", err)
+		return 0, fmt.Errorf("outbox: record which events were sent: %w", err)
 	}
 	done := 0
 	for _, row := range f.Sent {

@@ -248,7 +248,7 @@ func (p *Participant) move(
 func unknownOutcome(err error) error {
 	return &retryproof.Error{
 		Code:    retryproof.CodeUnknown,
-		Message: "saga: cannot record the step's state after its external call, which may have taken effect",
+		Message: "saga: cannot read or record the step's state after its external call, which may have taken effect",
 		Err:     err,
 	}
 }

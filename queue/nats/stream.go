@@ -122,7 +122,7 @@ func verifyStream(got, want jetstream.StreamConfig) error {
 
 	p.Check(got.Duplicates >= want.Duplicates, "duplicate_window is %v, less than Config.DedupWindow (%v)", got.Duplicates, want.Duplicates)
 	p.Check(got.Replicas >= want.Replicas, "num_replicas is %d, less than Config.Replicas (%d)", got.Replicas, want.Replicas)
-	p.Check(!got.Sealed && !got.DenyPurge, "the stream has sealed or deny_purge set, which prevents removing acknowledged messages; unset both")
+	p.Check(!got.Sealed && !got.DenyPurge, "the stream has sealed or deny_purge set, which prevents removing acknowledged messages; use another stream")
 	p.Check(got.Mirror == nil && len(got.Sources) == 0, "streams with a mirror or sources setting are not supported")
 	p.Check(got.AllowDirect && got.AllowAtomicPublish, "allow_direct and allow_atomic must be set, which requires NATS 2.12")
 	p.Check(slices.Equal(got.Subjects, want.Subjects),

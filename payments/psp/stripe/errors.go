@@ -24,8 +24,8 @@ import (
 const CodeNoResponse retryproof.Code = "no-response"
 
 // declineOf converts Stripe's card error to a declined Charge, and returns false for any other
-// error. If the PaymentIntent attached to the error has succeeded or still can, it returns that
-// state instead of Declined.
+// error. If the PaymentIntent attached to the error has succeeded, is processing or awaits capture,
+// it returns that state instead of Declined.
 func declineOf(err error, r psp.ChargeRequest) (psp.Charge, bool) {
 	var e *stripesdk.Error
 	if !errors.As(err, &e) || e.HTTPStatusCode != http.StatusPaymentRequired || e.Type != stripesdk.ErrorTypeCard {
