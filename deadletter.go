@@ -177,7 +177,9 @@ func (c *Client[Tx]) Stats(ctx context.Context) (Stats, error) {
 // Lag returns the approximate number of messages that a subscription has yet to handle.
 func (c *Client[Tx]) Lag(ctx context.Context, subscription string) (int64, error) {
 	if c.source() == nil {
-		return 0, invalid("cannot measure consumer lag: Config.Queue can only send; it must implement queue.Queue or be nil")
+		return 0, invalid("cannot measure consumer lag: " +
+			"the value in Config.Queue has no methods for receiving messages; " +
+			"set it to a full queue.Queue, or to nil to deliver events through the database")
 	}
 
 	ctx, cancel := c.bound(ctx)

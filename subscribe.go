@@ -132,7 +132,8 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	err := errors.Join(
 		checkName("the subscription's name", name),
 		require(handle != nil, "Subscribe requires a handler"),
-		require(c.source() != nil, "cannot subscribe: Config.Queue can only send; it must implement queue.Queue or be nil"),
+		require(c.source() != nil, "cannot subscribe: the value in Config.Queue has no methods for receiving messages; "+
+			"set it to a full queue.Queue, or to nil to deliver events through the database"),
 		require(c.consumers[name] == nil, "Subscribe was already called with this name; use a unique name"),
 		require(s.concurrency > 0, "the argument of WithConcurrency must be positive"),
 		notNegative("WithBatchSize", s.batchSize),
@@ -266,7 +267,8 @@ func (s *subscription) wrap(ctx context.Context, m Message, i int, apply func(co
 	return s.middleware[i](ctx, m, func(ctx context.Context) error { return s.wrap(ctx, m, i+1, apply) })
 }
 
-// source returns the queue that subscriptions receive from, or nil if Config.Queue can only send.
+// source returns the queue that subscriptions receive from, or nil if Config.Queue implements only
+// [Sender] and so cannot receive.
 func (c *Client[Tx]) source() queue.Queue {
 	if c.local != nil {
 		return c.local

@@ -325,7 +325,7 @@ func TestSubscribe_RejectsMisuse(t *testing.T) {
 	s.wantInvalid(s.Subscribe("a", s.handle, retryproof.WithMaxAttempts(-1)), "WithMaxAttempts")
 	s.wantInvalid(s.Subscribe("a", s.handle, retryproof.WithHandlerTimeout(30*time.Second)), "WithHandlerTimeout")
 	s.must(s.Subscribe("a", s.handle, retryproof.WithHandlerTimeout(29*time.Second)))
-	s.wantInvalid(s.Subscribe("a", s.handle), "in use")
+	s.wantInvalid(s.Subscribe("a", s.handle), "already")
 	s.wantInvalid(s.Subscribe("b", s.handle, retryproof.WithBatchSize(-1)), "WithBatchSize")
 	s.wantInvalid(s.Unsubscribe(t.Context(), "b"), "Config.Queue")
 	s.wantInvalid(newApp(t, new(sender).use).Subscribe("a", s.handle), "Config.Queue")

@@ -82,7 +82,8 @@ func (c Command) validate() error {
 	case !slices.Contains([]Kind{Retry, Resolve, Dismiss, Redrive, Discard, Erase}, c.Kind):
 		return invalid("the command's kind must be retry, resolve, dismiss, redrive, discard or erase")
 	case c.Kind == Resolve && !c.Outcome.Final():
-		return invalid("the outcome must be SUCCEEDED, FAILED or VOID for a resolve command")
+		return invalid("to resolve an operation whose result is unknown, set the outcome field to SUCCEEDED, " +
+			"FAILED, or VOID (the call never reached the external provider)")
 	case c.Kind != Resolve && c.Outcome != "":
 		return invalid("the outcome field applies only to resolve commands; omit it")
 	case succeeded && len(c.Targets) > 1:

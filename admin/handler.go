@@ -191,8 +191,9 @@ func parseJSON(r *http.Request) (c Command, err error) {
 	return c, err
 }
 
-// parseForm reads a Command from a form of the console. A form can have a button for each kind of
-// action, so fields that do not apply to the submitted kind are ignored.
+// parseForm reads an operator's Command from an HTML form posted by the admin web console. One form
+// can have several submit buttons, such as Retry and Resolve, so fields that do not apply to the
+// chosen action are ignored.
 func parseForm(r *http.Request) (Command, error) {
 	// Browsers that send neither header cannot be protected from forged forms.
 	if r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get("Origin") == "" {

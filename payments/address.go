@@ -39,7 +39,8 @@ func (s *System) registerDevice(r *http.Request) (any, error) {
 	var body struct{ Provider, Address string }
 	decoder := json.NewDecoder(http.MaxBytesReader(nil, r.Body, 16<<10))
 	if decoder.Decode(&body) != nil || decoder.More() {
-		return nil, invalid(`the body must be {"provider":"…","address":"…"}`)
+		return nil, invalid(`to register a device for push notifications, send one JSON object of at most 16 KiB: ` +
+			`{"provider":"<push provider name>","address":"<device token or push subscription>"}`)
 	}
 
 	d.Provider, d.Address = body.Provider, body.Address

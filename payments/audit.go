@@ -36,7 +36,7 @@ type Audit struct {
 	// refunds and [Adjustment] rows (such as disputes), or on which this service refunded more than
 	// was paid.
 	WrongRefunded int64
-	// Unbalanced counts journal entries that do not sum to zero in each currency.
+	// Unbalanced counts ledger entries that do not sum to zero in each currency.
 	Unbalanced int64
 	// WrongBalance counts accounts whose running balance differs from the sum of their postings.
 	WrongBalance int64

@@ -28,7 +28,7 @@ func (r Reader) Backfills(ctx context.Context) ([]migration.Progress, error) {
 
 // backfillTotals is one step of the data migration that computes daily totals for postings written
 // before the service kept totals. It finds the first day with postings on or after cursor, a UTC
-// date, and schedules that day's totals to be computed from the journal. It returns the next date,
+// date, and schedules that day's totals to be computed from the ledger. It returns the next date,
 // or "" when it is done.
 func (s *System) backfillTotals(ctx context.Context, cursor string) (string, error) {
 	from := time.Unix(0, 0)

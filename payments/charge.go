@@ -93,7 +93,8 @@ func (t transfer) payment(o outcome) Payment {
 	}
 }
 
-// charging implements [direction] for payments: it charges cards and writes the payments table.
+// charging holds the payment-specific steps of the workflow that payments and refunds share: it
+// charges cards through the card processor and records the results in the payments table.
 type charging struct{ *System }
 
 func (charging) id(scope retryproof.Scope) retryproof.ID {

@@ -99,16 +99,16 @@ type Config struct {
 	HistoryRetention time.Duration
 
 	// TimeZone returns the time zone of a merchant's daily totals. If the zone's name changes, the
-	// totals of all days are recomputed, one day per minute, starting at the next daily check against
-	// the journal. Until that finishes, a payment can be counted on two days or on none. Defaults to
-	// UTC.
+	// totals of all days are recomputed, one day per minute, starting at the next daily check
+	// against the ledger. Until that finishes, a payment can be counted on two days or on none.
+	// Defaults to UTC.
 	TimeZone func(merchantID string) *time.Location
 	// TotalsEvery is how often the job that sums the merchants' daily totals polls for new postings.
 	// Defaults to 1 second.
 	TotalsEvery time.Duration
 	// ExternalTotals indicates that another program, such as an Apache Flink job, writes the
-	// merchants' daily totals. The service compares them with the accounting journal, and serves its
-	// own sum where they differ.
+	// merchants' daily totals. The service compares them with the ledger, and serves its own sum
+	// where they differ.
 	ExternalTotals bool
 	// Alone indicates that no other process can open the database. After a crash, the job that sums
 	// the merchants' daily totals then resumes without waiting for the previous process's lease to

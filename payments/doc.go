@@ -5,7 +5,7 @@
 //
 //  1. POST /payments claims the idempotency key and records the payment as PENDING.
 //  2. The "charge" operation calls the card processor with a key derived from the payment ID.
-//  3. One transaction marks the payment SUCCEEDED, posts its journal entry and writes its event
+//  3. One transaction marks the payment SUCCEEDED, posts its ledger entry and writes its event
 //     to the transactional outbox.
 //  4. A relay publishes the event to the queue.
 //  5. The "merchant-credit" subscription credits the merchant and records a notification, once

@@ -112,9 +112,10 @@ func (s *System) checkDeclines(t transfer) error {
 	return nil
 }
 
-// countDecline counts a declined charge against the rate limits of its buyer and, if the merchant
-// created the payment, of its merchant. A success offsets one of the merchant's declines, so that a
-// busy shop's ordinary share of declines never reaches the limit.
+// countDecline updates the rate limits on declined card charges with the result of charge. A
+// decline counts against the buyer, and also against the merchant if the merchant created the
+// payment. A successful merchant-created charge subtracts one from the merchant's count, so that a
+// busy shop with a normal decline rate is not blocked.
 func (s *System) countDecline(t transfer, charge psp.Charge) {
 	now := s.deps.Clock.Now()
 	switch {

@@ -20,7 +20,8 @@ const (
 	operationRefund = "refund"
 )
 
-// operation moves money at the processor in one direction. Charges and refunds share this code.
+// operation is the workflow that charges and refunds share: it moves money through the card
+// processor and records the outcome.
 //
 // Package retryproof provides the guarantees. The processor is called only with the idempotency key
 // derived from the request, and only while the attempt holds its lease and the processor still
@@ -44,7 +45,8 @@ type operation struct {
 	rejectedCode string // the failure code if the processor rejects the request as invalid
 }
 
-// direction is the part of an operation that differs between charges and refunds.
+// direction is the set of steps that differ between charging a card and refunding a charge.
+// [charging] and [refunding] implement it.
 type direction interface {
 	// id derives the payment or refund ID from a request's endpoint, caller and idempotency key.
 	id(retryproof.Scope) retryproof.ID
@@ -249,7 +251,8 @@ func (o outcome) reply() (string, error) {
 	return "", fmt.Errorf("charge or refund %s is still pending at the processor", o.ref)
 }
 
-// commit records a success with its journal entry and event, and returns the response body.
+// commit records a successful payment or refund, posts its ledger entry, publishes its event, and
+// returns the HTTP response body.
 func (o *operation) commit(ctx context.Context, tx *store.Tx, t transfer, ref string) ([]byte, error) {
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	success := outcome{state: retryproof.StateSucceeded, ref: ref}

@@ -133,7 +133,8 @@ func (t transfer) refund(o outcome) Refund {
 	}
 }
 
-// refunding implements [direction] for refunds: it refunds charges and writes the refunds table.
+// refunding holds the refund-specific steps of the workflow that payments and refunds share: it
+// requests refunds from the card processor and records them in the refunds table.
 type refunding struct{ *System }
 
 // id derives a refund's ID from the request's endpoint, caller and idempotency key. For a

@@ -156,7 +156,8 @@ func (s *System) initTotals() (err error) {
 		source = ledgerSource{ledger.NewFeed(db)}
 	}
 
-	// A source that deletes from the journal's feed may do so only where the checkpoint exists.
+	// A source that deletes postings from the ledger's feed may do so only if the job's last
+	// checkpoint is in the database.
 	if feed, ok := source.(interface{ SetFence(func(*store.Tx) error) }); ok {
 		feed.SetFence(func(tx *store.Tx) error { return s.totals.Fence(tx) })
 	}

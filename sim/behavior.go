@@ -130,9 +130,10 @@ func (o *Options) expireProcessorKeys(after time.Duration) {
 	o.KeyRetention, o.Config.PSPWindow, o.Config.PSPWindowMargin = after, after, time.Minute
 }
 
-// trustAfter is how long a buyer waits before assuming that the server will never start its
-// request. It covers the server's 5 s request deadline, up to 4.6 s in transit to the load
-// balancer, commit latency and clock skew.
+// trustAfter is how long after sending a payment request a simulated buyer assumes that the server
+// can no longer start processing it, and so trusts a status check that finds no payment. It is the
+// server's 5 s request deadline, plus up to 4.6 s of network delay, plus a margin for commit
+// latency and clock skew.
 const trustAfter = 13 * time.Second
 
 // trustDeadline makes buyers assume that the server never starts a request after the request's

@@ -14,7 +14,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// publishAfterCommit sends a transaction's events directly instead of writing them to the outbox.
+// publishAfterCommit injects a deliberate bug: it sends a transaction's events directly instead of
+// writing them to the outbox.
 func publishAfterCommit(in *Incarnation) {
 	db := in.DB
 	in.DB = updateHook{db, opTransition, func(ctx context.Context, op store.Op) error {
@@ -49,9 +50,9 @@ func publishAfterCommit(in *Incarnation) {
 	}}
 }
 
-// randomEventIDs appends a unique suffix to each event ID as it is written to the outbox. The
-// suffix is the current virtual time, which unlike a random value stays the same if the transaction
-// reruns.
+// randomEventIDs injects a deliberate bug: it appends a unique suffix to each event ID as it is
+// written to the outbox. The suffix is the current virtual time, which unlike a random value stays
+// the same if the transaction reruns.
 func randomEventIDs(in *Incarnation) {
 	in.filter(RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
 		for i, w := range writes {
@@ -92,9 +93,9 @@ func (q queueHook) Receive(ctx context.Context, name string, limit int, wait tim
 	return deliveries, err
 }
 
-// deduplicateBy makes the consumer treat deliveries of one event as distinct if suffixOf returns
-// different suffixes for them. The suffix is appended to the event ID in the inbox's key and also
-// in the ledger's keys, which would otherwise reject the duplicate.
+// deduplicateBy injects a deliberate bug: it makes the consumer treat deliveries of one event as
+// distinct if suffixOf returns different suffixes for them. The suffix is appended to the event ID
+// in the inbox's key and also in the ledger's keys, which would otherwise reject the duplicate.
 func deduplicateBy(in *Incarnation, suffixOf func(*queue.Delivery) string) {
 	suffixes := map[string]string{} // by event ID, for its latest delivery
 	in.Queue = queueHook{Queue: in.Queue, receive: func(d *queue.Delivery) {
@@ -121,8 +122,9 @@ func cutRandomSuffix(d *queue.Delivery) string {
 	return suffix
 }
 
-// trustQueue makes the consumer recognize redeliveries of a message, but rely on the queue to drop
-// duplicate sends of an event. That is safe only if the queue's deduplication window never ends.
+// trustQueue injects a deliberate bug: it makes the consumer recognize redeliveries of a message,
+// but rely on the queue to drop duplicate sends of an event. That is safe only if the queue's
+// deduplication window never ends.
 func trustQueue(in *Incarnation) {
 	deduplicateBy(in, func(d *queue.Delivery) string { return fmt.Sprintf(":%d", d.SentAt.UnixMicro()) })
 }
@@ -137,9 +139,9 @@ func onQueue(change func(*queue.Features)) func(*Plan) {
 	}
 }
 
-// omitIDsFromBody moves an event's IDs from the message body to the message attributes. SQS's
-// content-based deduplication ignores attributes, so distinct events can look like duplicates.
-// queue.Message.Type stands in for the attributes.
+// omitIDsFromBody injects a deliberate bug: it moves an event's IDs from the message body to the
+// message attributes. SQS's content-based deduplication ignores attributes, so distinct events can
+// look like duplicates. queue.Message.Type stands in for the attributes.
 func omitIDsFromBody(in *Incarnation) {
 	in.Queue = queueHook{
 		Queue: in.Queue,
@@ -161,7 +163,8 @@ func omitIDsFromBody(in *Incarnation) {
 	}
 }
 
-// fireAndForget is a queue that reports every send as successful, even if it failed.
+// fireAndForget injects a deliberate bug: it is a queue that reports every send as successful, even
+// if it failed.
 type fireAndForget struct{ queue.Queue }
 
 func (f fireAndForget) Send(ctx context.Context, messages ...queue.Message) error {
@@ -173,7 +176,8 @@ func (f fireAndForget) sendOne(ctx context.Context, m queue.Message) error {
 	return nil
 }
 
-// markInboxSeparately commits the inbox row first and the handler's writes in a second transaction.
+// markInboxSeparately injects a deliberate bug: it commits the inbox row first and the handler's
+// writes in a second transaction.
 func markInboxSeparately(in *Incarnation) {
 	db := in.DB
 	in.DB = updateHook{db, opInboxApply, func(ctx context.Context, op store.Op) error {
@@ -205,8 +209,9 @@ func markInboxSeparately(in *Incarnation) {
 	}}
 }
 
-// notifyOnFirstDeliveryOnly makes a notification's row visible only to the message delivery that
-// created it, so neither a redelivery nor the background notifier retries an unsent notification.
+// notifyOnFirstDeliveryOnly injects a deliberate bug: it makes a notification's row visible only to
+// the message delivery that created it, so neither a redelivery nor the background notifier retries
+// an unsent notification.
 func notifyOnFirstDeliveryOnly(in *Incarnation) {
 	var created store.Key
 	in.Queue = queueHook{Queue: in.Queue, receive: func(*queue.Delivery) { created = store.Key{} }}
@@ -229,8 +234,8 @@ func notifyOnFirstDeliveryOnly(in *Incarnation) {
 	})
 }
 
-// ignoreSentState makes every notification row appear pending and due, so the consumer sends it
-// again on each redelivery.
+// ignoreSentState injects a deliberate bug: it makes every notification row appear pending and due,
+// so the consumer sends it again on each redelivery.
 func ignoreSentState(func() time.Time) RowFilter {
 	return RowFilter{Read: func(op string, key store.Key, row store.Row) store.Row {
 		if row == nil || op != "read "+notificationsTable.Name {
@@ -241,8 +246,8 @@ func ignoreSentState(func() time.Time) RowFilter {
 	}}
 }
 
-// withoutReplaceID clears the ReplaceID of push notifications, so a duplicate appears next to the
-// original on the phone instead of replacing it.
+// withoutReplaceID injects a deliberate bug: it clears the ReplaceID of push notifications, so a
+// duplicate appears next to the original on the phone instead of replacing it.
 type withoutReplaceID struct{ notify.Sender }
 
 func (s withoutReplaceID) Send(ctx context.Context, n push.Notification) error {

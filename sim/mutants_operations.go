@@ -54,8 +54,8 @@ func isOperationRow(key store.Key) bool {
 	return key.Table == claimsTable || key.Table == operationsTable
 }
 
-// ignoreCaller makes all callers that use the same idempotency key share one claim row, so one can
-// receive another's response. Payment IDs still include the caller.
+// ignoreCaller injects a deliberate bug: it makes all callers that use the same idempotency key
+// share one claim row, so one can receive another's response. Payment IDs still include the caller.
 func ignoreCaller(func() time.Time) RowFilter {
 	shared := map[store.Key]store.Key{}
 	return RowFilter{
@@ -73,8 +73,8 @@ func ignoreCaller(func() time.Time) RowFilter {
 	}
 }
 
-// ignoreFingerprint makes every stored request fingerprint match the incoming request, so a key
-// that is reused for a different request goes undetected.
+// ignoreFingerprint injects a deliberate bug: it makes every stored request fingerprint match the
+// incoming request, so a key that is reused for a different request goes undetected.
 func ignoreFingerprint(func() time.Time) RowFilter {
 	var claim store.Row
 	return RowFilter{
@@ -88,8 +88,8 @@ func ignoreFingerprint(func() time.Time) RowFilter {
 	}
 }
 
-// withoutDurableGuard simulates a service with no permanent record of an idempotency key: each time
-// the key's claim row has expired, a retry gets a new payment ID.
+// withoutDurableGuard injects a deliberate bug: it simulates a service with no permanent record of
+// an idempotency key: each time the key's claim row has expired, a retry gets a new payment ID.
 func withoutDurableGuard(in *Incarnation) {
 	expired := func(h http.Header) bool {
 		id := store.S(derivedID(bearer(h), h.Get(idempotency.HeaderKey)))
@@ -113,8 +113,8 @@ func withoutDurableGuard(in *Incarnation) {
 	}
 }
 
-// recordAfterCall keeps the rows of a new payment in memory until the payment processor responds,
-// instead of committing them before the call.
+// recordAfterCall injects a deliberate bug: it keeps the rows of a new payment in memory until the
+// payment processor responds, instead of committing them before the call.
 func recordAfterCall(in *Incarnation) {
 	unwritten := map[store.Key]store.Row{}
 	holdBack := func(w store.Write) bool {
@@ -153,8 +153,9 @@ func recordAfterCall(in *Incarnation) {
 	})
 }
 
-// replayPendingResponse makes retries read a payment's claim and operation rows as they were when
-// the outcome became UNKNOWN, so they get 202 even after the payment is final.
+// replayPendingResponse injects a deliberate bug: it makes retries read a payment's claim and
+// operation rows as they were when the outcome became UNKNOWN, so they get 202 even after the
+// payment is final.
 func replayPendingResponse(func() time.Time) RowFilter {
 	frozen := map[store.Key]store.Row{}
 	return RowFilter{
@@ -178,9 +179,9 @@ func replayPendingResponse(func() time.Time) RowFilter {
 	}
 }
 
-// withoutFencing lets processes of the given role change an operation's state after they have lost
-// its lease. Each task sees the rows as they were when it acquired the lease, so its owner and
-// state checks always pass.
+// withoutFencing injects a deliberate bug: it lets processes of the given role change an
+// operation's state after they have lost its lease. Each task sees the rows as they were when it
+// acquired the lease, so its owner and state checks always pass.
 func withoutFencing(role string) func(*Incarnation) {
 	type lease struct {
 		task *task
@@ -212,8 +213,9 @@ func withoutFencing(role string) func(*Incarnation) {
 	}
 }
 
-// trustClaimOnTakeover hides the existing payment and operation rows from a retry that finds its
-// idempotency key IN_PROGRESS, so taking over the key creates the payment again.
+// trustClaimOnTakeover injects a deliberate bug: it hides the existing payment and operation rows
+// from a retry that finds its idempotency key IN_PROGRESS, so taking over the key creates the
+// payment again.
 func trustClaimOnTakeover(in *Incarnation) {
 	if roleOf(in.p.Name) != "api" {
 		return
@@ -237,7 +239,8 @@ func trustClaimOnTakeover(in *Incarnation) {
 	})
 }
 
-// assumeRollback marks a payment as FAILED when the commit of its result is not acknowledged.
+// assumeRollback injects a deliberate bug: it marks a payment as FAILED when the commit of its
+// result is not acknowledged.
 func assumeRollback(in *Incarnation) {
 	db := in.DB
 	in.DB = updateHook{db, opTransition, func(ctx context.Context, op store.Op) error {
@@ -262,8 +265,9 @@ func assumeRollback(in *Incarnation) {
 	}}
 }
 
-// deleteReleasedClaims deletes an idempotency key's claim row instead of marking it RELEASED. A
-// RELEASED row is the tombstone that rejects delayed writes from the attempt that gave up the key.
+// deleteReleasedClaims injects a deliberate bug: it deletes an idempotency key's claim row instead
+// of marking it RELEASED. A RELEASED row is the tombstone that rejects delayed writes from the
+// attempt that gave up the key.
 func deleteReleasedClaims(func() time.Time) RowFilter {
 	return RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
 		for i, w := range writes {
@@ -275,8 +279,8 @@ func deleteReleasedClaims(func() time.Time) RowFilter {
 	}}
 }
 
-// readFromReplica makes new requests read existing claim and operation rows as they were 3 s
-// earlier, as on a lagging replica.
+// readFromReplica injects a deliberate bug: it makes new requests read existing claim and operation
+// rows as they were 3 s earlier, as on a lagging replica.
 func readFromReplica(now func() time.Time) RowFilter {
 	type version struct {
 		visibleAt time.Time
@@ -319,7 +323,8 @@ func (c rekeyedCharges) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Ch
 	return c.PSP.Charge(ctx, r)
 }
 
-// timeoutAsDecline reports a charge with an unknown outcome as declined.
+// timeoutAsDecline injects a deliberate bug: it reports a charge with an unknown outcome as
+// declined.
 type timeoutAsDecline struct{ payments.PSP }
 
 func (t timeoutAsDecline) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
@@ -337,7 +342,8 @@ func (t timeoutAsDecline) Charge(ctx context.Context, r psp.ChargeRequest) (psp.
 	}, nil
 }
 
-// randomRefundKeys sends each refund attempt with a new idempotency key.
+// randomRefundKeys injects a deliberate bug: it sends each refund attempt with a new idempotency
+// key.
 type randomRefundKeys struct {
 	payments.PSP
 	rand entropy.Source

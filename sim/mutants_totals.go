@@ -29,8 +29,8 @@ func lateOrders(p *Plan) {
 	p.IntentsEach = max(p.IntentsEach, 2)
 }
 
-// skipFlush makes the daily totals job, when it restarts, overlook the totals that it wrote after
-// its last checkpoint, so it fails to roll them back.
+// skipFlush injects a deliberate bug: it makes the daily totals job, when it restarts, overlook the
+// totals that it wrote after its last checkpoint, so it fails to roll them back.
 func skipFlush(func() time.Time) RowFilter {
 	return RowFilter{List: func(l store.List, rows []store.Row) []store.Row {
 		if l.Index == "tags" {
@@ -40,9 +40,10 @@ func skipFlush(func() time.Time) RowFilter {
 	}}
 }
 
-// tagByCompletion makes the daily totals job tag each total with too old a checkpoint number, so
-// that a restart misses totals that it should roll back. It uses the last checkpoint known to be
-// complete, which is one behind: a checkpoint counts as complete only once the next one starts.
+// tagByCompletion injects a deliberate bug: it makes the daily totals job tag each total with too
+// old a checkpoint number, so that a restart misses totals that it should roll back. It uses the
+// last checkpoint known to be complete, which is one behind: a checkpoint counts as complete only
+// once the next one starts.
 func tagByCompletion(func() time.Time) RowFilter {
 	var last, complete int64
 	return RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
@@ -61,8 +62,9 @@ func tagByCompletion(func() time.Time) RowFilter {
 	}}
 }
 
-// deduplicateInCache makes the daily totals job skip every ledger change that it has read before,
-// even if a restart has since rolled back the change's effect on the totals.
+// deduplicateInCache injects a deliberate bug for the simulator to detect: the job that sums daily
+// totals skips every ledger posting that it has read before. When the job restarts after a crash
+// and rolls the totals back to its last checkpoint, the later postings are then never added again.
 func deduplicateInCache(func() time.Time) RowFilter {
 	seen := map[store.Key]bool{}
 	return RowFilter{List: func(l store.List, rows []store.Row) []store.Row {
@@ -78,8 +80,8 @@ func deduplicateInCache(func() time.Time) RowFilter {
 	}}
 }
 
-// resetWatermark makes the daily totals job read each checkpoint's event-time watermark as zero, so
-// after a restart it does not recognize old events as late.
+// resetWatermark injects a deliberate bug: it makes the daily totals job read each checkpoint's
+// event-time watermark as zero, so after a restart it does not recognize old events as late.
 func resetWatermark(func() time.Time) RowFilter {
 	return RowFilter{Read: func(_ string, key store.Key, row store.Row) store.Row {
 		if key.Table != checkpointsTable || row == nil {
@@ -89,8 +91,8 @@ func resetWatermark(func() time.Time) RowFilter {
 	}}
 }
 
-// expireByProcessingTime hides the event IDs that the daily totals job stores for deduplication,
-// once IDRetention has passed since they were written.
+// expireByProcessingTime injects a deliberate bug: it hides the event IDs that the daily totals job
+// stores for deduplication, once IDRetention has passed since they were written.
 func expireByProcessingTime(now func() time.Time) RowFilter {
 	writtenAt := map[store.Key]time.Time{}
 	return RowFilter{

@@ -97,8 +97,8 @@ func (p portable) Transact(ctx context.Context, opts TxOptions, f func(context.C
 
 func (portable) Within(tx *Tx) DB { return rowTx{tx} }
 
-// rowTx implements [DB] on top of a running [Tx], so that its reads and updates are part of that
-// Tx. The Within method of a [Portable] transactor returns it.
+// rowTx adapts an open transaction to the [DB] interface, so that code written for a DB reads and
+// writes inside that transaction instead of starting its own.
 type rowTx struct{ tx *Tx }
 
 func (r rowTx) ID() core.InstallationID { return r.tx.instance.id }

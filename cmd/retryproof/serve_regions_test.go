@@ -98,7 +98,7 @@ func TestRegions_DisagreementFailsStartAndChangesNothing(t *testing.T) {
 	}{
 		"missing database":   {path: empty, hint: "does not exist"},
 		"Region not listed":  {path: unlisted, hint: "is not a Region of installation"},
-		"other installation": {path: i.newDatabase(), hint: "belongs to installation"},
+		"other installation": {path: i.newDatabase(), hint: "uses a different database"},
 		"copied database":    {path: i.copyDatabase(), hint: "is a copy"},
 		"no homes":           {i.path, "merchant homes: off here, but on in R1", []string{"--cross-region", "local"}},
 		"strong claims":      {i.path, "strong claims: on here, but off in R1", []string{"--keys", "etcd://127.0.0.1:1"}},

@@ -14,7 +14,7 @@ import (
 // called branches.
 type storyCommand struct {
 	List storyListCommand `cmd:"" help:"List the failure scenarios (branches) that can be simulated, and their parameters."`
-	Run  storyRunCommand  `cmd:"" help:"Simulate one failure scenario (branch), or all of them. Exits 1 if a simulation does not produce the scenario's expected result."`
+	Run  storyRunCommand  `cmd:"" help:"Simulate one failure scenario from 'story list', or all of them. Exits 1 if a simulation does not produce the scenario's expected result."`
 }
 
 // storyListCommand lists the failure scenarios (branches) that "story run" can simulate, and the

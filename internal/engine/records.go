@@ -224,8 +224,9 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 	return result, nil
 }
 
-var errHalted = errors.New("the Commit function ended its own transaction, so some of its writes may have committed; " +
-	"check those writes and fix the function, then retry or resolve the operation")
+var errHalted = errors.New("the operation's Commit function must not commit or roll back the transaction " +
+	"that it is given, but did, so its writes may be partly saved; check them and fix the function, " +
+	"then use 'retryproof admin retry' to resume the operation or 'retryproof admin resolve' to set its outcome")
 
 // halt handles an application's Commit function that wrongly committed or rolled back its
 // transaction. It opens a [Conflict] for an operator and sets Guard.Halted, so that neither

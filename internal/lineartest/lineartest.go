@@ -56,7 +56,7 @@ func Memory(t *testing.T, atMost float64, cases ...Case) {
 			c.Name, before, after)
 		if after > atMost || after > 4*before+1 {
 			t.Errorf("%s: allocated %.1f bytes per input byte at size %d and %.1f at size %d; "+
-				"want a constant ratio of at most %.0f",
+				"want memory use linear in the input size, and at most %.0f bytes per input byte at the larger size",
 				c.Name, before, short, after, short*factor, atMost)
 		}
 	}

@@ -10,12 +10,16 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// Group is a set of loops that may grow while it runs. The zero value is ready to use.
+// Group runs a set of background loops, to which more can be added while it runs. The zero value is
+// ready to use.
 type Group struct {
 	mu      sync.Mutex
 	loops   []Loop
 	running bool
-	start   func(Loop) // starts a loop; nil before Run and once it begins to shut down
+
+	// start runs a background loop in a new goroutine. [Group.Run] sets it, and resets it to nil
+	// when its context is canceled, so that [Group.Add] starts no loop during shutdown.
+	start func(Loop)
 
 	failingSince sync.Map // loop name to the time.Time at which its current run of failures began
 }

@@ -58,9 +58,11 @@ type Header struct {
 // Observation describes, for metrics, how a request's timestamp header was treated or why a [Gate]
 // rejected the request.
 type Observation struct {
-	// What names the event that was observed, such as [ObservedUsed] or [ObservedShed].
+	// What is the result being reported, such as [ObservedUsed] (the proxy's timestamp became the
+	// request's arrival time) or [ObservedShed] (the request was rejected after queueing too long).
 	What string
-	// Header is the name of the timestamp header that the observation concerns, or empty if none.
+	// Header names the HTTP request header whose timestamp was used, ignored or rejected, such as
+	// X-Request-Start. It is empty if no header was involved (ObservedMissing and ObservedShed).
 	Header string
 	// Age is how old the proxy's timestamp was. For ObservedShed it is instead the time since the
 	// request arrived, and for ObservedExpired the time since the client first sent it. It is

@@ -70,8 +70,9 @@ type Lease struct {
 // SavedBy and UpdatedAt.
 type Save struct {
 	ID retryproof.ID
-	// Owner and Version must match the stored saga. Take them from the record that was most
-	// recently leased or saved.
+	// Owner is the token of the caller's lease on the saga, and Version is the saga's version as
+	// the caller last saw it. The write is rejected unless both match the stored saga. Copy them
+	// from the Record that was most recently leased or saved.
 	Owner   string
 	Version int64
 	Now     time.Time

@@ -178,7 +178,8 @@ func Check(w Write) (Write, error) {
 
 	switch {
 	case w.Version < 1:
-		return Write{}, store.Invalid("sequence: Write.Version must be at least 1; use Counter.Next")
+		return Write{}, store.Invalid("sequence: Write.Version must be at least 1; " +
+			"set it to the number returned by Counter.Next, which numbers a device's writes in order")
 	case w.Action == "":
 		return Write{}, store.Invalid("sequence: Write.Action is required")
 	case len(w.Value) > MaxValueBytes:

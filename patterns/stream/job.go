@@ -218,8 +218,10 @@ func New[R comparable, E any](
 	return &Job[R, E]{db: db, source: source, program: program, config: config}, nil
 }
 
-// RunOnce processes one batch of events and writes results and a checkpoint if they are due. It
-// returns the number of events. It does nothing while another process holds the lease.
+// RunOnce processes one batch of events and returns their number. It then writes the changed
+// results if Config.WriteEvery has passed since the last write, and saves a checkpoint if
+// Config.CheckpointEvery has passed or the checkpoint has reached its size limit. It does nothing
+// while another process holds the job's lease.
 func (j *Job[R, E]) RunOnce(ctx context.Context) (int, error) {
 	now := j.config.Clock.Now()
 	if !j.running {

@@ -31,13 +31,15 @@ func (q *Queue) Lag(ctx context.Context, subscription string) (lag int64, err er
 	return lag, err
 }
 
-// Stats is the size of the topic, including acknowledged messages.
+// Stats is the size of the queue's Kafka topic in messages and bytes, including acknowledged
+// messages.
 type Stats struct {
 	Messages uint64
 	Bytes    uint64 // disk usage, summed over all replicas
 }
 
-// Stats queries the size of the topic.
+// Stats returns the number of messages in the queue's Kafka topic and the bytes that they occupy on
+// disk, summed over all replicas.
 func (q *Queue) Stats(ctx context.Context) (stats Stats, err error) {
 	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
 	defer cancel()

@@ -8,8 +8,9 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// Lag implements [queue.Queue]: it counts the stream's messages that are unacknowledged according
-// to the subscription's saved checkpoints.
+// Lag implements [queue.Queue]: it returns the number of messages that the subscription has not
+// acknowledged. It uses the progress that consumers last saved in NATS, so a message acknowledged
+// since then is still counted.
 func (q *Queue) Lag(ctx context.Context, subscription string) (int64, error) {
 	return request(ctx, "read lag of subscription "+subscription, func(ctx context.Context) (lag int64, err error) {
 		s, err := q.load(ctx, stateKey(subscription))

@@ -12,10 +12,11 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// trimLoop periodically purges the messages that all consumers have acknowledged and that are older
-// than the deduplication window. The server's retention policies cannot do this: interest retention
-// would lose deduplication IDs at a restart, and max_age would delete unacknowledged messages.
-// Several processes may trim concurrently.
+// trimLoop periodically deletes from the JetStream stream the messages that all consumers have
+// acknowledged and that are older than Config.DedupWindow. JetStream's own retention settings are
+// unsuitable. Deleting on acknowledgement (interest retention) would make a restarted NATS server
+// lose the message IDs that it needs to drop duplicates, and deleting by age (max_age) would lose
+// unacknowledged messages. Several processes may run trimLoop concurrently.
 func (q *Queue) trimLoop(ctx context.Context) {
 	for {
 		if err := q.trim(ctx); err != nil && ctx.Err() == nil {

@@ -81,8 +81,8 @@ func subscriptionReplicasShare(r *run) {
 			return
 		}
 	}
-	r.Errorf("two clients of one subscription never shared a batch of messages; " +
-		"want each client to acknowledge some messages and none to be acknowledged twice")
+	r.Errorf("timed out waiting for the queue to split messages between two consumers of one subscription; " +
+		"want each consumer to receive some of the messages, and every message to be acknowledged exactly once")
 }
 
 func subscriptionNoneLosesNothing(r *run) {

@@ -225,7 +225,8 @@ func duplicate(t *testing.T, s *Server, d Driver, n push.Notification) {
 func wantUnknown(t *testing.T, err error, address string) {
 	t.Helper()
 	if err == nil || retryproof.OutcomeOf(err) != retryproof.Unknown {
-		t.Errorf("got %v, want an unknown outcome", err)
+		t.Errorf("Send got no response from the push provider and returned %v; "+
+			"want an error with the outcome retryproof.Unknown, because the notification may have been delivered", err)
 	}
 	if err != nil && strings.Contains(err.Error(), address) {
 		t.Errorf("the error leaks the device address: %v", err)

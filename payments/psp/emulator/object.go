@@ -19,7 +19,8 @@ const (
 	statusSucceeded    = "succeeded"
 )
 
-// intent is a PaymentIntent. Each journal record stores a full copy.
+// intent is the emulator's version of a Stripe PaymentIntent, the object that tracks one payment.
+// Each time it changes, the whole struct is appended to the emulator's persistent log ([Journal]).
 type intent struct {
 	ID          string            `json:"id"`
 	Seq         int64             `json:"seq"`

@@ -18,7 +18,7 @@ import (
 // actionCommand implements the subcommands that submit an operator action: retry, dismiss, redrive,
 // discard and erase. The subcommand's name is used as the action's admin.Kind.
 type actionCommand struct {
-	Targets []string      `arg:"" name:"target" sep:"none" help:"What to act on: IDs from the first column of 'admin unknown', 'admin conflicts' or 'admin dead-letters'. For erase: callers (user or tenant IDs)."`
+	Targets []string      `arg:"" name:"target" sep:"none" help:"IDs to act on, from the first column of 'admin unknown', 'admin conflicts' or 'admin dead-letters'. 'admin erase' instead takes the IDs of the users or tenants whose data to delete."`
 	Reason  string        `required:"" help:"Why you are doing this, for the audit log."`
 	By      string        `required:"" env:"USER" help:"Your name, for the audit log."`
 	Wait    time.Duration `default:"30s" help:"How long to wait for the running service to carry out this command."`

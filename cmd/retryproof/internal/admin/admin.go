@@ -21,7 +21,7 @@ type Command struct {
 	Service string `help:"Name of the service, as set in its retryproof.Config.Service. Required if several services share the database."`
 	cli.FormatFlag
 
-	Status      statusCommand      `cmd:"" help:"Count what may need attention: calls with an unknown outcome, conflicts with a provider's records, dead letters and unsent events."`
+	Status      statusCommand      `cmd:"" help:"Count what may need attention: external calls whose outcome is unknown or contradicts the provider's records, dead letters and unsent events."`
 	Unknown     unknownCommand     `cmd:"" help:"List operations (calls to external services) that may or may not have taken effect."`
 	Conflicts   conflictsCommand   `cmd:"" help:"List conflicts: operations whose stored record contradicts what the provider reported."`
 	DeadLetters deadLettersCommand `cmd:"" help:"List dead letters: messages that could not be sent or handled and are no longer retried."`

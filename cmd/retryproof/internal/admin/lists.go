@@ -79,7 +79,7 @@ func (f *logCommand) Run(ctx context.Context, c *Command, out cli.Output) error 
 }
 
 type findCommand struct {
-	Key      string `arg:"" optional:"" help:"Idempotency key or request ID. To find a key used with retryproof.Once or a transactional HTTP handler, also set --caller and --endpoint, because only a hash of key, caller and endpoint is stored."`
+	Key      string `arg:"" optional:"" help:"Idempotency key, or the ID that retryproof gave the request. A request that made no external call is stored under a hash, so to find it by key also give its user or tenant (--caller) and its endpoint (--endpoint)."`
 	Caller   string `help:"Find requests made by this authenticated user or tenant."`
 	Endpoint string `help:"Find requests to this endpoint, such as 'POST /orders'."`
 	After    string `help:"Fetch the next page: pass the cursor that was printed after the previous page."`

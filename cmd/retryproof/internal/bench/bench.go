@@ -22,13 +22,35 @@ import (
 // Command runs one benchmark. Most benchmarks also measure a baseline of single-row commits on the
 // same database and report the ratio of the two, which is comparable across machines.
 type Command struct {
-	What     string        `arg:"" enum:"e2e,payments,once,operations,duplicates,replays,relay,inbox,dedup,workers,stream,proxy,sim" help:"Benchmark to run: e2e (a serve process, from HTTP request to notification), payments (POST /payments), once (retryproof.Once), operations (external calls through Runner.Do, without HTTP), duplicates (operations, with every fifth call a duplicate on a second client), replays (retries that get a stored response), relay (sending outbox events to the queue), inbox (a subscriber that posts to the ledger), dedup (a subscriber that writes nothing), workers (crediting merchants from queued events), stream (computing merchants' daily totals, one core), proxy (retryproof proxy compared with a plain reverse proxy) or sim (simulated payments, one core)."`
+	What     string        `arg:"" enum:"e2e,payments,once,operations,duplicates,replays,relay,inbox,dedup,workers,stream,proxy,sim" help:"Name of the benchmark to run, from the list in this help."`
 	Store    string        `type:"address" help:"URL of an empty database to benchmark on: postgres://…, sqlite:PATH or memory. Default: a temporary SQLite file, or memory for the stream and sim benchmarks." placeholder:"URL"`
 	Queue    string        `type:"address" help:"URL of an empty queue for the e2e, relay and workers benchmarks, in the same format as serve --queue. Default: memory (embedded NATS for e2e)." placeholder:"URL"`
 	Clients  int           `help:"Number of concurrent clients." default:"64"`
 	Duration time.Duration `help:"Duration of each measurement." default:"10s"`
 	e2eFlags
 	cli.FormatFlag
+}
+
+// Help returns the list of benchmarks, which "bench --help" prints above the flags.
+func (c *Command) Help() string {
+	return `Benchmarks of the payment service:
+
+    e2e          a serve process, from HTTP request to notification
+    payments     POST /payments
+    replays      retries that get a stored response
+    workers      crediting merchants from queued events
+    stream       computing merchants' daily totals, on one core
+
+Benchmarks of the library and the tools:
+
+    once         database transactions with an idempotency key
+    operations   external calls with an idempotency key, without HTTP
+    duplicates   the same, but every fifth call is a duplicate
+    relay        sending outbox events to the queue
+    inbox        a subscriber that updates an account balance
+    dedup        a subscriber that writes nothing
+    proxy        retryproof proxy, compared with a plain reverse proxy
+    sim          simulated payments, on one core`
 }
 
 // systemResult is the output of a library or payment service benchmark, together with the baseline

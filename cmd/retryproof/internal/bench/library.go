@@ -141,7 +141,8 @@ func (r *rig) subscriber(handle func(context.Context, *store.Tx, retryproof.Mess
 		}
 	}
 
-	return nil, errors.New("bench: Client.Tasks returned no consumer task for the subscription")
+	return nil, errors.New("bench: internal error: cannot benchmark message handling, because Client.Subscribe " +
+		`registered no background task whose name starts with "consume:"`)
 }
 
 // creditMerchant is the inbox benchmark's message handler. It makes the same writes as the payment

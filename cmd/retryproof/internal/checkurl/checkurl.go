@@ -36,7 +36,7 @@ type Command struct {
 	Select  string `help:"JSONPath of what to count in the response of the --count URL: a list of records ($.orders[*]) or their total ($.total)."`
 	CountBy string `name:"count-command" help:"Shell command that prints the number of created records, such as a psql query."`
 
-	KeyHeader    string        `help:"Name of the idempotency key header. Default: Idempotency-Key, unless the {key} placeholder already puts the key elsewhere in the request."`
+	KeyHeader    string        `help:"Name of the idempotency key header. Default: Idempotency-Key, unless you write {key} in the URL, the body or another header to send the key there."`
 	ID           string        `name:"id" help:"JSONPath of the created record's ID in a response, such as $.order.id. Default: detected from the first responses."`
 	Success      []string      `sep:"none" placeholder:"RULE" help:"Responses to treat as success, by status and an optional body condition, such as '200,201' or '200 $.ok == true'. If a rule covers a 2xx status, other 2xx responses no longer count as success. Repeatable."`
 	InProgress   []string      `sep:"none" placeholder:"RULE" help:"Responses to treat as 'still running, retry later', in addition to 409, 423, 425 and 429. Same syntax as --success. Repeatable."`
@@ -51,7 +51,7 @@ type Command struct {
 	Outage      string        `help:"Shell command that makes the server return 5xx, for example by stopping its database. Enables the server-error experiment, which retries requests that failed during the outage. Requires --repair."`
 	Repair      string        `help:"Shell command that ends the failure caused by --outage, for example by starting the database again."`
 	Restart     string        `help:"Shell command that kills and restarts the server. Enables the server-killed experiment, which runs it during a request and then retries that request."`
-	Lifetime    time.Duration `help:"How long the server stores responses for replay. Enables the retry-horizon experiment, which waits until they have expired and then tests that a retry is still not executed again."`
+	Lifetime    time.Duration `help:"How long the server stores responses for replay. The check then waits that long and tests that a very late retry, such as one from a phone that was offline, does not create a second record."`
 
 	Only        []string `help:"Run only the experiments (idempotency tests) with these names; see --list."`
 	Skip        []string `help:"Do not run the experiments (idempotency tests) with these names; see --list."`

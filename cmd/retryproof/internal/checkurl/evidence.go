@@ -56,10 +56,10 @@ func (p *prober) try(ctx context.Context, e experiment) (*trial, error) {
 	}
 }
 
-// reproduces reports whether earlier runs of the experiment confirm m, a wrong count of side
-// effects. Only counts that are wrong in the same direction as m qualify. Other clients' traffic
-// can cause a wrong count at a random step of the experiment, so confirmation takes one earlier
-// wrong count at the same step as m, or two at any steps.
+// reproduces reports whether m, a test run's wrong count of side effects, also occurred in earlier
+// runs of that test. An earlier count matches if it and m are both too high or both too low.
+// Unrelated traffic can distort any one count, so this takes one match at the same point in the
+// test as m, or two matches anywhere in the test.
 func (m *miscount) reproduces(earlier []*miscount) bool {
 	alike := 0
 	for _, e := range earlier {

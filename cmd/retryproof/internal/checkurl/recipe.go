@@ -26,8 +26,9 @@ type recipe struct {
 	URL, Method, Body string
 	Headers           map[string]string
 	Form              []string
-	// KeyHeader is the name of the idempotency key header. Validation clears it if the key also
-	// appears in the URL or the body.
+	// KeyHeader is the name of the request header that carries the idempotency key. After
+	// validation, it is empty if the key is sent in the URL or body, and the tests that alter the
+	// key header are then skipped.
 	KeyHeader string
 
 	Count, Select, CountBy string

@@ -41,7 +41,7 @@ func TestRecipe_ErrorIsOneLineWithPosition(t *testing.T) {
 		{"headers:\n  X-Key: {key}", "3:10: headers: expected a string"},
 		{"key_header: 'X Key'", "2:13: key_header: "},
 		{"count: /orders\nselect: orders[", "3:9: select: "},
-		{"select: $.total", "2:9: select: requires count"},
+		{"select: $.total", "2:9: select: requires --count"},
 		{"count: ftp://host/", "2:8: count: "},
 		{"count: /orders?item={unique}", "2:8: count: uses {unique}, but the request does not"},
 		{"count: /orders?key={key}", "2:8: count: filtering by {key} can hide duplicates"},

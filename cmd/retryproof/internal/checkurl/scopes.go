@@ -71,8 +71,9 @@ func (s scope) separate(ctx context.Context, t *trial) error {
 	case counted:
 		t.expect(r)
 	case !known:
-		return fmt.Errorf("neither the number of records nor the response shows whether %s was executed: "+
-			"set --id, or use a --count or --count-command that includes that request's records", when)
+		return fmt.Errorf("cannot tell whether %s was executed or got a replay of the first request's response: "+
+			"set --id to the location of the created record's ID in the response, "+
+			"or use a --count URL or --count-command that also counts the records that this request creates", when)
 	}
 
 	// The second scope must not have replaced the first one's stored result.

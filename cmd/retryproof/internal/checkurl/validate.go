@@ -204,7 +204,8 @@ func (r *recipe) validateCounter() error {
 		return r.errorf("count_command", "cannot be combined with --count; use one way to count records")
 	}
 	if r.Select != "" && r.Count == "" {
-		return r.errorf("select", "requires count (--count), the URL that lists the records to select from")
+		return r.errorf("select", "requires --count (count in a recipe file), because --select is a JSONPath "+
+			"that picks the records to count out of the response from the --count URL")
 	}
 	if _, err := jsonpath.Parse(cmp.Or(r.Select, "$")); err != nil {
 		return r.errorf("select", "%w (expected a JSONPath such as $.orders[*])", err)

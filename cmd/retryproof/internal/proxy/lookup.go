@@ -340,9 +340,9 @@ func (s search) verified(ctx context.Context, none absence) (bool, error) {
 	return err == nil && passedAt.After(failedAt.Add(distrustPeriod)), err
 }
 
-var errNeedsCaller = errors.New("this request's outcome stays unknown until the client retries or an operator resolves it; " +
-	"to let the proxy query the upstream for the outcome in the background, " +
-	"give the route a lookup with credentials in lookup.headers")
+var errNeedsCaller = errors.New("the proxy cannot ask the upstream in the background whether it executed " +
+	"this request, because the route has no lookup setting (a status query) or no credentials in lookup.headers; " +
+	"until those are configured, the outcome stays unknown unless the client retries or an operator records it")
 
 // recoverInBackground implements idempotency.External.Lookup: it queries the upstream for the
 // unknown outcome of a request whose client never retries. Callers' credentials are not stored, so

@@ -24,8 +24,8 @@ import (
 type Command struct {
 	Store string `type:"address" env:"RETRYPROOF_STORE" required:"" placeholder:"URL" help:"The database that all Regions share, such as postgres://…. Use file:PATH to read the URL from a file."`
 
-	List   listCommand   `cmd:"" help:"List the Regions, whether each is running, and how many merchants' payments it handles."`
-	Add    addCommand    `cmd:"" help:"Add a Region, or change its URL. Existing merchants stay in their current Regions."`
+	List   listCommand   `cmd:"" help:"List the Regions (deployments of the payment service), whether each is running, and the number of merchants assigned to each."`
+	Add    addCommand    `cmd:"" help:"Add a Region (a deployment of the payment service), or change its URL. Existing merchants stay in their current Regions."`
 	Move   moveCommand   `cmd:"" help:"Make another Region handle the payments of the selected merchants. The command is safe to interrupt and to repeat."`
 	Remove removeCommand `cmd:"" help:"Remove a Region. It must be stopped, and its merchants must have been moved to other Regions."`
 }

@@ -88,8 +88,10 @@ func fetch(ctx context.Context, transport http.RoundTripper, m region.Member) (d
 func (d description) is(m region.Member, id retryproof.InstallationID) error {
 	switch {
 	case d.Installation != id:
-		return fmt.Errorf("the Region %s at %s belongs to installation %s, but this database belongs to %s, so a retry would be "+
-			"charged twice: give all Regions the same --store, or correct the URL with retryproof regions add",
+		return fmt.Errorf("the deployment in Region %s at %s uses a different database (ID %s) "+
+			"from this server (ID %s); they would not share idempotency keys, "+
+			"so a payment retried in the other Region would be charged twice: "+
+			"give all Regions the same --store, or correct the URL with 'retryproof regions add'",
 			m.Name, m.URL, d.Installation, id)
 	case d.Region != m.Name:
 		return fmt.Errorf("the URL listed for Region %s (%s) leads to Region %s instead: correct it with retryproof regions add",

@@ -104,7 +104,7 @@ func inspectDatabaseFile(ctx context.Context, path string) error {
 	var result string
 	const installation = "SELECT value FROM retryproof_identities WHERE name = 'installation'"
 	if err := db.QueryRowContext(ctx, installation).Scan(&result); err != nil {
-		return fmt.Errorf("read the installation ID: %w", err)
+		return fmt.Errorf("cannot read the database's unique ID from the table retryproof_identities: %w", err)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, integrityTimeout)
