@@ -77,7 +77,7 @@ func TestSubscribe_DatabaseKeepsEventsUntilUnsubscribed(t *testing.T) {
 	equal(t, "lag", lag, 149)
 	equal(t, "largest lag", a.stats().ConsumerLag, 149)
 
-	a.wantInvalid(a.Unsubscribe(t.Context(), "billing"), "in use")
+	a.wantInvalid(a.Unsubscribe(t.Context(), "billing"), "Subscribe call")
 	a.must(a.Unsubscribe(t.Context(), "mail"))
 	a.must(a.publish(nil, retryproof.Event{}))
 	a.drain()

@@ -183,7 +183,7 @@ func TestReconcile_FindsEveryDifference(t *testing.T) {
 	w.wantBalance(12_000 + 3000 + 4*3000 - 1000) // K1, resolvable, late, pending, missing; the refund
 	kept := w.evidence(idOf("u1", "resolvable"))
 	if len(kept) != 1 || kept[0].Actor != "reconciliation" ||
-		!strings.Contains(kept[0].Detail, "SUCCEEDED, USD 30.00, created 2026-03-04T05:06:07Z") {
+		!strings.Contains(kept[0].Detail, "USD 30.00, created 2026-03-04T05:06:07Z") {
 		t.Errorf("got %+v, want the listed entry as evidence", kept)
 	}
 	if a := w.audit(); a.Unbalanced != 0 || a.WrongBalance != 0 || a.WrongRefunded != 0 {

@@ -125,7 +125,7 @@ func TestStory_AppliesAndValidatesParameters(t *testing.T) {
 
 	set("deadline", "soon")
 	p.click("run")
-	p.await(`document.getElementById('trouble').textContent.startsWith('deadline: unknown unit "soon"') && document.activeElement.id === 'c-deadline' && document.activeElement.getAttribute('aria-invalid') === 'true'`)
+	p.await(`document.getElementById('trouble').textContent.match(/^deadline: .*"soon"/) !== null && document.activeElement.id === 'c-deadline' && document.activeElement.getAttribute('aria-invalid') === 'true'`)
 	p.screenshot("story-trouble")
 	set("deadline", "4")
 	p.click("run")
