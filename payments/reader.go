@@ -28,8 +28,8 @@ func NewReader(db store.DB) Reader {
 	return Reader{db, client, admin.New(client)}
 }
 
-// AnyCaller, passed as the caller to [Reader.Payment], returns the payment regardless of who
-// created it.
+// AnyCaller is the caller to pass to [Reader.Payment] to get a payment regardless of who created
+// it.
 const AnyCaller = ""
 
 var (

@@ -1,5 +1,5 @@
 // Package httpx contains the HTTP header and content-coding helpers that the idempotency server
-// and client, the proxy and the checker share.
+// and client and the checker share.
 package httpx
 
 import (

@@ -18,7 +18,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 // attempt is one try at forwarding a request on a deduplicated route, made while this process holds
@@ -183,8 +182,7 @@ func (a *attempt) inspect(resp *http.Response) error {
 		io.Closer
 	}{io.MultiReader(bytes.NewReader(body), resp.Body), resp.Body}
 
-	content, readable := httpx.Content(resp.Header, body, limit)
-	readable = readable && int64(len(content)) <= limit
+	content, readable := uncompressed(resp.Header, body, limit)
 	received := upstreamResult{
 		path:     a.request.URL.Path,
 		graphQL:  a.graphQL,

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"compress/gzip"
 	"encoding/json"
 	"errors"
 	"io"
@@ -205,6 +206,24 @@ func isGraphQL(body []byte) bool {
 	}
 	return json.Unmarshal(body, &request) == nil &&
 		(strings.Contains(request.Query, "{") || present(request.Extensions["persistedQuery"]))
+}
+
+// uncompressed returns body, decompressed if it is gzipped. It reports false if the encoding is
+// unsupported, the gzip data is truncated or invalid, or the content exceeds limit bytes. The
+// library's decoder is internal, and the proxy uses only the public API.
+func uncompressed(header http.Header, body []byte, limit int64) ([]byte, bool) {
+	switch strings.ToLower(header.Get("Content-Encoding")) {
+	case "", "identity":
+		return body, int64(len(body)) <= limit
+	case "gzip":
+		reader, err := gzip.NewReader(bytes.NewReader(body))
+		if err != nil {
+			return nil, false
+		}
+		plain, err := io.ReadAll(io.LimitReader(reader, limit+1))
+		return plain, err == nil && int64(len(plain)) <= limit
+	}
+	return nil, false
 }
 
 // decodeJSON decodes text, which must hold exactly one JSON value. Numbers become json.Number, so
