@@ -192,7 +192,7 @@ func checkName(field, name string) error {
 	if namePattern.MatchString(name) {
 		return nil
 	}
-	return invalid("%s is %q; use 1 to 64 letters, digits, '.', '_' or '-'", field, name)
+	return invalid("%s is %q; use 1 to 64 ASCII letters, digits, '.', '_' or '-'", field, name)
 }
 
 func notNegative[T int | float64 | time.Duration](field string, value T) error {

@@ -104,7 +104,8 @@ func (c *Client[Tx]) join(ctx context.Context, tx Tx, opts store.TxOptions, fn f
 	case state.ended.Load():
 		return invalid("the transaction in the context has ended; use a context from outside it")
 	case opts.Isolation > max(state.isolation, store.ReadCommitted):
-		return invalid("a nested Once call cannot raise the isolation level; set it on the outer transaction")
+		return invalid("a nested Once call cannot raise the isolation level; " +
+			"set it on the outer Once call or route (Client.Transact cannot set it)")
 	}
 
 	// Deferred, so that a panic that the outer function recovers cannot commit partial writes.

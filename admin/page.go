@@ -14,8 +14,8 @@ type Filter struct {
 	// Name, if set, selects only the items of this operation or subscription.
 	Name string
 
-	// Contains, if set, selects only the items with this text in their ID, caller, type, reason or
-	// error. Case is ignored.
+	// Contains, if set, selects only the items with this text in a field such as the ID or error.
+	// The fields searched depend on the list. Case is ignored.
 	Contains string
 
 	// After is the Page.Next of the previous page, or empty for the first page.

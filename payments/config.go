@@ -43,8 +43,9 @@ type Config struct {
 	// MaxMerchantDeclines and MaxVoids, it is counted per process, refills gradually over 10 minutes,
 	// and is disabled by a negative value. Defaults to 10.
 	MaxDeclines int
-	// MaxMerchantDeclines is the number of declines, among all payments that a merchant creates,
-	// after which its new payments get 429. Each success offsets one decline. Defaults to 50.
+	// MaxMerchantDeclines is the number of declines, among the payments that a merchant creates
+	// without 3-D Secure, after which its new payments get 429. Each success offsets one decline.
+	// Defaults to 50.
 	MaxMerchantDeclines int
 	// MaxVoids is the number of unused idempotency keys that a caller can void (block permanently)
 	// before it gets 429. The limit exists because each is stored forever. Defaults to 100.
@@ -88,8 +89,8 @@ type Config struct {
 	// RelayEvery is how often an idle outbox relay polls for events that other processes have written
 	// but not sent. Defaults to 3 seconds.
 	RelayEvery time.Duration
-	// Workers is the maximum number of queue messages handled concurrently. Messages that are handled
-	// at the same time may share a database transaction. Defaults to 16.
+	// Workers is the maximum number of batches of queue messages handled concurrently. The messages
+	// of a batch may share a database transaction. Defaults to 16.
 	Workers int
 	// InboxRetention is how long message IDs are stored for deduplication. It must exceed the
 	// queue's retention. Defaults to 30 days.

@@ -51,7 +51,8 @@ func unescapeChargeID(chargeID string) (string, error) {
 	if id, ok := retryproof.UnescapeID(chargeID); ok {
 		return id, nil
 	}
-	return "", invalid("the processor's charge ID was too long to store; look the charge up by its payment reference")
+	return "", invalid("the processor's charge ID was too long to store; " +
+		"search the processor for the charge by its payment_id metadata")
 }
 
 func (h escapingPSP) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {

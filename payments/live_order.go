@@ -53,7 +53,7 @@ func holdersOf(row *liveOrder) (holders orderHolders, _ error) {
 		return nil, nil
 	}
 	if err := json.Unmarshal(row.holders, &holders); err != nil {
-		return nil, fmt.Errorf("payments: decode the live payments of order %q: %w", row.order, err)
+		return nil, fmt.Errorf("payments: decode the stored list of payments for order %q: %w", row.order, err)
 	}
 	return holders, nil
 }

@@ -57,7 +57,7 @@ func isCancel(r *http.Request) bool { return strings.HasSuffix(r.Pattern, "/canc
 func (s *System) decodeRefund(r *http.Request, scope retryproof.Scope, body []byte) (transfer, error) {
 	if r.URL.RawQuery != "" {
 		// Query parameters are not fingerprinted, so a retry could change them unnoticed.
-		return transfer{}, invalid("a refund does not accept query parameters")
+		return transfer{}, invalid("a refund or cancellation does not accept query parameters")
 	}
 
 	id := s.refunds.id(scope)

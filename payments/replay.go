@@ -67,7 +67,7 @@ func (s *System) Replay(ctx context.Context, from, to time.Time) (Replayed, erro
 	var result Replayed
 	if oldest := s.deps.Clock.Now().Add(-s.config.HistoryRetention); !from.After(oldest) {
 		return result, invalid("the start of the period to replay (from) must be after " +
-			oldest.UTC().Format(time.RFC3339) + "; older history has expired")
+			oldest.UTC().Format(time.RFC3339) + "; replaying older events could send duplicate notifications")
 	}
 
 	for _, op := range []*operation{&s.charges, &s.refunds} {

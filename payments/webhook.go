@@ -274,7 +274,7 @@ func (s *System) readWebhook(r *http.Request) ([]byte, error) {
 		return nil, retryproof.Reject(retryproof.CodeTooLarge, "the webhook body exceeds 1 MiB", nil)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, invalid("the webhook body is truncated")
+		return nil, invalid("the webhook body is truncated or could not be read")
 	}
 	return body.Bytes(), nil
 }

@@ -69,7 +69,7 @@ func (p Pruner) validate() error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(p.Keep)) {
 		if !slices.ContainsFunc(p.Tables, func(t *Schema) bool { return t.Name == name && t.Expiry != nil }) {
-			errs = append(errs, fmt.Errorf("store: Pruner.Keep: table %q is unknown or has no expiry", name))
+			errs = append(errs, fmt.Errorf("store: Pruner.Keep: table %q is not in Pruner.Tables or has no expiry", name))
 		}
 		if keep := p.Keep[name]; keep <= 0 {
 			errs = append(errs, fmt.Errorf("store: Pruner.Keep[%q] must be positive, got %v", name, keep))

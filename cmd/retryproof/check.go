@@ -22,7 +22,7 @@ type checkCommand struct {
 // checkConfigCommand checks that the timeouts, leases and retention periods in a configuration file
 // are safe in combination.
 type checkConfigCommand struct {
-	File string `arg:"" name:"FILE" help:"YAML or JSON file with the system's timeouts, leases and retention periods, or - for standard input. See examples/check/payments.json for all fields."`
+	File string `arg:"" name:"FILE" help:"YAML or JSON file with the system's timeouts, leases and retention periods, or - for standard input. For an example, see examples/check/payments.json."`
 	cli.FormatFlag
 }
 

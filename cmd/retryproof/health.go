@@ -35,8 +35,7 @@ func (c *healthCommand) Run(ctx context.Context, out cli.Output) error {
 	defer func() { _ = resp.Body.Close() }()
 
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("health: %s/readyz returned %s: the server cannot accept payments or credit them to merchants",
-			c.API, resp.Status)
+		return fmt.Errorf("health: %s/readyz returned %s: the server is not ready", c.API, resp.Status)
 	}
 
 	_, err = fmt.Fprintln(out.Stdout, "ready")

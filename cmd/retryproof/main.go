@@ -5,7 +5,7 @@
 //	retryproof bench      measure throughput and CPU cost
 //	retryproof audit      check the payment database for inconsistencies
 //	retryproof explore    simulate random faults and verify the guarantees
-//	retryproof story      simulate one payment under scripted failures
+//	retryproof story      simulate scripted failure scenarios
 //	retryproof admin      inspect and repair any service through its database
 //	retryproof operator   inspect, resolve and reconcile payments
 //	retryproof regions    list, add and remove Regions, and move merchants
@@ -61,11 +61,11 @@ type commandLine struct {
 	Bench    bench.Command    `cmd:"" help:"Measure throughput and CPU cost on this machine."`
 	Audit    auditCommand     `cmd:"" help:"Check that payments, ledger entries and notifications are consistent."`
 	Explore  explore.Command  `cmd:"" help:"Simulate crashes, lost responses and other random faults, and check that nothing is lost or takes effect twice."`
-	Story    storyCommand     `cmd:"" help:"Simulate one payment under scripted failures, to show which designs prevent duplicates and which do not."`
+	Story    storyCommand     `cmd:"" help:"Simulate scripted failure scenarios, to show which designs prevent duplicates and which do not."`
 	Admin    admin.Command    `cmd:"" help:"Inspect and repair any service that uses the library or the proxy, through its database."`
 	Operator operator.Command `cmd:"" help:"Inspect, resolve and reconcile payments on a running server."`
 	Regions  regions.Command  `cmd:"" help:"List, add and remove Regions (deployments of the payment service that share one database), and move merchants between them."`
-	Check    checkCommand     `cmd:"" help:"Check that retries cannot take effect twice, by analyzing a configuration or testing a running API."`
+	Check    checkCommand     `cmd:"" help:"Check whether retries can take effect twice, by analyzing a configuration or testing a running API."`
 	Proxy    proxy.Command    `cmd:"" help:"Run a reverse proxy that adds idempotency keys to an existing HTTP service."`
 	Health   healthCommand    `cmd:"" help:"Check whether a running server is ready to accept payments."`
 	Version  versionCommand   `cmd:"" help:"Print the version, revision and Go version."`

@@ -20,7 +20,7 @@ import (
 // migrateCommand manages the database schema of the payment service and the proxy.
 type migrateCommand struct {
 	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file." placeholder:"URL"`
-	Action string `arg:"" enum:"up,down,status,sql,generate" help:"up creates missing tables, columns and indexes; sql prints those statements without running them; status lists which are applied or missing; down drops all tables and their data; generate writes a migration file for goose or golang-migrate and needs no database."`
+	Action string `arg:"" enum:"up,down,status,sql,generate" help:"up creates missing tables, columns and indexes; sql prints those statements without running them; status lists which are applied or missing; down drops retryproof's tables and their data; generate writes a migration file for goose or golang-migrate and needs no database."`
 
 	Generate generateFlags `embed:"" group:"Flags for migrate generate"`
 }

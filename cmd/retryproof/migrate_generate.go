@@ -17,7 +17,7 @@ import (
 type generateFlags struct {
 	Dialect   string          `help:"SQL dialect: postgres, mysql or sqlite. Required." placeholder:"NAME"`
 	Format    string          `help:"Migration tool: goose (default) or golang-migrate." placeholder:"TOOL"`
-	Features  []store.Feature `help:"Library features to create tables for: keys (idempotency keys), operations (external calls), outbox (publishing events), inbox (subscribing). Default: all." placeholder:"NAME"`
+	Features  []store.Feature `help:"Library features to create tables for: keys (idempotency keys), operations (external calls), outbox (publishing events, or subscribing without a broker), inbox (subscribing). Default: all." placeholder:"NAME"`
 	Payments  bool            `help:"Include every table that the payment service (retryproof serve) needs."`
 	Namespace string          `help:"PostgreSQL schema, or table name prefix for MySQL and SQLite. Set it if your store's configuration overrides the default." placeholder:"NAME"`
 	Dir       string          `help:"Your migration directory. If its migrations lack part of the required schema, a migration with the next number is added. Default: print the initial migration to standard output." placeholder:"DIR"`

@@ -10,10 +10,9 @@ import (
 	"github.com/retryproof/retryproof/sim/story"
 )
 
-// storyCommand simulates one payment in virtual time under scripted failure scenarios, which are
-// called branches.
+// storyCommand simulates scripted failure scenarios, which are called branches, in virtual time.
 type storyCommand struct {
-	List storyListCommand `cmd:"" help:"List the failure scenarios (branches) that can be simulated, and their parameters."`
+	List storyListCommand `cmd:"" help:"List the failure scenarios (branches) and the simulation parameters."`
 	Run  storyRunCommand  `cmd:"" help:"Simulate one failure scenario from 'story list', or all of them. Exits 1 if a simulation does not produce the scenario's expected result."`
 }
 

@@ -54,7 +54,7 @@ type Service struct {
 // New returns a Service and registers its background work with client.
 func New(client *retryproof.Client[pgx.Tx], config Config) (*Service, error) {
 	if config.Cards.URL == "" || config.WebhookSecret == "" {
-		return nil, errors.New("orders: Config.Cards and Config.WebhookSecret are required")
+		return nil, errors.New("orders: Config.Cards.URL and Config.WebhookSecret are required")
 	}
 	webhooks, err := standardwebhooks.NewWebhook(config.WebhookSecret)
 	if err != nil {

@@ -184,7 +184,7 @@ func (p session) Write(ctx context.Context, writes []store.Write) error {
 			continue
 		}
 		if _, dropped := p.t.rows[w.Key]; dropped {
-			return store.Invalid("store: a counter row cannot be deleted and then incremented in the same transaction")
+			return store.Invalid("store: a counter row cannot be replaced or deleted and then incremented in one transaction")
 		}
 		sum, err := w.Apply(p.t.sums[w.Key])
 		if err != nil {

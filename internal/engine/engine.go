@@ -127,7 +127,8 @@ func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Dec
 			return Decision{}, e.giveUp(ctx, a, err)
 		}
 	}
-	return Decision{}, e.giveUp(ctx, a, errors.New("cannot take over the operation, because its records kept changing concurrently"))
+	return Decision{}, e.giveUp(ctx, a, errors.New("cannot take over the operation after repeated tries; "+
+		"the database may be returning inconsistent records"))
 }
 
 // recoveryWait is how long a client's retry waits for background recovery to release its lease on

@@ -113,7 +113,7 @@ func (c Config) Validate() error {
 		switch {
 		case !p.IsValid():
 			errs = append(errs, errors.New(
-				"deadline: TrustedProxies has an invalid prefix; use netip.MustParsePrefix(\"10.0.0.0/8\")"))
+				"deadline: TrustedProxies has a zero or invalid prefix; create it with netip.ParsePrefix"))
 		case p.Addr().Is4In6():
 			errs = append(errs, fmt.Errorf(
 				"deadline: TrustedProxies has the IPv4-mapped prefix %v; write it as IPv4",

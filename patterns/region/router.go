@@ -142,7 +142,8 @@ func New(c Config) (*Router, error) {
 
 	known := func(what, name string) {
 		if r.config.Address(name) == "" {
-			errs = append(errs, fmt.Errorf("region: Config.%s refers to %q, which has no address in Config.Regions",
+			errs = append(errs, fmt.Errorf("region: Config.%s refers to %q, which has no address in Config.Regions "+
+				"(or in Config.Address, if set)",
 				what, name))
 		}
 	}
@@ -227,7 +228,7 @@ func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home strin
 		writeProblem(
 			w,
 			retryproof.CodeUnavailable,
-			"the caller's home Region "+strconv.Quote(home)+" has no configured address; this request did not run",
+			"the caller's home Region "+strconv.Quote(home)+" has no valid address; this request did not run",
 		)
 		return
 	}
@@ -250,7 +251,8 @@ func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home strin
 func (r *Router) forwardTo(w http.ResponseWriter, in *http.Request, to *url.URL) {
 	if in.Header.Get(HeaderForwarded) != "" {
 		// Clients of a forwarding service know only one address and could not follow a redirect.
-		writeProblem(w, retryproof.CodeUnavailable, "the caller's home Region has changed; this request did not run")
+		writeProblem(w, retryproof.CodeUnavailable,
+			"forwarded to a Region that is not, or no longer, the caller's home; this request did not run")
 		return
 	}
 

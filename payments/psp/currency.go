@@ -41,8 +41,7 @@ func (all Currencies) CheckCharge(amount int64, currency string) error {
 	c, ok := all[currency]
 	switch {
 	case !ok:
-		return invalidf("currency %q is not supported by the card processor: "+
-			"use an upper-case ISO 4217 code such as USD", currency)
+		return invalidf("currency %q is not supported: use an upper-case ISO 4217 code such as USD", currency)
 	case amount < c.Min || amount > c.Max:
 		return invalidf("amount must be from %d to %d in minor units (%s to %s)",
 			c.Min, c.Max, all.Format(c.Min, currency), all.Format(c.Max, currency))

@@ -51,7 +51,7 @@ func (q *Queue) findTopic(ctx context.Context) error {
 		return fmt.Errorf("topic %s: %w", q.cfg.Topic, err)
 	}
 	if err := q.cfg.verify(t, settings); err != nil {
-		return fmt.Errorf("topic %s has unsafe settings:\n%w", q.cfg.Topic, err)
+		return fmt.Errorf("topic %s has unsafe or incompatible settings:\n%w", q.cfg.Topic, err)
 	}
 	q.largest = int(min(number(settings, maxMessageBytes), maxBatch/2))
 	if number(settings, minInSync) < 2 && number(settings, flushMessages) != 1 {

@@ -78,7 +78,7 @@ type Transformer struct {
 func NewTransformer(url string, cfg TransformerConfig, transform Transform, options ...kgo.Opt) (*Transformer, error) {
 	topic, connect, err := ParseURL(url)
 	if err == nil && !validTopic(topic) {
-		err = errors.New("URL must include the input topic")
+		err = errors.New("URL path must be the input topic: 1 to 249 letters, digits, '.', '-' or '_'")
 	}
 	if err := errors.Join(err, cfg.validate()); err != nil {
 		return nil, fmt.Errorf("queue/kafka: %w", err)
@@ -161,8 +161,8 @@ func (t *Transformer) failed(err error) error {
 	t.session = nil
 	err = fmt.Errorf("queue/kafka: transaction failed: %w", err)
 	if errors.Is(err, kerr.ProducerFenced) || errors.Is(err, kerr.InvalidProducerEpoch) {
-		t.fenced = fmt.Errorf("fenced: another Transformer has started with the same TransactionalID %s: %w",
-			t.cfg.TransactionalID, err)
+		t.fenced = fmt.Errorf("fenced: another Transformer has started with the same TransactionalID %s, "+
+			"or the transaction timed out: %w", t.cfg.TransactionalID, err)
 		return t.fenced
 	}
 	return err

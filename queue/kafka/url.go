@@ -49,7 +49,7 @@ func mechanism(u *url.URL) (sasl.Mechanism, error) {
 	}
 	switch strings.ToUpper(name) {
 	case "":
-		return nil, errors.New("a URL with a password but without TLS must set the sasl parameter to SCRAM-SHA-256, " +
+		return nil, errors.New("a URL with credentials but without TLS must set the sasl parameter to SCRAM-SHA-256, " +
 			"SCRAM-SHA-512 or PLAIN (which sends the password in clear text)")
 	case "PLAIN":
 		return plain.Auth{User: secret.User, Pass: secret.Pass}.AsMechanism(), nil

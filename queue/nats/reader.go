@@ -28,9 +28,9 @@ const (
 	pullExpiry   = 5 * time.Second
 )
 
-// errOutOfSync means that a partition's ephemeral JetStream consumer is gone or that a message was
-// lost in transit. The reader recovers by creating a new consumer.
-var errOutOfSync = errors.New("JetStream consumer no longer exists or has skipped a message")
+// errOutOfSync means that a partition's ephemeral JetStream consumer is gone, a message was lost in
+// transit, or the stream was recreated or truncated. The reader recovers with a new consumer.
+var errOutOfSync = errors.New("JetStream consumer is out of sync with the stream")
 
 // reader copies the messages of one partition into this process's buffer, through an ephemeral
 // JetStream consumer that uses no acknowledgements. After any error it creates a new consumer at

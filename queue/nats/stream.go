@@ -60,7 +60,7 @@ func (q *Queue) open(ctx context.Context) (err error) {
 	}
 	config := stream.CachedInfo().Config
 	if err := verifyStream(config, q.cfg.streamConfig()); err != nil {
-		return fmt.Errorf("stream %s has unsafe settings:\n%w", config.Name, err)
+		return fmt.Errorf("stream %s has unsafe or incompatible settings:\n%w", config.Name, err)
 	}
 
 	// A message that cannot fit an empty stream must fail permanently instead of waiting for room.

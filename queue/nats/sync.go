@@ -77,6 +77,6 @@ func unsyncedServer(response []byte) (unsafe, err error) {
 	if c == nil || c.SyncAlways {
 		return nil, nil // without JetStream it stores nothing
 	}
-	return fmt.Errorf("server %s syncs only every %v, so a power failure loses acknowledged messages; "+
+	return fmt.Errorf("server %s syncs only every %v, so a power failure can lose acknowledged messages; "+
 		"set jetstream { sync_interval: always }", a.Server.Name, c.SyncInterval), nil
 }

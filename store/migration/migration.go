@@ -85,7 +85,8 @@ func (c Config) validate() error {
 	case !slices.Contains([]string{"", "goose", "golang-migrate"}, c.Format):
 		return fmt.Errorf("migration: format must be goose or golang-migrate, got %q", c.Format)
 	case !validNamespace.MatchString(c.Namespace):
-		return fmt.Errorf("migration: namespace %q must be a lower-case identifier", c.Namespace)
+		return fmt.Errorf("migration: namespace %q must be a lower-case identifier of at most 41 characters",
+			c.Namespace)
 	}
 	return sqltable.CheckFeatures(c.Features)
 }

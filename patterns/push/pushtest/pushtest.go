@@ -258,7 +258,7 @@ func unreachable(t *testing.T, s *Server, d Driver, n push.Notification) {
 	}
 	if _, err := d.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone ||
 		errors.Is(err, push.ErrGone) || retryproof.CodeOf(err) != retryproof.CodeUnavailable {
-		t.Errorf("got %v, want NotDone with CodeUnavailable", err)
+		t.Errorf("got %v, want NotDone with CodeUnavailable, not wrapping push.ErrGone", err)
 	}
 }
 
@@ -287,7 +287,7 @@ func longText(t *testing.T, s *Server, d Driver, n push.Notification) {
 	got := s.Screen()[0].Body
 	kept, cut := strings.CutSuffix(got, "…")
 	if !cut || len(kept) < 500 || !utf8.ValidString(got) || !strings.HasPrefix(n.Body, kept) {
-		t.Errorf("got %d bytes, %.30q…, want the beginning of the text and an ellipsis", len(got), got)
+		t.Errorf("got %d bytes, %.30q…, want at least the first 500 bytes of the text and an ellipsis", len(got), got)
 	}
 }
 

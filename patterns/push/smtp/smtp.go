@@ -46,7 +46,7 @@ func New(c Config) (*Client, error) {
 	u, err := url.Parse(c.URL)
 	if err != nil || u.Hostname() == "" || u.Scheme != "smtp" && u.Scheme != "smtps" ||
 		u.Path != "" && u.Path != "/" {
-		return nil, errors.New("smtp: URL must be smtp://USER:PASSWORD@HOST:PORT or smtps://…")
+		return nil, errors.New("smtp: URL must be smtp://[USER:PASSWORD@]HOST[:PORT] or smtps://…")
 	}
 	if out.from, err = mail.ParseAddress(c.From); err != nil {
 		return nil, fmt.Errorf("smtp: From %q: %w", c.From, err)

@@ -230,7 +230,7 @@ func ParseFaults(b []byte) ([]Fault, error) {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&list); err != nil {
-		return nil, fmt.Errorf("emulator: faults must be a JSON list: %w", err)
+		return nil, fmt.Errorf("emulator: cannot parse the JSON list of faults: %w", err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
 		return nil, errors.New("emulator: unexpected data after the list of faults")

@@ -95,7 +95,7 @@ func verify(secret string, payload []byte, header string, now time.Time) error {
 
 	seconds, err := strconv.ParseInt(t, 10, 64)
 	if err != nil {
-		return errors.New("signature header has no timestamp")
+		return errors.New("signature header has no valid timestamp")
 	}
 	if age := now.Sub(time.Unix(seconds, 0)); age > webhookTolerance || age < -webhookTolerance {
 		return errors.New("signature timestamp differs from the current time by more than 5 minutes")

@@ -21,7 +21,7 @@ type actionCommand struct {
 	Targets []string      `arg:"" name:"target" sep:"none" help:"IDs to act on, from the first column of 'admin unknown', 'admin conflicts' or 'admin dead-letters'. 'admin erase' instead takes the IDs of the users or tenants whose data to delete."`
 	Reason  string        `required:"" help:"Why you are doing this, for the audit log."`
 	By      string        `required:"" env:"USER" help:"Your name, for the audit log."`
-	Wait    time.Duration `default:"30s" help:"How long to wait for the running service to carry out this command."`
+	Wait    time.Duration `default:"30s" help:"How long to wait for the running service to carry out this command. A timeout does not cancel it."`
 }
 
 func (x *actionCommand) Run(ctx context.Context, c *Command, parsed *kong.Context, out cli.Output) error {

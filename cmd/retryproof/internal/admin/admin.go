@@ -27,13 +27,13 @@ type Command struct {
 	DeadLetters deadLettersCommand `cmd:"" help:"List dead letters: messages that could not be sent or handled and are no longer retried."`
 	Log         logCommand         `cmd:"" help:"List operator actions and their results, newest first."`
 	Find        findCommand        `cmd:"" help:"Find stored requests by idempotency key, request ID or caller."`
-	Show        showCommand        `cmd:"" help:"Print a stored request with its input, last error and history as JSON."`
+	Show        showCommand        `cmd:"" help:"Print a stored request as JSON: its result and, for an external call, its input, last error and history."`
 	Retry       actionCommand      `cmd:"" help:"Make the service try now, instead of at its next scheduled attempt, to resolve operations listed by 'admin unknown' (external calls with an unknown outcome)."`
 	Resolve     resolveCommand     `cmd:"" help:"Manually record the outcome of operations listed by 'admin unknown', after checking with the provider."`
 	Dismiss     actionCommand      `cmd:"" help:"Close conflicts listed by 'admin conflicts', after you have corrected the mismatch with the provider's records."`
 	Redrive     actionCommand      `cmd:"" help:"Retry dead letters (messages that could not be sent or handled) after fixing their cause."`
 	Discard     actionCommand      `cmd:"" help:"Permanently delete dead letters (messages that could not be sent or handled)."`
-	Erase       actionCommand      `cmd:"" help:"Delete the stored inputs and responses of the given callers (users or tenants). Their retries are still deduplicated."`
+	Erase       actionCommand      `cmd:"" help:"Delete the stored inputs and responses of the given callers (users or tenants), except for operations that are unresolved or set Operation.KeepForever. Retries are still deduplicated."`
 	Console     consoleCommand     `cmd:"" help:"Serve the admin web console on a loopback address."`
 }
 

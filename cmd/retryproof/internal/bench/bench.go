@@ -23,9 +23,9 @@ import (
 // same database and report the ratio of the two, which is comparable across machines.
 type Command struct {
 	What     string        `arg:"" enum:"e2e,payments,once,operations,duplicates,replays,relay,inbox,dedup,workers,stream,proxy,sim" help:"Name of the benchmark to run, from the list in this help."`
-	Store    string        `type:"address" help:"URL of an empty database to benchmark on: postgres://…, sqlite:PATH or memory. Default: a temporary SQLite file, or memory for the stream and sim benchmarks." placeholder:"URL"`
-	Queue    string        `type:"address" help:"URL of an empty queue for the e2e, relay and workers benchmarks, in the same format as serve --queue. Default: memory (embedded NATS for e2e)." placeholder:"URL"`
-	Clients  int           `help:"Number of concurrent clients." default:"64"`
+	Store    string        `type:"address" help:"URL of an empty database to benchmark on: postgres://…, sqlite:PATH (for sim, just sqlite) or memory. Default: a temporary SQLite file, or memory for the stream and sim benchmarks." placeholder:"URL"`
+	Queue    string        `type:"address" help:"URL of an empty queue for the e2e, relay and workers benchmarks, in the same format as serve --queue. Default: an in-process queue." placeholder:"URL"`
+	Clients  int           `help:"Number of concurrent clients or workers. The stream and sim benchmarks ignore it." default:"64"`
 	Duration time.Duration `help:"Duration of each measurement." default:"10s"`
 	e2eFlags
 	cli.FormatFlag

@@ -25,7 +25,7 @@ import (
 // Command sends duplicate, concurrent and interrupted requests and counts their side effects. The
 // request flags match curl's, so a curl command can be pasted after "check url".
 type Command struct {
-	URL     string   `arg:"" optional:"" help:"Endpoint to test, or a complete curl command."`
+	URL     string   `arg:"" optional:"" help:"Endpoint to test. You can instead paste a curl command, unquoted, after 'check url'."`
 	Method  string   `name:"request" short:"X" help:"HTTP method. Default: POST."`
 	Headers []string `name:"header" short:"H" sep:"none" help:"Request header, as 'Name: value'. Repeatable."`
 	Body    []string `name:"data" short:"d" sep:"none" aliases:"body,data-raw,data-binary,json" help:"Request body, or @FILE. Here and in the URL and headers, {unique} is replaced with a new value for each distinct request (retries keep it), and {key} with the idempotency key."`
@@ -36,21 +36,21 @@ type Command struct {
 	Select  string `help:"JSONPath of what to count in the response of the --count URL: a list of records ($.orders[*]) or their total ($.total)."`
 	CountBy string `name:"count-command" help:"Shell command that prints the number of created records, such as a psql query."`
 
-	KeyHeader    string        `help:"Name of the idempotency key header. Default: Idempotency-Key, unless you write {key} in the URL, the body or another header to send the key there."`
+	KeyHeader    string        `help:"Name of the idempotency key header. Default: Idempotency-Key, unless the request already has {key} or a header, field or parameter named like idempotency_key."`
 	ID           string        `name:"id" help:"JSONPath of the created record's ID in a response, such as $.order.id. Default: detected from the first responses."`
 	Success      []string      `sep:"none" placeholder:"RULE" help:"Responses to treat as success, by status and an optional body condition, such as '200,201' or '200 $.ok == true'. If a rule covers a 2xx status, other 2xx responses no longer count as success. Repeatable."`
-	InProgress   []string      `sep:"none" placeholder:"RULE" help:"Responses to treat as 'still running, retry later', in addition to 409, 423, 425 and 429. Same syntax as --success. Repeatable."`
-	Rejected     []string      `sep:"none" placeholder:"RULE" help:"Responses to treat as final rejections without a side effect, in addition to 4xx statuses that are not retried. Same syntax as --success. Repeatable."`
+	InProgress   []string      `sep:"none" placeholder:"RULE" help:"Additional responses to treat as 'still running, retry later'. The defaults include 409, 423, 425 and 429. Same syntax as --success. Repeatable."`
+	Rejected     []string      `sep:"none" placeholder:"RULE" help:"Responses to treat as final rejections without a side effect, in addition to most 4xx statuses and 2xx responses whose JSON reports an error. Same syntax as --success. Repeatable."`
 	IgnoreFields []string      `name:"ignore-field" placeholder:"NAME" help:"Request or response field that may differ between a request and its retry, such as a timestamp. The checker does not test changes to it or compare it between responses. Repeatable."`
-	Wait         time.Duration `help:"How long to keep retrying a request that is still in progress, and to wait for its record to appear. Default: 30s, or 2m after the --restart command has killed the server."`
+	Wait         time.Duration `help:"How long to keep retrying a request that is still in progress, and to wait for its record to appear. Default: 5s to 30s, or 2m for retries after --restart or --outage."`
 
 	OtherBody   string        `help:"Body of a different valid request. It is sent with an already used idempotency key, in addition to the automatic tests that change one field at a time."`
-	OtherURL    string        `name:"other-url" help:"Path of another resource that accepts the same body. Enables the other-url experiment, which tests that a key reused there does not replay the first response."`
+	OtherURL    string        `name:"other-url" help:"Path, starting with /, of another resource that accepts the same body. Enables the other-url experiment, which tests that a key reused there does not replay the first response."`
 	OtherCaller []string      `sep:"none" help:"Header that authenticates a second caller, such as 'Authorization: Bearer …'. Enables the other-caller experiment, which tests that callers cannot get each other's responses by reusing a key."`
 	SameCaller  []string      `sep:"none" help:"Header with another credential for the same user as in -H, such as a refreshed bearer token. Enables the same-caller experiment, which tests that a retry with this credential is still deduplicated."`
 	Outage      string        `help:"Shell command that makes the server return 5xx, for example by stopping its database. Enables the server-error experiment, which retries requests that failed during the outage. Requires --repair."`
 	Repair      string        `help:"Shell command that ends the failure caused by --outage, for example by starting the database again."`
-	Restart     string        `help:"Shell command that kills and restarts the server. Enables the server-killed experiment, which runs it during a request and then retries that request."`
+	Restart     string        `help:"Shell command that kills the server, restarts it in the background and exits. Enables the server-killed experiment, which runs it several times to interrupt requests, then retries them."`
 	Lifetime    time.Duration `help:"How long the server stores responses for replay. The check then waits that long and tests that a very late retry, such as one from a phone that was offline, does not create a second record."`
 
 	Only        []string `help:"Run only the experiments (idempotency tests) with these names; see --list."`
@@ -58,7 +58,7 @@ type Command struct {
 	Strict      bool     `help:"Exit with status 1 for warnings as well as errors."`
 	List        bool     `help:"List the experiments (idempotency tests) and the requests that each sends, then exit."`
 	DryRun      bool     `help:"Validate the settings, and print the request and the experiments (idempotency tests) without sending anything."`
-	IOwnThis    string   `name:"i-own-this" help:"Origin of a remote target, such as https://api.example.com. Confirms that you own it. Required unless the host is localhost or a loopback address, because the requests have real side effects." placeholder:"URL"`
+	IOwnThis    string   `name:"i-own-this" help:"Origin of a remote target, such as https://api.example.com. Confirms that you own it. Required to send requests to any host but localhost or a loopback address, because they have real side effects." placeholder:"URL"`
 	MaxRequests int      `help:"Maximum number of test requests to send. Requests to the --count URL are not included." default:"1000"`
 	Format      string   `help:"Output format: text, json or junit." enum:"text,json,junit" default:"text"`
 

@@ -17,7 +17,7 @@ import (
 
 // curlFlags accepts options common in pasted curl commands.
 type curlFlags struct {
-	CACert     string   `name:"cacert" placeholder:"FILE" help:"PEM file with the certificate authorities to trust."`
+	CACert     string   `name:"cacert" placeholder:"FILE" help:"PEM file with the certificate authorities to trust instead of the system's."`
 	Cert       string   `short:"E" placeholder:"FILE" help:"PEM file with a client certificate."`
 	CertKey    string   `name:"key" placeholder:"FILE" help:"PEM file with the private key of the client certificate in --cert."`
 	Insecure   bool     `short:"k" help:"Do not verify the server's certificate."`

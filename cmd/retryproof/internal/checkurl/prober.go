@@ -20,7 +20,7 @@ import (
 )
 
 // Defaults of --wait, the time for which an unfinished request is retried. The default after a
-// crash is longer, because a correct server may have to wait for its lease on the key to expire.
+// crash or outage is longer, because a correct server may wait for its lease on the key to expire.
 const (
 	defaultWait      = 30 * time.Second
 	defaultCrashWait = 2 * time.Minute

@@ -204,7 +204,7 @@ func checkHeader(name, value string) error {
 		return fmt.Errorf("%q is not a valid header name", name)
 	}
 	if strings.ContainsAny(value, "\r\n\x00") {
-		return fmt.Errorf("the value of header %s contains a line break", name)
+		return fmt.Errorf("the value of header %s contains a line break or NUL byte", name)
 	}
 	return checkPlaceholders(value)
 }

@@ -50,7 +50,7 @@ type delivery struct {
 	reset bool
 }
 
-var errDisconnected = errors.New("the checker closed the connection to simulate a lost response")
+var errDisconnected = errors.New("the checker closed the connection to simulate a network failure")
 
 // exchange sends a request and reads its response. After a network error or timeout it returns a
 // response with status 0 and the error in cause.

@@ -23,13 +23,13 @@ import (
 
 // Command holds the flags of the explore command.
 type Command struct {
-	Workload   string   `help:"Service to simulate: payments (the payment service) or orders (an order service that uses every feature of the library)." enum:"payments,orders" default:"payments"`
+	Workload   string   `help:"Service to simulate: payments (the payment service) or orders (a sample order service built on the library). orders cannot be combined with --exhaustive, --without or --store." enum:"payments,orders" default:"payments"`
 	Seeds      *int     `help:"Number of simulations to run (default 1000)." placeholder:"1000"`
 	From       uint64   `help:"Random seed of the first simulation. Each further simulation uses the next number, and a seed always gives the same result." default:"1"`
 	KeepGoing  bool     `name:"keep-going" help:"Run the remaining simulations after one violates a guarantee, instead of stopping."`
 	Store      string   `type:"address" help:"Database for the simulations: memory, sqlite, or the postgres:// URL of an empty database." default:"memory"`
-	Without    []string `help:"Disable one of the service's safeguards, such as inbox (deduplication of messages), to see the failure that it prevents. An unknown name prints the list of valid ones. Repeatable." placeholder:"SAFEGUARD"`
-	Exhaustive bool     `help:"Instead of random faults, try each kind of fault at every I/O call of a fixed payment, refund and failover scenario. Cannot be combined with --seeds, --twice or --store."`
+	Without    []string `help:"Disable a safeguard of the payment service or its clients, such as inbox (deduplication of messages), to see the failure that it prevents. An unknown name prints the list of valid ones. Repeatable." placeholder:"SAFEGUARD"`
+	Exhaustive bool     `help:"Instead of random faults, inject one fault per run, at each I/O call of fixed payment, refund and failover scenarios in turn. Cannot be combined with --seeds, --twice or --store."`
 	Twice      bool     `help:"Run every simulation twice and fail if its events differ, to check that simulations are deterministic."`
 	Workers    int      `help:"Number of concurrent simulations. Always 1 on PostgreSQL." default:"2"`
 	cli.FormatFlag

@@ -12,15 +12,14 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
-// recheckCommand implements "operator recheck", which makes the server query the payment provider
-// now for the outcome of a payment or refund.
+// recheckCommand implements "operator recheck", which schedules an immediate recovery attempt for
+// an UNKNOWN payment or refund.
 type recheckCommand struct {
 	paymentArg
-	Refund string `help:"Query the provider for the outcome of this refund, instead of the payment that it belongs to." placeholder:"ID"`
+	Refund string `help:"Recheck this refund, instead of the payment that it belongs to. This may resend it to the provider with the same idempotency key." placeholder:"ID"`
 }
 
-// Run makes the server query the payment provider for the outcome of the payment or refund. It does
-// not wait for the result.
+// Run schedules the recovery attempt. It does not wait for the result.
 func (a *recheckCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	_, err := c.call(ctx, http.MethodPost, a.path(a.Refund)+"/recheck", nil)
 	if err == nil {
@@ -35,8 +34,8 @@ type resolveCommand struct {
 	paymentArg
 	Refund    string `help:"Record the outcome of this refund, instead of the payment that it belongs to." placeholder:"ID"`
 	State     string `help:"Final state to record: SUCCEEDED, FAILED, or VOID if the provider never ran the payment or refund and never will." required:"" enum:"SUCCEEDED,FAILED,VOID"`
-	Reference string `help:"The provider's charge or refund ID (Stripe: pi_… or re_…). Required for SUCCEEDED." placeholder:"ID"`
-	Reason    string `help:"How you verified the outcome of the payment or refund. Stored as evidence with your name." required:""`
+	Reference string `help:"The provider's charge or refund ID (Stripe: pi_… or re_…). Required for SUCCEEDED; not allowed for VOID." placeholder:"ID"`
+	Reason    string `help:"How you verified the outcome of the payment or refund. Stored as evidence with the operator name of your token." required:""`
 }
 
 // Run sends the server the outcome of a payment or refund that an operator has verified manually,
@@ -64,7 +63,7 @@ func (v *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 // redriveCommand retries a dead letter (an event, message or webhook that kept failing), or
 // dismisses a conflict with the provider's records.
 type redriveCommand struct {
-	Hop string `arg:"" name:"HOP" help:"Kind of dead letter or conflict, from the hop column of 'operator dead-letters'. These are retried: outbox (an unsent event), inbox (an unapplied message) and webhook (to a merchant). These are dismissed: processor (a charge or refund that only the provider has) and conflict (a payment or refund with contradictory outcomes)." enum:"outbox,inbox,webhook,processor,conflict"`
+	Hop string `arg:"" name:"HOP" help:"Kind of dead letter or conflict, from the hop column of 'operator dead-letters'. These are retried: outbox (an unsent event), inbox (an unapplied message) and webhook (to a merchant). These are dismissed: processor (a charge or refund that only the provider has) and conflict (a payment or refund to review, such as an order paid twice)." enum:"outbox,inbox,webhook,processor,conflict"`
 	ID  string `arg:"" name:"ID" help:"ID of the dead letter or conflict, as listed by 'operator dead-letters'."`
 }
 

@@ -17,7 +17,8 @@ type listCommand struct {
 	cli.FormatFlag
 }
 
-// Run lists the payments and refunds that have no final outcome yet.
+// Run lists the payments and refunds that have no final outcome yet, except those waiting for
+// the buyer to complete 3-D Secure.
 func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	var list struct {
 		Unknown []struct {
@@ -107,7 +108,7 @@ func (p *deadLettersCommand) Run(ctx context.Context, c *Command, out cli.Output
 
 // findCommand implements "operator find", which searches payments by ID, order, key or buyer.
 type findCommand struct {
-	Name string `arg:"" name:"QUERY" help:"What to search for: a payment, refund, charge or order ID, MERCHANT/ORDER, an idempotency key or a buyer's name."`
+	Name string `arg:"" name:"QUERY" help:"What to search for: a payment, refund, charge or order ID, MERCHANT/ORDER, an idempotency key or a buyer's user name."`
 	cli.FormatFlag
 }
 
@@ -153,10 +154,11 @@ func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 	return t.Flush()
 }
 
-// statusCommand implements "operator status", which prints the backlog of events and messages.
+// statusCommand implements "operator status", which prints the outbox backlog and the queue delay.
 type statusCommand struct{}
 
-// Run prints, as JSON, the server's backlog of events and messages waiting to be sent or handled.
+// Run prints, as JSON, the backlog of unsent outbox events and how long the last message that the
+// server received had waited in the queue.
 func (*statusCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	text, err := c.call(ctx, http.MethodGet, "/operator/status", nil)
 	if err != nil {

@@ -24,16 +24,16 @@ import (
 // letters, and resolve them manually.
 type Command struct {
 	API         string             `name:"api" help:"Base URL of the payment service. The operator's bearer token is read from RETRYPROOF_OPERATOR_TOKEN." default:"http://127.0.0.1:8080"`
-	List        listCommand        `cmd:"" help:"List payments and refunds that have no final outcome yet."`
+	List        listCommand        `cmd:"" help:"List payments and refunds that have no final outcome yet, except those waiting for the buyer (3-D Secure)."`
 	Find        findCommand        `cmd:"" help:"Find payments by payment, refund, charge or order ID, idempotency key or buyer."`
 	Show        showCommand        `cmd:"" help:"Show a payment, its refunds, and the provider responses, webhooks and operator decisions behind their states."`
-	Recheck     recheckCommand     `cmd:"" help:"Query the provider now for the outcome of an UNKNOWN payment or refund."`
+	Recheck     recheckCommand     `cmd:"" help:"Schedule an immediate attempt to resolve an UNKNOWN payment or refund. It may be resent to the provider with the same idempotency key."`
 	Resolve     resolveCommand     `cmd:"" help:"Manually record the outcome of an UNKNOWN payment or refund, after checking with the provider."`
 	Reconcile   reconcileCommand   `cmd:"" help:"Compare the payments and refunds of a day or period with the provider's records. Exits 1 if differences remain."`
 	Replay      replayCommand      `cmd:"" help:"After the queue has lost data, rebuild the events of a day or period from the payment records and apply those that are missing."`
 	DeadLetters deadLettersCommand `cmd:"" help:"List dead letters (failed events, messages and webhooks) and conflicts with the provider's records, each with its cause."`
 	Redrive     redriveCommand     `cmd:"" help:"Retry a failed event, message or webhook after fixing its cause, or dismiss a conflict with the provider's records. 'operator dead-letters' lists both."`
-	Status      statusCommand      `cmd:"" help:"Show the backlog of events and messages that are waiting to be sent or handled."`
+	Status      statusCommand      `cmd:"" help:"Show the backlog of unsent outbox events, and how long the last message received waited in the queue."`
 }
 
 // TokenVariable names the environment variable that holds the operator's bearer token. A flag would

@@ -16,17 +16,17 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-// periodFlags select payments by creation time.
+// periodFlags select payments and refunds by creation time.
 type periodFlags struct {
-	Day  string `help:"Select the payments created on this calendar day in UTC. Alternative to --from and --to." placeholder:"YYYY-MM-DD" xor:"period"`
-	From string `help:"Select the payments created at or after this time. Requires --to." placeholder:"RFC3339" xor:"period"`
-	To   string `help:"Select the payments created before this time. Requires --from." placeholder:"RFC3339"`
+	Day  string `help:"Select the payments and refunds created on this calendar day in UTC. Alternative to --from and --to." placeholder:"YYYY-MM-DD" xor:"period"`
+	From string `help:"Select the payments and refunds created at or after this time. Requires --to." placeholder:"RFC3339" xor:"period"`
+	To   string `help:"Select the payments and refunds created before this time, at most 31 days after --from. Requires --from." placeholder:"RFC3339"`
 }
 
 // reconcileCommand compares the payments and refunds of a period with the provider's records.
 type reconcileCommand struct {
 	periodFlags
-	Settle bool `help:"Also resolve UNKNOWN payments and refunds for which the provider has a final outcome, by recording that outcome."`
+	Settle bool `help:"Also repair the database from the provider's records: resolve UNKNOWN outcomes, rebuild lost payments and refunds, and record missing disputes and refunds made at the provider."`
 	cli.FormatFlag
 }
 
@@ -79,7 +79,7 @@ func (r *reconcileCommand) Run(ctx context.Context, c *Command, out cli.Output) 
 	}
 
 	if err == nil && (report.Payments.Open() || report.Refunds.Open() || report.Adjustments.Missing > 0) {
-		err = errors.New("reconcile: some differences require manual resolution; the report lists where the database and the provider's records differ")
+		err = errors.New("reconcile: differences remain between the database and the provider's records; see the report")
 	}
 
 	return err

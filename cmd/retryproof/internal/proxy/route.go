@@ -93,7 +93,7 @@ func parsePattern(text string) (pattern, error) {
 		case w == nil:
 			p.segments = append(p.segments, segment{literal: part})
 		case w[1] == "key" || p.hasWildcard(w[1]):
-			return p, fmt.Errorf("the name {%s} is already in use; rename the wildcard", w[1])
+			return p, fmt.Errorf("the wildcard name {%s} is repeated or reserved; rename it", w[1])
 		case w[2] != "" && i < len(parts)-1:
 			return p, errors.New(part + " must be the last segment of the path")
 		default:

@@ -27,7 +27,7 @@ type Command struct {
 	List   listCommand   `cmd:"" help:"List the Regions (deployments of the payment service), whether each is running, and the number of merchants assigned to each."`
 	Add    addCommand    `cmd:"" help:"Add a Region (a deployment of the payment service), or change its URL. Existing merchants stay in their current Regions."`
 	Move   moveCommand   `cmd:"" help:"Make another Region handle the payments of the selected merchants. The command is safe to interrupt and to repeat."`
-	Remove removeCommand `cmd:"" help:"Remove a Region. It must be stopped, and its merchants must have been moved to other Regions."`
+	Remove removeCommand `cmd:"" help:"Remove a Region. Stop it first and, unless it is the last one, move its merchants to other Regions."`
 }
 
 // withDirectory opens the database at url, calls fn with its directory of Regions and merchants,

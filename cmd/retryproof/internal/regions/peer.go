@@ -89,7 +89,7 @@ func (d description) is(m region.Member, id retryproof.InstallationID) error {
 	switch {
 	case d.Installation != id:
 		return fmt.Errorf("the deployment in Region %s at %s uses a different database (ID %s) "+
-			"from this server (ID %s); they would not share idempotency keys, "+
+			"from this process (ID %s); they would not share idempotency keys, "+
 			"so a payment retried in the other Region would be charged twice: "+
 			"give all Regions the same --store, or correct the URL with 'retryproof regions add'",
 			m.Name, m.URL, d.Installation, id)

@@ -16,7 +16,7 @@ import (
 // deadline.
 type arrivalFlags struct {
 	TrustedProxies []string      `name:"trusted-proxies" help:"Addresses of load balancers, such as 10.0.0.0/8, that are trusted to report in --arrival-header when they received a request. The request's --deadline then counts from that time, instead of from when this server accepts it." placeholder:"CIDR"`
-	ArrivalHeader  string        `name:"arrival-header" help:"Header in which a trusted load balancer reports when it received the request: X-Request-Start (nginx: t=$${msec}), X-Amzn-Trace-Id (AWS), or another with the same format." placeholder:"NAME"`
+	ArrivalHeader  string        `name:"arrival-header" help:"Header in which a trusted load balancer reports when it received the request: X-Amzn-Trace-Id (AWS), X-Request-Start (nginx: t=$${msec}), or another in the format of X-Request-Start." placeholder:"NAME"`
 	MaxWait        time.Duration `name:"max-wait" help:"Reject requests that have waited longer than this since a load balancer received them, according to --arrival-header. With 0, only --deadline applies." default:"0"`
 }
 

@@ -87,7 +87,7 @@ func (s *secrets) get(name string) string {
 func (s *secrets) need(name string) string {
 	value := s.get(name)
 	if value == "" {
-		s.errs = append(s.errs, fmt.Errorf("%s or %s_FILE is missing from the environment", name, name))
+		s.errs = append(s.errs, fmt.Errorf("%s or %s_FILE is missing from the environment or empty", name, name))
 	}
 	return value
 }

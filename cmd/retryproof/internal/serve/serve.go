@@ -30,42 +30,42 @@ type Command struct {
 	Data         string            `help:"Directory for the embedded database, the embedded queue and the saved state of the provider emulators." default:".retryproof" type:"path"`
 	Store        string            `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Default: embedded SQLite." placeholder:"URL"`
 	Queue        string            `type:"address" env:"RETRYPROOF_QUEUE" help:"Queue URL: nats://…, kafka://HOST:PORT/TOPIC, amqp://… (RabbitMQ), sns://REGION/TOPIC, sqs://REGION/QUEUE or memory. Use file:PATH to read the URL from a file. Default: embedded NATS JetStream." placeholder:"URL"`
-	Stream       string            `help:"Name of the JetStream stream, RabbitMQ or SQS queue, or Kafka topic and consumer group. Default: derived from the database's random installation ID." placeholder:"NAME"`
-	Window       string            `type:"address" env:"RETRYPROOF_WINDOW" help:"Valkey or Redis URL (valkey://…, redis://…) that remembers paid orders for 10 minutes, so that a second payment for one is declined even if it has a new idempotency key. Use file:PATH to read the URL from a file. Default: disabled." placeholder:"URL"`
-	Keys         string            `type:"address" env:"RETRYPROOF_KEYS" help:"Separate store for idempotency keys and responses. Valkey or Redis (valkey://…, redis://…) is only a cache, and --store still detects duplicates. etcd (etcd://HOST:PORT,…) detects duplicates itself, for all deployments that share it, and payments fail while it is down. Use file:PATH to read the URL from a file. Default: --store." placeholder:"URL"`
+	Stream       string            `help:"Name of the JetStream stream, RabbitMQ exchange, Kafka or SNS topic, or SQS queue. A topic or queue in the --queue URL overrides it. Default: derived from the database's random installation ID." placeholder:"NAME"`
+	Window       string            `type:"address" env:"RETRYPROOF_WINDOW" help:"Valkey or Redis URL (valkey://…, redis://…) that remembers paid orders for 10 minutes, so that a buyer's second payment for one is declined even with a new idempotency key. Applies only to buyers in --tokens or the demo. Use file:PATH to read the URL from a file. Default: disabled." placeholder:"URL"`
+	Keys         string            `type:"address" env:"RETRYPROOF_KEYS" help:"Separate store for idempotency keys and responses. Valkey or Redis (valkey://…, redis://…) is only a cache, and --store still detects duplicates. etcd (etcd://HOST:PORT,…) detects duplicates itself, and payments fail while it is down. Use file:PATH to read the URL from a file. Default: --store." placeholder:"URL"`
 	PSP          string            `name:"psp" help:"Payment provider: https://api.stripe.com, a compatible URL, or emulator (charges no cards; the demo default). Credentials are read from STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET." placeholder:"URL"`
-	Push         []string          `help:"Notification providers: apns, fcm, webpush, smtp, gateway (your own email or SMS service), emulator (sends nothing), none, or the URL of another server's push emulator (/outside/push). Credentials are read from the environment. Required if --tokens lists buyers. Default: emulator when serve runs its demo, otherwise none." placeholder:"NAME,…"`
-	PushPolicy   map[string]string `name:"push-policy" help:"What to do when it is unknown whether a notification was sent: at-least-once (send again), at-most-once (do not) or lookup (query the provider first). Set it per provider or per event type, as in apns=at-most-once,smtp/refund.succeeded=at-most-once. Default: at-least-once, except that your own email or SMS service (--push gateway) uses lookup." mapsep:"," placeholder:"PROVIDER[/TYPE]=POLICY"`
+	Push         []string          `help:"Notification providers: apns, fcm, webpush, smtp, gateway (your own email or SMS service), emulator (sends nothing), none, or the URL of a demo server's push emulator (/outside/push). Credentials are read from the environment. Required with --tokens. Default: emulator when serve runs its demo, otherwise none." placeholder:"NAME,…"`
+	PushPolicy   map[string]string `name:"push-policy" help:"What to do when it is unknown whether a notification was sent: at-least-once (send again), at-most-once (do not) or lookup (query the provider first; gateway only). Set it per provider or per event type, as in apns=at-most-once,smtp/refund.succeeded=at-most-once. Default: at-least-once, except that your own email or SMS service (--push gateway) uses lookup." mapsep:"," placeholder:"PROVIDER[/TYPE]=POLICY"`
 	TLSCert      string            `name:"tls-cert" help:"PEM certificate chain. With it, --listen serves HTTPS, and so does --admin-listen unless it is on loopback. Reloaded on change." placeholder:"FILE"`
 	TLSKey       string            `name:"tls-key" help:"PEM private key for --tls-cert." placeholder:"FILE"`
-	AdminListen  string            `name:"admin-listen" help:"Private address for /metrics, the operator API and console, and health checks. If set, operators can no longer use the public --listen address. Default: the --listen address." placeholder:"HOST:PORT"`
+	AdminListen  string            `name:"admin-listen" help:"Private address for /metrics and the operator API and console, which --listen then no longer serves. Both addresses serve health checks. Default: the --listen address." placeholder:"HOST:PORT"`
 	Tokens       string            `help:"JSON file that maps bearer tokens to buyer names; reloaded on change. Needed only if buyers' apps call this service directly, rather than through a merchant's backend." placeholder:"FILE"`
 	Merchants    string            `help:"JSON file that maps bearer tokens to merchant IDs; reloaded on change. Without it or --tokens, serve runs the loopback-only demo with the tokens demo-m1, demo-m2, demo-u1 and demo-u2." placeholder:"FILE"`
 	Webhooks     string            `help:"JSON file that maps merchant IDs to webhook endpoints, each with a url and a list of secrets; reloaded on change." placeholder:"FILE"`
-	Operators    string            `help:"JSON file that maps bearer tokens to operator names; reloaded on change. Demo token: demo-operator." placeholder:"FILE"`
+	Operators    string            `help:"JSON file that maps bearer tokens to operator names; reloaded on change. Requires --merchants or --tokens; the demo uses the token demo-operator." placeholder:"FILE"`
 	BuyerRefunds time.Duration     `name:"buyer-refunds" help:"Period after a payment during which the buyer can refund it without the merchant's involvement. Default: disabled (24h in the demo)." placeholder:"TIME"`
 	limitFlags
 	totalsFlags
 	arrivalFlags
 	regionFlags
-	Deadline       time.Duration `help:"Time limit for processing a request. All durations accept ms, s, m, h or d." default:"5s"`
+	Deadline       time.Duration `help:"Time limit for processing a payment or refund request. All durations accept ms, s, m, h or d." default:"5s"`
 	Margin         time.Duration `help:"Maximum clock skew between servers. A server waits this much longer before it takes over work that another server did not finish in time." default:"1s"`
 	ResponseTTL    time.Duration `name:"response-ttl" help:"How long a response is stored so that retries receive it again, such as 30d. Later retries get a response rebuilt from the payment record." default:"24h"`
-	Workers        int           `help:"Number of queue messages processed concurrently." default:"16"`
+	Workers        int           `help:"Maximum number of batches of queue messages processed concurrently." default:"16"`
 	Relays         int           `help:"Number of concurrent outbox relays, the background tasks that send committed events from the database to the queue." default:"2"`
 	MaxBacklog     int           `name:"max-backlog" help:"Reject new payments with 503 while the unsent outbox events and the unprocessed queue messages total at least this many." default:"100000"`
-	MaxLag         time.Duration `name:"max-lag" help:"Reject new payments with 429 or 503 while messages wait longer than this in the queue." default:"30s"`
-	MaxConnections int           `name:"max-connections" help:"Maximum open connections. Unauthenticated clients may use 25% of them. At the limit, the server makes room by closing a connection of the caller with the most connections." default:"2000"`
-	AccessLog      bool          `name:"access-log" help:"Log every request on --listen, without its query, headers or body."`
+	MaxLag         time.Duration `name:"max-lag" help:"Reject a merchant's new payments with 429 while its messages keep waiting longer than this in the queue, and all new payments with 503 if all messages do." default:"30s"`
+	MaxConnections int           `name:"max-connections" help:"Maximum open connections on --listen. Unauthenticated clients may use 25% of them. At the limit, the server makes room by closing a connection of the caller with the most connections." default:"2000"`
+	AccessLog      bool          `name:"access-log" help:"Log every request on --listen at level info, with its idempotency key but not its query or body."`
 	LogLevel       string        `name:"log-level" help:"Log level: debug, info, warn or error." enum:"debug,info,warn,error" default:"info"`
 }
 
 // limitFlags limit how many declined payments each caller may have in 10 minutes, and how many
 // unused idempotency keys it may void (block from ever running).
 type limitFlags struct {
-	MaxDeclines         int `name:"max-declines" help:"Declined payments allowed per buyer in 10 minutes; beyond that, the buyer's new payments get 429. 0 means no limit." default:"10"`
-	MaxMerchantDeclines int `name:"max-merchant-declines" help:"Declined payments allowed in 10 minutes among those that one merchant creates; beyond that, its new payments get 429. Each successful payment lowers the count by one. 0 means no limit." default:"50"`
-	MaxVoids            int `name:"max-voids" help:"Number of unused idempotency keys that a client may void in 10 minutes, which it does to cancel a request that may still arrive. Each is stored forever. 0 means no limit." default:"100"`
+	MaxDeclines         int `name:"max-declines" help:"Number of declined payments after which a buyer's new payments get 429. Counted per server; the allowance refills over 10 minutes. 0 means no limit." default:"10"`
+	MaxMerchantDeclines int `name:"max-merchant-declines" help:"Like --max-declines, but for all payments that one merchant creates without 3-D Secure. Each success offsets one decline. 0 means no limit." default:"50"`
+	MaxVoids            int `name:"max-voids" help:"Number of unused idempotency keys that a client may void (block forever) by checking their status. Counted per server; the allowance refills over 10 minutes. 0 means no limit." default:"100"`
 }
 
 func (f limitFlags) apply(config *payments.Config) {
@@ -226,8 +226,8 @@ func (c *Command) check() error {
 
 	if c.Store == "memory" && c.Queue != "memory" {
 		errs = append(errs,
-			errors.New("--store memory loses payments on exit, and after a restart a durable --queue "+
-				"would drop later events as duplicates: set --queue memory too, or use a durable store"))
+			errors.New("--store memory loses payments on exit, but a durable --queue (the default) "+
+				"would keep their events: set --queue memory too, or use a durable store"))
 	}
 	if !regexp.MustCompile(`^[\w-]{0,75}$`).MatchString(c.Stream) {
 		errs = append(errs, fmt.Errorf("--stream %q: use up to 75 letters, digits, '-' or '_'", c.Stream))

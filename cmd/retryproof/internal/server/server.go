@@ -146,7 +146,7 @@ func CheckAddress(address string) error {
 		return fmt.Errorf("%q is not a listen address of the form host:port", address)
 	}
 	if n, err := strconv.Atoi(port); err != nil || n < 0 || n > 65535 {
-		return fmt.Errorf("%q: the port must be between 0 and 65535", address)
+		return fmt.Errorf("%q: the port must be a number between 0 and 65535", address)
 	}
 	return nil
 }
