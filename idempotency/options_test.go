@@ -273,7 +273,7 @@ func TestConstructors_PanicNamesMistake(t *testing.T) {
 	}
 
 	for want, construct := range map[string]func(){
-		"client":          func() { idempotency.New[store.DB](nil, idempotency.Config{Caller: bearer}) },
+		"Client":          func() { idempotency.New[store.DB](nil, idempotency.Config{Caller: bearer}) },
 		"Caller":          func() { idempotency.New(w.rp, idempotency.Config{}) },
 		"MaxBody":         with(idempotency.Config{MaxBody: -1}),
 		"MaxResponse":     with(idempotency.Config{MaxResponse: -1}),

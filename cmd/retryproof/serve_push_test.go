@@ -64,7 +64,7 @@ func TestServe_MissingPushCredentialsAreNamed(t *testing.T) {
 		"webpush":           {"VAPID_PUBLIC_KEY", "VAPID_PRIVATE_KEY", "VAPID_CONTACT"},
 		"smtp":              {"SMTP_URL", "SMTP_FROM"},
 		"gateway":           {"GATEWAY_URL or"},
-		"telex":             {"one of apns"},
+		"telex":             {"apns, fcm"},
 		"emulator,emulator": {"twice"},
 	} {
 		code, _, stderr := runHere(t, "serve", "--listen", "127.0.0.1:0", "--data",

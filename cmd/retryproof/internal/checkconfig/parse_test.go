@@ -76,7 +76,7 @@ func TestParse_ErrorsNameFieldAndPosition(t *testing.T) {
 		{"psp: {rate: .inf}", "psp.rate"},
 		{"client: &loop {timeout: *loop}", "client.timeout"},
 		{"{\"client\xff\":{}}", "UTF-8"},
-		{strings.Repeat(" ", MaxFile+1), "more than 1048576"},
+		{strings.Repeat(" ", MaxFile+1), "1048576 bytes"},
 	} {
 		got, err := Parse([]byte(c.file))
 		if err == nil || !strings.Contains(err.Error(), c.want) {

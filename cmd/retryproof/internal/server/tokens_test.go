@@ -25,7 +25,7 @@ func TestParseTokens_RejectsInvalidFiles(t *testing.T) {
 		"trailing space":        {`{"` + token + ` ":"u1"}`, "without spaces"},
 		"inner space":           {`{"01234567 89abcdef":"u1"}`, "without spaces"},
 		"not ASCII":             {`{"0123456789abcdeé":"u1"}`, "visible ASCII"},
-		"a short one":           {`{"` + token + `":"u1","hunter2":"u2"}`, "token 2 is shorter"},
+		"a short one":           {`{"` + token + `":"u1","hunter2":"u2"}`, "token 2 in the file is shorter"},
 		"no name":               {`{"` + token + `":""}`, "a caller of 1 to 128 bytes"},
 		"a name with a NUL":     {`{"` + token + `":"bad\u0000caller"}`, "control characters"},
 		"a name with a newline": {`{"` + token + `":"bad\ncaller"}`, "control characters"},
