@@ -38,6 +38,7 @@ func TestLists_PageFilterAndExcludeOtherServices(t *testing.T) {
 	s.submit(a, command(admin.Dismiss, string(s.pay.ID(scope("User0", "k")))), admin.Done)
 	status := must(a.Status(t.Context()))
 	equal(t, "unknown and conflicts", [2]int64{status.Unknown, status.Conflicts}, [2]int64{5, 4})
+	equal(t, "actions on the operation", len(all(s, a.Actions, admin.Filter{Name: "pay"})), 1)
 }
 
 func TestFind_ByKeyCallerOrID(t *testing.T) {

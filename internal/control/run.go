@@ -30,7 +30,7 @@ const (
 )
 
 // Submit assigns an ID to an operator action that the caller has validated, and stores it as
-// Queued. An action whose target operation does not exist is stored as Failed.
+// Queued. A retry or resolution whose operation does not exist is stored as Failed.
 func (s *Service) Submit(ctx context.Context, a *Action) error {
 	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -40,11 +40,12 @@ func (s *Service) Submit(ctx context.Context, a *Action) error {
 	a.service, a.CreatedAt, a.Status = s.Name, now, Queued
 	a.queue, a.due = []byte(s.Name), now
 
-	if a.Kind == Retry || a.Kind == Resolve {
+	if a.Kind == Retry || a.Kind == Resolve || a.Kind == Dismiss {
 		g, err := engine.FindGuard(ctx, s.DB, s.Name, core.ID(a.Target))
 		switch {
 		case err != nil:
 			return err
+		case g == nil && a.Kind == Dismiss: // a conflict can be about a record that only the provider has
 		case g == nil:
 			a.end(Failed, "operation not found")
 		default:
