@@ -100,7 +100,8 @@ func NewTransformer(url string, cfg TransformerConfig, transform Transform, opti
 
 // RunOnce transforms at most one batch and returns the number of input records committed. It
 // returns 0, nil if there is no input or a rebalance aborted the transaction. Errors can be retried,
-// unless another instance has taken over the TransactionalID. It is not safe for concurrent use.
+// unless another instance has taken over the TransactionalID or the broker has timed out a
+// transaction; then every later call fails. It is not safe for concurrent use.
 func (t *Transformer) RunOnce(ctx context.Context) (int, error) {
 	if t.fenced != nil {
 		return 0, t.fenced

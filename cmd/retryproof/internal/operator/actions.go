@@ -24,7 +24,7 @@ func (a *recheckCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 	_, err := c.call(ctx, http.MethodPost, a.path(a.Refund)+"/recheck", nil)
 	if err == nil {
 		fmt.Fprintln(out.Stdout,
-			"status check at the provider scheduled; for the result, run: retryproof operator show", clip.Line(a.ID))
+			"recovery attempt scheduled; for the result, run: retryproof operator show", clip.Line(a.ID))
 	}
 	return err
 }

@@ -3,6 +3,7 @@
 package serve
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -40,6 +41,9 @@ func lockDir(dir string) (func() error, error) {
 	}
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		_ = f.Close()
+		if !errors.Is(err, syscall.EWOULDBLOCK) {
+			return nil, fmt.Errorf("--data %s cannot be locked; use a local file system: %w", dir, err)
+		}
 		return nil, fmt.Errorf("--data %s is in use by another retryproof process: stop it or use a different directory",
 			dir)
 	}
