@@ -57,6 +57,7 @@ func (c *Client[Tx]) RecordConflict(ctx context.Context, id ID, actor, detail st
 	if err != nil || !added && !unconfirmed {
 		return false, err
 	}
-	c.config.Logger.Error("application reported evidence that contradicts an operation; review it in the admin console", "id", id, "detail", evidence.Detail)
+	c.config.Logger.Error("application reported evidence that contradicts an operation; "+
+		"review it in the admin console", "id", id, "detail", evidence.Detail)
 	return true, nil
 }

@@ -25,8 +25,8 @@ const (
 	// Finish means that no action or compensation is left to run, so the [Runner] must record the
 	// saga's final state, Decision.To.
 	Finish
-	// Incompatible means that the saga's stored log does not match its definition, so an operator
-	// must intervene.
+	// Incompatible means that the saga's stored log does not match its definition, so the [Runner]
+	// cannot continue and an operator must intervene.
 	Incompatible
 )
 
