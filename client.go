@@ -111,7 +111,8 @@ type Task struct {
 	// number is not zero, RunOnce is called again immediately. It runs in every replica.
 	RunOnce func(ctx context.Context) (int, error)
 
-	// Interval is the pause after a call of RunOnce that found no work. Defaults to 1 second.
+	// Interval is the pause after a call of RunOnce that found no work, plus up to 25% of jitter.
+	// Errors are retried after at most about 10 seconds. Defaults to 1 second.
 	Interval time.Duration
 
 	// Timeout limits one call of RunOnce by [Client.Run]. Transactions in that call are still

@@ -34,17 +34,17 @@ type Config struct {
 	Retention time.Duration
 
 	// OperationRetention is how long the input of a finished [Operation] (an external call) is
-	// stored, along with its result if that is at most 8 KiB. The operation's key and state are
-	// kept forever. The value must be at least Retention. Defaults to 90 days, or to Retention if
-	// that is longer.
+	// stored, along with its result if that is at most 8 KiB, unless Operation.KeepForever is set.
+	// The operation's key and state are kept forever. The value must be at least Retention.
+	// Defaults to 90 days, or to Retention if that is longer.
 	OperationRetention time.Duration
 
 	// InboxRetention is how long the IDs of handled messages are stored. It must exceed the time for
 	// which the broker may redeliver them. Defaults to 30 days.
 	InboxRetention time.Duration
 
-	// Timeout limits each external call, and each transaction whose context has no deadline.
-	// Defaults to 10 seconds.
+	// Timeout limits each transaction whose context has no deadline. It is also the default of
+	// Operation.Timeout, which limits external calls. Defaults to 10 seconds.
 	Timeout time.Duration
 
 	// ClockSkew is the largest expected difference between the clocks of two replicas of the
@@ -54,14 +54,14 @@ type Config struct {
 
 	// KeyStore is an optional second database, such as Valkey, that caches the result of each
 	// [Operation] and which attempt holds its idempotency key. If it is down or loses data, the
-	// main database alone detects duplicates. [Client.Run] does not prune it, so use a store that
-	// expires rows itself.
+	// main database alone detects duplicates, unless StrongClaims is set. [Client.Run] does not
+	// prune it, so use a store that expires rows itself.
 	KeyStore store.DB
 
-	// StrongClaims makes KeyStore, rather than the main database, decide which attempt holds an
-	// idempotency key. Set it if the service runs in several cloud regions that each write to their
-	// own replica of the main database. KeyStore must then be linearizable across regions, as etcd
-	// is, and no [Operation] runs while it is down.
+	// StrongClaims makes KeyStore, rather than the main database, decide which attempt holds the
+	// idempotency key of an [Operation]; it does not affect [Once]. Set it if the service runs in
+	// several cloud regions that each write to their own replica of the main database. KeyStore
+	// must then be linearizable across regions, as etcd is, and [Runner.Do] fails while it is down.
 	StrongClaims bool
 
 	// FingerprintSecrets are optional HMAC keys for the stored fingerprints (hashes) of requests.
@@ -75,8 +75,8 @@ type Config struct {
 	// plain hashes. A retry whose secret has been removed gets [CodeUnavailable] and does not run.
 	FingerprintSecrets []string
 
-	// Outbox tunes how published events are sent from the outbox table to the message broker,
-	// Config.Queue.
+	// Outbox tunes how published events are sent from the outbox table to Config.Queue or, if that
+	// is nil, to the service's own subscriptions.
 	Outbox OutboxConfig
 
 	// Propagator carries trace context from the publisher of an event to its subscribers. The

@@ -135,22 +135,22 @@ func (c *Client[Tx]) Discard(ctx context.Context, subscription, id string) error
 // and operations that await an operator's review.
 type Stats struct {
 	OutboxEvents      int64     // number of events committed but not yet sent
-	OldestEventAt     time.Time // time of the oldest unsent event; zero if there is none
+	OldestEventAt     time.Time // earliest Event.At of an unsent event; zero if there is none
 	OutboxDeadLetters int64
 	InboxDeadLetters  int64
 
 	// Conflicts counts the external calls that await an operator's review (see package admin)
-	// because their recorded outcome contradicts other evidence, such as a provider's response.
+	// because evidence, such as a provider's response, contradicts their stored input or outcome.
 	Conflicts int64
 
 	// ConsumerLag is the number of unhandled messages of the client's slowest subscription (see
-	// [Client.Lag]), or -1 if the broker did not respond. If the database serves as the queue
+	// [Client.Lag]), or -1 if it could not be measured. If the database serves as the queue
 	// (Config.Queue is nil), it covers all of the service's subscriptions, not only this client's.
 	ConsumerLag int64
 }
 
 // Stats counts the service's unsent events, unhandled messages, dead letters, and external calls
-// whose recorded outcome is contradicted and awaits an operator's review.
+// with conflicting evidence that awaits an operator's review.
 func (c *Client[Tx]) Stats(ctx context.Context) (Stats, error) {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()

@@ -14,7 +14,8 @@
 //
 // A key, the application's writes, its events and the stored result commit in one transaction. A
 // crash before the commit leaves nothing, and a retry runs normally. After the commit, a retry
-// receives the stored result. A nil error always means that the result is committed.
+// receives the stored result. A nil error means that the result is committed or, if [Once] joined
+// an outer transaction, will commit with it.
 //
 // An external call cannot be rolled back, so its input is committed first. After a crash or timeout
 // its outcome is unknown until there is evidence: a repeated call with the same key, a lookup, a

@@ -21,9 +21,13 @@ type Outcome = core.Outcome
 
 // The possible outcomes of a request.
 const (
-	Unknown = core.Unknown // the request may have taken effect, or still may; retry with the same key
-	NotDone = core.NotDone // this attempt did not take effect and never will
-	Done    = core.Done    // the request took effect
+	// Unknown is the outcome of a request that may have taken effect, or still may. Retry with the
+	// same key.
+	Unknown = core.Unknown
+	// NotDone is the outcome of an attempt that did not take effect and never will.
+	NotDone = core.NotDone
+	// Done is the outcome of a request that took effect.
+	Done = core.Done
 )
 
 // Code is a stable string that identifies the cause of an [Error]. Over HTTP it is the "code"
@@ -86,7 +90,8 @@ const (
 	// such as the refundable part of a payment.
 	CodeLimitExceeded = core.CodeLimitExceeded
 
-	// CodeRateLimited ("rate-limited", 429) means that the caller has sent too many requests.
+	// CodeRateLimited ("rate-limited", 429) means that the request was throttled, by this service
+	// or by a provider. Retry later.
 	CodeRateLimited = core.CodeRateLimited
 
 	// CodePermanent ("permanent", 500) means that a retry cannot succeed, for example because of a
@@ -97,14 +102,16 @@ const (
 	// start, so this attempt did not run.
 	CodeTooLate = core.CodeTooLate
 
-	// CodeUnavailable ("unavailable", 503) means that a dependency, such as the database, is down.
+	// CodeUnavailable ("unavailable", 503) means that the request met a temporary failure, such as
+	// a database outage or an overload.
 	CodeUnavailable = core.CodeUnavailable
 
 	// CodeConflict ("conflict", 503) means that a database transaction met a lock or write
 	// conflict.
 	CodeConflict = core.CodeConflict
 
-	// CodeReadOnly ("read-only", 503) means that the database is a read-only replica.
+	// CodeReadOnly ("read-only", 503) means that the database is read-only, a replica or a former
+	// primary, as during a failover.
 	CodeReadOnly = core.CodeReadOnly
 
 	// CodeUnknown ("unknown", 503) means that it is not known yet whether the request took effect.

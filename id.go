@@ -15,9 +15,9 @@ func Derive(kind string, parts ...string) ID { return core.Derive(kind, parts...
 func DeriveScoped(kind string, s Scope) ID { return core.DeriveScoped(kind, s) }
 
 // InstallationID is the random identifier of one database, such as "ins_0123456789abcdef". It is
-// created with the tables and survives backup and restore. Every key sent to a provider or broker
-// starts with it, so that staging and production can share an account without their keys colliding.
-// id.Name("x") adds the prefix, returning "ins_…:x".
+// created with the tables and survives backup and restore. Every idempotency key sent to a provider
+// and every event ID sent to a broker starts with it, so that staging and production can share an
+// account without their keys colliding. id.Name("x") adds the prefix, returning "ins_…:x".
 type InstallationID = core.InstallationID
 
 // CutInstallation splits an idempotency key sent to a provider, such as "ins_…:pay_…:charge", at

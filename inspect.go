@@ -32,7 +32,8 @@ const conflictRetries = 4
 // conflict is dismissed.
 //
 // The operation need not exist: after a restore from backup, a provider may report one that the
-// database has lost. For such an operation, a dismissed conflict can be opened again.
+// database has lost. For such an operation, nothing is recorded while it has an open conflict, and
+// a dismissed conflict can be opened again.
 func (c *Client[Tx]) RecordConflict(ctx context.Context, id ID, actor, detail string) (bool, error) {
 	err := cmp.Or(
 		CheckExternalCall(ctx),

@@ -13,8 +13,9 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Once runs fn in a transaction, at most once per scope. The key, fn's writes, its events and its
-// result commit together, and a duplicate returns the stored result without running fn.
+// Once runs fn in a transaction that commits at most once per scope. The key, fn's writes, its
+// events and its result commit together, and a duplicate returns the stored result without running
+// fn.
 //
 // scope.Endpoint and scope.Key are required. in is only fingerprinted, to detect a key that is
 // reused for another request; pass struct{}{} if the key alone identifies it. The package
@@ -25,7 +26,7 @@ import (
 // must not commit or roll back tx. If ctx has no deadline, Config.Timeout applies. If ctx carries
 // a transaction, Once joins it as [Client.Transact] does.
 //
-// Other errors have these codes:
+// The codes of other errors include:
 //   - [CodeInProgress]: another attempt is running. Retry later.
 //   - [CodeKeyReused]: the key was used with a different input.
 //   - [CodeVoid]: the key was voided with [VoidOnce].

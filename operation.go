@@ -12,10 +12,11 @@ import (
 
 // Operation describes one call to an external service and the transaction that records its result.
 // In is the input, Reply is what the provider returns, and Out is the result that callers receive.
-// Only Call is required.
+// Call is required, and so is Commit unless Reply and Out are the same type.
 //
 // The input is stored before the call, so [Client.Run] can finish the operation after a crash
-// without the original request. Every function can use [AttemptFromContext].
+// without the original request. Every function that receives a context can use
+// [AttemptFromContext].
 type Operation[Tx, In, Reply, Out any] struct {
 	// Call calls the provider. key is the same for every attempt: send it as the provider's
 	// idempotency key, and as the reference that Lookup searches for. The error decides what
@@ -28,10 +29,10 @@ type Operation[Tx, In, Reply, Out any] struct {
 	//	*WaitError      the provider needs time; recovery checks again without alerting
 	//	anything else   the outcome is unknown; recovery takes over
 	//
-	// Every error with the outcome [NotDone] counts as Reject, including one from a store or
-	// another Operation, and so states that the provider did nothing. If the provider has already
-	// been called, remove that outcome by returning fmt.Errorf("%v", err). Errors of
-	// [Client.Transact] need no such care if they come from the database.
+	// Except for a Failure, every error with the outcome [NotDone] counts as Reject, including one
+	// from a store or another Operation, and so states that the provider did nothing. If the
+	// provider has already been called, remove that outcome by returning fmt.Errorf("%v", err).
+	// [Client.Transact] does so itself for [CodeUnavailable], [CodeConflict] and [CodeReadOnly].
 	Call func(ctx context.Context, key string, in In) (Reply, error)
 
 	// RetryFor is how long after the first attempt Call may be repeated. Set it somewhat below the
@@ -42,8 +43,8 @@ type Operation[Tx, In, Reply, Out any] struct {
 	// Lookup queries the provider for the outcome of an earlier call, without side effects.
 	// Background recovery uses it when Call may not be repeated or fails again. It returns what
 	// Call would have returned. If it finds nothing, it must return an ordinary error, not a
-	// Failure: the call may still be in flight. Without Lookup, the outcome stays unknown until
-	// [Runner.Report] or [Runner.Resolve] supplies it.
+	// Failure: the call may still be in flight. Without Lookup, an outcome that no repeated Call
+	// establishes stays unknown until [Runner.Report] or [Runner.Resolve] supplies it.
 	Lookup func(ctx context.Context, key string, in In) (Reply, error)
 
 	// Commit writes the application's rows and events for a successful call. Its transaction also
@@ -69,8 +70,9 @@ type Operation[Tx, In, Reply, Out any] struct {
 	// The default is a hash of the service name, the operation's name and the scope.
 	ID func(Scope) ID
 
-	// Timeout limits Call. It is also the length of an attempt's lease, after which another attempt
-	// may take the operation over. Defaults to Config.Timeout.
+	// Timeout limits Call in [Runner.Do]; background recovery uses Recovery.Timeout instead. It is
+	// also the length of that attempt's lease, after which another attempt may take the operation
+	// over. Defaults to Config.Timeout.
 	Timeout time.Duration
 
 	// KeepForever exempts the operation's input, and its result if that is at most 8 KiB, from
@@ -114,8 +116,8 @@ type RecoveryConfig struct {
 	RetryInline bool
 
 	// SkipPending makes recovery skip operations that a crash left PENDING. Such an operation stays
-	// PENDING until its client retries or an operator resolves it, and until then every check for
-	// due operations has to scan past it.
+	// PENDING until its client retries or [Runner.Report] or [Runner.Resolve] finishes it, and
+	// until then every check for due operations has to scan past it.
 	SkipPending bool
 }
 
@@ -171,7 +173,7 @@ type Failure struct {
 	Data      []byte `json:"data,omitempty"`      // application-defined details, stored with the failure
 }
 
-// Error returns the message, or the code if there is none.
+// Error returns f.Message, or else f.Code, or else a generic message.
 func (f *Failure) Error() string { return cmp.Or(f.Message, f.Code, "the operation failed") }
 
 // Unwrap returns an [Error] with the outcome [NotDone] and the code [CodeFailed], so that
@@ -179,8 +181,9 @@ func (f *Failure) Error() string { return cmp.Or(f.Message, f.Code, "the operati
 func (f *Failure) Unwrap() error { return Reject(CodeFailed, f.Error(), nil) }
 
 // MismatchError reports that the provider's record disagrees with the operation's input: for
-// example, it has another amount, or there are two records. The operation keeps its state, and a
-// conflict is recorded for an operator to review.
+// example, it has another amount, or there are two records. A conflict is recorded for an operator
+// to review. From Call or Lookup, it leaves the operation UNKNOWN; in a [Report], it does not
+// change the state.
 type MismatchError struct {
 	Reference string // the provider's ID for the differing record; each ID is flagged for review once
 	Detail    string
@@ -197,8 +200,9 @@ func (e *MismatchError) Error() string {
 //	For   string    // what it is waiting for, such as "3-D Secure"
 //	Until time.Time // when the wait should be over
 //
-// The operation's state becomes UNKNOWN, and recovery checks it as usual and once more at Until. It
-// raises no alert and is not listed for operators until five minutes after Until.
+// The operation's state becomes UNKNOWN, and recovery checks it as usual and once more at or
+// shortly after Until. It raises no alert and is not listed for operators until five minutes after
+// Until.
 type WaitError = core.WaitError
 
 // Attempt describes the request for which a function of an [Operation] is running.

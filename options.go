@@ -15,7 +15,7 @@ const (
 	StatePending   State = "PENDING"   // the request is recorded; its external call may be in progress
 	StateUnknown   State = "UNKNOWN"   // the external call may or may not have taken effect
 	StateSucceeded State = "SUCCEEDED" // the request took effect and its result is committed
-	StateFailed    State = "FAILED"    // the external service rejected the request permanently
+	StateFailed    State = "FAILED"    // the provider rejected the request, or an operator marked it failed
 	StateVoid      State = "VOID"      // the request never ran and never will
 )
 
@@ -29,14 +29,15 @@ type Info struct {
 	ID ID
 
 	// State and Fingerprint describe the first request that used the idempotency key, even if the
-	// current request fails with [CodeKeyReused]. They are empty if no record was read or written.
+	// current request fails with [CodeKeyReused]. After other errors they may be empty.
 	State       State
 	Fingerprint Fingerprint
 
 	// Replayed reports that the result was read from storage rather than produced by this call.
 	Replayed bool
 
-	// ExpiresAt is the time until which the result is certain to be stored.
+	// ExpiresAt is the earliest time at which the stored result may be deleted, unless an operator
+	// erases it.
 	ExpiresAt time.Time
 }
 
@@ -71,8 +72,8 @@ const (
 	Serializable   = store.Serializable
 )
 
-// WithIsolation sets the isolation level of the transaction. The default is the database
-// connection's level.
+// WithIsolation raises the isolation level of the transaction to at least level. The default is the
+// database connection's level, which cannot be lowered.
 func WithIsolation(level store.Isolation) OnceOption {
 	return option(func(o *callOptions) { o.isolation = level })
 }

@@ -134,7 +134,8 @@ type OutboxConfig struct {
 
 	// PollInterval is how often an idle relay checks the outbox for events that other processes
 	// have left unsent. A commit in this process wakes the relay immediately. Slow queries lengthen
-	// the interval, up to 10 seconds. Defaults to 1 second.
+	// the interval, up to 10 seconds. If Config.Queue is nil, idle subscriptions poll at this
+	// interval too. Defaults to 1 second.
 	PollInterval time.Duration
 
 	// Lease is how long a relay reserves the events that it is sending. If it crashes, another
@@ -143,7 +144,8 @@ type OutboxConfig struct {
 
 	// MaxAttempts is the number of failed sends after which an event is dead-lettered, provided
 	// that the broker has accepted other events since this one first failed, which rules out an
-	// outage. Defaults to 20.
+	// outage. Otherwise it is retried for at least 24 hours. Failures with [CodeUnavailable] are
+	// not counted. Defaults to 20.
 	MaxAttempts int
 }
 

@@ -23,7 +23,7 @@ type Record[In any] struct {
 	Input In
 
 	Reference string // the provider's ID for the result, such as a charge ID; set once State is final
-	Attempts  int    // retries so far, by background recovery or by the client
+	Attempts  int    // times that recovery, a client's retry or an operator took the request over
 	CreatedAt time.Time
 	UpdatedAt time.Time
 
@@ -87,7 +87,8 @@ func (r *Runner[Tx, In, Reply, Out]) Unresolved(ctx context.Context, limit int) 
 
 // Report is an outcome that the provider announced, in a verified webhook for example.
 type Report[Reply any] struct {
-	// Source names where the report came from, such as "webhook", for the audit trail. Required.
+	// Source names where the report came from, such as "webhook", for the audit trail. It is
+	// required: 1 to 64 letters, digits, '.', '_' or '-'.
 	Source string
 
 	// EventID is the provider's ID for the message that carried the report. If it is set, a
@@ -116,8 +117,8 @@ const (
 	// stored record. The conflict is saved for an operator to review with package admin.
 	ReportConflict ReportResult = "conflict"
 
-	// ReportIgnored means that [Runner.Report] changed nothing, because the reported outcome agrees
-	// with the operation's stored record or is not final.
+	// ReportIgnored means that [Runner.Report] left the operation's state unchanged, because the
+	// reported outcome agrees with the operation's stored record or is not final.
 	ReportIgnored ReportResult = "ignored"
 )
 
@@ -175,14 +176,15 @@ type Resolution[Reply any] struct {
 
 // Resolve records an operator's decision on the outcome of an UNKNOWN operation, and runs
 // Operation.Commit or Operation.Abort accordingly. If the provider contradicts the decision later,
-// a conflict is recorded for review. Repeating a resolution is harmless. If the operation is
-// UNKNOWN only because Commit keeps failing after the provider reported success, resolving it as
-// VOID is rejected, and resolving it as FAILED records a conflict.
+// a conflict is recorded for review. If the same Actor repeats a resolution, Resolve changes
+// nothing and returns nil. If the operation is UNKNOWN only because Commit keeps failing after the
+// provider reported success, resolving it as VOID is rejected, and resolving it as FAILED records a
+// conflict.
 //
-// It returns [CodeNotFound] if there is no such operation, [CodeStateChanged] if the operation is
-// final or its request is still running, or [CodeInProgress] if the resolution is FAILED or VOID
-// and recovery is calling the provider at that moment. A PENDING operation whose process has
-// crashed counts as UNKNOWN.
+// It returns [CodeNotFound] if there is no such operation, [CodeStateChanged] if the operation has
+// otherwise finished or its request is still running, or [CodeInProgress] if the resolution is
+// FAILED or VOID and recovery is calling the provider at that moment. A PENDING operation whose
+// process has crashed counts as UNKNOWN.
 func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id ID, resolution Resolution[Reply]) error {
 	err := errors.Join(
 		CheckExternalCall(ctx),
@@ -210,7 +212,8 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id ID, resolut
 }
 
 // RetryNow makes the next recovery attempt of an UNKNOWN operation due immediately, skipping its
-// backoff, and records actor in the audit trail. It returns the same errors as [Runner.Resolve].
+// backoff, and records actor in the audit trail. It returns [CodeInProgress] if a recovery attempt
+// is running, and [CodeNotFound] or [CodeStateChanged] as [Runner.Resolve] does.
 func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id ID, actor string) error {
 	if err := cmp.Or(CheckExternalCall(ctx), control.CheckActor(actor)); err != nil {
 		return err

@@ -111,8 +111,8 @@ func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
 // scope.Key is required, and scope.Endpoint defaults to the operation's name. Do must not be called
 // inside a transaction. Once the input is stored, canceling ctx no longer stops the external call.
 //
-// The error is nil only if the result is committed. Otherwise it is the error of Operation.Prepare,
-// a rejection from Operation.Call, or has one of these codes:
+// The error is nil only if the result is committed. Otherwise it is an argument or encoding error,
+// the error of Operation.Prepare, a rejection from Operation.Call, or has one of these codes:
 //   - [CodeFailed]: the error is a [*Failure].
 //   - [CodeInProgress], [CodeUnknown], [CodeUnavailable], [CodeTooLate]: the operation may still
 //     succeed. Retry with the same key.

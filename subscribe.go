@@ -32,7 +32,7 @@ type Message struct {
 	Headers map[string]string
 	Trace   string    // the W3C trace context from the header "traceparent"
 	Attempt int       // the number of this delivery, starting at 1
-	SentAt  time.Time // when the broker accepted the message; zero in a [DeadLetter]
+	SentAt  time.Time // when the message was sent to the queue; zero if unknown or in a [DeadLetter]
 }
 
 func newMessage(m queue.Message, attempt int) Message {
@@ -94,8 +94,9 @@ func WithMessageID(extract func(Message) (string, error)) SubscribeOption {
 }
 
 // WithMaxAttempts sets the number of deliveries after which a failing message is dead-lettered. The
-// default is 20, which takes about 15 minutes. If no other message is succeeding either, the cause
-// is probably an outage, so retries continue past the limit.
+// default is 20, which takes up to about 15 minutes. During an apparent outage (no other message
+// succeeds, or the error has a code such as [CodeUnavailable]), retries continue past the limit for
+// one to two days.
 func WithMaxAttempts(n int) SubscribeOption { return func(s *subscription) { s.maxAttempts = n } }
 
 // WithHandlerTimeout limits the time to handle one batch of messages. The default is 80% of the
@@ -105,14 +106,15 @@ func WithHandlerTimeout(d time.Duration) SubscribeOption {
 }
 
 // WithMiddleware runs m around every delivery, including duplicates, outside the transaction.
-// Calling next runs the transaction and the handler. The message is acknowledged if m returns nil.
-// The first middleware added is the outermost.
+// Calling next runs the transaction and the handler. The message is acknowledged if m returns nil,
+// unless its batch fails; see [WithBatchSize]. The first middleware added is the outermost.
 func WithMiddleware(m func(ctx context.Context, m Message, next func(context.Context) error) error) SubscribeOption {
 	return func(s *subscription) { s.middleware = append(s.middleware, m) }
 }
 
 // Subscribe makes [Client.Run] pass each message to handle. The message's identity commits in the
-// same transaction as the handler's writes (the inbox pattern), so a redelivery has no effect.
+// same transaction as the handler's writes (the inbox pattern), so a redelivery within
+// Config.InboxRetention has no effect.
 //
 // Every subscription receives every message, and the replicas of a service share the work. name has
 // the same syntax as Config.Service and must not change. Subscribe to all names before calling Run:
@@ -122,8 +124,9 @@ func WithMiddleware(m func(ctx context.Context, m Message, next func(context.Con
 // queued in the database.
 //
 // An error or panic rolls back, and the message is retried with backoff and finally dead-lettered.
-// Return Reject(CodePermanent, ...) to dead-letter it immediately. handle must have no effect
-// outside tx, which may roll back because of another message; see [WithBatchSize].
+// An error from [Reject] with [CodePermanent] or [CodeInvalid] dead-letters it immediately. handle
+// must have no effect outside tx, which may roll back because of another message; see
+// [WithBatchSize].
 func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx Tx, m Message) error, opts ...SubscribeOption) error {
 	s := newSubscription(c.inbox(name).Name(), opts)
 

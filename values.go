@@ -44,7 +44,7 @@ func checkType[T any](what string) error {
 	return nil
 }
 
-// maxValueBytes is the maximum size of a request's input or result after it is encoded.
+// maxValueBytes is the maximum size of an encoded request input, provider reply or result.
 const maxValueBytes = 16 << 20
 
 func encode[T any](what string, v T) ([]byte, error) {

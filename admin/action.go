@@ -18,30 +18,31 @@ import (
 type Kind string
 
 const (
-	// Retry makes the next background recovery attempt of an UNKNOWN operation due immediately,
-	// skipping its backoff.
+	// Retry is the action that makes the next background recovery attempt of an UNKNOWN operation
+	// due immediately, skipping its backoff.
 	Retry Kind = control.Retry
 
-	// Resolve records an operator's decision on the outcome of an UNKNOWN operation, and runs its
-	// Commit or Abort function. The outcomes FAILED and VOID are rejected if background recovery may
-	// have called the provider again while this action was queued, because that call may have
-	// succeeded.
+	// Resolve is the action that records an operator's decision on the outcome of an UNKNOWN
+	// operation, and runs its Commit or Abort function. The outcomes FAILED and VOID are rejected
+	// if the provider may have been called again while this action was queued, because that call
+	// may have succeeded.
 	Resolve Kind = control.Resolve
 
-	// Dismiss closes an operation's [Conflict] after an operator has reviewed it.
+	// Dismiss is the action that closes an operation's [Conflict] after an operator has reviewed
+	// it.
 	Dismiss Kind = control.Dismiss
 
-	// Redrive retries a dead letter: an unsent event returns to the outbox, and an unhandled
-	// message is passed to its subscription's handler again.
+	// Redrive is the action that retries a dead letter: an unsent event returns to the outbox, and
+	// an unhandled message is passed to its subscription's handler again.
 	Redrive Kind = control.Redrive
 
-	// Discard permanently deletes a dead letter.
+	// Discard is the action that permanently deletes a dead letter.
 	Discard Kind = control.Discard
 
-	// Erase deletes a caller's stored inputs, results and last errors, by scanning all stored
-	// requests. The idempotency keys remain, so a retry still does not run. Operations that are
-	// unresolved or have KeepForever are counted and skipped. Events, dead letters and audit
-	// records are not changed.
+	// Erase is the action that deletes a caller's stored inputs, results and last errors, by
+	// scanning all stored requests. The idempotency keys remain, so a retry still does not run.
+	// Operations that are unresolved or have KeepForever are counted and skipped. Events, dead
+	// letters and audit records are not changed.
 	Erase Kind = control.Erase
 )
 
@@ -116,17 +117,18 @@ type ActionStatus string
 
 // The statuses of an action. All but Queued are final.
 const (
-	// Queued means that the action is running, or is waiting for retryproof.Client.Run to run it.
+	// Queued is the status of an action that is running, or is waiting for retryproof.Client.Run to
+	// run it.
 	Queued ActionStatus = control.Queued
 
-	// Done means that the action's changes are committed.
+	// Done is the status of an action whose changes are committed.
 	Done ActionStatus = control.Done
 
-	// Failed means that the action did not succeed. Action.Detail holds the error.
+	// Failed is the status of an action that did not succeed. Action.Detail holds the error.
 	Failed ActionStatus = control.Failed
 
-	// Unconfirmed means that the action was interrupted and may have taken effect. Check the state
-	// of its target.
+	// Unconfirmed is the status of an action that was interrupted and may have taken effect. Check
+	// the state of its target.
 	Unconfirmed ActionStatus = control.Unconfirmed
 )
 

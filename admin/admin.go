@@ -22,7 +22,7 @@ import (
 )
 
 // Admin inspects and repairs the state of one service. It is safe for concurrent use. Its methods
-// perform no authorization, and each read times out after 30 seconds.
+// perform no authorization, and each read times out after 30 seconds unless noted otherwise.
 type Admin struct {
 	client  client
 	service *control.Service
@@ -46,12 +46,12 @@ func New[Tx any](c *retryproof.Client[Tx]) *Admin {
 	return &Admin{client: c, service: control.Of(c)}
 }
 
-// Open returns an Admin for a tool that has only the service's database. Actions that need the
-// service's code are queued for its [retryproof.Client.Run].
+// Open returns an Admin for a tool that has only the service's database. Erasures and actions that
+// need the service's code are queued for its [retryproof.Client.Run].
 //
 // service is the application's retryproof.Config.Service. It may be empty if exactly one service
 // has called Run on the database. If it is ambiguous or matches none of those services, the error
-// has CodeInvalid and lists them.
+// has CodeInvalid and lists them. If no service has called Run yet, any valid name is accepted.
 func Open(ctx context.Context, db store.DB, service string) (*Admin, error) {
 	service, err := selectService(ctx, db, service)
 	if err != nil {
@@ -90,8 +90,9 @@ func selectService(ctx context.Context, db store.DB, service string) (string, er
 type Status struct {
 	Service string `json:"service"`
 
-	// Unknown is the number of operations with an unknown outcome. Only the first 1,000 unresolved
-	// operations are examined, and Truncated reports whether there were more.
+	// Unknown is the number of operations with an unknown outcome, except those still within an
+	// expected wait (see [retryproof.WaitError]). Only the first 1,000 unresolved operations are
+	// examined, and Truncated reports whether there were more.
 	Unknown         int64     `json:"unknown"`
 	Truncated       bool      `json:"truncated,omitempty"`
 	OldestUnknownAt time.Time `json:"oldest_unknown_at,omitzero"`
@@ -103,7 +104,8 @@ type Status struct {
 	OldestEventAt     time.Time `json:"oldest_event_at,omitzero"`
 
 	// ConsumerLag is the number of unhandled messages of the slowest subscription, or -1 if that is
-	// not known. It is always -1 for an Admin from [Open].
+	// not known. With a broker, it covers only this process's subscriptions. It is always -1 for an
+	// Admin from [Open].
 	ConsumerLag int64 `json:"consumer_lag"`
 
 	// FailingTasks names the background tasks of this process whose every run has failed for at
@@ -158,8 +160,8 @@ func (a *Admin) EachOperation(ctx context.Context, f func(Request) bool) error {
 }
 
 // CountClaims counts the idempotency keys that are still held by a running or crashed attempt of an
-// operation, for all services in the main database. It is meant for audits, so it has no timeout
-// except ctx's.
+// operation, for all services in the database. Keys in a separate retryproof.Config.KeyStore are
+// not counted. It is meant for audits, so it has no timeout except ctx's.
 func (a *Admin) CountClaims(ctx context.Context) (int64, error) {
 	return engine.CountClaims(ctx, a.service.DB)
 }

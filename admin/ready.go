@@ -11,8 +11,9 @@ import (
 )
 
 // Ready is a readiness check: it returns an error unless the database accepts a write within 2
-// seconds. It ignores the broker and providers: requests are safe without them, and their outage
-// would mark every replica as unready at the same time.
+// seconds. A lock conflict with another writer counts as success. Ready ignores the broker and
+// providers: requests are safe without them, and their outage would mark every replica as unready
+// at the same time.
 func (a *Admin) Ready(ctx context.Context) error {
 	ctx, cancel := a.service.Clock.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

@@ -26,17 +26,18 @@ type Request struct {
 	// records for it to find the call.
 	ProviderKey string `json:"provider_key,omitempty"`
 
-	// Reference is the ID that the external provider assigned to the call, such as a charge ID.
+	// Reference is the ID that the external provider assigned to the call, such as a charge ID. It
+	// is empty until the outcome is recorded.
 	Reference string `json:"reference,omitempty"`
 
-	// Attempts counts the retries so far, by background recovery or by a client's retry that took
-	// the operation over.
+	// Attempts counts how often background recovery, a client's retry or an operator has taken the
+	// operation over. The first attempt is not counted.
 	Attempts int `json:"attempts"`
 
 	LastError string `json:"last_error,omitempty"`
 
 	// ReplySaved reports that the provider's reply is stored but not yet applied, because the
-	// operation's Commit or Abort function keeps failing.
+	// operation's Commit or Abort function failed.
 	ReplySaved bool `json:"reply_saved,omitempty"`
 
 	CreatedAt     time.Time `json:"created_at,omitzero"`
@@ -52,13 +53,14 @@ type Request struct {
 
 // Evidence is an entry in the history of an operation, such as an operator's decision on its
 // outcome, or a provider report that contradicts the stored outcome. An operation that finished on
-// its first attempt has no entries.
+// its first attempt normally has no entries.
 type Evidence struct {
-	// Kind is "resolution" (the outcome was decided), "conflict" (a report contradicts the stored
-	// input or outcome), "alert" (an operator was alerted to an unknown outcome) or "action" (an
-	// operator acted without deciding the outcome).
+	// Kind is "resolution" (the outcome was decided), "conflict" (a [Conflict] was raised), "alert"
+	// (an operator was alerted to an unknown outcome) or "action" (an operator acted without
+	// deciding the outcome).
 	Kind string `json:"kind"`
-	// Actor identifies who caused the entry: an operator, a recovery attempt or a provider's report.
+	// Actor identifies who caused the entry, such as an operator, a recovery attempt or a
+	// provider's report.
 	Actor  string    `json:"actor"`
 	Detail string    `json:"detail"`
 	At     time.Time `json:"at"`
@@ -137,8 +139,8 @@ type Search struct {
 	After    string // Page.Next of the previous page; empty for the first page
 }
 
-// Find returns the stored requests that match q. A search by ID, or by key together with caller and
-// endpoint, reads the request directly. Any other search scans up to 5,000 rows per page.
+// Find returns the stored requests that match q. It first tries a direct read by ID, or by key
+// together with caller and endpoint. If that finds nothing, it scans up to 5,000 rows per page.
 //
 // [retryproof.Once] stores the key and endpoint only as part of a digest. To find one of its
 // requests, give the key, caller and endpoint together, the caller alone, or the ID.
@@ -215,8 +217,9 @@ func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
 func optional(want, got string) bool { return want == "" || want == got }
 
 // Unknown lists the operations whose outcome is unknown, including PENDING ones whose lease has
-// expired. They are ordered by name and time of the next recovery attempt, so an operation that is
-// rescheduled in the meantime may appear again on a later page.
+// expired. It omits those that are still expected to wait (see [retryproof.WaitError]). The list is
+// ordered by name and time of the next recovery attempt, so an operation that is rescheduled in the
+// meantime may appear again on a later page.
 func (a *Admin) Unknown(ctx context.Context, f Filter) (Page[Request], error) {
 	p, err := newPager[Request](f)
 	if err != nil {
@@ -242,8 +245,9 @@ func (a *Admin) unknown(g *engine.Guard) bool {
 }
 
 // Conflict reports that a provider's evidence contradicts an operation's record: for example, a
-// call succeeded after it had been recorded as failed. The stored state does not change. An
-// operator corrects the difference and then submits [Dismiss].
+// call succeeded after it had been recorded as failed. The stored state does not change. Conflicts
+// also come from [retryproof.Client.RecordConflict], and from a Commit function that ends its
+// transaction itself. An operator corrects the difference and then submits [Dismiss].
 type Conflict struct {
 	ID retryproof.ID `json:"id"`
 
@@ -255,8 +259,7 @@ type Conflict struct {
 	At     time.Time `json:"at"`
 }
 
-// Conflicts lists, in order of ID, the conflicts that no operator has dismissed yet: operations
-// whose record is contradicted by a provider's evidence.
+// Conflicts lists, in order of ID, each [Conflict] that no operator has dismissed yet.
 func (a *Admin) Conflicts(ctx context.Context, f Filter) (Page[Conflict], error) {
 	p, err := newPager[Conflict](f)
 	if err != nil {

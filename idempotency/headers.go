@@ -13,7 +13,8 @@ const (
 	// HeaderKey is the request header that carries the idempotency key.
 	HeaderKey = "Idempotency-Key"
 
-	// HeaderReplayed is "true" on a response that was produced by an earlier request.
+	// HeaderReplayed is a response header with the value "true". It is set on a response that was
+	// produced by an earlier request.
 	HeaderReplayed = "Idempotency-Replayed"
 
 	// HeaderExpires is set on every stored response, including the first. It is the HTTP date until

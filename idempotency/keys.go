@@ -19,7 +19,8 @@ type Config struct {
 	//
 	// It runs first for every request, including replays, and again while a duplicate waits, so it is
 	// also the place to check that the caller may still access the resource. If it reads r.Body, it
-	// must restore it. An error results in 401, or the status for its [retryproof.Code].
+	// must restore it. An empty ID results in 401, and an error in 401 or the status for its
+	// [retryproof.Code].
 	Caller func(r *http.Request) (string, error)
 
 	// Challenge is the WWW-Authenticate header of a 401 response, such as "Bearer". Optional.
@@ -49,10 +50,10 @@ type Config struct {
 	// Retry-After, rate limits and trace context.
 	PrivateHeaders []string
 
-	// PerRequestHeaders sets headers on the responses for which the route's handler does not run:
-	// replays and errors. It must not write a status or body. If CORS middleware runs inside the
-	// idempotent route, set this field to that middleware wrapped around an empty handler.
-	// Middleware outside the route does not need it.
+	// PerRequestHeaders sets headers on the responses that do not come directly from a wrapped
+	// handler: replays, errors and all responses of [Serve] and [VoidHandler]. It must not write a
+	// status or body. If CORS middleware runs inside the idempotent route, set this field to that
+	// middleware wrapped around an empty handler. Middleware outside the route does not need it.
 	PerRequestHeaders http.Handler
 }
 

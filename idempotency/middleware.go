@@ -14,8 +14,8 @@ import (
 )
 
 // External configures what a [Middleware] does when it cannot tell whether a handler's call to an
-// external service took effect, as after a crash. With the zero value, the handler never runs
-// twice, and an operator must record the outcome manually.
+// external service took effect, as after a crash. With the zero value, the handler does not run
+// again for that key, and an operator must record the outcome manually.
 type External struct {
 	// RetryFor lets a client's retry run the handler again after a crash or an unknown outcome, for
 	// this long after the first attempt. Set it only if every side effect of the handler, including
@@ -37,8 +37,8 @@ type External struct {
 
 	// TrustRejections lets 400, 401, 429 and similar statuses release the idempotency key for another
 	// attempt, even after the handler has obtained the key for its external call from
-	// [Attempt.DerivedKey]. Set it if the handler only forwards the request to a service that rejects
-	// requests before doing any work.
+	// [Attempt.DerivedKey]. It does not apply to a rerun. Set it if the handler only forwards the
+	// request to a service that rejects requests before doing any work.
 	TrustRejections bool
 }
 
@@ -57,14 +57,15 @@ type External struct {
 //	414 415 417 421 425 426 428 429 431    key is released  unknown
 //	anything else, including 408 and 5xx   unknown          unknown
 //
-// A 202 or a failure status leaves the outcome unknown if the response has Retry-After or the
-// problem code "in-progress". A redirect alone does not prove success, because it may lead to a
-// login page.
+// A 202, or a status listed as "failed", leaves the outcome unknown if the response has Retry-After
+// or the problem code "in-progress". A redirect alone does not prove success, because it may lead
+// to a login page.
 //
-// For an unknown outcome, the first client gets the handler's 5xx or redirect. Any other response is
-// replaced, because a 2xx would claim success and a 4xx would make the client abandon its key.
+// For an unknown outcome, the first client gets the handler's 5xx or 300 to 303. Any other response
+// is replaced, because a 2xx would claim success and a 4xx would make the client abandon its key.
 //
-// The handler may stream. Its response then reaches the client before it is stored.
+// The handler may stream, by flushing or by exceeding Config.MaxResponse. Its response then reaches
+// the client before it is stored.
 type Middleware struct {
 	server   *server
 	options  *options

@@ -77,8 +77,8 @@ func (optionFunc) routeOption()       {}
 
 type isolation store.Isolation
 
-// These options set the isolation level of a route's transaction. The default is the connection's
-// level. After a serialization failure, the handler runs again in a new transaction.
+// These options set the minimum isolation level of a route's transaction. The default is the
+// connection's level. After a serialization failure, the handler runs again in a new transaction.
 const (
 	RepeatableRead = isolation(store.RepeatableRead)
 	Serializable   = isolation(store.Serializable)
@@ -124,7 +124,7 @@ func WithKey(key func(r *http.Request, body []byte) (string, error)) Option {
 
 // OptionalKey accepts requests without an idempotency key and runs each of them, with no
 // deduplication. Config.Caller and Config.MaxBody still apply, and an empty Idempotency-Key header
-// is still an error.
+// is still an error. [VoidHandler] panics if given this option.
 func OptionalKey() Option {
 	return optionFunc(func(o *options) { o.keyOptional = true })
 }

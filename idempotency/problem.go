@@ -24,12 +24,13 @@ type Problem struct {
 	Detail string          `json:"detail,omitempty"` // what went wrong with this request
 	Code   retryproof.Code `json:"code"`             // stable error code for clients to act on
 
-	// Operation is the ID of the request that holds the idempotency key, if there is one.
+	// Operation is the ID of the request that holds the idempotency key. Routes set it with the
+	// codes "in-progress", "unknown" and "key-reused".
 	Operation retryproof.ID `json:"operation,omitempty"`
 
-	// FirstState is set with the code "key-reused". It is the final state of the original request
-	// with the key, not of the rejected one. FAILED means that nothing has taken effect with this
-	// key, and nothing will.
+	// FirstState is set with the code "key-reused" if the original request with the key has
+	// finished. It is the final state of that request, not of the rejected one. FAILED means that
+	// nothing has taken effect with this key, and nothing will.
 	FirstState retryproof.State `json:"first_state,omitempty"`
 
 	// Home is set when Code is "other-region", which means that another region of a multi-region

@@ -56,7 +56,7 @@ var adjustments = store.NewTable("adjustments", func(a *Adjustment, c *store.Col
 	c.Time("created_at", &a.CreatedAt)
 })
 
-// refAdjustment is the prefix of an adjustment's ID.
+// refAdjustment is the prefix of the ID of an [Adjustment], and so of its ledger entry's Ref.
 const refAdjustment = "adj"
 
 // Adjustments returns up to 10,000 adjustments of a payment, ordered by CreatedAt and Amount.

@@ -63,7 +63,8 @@ const (
 	// compareOverlap is how far consecutive listings of the processor's records overlap, because a
 	// record can appear in the list later than its creation time suggests.
 	compareOverlap = 15 * time.Second
-	// processorSkew is the most by which the processor's clock may differ from ours.
+	// processorSkew is the assumed maximum difference between the processor's clock and ours. Time
+	// ranges that are compared across the two clocks are widened by it.
 	processorSkew = time.Hour
 
 	// replayAfterLoss is how long the service keeps reapplying events with [System.Replay] after it

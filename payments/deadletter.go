@@ -11,13 +11,19 @@ import (
 	"github.com/retryproof/retryproof/admin"
 )
 
-// The kinds of entries in GET /operator/dead-letters.
+// The kinds of entries in GET /operator/dead-letters, as shown in their hop field.
 const (
-	deadOutbox    = "outbox"    // an outbox event that could not be sent to the queue
-	deadWebhook   = "webhook"   // a webhook that a merchant did not acknowledge
-	deadInbox     = "inbox"     // a queue message that could not be applied
-	deadProcessor = "processor" // a charge or refund that the processor has and the database lacks
-	deadConflict  = "conflict"  // a payment or refund with contradictory records, for an operator to review
+	// deadOutbox labels an outbox event that could not be sent to the queue.
+	deadOutbox = "outbox"
+	// deadWebhook labels a webhook that a merchant did not acknowledge.
+	deadWebhook = "webhook"
+	// deadInbox labels a queue message that could not be applied.
+	deadInbox = "inbox"
+	// deadProcessor labels a charge or refund that the processor has and the database lacks.
+	deadProcessor = "processor"
+	// deadConflict labels a payment or refund with contradictory records, for an operator to
+	// review.
+	deadConflict = "conflict"
 )
 
 // deadLetterBody is one entry of GET /operator/dead-letters. It omits the message body, which can
@@ -33,8 +39,8 @@ type deadLetterBody struct {
 	DeadLetteredAt time.Time `json:"dead_lettered_at"`
 }
 
-// maxDeadLetters is the most dead letters of each kind (outbox, inbox and so on) that GET
-// /operator/dead-letters returns.
+// maxDeadLetters is the most entries of each kind that GET /operator/dead-letters returns. The
+// kinds deadProcessor and deadConflict share one limit.
 const maxDeadLetters = 200
 
 // listDeadLetters serves GET /operator/dead-letters, oldest first.

@@ -17,10 +17,11 @@ import (
 // The numbers never expire. They are not used to order requests, or to deduplicate them, which the
 // idempotency key does.
 const (
-	// HeaderDevice identifies the device: 1 to 64 visible ASCII characters, without a comma,
-	// slash, backslash or percent sign.
+	// HeaderDevice is the request header that identifies the device: 1 to 64 visible ASCII
+	// characters without a comma, slash, backslash or percent sign, and not "." or "..".
 	HeaderDevice = "Device-Id"
-	// HeaderDeviceAction carries the payment's sequence number on the device, starting at 1.
+	// HeaderDeviceAction is the request header with the payment's sequence number on the device,
+	// starting at 1. Send both headers or neither.
 	HeaderDeviceAction = "Device-Action"
 )
 

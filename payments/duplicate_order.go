@@ -73,8 +73,9 @@ var paidOrders = store.NewTable("paid_orders", func(o *paidOrder, c *store.Colum
 	store.Text(c, "payment_id", &o.payment)
 })
 
-// maxOrderSlots is the most paidOrder rows that are read or stored for one order. Further payments
-// of the order are reported as duplicates but get no row.
+// maxOrderSlots is the most paidOrder rows that are read or stored for one order. The row of a
+// fully refunded payment can be reused. If none is available, a further payment of the order is
+// reported as a duplicate but gets no row.
 const maxOrderSlots = 4
 
 // markOrderPaid records that t has paid its order, and returns the payment that paid the order

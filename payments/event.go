@@ -13,7 +13,8 @@ const (
 	EventRefundFailed = "refund.failed"
 )
 
-// The types of the events for an [Adjustment].
+// The types of the events for an [Adjustment]: a dispute, a refund made directly at the processor,
+// or the reversal of a dispute or refund.
 const (
 	EventDisputed           = "payment.disputed"
 	EventDisputeReversed    = "payment.dispute_reversed"

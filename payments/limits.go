@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// limitWindow is how long a caller's exhausted rate limit, on declined payments or on voided
-	// idempotency keys, takes to refill.
+	// limitWindow is how long a caller's empty token bucket, which limits declined payments or
+	// voided idempotency keys, takes to refill completely. Tokens return at an even rate.
 	limitWindow = 10 * time.Minute
 
 	// maxLimited is the most callers that one rate limiter tracks in memory.

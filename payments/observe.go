@@ -28,9 +28,8 @@ func (s observer) Observe(o retryproof.Observation) {
 	}
 }
 
-// These tables translate [retryproof.Observation] event names, such as "replay", into the names of
-// the per-payment counters shown by GET /payments/{id}/hops. Other events appear only in the
-// metrics.
+// These tables translate the event names of a [retryproof.Observation] or of the push notifier,
+// such as "replay", into the names of the per-payment counters shown by GET /payments/{id}/hops.
 var (
 	requestCounters = map[string]struct{ hop, counter string }{
 		"first":       {hopAPI, "first requests"},

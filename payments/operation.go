@@ -73,7 +73,8 @@ type direction interface {
 	listLocal(ctx context.Context, from, to time.Time, after record) ([]record, error)
 }
 
-// recoveryTimeout limits one recovery attempt and is the length of its lease.
+// recoveryTimeout limits one recovery attempt and is the length of its lease. It also limits other
+// work that may call the processor, such as handling a webhook or finishing a cancellation.
 const recoveryTimeout = 15 * time.Second
 
 func (s *System) define(name string, o *operation) (err error) {

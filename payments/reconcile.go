@@ -56,7 +56,8 @@ func (s *System) Reconcile(
 	return out, err
 }
 
-// pageOfRecords is the page size for scans of the database.
+// pageOfRecords is the page size for scans of the database, and the batch size for writing
+// diagnostic counters.
 const pageOfRecords = 500
 
 func (o *operation) entryOf(r record) reconcile.Entry {

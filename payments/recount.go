@@ -33,7 +33,7 @@ var recounts = store.NewTable("totals_recounts", func(r *recount, c *store.Colum
 	store.Int(c, "differences", &r.wrong)
 })
 
-// correctionsPerCheckpoint is how many of the merchants' daily totals are corrected in one
+// correctionsPerCheckpoint is the most daily totals of merchants that are corrected in one
 // transaction (a checkpoint). DynamoDB allows only 100 rows per transaction.
 const correctionsPerCheckpoint = 50
 

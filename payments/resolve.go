@@ -44,9 +44,9 @@ func (o *operation) resolveKey(r *http.Request, endpoint, caller string) (retryp
 }
 
 // errNotReadable means that a request was recorded under an idempotency key, but its payment or
-// refund row cannot be found: the row was just deleted to release the key for reuse, or has not
-// been replicated to this region's database. It is returned instead of a 404, which would wrongly
-// suggest that nothing was charged.
+// refund row cannot be read: the read failed, or the row was just deleted to release the key for
+// reuse or has not been replicated to this region's database. It is returned instead of a 404,
+// which would wrongly suggest that nothing was charged.
 var errNotReadable = &retryproof.Error{
 	Code:       retryproof.CodeUnknown,
 	Message:    "the payment or refund for this idempotency key is temporarily unavailable, so its outcome is unknown",

@@ -199,10 +199,12 @@ func stateOf(s psp.State) retryproof.State {
 // credited, so the transit balance is the amount not yet credited. A refund goes the other way
 // through a separate transit account.
 const (
-	accountPSP      = "psp:clearing"
-	accountTransit  = "payments:transit"
-	accountRefunds  = "refunds:transit"
-	accountOpening  = "equity:opening"
+	accountPSP     = "psp:clearing"
+	accountTransit = "payments:transit"
+	accountRefunds = "refunds:transit"
+	// accountOpening is the source of the merchants' opening balances.
+	accountOpening = "equity:opening"
+	// accountMerchant is a prefix, which the merchant's ID follows.
 	accountMerchant = "merchant:"
 )
 

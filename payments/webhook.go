@@ -13,14 +13,24 @@ import (
 )
 
 // The results of handling a card processor's webhook, in addition to "applied", "duplicate" and
-// "conflict" from retryproof.ReportResult. They appear in the HTTP response and as metric labels.
+// "conflict" from retryproof.ReportResult. They are metric labels. All but webhookEarly (an error
+// response) and webhookOtherInstallation (204) also appear in the response body.
 const (
-	webhookPending           = "pending"            // the webhook's charge or refund has no final outcome yet
-	webhookLate              = "late"               // consistent with a payment or refund that is already final
-	webhookUnknownPayment    = "unknown_payment"    // the webhook's payment or refund is not in the database
-	webhookEarly             = "early"              // payment or refund not stored yet; the processor must resend
-	webhookOtherAccount      = "other_account"      // the event is for another processor account or mode (test or live)
-	webhookOtherInstallation = "other_installation" // the webhook's charge or refund was not made by this deployment
+	// webhookPending is the result if the charge, refund or dispute has no outcome to record yet.
+	webhookPending = "pending"
+	// webhookLate is the result if the event is consistent with an already final payment or refund.
+	webhookLate = "late"
+	// webhookUnknownPayment is the result if the payment or refund is not in the database and the
+	// event is acknowledged anyway, because it is old or reports no final outcome.
+	webhookUnknownPayment = "unknown_payment"
+	// webhookEarly is the result if the payment or refund is not in the database yet, so the
+	// processor must resend the event.
+	webhookEarly = "early"
+	// webhookOtherAccount is the result for another processor account or mode (test or live).
+	webhookOtherAccount = "other_account"
+	// webhookOtherInstallation is the result if the event concerns no charge or refund made by this
+	// installation.
+	webhookOtherInstallation = "other_installation"
 )
 
 // webhook serves POST /webhooks/psp, which receives the card processor's events and applies each
@@ -145,9 +155,9 @@ func bookingResult(booked int, err error) (string, error) {
 	return string(retryproof.ReportApplied), err
 }
 
-// earlyWebhookAge is the age up to which a webhook about a payment that is not in the database gets
-// an error response, so that the processor delivers it again. Older ones are acknowledged, because
-// the processor could disable an endpoint that keeps failing.
+// earlyWebhookAge is the age up to which a webhook with the final outcome of a payment or refund
+// that is not in the database gets an error response, so that the processor delivers it again.
+// Older ones are acknowledged, because the processor could disable an endpoint that keeps failing.
 const earlyWebhookAge = time.Hour
 
 // missingPayment handles a webhook about a payment or refund that is not in the database and cannot
@@ -237,8 +247,9 @@ type HeaderVerifier interface {
 }
 
 // Limits on the memory used by the processor's webhooks, which are unauthenticated until the whole
-// body is read. At most maxLargeWebhooks bodies above smallWebhookBytes are read concurrently. Real
-// events are far smaller.
+// body is read. A body may have up to maxWebhookBytes. At most maxLargeWebhooks bodies of
+// smallWebhookBytes or more are read concurrently, and further ones are rejected. Real events are
+// far smaller.
 const (
 	maxWebhookBytes   = 1 << 20
 	smallWebhookBytes = 32 << 10

@@ -31,8 +31,9 @@ type Features struct {
 	// message's redelivery by restarting its visibility timeout.
 	ExtendsVisibility bool
 
-	// MaxMessageBytes is the largest message body that the broker accepts, provided that the message's
-	// other fields and headers total at most 3,000 bytes. Zero means that the limit is unknown.
+	// MaxMessageBytes is the largest message body that Send is guaranteed to accept, provided that
+	// the message's other fields and headers total at most 3,000 bytes. Zero means that the limit
+	// is unknown.
 	MaxMessageBytes int
 }
 

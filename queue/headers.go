@@ -12,8 +12,9 @@ import (
 // CheckHeaders returns an error with CodePermanent unless every broker can carry headers unchanged.
 //
 // A name has 1 to 200 lowercase letters, digits, '-', '_' or '.'. The CloudEvents attributes that
-// [Message] has fields for are reserved, as are the prefixes "nats-", "retryproof-", "ce_" and
-// "cloudevents_". A value is UTF-8 without control characters or surrounding spaces.
+// [Message] has fields for, such as "ce-id", are reserved, as are "ce-specversion",
+// "ce-datacontenttype" and the prefixes "nats-", "retryproof-", "ce_" and "cloudevents_". A value
+// is UTF-8 without control characters or surrounding spaces.
 func CheckHeaders(headers map[string]string) error {
 	for name, value := range headers { // order: any invalid header gives the same code
 		var problem string

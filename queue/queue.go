@@ -88,7 +88,8 @@ type Queue interface {
 	Send(ctx context.Context, messages ...Message) error
 
 	// Subscribe creates a durable subscription unless it exists. It receives every message sent
-	// from then on, and any earlier ones that the broker still has. The name has 1 to 200 bytes.
+	// from then on. Whether it also receives earlier ones depends on the driver. The name has 1 to
+	// 200 bytes.
 	Subscribe(ctx context.Context, subscription string) error
 
 	// Receive returns up to limit deliveries as soon as one is available, blocking for at most

@@ -44,7 +44,8 @@ func ErrorAt(err error, i int) error {
 }
 
 // ErrSkipped is the result of a message that Send left out to preserve order, because an earlier
-// message of its group failed. Its outcome is NotDone, so the message can be sent again.
+// message failed, normally one of the same group. Its outcome is NotDone, so the message can be
+// sent again.
 var ErrSkipped = core.Reject(core.CodeUnavailable,
 	"not sent because an earlier message with the same Message.Group failed", nil)
 

@@ -11,8 +11,8 @@
 // Each commit and external call is subjected to a crash before it, a crash after it, a connection
 // failure and a lost response. Transactions also get a serialization failure. These faults are
 // tried singly and then in pairs. In separate runs, a second replica handles a duplicate while the
-// first is held just before or after the commit or call, or stalls there until its leases expire.
-// Every sequence ends with a restart, a retry and a redelivery of every event.
+// first is held just before or after the commit or call, or stalls before it until its leases
+// expire. Every sequence ends with a restart, a retry and a redelivery of every event.
 //
 // # Limits
 //
@@ -71,9 +71,9 @@ type Case[Tx any] struct {
 	// retries only if the response has a Retry-After header.
 	Status int
 
-	// AllowUnknown lets the test pass if a request never gets a final response after a fault, provided
-	// that no effect is duplicated. Use it for operations whose outcome an operator may have to
-	// resolve manually.
+	// AllowUnknown lets the test pass if, after a fault, a request never gets a final response or a
+	// message is never handled, provided that no effect is duplicated. Use it for operations whose
+	// outcome an operator may have to resolve manually.
 	AllowUnknown bool
 
 	// AllowDifferentReplay accepts a retry whose status or body differs from the first response.

@@ -33,9 +33,9 @@ const (
 	// lease and the queue's visibility timeout, so that another replica can take over.
 	stallTime = time.Minute
 
-	// lockWait is how long the first replica is paused while a second one handles a concurrent
-	// duplicate. A duplicate that takes longer is assumed to be waiting for the first replica's
-	// locks.
+	// lockWait is the longest that the first replica is paused while a second one handles a
+	// concurrent duplicate. A duplicate that takes longer is assumed to be waiting for the first
+	// replica's locks.
 	lockWait = 500 * time.Millisecond
 )
 

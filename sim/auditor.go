@@ -12,12 +12,12 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// The values of [Violation.Rule].
+// The names of the invariant violations that a simulation reports in [Violation.Rule].
 const (
 	ViolationDoubleCharge  = "double-charge"        // a payment or order was charged twice
 	ViolationDoubleCredit  = "double-credit"        // a merchant was credited or debited twice
 	ViolationDoubleEffect  = "double-effect"        // a request or event was applied twice
-	ViolationLostEffect    = "lost-effect"          // the ledger and the payment processor disagree
+	ViolationLostEffect    = "lost-effect"          // a charge or write is missing or unrecorded
 	ViolationWrongAmount   = "wrong-amount"         // the wrong amount was moved or reported
 	ViolationCrossCaller   = "cross-caller-answer"  // a caller received another caller's response
 	ViolationContradictory = "contradictory-answer" // a request's final result changed or was misreported
@@ -25,12 +25,12 @@ const (
 	ViolationFalseNotDone  = "told-nothing-ran"     // a request reported as not executed was executed
 	ViolationStacked       = "stacked-notification" // a buyer got the same push notification twice
 	ViolationMissingNotice = "missing-notification" // a buyer was not notified of a payment or refund
-	ViolationLostEvent     = "lost-event"           // an event was never published
+	ViolationLostEvent     = "lost-event"           // an event was never published or never handled
 	ViolationStuck         = "stuck"                // work was unfinished when the simulation ended
 	ViolationUnbalanced    = "unbalanced"           // the ledger's entries or balances do not add up
 	ViolationSinkWrong     = "sink-wrong"           // a merchant's daily totals do not sum to its balance
 	ViolationNoEvidence    = "no-evidence"          // no audit trail row explains a resolved outcome
-	ViolationInvariant     = "invariant"            // the user's invariant check, Subject.Check, failed
+	ViolationInvariant     = "invariant"            // a check such as Subject.Check failed
 )
 
 // Violation is a failed invariant.

@@ -8,15 +8,16 @@ import (
 // Refunding selects the refunds that a buyer requests for a payment. The zero value is none.
 type Refunding int
 
-// The values of [Refunding].
+// The refund behaviors that a simulated buyer can have.
 const (
-	// RefundAll cancels the payment, which refunds it in full.
+	// RefundAll makes a buyer cancel the payment, which refunds it in full.
 	RefundAll Refunding = iota + 1
-	// RefundPart requests one partial refund.
+	// RefundPart makes a buyer request one partial refund.
 	RefundPart
-	// RefundParts requests two partial refunds in sequence.
+	// RefundParts makes a buyer request two partial refunds in sequence.
 	RefundParts
-	// RefundTooMuch requests two concurrent partial refunds whose sum exceeds the payment.
+	// RefundTooMuch makes a buyer request two concurrent partial refunds whose sum exceeds the
+	// payment.
 	RefundTooMuch
 )
 

@@ -27,11 +27,11 @@ const (
 	Reject       = "reject"       // fail the call without executing it
 	FailRegion   = "fail-region"  // take down the primary Region before the call
 
-	// PauseBefore, CommitLate and Outage need a duration, so only a [ScriptedFault] can request
-	// them.
+	// PauseBefore, CommitLate and Outage are faults that need a duration, so only a [ScriptedFault]
+	// can request them. CommitLate and Outage apply to database updates.
 	PauseBefore = "pause-before" // suspend the process before the call
 	CommitLate  = "commit-late"  // report an unknown outcome, hold the row locks and commit later
-	Outage      = "outage"       // commit, lose the response, then make the database unavailable
+	Outage      = "outage"       // commit, lose the response, then fail the process's database calls
 )
 
 // Injection is one fault to inject at one call of a simulation. [Exhaust] uses it to inject a fault

@@ -19,7 +19,8 @@ type faultyPSP struct {
 	in payments.PSP
 }
 
-// pspTimeout is how long a caller without a deadline waits for the processor.
+// pspTimeout is the longest that a caller waits for a response from the payment processor or from
+// another Region. An earlier context deadline ends the wait sooner.
 const pspTimeout = 30 * time.Second
 
 // callPSP sends one request to the payment processor, with fault injection, and waits for the

@@ -168,7 +168,7 @@ func (w *World) result(intents, faultyCalls int) Result {
 }
 
 // checkInterval is how often, in virtual time, a simulation checks whether it has finished or found
-// a violation.
+// a violation. [World.drain] starts with this interval and doubles it after each check.
 const checkInterval = 250 * time.Millisecond
 
 // drain runs the simulation until all work is finished, or until timeout has passed since the last

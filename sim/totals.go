@@ -82,7 +82,8 @@ func (w *World) wakeTotals() {
 
 var totalsTables = payments.TotalsProgram(func(string) *time.Location { return time.UTC }).Tables
 
-// lateOrder is how long each buyer waits before its last order if Totals.LateOrders is set.
+// lateOrder is how long each buyer with several orders waits before its last one if
+// Totals.LateOrders is set.
 const lateOrder = 3 * time.Hour
 
 // restartTotals schedules a restart of the daily totals job for 30 minutes after the buyers place

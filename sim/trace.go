@@ -21,7 +21,8 @@ type Event struct {
 	Subject string
 }
 
-// The common values of [Event.Op]. Database calls are named as in [StoreCall].
+// The common values of [Event.Op], which names a call in a trace. Database calls are named as in
+// [StoreCall]. OpSetDeadline is never traced; it is only for [ScriptedFault.Op].
 const (
 	OpBoot           = "boot"
 	OpPause          = "pause" // a process was paused; Event.Outcome is the duration
@@ -44,7 +45,7 @@ const ProcessorName = "psp"
 
 const webhookLabel = "webhook"
 
-// The common values of [Event.Outcome].
+// The common values of [Event.Outcome], which records in a trace what happened to a call.
 const (
 	OutcomeOK           = "ok"
 	OutcomeArrived      = "arrived"       // an HTTP request reached its handler
@@ -52,7 +53,7 @@ const (
 	OutcomeRejected     = "rejected"      // the call failed without taking effect
 	OutcomeConflict     = "conflict"      // the store reported a lock conflict
 	OutcomeRequestLost  = "request lost"  // the request never arrived
-	OutcomeResponseLost = "response lost" // the call took effect, but its response was lost
+	OutcomeResponseLost = "response lost" // the call was executed, but its response was lost
 	OutcomeNoResponse   = "no response"   // the caller got no response; the call may commit later
 	OutcomeTimedOut     = "timed out"     // the caller stopped waiting
 	OutcomeDuplicate    = "duplicate"     // the network delivered a second copy

@@ -45,8 +45,8 @@ func (t *Table[T]) EndedBy(end func(tx *Tx, t *Table[T], v *T, now time.Time) bo
 	return t
 }
 
-// Pruner deletes expired rows in small batches and skips rows that are locked. It only reclaims
-// space: readers check expiry themselves.
+// Pruner deletes expired rows in small batches and skips rows that are locked. Until then an
+// expired row may still be read, so code that depends on expiry must check the time.
 type Pruner struct {
 	// DB is the database to prune.
 	DB DB
@@ -85,7 +85,8 @@ func (p Pruner) RunOnce(ctx context.Context) (int, error) {
 	return p.Prune(ctx, p.Clock.Now())
 }
 
-// Prune deletes one batch of expired rows from each table and returns the number of rows deleted.
+// Prune deletes one batch of expired rows from each table and returns the number of rows deleted,
+// including those that a [Table.EndedBy] function updated instead.
 func (p Pruner) Prune(ctx context.Context, now time.Time) (n int, err error) {
 	if err := p.validate(); err != nil {
 		return 0, err

@@ -21,25 +21,27 @@ type DB interface {
 	// committed row. A secondary index may lag, so a row missing from it may still exist.
 	List(ctx context.Context, l List) ([]Row, error)
 
-	// ID returns the installation ID, a random value stored when the tables were created. IDs sent to
-	// providers and brokers are derived from it, so those of two databases never collide.
+	// ID returns the installation ID, a random value stored when the database is first opened; see
+	// [LoadID]. IDs sent to providers and brokers are derived from it, so those of two
+	// installations never collide.
 	ID() core.InstallationID
 }
 
 // Op describes one atomic update for [DB.Update]: a function that reads and writes rows, and
 // options for running it.
 type Op struct {
-	// Name identifies the kind of update in traces and logs, such as "outbox.finish". Optional.
+	// Name identifies the kind of update for code that wraps a DB, such as fault injectors. An
+	// example is "outbox.finish". Optional; the drivers ignore it.
 	Name string
 
-	// Deferred allows a driver, inside [Transactor.Transact], to buffer the update's writes and send
-	// them together with COMMIT. If a write then fails, for example on a duplicate key, Transact
-	// rolls back with CodeConflict. Buffered writes are visible to later calls on the same DB, and a
-	// rollback to an earlier savepoint discards them.
+	// Deferred allows a driver, inside [Transactor.Transact], to buffer the update's writes and
+	// send them together with COMMIT. If a write then fails, Transact rolls back; a duplicate key
+	// gives CodeConflict. Buffered writes are visible to later calls on the same DB, and a rollback
+	// to an earlier savepoint discards them.
 	Deferred bool
 
-	// Reads lists rows to fetch before Decide runs. Every other row that Decide reads costs an extra
-	// round trip.
+	// Reads lists rows to fetch before Decide runs. Every other row that Decide reads may cost an
+	// extra round trip.
 	Reads []Key
 
 	// Decide reads and writes rows through the Tx. It may run several times and must have no side
@@ -48,10 +50,12 @@ type Op struct {
 	Decide func(*Tx) error
 
 	// Now is the caller's current time. The row versions and [Tx.Stamp] timestamps that the update
-	// generates are later than Now. Defaults to the latest time seen by an earlier update.
+	// generates are later than Now. Defaults to [TxOptions.Now] inside Transact, or else to the
+	// latest time seen by an earlier update.
 	Now time.Time
 
-	// Wait limits how long the update waits for a lock. Defaults to the driver's lock timeout.
+	// Wait limits how long the update waits for a lock. Defaults to the driver's lock timeout. It
+	// is ignored by some drivers, such as SQLite, and inside [Transactor.Transact].
 	Wait time.Duration
 }
 

@@ -28,8 +28,9 @@ func InParts[T any](list []T, do func(part []T) error) error {
 }
 
 // Sweep calls change for each key, commits the writes, and returns the keys for which change
-// returned true. It is meant for background work and waits only briefly for locks: it tries one
+// returned true. It is meant for background work and sets [Op.Wait] to [ShortWait]. It tries one
 // transaction first, and after a conflict it uses one per row and skips the rows that are locked.
+// Like [Op.Decide], change may run several times.
 func Sweep(ctx context.Context, db DB, now time.Time, keys []Key, change func(*Tx, Key) bool) (changed []Key, err error) {
 	err = InParts(keys, func(part []Key) error {
 		done, err := sweep(ctx, db, now, part, change)

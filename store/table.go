@@ -52,8 +52,8 @@ type Index struct {
 	By   []string
 }
 
-// Versioned reports whether rows are mutable. If so, the last column is a version that increases
-// with every write.
+// Versioned reports whether the last column is a version that increases with every write. That is
+// true of tables with mutable columns, except counter tables ([Columns.Sums]).
 func (s *Schema) Versioned() bool { return s.Fixed < len(s.Columns) && !s.Sums }
 
 // version returns the version of a row in a versioned table.
@@ -252,7 +252,7 @@ func (c *Columns) ChangesRarely() {
 }
 
 // Sums makes the integer columns declared after this call counters, which [Table.Add] increments
-// without reading the row.
+// without reading the row. Call it directly after [Columns.Key].
 func (c *Columns) Sums() {
 	if c.declare != nil {
 		c.Changes()
@@ -363,7 +363,7 @@ func (l List) rows(ctx context.Context, db DB) ([]Row, error) {
 	return db.List(ctx, l)
 }
 
-// Rows returns up to l.Limit rows in index order. l.Table is ignored.
+// Rows returns up to l.Limit rows in index order, so none if l.Limit is zero. l.Table is ignored.
 func (t *Table[T]) Rows(ctx context.Context, db DB, l List) ([]*T, error) {
 	l.Table = t.Schema
 	rows, err := l.rows(ctx, db)

@@ -26,14 +26,14 @@ type Transactor[T any] interface {
 
 // TxOptions configures [Transactor.Transact]. The zero value is a plain transaction.
 type TxOptions struct {
-	// Name identifies the kind of transaction in traces and logs. For example, retryproof.Once uses
-	// "once". Optional.
+	// Name identifies the kind of transaction for wrappers, such as package retrytest, which shows
+	// it in failure reports. For example, retryproof.Once uses "once". Optional.
 	Name string
 
 	// Lock names an advisory lock for the transaction to take. If another transaction holds it,
 	// Transact fails immediately with CodeInProgress. The lock only avoids wasted work, so a driver
-	// without locks may ignore it. It is also ignored if all rows in Reads exist, so that duplicates
-	// of a completed request can read its stored result concurrently.
+	// without locks may ignore it. It is also ignored if Reads is not empty and all its rows exist, so
+	// that duplicates of a completed request can read its stored result concurrently.
 	Lock string
 
 	// Isolation is the minimum isolation level.
@@ -51,7 +51,7 @@ type TxOptions struct {
 // Isolation is an SQL transaction isolation level. The zero value is the connection's default.
 type Isolation int
 
-// The isolation levels, weakest first.
+// The transaction isolation levels, weakest first.
 const (
 	ReadCommitted Isolation = iota + 1
 	RepeatableRead
@@ -75,8 +75,9 @@ func TxFromContext[T any](ctx context.Context, db DB) (T, bool) {
 }
 
 // Portable returns a Transactor whose transaction type is this package's [Tx] instead of a driver's
-// own. It works on every driver and takes part in group commit, but can only access tables declared
-// with [NewTable].
+// own. It works on every driver and takes part in group commit, if the driver has it. It can only
+// access tables declared with [NewTable], by primary key, and ignores [TxOptions.Lock] and
+// [TxOptions.Isolation].
 //
 // Each transaction is one call of db.Update, so its function follows the rules of [Op.Decide]: it
 // may run several times, on another goroutine, and must not perform I/O or recover panics.

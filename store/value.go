@@ -12,7 +12,7 @@ import (
 // Kind is the type of a column or value.
 type Kind uint8
 
-// The kinds of values. Drivers may persist these numbers, so they must not change.
+// The types of a column value. Drivers may persist these numbers, so they must not change.
 const (
 	Null Kind = iota
 	Integer

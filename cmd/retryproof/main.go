@@ -46,7 +46,8 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
-// Exit codes.
+// The process's exit codes. exitMisuse reports invalid flags or arguments, and exitInconclusive a
+// check that neither passed nor failed.
 const (
 	exitOK           = 0
 	exitFailure      = 1

@@ -20,23 +20,24 @@ const (
 	// idempotency key is kept for a later retry.
 	dispositionKeep disposition = iota
 
-	// dispositionRetry means that the request should be retried with the same key.
+	// dispositionRetry classifies a response, such as a 503, after which the request should be
+	// retried with the same key.
 	dispositionRetry
 
-	// dispositionRejected means that this attempt was rejected before it ran. The next send gets a
-	// new idempotency key, unless another attempt may have taken effect.
+	// dispositionRejected classifies a response that rejects this attempt before it ran. The next
+	// send gets a new idempotency key, unless another attempt may have taken effect.
 	dispositionRejected
 
-	// dispositionDeclined means that the request failed permanently. The next send gets a new
-	// idempotency key if the server has stored the failure for replay, or if no other attempt may
-	// have taken effect.
+	// dispositionDeclined classifies a response that reports a permanent failure. The next send
+	// gets a new idempotency key if the server has stored the failure for replay, or if no other
+	// attempt may have taken effect.
 	dispositionDeclined
 
-	// dispositionDone means that the request succeeded.
+	// dispositionDone classifies a response that reports success.
 	dispositionDone
 )
 
-// headerStripeReplayed marks a replayed response from Stripe.
+// headerStripeReplayed is the header that Stripe sets to "true" on a replayed response.
 const headerStripeReplayed = "Idempotent-Replayed"
 
 // closesKey reports whether the error response p shows that no request with its idempotency key has

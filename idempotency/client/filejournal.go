@@ -131,8 +131,8 @@ const (
 	entrySuffix = ".json"
 	tempSuffix  = ".tmp"
 	lockSuffix  = ".lock"
-	// lockFiles is the number of lock files over which journal entries are spread, and so the
-	// maximum number of concurrent writes.
+	// lockFiles limits the number of lock files over which journal entries are spread, and so the
+	// number of concurrent writes.
 	lockFiles = 32
 )
 

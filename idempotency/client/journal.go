@@ -20,15 +20,15 @@ import (
 type entryState string
 
 const (
-	// entryOpen means that there is no final response yet. Retries use the same key.
+	// entryOpen is the state of a request that has no final response yet. Retries use the same key.
 	entryOpen entryState = "open"
 
-	// entryDone means that the request succeeded. The key is kept, so an application that crashed
-	// before recording the success gets a replay when it sends the request again.
+	// entryDone is the state of a request that succeeded. The key is kept, so an application that
+	// crashed before recording the success gets a replay when it sends the request again.
 	entryDone entryState = "done"
 
-	// entryReleased means that the request had no effect. The next request with the same name (see
-	// [WithIntent]) gets a new idempotency key.
+	// entryReleased is the state of a request that had no effect. The next request with the same
+	// name (see [WithIntent]) gets a new idempotency key.
 	entryReleased entryState = "released"
 )
 
@@ -60,8 +60,8 @@ type Entry struct {
 	revision    int                    // compare-and-set version; restarts at 1 when Key changes
 
 	// inDoubt counts the RoundTrip calls with this key that are in flight or have an unknown
-	// outcome. While it is zero, nothing can have taken effect, so a request with a different body
-	// may reuse the key, and after a rejection the next send gets a new key.
+	// outcome. While it is zero in a pending entry, nothing can have taken effect, so a request
+	// with a different body may reuse the key, and after a rejection the next send gets a new key.
 	inDoubt int
 }
 

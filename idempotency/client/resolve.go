@@ -20,7 +20,7 @@ type Resolution struct {
 	Outcome retryproof.Outcome
 
 	// State is the "state" member of the response, such as SUCCEEDED, FAILED or VOID. It is empty
-	// if there was no readable response.
+	// if there was no readable JSON response with that member.
 	State string
 
 	// Status is the HTTP status of the last response, or 0 if there was none.

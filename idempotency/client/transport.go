@@ -46,7 +46,8 @@ type Config struct {
 	// reduces each delay by up to half. Defaults to 200 ms.
 	Backoff time.Duration
 
-	// MaxBackoff is the maximum delay between attempts. Defaults to 10 seconds.
+	// MaxBackoff is the maximum delay between attempts, unless Retry-After requires a longer one.
+	// Defaults to 10 seconds.
 	MaxBackoff time.Duration
 
 	// MaxRetryAfter is the longest Retry-After delay to wait for. A response with a longer one is
@@ -62,15 +63,15 @@ type Config struct {
 	// that poll later. The idempotency key is kept for the next attempt.
 	ReturnAccepted bool
 
-	// Strict makes the transport retry a 2xx response unless a header such as
-	// Idempotency-Key-Expires marks it as stored, or its JSON body has the "state" SUCCEEDED. This
-	// protects against a false 200 from a captive portal, but requires a server that sends one of
-	// those signals.
+	// Strict makes the transport count a 2xx response as a success only if a header such as
+	// Idempotency-Key-Expires marks it as stored, or its JSON body has the "state" SUCCEEDED. A 2xx
+	// that would otherwise count as a success is retried. This protects against a false 200 from an
+	// intermediary, but requires a server that sends one of those signals.
 	Strict bool
 
 	// Ignore lists the members of a JSON request body, such as a timestamp, that may differ when a
 	// request is sent again under the same [WithIntent] name. Each is a top-level name or a JSON
-	// Pointer such as "/meta/sent_at".
+	// Pointer such as "/meta/sent_at". Ignore does not apply to a body larger than MaxBody.
 	Ignore []string
 
 	// Regions lists the base URLs of a multi-region service, one per region; see [ParseRegion]. If a
@@ -156,7 +157,8 @@ func (c Config) validate() error {
 // Requests with trailers or a wrong Content-Length are rejected, because they cannot be resent
 // identically.
 //
-// After a crash, either nothing was sent, or [Transport.Pending] lists the intent with its key.
+// With a durable Config.Journal, [Transport.Pending] lists after a crash every intent that was sent
+// and has no recorded outcome, with its key.
 type Transport struct {
 	config Config
 }
@@ -182,11 +184,13 @@ func (t *Transport) Pending(ctx context.Context) ([]Entry, error) {
 type intentKey struct{}
 
 // WithIntent returns a context that names one logical request (an intent), such as "order-42-pay".
-// Requests sent under the same name share one idempotency key.
+// Requests sent under the same name share one idempotency key, until a final failure or rejection
+// releases it.
 //
 // The name must be stable across retries and restarts, and different for each logical request,
-// even if two requests are identical. Reusing it with another method, URL or body is an error.
-// Names that start with "key:" are reserved, and accepted only while [Transport.Pending] lists them.
+// even if two requests are identical. Reusing it with another method, URL or body is an error if an
+// earlier send may have taken effect. Names that start with "key:" are reserved, and accepted only
+// while [Transport.Pending] lists them.
 func WithIntent(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, intentKey{}, name)
 }

@@ -10,11 +10,12 @@ import (
 type Outcome int
 
 const (
-	// Unknown means that the request may have taken effect, or still may. Retry with the same key.
+	// Unknown is the outcome of a request that may have taken effect, or still may. Retry with the
+	// same key.
 	Unknown Outcome = iota
-	// NotDone means that this attempt did not take effect and never will.
+	// NotDone is the outcome of an attempt that did not take effect and never will.
 	NotDone
-	// Done means that the request took effect.
+	// Done is the outcome of a request that took effect.
 	Done
 )
 

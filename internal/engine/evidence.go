@@ -23,10 +23,17 @@ type Evidence struct {
 
 // The kinds of entries in an operation's audit trail, as stored in Evidence.Kind.
 const (
-	EvidenceResolution = "resolution" // an audit trail entry that records how the outcome was decided
-	EvidenceConflict   = "conflict"   // a report contradicts the operation's stored input or outcome
-	EvidenceAlert      = "alert"      // recovery could not determine the outcome and alerted an operator
-	EvidenceAction     = "action"     // an operator's action that decides no outcome, such as a retry
+	// EvidenceResolution is the kind of audit trail entry that records how the outcome was decided.
+	EvidenceResolution = "resolution"
+	// EvidenceConflict is the kind of audit trail entry that records an inconsistency for an
+	// operator to review, such as a report that contradicts the operation's input or outcome.
+	EvidenceConflict = "conflict"
+	// EvidenceAlert is the kind of audit trail entry that records that recovery could not determine
+	// the outcome and alerted an operator.
+	EvidenceAlert = "alert"
+	// EvidenceAction is the kind of audit trail entry for an operator's action that decides no
+	// outcome, such as a retry.
+	EvidenceAction = "action"
 )
 
 // Size limits, in bytes, of the text fields of an [Evidence] entry.

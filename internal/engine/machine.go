@@ -11,28 +11,41 @@ import (
 type Action string
 
 // The actions that [Next] can return. The engine handles Takeover, Abandon and Broken itself and
-// then calls Next again.
+// never returns them to its caller.
 const (
-	Run      Action = "run"       // the request owns the operation and may make the external call
-	Replay   Action = "replay"    // the operation has finished, so return its stored result
-	NotFinal Action = "not_final" // the outcome is unknown; the external call must not be repeated
-	Busy     Action = "busy"      // another request holds an unexpired lease on the operation
-	Mismatch Action = "mismatch"  // the idempotency key was used for a different request
-	Voided   Action = "voided"    // the idempotency key was blocked by [Engine.Void] or an operator
+	// Run is the [Action] when the request owns the operation and may make the external call.
+	Run Action = "run"
 
-	// Incomparable means that the stored fingerprint was computed with a secret that this process
-	// does not have, so a retry cannot be told from a different request.
+	// Replay is the [Action] when the operation has finished: the request returns the stored
+	// result.
+	Replay Action = "replay"
+
+	// NotFinal is the [Action] when the outcome is unknown and the request must not repeat the
+	// external call.
+	NotFinal Action = "not_final"
+
+	// Busy is the [Action] when another request holds an unexpired lease on the operation.
+	Busy Action = "busy"
+
+	// Mismatch is the [Action] when the idempotency key was used for a different request.
+	Mismatch Action = "mismatch"
+
+	// Voided is the [Action] when the idempotency key was blocked by [Engine.Void] or an operator.
+	Voided Action = "voided"
+
+	// Incomparable is the [Action] when the stored fingerprint was computed with a secret that this
+	// process does not have, so a retry cannot be told from a different request.
 	Incomparable Action = "incomparable"
 
-	// Takeover means that the request may become the operation's owner, because the previous owner's
-	// lease has expired or that owner has released the idempotency key.
+	// Takeover is the [Action] when the request may become the operation's owner, because the
+	// previous owner's lease has expired or that owner has released the idempotency key.
 	Takeover Action = "takeover"
 
-	// Abandon means that the operation must be marked UNKNOWN, because its owner's lease has expired
-	// and the external call must not be repeated.
+	// Abandon is the [Action] when the operation must be marked UNKNOWN, because its owner's lease
+	// has expired and the external call must not be repeated.
 	Abandon Action = "abandon"
 
-	// Broken means that the operation's [Guard] should exist but was not found.
+	// Broken is the [Action] when the operation's [Guard] should exist but was not found.
 	Broken Action = "broken"
 )
 

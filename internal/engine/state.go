@@ -41,20 +41,20 @@ func CanMove(from, to State) bool {
 type ClaimState string
 
 const (
-	// InProgress means that the claim's owner is running the operation, under a lease that ends at
-	// Claim.Until.
+	// InProgress is the [ClaimState] in which the claim's owner is running the operation, under a
+	// lease that ends at Claim.Until.
 	InProgress ClaimState = "IN_PROGRESS"
 
-	// Complete means that the claim's owner has finished. If the claim has no Response, retries read
-	// the operation's state from the [Guard].
+	// Complete is the [ClaimState] in which the claim's owner has finished. If the claim has no
+	// Response, retries read the operation's state from the [Guard].
 	Complete ClaimState = "COMPLETE"
 
-	// ClaimVoid means that the idempotency key was voided, so no request with it may run.
+	// ClaimVoid is the [ClaimState] of a voided idempotency key. No request with it may run.
 	ClaimVoid ClaimState = "VOID"
 
-	// Released means that the claim's owner gave up the idempotency key without having had any effect.
-	// The claim remains as a tombstone, so that a delayed Store.Begin of an earlier request writes
-	// nothing. The next request takes it over.
+	// Released is the [ClaimState] after the claim's owner has given up the idempotency key without
+	// having had any effect. The claim remains as a tombstone, so that a delayed Store.Begin of an
+	// earlier request writes nothing. The next request takes it over.
 	Released ClaimState = "RELEASED"
 )
 

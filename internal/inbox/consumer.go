@@ -111,7 +111,9 @@ const (
 	ObservedDuplicate    = "duplicate"
 	ObservedFailed       = "failed"
 	ObservedDeadLettered = "dead_lettered"
-	ObservedLate         = "late" // the message's visibility timeout expired before it was acknowledged
+	// ObservedLate is reported when a message's visibility timeout expired before it was
+	// acknowledged.
+	ObservedLate = "late"
 )
 
 const (
@@ -119,7 +121,8 @@ const (
 	minBackoff = time.Second
 	maxBackoff = time.Minute
 
-	// callTimeout limits each call to the queue, and each database call made outside a handler.
+	// callTimeout limits each call to the queue, and each database call made outside a handler,
+	// except in [Consumer.Redrive]. A Receive call gets this much in addition to its wait.
 	callTimeout = 10 * time.Second
 
 	// loopWait is how long [Consumer.RunOnce] waits for messages when a background worker calls it.

@@ -58,8 +58,8 @@ func (r Records) Publish(ctx context.Context, now time.Time, list ...core.Event)
 	}})
 }
 
-// maxClaimRounds limits how often [Records.Claim] scans again after finding that other relays hold
-// all the outbox partitions (slots) that it wanted.
+// maxClaimRounds limits the scans that one [Records.Claim] call makes while it finds that other
+// relays hold all the outbox partitions (slots) that it wanted.
 const maxClaimRounds = 8
 
 // Claim implements [Store]. It returns a batch of events to send: it scans for due events, leases

@@ -82,10 +82,15 @@ type Config struct {
 
 // The results of sending an event, as passed to Config.Observe.
 const (
-	ObservedSent         = "sent"
-	ObservedFailed       = "failed" // the send was rejected, or its outcome is unknown
+	// ObservedSent is reported when the queue has accepted an event.
+	ObservedSent = "sent"
+	// ObservedFailed is reported when an event's send was rejected or its outcome is unknown.
+	ObservedFailed = "failed"
+	// ObservedDeadLettered is reported when an event was stored as a dead letter.
 	ObservedDeadLettered = "dead_lettered"
-	ObservedFenced       = "fenced" // the event was sent, but another relay had taken over its lease
+	// ObservedFenced is reported after ObservedSent if another relay had taken over the lease on
+	// the event.
+	ObservedFenced = "fenced"
 )
 
 func (c Config) withDefaults() Config {

@@ -13,7 +13,7 @@ const (
 	maxBatchBytes = 4 << 20  // a batch ends once its event bodies total this many bytes
 	maxListedBlob = 16 << 10 // scans omit event bodies over this many bytes; they are read separately
 	maxSkipped    = 1024     // a scan stops after skipping this many events that cannot be sent yet
-	minPage       = 64
+	minPage       = 64       // smallest row limit of one query in a scan
 
 	// rescanPause is the delay before scanning again after a scan that found no due events but
 	// stopped before the end of the table.

@@ -14,8 +14,8 @@ const (
 	// ignored until an entry is removed.
 	maxTracked = 10_000
 
-	// expiry is how long a message stays tracked after its latest failure. It clears the entries of
-	// messages that another process has since handled.
+	// expiry is the least time that a failing message stays tracked after its latest failure. It
+	// clears the entries of messages that another process has since handled.
 	expiry = 10 * time.Minute
 )
 

@@ -146,12 +146,13 @@ type runner struct {
 }
 
 // quietPeriod is how long a failing loop must go without an error before it is logged as recovered,
-// unless it processes an item sooner. It is longer than the retry delay of a failed event or
-// message, so that the wait between two retries is not mistaken for recovery.
+// unless it processes an item sooner. It is longer than the default maximum retry delay of a failed
+// event or message, so that the wait between two retries is not mistaken for recovery.
 const quietPeriod = 2 * time.Minute
 
 // pausePerPoll limits the database load of a polling loop (see [Loop.Polls]): after a poll that
-// found no work, the loop pauses for this many times as long as the poll took.
+// found no work, the loop pauses for this many times as long as the poll took, between Loop.Idle
+// and Loop.MaxBackoff.
 const pausePerPoll = 20
 
 // run calls Loop.Step repeatedly until ctx ends. It pauses after each call that processes no items,

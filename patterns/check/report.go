@@ -17,73 +17,81 @@ import (
 type Severity string
 
 const (
-	// Error marks settings under which an operation can be duplicated or lost.
+	// Error is the [Severity] of settings that are invalid, or under which an operation can be
+	// duplicated, lost or left unfinished.
 	Error Severity = "error"
-	// Warn marks settings that waste time or work or cause spurious alerts, and rules that could not
-	// be checked.
+	// Warn is the [Severity] of settings that waste time or work or cause spurious alerts, and of
+	// rules that could not be checked.
 	Warn Severity = "warn"
 )
 
-// Stable codes that identify rules in a [Report]. Each comment states what the rule requires or
-// reports.
+// Stable codes that identify rules and findings in a [Report].
 const (
-	// CodeRetryHorizon requires the server to recognize duplicates for as long as clients retry.
+	// CodeRetryHorizon identifies the rule that requires the server to recognize duplicates for as
+	// long as clients retry.
 	CodeRetryHorizon = "retry-horizon"
-	// CodeGuardMemory requires an idempotency key to be retained until the last retry starts to
-	// run, which can be up to the server's deadline after it arrives.
+	// CodeGuardMemory identifies the rule that requires an idempotency key to be retained until the
+	// last retry starts to run, which can be up to the server's deadline after it arrives.
 	CodeGuardMemory = "guard-memory"
-	// CodeClientTimeout requires that no request can start after its client has timed out.
+	// CodeClientTimeout identifies the rule that requires that no request can start after its
+	// client has timed out.
 	CodeClientTimeout = "client-timeout"
-	// CodeNotStated reports a rule that was not checked because a setting is missing.
+	// CodeNotStated identifies a finding about a rule that was not checked because a setting is
+	// missing.
 	CodeNotStated = "not-stated"
-	// CodeInvalid reports a setting that is out of range.
+	// CodeInvalid identifies a finding about a setting that is out of range.
 	CodeInvalid = "invalid"
-	// CodeLease requires a request's lease on its key to be finite and to last at least until the
-	// request's deadline.
+	// CodeLease identifies the rule that requires a request's lease on its key to be finite and to
+	// last at least until the request's deadline.
 	CodeLease = "lease"
-	// CodeClockMargin requires the delay before an expired lease is taken over to be at least the
-	// maximum clock skew.
+	// CodeClockMargin identifies the rule that requires the delay before an expired lease is taken
+	// over to be at least the maximum clock skew.
 	CodeClockMargin = "clock-margin"
-	// CodeResponseTTL requires a response to be stored for replay at least as long as the request's
-	// lease on its idempotency key, plus the margin for clock skew.
+	// CodeResponseTTL identifies the rule that requires a response to be stored for replay at least
+	// as long as the request's lease on its idempotency key, plus the margin for clock skew.
 	CodeResponseTTL = "response-ttl"
-	// CodeShedding requires the limit on a request's time in the server's queue (Server.ShedAfter)
-	// to be shorter than the server's deadline. Otherwise load shedding has no effect.
+	// CodeShedding identifies the rule that requires the limit on a request's time in the server's
+	// queue (Server.ShedAfter) to be shorter than the server's deadline. Otherwise load shedding
+	// has no effect.
 	CodeShedding = "shedding"
-	// CodeBalancerTimeout requires the load balancer's timeout to exceed the server's deadline.
+	// CodeBalancerTimeout identifies the rule that requires the load balancer's timeout to exceed
+	// the server's deadline.
 	CodeBalancerTimeout = "balancer-timeout"
-	// CodePSPTimeout requires a call to the external provider to end before the request that made it
-	// loses its lease on the idempotency key.
+	// CodePSPTimeout identifies the rule that requires a call to the external provider to end
+	// before the request that made it loses its lease on the idempotency key.
 	CodePSPTimeout = "psp-timeout"
-	// CodePSPWindow requires the provider to retain an idempotency key for as long as the call is
-	// retried.
+	// CodePSPWindow identifies the rule that requires the provider to retain an idempotency key for
+	// as long as the call is retried.
 	CodePSPWindow = "psp-window"
-	// CodePSPWindowMargin requires the last retry of a call to reach the provider before the
-	// provider expires its idempotency key.
+	// CodePSPWindowMargin identifies the rule that requires the last retry of a call to reach the
+	// provider before the provider expires its idempotency key.
 	CodePSPWindowMargin = "psp-window-margin"
-	// CodeResolverLease requires a status query to the provider to end before the lease of the
-	// querying process does.
+	// CodeResolverLease identifies the rule that requires a status query to the provider to end
+	// before the lease of the querying process does.
 	CodeResolverLease = "resolver-lease"
-	// CodeResolverRate requires the background lookups of unknown outcomes to leave half of the
-	// provider's rate limit for new requests.
+	// CodeResolverRate identifies the rule that requires the background lookups of unknown outcomes
+	// to leave at least half of the provider's rate limit for new requests.
 	CodeResolverRate = "resolver-rate"
-	// CodeRelayLease requires the outbox relay's lease on a batch to be finite and to outlast a
-	// send.
+	// CodeRelayLease identifies the rule that requires the outbox relay's lease on a batch to be
+	// finite and to outlast a send.
 	CodeRelayLease = "relay-lease"
-	// CodeRelayWindow requires the queue's deduplication window to be long enough to drop the
-	// duplicate when an event is sent again after the outbox relay crashes.
+	// CodeRelayWindow identifies the rule that requires the queue's deduplication window to be long
+	// enough to drop the duplicate when an event is sent again after the outbox relay crashes.
 	CodeRelayWindow = "relay-window"
-	// CodeWindowOnly reports consumers without an inbox (a table of handled message IDs). The
-	// queue's deduplication window does not stop redeliveries.
+	// CodeWindowOnly identifies a finding about consumers without an inbox (a table of handled
+	// message IDs). The queue's deduplication window does not stop redeliveries.
 	CodeWindowOnly = "window-only"
-	// CodeInboxRetention requires the inbox to keep message IDs for as long as the queue can
-	// deliver the messages.
+	// CodeInboxRetention identifies the rule that requires the inbox to keep message IDs for as
+	// long as the queue can deliver the messages.
 	CodeInboxRetention = "inbox-retention"
-	// CodeRedelivery requires an unacknowledged message to be redelivered before it expires.
+	// CodeRedelivery identifies the rule that requires an unacknowledged message to be redelivered
+	// before it expires.
 	CodeRedelivery = "redelivery"
-	// CodeVisibility requires a worker to finish a message before its visibility timeout ends.
+	// CodeVisibility identifies the rule that requires a worker to finish a message before its
+	// visibility timeout ends.
 	CodeVisibility = "visibility"
-	// CodeCacheEviction requires that the cache never evicts deduplication records.
+	// CodeCacheEviction identifies the rule that requires that the cache never evicts deduplication
+	// records.
 	CodeCacheEviction = "cache-eviction"
 )
 

@@ -73,15 +73,30 @@ type Observation struct {
 // Values of [Observation.What]. [Arrivals] reports at most one value per request, plus one
 // "malformed" for each timestamp that cannot be parsed. Only a [Gate] reports "shed" and "expired".
 const (
-	ObservedUsed      = "used"      // the proxy's timestamp was used as the arrival time
-	ObservedMissing   = "missing"   // a trusted proxy sent no timestamp header
-	ObservedUntrusted = "untrusted" // a timestamp header was ignored: its sender is not trusted
-	ObservedAhead     = "ahead"     // a proxy's timestamp was ignored: in the future by at most ClockSkew
-	ObservedFuture    = "future"    // a proxy's timestamp was ignored: in the future by more than ClockSkew
-	ObservedOld       = "old"       // a proxy's timestamp was used although older than Config.MaxAge
-	ObservedMalformed = "malformed" // a request's timestamp header cannot be parsed
-	ObservedShed      = "shed"      // a request was rejected after queueing for GateConfig.MaxWait
-	ObservedExpired   = "expired"   // a retry was rejected because its idempotency key may have expired
+	// ObservedUsed is reported when a trusted proxy's timestamp was used as the request's arrival
+	// time.
+	ObservedUsed = "used"
+	// ObservedMissing is reported when a trusted proxy sent no timestamp header.
+	ObservedMissing = "missing"
+	// ObservedUntrusted is reported when a timestamp header was ignored because its sender is not a
+	// trusted proxy.
+	ObservedUntrusted = "untrusted"
+	// ObservedAhead is reported when a proxy's timestamp was ignored because it is in the future by
+	// at most Config.ClockSkew.
+	ObservedAhead = "ahead"
+	// ObservedFuture is reported when a proxy's timestamp was ignored because it is in the future
+	// by more than Config.ClockSkew.
+	ObservedFuture = "future"
+	// ObservedOld is reported when a proxy's timestamp was used although it is older than
+	// Config.MaxAge.
+	ObservedOld = "old"
+	// ObservedMalformed is reported when a request's timestamp header cannot be parsed.
+	ObservedMalformed = "malformed"
+	// ObservedShed is reported when a request was rejected after queueing for GateConfig.MaxWait.
+	ObservedShed = "shed"
+	// ObservedExpired is reported when a retry was rejected because its idempotency key may have
+	// expired.
+	ObservedExpired = "expired"
 )
 
 func (c Config) withDefaults() Config {

@@ -42,9 +42,9 @@ type Name struct {
 type State string
 
 const (
-	// Present means that the item is at Record.Place.
+	// Present is the [State] of an item that exists at Record.Place.
 	Present State = "PRESENT"
-	// Tombstone means that the item was deleted. This state is final.
+	// Tombstone is the final [State] of an item that was deleted.
 	Tombstone State = "TOMBSTONE"
 )
 
@@ -112,25 +112,27 @@ type List struct {
 type Status string
 
 const (
-	// Created means that this call created the item.
+	// Created is the [Status] of a Put that created the item.
 	Created Status = "created"
-	// Exists means that Put changed nothing, because an item with the same name and fingerprint
-	// exists. Record.Place is its current location.
+	// Exists is the [Status] of a Put that changed nothing, because an item with the same name and
+	// fingerprint exists. Record.Place is its current location.
 	Exists Status = "exists"
-	// Moved means that this call moved the item.
+	// Moved is the [Status] of a Move that moved the item.
 	Moved Status = "moved"
-	// AlreadyMoved means that Move found the item at its destination.
+	// AlreadyMoved is the [Status] of a Move that found the item at its destination.
 	AlreadyMoved Status = "already_moved"
-	// Conflict means that Move did nothing, because the item was not at Move.From or its revision
-	// did not match Move.Revision.
+	// Conflict is the [Status] of a Move that did nothing, because the item was not at Move.From or
+	// its revision did not match Move.Revision.
 	Conflict Status = "conflict"
-	// Deleted means that this call deleted the item.
+	// Deleted is the [Status] of a Delete that deleted the item.
 	Deleted Status = "deleted"
-	// Gone means that a Put, Move or Delete did nothing, because the item had already been deleted.
+	// Gone is the [Status] of a Put, Move or Delete that did nothing, because the item had already
+	// been deleted.
 	Gone Status = "gone"
-	// NotFound means that no item with this name was ever created.
+	// NotFound is the [Status] of a Move or Delete of an item that was never created.
 	NotFound Status = "not_found"
-	// Mismatch means that Put found an item with the same name and a different fingerprint.
+	// Mismatch is the [Status] of a Put that found an item with the same name and a different
+	// fingerprint.
 	Mismatch Status = "mismatch"
 )
 

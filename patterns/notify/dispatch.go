@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// ownedFor is how long a new notification is reserved for the process that stored it, so that
-	// this process can send it without writing a lease. It starts sending within startWithin or not
-	// at all, so its send ends before another process may claim the notification.
+	// ownedFor is how long a notification is reserved for the process that stored or claimed it. A
+	// new one can therefore be sent without writing a lease. The process starts sending within
+	// startWithin or not at all, so its send ends before another may claim the notification.
 	ownedFor    = 20 * time.Second
 	startWithin = ownedFor - sendTimeout - 3*time.Second
 

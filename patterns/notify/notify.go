@@ -85,6 +85,7 @@ type Config struct {
 
 // Limits of RunOnce: the notifications claimed at a time, the timeout of one send, and how long the
 // claim lasts. batch × sendTimeout must be less than lease, so that a lease outlasts its batch.
+// After [Notifier.Start], loadBatch and ownedFor replace batch and lease.
 const (
 	batch       = 10
 	sendTimeout = 5 * time.Second

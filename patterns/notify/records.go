@@ -19,7 +19,7 @@ type row struct {
 }
 
 // defaultRetention is how long a sent or rejected notification is stored if Record.Retention is
-// zero.
+// zero. It counts from the send, or from the creation of a rejected notification.
 const defaultRetention = 90 * 24 * time.Hour
 
 var notifications = store.NewTable("notifications", func(r *row, c *store.Columns) {

@@ -11,13 +11,13 @@ import (
 type State string
 
 const (
-	// Pending means that the notification is stored and not yet recorded as sent or rejected. An
-	// earlier attempt may already have delivered it.
+	// Pending is the [State] of a notification that is stored and not yet recorded as sent or
+	// rejected. An earlier attempt may already have delivered it.
 	Pending State = "PENDING"
-	// Sent means that the provider accepted the notification.
+	// Sent is the [State] of a notification that the provider accepted.
 	Sent State = "SENT"
-	// Rejected means that the notification will not be attempted again; see Record.Reason. An
-	// attempt with an unknown outcome may still have reached the recipient.
+	// Rejected is the [State] of a notification that will not be attempted again; see
+	// Record.Reason. An attempt with an unknown outcome may still have reached the recipient.
 	Rejected State = "REJECTED"
 )
 

@@ -33,31 +33,34 @@ type Entry struct {
 type Kind string
 
 const (
-	// MissingLocal means that an operation succeeded at the provider and the application has no
-	// record of it.
+	// MissingLocal is the [Kind] of difference in which an operation succeeded at the provider and
+	// the application has no record of it.
 	MissingLocal Kind = "missing-local"
-	// MissingRemote means that a local entry succeeded and the provider has no record of it.
+	// MissingRemote is the [Kind] of difference in which a local entry succeeded and the provider
+	// has no record of it.
 	MissingRemote Kind = "missing-remote"
-	// AmountMismatch means that the application and the provider recorded different amounts or
-	// currencies.
+	// AmountMismatch is the [Kind] of difference in which the application and the provider recorded
+	// different amounts or currencies.
 	AmountMismatch Kind = "amount-mismatch"
-	// OutcomeMismatch means that the application's record is final, and the operation succeeded
-	// according to either the application or the provider, but not both.
+	// OutcomeMismatch is the [Kind] of difference in which the application's record is final, and
+	// the operation succeeded according to either the application or the provider, but not both.
 	OutcomeMismatch Kind = "outcome-mismatch"
-	// RefMismatch means that the application and the provider both recorded a success, but with
-	// different provider IDs (Entry.Ref).
+	// RefMismatch is the [Kind] of difference in which the application and the provider both
+	// recorded a success, but with different provider IDs (Entry.Ref).
 	RefMismatch Kind = "ref-mismatch"
-	// Duplicate means that the operation succeeded more than once at the provider.
+	// Duplicate is the [Kind] of difference in which the operation succeeded more than once at the
+	// provider.
 	Duplicate Kind = "duplicate"
-	// SettledLate means that the provider created its successful entry more than [Config].Late
-	// after the application created its own, because of a delayed request or a retry.
+	// SettledLate is the [Kind] of difference in which the provider created its successful entry
+	// more than [Config].Late after the application created its own, because of a delayed request
+	// or a retry.
 	SettledLate Kind = "settled-late"
-	// Resolvable means that the application does not know the outcome and the provider has a final
-	// one, which Config.Settle can record locally.
+	// Resolvable is the [Kind] of difference in which the application does not know the outcome and
+	// the provider has a final one, which [Run] records locally if Config.Settle is set.
 	Resolvable Kind = "resolvable"
-	// Unresolved means that the application still does not know an operation's outcome: the
-	// provider's entry is missing or pending, or it shows a failure but another attempt outside the
-	// listed period may have succeeded.
+	// Unresolved is the [Kind] of difference in which the application still does not know an
+	// operation's outcome: the provider's entry is missing or pending, or it shows a failure but
+	// another attempt outside the listed period may have succeeded.
 	Unresolved Kind = "unresolved"
 )
 

@@ -39,14 +39,16 @@ const (
 type Routing int
 
 const (
-	// Forward proxies a request to the home Region of the user or account that sent it.
+	// Forward is the [Routing] that proxies a request to the home Region of the user or account
+	// that sent it.
 	Forward Routing = iota
-	// Redirect responds with a 307 redirect to the caller's home Region. Clients follow it with the
-	// same method, body and idempotency key. Browser scripts cannot read the redirect target, so
-	// use Reject for web clients.
+	// Redirect is the [Routing] that responds with a 307 redirect to the caller's home Region.
+	// Clients follow it with the same method, body and idempotency key. Browser scripts cannot read
+	// the redirect target, so use Reject for web clients.
 	Redirect
-	// Reject responds with status 409 and the error code other-region. The body's "home" field
-	// holds the URL in the caller's home Region to which the client should send the request.
+	// Reject is the [Routing] that responds with status 409 and the error code other-region. The
+	// body's "home" field holds the URL in the caller's home Region to which the client should send
+	// the request.
 	Reject
 )
 

@@ -88,41 +88,45 @@ func (p *Panic) Unwrap() error {
 
 // Kinds of event in a saga's execution, reported in [Observation.What].
 const (
-	// ObservedCalled means that an attempt of an action or compensation was recorded and is about
-	// to start.
+	// ObservedCalled is reported when an attempt of an action or compensation was recorded and is
+	// about to start.
 	ObservedCalled = "called"
-	// ObservedDone means that a step's action or compensation succeeded.
+	// ObservedDone is reported when a step's action or compensation succeeded.
 	ObservedDone = "done"
-	// ObservedRejected means that a step's action failed permanently.
+	// ObservedRejected is reported when a step's action failed permanently.
 	ObservedRejected = "rejected"
-	// ObservedNotDone means that an attempt of an action or compensation failed and had no effect.
-	ObservedNotDone = "not_done"
-	// ObservedUnknown means that an attempt of an action or compensation may or may not have taken
+	// ObservedNotDone is reported when an attempt of an action or compensation failed and had no
 	// effect.
+	ObservedNotDone = "not_done"
+	// ObservedUnknown is reported when an attempt of an action or compensation may or may not have
+	// taken effect.
 	ObservedUnknown = "unknown"
-	// ObservedCompensating means that the saga has started to undo its steps.
+	// ObservedCompensating is reported when the saga has started to undo its steps.
 	ObservedCompensating = "compensating"
-	// ObservedCompleted means that the actions of all the saga's steps succeeded.
+	// ObservedCompleted is reported when the actions of all the saga's steps succeeded.
 	ObservedCompleted = "completed"
-	// ObservedCompensated means that the saga has finished undoing its steps.
+	// ObservedCompensated is reported when the saga has finished undoing its steps.
 	ObservedCompensated = "compensated"
-	// ObservedFenced means that a write was rejected because another Runner took over the saga.
+	// ObservedFenced is reported when a write was rejected because another Runner took over the
+	// saga.
 	ObservedFenced = "fenced"
-	// ObservedIncompatible means that the saga's stored log of steps does not match its definition
-	// in the code.
+	// ObservedIncompatible is reported when the saga's stored log of steps does not match its
+	// definition in the code.
 	ObservedIncompatible = "incompatible"
-	// ObservedLostCommit means that a database write may or may not have committed. The Runner
-	// retries such a write a few times.
+	// ObservedLostCommit is reported when a database write may or may not have committed. The
+	// Runner retries such a write a few times.
 	ObservedLostCommit = "lost_commit"
-	// ObservedReadBack means that rereading the saga showed that a write with an unknown outcome
-	// had in fact committed.
+	// ObservedReadBack is reported when rereading the saga showed that a write with an unknown
+	// outcome had in fact committed.
 	ObservedReadBack = "read_back"
-	// ObservedDropped means that a step's result was not stored because it exceeded MaxResultBytes.
+	// ObservedDropped is reported when a step's result was not stored because it exceeded
+	// MaxResultBytes.
 	ObservedDropped = "dropped"
-	// ObservedInterrupted means that the process that ran a step's previous attempt stopped before
-	// recording its outcome.
+	// ObservedInterrupted is reported when the process that ran a step's previous attempt stopped
+	// before recording its outcome.
 	ObservedInterrupted = "interrupted"
-	// ObservedPanicked means that an action or compensation panicked, so its outcome is unknown.
+	// ObservedPanicked is reported when an action or compensation panicked, so its outcome is
+	// unknown.
 	ObservedPanicked = "panicked"
 )
 

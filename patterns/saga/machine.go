@@ -12,21 +12,21 @@ import (
 type Command int
 
 const (
-	// Nothing means that the saga has finished, so the [Runner] has nothing to do.
+	// Nothing is the [Command] for a saga that has finished: the [Runner] has nothing to do.
 	Nothing Command = iota + 1
-	// Wait means that the saga is not due until Decision.Until.
+	// Wait is the [Command] to leave a saga until it is due, at Decision.Until.
 	Wait
-	// Act means that the [Runner] must record an attempt in the saga's log and then call the action or
+	// Act is the [Command] to record an attempt in the saga's log and then call the action or
 	// compensation of Decision.Step.
 	Act
-	// Compensate means that an action has failed, so the [Runner] must move the saga to COMPENSATING
-	// and undo the actions that were started.
+	// Compensate is the [Command] to move the saga to COMPENSATING and undo the actions that were
+	// started, because one was rejected or ran out of attempts.
 	Compensate
-	// Finish means that no action or compensation is left to run, so the [Runner] must record the
-	// saga's final state, Decision.To.
+	// Finish is the [Command] to record the saga's final state, Decision.To, because no action or
+	// compensation is left to run.
 	Finish
-	// Incompatible means that the saga's stored log does not match its definition, so the [Runner]
-	// cannot continue and an operator must intervene.
+	// Incompatible is the [Command] for a saga whose stored log or state does not match its
+	// definition: the [Runner] cannot continue, so it alerts an operator and checks again later.
 	Incompatible
 )
 
@@ -195,8 +195,8 @@ func alertDue(e Entry, after int) bool {
 		(e.Alerted == 0 || e.Attempts/2 >= e.Alerted)
 }
 
-// transientCodes are the error codes for which an action or compensation that had no effect
-// (outcome NotDone) is retried.
+// transientCodes are the error codes for which an action that had no effect (outcome NotDone) is
+// retried. A compensation is retried whatever its code.
 var transientCodes = []retryproof.Code{
 	"",
 	retryproof.CodeConflict,

@@ -28,15 +28,17 @@ func (s State) Final() bool { return s == Completed || s == Compensated }
 type EntryState string
 
 const (
-	// Started means that the attempt is in progress or was interrupted by a crash.
+	// Started is the [EntryState] of an attempt that is in progress or was interrupted by a crash.
 	Started EntryState = "STARTED"
-	// Unknown means that the attempt may or may not have taken effect.
+	// Unknown is the [EntryState] of an attempt that may or may not have taken effect.
 	Unknown EntryState = "UNKNOWN"
-	// NotDone means that the attempt had no effect and will be retried.
+	// NotDone is the [EntryState] of an attempt that had no effect. It is retried, unless it was
+	// the last that Step.MaxAttempts allows an action.
 	NotDone EntryState = "NOT_DONE"
-	// Rejected means that the attempt had no effect and retrying the action cannot succeed.
+	// Rejected is the state of a step whose action had no effect and failed with a [Permanent]
+	// error. The action is not retried, and the saga is compensated.
 	Rejected EntryState = "REJECTED"
-	// Done means that the action or compensation succeeded.
+	// Done is the state of a step's action or compensation that has succeeded.
 	Done EntryState = "DONE"
 )
 
@@ -74,7 +76,8 @@ type Entry struct {
 	UpdatedAt time.Time `json:"updated_at"`
 }
 
-// MaxResultBytes is the maximum size of Entry.Result. Larger results are dropped.
+// MaxResultBytes is the maximum size of a step's stored result (Entry.Result, Barrier.Result). A
+// step that returns a larger one still succeeds, but the result is not stored.
 const MaxResultBytes = 8 << 10
 
 // MaxInputBytes is the maximum size of a saga's input, Record.Input. The whole record is rewritten

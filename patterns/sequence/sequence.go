@@ -120,15 +120,16 @@ type Mark struct {
 type Status string
 
 const (
-	// Applied means that this call stored the write.
+	// Applied is the status of a write that this call stored.
 	Applied Status = "applied"
-	// Duplicate means that the same write was already stored. Result.Mark holds it.
+	// Duplicate is the status of a write that was already stored. Result.Mark holds it.
 	Duplicate Status = "duplicate"
-	// Stale means that the write was ignored, because a newer one was already applied. Result.Mark
-	// holds the newer one.
+	// Stale is the status of a write that was ignored, because a newer one was already applied.
+	// Result.Mark holds the newer one.
 	Stale Status = "stale"
-	// Mismatch means that the latest stored write has the same version but different content: the
-	// device has reused a version number. [Counter.Restore] repairs its counter.
+	// Mismatch is the status of a write that was ignored, because the latest stored one has the
+	// same version but a different action or fingerprint: the device has reused a version number.
+	// [Counter.Restore] repairs its counter.
 	Mismatch Status = "mismatch"
 )
 

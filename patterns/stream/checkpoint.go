@@ -401,7 +401,8 @@ func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk,
 	})
 }
 
-// maxRows limits the results cached in memory. Evicted results are reloaded from the checkpoint.
+// maxRows is the number of result rows in memory above which a checkpoint empties the cache. Rows
+// are reloaded from the checkpoint as needed.
 const maxRows = 100_000
 
 // saved updates the in-memory state after a checkpoint commits.

@@ -106,10 +106,16 @@ type Config struct {
 
 // Values of the what argument of Config.Observe: the reasons why an event was not counted.
 const (
-	ObservedDuplicate  = "duplicate"   // an event with this ID was already counted
-	ObservedReused     = "reused"      // same ID, different content; its result row needs a recount
-	ObservedLate       = "late"        // older than Config.Horizon; its result row needs a recount
-	ObservedDeadLetter = "dead_letter" // Program.Row failed; the event is kept as a dead letter
+	// ObservedDuplicate reports an event whose ID and content were already seen.
+	ObservedDuplicate = "duplicate"
+	// ObservedReused reports a known event ID with different content. Its result row needs a
+	// recount.
+	ObservedReused = "reused"
+	// ObservedLate reports an event that is at least Config.Horizon older than the newest one. Its
+	// result row needs a recount.
+	ObservedLate = "late"
+	// ObservedDeadLetter reports an event that became a dead letter because Program.Row failed.
+	ObservedDeadLetter = "dead_letter"
 )
 
 func (c Config) withDefaults() Config {

@@ -7,9 +7,9 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// indexLag is how long after a late event its result is first offered for recomputation. The
-// application may recompute from an eventually consistent index, which needs that time to include
-// the late event.
+// indexLag is how long after a late event or reused event ID its result row is first offered for
+// recomputation. The application may recompute from an eventually consistent index, which needs
+// that time to include the event.
 const indexLag = time.Minute
 
 // Recounts returns the result rows that a late event or a reused event ID has marked for

@@ -65,8 +65,8 @@ func newDelivery(m queue.Message, now time.Time) *delivery {
 	}
 }
 
-// storeTimeout limits each database call. It is also added to Config.Timeout in a delivery's lease,
-// which leaves time to store the result of the request.
+// storeTimeout limits one scan for due deliveries and each write before and after an attempt. A
+// delivery's lease lasts Config.Timeout plus storeTimeout, which leaves time to store the result.
 const storeTimeout = 5 * time.Second
 
 var retryBackoff = backoff.Doubling{Min: time.Second, Max: time.Hour}

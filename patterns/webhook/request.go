@@ -82,8 +82,8 @@ type payload struct {
 	Data      json.RawMessage `json:"data"`
 }
 
-// maxDrained is the number of response body bytes that are read and discarded, so that the
-// connection can be reused.
+// maxDrained is the most response body bytes that are read and discarded so that the connection can
+// be reused. It also limits the size of the response headers in the default transport.
 const maxDrained = 64 << 10
 
 // post sends d to its endpoint in one HTTP request, and returns nil if the status is 2xx.
@@ -177,8 +177,8 @@ func publicTransport(idlePerHost int) *http.Transport {
 	return transport
 }
 
-// specialRanges are the IP ranges that webhooks may not reach, in addition to the private ones.
-// They are not publicly routable (RFC 6890), or embed an IPv4 address that could be private.
+// specialRanges are the IP ranges that the default transport blocks, in addition to the private
+// ones. They are not publicly routable (RFC 6890), or embed an IPv4 address that could be private.
 var specialRanges = []netip.Prefix{
 	netip.MustParsePrefix("0.0.0.0/8"),
 	netip.MustParsePrefix("100.64.0.0/10"),

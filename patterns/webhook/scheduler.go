@@ -22,8 +22,8 @@ const (
 	failureThreshold = 5
 	failurePause     = time.Second
 
-	// maxFailing caps the number of endpoints whose failure counts are kept in memory. Only a
-	// successful request from this process removes a count, so without a cap the count would stay
+	// maxFailing is the number of endpoints with a failure count at which all counts are cleared.
+	// Otherwise only a successful request from this process removes a count, so it would stay
 	// forever if another process delivered the endpoint's last event.
 	maxFailing = 10_000
 

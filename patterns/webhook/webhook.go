@@ -80,11 +80,14 @@ type Config struct {
 	Rand rand.Source
 }
 
-// Results reported to Config.Observe.
+// The results of a delivery attempt, as reported to Config.Observe.
 const (
-	ObservedDelivered    = "delivered"     // the endpoint returned a 2xx status
-	ObservedFailed       = "failed"        // the attempt failed; the event will be sent again
-	ObservedDeadLettered = "dead_lettered" // the attempt failed; the event is now a dead letter
+	// ObservedDelivered reports an attempt for which the endpoint returned a 2xx status.
+	ObservedDelivered = "delivered"
+	// ObservedFailed reports a failed attempt whose event will be sent again.
+	ObservedFailed = "failed"
+	// ObservedDeadLettered reports a failed attempt whose event is now a dead letter.
+	ObservedDeadLettered = "dead_lettered"
 )
 
 // Publisher delivers outbox events as signed webhooks. It implements retryproof.Sender. It is safe

@@ -45,9 +45,13 @@ type Window struct {
 
 // Results of [Window.Enter], as reported to Window.Observe.
 const (
-	ObservedEntered    = "entered"     // the request was admitted and counts toward the limit
-	ObservedRejected   = "rejected"    // other requests have used up the key's limit
-	ObservedFailedOpen = "failed_open" // the database failed and the request was admitted
+	// ObservedEntered reports a request that was admitted and counts toward the limit.
+	ObservedEntered = "entered"
+	// ObservedRejected reports a request that was rejected because others have used up its key's
+	// limit.
+	ObservedRejected = "rejected"
+	// ObservedFailedOpen reports a request that was admitted unchecked because the database failed.
+	ObservedFailedOpen = "failed_open"
 )
 
 // Entry is a request to be admitted by [Window.Enter], with the limit that applies to it.

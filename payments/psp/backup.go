@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// Stripe stores up to 50 metadata values of 500 characters each (docs.stripe.com/metadata).
+// A request's Backup is split into at most maxBackupParts metadata values of maxBackupPart bytes.
+// Stripe stores up to 50 values of 500 characters each (docs.stripe.com/metadata).
 const (
 	maxBackupPart  = 500
 	maxBackupParts = 40

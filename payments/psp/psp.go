@@ -14,17 +14,20 @@ import (
 type State string
 
 const (
-	// Succeeded means that the card was charged or the refund was issued.
+	// Succeeded is the state of a charge that was paid or a refund that was issued.
 	Succeeded State = "SUCCEEDED"
-	// Declined means that the card was not charged. It is final unless Charge.Confirmable is set,
-	// which means that the charge can still be completed with another card.
+	// Declined is the state of a charge that was declined or canceled. It is final unless
+	// Charge.Confirmable is set, which means that the charge can still be completed with another
+	// card.
 	Declined State = "DECLINED"
-	// Processing means that the PSP has accepted the request but has no outcome yet.
+	// Processing is the state of a charge or refund that the PSP has accepted but that has no
+	// outcome yet.
 	Processing State = "PROCESSING"
-	// RequiresAction means that the charge waits for the cardholder to complete 3-D Secure.
+	// RequiresAction is the state of a charge that waits for the cardholder to complete 3-D Secure.
 	RequiresAction State = "REQUIRES_ACTION"
-	// Failed means that a refund was not issued or was returned by the bank, or that the PSP rejected
-	// a charge for a reason other than the card. It is final unless Charge.Confirmable is set.
+	// Failed is the state of a refund that was not issued or was returned by the bank, or of a
+	// charge that the PSP rejected for a reason other than the card. It is final unless
+	// Charge.Confirmable is set.
 	Failed State = "FAILED"
 )
 

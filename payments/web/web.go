@@ -23,8 +23,8 @@ import (
 	"github.com/retryproof/retryproof/js"
 )
 
-// Policy is the Content-Security-Policy of every response. It blocks inline code, other origins,
-// framing and form submission.
+// Policy is the Content-Security-Policy of the responses of [Handler]; the operator console extends
+// it. It blocks inline code, other origins, framing and form submission.
 const Policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 

@@ -19,7 +19,8 @@ const (
 	// session is the consumer group's session timeout: the time without heartbeats after which a
 	// process loses its partitions.
 	session = 10 * time.Second
-	// maxBatch limits the decompressed size of a record batch.
+	// maxBatch limits the decompressed size of a fetched record batch, in bytes. A sent message may
+	// have at most half that size.
 	maxBatch = 64 << 20
 )
 

@@ -24,7 +24,7 @@ var topicName = regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`)
 
 func validTopic(name string) bool { return name != "." && name != ".." && topicName.MatchString(name) }
 
-// Topic settings that the driver checks. Source:
+// The names of the topic settings that the driver checks. Source:
 // https://kafka.apache.org/documentation/#topicconfigs
 const (
 	cleanupPolicy   = "cleanup.policy"

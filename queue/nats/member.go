@@ -19,7 +19,8 @@ const (
 	// idle subscription writes nothing to disk.
 	syncInterval = time.Second
 	// maxMissedPings is the number of consecutive ping timeouts after which a process is removed
-	// from a subscription and its partitions are reassigned.
+	// from a subscription and its partitions are reassigned. A disconnected process is removed
+	// immediately.
 	maxMissedPings = 5
 	// maxStateBytes limits the total size of the partition checkpoints in a subscription's
 	// key-value entry.

@@ -17,8 +17,8 @@ const (
 	// times as long. RabbitMQ takes up to 3 times as long to free that connection's queues for other
 	// consumers.
 	heartbeat = 6 * time.Second
-	// setupTimeout limits the time to declare exchanges and queues. Each new quorum queue must wait
-	// for a Raft election.
+	// setupTimeout limits opening the driver, declaring a subscription and one round of partition
+	// balancing. Each new quorum queue must wait for a Raft election.
 	setupTimeout = 30 * time.Second
 )
 

@@ -22,7 +22,7 @@ const (
 	// maxHeaderBytes limits a message's headers so that they fit in one AMQP frame. An oversized
 	// frame would close the connection.
 	maxHeaderBytes = 64 << 10
-	// maxUnconfirmed is the number of messages that are published before waiting for confirms.
+	// maxUnconfirmed is the most messages that Send publishes before it waits for confirms.
 	maxUnconfirmed = 256
 )
 

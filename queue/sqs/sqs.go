@@ -42,12 +42,15 @@ var _ queue.Queue = (*Queue)(nil)
 // Service limits. Source: Amazon SQS Developer Guide, "Quotas".
 const (
 	maxEntries    = 10 // messages per batch request
-	maxAttributes = 10
-	maxWait       = 20 * time.Second
+	maxAttributes = 10 // attributes per message
+
+	// maxWait is the longest that one receive request can wait for messages.
+	maxWait = 20 * time.Second
 	// maxDelay caps Nack delays and the visibility timeout. It stays well below SQS's limit of 12
 	// hours, which is counted from when the message was received.
 	maxDelay = 6 * time.Hour
-	// maxPublished is the size limit of an SNS message or batch.
+	// maxPublished is the size limit in bytes of an SNS message or batch. It also applies to a queue
+	// that reports no limit.
 	maxPublished = 256 << 10
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// The payment service's default timeout and backoff limits for recovering an unknown outcome, and
+// The payment service's timeout and backoff limits for recovering an unknown outcome, and
 // the largest value allowed for the scenario parameter retry_budget.
 const (
 	recoveryTimeout = 15 * time.Second

@@ -31,6 +31,7 @@ type prediction struct {
 // dedup describes how the queue treats a duplicate send.
 type dedup int
 
+// The queue deduplication behaviors that [predict] can assume.
 const (
 	byID     dedup = iota // the queue drops a duplicate with the same event ID
 	never                 // the queue keeps a duplicate, in the original's FIFO message group

@@ -20,7 +20,8 @@ const (
 	notificationsTable = "notifications"
 )
 
-// Values of KeyRecord.State and KeyRecord.Holds.
+// The states of an idempotency key's record (KeyRecord.State), and the kinds of response that a
+// COMPLETE record stores (KeyRecord.Holds).
 const (
 	keyAbsent      = "absent"
 	keyUnreachable = "unreachable"
@@ -32,7 +33,8 @@ const (
 	holdsFinal   = "final response"
 )
 
-// Values of Response.From.
+// The sources of an API response's content (Response.From): the charge that the request made, the
+// idempotency key's record, or the stored payment.
 const (
 	fromCharge    = "charge"
 	fromKeyRecord = "key record"

@@ -81,6 +81,7 @@ type environment struct {
 // action is what a scenario step does, such as sending a payment request or running the relay.
 type action int
 
+// The actions that a scenario step can perform.
 const (
 	doPay        action = iota // the phone sends a payment request
 	doDuplicate                // the network delivers a duplicate of a request

@@ -16,7 +16,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// The buyer, merchant, order, currency, payment method and idempotency keys that all scenarios use.
+// The buyer, merchant, order, currency, payment method and idempotency keys that scenarios share.
 const (
 	buyer    = "u1"
 	merchant = "m1"

@@ -21,9 +21,11 @@ import (
 type Isolation int
 
 const (
-	// ReadUncommitted returns every record, including aborted ones. It is Kafka's default.
+	// ReadUncommitted is the isolation level at which a consumer sees every record, including
+	// uncommitted and aborted ones. It is Kafka's default.
 	ReadUncommitted Isolation = iota
-	// ReadCommitted skips aborted records and stops at the first open transaction.
+	// ReadCommitted is the isolation level at which a consumer skips aborted records and stops at the
+	// first open transaction.
 	ReadCommitted
 )
 

@@ -23,8 +23,8 @@ type Config struct {
 	// of go-sql-driver/mysql, plus allowUnsafe=NAME,NAME. [Open] requires it, and [New] rejects it.
 	URL string
 
-	// Features limits the library's tables that are required and created to those of the listed
-	// features. If nil, all are included.
+	// Features lists the library features that the application uses, such as [store.FeatureOutbox].
+	// The tables of other features are neither required nor created. If nil, all are included.
 	Features []store.Feature
 
 	// Tables lists store tables to include in addition to the library's own, such as saga.Tables().

@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// maxBatch is the maximum number of rows per statement.
+// maxBatch is the maximum number of rows that one statement writes or reads by key.
 const maxBatch = 100
 
 // readOnly is an SQL expression that is 1 on a replica or a demoted primary, and otherwise 0.

@@ -2,11 +2,13 @@
 // go-sql-driver/mysql handle, or [Open] with a URL.
 //
 // Keys compare bytewise and are never truncated, whatever the collation and sql_mode. Application
-// transactions keep the handle's isolation level. Under REPEATABLE READ, the default, the store
-// avoids gap locks, so requests with different keys do not block each other.
+// transactions keep the handle's isolation level unless [store.TxOptions] raises it. Under
+// REPEATABLE READ, the default, the store avoids gap locks, so requests with different keys do not
+// block each other.
 //
-// Opening fails, naming the setting, if the server could lose a commit or is read-only. Every later
-// call checks read_only again and closes its connection to a demoted server.
+// Opening fails, naming the setting, if the server is read-only or could lose a commit (see
+// [Config.AllowUnsafe]). Every later Read, List, Update and Transact checks read_only again and
+// closes its connection to a demoted server.
 //
 // A transaction changes session variables and restores them before the connection returns to the
 // pool. A proxy in front of the server must preserve session state.
@@ -40,7 +42,8 @@ type Store struct {
 
 var _ store.Transactor[*sql.Tx] = (*Store)(nil)
 
-// Open connects to config.URL. It is like [New], but creates and owns a pool of 16 connections.
+// Open connects to config.URL. It is like [New], but creates and owns a pool of up to 16
+// connections.
 func Open(ctx context.Context, config Config) (*Store, error) {
 	parsed, allowUnsafe, err := parseURL(config.URL)
 	if err != nil {
@@ -83,7 +86,8 @@ func (c boundedConnector) Connect(ctx context.Context) (driver.Conn, error) {
 
 // New returns a store in the default database of handle. It opens no connections of its own, so
 // leave room in the pool for background work. The store cannot limit how long handle takes to
-// connect, so set timeout=5s&readTimeout=15s in its DSN, or a readTimeout above your slowest query.
+// connect, so set timeout=5s&readTimeout=15s in its DSN. Raise readTimeout if one of your queries
+// takes longer.
 //
 // New fails if a server setting is unsafe, or if tables are missing and [Config.Migrate] is not set.
 func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {

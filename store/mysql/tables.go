@@ -14,7 +14,9 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Step is a migration step. Its fields are Object (such as "table payments"), Applied, SQL and Undo.
+// Step is one step of a schema migration. Its fields are Object (what it creates, such as "table
+// payments"), Applied (whether that already exists), SQL (the statement that creates it) and Undo
+// (the statement that reverts the step).
 type Step = sqltable.Step
 
 // Tables returns the migration steps for the store's tables and whether each has been applied. It
@@ -121,7 +123,8 @@ func (s *Store) Migrate(ctx context.Context) error {
 	}
 }
 
-// Drop deletes the store's tables and all their data.
+// Drop deletes the store's tables and all their data. It leaves tables that [Config.Features] and
+// [Config.Tables] do not select.
 func (s *Store) Drop(ctx context.Context) error {
 	steps := s.db.dialect.Steps(s.db.config.Tables, sqltable.Found{})
 	for i := range steps {

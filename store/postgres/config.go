@@ -20,8 +20,8 @@ type Config struct {
 	// variables. [NewSQL] needs it unless its handle uses the pgx driver. [New] rejects it.
 	URL string
 
-	// Features limits the library's tables that are required and created to those of the listed
-	// features. If nil, all are included.
+	// Features lists the library features that the application uses, such as [store.FeatureOutbox].
+	// The tables of other features are neither required nor created. If nil, all are included.
 	Features []store.Feature
 
 	// Tables lists store tables to include in addition to the library's own, such as saga.Tables().
@@ -60,9 +60,9 @@ type Config struct {
 	// Defaults to 10 seconds.
 	LockTimeout time.Duration
 
-	// Timeout limits each attempt to connect and each call on the connections that the store opens for
-	// itself; Update may take Timeout plus LockTimeout. If the process stalls for Timeout plus one
-	// second in a transaction on one of them, the server releases its locks. Transact uses the
+	// Timeout limits each Read and List, and each attempt by the store to connect unless
+	// connect_timeout is set. Update may take Timeout plus LockTimeout. If the process stalls for
+	// Timeout plus one second during an Update, the server releases its locks. Transact uses the
 	// deadline of its context instead. Defaults to 10 seconds.
 	Timeout time.Duration
 

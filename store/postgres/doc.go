@@ -3,24 +3,24 @@
 //
 // # Guarantees
 //
-// The store implements [store.Transactor]. Concurrent updates share commits, and an update takes one
-// or two round trips. It works through a transaction pooler such as PgBouncer and rejects read
-// replicas. An update that needs a locked row fails after [Config.LockTimeout] without delaying
-// unrelated updates.
+// The store implements [store.Transactor]. Concurrent updates share commits, and an update usually
+// takes one or two round trips. It works through a transaction pooler such as PgBouncer and rejects
+// read replicas. An update that needs a locked row fails after [Config.LockTimeout] and delays
+// unrelated updates only briefly (see [store.ShortWait]).
 //
 // A crash before COMMIT writes nothing. If the process or connection fails during COMMIT, either
 // everything or nothing is written, and the error is Unknown.
 //
 // # Timeouts and failover
 //
-// Every call is limited by [Config.Timeout] or, for Transact, by the deadline of its context (one
-// minute if it has none). The server enforces the same limits, so a frozen or disconnected process
-// loses its locks. After a timeout, the store tests all idle connections, including those of the
-// application's pool, and drops the ones that do not respond.
+// Read, List and Update are limited as described at [Config.Timeout], and Transact by the deadline
+// of its context (one minute if it has none). The server also times out their transactions, so a
+// frozen or disconnected process loses its locks. After a timeout, the store tests all idle
+// connections, including those of the application's pool, and drops the ones that do not respond.
 //
-// Each transaction verifies that it runs on the primary. While it is in use, the store also opens a
-// short connection to every host each 5 seconds. Once it has seen a promotion, it rejects the former
-// primary with CodeReadOnly.
+// The store verifies that it has reached the primary on connecting and in each Transact. While it
+// is in use, the store also opens a short connection to every host each 5 seconds. Once it has seen
+// a promotion, it rejects the former primary with CodeReadOnly.
 //
 // The store cannot change how a pool passed to [New] or [NewSQL] connects. Add connect_timeout=5 to
 // its URL, and target_session_attrs=read-write if it lists several hosts.
@@ -35,8 +35,8 @@
 //     COMMIT and ROLLBACK statements are rejected before they are sent.
 //   - Use savepoints. Rolling one back also discards the events published inside it.
 //   - Use SET LOCAL ROLE or change search_path. The store's statements run under its original role.
-//     The first time a role switch is hidden in an SQL function, Transact fails with CodeConflict
-//     and the retry succeeds.
+//     The first time a role switch is hidden in an SQL function, Transact may fail with
+//     CodeConflict; the retry succeeds.
 //   - Run at any isolation level. Above READ COMMITTED, keys are looked up just before the
 //     transaction, so unrelated keys do not cause serialization failures.
 //

@@ -31,8 +31,8 @@ func (s *Store) Tables(ctx context.Context) (out []Step, err error) {
 }
 
 // Migrate creates missing tables and columns in one transaction. It then builds the missing indexes
-// of existing tables without blocking writes, except through a pooler. Several processes may call it
-// concurrently.
+// of existing tables without blocking writes. Through a pooler it builds them in the transaction,
+// which does block writes. Several processes may call it concurrently.
 //
 // If another transaction uses a table, Migrate backs off and retries instead of blocking traffic
 // behind it. It fails when ctx expires, or after 15 minutes if ctx has no deadline.
@@ -67,7 +67,8 @@ func (s *Store) Migrate(ctx context.Context) error {
 	return withServerMessage(notDone(s.db.buildIndexes(ctx)))
 }
 
-// Drop deletes the store's tables and all their data.
+// Drop deletes the store's tables and all their data. It leaves tables that [Config.Features] and
+// [Config.Tables] do not select.
 func (s *Store) Drop(ctx context.Context) error {
 	ctx, cancel := defaultTimeout(ctx, migrationTimeout)
 	defer cancel()

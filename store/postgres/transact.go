@@ -45,7 +45,8 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 // Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx
 // may come from Transact or be a transaction that you began yourself on the same database, whose
 // current role must then have access to the store's tables. Each update runs under a savepoint, so
-// a duplicate key does not abort tx, unless [store.Op.Deferred] postpones it until COMMIT.
+// a duplicate key does not abort tx. The exception is an update that [store.Op.Deferred] postpones
+// until COMMIT.
 func (s *Store) Within(tx pgx.Tx) store.DB {
 	switch tx := tx.(type) {
 	case nil:

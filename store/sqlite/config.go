@@ -21,7 +21,7 @@ type Config struct {
 	Path string
 
 	// Features lists the library features that the application uses, such as [store.FeatureOutbox].
-	// Only their tables are required and created. If nil, all features are included.
+	// The tables of other features are neither required nor created. If nil, all are included.
 	Features []store.Feature
 
 	// Tables lists additional tables, such as saga.Tables().
@@ -38,9 +38,9 @@ type Config struct {
 	// used for [Store.Tables], [Store.Migrate] and [Store.Drop].
 	SkipSchemaCheck bool
 
-	// BusyTimeout limits the wait for the write lock, after which a call fails with CodeConflict. With
-	// a negative value, a call fails immediately if another process holds the lock. Defaults to 5
-	// seconds.
+	// BusyTimeout limits the wait for the write lock, after which a call fails with CodeConflict. It
+	// applies separately to the waits for this process and for other processes. With a negative value,
+	// a call fails immediately if another process holds the lock. Defaults to 5 seconds.
 	BusyTimeout time.Duration
 
 	// Readers is the number of read-only connections that [Open] uses. Defaults to 4.

@@ -36,7 +36,8 @@ func (s *Store) Migrate(ctx context.Context) error {
 	})
 }
 
-// Drop deletes the store's tables and all their data.
+// Drop deletes the store's tables and all their data. It leaves tables that [Config.Features] and
+// [Config.Tables] do not select.
 func (s *Store) Drop(ctx context.Context) error {
 	return s.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, s.db.Drop(s.db.config.Tables))

@@ -11,7 +11,7 @@ import (
 
 // Transact implements [store.Transactor]: it runs f in a transaction and commits if f returns nil.
 // Transactions run one at a time, so they are always serializable. TxOptions.Lock is ignored: a
-// duplicate request waits for the running transaction instead of failing.
+// duplicate request waits for the running transaction, for up to [Config.BusyTimeout].
 //
 // If f calls tx.Commit, the commit takes effect when f returns nil. tx.Rollback makes Transact fail,
 // and COMMIT and ROLLBACK statements are rejected. Calling Update or Transact on the store from f
@@ -42,8 +42,8 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 
 // Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx
 // may come from Transact or be a transaction that you began yourself on the same file. Each update
-// runs under a savepoint, so a failure leaves tx usable, unless [store.Op.Deferred] postpones it
-// until COMMIT.
+// runs under a savepoint, so a failure leaves tx usable. The exception is an update that
+// [store.Op.Deferred] postpones until COMMIT.
 func (s *Store) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
 
 // Pool returns a handle for the application's tables that joins the transaction in the context, if

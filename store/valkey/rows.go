@@ -63,8 +63,9 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 	return rows, nil
 }
 
-// compareAndSet is an atomic compare-and-set over several keys. Each key has three arguments: the old
-// value, the new value ("" means absent), and the TTL in milliseconds (0 means none).
+// compareAndSet is a Lua script that atomically compares and sets several keys. Each key has three
+// arguments: the old value, the new value ("" means absent), and the TTL in milliseconds (0 means
+// none).
 var compareAndSet = redis.NewScript(`
 for i, key in ipairs(KEYS) do
 	if (redis.call('GET', key) or '') ~= ARGV[3*i-2] then return 0 end

@@ -93,9 +93,9 @@ func digestField(name string, text []byte) retryproof.Field {
 	return retryproof.Text(name, string(sum[:]))
 }
 
-// maxParts limits the parts that are parsed in a multipart form, as net/http does. A body with more
-// parts is compared as raw bytes, because parsing many tiny parts costs far more than their size
-// suggests.
+// maxParts limits the parts that are parsed in a multipart form, as net/http does. A body with this
+// many parts or more is compared as raw bytes, because parsing many tiny parts costs far more than
+// their size suggests.
 const maxParts = 1000
 
 // parseForm parses a URL-encoded or multipart form. A multipart field is keyed by its name and file

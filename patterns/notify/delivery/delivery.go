@@ -52,16 +52,16 @@ type Finder interface {
 type Policy int
 
 const (
-	// AtLeastOnce sends a message again after an unknown outcome, and risks a duplicate. Use it for
-	// providers that collapse duplicates by ReplaceID, and for messages that must arrive, such as
-	// receipts.
+	// AtLeastOnce is the [Policy] that sends a message again after an unknown outcome, and risks a
+	// duplicate. Use it for providers that collapse duplicates by ReplaceID, and for messages that
+	// must arrive, such as receipts.
 	AtLeastOnce Policy = iota
-	// AtMostOnce does not send a message again after an unknown outcome, and risks losing it. Use
-	// it for messages that the recipient can request again, such as one-time passwords, and for
-	// marketing.
+	// AtMostOnce is the [Policy] that does not send a message again after an unknown outcome, and
+	// risks losing it. Use it for messages that the recipient can request again, such as one-time
+	// passwords, and for marketing.
 	AtMostOnce
-	// Lookup queries the provider after an unknown outcome, and sends the message again only if the
-	// provider does not have it. The provider must implement [Finder].
+	// Lookup is the [Policy] that queries the provider after an unknown outcome, and sends the
+	// message again only if the provider does not have it. The provider must implement [Finder].
 	Lookup
 )
 

@@ -28,14 +28,15 @@ type Device struct {
 type State string
 
 const (
-	// Sending means that the message is being sent to the device, or that the sending process
-	// crashed before recording the outcome.
+	// Sending is the [State] of a delivery that is in progress, or whose process crashed before
+	// recording the outcome. The [AtLeastOnce] policy does not record it.
 	Sending State = "SENDING"
-	// Unknown means that the provider may or may not have accepted the message.
+	// Unknown is the [State] of a delivery that the provider may or may not have accepted.
 	Unknown State = "UNKNOWN"
-	// Sent means that the provider accepted the message.
+	// Sent is the [State] of a delivery that the provider accepted.
 	Sent State = "SENT"
-	// Rejected means that the provider permanently rejected the last attempt; see Send.Reason.
+	// Rejected is the [State] of a delivery whose last attempt the provider permanently rejected;
+	// see Send.Reason.
 	Rejected State = "REJECTED"
 )
 

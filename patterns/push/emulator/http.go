@@ -14,8 +14,8 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-// maxRequestBytes limits a request body. It is well above the size of a notification, because JSON
-// escaping can expand one byte to six.
+// maxRequestBytes limits a request body, and the error response that a client reads. It is well
+// above the size of a notification, because JSON escaping can expand one byte to six.
 const maxRequestBytes = 16 << 10
 
 // screenLimit caps the notifications listed in a response to GET /screen/{to}. The counts in that

@@ -37,7 +37,7 @@ type Client struct {
 	options []gomail.Option
 }
 
-// timeout applies to one email if the context has no deadline.
+// timeout limits the sending of one email if the context has no deadline.
 const timeout = 30 * time.Second
 
 // New validates c and returns a Client. Errors never include the password.

@@ -35,7 +35,8 @@ const (
 	ttl = 24 * time.Hour
 )
 
-// Browsers are the push services of Chrome, Firefox, Safari and Edge.
+// Browsers lists the hosts of the push services of Chrome, Firefox, Safari and Edge. It is the
+// default for Config.Hosts.
 var Browsers = []string{
 	"fcm.googleapis.com",
 	".push.services.mozilla.com",

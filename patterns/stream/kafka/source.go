@@ -53,7 +53,7 @@ const (
 	metadataTimeout = 5 * time.Second
 	// maxBatch limits a decompressed record batch, in bytes.
 	maxBatch = 64 << 20
-	// sourceWait is how long Read waits for the broker.
+	// sourceWait is the longest that Read waits for the first event.
 	sourceWait = 250 * time.Millisecond
 	// maxBuffered is the number of a partition's events held in memory at which fetching from that
 	// partition is paused.

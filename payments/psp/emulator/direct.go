@@ -15,8 +15,8 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// CodeNoResponse means that no response arrived, so the request may or may not have run. Retry
-// with the same idempotency key. The Stripe adapter uses the same code.
+// CodeNoResponse is the error code of a request that got no response, and so may or may not have
+// run. Retry with the same idempotency key. The Stripe adapter uses the same code.
 const CodeNoResponse retryproof.Code = "no-response"
 
 // referenceKey is the metadata key that stores psp.ChargeRequest.Reference.

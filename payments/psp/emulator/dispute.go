@@ -6,7 +6,7 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// Dispute statuses.
+// Dispute statuses, as Stripe names them. An inquiry, unlike an open dispute, withholds no funds.
 const (
 	disputeOpen    = "needs_response"
 	disputeInquiry = "warning_needs_response"

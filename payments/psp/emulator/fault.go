@@ -36,7 +36,7 @@ const (
 	RateLimited Action = "rate_limited" // return 429 without executing or storing a response
 
 	Decline      Action = "decline"       // reject the charge or refund with Fault.DeclineCode
-	Error500     Action = "error_500"     // return and store a 500, before or after executing
+	Error500     Action = "error_500"     // return a 500 instead of or after executing; a POST stores it
 	Processing   Action = "processing"    // keep the charge or refund pending for Fault.By, then let it succeed
 	FailPending  Action = "fail_pending"  // keep the refund pending for Fault.By, then fail it
 	FailLater    Action = "fail_later"    // let the refund succeed, then fail it after Fault.By

@@ -14,7 +14,7 @@ import (
 	"strings"
 )
 
-// DefaultAPIKey is the API key when none is set.
+// DefaultAPIKey is the API key that the emulator accepts if HandlerConfig.APIKey is empty.
 const DefaultAPIKey = "sk_test_emulator"
 
 // maxBody is the maximum size of a request body, in bytes.

@@ -49,7 +49,7 @@ func (j *MemoryJournal) Replay(_ context.Context, f func(record []byte) error) e
 	return nil
 }
 
-// recordVersion is the version of the record format that this program writes.
+// recordVersion is the only version of the journal's record format that is written or read.
 const recordVersion = 1
 
 // record is one state change. It stores results instead of requests, so replaying the journal

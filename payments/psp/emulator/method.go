@@ -23,9 +23,9 @@ type card struct {
 // refunds stay pending or fail later.
 const cardRefundDelay = 2 * time.Second
 
-// cards lists the supported payment methods. Those that start with pm_card_ are Stripe's test cards
-// (docs.stripe.com/testing). Stripe's other test cards are rejected, because simply approving one
-// would mislead a test that expects its special behavior.
+// cards lists the built-in payment methods, other than numbered ones such as pm_1. Those that start
+// with pm_card_ are Stripe's test cards (docs.stripe.com/testing). Stripe's other test cards are
+// rejected, because simply approving one would mislead a test that expects its special behavior.
 var cards = map[string]card{
 	"pm_declined":           {decline: defaultDecline},
 	"pm_insufficient_funds": {decline: "insufficient_funds"},

@@ -11,7 +11,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// Stripe's limits on metadata.
+// Stripe's limits on metadata: the number of keys, and the length of a key and of a value.
 const (
 	maxMetadataKeys  = 50
 	maxMetadataKey   = 40

@@ -22,7 +22,7 @@ import (
 // may differ from the current time.
 const DefaultTolerance = 5 * time.Minute
 
-// Request timeout and connection pool size of the default HTTP client.
+// The default HTTP client's request timeout, and the most idle connections that it keeps per host.
 const (
 	defaultTimeout  = 80 * time.Second
 	idleConnections = 64

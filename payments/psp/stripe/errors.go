@@ -19,8 +19,8 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// CodeNoResponse means that no response arrived, so the request may have run or may still be
-// running. The outcome is Unknown. Retry with the same idempotency key.
+// CodeNoResponse is the error code of a request that got no response, and so may have run or may
+// still be running. The outcome is Unknown. Retry with the same idempotency key.
 const CodeNoResponse retryproof.Code = "no-response"
 
 // declineOf converts Stripe's card error to a declined Charge, and returns false for any other

@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// signatureHeader carries a webhook's signature.
+// signatureHeader is the HTTP header that carries a webhook's signature.
 const signatureHeader = "Stripe-Signature"
 
 // Webhook verifies and parses a webhook received at time now.

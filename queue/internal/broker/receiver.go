@@ -8,7 +8,8 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// RequestTimeout limits a request to a broker if the context has no deadline.
+// RequestTimeout is the time limit of a request to a broker. Calls that apply it through [Bounded],
+// such as Send, use the context's deadline instead if there is one.
 const RequestTimeout = 5 * time.Second
 
 // saveDelay is how long acknowledgements accumulate in memory before the checkpoints that record

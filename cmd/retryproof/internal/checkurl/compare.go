@@ -211,8 +211,8 @@ var (
 	// record is processed.
 	progressField = regexp.MustCompile(`(^|_)(status|status_code|state|stage|progress|message|msg|detail|result|` +
 		`version|etag|(sync|page|consistency|continuation)_token)$`)
-	// unfinished matches status values, such as "pending", that a retry should not report once the
-	// first response has reported completion.
+	// unfinished matches status values that do not mean success, such as "pending" or "failed". A
+	// retry should not report one unless the first response did too.
 	unfinished = regexp.MustCompile(`(?i)^(pending|processing|in.progress|started|failed|error|declined|rejected)$`)
 	// essentialField matches the names of response fields, such as amount, that a client stores or
 	// shows to the customer, and that a retry must therefore not change.

@@ -27,13 +27,13 @@ type counterKind int
 
 const (
 	noCounter counterKind = iota
-	// byTotal counts a request's side effects as the change in the server's total number of records,
-	// so traffic from other clients distorts the count.
+	// byTotal is the counting method that takes a request's side effects to be the change in the
+	// server's total number of records, so traffic from other clients distorts the count.
 	byTotal
-	// byRecord counts a request's side effects as the records listed at the --count URL that contain
-	// the random value that the request sent in place of {unique}.
+	// byRecord is the counting method that takes a request's side effects to be the records listed
+	// at the --count URL that contain the random value that it sent in place of {unique}.
 	byRecord
-	// byFilter counts a request's side effects with a query for just its records: the random value
+	// byFilter is the counting method that queries for just one request's records: the random value
 	// that it sent in place of {unique} is substituted in --count, --select or --count-command.
 	byFilter
 )

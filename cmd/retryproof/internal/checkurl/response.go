@@ -16,9 +16,14 @@ import (
 type outcome int
 
 const (
-	failed     outcome = iota // a 5xx or no response: the request may or may not have taken effect
-	inProgress                // the request is still running or was throttled, so the client should retry
-	rejected                  // the request was permanently rejected and had no side effect
+	// failed is the outcome of a 5xx, a 408 or no response: the request may have taken effect.
+	failed outcome = iota
+	// inProgress is the outcome of a response that calls for a retry, because the request is still
+	// running or was throttled.
+	inProgress
+	// rejected is the outcome of a response that permanently rejects the request, which should then
+	// have had no side effect.
+	rejected
 	succeeded
 )
 

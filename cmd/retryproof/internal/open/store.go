@@ -33,11 +33,11 @@ type OpenedStore struct {
 type SchemaMode int
 
 const (
-	// RequireSchema makes [Store] return an error if a table is missing.
+	// RequireSchema is the mode in which [Store] returns an error if a table is missing.
 	RequireSchema SchemaMode = iota
-	// MigrateSchema makes [Store] create missing tables.
+	// MigrateSchema is the mode in which [Store] creates missing tables.
 	MigrateSchema
-	// SkipSchema makes [Store] open the database without checking or creating its tables.
+	// SkipSchema is the mode in which [Store] neither checks nor creates tables.
 	SkipSchema
 )
 

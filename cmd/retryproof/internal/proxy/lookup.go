@@ -266,9 +266,10 @@ func (s search) poll(ctx context.Context, until time.Time) (*idempotency.Respons
 }
 
 const (
-	// verifyInterval is how often each proxy instance tests a route's lookup (the upstream query
-	// for a request's outcome), by checking that it finds a request known to have succeeded. The
-	// test is repeated because a new release of the upstream can break the lookup.
+	// verifyInterval is how long each proxy instance pauses after a conclusive test of a route's
+	// lookup (the upstream query for a request's outcome). A test checks that the lookup finds a
+	// request that has just succeeded. It is repeated because a new release of the upstream can
+	// break the lookup.
 	verifyInterval = 5 * time.Second
 
 	// distrustPeriod is how long the proxy disbelieves "no record" results from a route's lookup

@@ -21,11 +21,16 @@ import (
 type outcome string
 
 const (
-	byStatus  outcome = ""          // no explicit outcome; the middleware infers it from the status
-	succeeded outcome = "succeeded" // the request took effect; its response is stored for replay
-	failed    outcome = "failed"    // the request failed for good; its response is stored for replay
-	rejected  outcome = "rejected"  // the request had no effect and may run again on a retry
-	unknown   outcome = "unknown"   // the request may or may not have taken effect
+	// byStatus is the absence of an explicit outcome. The middleware infers one from the status.
+	byStatus outcome = ""
+	// succeeded is the outcome of a request that took effect. Its response is stored for replay.
+	succeeded outcome = "succeeded"
+	// failed is the outcome of a permanent failure. The response is stored for replay.
+	failed outcome = "failed"
+	// rejected is the outcome of a request that had no effect and may run again on a retry.
+	rejected outcome = "rejected"
+	// unknown is the outcome of a request that may or may not have taken effect.
+	unknown outcome = "unknown"
 )
 
 // reports maps each outcome to the error value that signals it to the idempotency middleware,

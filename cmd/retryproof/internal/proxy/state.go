@@ -16,14 +16,16 @@ type mark struct {
 
 // The kinds of timestamps ([mark]) that the proxy instances share through the database.
 const (
-	markBusyUntil = "busy_until" // time until which the upstream may be running a request
+	// markBusyUntil is the kind of timestamp until which the upstream may be running a request.
+	markBusyUntil = "busy_until"
 
-	// markLookupPassed is when a route's lookup (the upstream query for a request's outcome) last
-	// passed a test. One is stored for each form of the upstream's "no record" response.
+	// markLookupPassed is the kind of timestamp that records when a route's lookup (the upstream
+	// query for a request's outcome) last passed a test. One is stored for each form of the
+	// upstream's "no record" response.
 	markLookupPassed = "lookup_passed"
 
-	// markLookupFailed is when a route's lookup (the upstream query for a request's outcome) last
-	// returned a wrong result in a test.
+	// markLookupFailed is the kind of timestamp that records when a route's lookup (the upstream
+	// query for a request's outcome) last returned a wrong result in a test.
 	markLookupFailed = "lookup_failed"
 )
 

@@ -20,7 +20,7 @@ const (
 	maxStoryQuery = 2048
 	// maxStoryTime limits the duration parameters of a simulation on the /story page. Some
 	// scenarios poll, so simulating months would take minutes of CPU. Just over a day is longer
-	// than every retention period in the scenarios.
+	// than the default of every such parameter.
 	maxStoryTime = 100_000 * time.Second
 	// storyQueueTimeout is how long a /story/run request waits for another request's simulation to
 	// finish before it is rejected.

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// Limits for connections that have not presented a valid bearer token.
+// Limits for connections that have not presented a valid bearer token. They apply only if
+// Config.Tokens is set.
 const (
 	anonymousReadTimeout  = 15 * time.Second
 	anonymousWriteTimeout = 30 * time.Second

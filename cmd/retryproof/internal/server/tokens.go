@@ -54,7 +54,7 @@ type TokenFile struct {
 }
 
 // sampleSuffix ends every public sample token in the repository's deployment files, so that those
-// tokens can be recognized and rejected in production.
+// tokens can be rejected if STRIPE_API_KEY is a live key.
 const sampleSuffix = "-has-this-token"
 
 // Tokens holds the bearer tokens that the server accepts. They are loaded from files, and reloaded
