@@ -40,7 +40,7 @@ func OpenJournal(ctx context.Context, path string) (*Journal, error) {
 		return nil, errors.Join(err, s.Close())
 	}
 
-	s.db.Start(time.UnixMicro(last)) // Continue the sequence without relying on the clock.
+	s.db.Start(time.UnixMicro(last)) // Continue the sequence even if the clock has gone back.
 	return &Journal{s}, nil
 }
 

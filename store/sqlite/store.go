@@ -18,11 +18,12 @@ import (
 	"slices"
 	"sync"
 
+	_ "modernc.org/sqlite" // registers the driver
+
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
-
-	_ "modernc.org/sqlite" // registers the driver
 )
 
 // Store is an SQLite store. It is safe for concurrent use.
@@ -99,6 +100,7 @@ func newStore(config Config) *Store {
 	d := &database{config: config.withDefaults(), writeLock: make(chan struct{}, 1)}
 	d.Dialect = sqltable.SQLite(d.config.Prefix)
 	d.Error = notDone
+	d.Start(clock.System().Now()) // other processes may open the same file
 
 	s := &Store{db: d}
 	grouped := store.GroupCommit(d, store.GroupConfig{

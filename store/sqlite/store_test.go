@@ -10,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/locator"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/sqlite"
 	"github.com/retryproof/retryproof/store/storetest"
@@ -97,6 +98,41 @@ func TestStore_Conformance(t *testing.T) {
 			return m.database(t, sqlite.Config{Path: m.newPath(t), Tables: tables})
 		})
 	})
+}
+
+// A process writes a row that it remembers without reading it, on the condition that its version is
+// unchanged. That is safe only if no other process can issue the same version.
+func TestUpdate_SeesRowThatOtherProcessesRecreated(t *testing.T) {
+	t.Parallel()
+	type note struct{ id, text string }
+	notes := store.NewTable("notes", func(n *note, c *store.Columns) {
+		store.Text(c, "id", &n.id)
+		c.Key()
+		c.Changes()
+		store.Text(c, "text", &n.text)
+	})
+
+	config := sqlite.Config{Path: mode{}.newPath(t), Tables: []*store.Schema{notes.Schema}}
+	mode{}.open(t, config) // creates the installation ID, so that the others start alike
+	first, second, third := mode{}.open(t, config), mode{}.open(t, config), mode{}.open(t, config)
+
+	update := func(db store.DB, decide func(*store.Tx)) {
+		t.Helper()
+		must(t, db.Update(t.Context(), store.Op{Decide: func(tx *store.Tx) error {
+			decide(tx)
+			return nil
+		}}))
+	}
+
+	update(first, func(tx *store.Tx) { notes.Insert(tx, &note{"a", "old"}) })
+	update(second, func(tx *store.Tx) { notes.Delete(tx, store.S("a")) })
+	update(third, func(tx *store.Tx) { notes.Insert(tx, &note{"a", "new"}) })
+	update(first, func(tx *store.Tx) { notes.Put(tx, &note{"a", notes.Get(tx, store.S("a")).text + "!"}) })
+
+	got, err := notes.Find(t.Context(), first, store.S("a"))
+	if err != nil || got.text != "new!" {
+		t.Errorf("got %+v, %v, want the text new!", got, err)
+	}
 }
 
 func TestNew_RejectsUnsafeHandles(t *testing.T) {
