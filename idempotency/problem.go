@@ -30,7 +30,7 @@ type Problem struct {
 
 	// FirstState is set with the code "key-reused" if the original request with the key has
 	// finished. It is the final state of that request, not of the rejected one. FAILED means that
-	// nothing has taken effect with this key, and nothing will.
+	// the original was rejected for good; a transactional handler's writes still commit with a 4xx.
 	FirstState retryproof.State `json:"first_state,omitempty"`
 
 	// Home is set when Code is "other-region", which means that another region of a multi-region

@@ -47,7 +47,7 @@ func ErrorAt(err error, i int) error {
 // message failed, normally one of the same group. Its outcome is NotDone, so the message can be
 // sent again.
 var ErrSkipped = core.Reject(core.CodeUnavailable,
-	"not sent because an earlier message with the same Message.Group failed", nil)
+	"not sent because an earlier message of the batch failed", nil)
 
 // SendEach helps to implement Queue.Send for a destination that accepts one message at a time. It
 // calls send for each message in order; after a failure, the rest of that group gets [ErrSkipped].

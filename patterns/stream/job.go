@@ -28,7 +28,7 @@ type Event[E any] struct {
 // Position is an opaque offset defined by a source. The empty position is the beginning.
 type Position string
 
-// Source delivers events roughly in event-time order. An event more than Config.Horizon older than
+// Source delivers events roughly in event-time order. An event at least Config.Horizon older than
 // the newest one is late: it is not counted, and the application must recompute its result.
 type Source[E any] interface {
 	// Seek moves the source to a position stored in a checkpoint. All events after that position are
@@ -65,8 +65,8 @@ type Config struct {
 	// Job is the name under which results are stored. Defaults to "main".
 	Job string
 
-	// Horizon is how much older than the newest event an event may be and still be counted. Event
-	// IDs are kept that long for deduplication. Defaults to 2 h.
+	// Horizon is the age, relative to the newest event, at which an event is no longer counted.
+	// Event IDs are kept that long for deduplication. Defaults to 2 h.
 	Horizon time.Duration
 
 	// ClockSkew is how far an event time may be in the future. Events beyond it are counted but do
