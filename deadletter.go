@@ -80,7 +80,7 @@ func WithBody(body []byte) RedriveOption {
 // Redrive retries a dead letter. If subscription is empty, the dead letter is an unsent event, and
 // returns to the outbox. Otherwise the subscription's handler runs immediately, and the message
 // remains a dead letter if the handler fails. Redrive returns [CodeNotFound] if there is no such
-// dead letter, or this client has no such subscription.
+// dead letter, or this client has no such subscription. It must not be called in a transaction.
 //
 // A message without an ID cannot be deduplicated and is handled as new, so check first that it is
 // not a duplicate.

@@ -105,7 +105,7 @@ type onceCall[Tx any] struct {
 	caller      string
 	fingerprint Fingerprint
 	redacted    []byte // redacted copy of the result, kept if the caller's data is erased
-	duplicate   bool   // an earlier request had already stored the idempotency key
+	duplicate   bool   // the idempotency key's row was read from storage, as in a replay
 
 	// fnFailed is set when the function passed to Once itself returned a CodeInProgress or
 	// CodeUnknown error, which must not be mistaken for the status of this call's idempotency key. It

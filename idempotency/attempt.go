@@ -48,7 +48,7 @@ func AttemptFrom(ctx context.Context) *Attempt {
 //
 // Once DerivedKey has been called, the middleware assumes that an external call was made. A
 // response such as 400 then leaves the outcome unknown instead of freeing the client's idempotency
-// key for reuse.
+// key for reuse, unless [External].TrustRejections is set.
 func (a *Attempt) DerivedKey() string {
 	a.keyUsed.Store(true)
 	return a.key

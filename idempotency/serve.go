@@ -43,8 +43,8 @@ type Route[In, Out any] struct {
 // Serve returns a handler that runs op once per key. The response is the same whether the first
 // request, a retry or background recovery completed the operation.
 //
-// The handler always runs op, so it requires a key for every method. An error from Operation.Prepare
-// or a rejection from Operation.Call is sent with [ProblemOf].
+// The handler always runs op, so it requires a key for every method, unless [OptionalKey] is given.
+// An error from Operation.Prepare or a rejection from Operation.Call is sent with [ProblemOf].
 func Serve[Tx, In, Reply, Out any](
 	keys *Keys[Tx], op *retryproof.Runner[Tx, In, Reply, Out], route Route[In, Out], opts ...Option,
 ) http.Handler {

@@ -203,7 +203,8 @@ var errNotAdjustable = retryproof.Reject(retryproof.CodeStateChanged,
 
 // adjustCharge updates the payment with the given id to match the card processor's record of its
 // charge, and then records the dispute or refund m on that payment. It returns the number of new
-// adjustments, or CodeNotFound if there is no such payment.
+// adjustments, or CodeNotFound if there is no such payment. If m does not match the payment, it
+// flags the payment for an operator's review and returns errNotAdjustable.
 func (s *System) adjustCharge(ctx context.Context, id retryproof.ID, charge record, m movement, source string) (int, error) {
 	// If the payment is unresolved or lost, the charge resolves or rebuilds it.
 	if err := s.charges.apply(ctx, charge, "lookup"); err != nil {

@@ -35,7 +35,8 @@ type migratable interface {
 }
 
 // Run performs the migrate action, such as up or down, then prints the status of each table, column
-// and index. For the sql action it prints the pending statements instead.
+// and index. For the sql action it prints the pending statements instead. The generate action only
+// writes a migration, without opening a database.
 func (c *migrateCommand) Run(ctx context.Context, out cli.Output) (err error) {
 	switch {
 	case c.Action == "generate":

@@ -107,7 +107,8 @@ type skewedClock struct{ clock.Clock }
 func (c skewedClock) Now() time.Time { return c.Clock.Now().Add(*skew) }
 
 // placeOrder returns a handler that publishes an order's events. It numbers them consecutively
-// within their ordering group, under a row lock, so that the numbers follow commit order.
+// within their ordering group, under a row lock, so that the numbers follow commit order. Every
+// tenth order also publishes a malformed event, which the subscribers dead-letter.
 func placeOrder(client *retryproof.Client[pgx.Tx]) func(http.ResponseWriter, *http.Request, pgx.Tx) error {
 	const reserve = `INSERT INTO groups (name, published) VALUES ($1, $2)
 		ON CONFLICT (name) DO UPDATE SET published = groups.published + $2 RETURNING published`

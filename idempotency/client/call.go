@@ -100,7 +100,7 @@ func (c *call) discard(resp *http.Response) {
 
 // end finishes the call: it returns the last response, and writes its outcome to the journal once
 // the body has been fully read. A journal error is reported at the end of the body, so that the
-// caller still gets the response.
+// caller still gets the response. If resp is nil, end returns an error with the outcome Unknown.
 func (c *call) end(d disposition, resp *http.Response, err error) (*http.Response, error) {
 	switch {
 	case resp == nil:

@@ -31,8 +31,8 @@ func ParseRegion(address string) (*url.URL, error) {
 	return u, nil
 }
 
-// sendToRegion sends r. If the response redirects to one of Config.Regions, because that Region
-// serves this caller, it resends r there once.
+// sendToRegion sends r. If the response names one of Config.Regions as the Region that serves this
+// caller (see homeRegionURL), it resends r there once.
 func (t *Transport) sendToRegion(r *http.Request) (*http.Response, error) {
 	resp, err := t.config.Base.RoundTrip(r)
 	home := t.homeRegionURL(resp)
@@ -54,7 +54,8 @@ func (t *Transport) sendToRegion(r *http.Request) (*http.Response, error) {
 	return t.config.Base.RoundTrip(redirected)
 }
 
-// homeRegionURL returns the URL that resp redirects to, if it belongs to one of Config.Regions.
+// homeRegionURL returns the target of a 307 or 308 redirect, or the URL in a 409 response with the
+// code "other-region". It returns nil unless that URL belongs to one of Config.Regions.
 func (t *Transport) homeRegionURL(resp *http.Response) *url.URL {
 	var to *url.URL
 	switch {

@@ -334,7 +334,8 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 }
 
 // resume checks that r is a retry of the request in the existing journal entry, have, by comparing
-// it with want, the entry built from r. It returns have, updated for the retry.
+// it with want, the entry built from r. It returns have, updated for the retry. The method, URL or
+// body may differ only if no earlier send can have taken effect, or if r follows a redirect.
 func resume(r *http.Request, have, want Entry) (Entry, error) {
 	if given := r.Header.Values(idempotency.HeaderKey); len(given) > 0 && have.Key != want.Key {
 		return Entry{}, keyMismatch()

@@ -30,8 +30,8 @@ type transaction struct {
 type Commit func(read map[store.Key]store.Row, writes []store.Write) error
 
 // Transact runs fn with a DB that buffers its writes and, if fn returns nil, passes them to commit.
-// If a row that fn read has changed meanwhile, the error has CodeConflict. The DB passed to fn is
-// safe for concurrent use.
+// If a row that fn read, other than with List, has changed meanwhile, the error has CodeConflict.
+// The DB passed to fn is safe for concurrent use.
 func Transact(db store.DB, instance *store.Instance, fn func(tx store.DB) error, commit Commit) error {
 	t := &transaction{
 		db:       db,
@@ -103,7 +103,7 @@ func (t *transaction) Read(ctx context.Context, keys ...store.Key) ([]store.Row,
 }
 
 // List runs the query l on the database and overlays this transaction's uncommitted writes on the
-// result.
+// result. Unlike the rows from Read, the listed rows are not validated at commit.
 func (t *transaction) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	if err := t.lock(ctx); err != nil {
 		return nil, err

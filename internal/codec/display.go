@@ -26,7 +26,8 @@ func RegisterFormat(toText func([]byte) []byte) { formats = append(formats, toTe
 // maxDisplayed is the number of bytes that Display shows.
 const maxDisplayed = 16 << 10
 
-// Display converts a stored value to text for an operator. Binary data is quoted.
+// Display converts a stored value to text for an operator. It decodes the formats registered with
+// [RegisterFormat], quotes other binary data, and truncates the text to 16 KiB.
 func Display(data []byte) string {
 	for _, toText := range formats {
 		if text := toText(data); text != nil {

@@ -8,7 +8,8 @@
 //
 // Guarantees:
 //   - The call starts only after the guard has committed, and only under a live lease.
-//   - Every write by an owner is conditional on its token, so a superseded owner changes nothing.
+//   - Every write by an owner is conditional on its token, so a superseded owner changes nothing,
+//     except that its late result counts as evidence, which can resolve an UNKNOWN operation.
 //   - A retry with another fingerprint runs nothing.
 //   - The application's commit step and the final state are one transaction, which commits once.
 //   - An unknown outcome stays UNKNOWN until there is evidence. A final state never changes;

@@ -91,8 +91,9 @@ type Decision struct {
 	// [Replay].
 	Response *Response
 
-	// CompleteKey reports that this request should mark the [Claim] in Key as COMPLETE. No other
-	// request will, because the claim belongs to this request or its lease has expired.
+	// CompleteKey reports that this request should mark the [Claim] in Key as COMPLETE or, if
+	// Action is [Busy], release it if it holds it. No other request will, because the claim belongs to
+	// this request or its lease has expired.
 	CompleteKey bool
 
 	// Ran reports that this request made the external call. Cause is the error, if any, that kept the

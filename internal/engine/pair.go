@@ -241,8 +241,8 @@ func (p *pair) complete(c Completion) bool {
 		next = *c.Response
 	}
 	if row.response.State != "" && row.response.State != next.State {
-		// Under [Strong], an owner caches the state before its commit step runs, and may reset it to
-		// unknown if that step fails.
+		// Under [Strong], an owner caches the state before its commit step runs, and reports an
+		// unknown outcome if that step fails. That is accepted, but the cached state is kept.
 		return next.State == "" && row.response.Body == nil
 	}
 	if row.response.Body != nil {

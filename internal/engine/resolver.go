@@ -181,7 +181,8 @@ func (r *Resolver) query(ctx context.Context, g Guard) (f Finding, err error) {
 }
 
 // reschedule ends a recovery attempt that left the operation UNKNOWN. It releases the lease,
-// schedules the next attempt, and alerts an operator if too many attempts have failed.
+// schedules the next attempt and saves the provider's reply, if any. It opens a [Conflict] if
+// f.Mismatch is set, and otherwise alerts an operator if too many attempts have failed.
 func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause error) error {
 	e := r.Engine
 	e.observe(ObservedStillUnknown, g.ID)
@@ -223,8 +224,8 @@ func requeue(id core.ID, owner string, now time.Time) TransitionParams {
 	return TransitionParams{ID: id, From: []State{Unknown}, To: Unknown, By: owner, Fenced: true, Now: now, NextAt: now}
 }
 
-// Resolve records an operator's decision on the outcome of an UNKNOWN operation. Repeating the
-// decision is not an error.
+// Resolve records an operator's decision on the outcome of an UNKNOWN operation, or of a PENDING
+// one whose lease has expired. Repeating the decision is not an error.
 //
 // For FAILED and VOID it first acquires the operation's lease, because a running recovery attempt
 // may be repeating the external call.
@@ -273,8 +274,8 @@ var errVoidAfterSuccess = &core.Error{
 	Hint:    "fix Operation.Commit, or undo the call at the provider and resolve the operation as FAILED",
 }
 
-// RetryNow schedules an immediate recovery attempt for an UNKNOWN operation, on an operator's
-// request. The parameter by names that operator.
+// RetryNow schedules an immediate recovery attempt for an UNKNOWN operation, or a PENDING one whose
+// lease has expired, on an operator's request. The parameter by names that operator.
 func (r *Resolver) RetryNow(ctx context.Context, id core.ID, by string) error {
 	if err := r.leaseFor(ctx, id, by, true); err != nil {
 		return err

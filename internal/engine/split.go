@@ -85,7 +85,8 @@ func (s split) withGuard(ctx context.Context, claim *Claim, l GetParams) (Snapsh
 }
 
 // TakeOver transfers the [Guard] to the new owner before the [Claim], because the guard determines
-// who may run the operation and the claim is only a cache.
+// who may run the operation and the claim is only a cache. If a.Insert is set, there is no guard
+// yet, so the claim is transferred first.
 func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error) {
 	read := a.get()
 	if a.Insert {

@@ -45,7 +45,7 @@ type Config struct {
 	// that of a [DelayProxy]. Defaults to the listen address.
 	PeerAddress func(address string) string
 	// Heartbeat is the leader's heartbeat interval; the election timeout is ten times as long.
-	// It should be at least the round-trip time between members. Defaults to 100 ms.
+	// It should be at least the round-trip time between members. The default and minimum is 100 ms.
 	Heartbeat time.Duration
 	// CertFile and KeyFile are the paths of a self-signed certificate and its private key. The etcd
 	// members use it for mutual TLS: they present it and also require it from clients.

@@ -54,9 +54,9 @@ func accepts(request http.Header, want string) bool {
 var ErrCannotDecompress = errors.New("idempotency: cannot decompress the body: " +
 	"its Content-Encoding is unsupported or the decompressed body is too large")
 
-// Decompress removes one content coding. It stops at limit bytes to defend against decompression
-// bombs. For a truncated body it returns the readable prefix and an error. For a body that is not
-// in the given coding it returns nil and an error.
+// Decompress removes one content coding, gzip or deflate. It fails if the result exceeds limit
+// bytes, to defend against decompression bombs. For a truncated body it returns the readable prefix
+// and an error. For a body that is not in the given coding it returns nil and an error.
 func Decompress(body []byte, coding string, limit int64) (plain []byte, err error) {
 	var from io.Reader
 	switch coding {

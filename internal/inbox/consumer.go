@@ -254,7 +254,7 @@ func (c *Consumer) resize(n int, began time.Time) {
 }
 
 // shrink reduces the batch size to at most n/4 and pauses its growth, after a batch of n messages
-// conflicted with another transaction or was too large.
+// failed for a reason other than one of its messages, such as a conflict with another transaction.
 func (c *Consumer) shrink(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -21,7 +21,8 @@ import (
 const maxOutage = 24 * time.Hour
 
 // shouldDeadLetter reports whether the failure is permanent, or has persisted for MaxAttempts
-// deliveries and is not explained by an outage.
+// deliveries and is not explained by an outage. An outage stops counting as an explanation after
+// maxOutage, and never counts for [ErrUnknownType].
 func (c *Consumer) shouldDeadLetter(d queue.Delivery, cause error) bool {
 	unknownType := errors.Is(cause, ErrUnknownType)
 	switch {

@@ -62,7 +62,8 @@ func (r *round) take(n int) (taken []queue.Delivery) {
 }
 
 // deliverBatch handles the first n pending messages in one transaction. If that fails they stay
-// pending, and the next batch is smaller.
+// pending: the message that caused the failure will run alone or, after a conflict or a failure of
+// the transaction itself, the next batch is smaller.
 func (r *round) deliverBatch(ctx context.Context, n int) {
 	b := &Batch{Deliveries: slices.Clone(r.pending[:n])} // an abandoned handler keeps reading it
 	err := r.attempt(ctx, b)

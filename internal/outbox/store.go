@@ -15,7 +15,10 @@ type Row struct {
 	Owner        string // the publishing service's name; in a [Queue] table, the subscription's name
 	Slot         int    // outbox partition, hashed from the event's ordering group
 	Seq          int64  // position of the event in its ordering group; lower numbers are sent first
-	Attempts     int    // send attempts since the event was stored or redriven, including the current one
+
+	// Attempts counts the sends since the event was stored or redriven, including the current one but
+	// not those that found the queue unavailable. In a [Queue] table, it counts deliveries.
+	Attempts int
 
 	size      int       // length of Body in bytes; known even if a scan omitted Body
 	nextAt    time.Time // earliest retry time; zero until a send fails or [Queue] delivers the row
@@ -47,7 +50,7 @@ type Store interface {
 	// Stats counts events and dead letters.
 	Stats(ctx context.Context) (Stats, error)
 
-	// ListDeadLetters returns one page of dead letters, ordered by DeadLetteredAt and ID.
+	// ListDeadLetters returns one page of dead letters, ordered by DeadLetteredAt and Key.
 	ListDeadLetters(ctx context.Context, l ListDeadLetters) ([]DeadLetter, error)
 }
 

@@ -53,8 +53,8 @@ type Server struct {
 	// it is "accept", plus the server's queue too if it is "pickup". No default.
 	WaitBeforeStamp time.Duration `json:"wait_before_stamp"`
 	// WaitBeforeQueue is the longest delay before a request reaches the server's queue: the network
-	// plus the load balancer's queue. ShedAfter does not limit this delay, so the rules take
-	// ShedAfter into account only when this field is set. No default.
+	// plus the load balancer's queue. ShedAfter does not limit this delay, so the client timeout
+	// rule takes ShedAfter into account only when this field is set. No default.
 	WaitBeforeQueue time.Duration `json:"wait_before_queue"`
 	// ShedAfter is how long a request may wait in the server's queue before it is rejected. If
 	// arrival times are recorded after that queue (Stamp is "pickup"), they are therefore at most

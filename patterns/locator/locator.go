@@ -103,7 +103,7 @@ type List struct {
 	Kind, Owner, Place string
 	// After is the ID of the last item on the previous page, or empty for the first page.
 	After string
-	// Limit is the maximum number of items to return.
+	// Limit is the maximum number of items to return. Zero returns none.
 	Limit int
 }
 
@@ -250,7 +250,7 @@ func (m Move) Check() error {
 	return retryproof.CheckIDs("locator: Move.From or Move.To", m.From, m.To)
 }
 
-// Validate returns an error if a field is empty or too long.
+// Validate returns an error if a field is empty, too long, or not UTF-8 without NUL bytes.
 func (n Name) Validate() error {
 	switch "" {
 	case n.Kind:

@@ -77,9 +77,9 @@ type Config struct {
 	// Rand is the source of retry jitter. Defaults to crypto/rand.
 	Rand rand.Source
 
-	// Observe is called with a notification and one of "sent", "skipped" (already finished or not
-	// yet due), "failed" and, once per notification, "rejected". It may be called concurrently.
-	// Optional.
+	// Observe is called with a notification and one of "sent", "skipped" (already finished, not yet
+	// due, or deferred because sends to its recipient keep failing), "failed" and, once per
+	// notification, "rejected". It may be called concurrently. Optional.
 	Observe func(what string, rec Record)
 }
 
@@ -155,9 +155,9 @@ func New(store Store, channel string, sender Sender, config Config) *Notifier {
 }
 
 // Finish sends the pending notification of an event, if there is one. It returns nil when the event
-// can be acknowledged: the provider accepted the notification, or RunOnce will send it later
-// because this attempt failed or recent sends to the recipient did. An error means that the store
-// failed; call Finish again. k.Channel is set to the notifier's channel.
+// can be acknowledged: the notification is SENT or REJECTED, or RunOnce will send it later because
+// an attempt failed or recent sends to the recipient did. An error means that the store failed;
+// call Finish again. k.Channel is set to the notifier's channel.
 func (n *Notifier) Finish(ctx context.Context, k Key) error {
 	k.Channel = n.channel
 	notification, err := n.store.Get(ctx, k)
@@ -179,7 +179,7 @@ func (n *Notifier) Finish(ctx context.Context, k Key) error {
 }
 
 // RunOnce sends one batch of notifications that are due for a retry or were not attempted within
-// Config.Overdue. It returns how many reached a final state, and the errors of failed attempts.
+// Config.Overdue. It returns how many reached a final state, and the errors of the other attempts.
 // Several processes may call it concurrently; each batch is leased for one minute.
 //
 // After [Notifier.Start], it queues the batch and returns its size and the latest send error.

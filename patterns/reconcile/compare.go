@@ -37,7 +37,7 @@ const (
 	// the application has no record of it.
 	MissingLocal Kind = "missing-local"
 	// MissingRemote is the [Kind] of difference in which a local entry succeeded and the provider
-	// has no record of it.
+	// has no record of it, or has several of which none succeeded.
 	MissingRemote Kind = "missing-remote"
 	// AmountMismatch is the [Kind] of difference in which the application and the provider recorded
 	// different amounts or currencies.
@@ -59,8 +59,8 @@ const (
 	// the provider has a final one, which [Run] records locally if Config.Settle is set.
 	Resolvable Kind = "resolvable"
 	// Unresolved is the [Kind] of difference in which the application still does not know an
-	// operation's outcome: the provider's entry is missing or pending, or it shows a failure but
-	// another attempt outside the listed period may have succeeded.
+	// operation's outcome: the provider's entry is missing or pending, there are several and none
+	// succeeded, or it shows a failure but an attempt outside the listed period may have succeeded.
 	Unresolved Kind = "unresolved"
 )
 

@@ -89,8 +89,8 @@ func (r *Runner) incompatible(
 }
 
 // act makes one attempt at an action or compensation, and records it in the saga's log before and
-// after the call. held is false if another [Runner] took over the saga. definite is true if the
-// call succeeded or was permanently rejected.
+// after the call. held is false if another [Runner] took over the saga or a write failed.
+// definite is true if the call succeeded or an action was permanently rejected.
 func (r *Runner) act(
 	ctx context.Context,
 	d Definition,

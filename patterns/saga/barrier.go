@@ -29,8 +29,8 @@ type Barrier struct {
 	// Key is the action's idempotency key, Call.OriginalKey.
 	Key   string
 	State BarrierState
-	// Result is the output of the saga action, which is replayed to retries. Its size is at most
-	// MaxResultBytes.
+	// Result is the output of the saga action, which is replayed to retries. [Participant] stores
+	// nil in place of an output longer than MaxResultBytes.
 	Result    []byte
 	CreatedAt time.Time
 	UpdatedAt time.Time

@@ -8,8 +8,8 @@
 // any process can resume from the log with the same keys.
 //
 // Guarantees:
-//   - A call is retried with the same key until its outcome is known or [Step.MaxAttempts] starts
-//     compensation. Persistent failures alert an operator.
+//   - A call is retried with the same key until it succeeds or, for an action, a rejection or
+//     [Step.MaxAttempts] starts compensation. Persistent failures alert an operator.
 //   - One process at a time advances a saga. Every write is conditional on the lease token and the
 //     version, so a runner that lost its lease changes nothing.
 //   - A saga is COMPLETED only when every action is DONE, and COMPENSATED only when every required

@@ -9,7 +9,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Store persists sagas. Each method is one transaction.
+// Store persists sagas. Each write is one transaction.
 //
 // An error with the outcome NotDone means that nothing was written. After any other, such as an
 // unacknowledged COMMIT, the write may have committed. A lease or version mismatch is reported in

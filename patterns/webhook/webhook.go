@@ -61,8 +61,8 @@ type Config struct {
 	Concurrency int
 
 	// MaxAttempts is the number of attempts after which an event is dead-lettered. The delay between
-	// them doubles from 1 second to 1 hour, with jitter. Defaults to 100, or about three days.
-	// Status 410 dead-letters an event immediately.
+	// them doubles from 1 second to 1 hour, with jitter; a Retry-After header can extend it, up to
+	// 1 hour. Defaults to 100, or about three days. Status 410 dead-letters an event immediately.
 	MaxAttempts int
 
 	// Observe receives one of the Observed constants for every attempt. It is called concurrently

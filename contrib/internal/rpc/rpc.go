@@ -127,7 +127,8 @@ func (s *Server[Tx]) Serve(ctx context.Context, r Request, input any, method fun
 }
 
 // scope returns the authenticated user or tenant, the method and the idempotency key of r. It
-// authenticates first, so that an unauthorized caller cannot learn whether a key exists.
+// authenticates first, so that an unauthorized caller cannot learn whether a key exists. With
+// Config.OptionalKey, a call without a key gets a random one.
 func (s *Server[Tx]) scope(ctx context.Context, r Request) (retryproof.Scope, error) {
 	if ctx.Err() != nil {
 		return retryproof.Scope{}, retryproof.Reject(retryproof.CodeUnavailable, "the RPC was canceled before it ran", nil)

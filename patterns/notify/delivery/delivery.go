@@ -199,6 +199,7 @@ func (s *Sender) Sends(ctx context.Context, message string) ([]Send, error) {
 // it. It returns nil if at least one device received the message and none needs a retry. If no
 // device is known to have received it and none needs a retry, but a send under the [AtMostOnce]
 // policy has an unknown outcome, the error has the outcome Unknown and wraps [notify.ErrNoRetry].
+// If the recipient has no devices, or all of them rejected n, the error has CodePermanent.
 func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 	to, err := devicesOf(ctx, s.DB, n.To)
 	if err != nil {
@@ -295,7 +296,8 @@ func (s *Sender) finished(n push.Notification, b Send, d Device) bool {
 }
 
 // deliver makes one attempt to send n to one device and returns the resulting delivery state, which
-// is empty if nothing was sent. An error means that the device needs a retry.
+// is empty if nothing was sent and the provider did not permanently reject n. An error means that
+// the device needs a retry.
 func (s *Sender) deliver(
 	ctx context.Context,
 	n push.Notification,

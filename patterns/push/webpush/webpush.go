@@ -140,7 +140,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 		return push.Receipt{}, err
 	}
 
-	// An error before the request is sent means that the subscription's keys are invalid.
+	// An error before the request is sent means that the subscription or VAPID keys are invalid.
 	sent := &trackingClient{client: c.config.HTTP}
 	resp, err := webpushlib.SendNotificationWithContext(ctx, message, to, &webpushlib.Options{
 		HTTPClient:      sent,

@@ -217,7 +217,8 @@ func (p *prober) checkSample(first, s sample) error {
 }
 
 // learnID finds the response field or Location header that holds the ID of the created record. The
-// value must differ between the sampled responses and must not be an echo of the request.
+// value must differ between the sampled responses and must not be an echo of the request. If
+// --id is set, learnID only verifies that the values it selects differ.
 func (p *prober) learnID(taken []sample) error {
 	distinct := func() bool {
 		seen := map[string]bool{"": true}

@@ -229,9 +229,9 @@ func reuseKeyConcurrently(ctx context.Context, t *trial, v variant) error {
 }
 
 // overlap sends a request at the same time as a copy modified by change, and verifies that they
-// create different records. It catches a server that stores results correctly but wrongly merges
-// concurrent requests, for example because their bodies are equal. If counted is set, it also
-// verifies that there were two side effects.
+// create different records if both are accepted. It catches a server that stores results correctly
+// but wrongly merges concurrent requests, for example because their bodies are equal. If counted is
+// set, it also verifies that there were two side effects.
 func overlap(ctx context.Context, t *trial, change func(request) request, counted bool, what string) error {
 	when := what + ", sent while the first request was running"
 

@@ -253,8 +253,9 @@ func (t *trial) compareFields(first, got response, when string) error {
 }
 
 // reportChange reports that the field f of the first response is missing or different in got, the
-// response to a retry. It returns an error if clients depend on the field, and otherwise records a
-// warning or a note. echoed is true if f repeats a value of the request.
+// response to a retry. It returns an error if a field that clients depend on has changed, or is
+// missing and cannot be fetched by ID. Otherwise it records a warning or a note. echoed is true if
+// f repeats a value of the request.
 func (t *trial) reportChange(f field, echoed bool, first, got response, when string) error {
 	again, present := fieldAt(got.fields, f.path)
 	path := snakeCase(f.path)

@@ -130,6 +130,7 @@ func (t *trial) expect(r request) {
 
 // made returns the number of side effects observed on the server since the last reset. The raw
 // count is divided by the amount that one request adds to it, so one execution counts as 1.
+// Without --count or --count-command, it returns the expected number.
 func (t *trial) made(ctx context.Context) (float64, error) {
 	switch t.counter.kind {
 	case noCounter:
@@ -166,7 +167,7 @@ func (t *trial) made(ctx context.Context) (float64, error) {
 }
 
 // verify waits for the server to produce the expected number of side effects, and returns a
-// *miscount if it produces fewer or more.
+// *miscount if it produces fewer or more. Without --count or --count-command, it always passes.
 func (t *trial) verify(ctx context.Context, when string) error {
 	patience := t.shortWait()
 	if t.patient {

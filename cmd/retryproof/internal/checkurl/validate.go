@@ -129,8 +129,8 @@ func checkBody(body, contentType string) error {
 var keyName = regexp.MustCompile(`(?i)^(x-)?idempoten(cy|ce|t)[-_]?(key|token|id)$`)
 
 // placeKey ensures that the request contains the {key} placeholder, so that each request can get
-// its own idempotency key. It replaces the constant key of a pasted curl command, or else adds an
-// Idempotency-Key header.
+// its own idempotency key. It uses the header named by --key-header, or else replaces the constant
+// key of a pasted curl command, or else adds an Idempotency-Key header.
 func (r *recipe) placeKey() error {
 	if r.KeyHeader != "" {
 		if !httpToken.MatchString(r.KeyHeader) {

@@ -32,8 +32,8 @@ type OpenedQueue struct {
 type QueueSize struct{ Messages, Bytes uint64 }
 
 // Queue connects to the broker at url, or starts an embedded NATS server in dir if url is empty.
-// The broker's topic, subjects or queue are named after stream, so that installations with
-// different stream names can share a broker.
+// The url "memory" selects an in-memory queue. The broker's topic, subjects or queue are named
+// after stream, so that installations with different stream names can share a broker.
 func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q OpenedQueue, err error) {
 	url, size, err := cutSizing(url)
 	if err != nil {

@@ -255,7 +255,9 @@ func (a *attempt) relay(resp *http.Response) {
 const overduePeriods = 10
 
 // handleError responds to the client when the upstream's response is missing or cannot be passed
-// on. It sends the request's result if querying the upstream finds it, and 503 otherwise.
+// on. It sends the request's result if querying the upstream finds it, and 503 otherwise. After a
+// 503 the outcome is unknown, unless this is a first attempt that was never sent: that releases the
+// key.
 func (a *attempt) handleError(w http.ResponseWriter, r *http.Request, cause error) {
 	ctx, p := r.Context(), a.proxy
 

@@ -119,7 +119,9 @@ func (p *Proxy) digest(values []string) string {
 }
 
 // byForwardAuth returns a function that identifies a request's caller. It sends the request's
-// headers to the configured authentication endpoint, and reads the user's ID from the response.
+// headers to the configured authentication endpoint, and reads the user's ID from the response. If
+// the endpoint identifies no user, that is an error only for a request with an Authorization
+// header; any other, such as one with an expired cookie, counts as having no credentials.
 func (p *Proxy) byForwardAuth(s forwardAuthSettings) identifier {
 	find := p.config.source.jsonPath("caller.forward_auth.select", s.Select)
 

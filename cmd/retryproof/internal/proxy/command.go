@@ -36,7 +36,8 @@ type Command struct {
 	Anonymous bool     `group:"To try it without --config" help:"Also deduplicate requests without credentials, instead of rejecting them with 401. Such clients share one set of idempotency keys."`
 }
 
-// Run runs the proxy until ctx is cancelled, then waits for in-flight requests to finish.
+// Run runs the proxy until ctx is cancelled, then waits up to 20 seconds for in-flight requests to
+// finish.
 func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	config, err := c.load()
 	if err != nil {

@@ -33,8 +33,9 @@ import (
 type lookup struct {
 	lookupSettings
 
-	// id is a hash of the lookup query's settings. The proxy stores the results of testing the
-	// query under it, so a changed query is tested again.
+	// id is a hash of the route's pattern, lookup.path, lookup.select and upstream.key_header. The
+	// proxy stores the results of testing the query under it, so it is tested again if one of those
+	// changes.
 	id string
 
 	find *jsonpath.Path

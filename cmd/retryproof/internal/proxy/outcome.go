@@ -125,7 +125,7 @@ func classify(rules []rule, result upstreamResult) outcome {
 // classifyRedirect decides from a redirect whether the request took effect. Normally it did, as
 // after a form submission, and the outcome is succeeded. In two cases the upstream's handler never
 // ran, and the outcome is rejected: a 301 to the request's own path, and a redirect to a login page
-// with that path in a query parameter.
+// with that path in a query parameter. Without a valid Location header, the outcome is unknown.
 func classifyRedirect(result upstreamResult) outcome {
 	if result.location == nil {
 		return unknown
@@ -165,9 +165,9 @@ func isLoginPage(path string) bool {
 }
 
 // classifyErrors returns the outcome of a 200 response: succeeded, unless the body is a GraphQL
-// error. If such an error has no "data" member, execution never began, and the outcome is rejected
-// (no effect). If "data" or all its fields are null, a mutation may have failed halfway, and the
-// outcome is unknown.
+// error. If the request was GraphQL and the error has no "data" member, execution never began, and
+// the outcome is rejected (no effect). Otherwise, if no field of "data" has a value, a mutation may
+// have failed halfway, and the outcome is unknown.
 func classifyErrors(result upstreamResult) outcome {
 	if !bytes.Contains(result.body, []byte(`"errors"`)) {
 		return succeeded

@@ -155,8 +155,9 @@ func (p *Proxy) protect() (err error) {
 	return server.Instrument(p.metrics, p.client)
 }
 
-// ServeHTTP deduplicates a request that matches a configured route, and forwards any other to the
-// upstream. It sets r.Pattern to the matching route, which labels the request's metrics.
+// ServeHTTP deduplicates a request that matches a configured route, unless the route has
+// optional_key and the request has no key. It forwards any other request to the upstream. It sets
+// r.Pattern to the matching route, which labels the request's metrics.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header()["Content-Type"] = nil // net/http must not add one that the upstream did not send
 

@@ -36,8 +36,8 @@ type Config struct {
 // database.
 //
 // If a node finds that another Region has different settings or uses another database, it fails to
-// start. A node that is already running only logs the difference, so that one misconfigured process
-// cannot take down all Regions.
+// start (see [Node.cannotStart] for an exception on restarts). A node that is already running only
+// logs the difference, so that one misconfigured process cannot take down all Regions.
 type Node struct {
 	config    Config
 	directory region.Directory
@@ -59,8 +59,8 @@ type Node struct {
 type heartbeat struct{ value, at time.Time }
 
 // Admit returns an error unless the database at url lists the Region (deployment) c.Name, and the
-// Regions that respond use the same database and settings. It writes nothing, so it can run at
-// startup before the schema migrations.
+// Regions that respond use the same database and settings (see [Node.cannotStart] for an exception
+// on restarts). It writes nothing, so it can run at startup before the schema migrations.
 func Admit(ctx context.Context, url string, c Config) error {
 	return withDirectory(ctx, url, func(d region.Directory) error {
 		n, err := NewNode(ctx, d.DB, c, func(context.Context) error { return nil })

@@ -47,7 +47,8 @@ type connInfo struct {
 	// anonymous is true while the connection is open and unauthenticated.
 	anonymous bool
 	// held counts the connection's fully received requests that are still being handled. While it
-	// is positive, the limiter does not close the connection to make room for another.
+	// is positive, the limiter does not close the connection to make room for another. Only
+	// limitStalls counts requests, so held stays zero if Config.Tokens is set.
 	held int
 }
 
@@ -86,8 +87,8 @@ func (l *connLimiter) accept(ctx context.Context, c net.Conn) context.Context {
 }
 
 // evict makes room by closing one connection of the caller that has the most, preferring an idle
-// one and then the oldest. There is always a candidate, because the connection just accepted is
-// one.
+// one and then the oldest. It skips those with a held request and, if the limit for unauthenticated
+// connections is exceeded, all authenticated ones. The connection just accepted is always eligible.
 func (l *connLimiter) evict() {
 	onlyAnonymous := l.anonymousCount > l.maxAnonymous
 	counts := map[holder]int{}
