@@ -17,9 +17,9 @@ import (
 // If ctx already carries a transaction of this client, fn joins it. An error from fn then makes
 // the whole transaction roll back, even if the caller ignores the error.
 //
-// Inside Operation.Call, Transact reports a database failure with the outcome Unknown instead of
-// NotDone. If Call returned a NotDone error, that would wrongly state that the provider did
-// nothing.
+// Inside Operation.Call or Lookup, Transact reports a database failure with the outcome Unknown
+// instead of NotDone. If Call returned a NotDone error, that would wrongly state that the provider
+// did nothing.
 func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, tx Tx) error) error {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()

@@ -234,7 +234,8 @@ func (o *operation) comparisonDue(c *comparison) bool {
 }
 
 // runComparison makes one pass over the processor's new records and rebuilds those that the
-// database lacks. It resumes an unfinished pass if there is one.
+// database lacks. It resumes an unfinished pass if there is one. If commits were lost, it then
+// calls replayLost and bookLostAdjustments.
 //
 // The start of a pass is committed before anything is listed, and a page's progress is saved only
 // if the comparison row still shows that pass. So if a database failover loses a request that was
@@ -367,7 +368,8 @@ func (o *operation) rebuildLost(ctx context.Context, page []record) error {
 // replayLost repairs the period recorded in loss, if any, whose commits a database restore has
 // lost: it applies the period's events again and schedules a recount of the merchants' daily
 // totals. It also covers the replayMinAge before the period, whose events may still have been in
-// the queue when the backup was taken.
+// the queue when the backup was taken. Once replayAfterLoss has passed, it also flags rebuilt
+// payments whose order was already paid, and clears the recorded loss.
 func (o *operation) replayLost(ctx context.Context, loss *comparison) error {
 	if loss.lostAt.IsZero() {
 		return nil

@@ -22,8 +22,8 @@ type Config struct {
 	MaxBody int64
 	// Merchants lists the merchants that can be paid. Defaults to any merchant.
 	Merchants []string
-	// OrderWindow is how long a second payment for the same order is declined, if Deps.Window is
-	// set. Defaults to 10 minutes.
+	// OrderWindow is how long a buyer's second payment for the same order is declined, if
+	// Deps.Window is set. Defaults to 10 minutes.
 	OrderWindow time.Duration
 	// BuyerRefunds is how long after a payment its buyer can refund it, fully or in part.
 	// Defaults to 0: only the merchant and operators can.
@@ -152,8 +152,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// requestsPerRecovery is the most requests that one recovery attempt sends to the processor: the
-// retried call, a status check and a lookup.
+// requestsPerRecovery is the number of processor requests budgeted for one recovery attempt: the
+// retried call, a status check and a lookup. An attempt that cancels a charge can send more.
 const requestsPerRecovery = 3
 
 // Validate returns an error that lists every invalid setting.

@@ -143,8 +143,8 @@ func (s *System) credit(tx *store.Tx, e eventBody) error {
 	return ledger.Post(tx, postings, cmp.Or(e.At, now))
 }
 
-// notifies reports whether the creator of a payment gets push notifications. Only buyers do; a
-// merchant informs its own customers.
+// notifies reports whether the creator of a payment gets push notifications. Only buyers do, and
+// only if Deps.Push is set; a merchant informs its own customers.
 func (s *System) notifies(caller string) bool { return s.deps.Push != nil && isBuyerName(caller) }
 
 // printable reduces untrusted text to one line without control and format characters, which could

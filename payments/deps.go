@@ -111,8 +111,8 @@ type Deps struct {
 	// IsMerchant reports whether a merchant accepts new payments. Unlike Config.Merchants, it may
 	// change over time and does not affect retries. It must not block. Defaults to true for all.
 	IsMerchant func(merchant string) bool
-	// Operator maps a bearer token to an operator, who can view every payment and resolve unknown
-	// outcomes. Defaults to rejecting every token.
+	// Operator maps a bearer token to an operator, who can view and refund every payment and resolve
+	// unknown outcomes. Defaults to rejecting every token.
 	Operator func(token string) (name string, ok bool)
 	// Arrived returns a request's arrival time as recorded by a trusted proxy; see
 	// deadline.Arrivals. Defaults to the time at which the handler starts.
@@ -127,7 +127,8 @@ type Deps struct {
 	// Window is a store that tracks the orders paid within Config.OrderWindow, so that a second
 	// payment for one of them, with a different idempotency key, is declined. It may lose data or be
 	// unavailable, so a cache such as Valkey is suitable. It needs the schemas in window.Tables.
-	// Without it, both payments succeed and the second is flagged for an operator.
+	// Without it, both payments succeed and the second is flagged for an operator. It applies only
+	// to buyers' payments: a merchant's second payment for an order is rejected with or without it.
 	Window store.DB
 	// Movements supplies the credits and debits that are summed into the merchants' daily totals.
 	// Defaults to reading a [ledger.Feed]. A custom source must call [ledger.Feed.Confirm] once the

@@ -42,7 +42,8 @@ func informational(eventType string) bool {
 	return known && eventType != EventSucceeded && eventType != EventRefunded
 }
 
-// publish adds an event to the outbox, in the transaction of the change that it reports.
+// publish adds an event to the outbox, in the transaction of the change that it reports. It also
+// queues the merchant's webhook, if the merchant has an endpoint.
 func (s *System) publish(ctx context.Context, tx *store.Tx, eventType string, e eventBody) error {
 	id := e.id()
 	switch {

@@ -127,7 +127,8 @@ type unknownBody struct {
 }
 
 // listUnknown serves GET /operator/unknown. It lists the unresolved payments and then the
-// unresolved refunds, each in the order in which recovery will attempt them.
+// unresolved refunds, each in the order in which recovery will attempt them. It omits payments
+// that are waiting for the buyer to complete 3-D Secure.
 func (s *System) listUnknown(r *http.Request, _ string) (any, error) {
 	list := []unknownBody{}
 	for _, op := range []*operation{&s.charges, &s.refunds} {

@@ -37,10 +37,10 @@ var (
 	errRefundNotFound  = notFound("refund not found")
 )
 
-// Payment returns a payment of the given buyer, or CodeNotFound. Another buyer's payment takes the
-// same reads as a missing one, so that timing does not reveal that it exists. For an idempotency
-// key that was voided before its payment request arrived, it returns a VOID payment without order
-// fields.
+// Payment returns a payment that caller created, or CodeNotFound. Another caller's payment takes
+// the same reads as a missing one, so that timing does not reveal that it exists. For an
+// idempotency key that was voided before its payment request arrived, it returns a VOID payment
+// without order fields.
 func (r Reader) Payment(ctx context.Context, id retryproof.ID, caller string) (Payment, error) {
 	p, err := PaymentsTable.Find(ctx, r.db, store.S(id))
 	if err != nil {
@@ -100,10 +100,9 @@ func (r Reader) currentState(ctx context.Context, id retryproof.ID, stored retry
 type Query struct {
 	// From and To select payments created in [From, To).
 	From, To time.Time
-	// Caller, MerchantID and OrderID together select one buyer's payments for one order, and Caller
-	// alone selects all payments of a buyer. OrderID without Caller selects that order's payments by
-	// any buyer, as a single page that ignores From and To and is not in time order. MerchantID
-	// requires OrderID.
+	// Caller selects the payments that one caller created, and with both MerchantID and OrderID,
+	// those for one order. OrderID without Caller selects that order's payments by any caller, as a
+	// single page that ignores From and To and is not in time order. MerchantID requires OrderID.
 	Caller, MerchantID, OrderID string
 	// Key selects by idempotency key. It cannot be combined with Caller, MerchantID or OrderID.
 	Key string

@@ -51,7 +51,7 @@ const (
 // ReconcileOnce compares the database with the processor for the next UTC day that ended over an
 // hour ago, and returns 1 if there was such a day. It repairs the differences that it can, and
 // flags the others as conflicts for an operator. The first day reconciled is the day of its first
-// call. It does nothing without Deps.Lister.
+// call. It returns 0 and does nothing without Deps.Lister, or while another run holds the lease.
 func (s *System) ReconcileOnce(ctx context.Context) (int, error) {
 	if s.deps.Lister == nil {
 		return 0, nil

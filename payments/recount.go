@@ -75,7 +75,8 @@ func (s *System) recountInterval() time.Duration {
 
 // recountDue checks the merchants' daily totals against the ledger, at most once per
 // recountInterval. It covers the next unchecked day that has ended, days that received late
-// postings, and days that were explicitly scheduled for a recheck.
+// postings, and days that were explicitly scheduled for a recheck. It does nothing unless this
+// process or an external job maintains the totals.
 func (s *System) recountDue(ctx context.Context) error {
 	now := s.deps.Clock.Now()
 	if now.Sub(s.recountedAt) < s.recountInterval() || !s.totals.Running() && !s.config.ExternalTotals {

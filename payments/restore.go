@@ -19,7 +19,8 @@ import (
 
 // rebuild recreates a payment or refund that the database has lost, from the copy of the request
 // stored in the processor's record r, and reports whether it succeeded. If that is impossible, it
-// notes the loss in the missing_records table and, if money moved, flags it for an operator.
+// notes the loss in the missing_records table, unless r failed, and flags it for an operator if
+// money moved.
 func (o *operation) rebuild(ctx context.Context, r record, source string) (bool, error) {
 	if o.s.deps.Lister == nil {
 		return false, o.recordMissing(ctx, r, source, errors.New("rebuilding a lost payment or refund requires Deps.Lister"))
@@ -115,8 +116,8 @@ var missingRecords = store.NewTable("missing_records", func(m *missingRecord, c 
 })
 
 // recordMissing notes a charge or refund that the database has lost and cannot rebuild, so that its
-// idempotency key is neither voided nor sent to the processor again. If it moved money,
-// recordMissing also flags it for an operator, once.
+// idempotency key is neither voided nor sent to the processor again. It ignores one that failed,
+// and flags one that moved money for an operator, once.
 func (o *operation) recordMissing(ctx context.Context, r record, source string, cause error) error {
 	id := r.localID()
 	known, err := missingRecords.Find(ctx, o.s.deps.DB, store.S(id))

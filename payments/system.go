@@ -198,8 +198,8 @@ func (s *System) RelayOnce(ctx context.Context, relay int) (int, error) {
 	return 0, invalid("payments: the outbox relay index must be from 0 to Config.Relays-1")
 }
 
-// WorkOnce receives one event, such as a successful payment or refund, from the queue and credits
-// or debits the merchant accordingly.
+// WorkOnce receives one batch of events, such as successful payments or refunds, from the queue and
+// credits or debits the merchants accordingly.
 func (s *System) WorkOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "consume:") }
 
 // ResolveOnce tries to finish one batch each of the payments, refunds and cancellations that were

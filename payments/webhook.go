@@ -257,7 +257,8 @@ const (
 )
 
 // readWebhook reads a webhook's body before its signature is verified. It limits the body's size
-// and the number of large bodies that are read concurrently.
+// and the number of large bodies that are read concurrently. If the processor's client is a
+// [HeaderVerifier], it first rejects a webhook whose signature header cannot be valid.
 func (s *System) readWebhook(r *http.Request) ([]byte, error) {
 	if v, ok := s.deps.PSP.(HeaderVerifier); ok {
 		if err := v.VerifyHeader(r.Header, s.deps.Clock.Now()); err != nil {

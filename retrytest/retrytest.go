@@ -179,8 +179,9 @@ type plan []injection
 
 func (p plan) isRace() bool { return len(p) > 0 && slices.Contains(races, p[0].fault) }
 
-// extensions returns every plan that consists of p plus one more fault at a later step. steps are
-// the commits and external calls that running p reached.
+// extensions returns every plan that consists of p plus one more fault at a later step, except that
+// a fault in races is never combined with another. steps are the commits and external calls that
+// running p reached.
 func (p plan) extensions(steps []step) (plans []plan) {
 	if p.isRace() {
 		return nil

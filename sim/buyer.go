@@ -30,7 +30,8 @@ type Intent struct {
 	Key string
 
 	// Done is the final result, such as "SUCCEEDED", "FAILED" or "VOID", or empty if there is none
-	// yet. PaymentID comes from the latest response.
+	// yet. PaymentID is set by a 201 response, or by a status check that reports SUCCEEDED or
+	// FAILED.
 	Done, PaymentID string
 
 	// Renewed counts how often the buyer switched to a new idempotency key. VoidedKeys lists the
@@ -95,8 +96,8 @@ func (i *Intent) amount(try int) int64 {
 	return i.Amount
 }
 
-// run pays each of the buyer's orders in turn, retries unfinished ones after LateRetry, and then
-// calls done.
+// run pays each of the buyer's orders in turn and requests its refunds, retries unfinished orders
+// after LateRetry, and then calls done.
 func (b *Buyer) run(w *World, p *Process, done func()) {
 	for k, i := range b.Intents {
 		if k > 0 && k == len(b.Intents)-1 && w.options.Totals.LateOrders {

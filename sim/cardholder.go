@@ -114,8 +114,9 @@ func (w *World) auditCharges() {
 	}
 }
 
-// adjustCharge refunds part of a charge in the payment processor's dashboard, disputes it, or both.
-// It ignores errors from actions that the charge's state does not allow.
+// adjustCharge randomly refunds parts of a charge in the payment processor's dashboard, disputes
+// it, or does both or neither. It ignores errors from actions that the charge's state does not
+// allow.
 func (w *World) adjustCharge(charge emulator.ChargeRecord) {
 	step := func(do func()) {
 		w.sleep(w.upTo(10 * time.Second))

@@ -38,7 +38,8 @@ type Chaos struct {
 	// decline to retries with the same idempotency key.
 	Decline float64
 	// Error500 is the probability that the payment processor returns status 500. It replays the
-	// error to retries with the same idempotency key.
+	// error to retries with the same idempotency key. It is also the probability that a refund is
+	// delayed or fails later.
 	Error500 float64
 	// WebhookFault is the probability that a webhook is delivered late, twice or not at all.
 	WebhookFault float64

@@ -68,8 +68,8 @@ var (
 // Exhaust simulates fixed scenarios repeatedly, injecting one fault per run, until it has tried
 // every fault at every call to an external system. In the payment and refund scenarios the faults
 // are a crash before the call, a crash after it, a lost response and a rejection. In the failover
-// scenario the primary Region fails. If stop is not nil, it is called after each run and can end
-// the search by returning true.
+// scenario the primary Region fails, at each call until the buyer finishes or 15 s have passed. If
+// stop is not nil, it is called after each run and can end the search by returning true.
 func Exhaust(seed uint64, mutants []Mutant, stop func(ExhaustiveResult) bool) (ExhaustiveResult, error) {
 	var e ExhaustiveResult
 	// finish records a run's violation and reports whether to stop.

@@ -144,8 +144,8 @@ func withoutDedup(c queuememory.Config) queuememory.Config {
 	return c
 }
 
-// drawQueue randomly chooses the queue's features, such as deduplication and ordering. The service
-// must be correct with any of them.
+// drawQueue randomly chooses the queue's features, such as deduplication and ordering, and whether
+// producers write to a Kafka-like [Log]. The service must be correct with any of them.
 func (p *Plan) drawQueue(r *rand.Rand) {
 	if r.IntN(2) == 0 {
 		return // an SQS FIFO queue

@@ -40,8 +40,8 @@ type Plan struct {
 	Buyers, IntentsEach int
 	// APIs, Relays and Workers are the numbers of API servers, outbox relays and event consumers.
 	APIs, Relays, Workers int
-	// FaultsFor is how long faults are injected, from the start of the simulation. All work must
-	// finish within HealFor after they stop.
+	// FaultsFor is how long faults are injected, from the start of the simulation. They stop sooner
+	// if all buyers finish. All work must finish within HealFor after the last buyer does.
 	FaultsFor, HealFor time.Duration
 	// SameKeys gives all buyers the same idempotency keys, to test scoping by caller.
 	SameKeys bool
@@ -90,8 +90,8 @@ func PlanOf(seed uint64) Plan {
 }
 
 // Run simulates a plan. It checks safety invariants at every event, and liveness once faults have
-// stopped: all work must finish within HealFor. A failed check is reported in Result.Violation. Run
-// returns an error only if the plan cannot start.
+// stopped: all work must finish within HealFor after the last buyer does. A failed check is
+// reported in Result.Violation. Run returns an error only if the plan cannot start.
 func Run(p Plan) (Result, error) {
 	switch p.Workload {
 	case "", WorkloadPayments:

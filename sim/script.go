@@ -20,7 +20,8 @@ type ScriptedFault struct {
 	// and supports only PauseBefore.
 	Node, Op string
 	// Nth selects which matching call gets the fault. Calls are counted from 1, starting when the
-	// fault is passed to [World.Script]. Defaults to 1.
+	// fault is passed to [World.Script]. Defaults to 1. Faults with the same Node and Op take
+	// turns: each starts counting once the previous one has been injected.
 	Nth int
 	// Do is the kind of fault to inject, such as [CrashAfter].
 	Do string
@@ -77,7 +78,8 @@ func Call[T any](ctx context.Context, w *World, p *Process, kind, op, subject st
 	return call(&link{w, p}, ctx, kind, op, subject, do)
 }
 
-// DisableFaults disables random faults and clock skew, and makes restarts fast. Scripted faults still apply.
+// DisableFaults disables random faults, gives new processes accurate clocks and makes restarts
+// fast. Scripted faults still apply.
 func (w *World) DisableFaults() { w.faulty, w.healed = false, true }
 
 // Running returns the name of the running process, or "" outside a task.

@@ -14,7 +14,7 @@ type Shrunk struct {
 	Plan Plan
 	// FaultsBefore and FaultsAfter count the injected faults before and after shrinking.
 	FaultsBefore, FaultsAfter int
-	// Runs is the number of simulations that [Shrink] ran.
+	// Runs is the number of candidate plans that [Shrink] simulated.
 	Runs   int
 	Result Result
 }

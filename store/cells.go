@@ -53,7 +53,8 @@ func (b *buffers) newCell(k *Key, s state) *cell {
 }
 
 // recycle moves the transaction's buffers into spare and puts spare in bufferPool for reuse. It
-// empties tx, so code that wrongly keeps using tx cannot affect another transaction.
+// empties tx, so code that wrongly keeps using tx cannot affect another transaction. It does
+// nothing if tx is retained or has more than maxLinearCells rows.
 func (tx *Tx) recycle(spare *buffers) {
 	if tx.retained || tx.byKey != nil {
 		return

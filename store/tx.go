@@ -148,9 +148,10 @@ func (tx *Tx) found(k Key, row Row) *cell {
 	return c
 }
 
-// errRecreated is the error for deleting and recreating a row in one commit. The two would merge
-// into one Write, which cannot change the row's immutable columns. If the delete and the insert
-// come from two updates that share a commit, the second is retried in a separate transaction.
+// errRecreated is the error for deleting and recreating a row in one commit, unless the row was
+// read and is put back with the same immutable columns. The two would merge into one Write, which
+// cannot change those columns. If the delete and the insert come from two updates that share a
+// commit, the second is retried in a separate transaction.
 var errRecreated = Invalid("store: a row cannot be deleted and recreated in one transaction")
 
 func (tx *Tx) put(k Key, row Row) {

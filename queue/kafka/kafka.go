@@ -46,7 +46,8 @@ type Config struct {
 
 	// Replicas is the replication factor of a new topic and the minimum for an existing one. A new
 	// topic gets min.insync.replicas=2 if it has three or more replicas, and flush.messages=1
-	// otherwise. Defaults to 3, or the number of brokers if that is lower.
+	// otherwise. By default there is no minimum, and a new topic gets 3 replicas, or one per broker
+	// if there are fewer brokers.
 	Replicas int
 
 	// InboxRetention is how long subscribers keep the IDs of handled messages for deduplication. Open

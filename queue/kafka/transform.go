@@ -155,8 +155,8 @@ func (t *Transformer) write(ctx context.Context, fetches kgo.Fetches) error {
 }
 
 // failed closes the Kafka session after a transaction error, so that the next RunOnce opens a new
-// one, and returns err wrapped. If another instance has taken over the TransactionalID, every later
-// RunOnce returns that error too.
+// one, and returns err wrapped. If another instance has taken over the TransactionalID or the
+// broker has timed out the transaction, every later RunOnce returns that error too.
 func (t *Transformer) failed(err error) error {
 	t.session.Close()
 	t.session = nil

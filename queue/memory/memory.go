@@ -55,7 +55,8 @@ func validate(f queue.Features) error {
 	return p.Err()
 }
 
-// Stats holds a queue's counters, summed over its subscriptions.
+// Stats holds a queue's counters. Sent and Dropped count each message once; the others are summed
+// over the subscriptions.
 type Stats struct {
 	Depth     int   // unacknowledged messages, including those in flight or delayed
 	InFlight  int   // deliveries whose visibility timeout is running

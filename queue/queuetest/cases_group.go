@@ -190,7 +190,7 @@ func groupConcurrentReceivers(r *run) {
 }
 
 // workOnce receives one batch, checks its order with c and acknowledges it. About one message in
-// four is nacked on its first attempt, to cause redeliveries.
+// three is nacked on its first attempt, to cause redeliveries.
 func (r *run) workOnce(ctx context.Context, c *orderChecker) {
 	ds, err := r.q.Receive(ctx, r.subscription, 3, poll)
 	if err != nil {

@@ -20,7 +20,7 @@ var levels = map[topic.Isolation]string{
 }
 
 // logSteps returns the main scenario's steps until the payment settles, followed by three runs of
-// the outbox relay. crashes is the fault to inject into the relay's first run.
+// the outbox relay and two of a worker. crashes is the fault to inject into the relay's first run.
 func logSteps(p Params, crashes sim.ScriptedFault) []step {
 	return append(lostResponseSteps(p), []step{
 		{at: p.ResolveAt, do: doResolve, node: "resolver", tag: "resolve"},

@@ -180,8 +180,8 @@ func mainBranches() []scenario {
 	}}
 }
 
-// expectSettlement checks that the card was charged once and that every request got the response
-// predicted in q.
+// expectSettlement checks that the card was charged once, and that the payment's state changes and
+// the responses to the network's duplicate (A1′) and the phone's retry (A2) are as predicted in q.
 func expectSettlement(p Params, r *Result, c *checks, q prediction) {
 	c.given("charges", chargeList(r.Charges),
 		fmt.Sprintf("ch_1 (pay_7:charge) %s at %s", amount(p.Amount), Seconds(q.chargedAt)))

@@ -298,7 +298,7 @@ func (st *stage) recordOutboxDeletes(call sim.StoreCall) {
 }
 
 // recordInbox adds to the timeline the transaction in which a consumer handles an event: it writes
-// the inbox row, the merchant's credit and the buyer's notification.
+// the inbox row, the merchant's credit or debit and the buyer's notification, or finds a duplicate.
 func (st *stage) recordInbox(call sim.StoreCall) {
 	message := accessTo(call, inboxTable)
 	event := st.names.show(message.text("event_id"))

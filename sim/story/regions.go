@@ -93,8 +93,8 @@ func (st *stage) creditMerchant(db store.DB, from, ref string, n int64) {
 	}))
 }
 
-// recordReplicas waits for replication, then records the merchant's balance in both Regions and
-// which database holds the record of the payment's idempotency key.
+// recordReplicas waits for replication, then records the merchant's balance in each Region that is
+// still up and which database holds the record of the payment's idempotency key.
 func (st *stage) recordReplicas() {
 	st.runAt(st.w.Now()+st.p.Lag, func() {})
 	if !st.w.HomeFailed() {

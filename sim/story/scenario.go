@@ -201,6 +201,7 @@ func Run(id string, set ...string) (Result, error) {
 
 // RunAll runs every scenario in display order, with the given "name=value" parameter overrides.
 // Scenarios whose constraints the overrides violate are skipped and returned in the second result.
+// It returns a [*MisuseError] if an override is invalid or every scenario is skipped.
 func RunAll(set ...string) ([]Result, []Branch, error) {
 	if err := new(Params).set(set...); err != nil {
 		return nil, nil, err

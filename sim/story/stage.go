@@ -211,7 +211,7 @@ func (st *stage) build() error {
 
 // scheduleWebhooks makes the payment provider emulator deliver the charge webhook at
 // Params.WebhookAt and, if the scenario redelivers it, again at Params.WebhookAgainAt. The emulator
-// counts the second delay from the response to the first delivery.
+// counts the second delay from the response to the first delivery. It sends no refund webhooks.
 func (st *stage) scheduleWebhooks() error {
 	p := st.p
 	late := p.WebhookAt - p.Network - (p.Network + p.PSPLatency)

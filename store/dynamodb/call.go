@@ -82,7 +82,7 @@ func rejected(err error) bool {
 
 // commit sends actions as one TransactWriteItems call. sums holds the indexes of the actions that
 // increment a shard of a counter, each conditional on the shard staying within its limit. If only
-// those conditions fail, commit returns errFull.
+// those conditions fail, commit returns errFull. A [Strong] store uses commitOne instead.
 func (d *database) commit(ctx context.Context, actions []types.TransactWriteItem, sums []int) error {
 	if d.singleItem {
 		return d.commitOne(ctx, actions)

@@ -22,7 +22,7 @@ var keySchema = []types.KeySchemaElement{
 	{AttributeName: aws.String(sortKey), KeyType: types.KeyTypeRange},
 }
 
-// Step is a migration step. Its fields are Object (such as "index payments.due") and Applied.
+// Step is a migration step. Only Object (such as "index payments.due") and Applied are set.
 type Step = sqltable.Step
 
 // layoutKey is the key of the metadata item, which records the partition count and the indexes that

@@ -20,7 +20,7 @@ type executor struct {
 
 	// avoidGaps makes updates lock only the rows that exist in the transaction's snapshot, which
 	// avoids InnoDB gap locks. It is true under REPEATABLE READ until nestedSession.Read finds a row
-	// that has changed since the snapshot was taken.
+	// that has changed since the snapshot was taken, or a write fails.
 	avoidGaps bool
 }
 

@@ -25,9 +25,9 @@ type primary struct {
 	// an older timeline. The failure also stops the statements pipelined after it.
 	check string
 
-	// enter is the first query of an application transaction. It fails unless the server is the
-	// current primary. It also sets the transaction's timeouts and tries to take the advisory lock
-	// named by TxOptions.Lock; see [enterColumns].
+	// enter is the first query of an application transaction that beginScript does not start. It
+	// fails unless the server is the current primary. It also sets the transaction's timeouts and
+	// tries to take the advisory lock named by TxOptions.Lock; see [enterColumns].
 	enter string
 
 	// host is the address at which this primary was found, if the URL lists several hosts. It is nil

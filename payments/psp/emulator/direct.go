@@ -29,8 +29,8 @@ type Direct struct {
 	Core *Core
 }
 
-// Charge creates and confirms a PaymentIntent in one request. A decline is a Charge with State
-// Declined. The errors are those documented in package psp/stripe.
+// Charge creates a PaymentIntent and, unless r.Unconfirmed is set, confirms it in the same request.
+// A decline is a Charge with State Declined. The errors are those documented in package psp/stripe.
 func (d Direct) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	form := url.Values{
 		"amount":                         {strconv.FormatInt(r.Amount, 10)},
@@ -131,8 +131,9 @@ func (d Direct) Cancel(ctx context.Context, id string, reason psp.CancelReason) 
 }
 
 // Webhook verifies and parses a webhook, which must be signed within five minutes of now. The
-// result's Charge, Refund and Dispute are all empty if the event is about none of those, or about a
-// charge without payment_id metadata. Acknowledge such events with a 2xx status and ignore them.
+// result's Charge, Refund and Dispute are all empty if the event is about none of those, is about a
+// charge without payment_id metadata, or is Foreign (from a connected account or live mode).
+// Acknowledge such events with a 2xx status and ignore them.
 func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	if err := verify(d.Core.cfg.WebhookSecret, payload, header.Get(SignatureHeader), now); err != nil {
 		return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeUnauthorized, "invalid webhook signature", err)

@@ -9,6 +9,7 @@
 //   - A request runs at most once per idempotency key until the key expires. The first response
 //     is stored, including declines and 500s, and retries receive the same bytes. Reusing a key
 //     with different parameters or another endpoint returns 400. A concurrent retry returns 409.
+//     Validation errors and 429s are not stored.
 //   - A key expires [Config].KeyRetention after its first use; expiry is checked on read. A later
 //     retry is a new request and charges the card again.
 //   - Charges and refunds never expire. They can always be retrieved, searched for or listed.

@@ -228,8 +228,9 @@ func (t noRetryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return response, err
 }
 
-// Charge creates and confirms a PaymentIntent in one request. A decline is a Charge
-// with State Declined and a nil error. See the package documentation for errors.
+// Charge creates a PaymentIntent and, unless r.Unconfirmed is set, confirms it in the same request.
+// A decline is a Charge with State Declined, and a rejection that Stripe replays is one with State
+// Failed; both have a nil error. See the package documentation for errors.
 func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	if err := check(ctx, r); err != nil {
 		return psp.Charge{}, err

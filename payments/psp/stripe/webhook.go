@@ -19,6 +19,7 @@ const signatureHeader = "Stripe-Signature"
 
 // Webhook verifies and parses a webhook received at time now.
 //
+// The events payment_intent.succeeded, payment_failed, processing and canceled set Charge.
 // Refund events set Refund, whose Reference is empty if the refund was created manually.
 // Subscribe to refund.created, refund.updated and refund.failed; charge.refunded is ignored
 // because it does not identify the refund. The charge.dispute.* events set Dispute.

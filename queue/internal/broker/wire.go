@@ -55,7 +55,7 @@ func (b Binding) Encode(m queue.Message, set func(name, value string)) {
 
 // Decode stores one received broker header in m, as a CloudEvents attribute or in m.Headers. It
 // accepts the attribute prefix of any broker, such as "ce_" or "ce-", because bridges between
-// brokers often copy headers unchanged.
+// brokers often copy headers unchanged. It drops the internal "nats-" and "retryproof-" headers.
 func (b Binding) Decode(m *queue.Message, name, value string) {
 	name = strings.ToLower(name)
 	for _, prefix := range []string{"ce_", "cloudevents_", "cloudevents:"} {

@@ -21,7 +21,8 @@ type Scope struct {
 	// is sent later, when the application's function returns.
 	committed bool
 
-	// wrote is true once a write was made through this scope or through a nested scope that committed.
+	// wrote is true once an application statement may have written through this scope or through a
+	// nested scope that committed. Only statements sent while a savepoint is open are tracked.
 	wrote bool
 
 	shared bool // rolling back this scope would also undo a write of an outer scope
@@ -198,8 +199,8 @@ func (s *Scope) Commit(ctx context.Context) error {
 }
 
 // Rollback rolls back to the savepoint. It makes the whole transaction fail instead if s is the
-// root scope, or if the rollback would undo another scope's write that has already reported
-// success.
+// root scope, or if the rollback would undo a write that the application made through an outer
+// scope with [Scope.Do]. Writes made with [Scope.Update] are simply undone.
 func (s *Scope) Rollback(ctx context.Context) error {
 	// A rollback must take effect even if ctx is canceled.
 	return s.locked(context.WithoutCancel(ctx), func(t *transaction) error {

@@ -146,7 +146,7 @@ type transaction struct {
 }
 
 // Run calls f with a [Scope] for the transaction that config describes. It commits if f returns
-// nil, and rolls back if f fails or panics.
+// nil, and rolls back if f fails or panics or the transaction has already failed.
 func Run(ctx context.Context, config Config, f func(*Scope) error) (err error) {
 	t := &transaction{
 		Config:  config,
@@ -169,8 +169,9 @@ func Run(ctx context.Context, config Config, f func(*Scope) error) (err error) {
 	return f(root)
 }
 
-// finish commits the transaction if err, the result of the application's function, is nil.
-// Otherwise it rolls back. It returns the error to report to the caller.
+// finish commits the transaction if err, the result of the application's function, is nil and the
+// transaction has not failed. Otherwise it rolls back. It returns the error to report to the
+// caller.
 func (t *transaction) finish(ctx context.Context, err error) error {
 	t.check(ctx)
 	if errors.Is(t.failure, store.ErrEnded) {

@@ -197,7 +197,7 @@ func Missing(steps []Step, hint string) error {
 }
 
 // List returns the SELECT statement and its arguments for the range query l, with columns as the
-// select list.
+// select list. If l.Summary is set, it selects the row count and a column's minimum instead.
 func (d Dialect) List(l store.List, columns []string) (sql string, args []store.Value) {
 	order, where := Order(l.Table, l.Index), []string(nil)
 	if l.Index != "" {
