@@ -168,7 +168,7 @@ func (s Scope) Valid() error {
 		return keyError(CodeKeyMissing, "Scope.Key is empty; set it to the request's idempotency key", "")
 	case len(s.Endpoint) > MaxEndpointBytes:
 		return keyError(CodeInvalid, fmt.Sprintf("the endpoint is longer than %d bytes", MaxEndpointBytes),
-			"use a shorter URL; by default the endpoint is the method, path and query")
+			"use a shorter URL; by default the endpoint is the method and path")
 	case len(s.Caller) > MaxCallerBytes:
 		return &Error{Outcome: NotDone, Code: CodeInvalid,
 			Message: fmt.Sprintf("the name that identifies the caller is longer than %d bytes", MaxCallerBytes)}

@@ -289,7 +289,7 @@ func TestNew_ReportsAllConfigErrors(t *testing.T) {
 
 	for _, want := range []string{
 		"ClockSkew",
-		"netip.MustParsePrefix",
+		"netip.ParsePrefix",
 		"::ffff:10.0.0.0/104",
 		"Header.Name",
 		"X-Request-Start",

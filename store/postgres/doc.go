@@ -48,7 +48,7 @@
 //
 //   - Begin sets a savepoint. It cannot raise the isolation level, and read-only mode is not
 //     enforced. Savepoints must nest, and rolling one back fails the whole transaction if that would
-//     undo a write made outside it.
+//     undo a statement run outside it. Events published while a savepoint is open roll back with it.
 //   - Statements run one at a time, and query results are read into memory. Code may therefore query
 //     from several goroutines or while iterating over rows.
 //   - A failed statement aborts the transaction. To continue after an expected error, use

@@ -64,7 +64,7 @@ type Command struct {
 // unused idempotency keys it may void (block from ever running).
 type limitFlags struct {
 	MaxDeclines         int `name:"max-declines" help:"Number of declined payments after which a buyer's new payments get 429. Counted per server; the allowance refills over 10 minutes. 0 means no limit." default:"10"`
-	MaxMerchantDeclines int `name:"max-merchant-declines" help:"Declined payments allowed per merchant, in a burst and per 10 minutes; beyond that, every payment that the merchant creates gets 429. Declines after 3-D Secure are not counted, and each success cancels one decline. 0 means no limit." default:"50"`
+	MaxMerchantDeclines int `name:"max-merchant-declines" help:"Number of declined payments after which every new payment that a merchant creates gets 429. Declines after 3-D Secure are not counted, and each success offsets one. Counted per server; the allowance refills over 10 minutes. 0 means no limit." default:"50"`
 	MaxVoids            int `name:"max-voids" help:"Number of unused idempotency keys that a client may void (block forever) by checking their status. Counted per server; the allowance refills over 10 minutes. 0 means no limit." default:"100"`
 }
 
