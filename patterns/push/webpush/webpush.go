@@ -8,6 +8,7 @@ package webpush
 
 import (
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -77,6 +78,11 @@ func New(c Config) (*Client, error) {
 		}
 	}
 
+	// Send could not tell a malformed key from a bad subscription, and would give up on every message.
+	if c.PublicKey != "" && c.PrivateKey != "" && (!isBase64URL(c.PublicKey) || !isBase64URL(c.PrivateKey)) {
+		errs = append(errs, errors.New("webpush: PublicKey and PrivateKey must be VAPID keys in URL-safe base64"))
+	}
+
 	if c.Hosts == nil {
 		c.Hosts = Browsers
 	}
@@ -92,6 +98,12 @@ func New(c Config) (*Client, error) {
 
 	c.HTTP = push.WithoutRedirects(c.HTTP)
 	return &Client{c}, errors.Join(errs...)
+}
+
+func isBase64URL(text string) bool {
+	_, padded := base64.URLEncoding.DecodeString(text)
+	_, unpadded := base64.RawURLEncoding.DecodeString(text)
+	return padded == nil || unpadded == nil
 }
 
 // Check verifies that a subscription is well formed and uses an allowed host. Its errors have

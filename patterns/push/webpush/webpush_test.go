@@ -88,8 +88,19 @@ func TestCheck_EnforcesHostAllowlist(t *testing.T) {
 	}
 }
 
+func TestNew_RejectsMalformedKeys(t *testing.T) {
+	t.Parallel()
+	public, private := pushtest.VAPIDKeys(t)
+	for _, keys := range [][2]string{{public + "+/", private}, {public, `"` + private + `"`}} {
+		if _, err := webpush.New(webpush.Config{PublicKey: keys[0], PrivateKey: keys[1], Contact: "x"}); err == nil {
+			t.Errorf("%q: got no error", keys)
+		}
+	}
+}
+
 func TestNew_ValidatesHosts(t *testing.T) {
 	t.Parallel()
+	public, private := pushtest.VAPIDKeys(t)
 	for _, host := range []string{
 		"",
 		".",
@@ -102,7 +113,8 @@ func TestNew_ValidatesHosts(t *testing.T) {
 		"push.example.com, x",
 		":443",
 	} {
-		if _, err := webpush.New(webpush.Config{PublicKey: "x", PrivateKey: "x", Contact: "x", Hosts: []string{host}}); err == nil {
+		config := webpush.Config{PublicKey: public, PrivateKey: private, Contact: "x", Hosts: []string{host}}
+		if _, err := webpush.New(config); err == nil {
 			t.Errorf("%q: got no error", host)
 		}
 	}
