@@ -27,7 +27,8 @@ const (
 // that this process has not checked yet. The returned count is always 0.
 func (s *System) ReplayOnce(ctx context.Context) (int, error) {
 	now := s.deps.Clock.Now()
-	from, to := now.Add(-replayMaxAge), now.Add(-replayMinAge)
+	maxAge := min(replayMaxAge, s.config.HistoryRetention-time.Hour) // Replay rejects anything older
+	from, to := now.Add(-maxAge), now.Add(-replayMinAge)
 	if last := time.UnixMicro(s.replayedUntil.Load()); last.After(from) {
 		from = last
 	}

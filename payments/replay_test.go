@@ -93,3 +93,13 @@ func TestReplay_CreditsDroppedEventWithinAnHour(t *testing.T) {
 	w.wantScreen(1, 2)
 	after.wantMetric("retryproof_replayed_events_total ", 1)
 }
+
+func TestReplayOnce_WorksWithShortestRetention(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, func(w *world) {
+		w.config.InboxRetention, w.config.HistoryRetention = 24*time.Hour, 24*time.Hour
+	})
+	if _, err := w.system.ReplayOnce(t.Context()); err != nil {
+		t.Error(err)
+	}
+}
