@@ -243,6 +243,16 @@ func TestReport_NamesEveryAlteredField(t *testing.T) {
 	}
 }
 
+func TestReport_StrictWarningFailsInJUnit(t *testing.T) {
+	t.Parallel()
+	r := server{change: conflictWithOriginal}.check(t, "--only", "same-key", "--strict")
+
+	var xml strings.Builder
+	if err := r.printJUnit(&xml); err != nil || !strings.Contains(xml.String(), `failures="1"`) {
+		t.Errorf("got %s, %v, want one failure", xml.String(), err)
+	}
+}
+
 func text(r *report) string {
 	var b strings.Builder
 	r.printed = 0

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
@@ -280,7 +281,12 @@ func (r *report) printJUnit(w io.Writer) error {
 
 	for _, res := range r.Results {
 		t, summary := testcase{Name: res.Code}, res.Observed+": "+res.Impact+"; "+res.Page
-		switch res.Outcome {
+		outcome := res.Outcome
+		if slices.Contains(r.failed, res.Code) { // includes warnings under --strict
+			outcome = outcomeFail
+		}
+
+		switch outcome {
 		case outcomeSkipped:
 			suite.Skipped++
 			t.Skipped = &message{res.Skipped}
