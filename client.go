@@ -84,6 +84,9 @@ func Tables() []*store.Schema {
 // Config returns the client's configuration with defaults applied.
 func (c *Client[Tx]) Config() Config { return c.config }
 
+// DB returns the database that was passed to [New].
+func (c *Client[Tx]) DB() store.Transactor[Tx] { return c.db }
+
 // Run performs the client's background work until ctx is canceled: it relays events, handles
 // subscriptions, recovers operations and deletes expired rows. Operations and subscriptions may be
 // added before or after it starts. Call it in every replica.
@@ -122,9 +125,11 @@ type Task struct {
 	// Concurrency is the maximum number of concurrent calls of RunOnce while there is work.
 	// Defaults to 1.
 	Concurrency int
+
+	loop worker.Loop // the rest of the schedule, if the task came from Client.Tasks
 }
 
-// AddTask adds the application's own background work to [Client.Run].
+// AddTask adds background work to [Client.Run]: the application's own, or a task of another client.
 func (c *Client[Tx]) AddTask(t Task) error {
 	err := errors.Join(
 		require(t.Name != "", "Task.Name is required"),
@@ -137,15 +142,18 @@ func (c *Client[Tx]) AddTask(t Task) error {
 		return err
 	}
 
-	c.tasks.Add(worker.Loop{
-		Name:        t.Name,
-		Step:        t.RunOnce,
-		Idle:        cmp.Or(t.Interval, time.Second),
-		Timeout:     cmp.Or(t.Timeout, 10*time.Minute),
-		Concurrency: t.Concurrency,
-	})
+	loop := t.loop
+	loop.Name, loop.Step, loop.Concurrency = t.Name, t.RunOnce, t.Concurrency
+	loop.Idle = cmp.Or(t.Interval, time.Second)
+	loop.Timeout = cmp.Or(t.Timeout, 10*time.Minute)
+	loop.Wake = cmp.Or(loop.Wake, new(worker.Signal))
+	c.tasks.Add(loop)
 	return nil
 }
+
+// Wake ends the pause of the task that was added with the given name, so that [Client.Run] calls it
+// without waiting for Task.Interval. It affects only this process, and does not block.
+func (c *Client[Tx]) Wake(task string) { c.tasks.Wake(task) }
 
 // Tasks returns the background tasks that [Client.Run] executes. Programs without a long-running
 // process, such as tests and AWS Lambda functions, call each task's RunOnce instead of Run.
@@ -158,6 +166,7 @@ func (c *Client[Tx]) Tasks() []Task {
 			Interval:    l.Idle,
 			Timeout:     l.Timeout,
 			Concurrency: max(l.Concurrency, 1),
+			loop:        l,
 		})
 	}
 	return tasks

@@ -141,7 +141,8 @@ type Observer interface {
 // metric labels.
 type Observation struct {
 	// Component is the part of the client that did the work: "once" ([Once]), "operation" (an
-	// [Operation]), "outbox" (sending events) or "inbox" (handling messages).
+	// [Operation]), "outbox" (sending events) or "inbox" (handling messages). Packages that call
+	// [Client.Observe] document their own components and events.
 	Component string
 
 	// Name is the name of the [Operation] or subscription that the observation is about, if any.

@@ -40,10 +40,16 @@ func (c *Client[Tx]) loadObservers() []Observer {
 	return nil
 }
 
-func (c *Client[Tx]) observe(component, name, event, id string) {
+// Observe passes step to the client's observers. Packages that build on the client report their
+// work with it.
+func (c *Client[Tx]) Observe(step Observation) {
 	for _, o := range c.loadObservers() {
-		o.Observe(Observation{Component: component, Name: name, Event: event, ID: id})
+		o.Observe(step)
 	}
+}
+
+func (c *Client[Tx]) observe(component, name, event, id string) {
+	c.Observe(Observation{Component: component, Name: name, Event: event, ID: id})
 }
 
 func (c *Client[Tx]) startSpan(ctx context.Context, work Observation) (context.Context, func(error)) {

@@ -71,3 +71,15 @@ func (g *Group) Run(ctx context.Context, config Config) error {
 	g.running = false
 	return nil
 }
+
+// Wake notifies the Loop.Wake signal of the loops with the given name.
+func (g *Group) Wake(name string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	for i := range g.loops {
+		if g.loops[i].Name == name {
+			g.loops[i].Wake.Notify()
+		}
+	}
+}

@@ -31,6 +31,23 @@ func OnShutdown(ctx context.Context, f func()) (stop func() bool) {
 	return func() bool { return true }
 }
 
+// Defer calls f when the loop that runs the step shuts down. [Run] waits for f. ctx must be
+// [Running].
+func Defer(ctx context.Context, f func()) {
+	c := runnerOf(ctx)
+	c.running.Go(func() {
+		<-c.ctx.Done()
+		f()
+	})
+}
+
+// Expect calls [Signal.Expect] for the loop that runs the step, if there is one.
+func Expect(ctx context.Context, d time.Duration) {
+	if c := runnerOf(ctx); c != nil {
+		c.Wake.Expect(d)
+	}
+}
+
 // Each calls f for every item, up to limit at a time, and waits for the calls.
 func Each[T any](ctx context.Context, items []T, limit int, f func(T)) {
 	if len(items) < 2 || !Running(ctx) {
