@@ -113,7 +113,7 @@ func TestNotification_SkippedAfterFullRefund(t *testing.T) {
 
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver() // the first try fails
-	want(t, w.cancel(), http.StatusCreated, "")
+	want(t, w.refundAll(), http.StatusCreated, "")
 	w.deliver()
 	w.clock.Advance(10 * time.Second)
 	_, _ = w.system.NotifyOnce(t.Context())

@@ -49,7 +49,6 @@ func TestAuth_PermissionsByRole(t *testing.T) {
 	want(t, w.send(request{path: paid + "/refunds", key: keyRa, body: part}), http.StatusCreated, "") // a retry after a lost response
 	want(t, w.send(request{path: paid + "/refunds", key: keyRb, body: part}), http.StatusForbidden,
 		retryproof.CodeForbidden)
-	want(t, w.send(request{path: paid + "/cancel"}), http.StatusForbidden, retryproof.CodeForbidden)
 	want(t, w.send(request{path: paid + "/refunds", token: "t-m1", key: keyRb, body: part}), http.StatusCreated, "")
 	shown := w.asOperator(request{method: http.MethodGet, path: "/operator" + paid}).body
 	for _, who := range []string{`"caller":"u1"`, `"caller":"merchant m1"`, `"caller":"operator alice"`} {
@@ -62,25 +61,11 @@ func TestAuth_PermissionsByRole(t *testing.T) {
 	w.wantBalance(12_000 + 3000 - 4*100)
 }
 
-func TestCancel_OncePerPaymentAcrossRoles(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
-	path := "/payments/" + string(idOf("u1", keyK1)) + "/cancel"
-	for _, who := range []string{"t-u1", "t-m1", "t-olga", "t-m1", "t-u1"} {
-		want(t, w.send(request{path: path, token: who}), http.StatusCreated, "")
-	}
-	if got := len(w.core.Refunds()); got != 1 {
-		t.Errorf("got %d refunds at the processor, want 1", got)
-	}
-}
-
 func TestAuth_BuyersCannotRefundByDefault(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world) { w.config = payments.Config{} })
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
-	want(t, w.send(request{path: "/payments/" + string(idOf("u1", keyK1)) + "/cancel"}),
-		http.StatusForbidden, retryproof.CodeForbidden)
+	want(t, w.refundAll(), http.StatusForbidden, retryproof.CodeForbidden)
 }
 
 func TestAuth_FailuresAreCountedAndLogsRateLimited(t *testing.T) {

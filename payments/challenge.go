@@ -81,17 +81,16 @@ func (s charging) advance(ctx context.Context, t transfer, r record) (record, er
 // its 3-D Secure challenge has expired. Otherwise it returns "". If the challenge is still open, it
 // also stores the client secret on the payment and returns a *retryproof.WaitError.
 func (s charging) reasonToCancel(ctx context.Context, t transfer, r record) (psp.CancelReason, error) {
-	switch requested, err := s.cancelRequested(ctx, t.PaymentID); {
-	case requested:
+	p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(t.PaymentID))
+	switch {
+	case p != nil && p.CancelRequested:
 		return psp.Requested, nil
 	case err != nil || r.secret == "":
 		return "", err
+	case p == nil:
+		return "", errNotReadable
 	}
 
-	p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(t.PaymentID))
-	if p == nil {
-		return "", errors.Join(errNotReadable, err)
-	}
 	expiry := p.CreatedAt.Add(s.config.ChallengeTimeout)
 	if !s.deps.Clock.Now().Before(expiry) {
 		return psp.Abandoned, nil

@@ -115,7 +115,7 @@ func (s charging) save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcome
 		if old.ClientSecret != "" && o.state != retryproof.StateSucceeded {
 			return errChallengeOpen
 		}
-		row.Refunded, row.Disputed = old.Refunded, old.Disputed
+		row.Refunded, row.Disputed, row.CancelRequested = old.Refunded, old.Disputed, old.CancelRequested
 	}
 	PaymentsTable.Put(tx, &row)
 	return nil

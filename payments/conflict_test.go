@@ -214,7 +214,7 @@ func TestDuplicateOrder_FlaggedOnce(t *testing.T) {
 	}
 
 	w.wantCharges(5)
-	want(t, w.cancel(), http.StatusCreated, "") // a refund corrects it
+	want(t, w.refundAll(), http.StatusCreated, "") // a refund corrects it
 }
 
 func TestDuplicateOrder_FoundAmongManyAttempts(t *testing.T) {

@@ -47,7 +47,7 @@ func TestDuplicateOrder_AllowedAfterDeclineOrRefund(t *testing.T) {
 		},
 		"refunded": func(w *world) {
 			want(t, w.send(request{key: keyK1}), 201, "")
-			want(t, w.send(request{path: cancelPath(), body: " "}), 201, "")
+			want(t, w.refundAll(), 201, "")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -109,8 +109,8 @@ func TestDuplicateOrder_FlaggedWhileAnyPaymentIsLive(t *testing.T) {
 		want(t, w.send(request{key: keyK2}), 201, "")
 		w.deliver()
 
-		cancel := "/payments/" + string(idOf("u1", refunded)) + "/cancel"
-		want(t, w.send(request{path: cancel, body: " "}), 201, "")
+		path := "/payments/" + string(idOf("u1", refunded)) + "/refunds"
+		want(t, w.send(request{path: path, key: keyAll, body: `{"amount":3000}`}), 201, "")
 		want(t, w.send(request{key: "a-third"}), 201, "")
 		w.deliver()
 		w.wantMetric("retryproof_duplicate_orders_total ", 2)

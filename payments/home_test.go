@@ -74,11 +74,11 @@ func TestHome_PaymentsAndRefundsRunAtMerchantsHome(t *testing.T) {
 	wantSame(t, again, first)
 
 	cancel := request{path: "/payments/" + string(idOf("u1", keyK2)) + "/cancel"}
-	wantFrom(t, sendTo(t, all["r1"], cancel), http.StatusCreated, "r2")
+	wantFrom(t, sendTo(t, all["r1"], cancel), http.StatusConflict, "r2")
 
 	w.deliver()
 	w.wantCharges(2)
-	w.wantBalance(12_000 + 3000 - 500)
+	w.wantBalance(12_000 + 2*3000 - 500)
 }
 
 func TestHome_RejectNamesHomeAndDoesNotRun(t *testing.T) {

@@ -61,7 +61,7 @@ func TestLiveOrder_IsReleasedIfARefundArrivesBeforeAReversal(t *testing.T) {
 	w := newWorld(t)
 	w.send(sale("a", "42", "pm_1"))
 	w.failNextRefundLater()
-	want(t, w.send(cancelSale("a")), http.StatusCreated, "")
+	want(t, w.send(refundSale("a", "3000")), http.StatusCreated, "")
 
 	w.clock.Advance(time.Minute)
 	reversal := w.webhooks()
@@ -79,7 +79,7 @@ func TestLiveOrder_ReversedRefundOutlastsAnotherPayment(t *testing.T) {
 	w := newWorld(t)
 	w.send(sale("a", "42", "pm_1"))
 	w.failNextRefundLater()
-	want(t, w.send(cancelSale("a")), http.StatusCreated, "")
+	want(t, w.send(refundSale("a", "3000")), http.StatusCreated, "")
 	want(t, w.send(sale("b", "42", challengeCard)), http.StatusAccepted, "")
 
 	w.clock.Advance(time.Minute)
@@ -94,7 +94,7 @@ func TestLiveOrder_ReplayDoesNotTakeARefundedOrder(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.send(sale("a", "42", "pm_1"))
-	want(t, w.send(cancelSale("a")), http.StatusCreated, "")
+	want(t, w.send(refundSale("a", "3000")), http.StatusCreated, "")
 
 	if got, err := w.system.Replay(t.Context(), start, start.Add(time.Hour)); err != nil || got.Applied != 2 {
 		t.Fatalf("got %+v, %v, want two events applied", got, err)
@@ -131,8 +131,8 @@ func TestLiveOrder_PaidAgainAfterARestoreIsOneConflict(t *testing.T) {
 	w.wantProcessorBalance(6000)
 	w.wantMetric("retryproof_duplicate_orders_total ", 1)
 
-	want(t, w.send(cancelSale("b")), http.StatusCreated, "")
+	want(t, w.send(refundSale("b", "3000")), http.StatusCreated, "")
 	w.wantOrderTaken()
-	want(t, w.send(cancelSale("a")), http.StatusCreated, "")
+	want(t, w.send(refundSale("a", "3000")), http.StatusCreated, "")
 	w.wantOrderFree()
 }

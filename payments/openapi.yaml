@@ -116,13 +116,16 @@ paths:
     parameters: [{$ref: "#/components/parameters/ID"}]
     post:
       operationId: cancelPayment
-      summary: Prevent a payment's charge, or refund it in full; idempotent without a key
-      parameters: [{$ref: "#/components/parameters/Prefer"}]
+      summary: Stop a payment that is not paid yet; idempotent without a key, and never refunds
       responses:
-        "200": {$ref: "#/components/responses/Refund"} # VOID: nothing was charged
-        "201": {$ref: "#/components/responses/Refund"}
-        "202": {$ref: "#/components/responses/PendingRefund"}
-        "402": {$ref: "#/components/responses/Refund"}
+        "200": {description: The payment has ended and nothing was charged, content: {application/json: {schema: {$ref: "#/components/schemas/Payment"}}}}
+        "202":
+          description: Not stopped yet, and the payment may still succeed. Repeat the request, or poll Location
+          headers: {Location: {$ref: "#/components/headers/Location"}, Retry-After: {$ref: "#/components/headers/RetryAfter"}}
+          content: {application/json: {schema: {$ref: "#/components/schemas/Payment"}}}
+        "409":
+          description: "state-changed: the payment has succeeded and the merchant keeps the money. Fulfill the order or refund it"
+          content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
         default: {$ref: "#/components/responses/Problem"}
   /devices/{device}/last-action:
     parameters: [{$ref: "#/components/parameters/Device"}]
@@ -427,8 +430,7 @@ components:
       additionalProperties: false
       required: [id, state]
       properties: {id: {type: string}, payment_id: {type: string}, state: {type: string, enum: [PROCESSING, SUCCEEDED, FAILED, VOID, REVERSED]},
-        amount: {type: integer, format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, failure_code: {type: string},
-        payment_state: {type: string, description: Set by a cancellation that has no refund}}
+        amount: {type: integer, format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, failure_code: {type: string}}
     Adjustments:
       type: object
       additionalProperties: false

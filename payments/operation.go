@@ -74,7 +74,7 @@ type direction interface {
 }
 
 // recoveryTimeout limits one recovery attempt and is the length of its lease. It also limits other
-// work that may call the processor, such as handling a webhook or finishing a cancellation.
+// work that may call the processor, such as handling a webhook.
 const recoveryTimeout = 15 * time.Second
 
 func (s *System) define(name string, o *operation) (err error) {

@@ -250,8 +250,8 @@ func TestResolution_OfRefund(t *testing.T) {
 			t.Parallel()
 			w := paid(t, withOperators)
 			w.refundFault(pspemulator.Fault{Do: pspemulator.LoseRequest})
-			want(t, w.cancel(), http.StatusAccepted, "")
-			id := string(idOf("u1", keyK1)) + ":cancel"
+			want(t, w.refundAll(), http.StatusAccepted, "")
+			id := string(idOfRefundAll)
 			reference := map[bool]string{true: "re_by_hand"}[state == "SUCCEEDED"]
 			want(t, w.resolveManually("ref_missing", state, reference, "x"), http.StatusNotFound, retryproof.CodeNotFound)
 			for range 2 {

@@ -52,7 +52,7 @@ func TestReader_RowsHoldRequestAndOutcome(t *testing.T) {
 			FailureCode: "expired_card",
 		}, nil
 	})
-	want(t, w.cancel(), http.StatusPaymentRequired, "")
+	want(t, w.refundAll(), http.StatusPaymentRequired, "")
 
 	wantPayment := payments.Payment{
 		ID:             idOf("u1", keyK1),
@@ -74,7 +74,7 @@ func TestReader_RowsHoldRequestAndOutcome(t *testing.T) {
 	}
 
 	wantRefund := payments.Refund{
-		ID:           wantPayment.ID + ":cancel",
+		ID:           idOfRefundAll,
 		Installation: idOne,
 		PaymentID:    wantPayment.ID,
 		Caller:       "u1",

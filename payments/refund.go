@@ -5,7 +5,6 @@ import (
 	"context"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -13,10 +12,6 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/store"
 )
-
-// keyOfCancel is the fixed idempotency key of every request to cancel a payment. Clients need no
-// key of their own, because a payment can be canceled only once.
-const keyOfCancel = "cancel"
 
 // defineRefund defines the refund operation. The transaction that records a refund also reserves
 // its amount on the payment, so concurrent refunds can never exceed the charge. The idempotency key
@@ -42,22 +37,14 @@ func (s *System) refunder(r *http.Request) (string, error) {
 	return who.String(), err
 }
 
-// refundEndpoint returns the endpoint name that scopes a refund's idempotency key. Cancellations
-// have a separate name, so that their fixed key "cancel" cannot collide with a client's key.
-func refundEndpoint(r *http.Request) string {
-	if isCancel(r) {
-		return "payments/" + r.PathValue("id") + "/cancel"
-	}
-	return "payments/" + r.PathValue("id") + "/refunds"
-}
+// refundEndpoint returns the endpoint name that scopes a refund's idempotency key.
+func refundEndpoint(r *http.Request) string { return "payments/" + r.PathValue("id") + "/refunds" }
 
-func isCancel(r *http.Request) bool { return strings.HasSuffix(r.Pattern, "/cancel") }
-
-// decodeRefund authorizes and validates a refund or cancellation before its key is claimed.
+// decodeRefund authorizes and validates a refund before its key is claimed.
 func (s *System) decodeRefund(r *http.Request, scope retryproof.Scope, body []byte) (transfer, error) {
 	if r.URL.RawQuery != "" {
 		// Query parameters are not fingerprinted, so a retry could change them unnoticed.
-		return transfer{}, invalid("a refund or cancellation does not accept query parameters")
+		return transfer{}, invalid("a refund does not accept query parameters")
 	}
 
 	id := s.refunds.id(scope)
@@ -73,11 +60,9 @@ func (s *System) decodeRefund(r *http.Request, scope retryproof.Scope, body []by
 		return transfer{}, err
 	}
 
-	amount := p.Amount
-	if !isCancel(r) {
-		if amount, err = parseRefund(body, s.deps.Currencies, p.Currency); err != nil {
-			return transfer{}, err
-		}
+	amount, err := parseRefund(body, s.deps.Currencies, p.Currency)
+	if err != nil {
+		return transfer{}, err
 	}
 	if p.State != retryproof.StateSucceeded {
 		message := "the payment is " + publicState(p.State) + "; only a SUCCEEDED payment can be refunded"
@@ -137,14 +122,7 @@ func (t transfer) refund(o outcome) Refund {
 // requests refunds from the card processor and records them in the refunds table.
 type refunding struct{ *System }
 
-// id derives a refund's ID from the request's endpoint, caller and idempotency key. For a
-// cancellation, the ID depends only on the payment, so that cancellations by the buyer, the
-// merchant and operators all result in the same refund.
 func (refunding) id(scope retryproof.Scope) retryproof.ID {
-	if path, ok := strings.CutSuffix(scope.Endpoint, "/cancel"); ok {
-		payment := retryproof.ID(strings.TrimPrefix(path, "payments/"))
-		return retryproof.ID(payment.Sub(keyOfCancel))
-	}
 	return retryproof.DeriveScoped("ref", scope)
 }
 
@@ -192,8 +170,7 @@ var errExceeds = &retryproof.Error{
 	Outcome: retryproof.NotDone,
 	Code:    retryproof.CodeLimitExceeded,
 	Message: "the refund exceeds the remaining amount of the payment",
-	Hint: "refund at most the amount not yet refunded; after a partial refund, a payment cannot be canceled, " +
-		"because canceling refunds the full amount",
+	Hint:    "refund at most the amount not yet refunded",
 }
 
 func (s refunding) send(ctx context.Context, key string, t transfer) (record, error) {

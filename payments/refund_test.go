@@ -28,6 +28,11 @@ func paid(t testing.TB, tune ...func(*world)) *world {
 	return w
 }
 
+const keyAll = "refund-all"
+
+// idOfRefundAll is the ID of the refund that refundAll requests.
+var idOfRefundAll = retryproof.DeriveScoped("ref", retryproof.Scope{Endpoint: refundsPath()[1:], Caller: "u1", Key: keyAll})
+
 func refundsPath() string { return "/payments/" + string(idOf("u1", keyK1)) + "/refunds" }
 
 func cancelPath() string { return "/payments/" + string(idOf("u1", keyK1)) + "/cancel" }
@@ -38,9 +43,10 @@ func (w *world) refund(key string, amount int64) response {
 	return w.send(request{path: refundsPath(), key: key, body: fmt.Sprintf(`{"amount":%d}`, amount)})
 }
 
-func (w *world) cancel() response {
+// refundAll refunds the whole of K1's payment, always with the same key.
+func (w *world) refundAll() response {
 	w.t.Helper()
-	return w.send(request{path: cancelPath(), body: " "})
+	return w.refund(keyAll, 3000)
 }
 
 // wantRefunds checks the reserved amount, the number of refunds in each state and the audit.
@@ -224,69 +230,7 @@ func TestRefund_ConcurrentRefundsNeverExceedCharge(t *testing.T) {
 	}
 }
 
-func TestCancel_RefundsOnceWithAnyKey(t *testing.T) {
-	t.Parallel()
-	w := paid(t)
-	const many = 20
-	responses := make([]response, many)
-	var all sync.WaitGroup
-	for i := range many {
-		all.Go(func() {
-			responses[i] = w.send(
-				request{path: cancelPath(), key: map[bool]string{true: fmt.Sprintf("cancel-%d", i)}[i%2 == 0], body: " "},
-			)
-		})
-	}
-
-	all.Wait()
-	for i, got := range responses {
-		if got.status != http.StatusCreated && got.code != retryproof.CodeInProgress {
-			t.Errorf("cancel %d: got %d %s, want 201 or in progress", i, got.status, got.body)
-		}
-	}
-
-	first := w.cancel()
-	want(t, first, http.StatusCreated, "")
-	w.clock.Advance(48 * time.Hour)
-	wantSame(t, w.cancel(), first)
-	id := refOf("u1", keyK1)
-	if sent := w.psp.refundRequests(); len(sent) != 1 || sent[0].Key != id+":cancel:refund" || sent[0].Amount != 3000 ||
-		sent[0].Reference != id+":cancel" {
-		t.Errorf("sent: got %+v, want one with the cancel's key", sent)
-	}
-
-	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
-	w.deliver()
-	w.wantBalance(12_000)
-	want(t, w.refund(keyRa, 1), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
-}
-
-func TestCancel_AfterPartialRefundExceedsLimit(t *testing.T) {
-	t.Parallel()
-	w := paid(t)
-	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
-	for range 2 {
-		want(t, w.cancel(), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
-	}
-
-	want(t, w.refund(keyRb, 2000), http.StatusCreated, "")
-	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 2})
-}
-
-func TestRefund_KeyNamedCancelIsSeparate(t *testing.T) {
-	t.Parallel()
-	w := paid(t)
-	want(t, w.refund("cancel", 1000), http.StatusCreated, "")
-	want(t, w.cancel(), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
-	w = paid(t)
-	first := w.cancel()
-	want(t, first, http.StatusCreated, "")
-	want(t, w.refund("cancel", 3000), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
-	wantSame(t, w.cancel(), first)
-	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
-}
-
-func TestCancel_UnknownOutcomeAlertsOnceAndKeepsKey(t *testing.T) {
+func TestRefund_UnknownOutcomeAlertsOnceAndKeepsKey(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	w.psp.setRefund(func(ctx context.Context, r psp.RefundRequest, next refunding) (psp.Refund, error) {
@@ -296,7 +240,7 @@ func TestCancel_UnknownOutcomeAlertsOnceAndKeepsKey(t *testing.T) {
 		return psp.Refund{}, w.hang(ctx)
 	})
 	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.LoseRequest, Always: true})
-	want(t, w.cancel(), http.StatusAccepted, "")
+	want(t, w.refundAll(), http.StatusAccepted, "")
 	w.resolveFor(12 * time.Hour)
 	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
 	w.wantMetric("retryproof_unknown_alerts_total ", 1)
@@ -304,13 +248,13 @@ func TestCancel_UnknownOutcomeAlertsOnceAndKeepsKey(t *testing.T) {
 		t.Errorf("alerts: got %d, want 1", got)
 	}
 
-	want(t, w.cancel(), http.StatusAccepted, "")
+	want(t, w.refundAll(), http.StatusAccepted, "")
 	w.psp.setRefund(nil)
 	w.core.ClearFaults()
 	w.resolveFor(time.Hour)
-	want(t, w.cancel(), http.StatusCreated, "")
+	want(t, w.refundAll(), http.StatusCreated, "")
 	for _, r := range w.psp.refundRequests() {
-		if want := refOf("u1", keyK1) + ":cancel:refund"; r.Key != want {
+		if want := idOne.Name(idOfRefundAll.Sub("refund")); r.Key != want {
 			t.Errorf("key: got %s, want %s", r.Key, want)
 		}
 	}

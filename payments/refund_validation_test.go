@@ -33,7 +33,7 @@ func TestRefund_RequiresSucceededPayment(t *testing.T) {
 		moved(w)
 		w.psp.set(nil)
 		w.resolve(1)
-		want(t, w.cancel(), http.StatusCreated, "") // the rejections were not stored
+		want(t, w.refundAll(), http.StatusCreated, "") // the rejections were not stored
 	})
 	t.Run("FAILED", func(t *testing.T) {
 		t.Parallel()
@@ -64,11 +64,6 @@ func TestRefund_PathEncodingDoesNotChangeID(t *testing.T) {
 	wantSame(t, refund(spelled, "/refunds"), first)
 	want(t, refund(spelled, "/refunds/resolve"), http.StatusOK, "")
 	w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
-	w = paid(t)
-	first = w.cancel()
-	want(t, first, http.StatusCreated, "")
-	wantSame(t, refund(spelled, "/cancel"), first)
-	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 }
 
 func TestRefund_RequiresAuthorization(t *testing.T) {
@@ -108,7 +103,6 @@ func TestRefund_RejectsInvalidRequests(t *testing.T) {
 		retryproof.CodeKeyMissing)
 	want(t, w.send(request{path: refundsPath() + "?dry=1", key: keyRa, body: `{"amount":1000}`}),
 		http.StatusBadRequest, retryproof.CodeInvalid)
-	want(t, w.send(request{path: cancelPath() + "?dry=1", body: " "}), http.StatusBadRequest, retryproof.CodeInvalid)
 	want(t, w.refund(keyRa, 3001), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 	w.wantRefunds(0, map[retryproof.State]int64{})
 	if got := w.psp.count("refund"); got != 0 {

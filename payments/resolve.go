@@ -82,8 +82,7 @@ func (s *System) resolvePayment(r *http.Request) (any, error) {
 }
 
 // resolveRefund serves POST /payments/{id}/refunds/resolve, which returns the refund made with an
-// idempotency key, or voids the key if it was never used. A cancellation has no such endpoint,
-// because it has no key; the client retries it instead.
+// idempotency key, or voids the key if it was never used.
 func (s *System) resolveRefund(r *http.Request) (any, error) {
 	p, who, err := s.authorizedPayment(r)
 	if err != nil {

@@ -254,7 +254,7 @@ func TestResolveRefund_ReturnsRefundOrVoidsKey(t *testing.T) {
 func TestResolve_ShowsRefundedAmount(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
-	want(t, w.cancel(), http.StatusCreated, "")
+	want(t, w.refundAll(), http.StatusCreated, "")
 	got := w.send(request{path: "/payments/resolve", key: keyK1, body: "{}"})
 	want(t, got, http.StatusOK, "")
 	if !strings.Contains(got.body, `"refunded":3000`) {
@@ -263,7 +263,7 @@ func TestResolve_ShowsRefundedAmount(t *testing.T) {
 
 	over := w.refund(keyRa, 1)
 	want(t, over, http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
-	if !strings.Contains(over.body, "partial refund") {
+	if !strings.Contains(over.body, "not yet refunded") {
 		t.Errorf("got %s, want a hint", over.body)
 	}
 }

@@ -111,7 +111,7 @@ func TestRestore_FlagsOnlyOrdersThatWerePaidTwice(t *testing.T) {
 		restore := w.backUp()
 		want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 		if refund {
-			want(t, w.send(cancelK1), http.StatusCreated, "")
+			want(t, w.refundAll(), http.StatusCreated, "")
 		}
 		w.clock.Advance(time.Minute)
 		want(t, w.send(request{key: keyK2}), http.StatusCreated, "")

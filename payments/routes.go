@@ -13,9 +13,6 @@ import (
 func (s *System) routes() http.Handler {
 	paymentScope := idempotency.WithEndpoint(func(*http.Request) string { return endpointPayments })
 	refundScope := idempotency.WithEndpoint(refundEndpoint)
-	cancelKey := idempotency.WithKey(func(*http.Request, []byte) (string, error) { return keyOfCancel, nil })
-
-	fullRefund := s.refunds.serve(s.refunder, s.decodeRefund, refundScope, cancelKey)
 
 	m := http.NewServeMux()
 	for pattern, serve := range map[string]http.Handler{ // order: irrelevant to the mux
@@ -24,7 +21,7 @@ func (s *System) routes() http.Handler {
 		"POST /webhooks/psp":                  endpoint(s.webhook),
 		"POST /payments/resolve":              endpoint(s.resolvePayment),
 		"POST /payments/{id}/refunds":         s.refunds.serve(s.refunder, s.decodeRefund, refundScope),
-		"POST /payments/{id}/cancel":          s.serveCancel(fullRefund),
+		"POST /payments/{id}/cancel":          endpoint(s.cancelPayment),
 		"POST /payments/{id}/refunds/resolve": endpoint(s.resolveRefund),
 		"GET /payments/{id}/refunds":          endpoint(s.showRefunds),
 		"GET /payments/{id}":                  endpoint(s.showPayment),

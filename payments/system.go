@@ -45,11 +45,10 @@ type System struct {
 	external       externalJob
 	cachedKey      atomic.Pointer[backupKey]
 	lastDelivery   atomic.Pointer[deliveryTimes]
-	cancelCursor   atomic.Pointer[retryproof.ID] // the payment ID after which the scan of pending cancellations resumes
-	recountedAt    time.Time                     // when this process last looked for daily totals to verify
-	unauthorizedAt atomic.Int64                  // when an authentication failure was last logged, in Unix nanoseconds
-	largeWebhooks  atomic.Int32                  // how many large webhook bodies (over smallWebhookBytes) are being read now
-	replayedUntil  atomic.Int64                  // how far ReplayOnce has checked for lost events, in Unix microseconds
+	recountedAt    time.Time    // when this process last looked for daily totals to verify
+	unauthorizedAt atomic.Int64 // when an authentication failure was last logged, in Unix nanoseconds
+	largeWebhooks  atomic.Int32 // how many large webhook bodies (over smallWebhookBytes) are being read now
+	replayedUntil  atomic.Int64 // how far ReplayOnce has checked for lost events, in Unix microseconds
 }
 
 // New returns a System. It performs no I/O. The error lists every missing dependency and invalid
@@ -124,7 +123,6 @@ func (s *System) subscribe() error {
 func (s *System) addTasks() error {
 	tasks := []retryproof.Task{
 		{Name: "notify", RunOnce: s.NotifyOnce, Interval: 2 * time.Second},
-		{Name: "recover:cancellations", RunOnce: s.finishCancellations, Interval: s.config.ResolveEvery},
 		{Name: "backpressure", RunOnce: s.checkPressure, Interval: time.Second},
 		{Name: "totals", RunOnce: s.pacedTotals, Interval: s.config.TotalsEvery},
 		{Name: "hops", RunOnce: s.flushHops, Interval: 500 * time.Millisecond},
@@ -202,7 +200,7 @@ func (s *System) RelayOnce(ctx context.Context, relay int) (int, error) {
 // credits or debits the merchants accordingly.
 func (s *System) WorkOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "consume:") }
 
-// ResolveOnce tries to finish one batch each of the payments, refunds and cancellations that were
+// ResolveOnce tries to finish one batch each of the payments and refunds that were
 // interrupted or have an unknown outcome. It returns how many it finished.
 func (s *System) ResolveOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "recover:") }
 

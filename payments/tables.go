@@ -45,6 +45,9 @@ type Payment struct {
 	DeclineCode string
 	// ClientSecret is set while the buyer can complete a 3-D Secure challenge. Do not log it.
 	ClientSecret string
+	// CancelRequested reports that the payment was canceled before its outcome was known. It can still
+	// succeed if the charge was already under way.
+	CancelRequested bool
 	// Refunded is the amount that is refunded or reserved for refunds whose outcome is still open. It
 	// includes refunds made directly at the card processor, but not those that the bank returned. It
 	// can exceed Amount only through an [Adjustment], which records a change made at the processor.
@@ -138,6 +141,7 @@ func paymentColumns(p *Payment, c *store.Columns) {
 	store.Text(c, "psp_charge", &p.ChargeID)
 	store.Text(c, "decline_code", &p.DeclineCode)
 	store.Text(c, "client_secret", &p.ClientSecret)
+	c.Bool("cancel_requested", &p.CancelRequested)
 	store.Int(c, "refunded", &p.Refunded)
 	store.Int(c, "disputed", &p.Disputed)
 	c.Time("updated_at", &p.UpdatedAt)
@@ -175,7 +179,7 @@ func serviceTables() []*store.Schema {
 		[]*store.Schema{PaymentsTable.Schema, RefundsTable.Schema, hopCounts.Schema, recounts.Schema, zones.Schema},
 		[]*store.Schema{paidOrders.Schema, liveOrders.Schema},
 		[]*store.Schema{comparisons.Schema, missingRecords.Schema, dailyRuns.Schema},
-		[]*store.Schema{adjustments.Schema, cancellations.Schema},
+		[]*store.Schema{adjustments.Schema},
 		ledger.Tables(),
 		notify.Tables(),
 		delivery.Tables(),

@@ -52,23 +52,6 @@ func TestCancel_DuringARejectedCallKeepsTheKey(t *testing.T) {
 	w.wantCharges(0)
 }
 
-func TestCancel_WhoseRefundFailsOpensAConflict(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(sale("a", "42", "pm_1")), http.StatusAccepted, "")
-	want(t, w.send(cancelSale("a")), http.StatusAccepted, "")
-	w.refundSaleInDashboard("a", 500)
-
-	w.recoverFor(time.Minute) // before the dashboard refund's webhook
-	w.postWebhooks()
-	w.recoverFor(time.Minute)
-	w.wantProcessorBalance(2500)
-	if stats, err := w.system.Client().Stats(t.Context()); stats.Conflicts != 1 {
-		t.Errorf("got %+v, %v; want one conflict", stats, err)
-	}
-}
-
 // editedEvent returns a new event made from the pending one of the given type.
 func (w *world) editedEvent(from, to string, edit func(object map[string]any)) []byte {
 	w.t.Helper()

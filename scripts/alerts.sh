@@ -75,7 +75,8 @@ sleep 7; check_panels stat # healthy panels must show 0 rather than no data
 
 fault psp '[{"operation":"refund","do":"lose_request"}]' # gives the refund recovery panel data
 operator dead-letters | awk '$1 == "conflict" { print $2 }' | while read -r duplicate; do
-  curl -sS -o /dev/null -X POST "$url/payments/$duplicate/cancel" -H 'Authorization: Bearer demo-operator'
+  curl -sS -o /dev/null "$url/payments/$duplicate/refunds" -H 'Authorization: Bearer demo-operator' \
+    -H 'Idempotency-Key: duplicate' -d '{"amount":3000}'
   operator redrive conflict "$duplicate" >/dev/null
 done
 alert resolved RetryproofDeadLetters true

@@ -36,7 +36,7 @@ func (a *auditor) inProgress(t *transfer) bool {
 	case retryproof.StateUnknown:
 		return a.w.hasOperator || !a.unprovable(t) || !t.has(engine.EvidenceAlert)
 	case retryproof.StateSucceeded:
-		return t.credits == 0 || t.cancelPending && a.owesRefund(t)
+		return t.credits == 0
 	}
 	return false
 }
@@ -65,7 +65,6 @@ func (a *auditor) unprovable(t *transfer) bool {
 func (a *auditor) checkFinal() {
 	for _, t := range a.transfers {
 		a.checkTransfer(t)
-		a.checkCanceled(t)
 	}
 	a.checkLedger()
 

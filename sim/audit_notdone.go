@@ -30,14 +30,11 @@ type requestHistory struct {
 // requested returns the ID of the payment or refund that the HTTP request m would create, or "" for
 // any other request.
 func requested(m Message) string {
-	id, _, _ := strings.Cut(strings.TrimPrefix(m.Path, "/payments/"), "/")
 	switch {
 	case m.Method != "":
 		return ""
 	case m.Path == "/payments":
 		return string(derivedID(m.Token, m.Key))
-	case strings.HasSuffix(m.Path, "/cancel"):
-		return id + ":cancel"
 	case strings.HasSuffix(m.Path, "/refunds"):
 		scope := retryproof.Scope{Endpoint: m.Path[1:], Caller: m.Token, Key: retryproof.Key(m.Key)}
 		return string(retryproof.DeriveScoped("ref", scope))

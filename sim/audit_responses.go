@@ -27,8 +27,12 @@ func (a *auditor) responded(m Message, r Reply) {
 		a.checkPaymentResponse(m, r)
 	case m.Path == "/payments/resolve" && (r.Status == http.StatusOK || r.Status == http.StatusAccepted):
 		a.checkPaymentResponse(m, r)
-	case strings.HasSuffix(m.Path, "/refunds"), strings.HasSuffix(m.Path, "/cancel"):
+	case strings.HasSuffix(m.Path, "/refunds"):
 		a.checkRefundResponse(m, r)
+	case strings.HasSuffix(m.Path, "/cancel") && r.Status == http.StatusOK:
+		t := a.transfer(strings.TrimSuffix(strings.TrimPrefix(m.Path, "/payments/"), "/cancel"))
+		t.reportedVoid = true // like a void, a completed cancellation promises that there is no charge
+		a.checkVoid(t)
 	}
 }
 

@@ -47,9 +47,6 @@ func (a *auditor) mirror(key store.Key, row store.Row) {
 		}
 	case refundsTable:
 		a.refund(id, Column(table, row, "payment_id").Text)
-	case cancellationsTable:
-		a.transfer(id).cancelPending = row != nil
-		a.w.wakeRole("resolver")
 	case evidenceTable:
 		if row != nil {
 			t := a.transfer(Column(table, row, "operation_id").Text)
@@ -86,8 +83,7 @@ func (a *auditor) transitioned(by *Process, row *store.Access) {
 	t := a.transfer(row.Key.At[0].Text)
 	if t.state.Final() && t.settledAs == "" && row.Old != nil {
 		byCaller := Column(operationsTable, row.New, "changed_by") == Column(operationsTable, row.Old, "ran_by")
-		// Recovery is the caller of the refund that an early cancellation requires.
-		t.needsEvidence = !byCaller || roleOf(by.Name) != "api" && !strings.HasSuffix(t.id, ":cancel")
+		t.needsEvidence = !byCaller || roleOf(by.Name) != "api"
 	}
 	a.becomes(t, t.state)
 }
@@ -130,13 +126,13 @@ func (a *auditor) failover(after time.Duration) {
 		if t.creditedAt > after {
 			t.credits, t.credited = 0, 0
 		}
-		t.state, t.evidence, t.markedSent, t.cancelPending = "", nil, false, false
+		t.state, t.evidence, t.markedSent = "", nil, false
 	}
 
 	clear(a.alreadyNotified)
 	a.unfinished, a.w.backlog = nil, backlog{}
 	for _, table := range []*store.Schema{
-		operationsTable, evidenceTable, outboxTable, slotsTable, notificationsTable, cancellationsTable,
+		operationsTable, evidenceTable, outboxTable, slotsTable, notificationsTable,
 	} {
 		rows, err := a.w.home.List(background, store.List{Table: table, Limit: math.MaxInt})
 		must(err)

@@ -48,13 +48,14 @@ func TestAuditor_DetectsViolations(t *testing.T) {
 		"final state replaced":  {ViolationContradictory, []step{commit("VOID"), commit("SUCCEEDED")}},
 		"final state reopened":  {ViolationContradictory, []step{commit("SUCCEEDED"), commit("UNKNOWN")}},
 		"charge without row":    {ViolationLostEffect, []step{charge, (*auditor).checkFinal}},
-		"refund never executed": {ViolationLostEffect, []step{respond("/cancel", "", 201, refund)}},
+		"refund never executed": {ViolationLostEffect, []step{respond("/refunds", "", 201, refund)}},
+		"charge after cancel":   {ViolationVoidedRan, []step{respond("/cancel", "", 200, "{}"), charge}},
 		"wrong refund amount":   {ViolationWrongAmount, []step{respond("/refunds", `{"amount":1}`, 201, refund)}},
 		"double debit":          {ViolationDoubleCredit, []step{postRefund(-1000), postRefund(-1000)}},
 		"refund credited":       {ViolationWrongAmount, []step{postRefund(1000)}},
 		"event before commit":   {ViolationContradictory, []step{publish}},
 		"valid refund rejected": {ViolationContradictory, []step{
-			commit("SUCCEEDED"), respond("/cancel", "", 409, `{"code":"state-changed"}`),
+			commit("SUCCEEDED"), respond("/refunds", "", 409, `{"code":"state-changed"}`),
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {

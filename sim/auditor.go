@@ -82,11 +82,8 @@ type transfer struct {
 	creditedAt time.Duration
 	markedSent bool // the database records the push notification as sent
 
-	cancelPending bool // the database holds a request to cancel the payment
-
 	// The fields in this group record what HTTP responses, queue messages and push notifications have
 	// reported about the payment or refund.
-	cancelAccepted    bool
 	published, pushes int
 	reportedVoid      bool
 }
@@ -181,7 +178,7 @@ func (a *auditor) transfer(id string) *transfer {
 	id, _, _ = strings.Cut(id, ":FAILED")
 	t := a.byID[id]
 	if t == nil {
-		t = &transfer{id: id, isRefund: strings.HasPrefix(id, "ref_") || strings.HasSuffix(id, ":cancel")}
+		t = &transfer{id: id, isRefund: strings.HasPrefix(id, "ref_")}
 		a.byID[id] = t
 		a.transfers = append(a.transfers, t)
 	}

@@ -10,7 +10,7 @@ type Refunding int
 
 // The refund behaviors that a simulated buyer can have.
 const (
-	// RefundAll makes a buyer cancel the payment, which refunds it in full.
+	// RefundAll makes a buyer request a full refund.
 	RefundAll Refunding = iota + 1
 	// RefundPart makes a buyer request one partial refund.
 	RefundPart
@@ -34,7 +34,7 @@ func (b *Buyer) refundRequests(i *Intent) []Message {
 	amount := i.Amount
 	switch b.Refunds {
 	case RefundAll:
-		return []Message{{Path: "/payments/" + i.PaymentID + "/cancel"}}
+		return []Message{part(0, amount)}
 	case RefundPart:
 		return []Message{part(0, amount/3)}
 	case RefundParts:

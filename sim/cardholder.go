@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
@@ -62,7 +60,7 @@ func (b *Buyer) whileUnresolved(w *World, p *Process, i *Intent, r Reply) {
 		cancel := Message{Label: i.Name + " cancel", Path: "/payments/" + body.ID + "/cancel", Token: b.Name}
 		if r, ok := w.Exchange(p, cancel, b.Timeout); ok && r.Status == http.StatusAccepted {
 			w.counts.EarlyCancels++
-			w.audit.transfer(body.ID).cancelAccepted, i.CancelsEarly = true, false
+			i.CancelsEarly = false
 		}
 	}
 }
@@ -209,21 +207,6 @@ func (w *World) checkBalances() {
 			w.audit.violate(ViolationLostEffect, "merchant %s has balance %d in the ledger but %d at the payment processor",
 				merchant, got, want[merchant])
 		}
-	}
-}
-
-// owesRefund reports whether payment t succeeded and the refund that canceling it requires is
-// absent or still PENDING.
-func (a *auditor) owesRefund(t *transfer) bool {
-	refund := a.byID[t.id+":cancel"]
-	return t.state == retryproof.StateSucceeded && (refund == nil || !refund.state.Final() && refund.state != retryproof.StateUnknown)
-}
-
-// checkCanceled checks that a payment whose cancellation was accepted is refunded if it was
-// charged. The check is skipped after a failover, which can lose the cancellation.
-func (a *auditor) checkCanceled(t *transfer) {
-	if t.cancelAccepted && a.owesRefund(t) && !t.has(engine.EvidenceConflict) && !a.w.homeFailed {
-		a.violate(ViolationLostEffect, "payment %s was canceled, but the buyer was charged and not refunded", t.id)
 	}
 }
 

@@ -125,11 +125,6 @@ func (w *World) due(n *Node) (time.Duration, bool) {
 				consider(t.due)
 			}
 		}
-		for _, t := range w.audit.transfers {
-			if t.cancelPending && w.audit.owesRefund(t) {
-				consider(time.Time{})
-			}
-		}
 	case "notifier":
 		for _, notification := range w.backlog.notifications {
 			consider(notification.at)

@@ -19,7 +19,6 @@ var (
 	inboxTable         = tableNamed("inbox")
 	paymentsTable      = tableNamed("payments")
 	refundsTable       = tableNamed("refunds")
-	cancellationsTable = tableNamed("cancellations")
 	postingsTable      = tableNamed("postings")
 	changesTable       = tableNamed("ledger_changes")
 	notificationsTable = tableNamed("notifications")

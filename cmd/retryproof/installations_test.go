@@ -226,8 +226,8 @@ func TestInstallations_ShareProviderAndQueue(t *testing.T) {
 		if got := m.phones.Totals().Shown; got != 2 {
 			t.Errorf("got %d notifications, want both", got)
 		}
-		if code, body := a.request(http.MethodPost, path+"/cancel", "u1", ""); code != http.StatusCreated {
-			t.Errorf("cancel: got %d %s, want 201", code, body)
+		if code, body := a.request(http.MethodPost, path+"/refunds", "u1", `{"amount":3000}`); code != http.StatusCreated {
+			t.Errorf("refund: got %d %s, want 201", code, body)
 		}
 
 		a.want(path, "u1", `"refunded":3000`)

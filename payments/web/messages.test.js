@@ -47,9 +47,9 @@ test('every status check outcome has a message', () => {
 });
 
 test('every refund outcome has a distinct message that does not mention keys', () => {
-  const entry = { url: 'https://shop.example/payments/pay_7/cancel' };
+  const entry = { url: 'https://shop.example/payments/pay_7/refunds' };
   assert.ok(isRefund(entry) && !isRefund({ url: 'https://shop.example/payments' }) && !isRefund({}));
-  assert.equal(paymentOf({ ...entry, response: { body: { id: 'pay_7:cancel' } } }), 'pay_7');
+  assert.equal(paymentOf({ ...entry, response: { body: { id: 'ref_1' } } }), 'pay_7');
   const lines = [['done'], ['declined'], ['rejected'], ['pending', 'timeout'], ['pending', 'offline'], ['pending', 'in-progress'], ['pending', 'status 202', 202]]
     .map(([outcome, reason, status]) => describe({ outcome, reason, status, entry, body: { amount: 3000 } }));
   assert.equal(new Set(lines).size, lines.length);

@@ -113,7 +113,7 @@ func refundSteps(p Params) []step {
 		}
 	}
 	steps = append(steps, loseResponses(sim.OpPSPRefund), loseResponses(sim.OpPSPFindRefunds),
-		step{at: p.CancelAt, do: doCancel, node: "api-1", tag: "C1"})
+		step{at: p.CancelAt, do: doRefund, node: "api-1", tag: "C1"})
 	for i, t := range recoveryTimes(p) {
 		steps = append(steps,
 			step{at: t, do: doResolve, node: "resolver", tag: fmt.Sprintf("recovery %d", i+1)})
@@ -142,13 +142,13 @@ func refundConstraints(p Params) []constraint {
 		{
 			2*p.Network+2*p.PSPLatency < min(p.WebhookAt, p.CancelAt),
 			"2·network + 2·psp_latency < min(webhook_at, cancel_at): the request must settle " +
-				"the payment before it is cancelled",
+				"the payment before it is refunded",
 		},
 		{
 			max(p.RelayAt, p.Network+2*p.PSPLatency+stepGap)+stepGap < p.CancelAt &&
 				p.WorkAt < p.CancelAt,
 			"max(relay_at + 0.45, work_at) < cancel_at: " +
-				"the merchant must be credited before the payment is cancelled",
+				"the merchant must be credited before the payment is refunded",
 		},
 		{
 			p.RecoveryInterval > recoveryTimeout+pause,

@@ -81,17 +81,21 @@ func (n *names) show(text string) string {
 	return text
 }
 
+func (n Name) isPayment() bool {
+	return strings.HasPrefix(n.ID, "pay_") && strings.HasPrefix(n.Name, "pay_")
+}
+
 // list returns all display names with their IDs: keys first, then payments, then the rest.
 func (n *names) list() []Name {
 	out := []Name{}
 	for _, k := range n.known {
-		if strings.HasPrefix(k.Name, "pay_") {
+		if k.isPayment() {
 			out = append(out, k, Name{k.Name + ":charge", k.ID + ":charge"})
 		}
 	}
 
 	for _, k := range n.known {
-		if !strings.HasPrefix(k.Name, "pay_") {
+		if !k.isPayment() {
 			out = append(out, k)
 		}
 	}

@@ -160,7 +160,7 @@ func (p *Params) branchFields() []field {
 		{"row_after", "0.02", chosen, seconds(&p.RowAfter),
 			"delay between the first request claiming its key and inserting its payment row (branch D-race)"},
 		{"cancel_at", "20", chosen, seconds(&p.CancelAt),
-			"when the buyer cancels the payment (branch refund)"},
+			"when the buyer requests the refund (branch refund)"},
 		{"ask_every", "60", chosen, seconds(&p.RecoveryInterval),
 			"interval between retries of a refund whose outcome is unknown (branch refund)"},
 		{"retry_budget", "3", chosen, count(&p.RetryBudget, 1),

@@ -18,7 +18,7 @@ import (
 
 // isRequest reports whether the step sends an API request.
 func (s step) isRequest() bool {
-	return slices.Contains([]action{doPay, doDuplicate, doGet, doVoid, doLastAction, doCancel}, s.do)
+	return slices.Contains([]action{doPay, doDuplicate, doGet, doVoid, doLastAction, doRefund}, s.do)
 }
 
 // message returns the step's HTTP request and its description for the timeline.
@@ -37,9 +37,13 @@ func (st *stage) message(s step) (sim.Message, string) {
 	case doLastAction:
 		m.Method, m.Path = http.MethodGet, "/devices/"+device+"/last-action"
 		return m, "looks up its last action first: GET " + m.Path
-	case doCancel:
-		m.Path = "/payments/" + string(id) + "/cancel"
-		return m, "cancels the payment: POST /payments/" + st.names.payment(string(id)) + "/cancel"
+	case doRefund:
+		m.Path, m.Key = "/payments/"+string(id)+"/refunds", "cancel"
+		m.Body = fmt.Appendf(nil, `{"amount":%d}`, st.p.Amount)
+		scope := retryproof.Scope{Endpoint: m.Path[1:], Caller: buyer, Key: retryproof.Key(m.Key)}
+		paid := st.names.payment(string(id))
+		st.names.register(paid+":"+m.Key, string(retryproof.DeriveScoped("ref", scope)))
+		return m, "cancels the order with a full refund: POST /payments/" + paid + "/refunds"
 	}
 
 	m.Key, m.Body = string(s.key), []byte(s.body)

@@ -88,7 +88,7 @@ const (
 	doGet                      // the phone reads the payment's status
 	doVoid                     // the phone checks its idempotency key, blocking it if still unused
 	doLastAction               // the phone looks up the last payment that it sent
-	doCancel                   // the phone cancels the payment
+	doRefund                   // the phone requests a full refund
 	doReconcile                // the ledger is reconciled with the provider's records
 	doResolve                  // recovery of unknown outcomes runs once
 	doRelay                    // the relay publishes one batch

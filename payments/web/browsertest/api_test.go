@@ -23,7 +23,7 @@ type fakeAPI struct {
 	changed      chan struct{} // closed and replaced on every change
 	sends        []sent
 	statusChecks []sent // status checks
-	cancels      []sent
+	refundsSent  []sent
 	payments     map[string]*payment // by caller and key
 	order        []*payment
 	held         chan struct{} // if non-nil, charges block until it is closed
@@ -57,7 +57,7 @@ func newAPI(t *testing.T) *fakeAPI {
 	mux.HandleFunc("POST /phone/faults", a.serveFaults)
 	mux.HandleFunc("POST /payments", a.pay)
 	mux.HandleFunc("POST /payments/resolve", a.resolve)
-	mux.HandleFunc("POST /payments/{id}/cancel", a.cancel)
+	mux.HandleFunc("POST /payments/{id}/refunds", a.refund)
 	mux.HandleFunc("GET /payments/{id}/refunds", a.refunds)
 	mux.HandleFunc("GET /payments/{id}", a.read)
 	mux.HandleFunc("GET /payments/{id}/hops", a.hops)

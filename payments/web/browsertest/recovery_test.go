@@ -37,8 +37,8 @@ func (a *fakeAPI) resolve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// cancel refunds the full payment idempotently.
-func (a *fakeAPI) cancel(w http.ResponseWriter, r *http.Request) {
+// refund refunds the full payment idempotently.
+func (a *fakeAPI) refund(w http.ResponseWriter, r *http.Request) {
 	found, ok := a.find(w, r)
 	if !ok {
 		return
@@ -46,7 +46,7 @@ func (a *fakeAPI) cancel(w http.ResponseWriter, r *http.Request) {
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.cancels = append(a.cancels, sent{key: r.Header.Get("Idempotency-Key"), caller: found.caller})
+	a.refundsSent = append(a.refundsSent, sent{key: r.Header.Get("Idempotency-Key"), caller: found.caller})
 	a.notify()
 	for _, p := range a.order {
 		if p.id != found.id {
@@ -83,7 +83,7 @@ func refundOf(p *payment, pending bool) map[string]any {
 	if pending {
 		state = "PROCESSING"
 	}
-	return map[string]any{"id": p.id + ":cancel", "payment_id": p.id, "state": state, "amount": p.refunded, "currency": "USD"}
+	return map[string]any{"id": "ref_" + p.id, "payment_id": p.id, "state": state, "amount": p.refunded, "currency": "USD"}
 }
 
 // count returns the length of one of the request logs.
@@ -224,7 +224,7 @@ func TestRefund_LostResponseRefundsOnce(t *testing.T) {
 	}
 
 	api.mu.Lock()
-	sameKey(t, api.cancels, 2)
+	sameKey(t, api.refundsSent, 2)
 	api.mu.Unlock()
 	p.screenshot("refunded")
 }

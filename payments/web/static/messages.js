@@ -10,14 +10,14 @@ export function bodyOf(entry) {
   try { return JSON.parse(entry.body) ?? {}; } catch { return {}; }
 }
 
-const CANCEL = /\/payments\/([^/?#]+)\/cancel$/;
+const REFUNDS = /\/payments\/([^/?#]+)\/refunds$/;
 
 /** Reports whether an entry is a refund request. */
-export function isRefund(entry) { return CANCEL.test(entry.url ?? ''); }
+export function isRefund(entry) { return REFUNDS.test(entry.url ?? ''); }
 
 /** Returns the ID of the payment that an entry created or refunds, if known. */
 export function paymentOf(entry) {
-  if (isRefund(entry)) return decodeURIComponent(CANCEL.exec(entry.url)[1]);
+  if (isRefund(entry)) return decodeURIComponent(REFUNDS.exec(entry.url)[1]);
   const id = entry.response?.body?.id ?? entry.response?.body?.payment_id;
   if (typeof id === 'string') return id;
   const m = /\/payments\/([^/?#]+)$/.exec(entry.location ?? '');

@@ -223,14 +223,15 @@ async function checkStatus() {
   await whileBusy('check', async () => describeResolved(await client.resolve(of.key, attempts())));
 }
 
-// Refunds the full payment. The server deduplicates cancellations by payment ID.
+// Refunds the full payment.
 async function refund() {
   const of = currentEntry();
   const id = of && paymentOf(of);
   if (of?.state !== 'done' || !id || busy('refund')) return;
   setStatus('The refund is in the journal. Sending…');
   await whileBusy('refund', async () => describe(await client.send({
-    caller: of.caller, intent: `refund order ${bodyOf(of).order_id}`, url: `/payments/${encodeURIComponent(id)}/cancel`,
+    caller: of.caller, intent: `refund order ${bodyOf(of).order_id}`, url: `/payments/${encodeURIComponent(id)}/refunds`,
+    body: { amount: bodyOf(of).amount },
   }, attempts())));
 }
 
@@ -298,8 +299,8 @@ async function refreshPayment() {
   // Polling found a final state. Retry once so that the journal records the replayed response.
   const retry = (key) => report(async () => describe(await client.retry(key, { maxAttempts: 1 })));
   if (FINAL.has(payment.state) && entry?.state === 'pending' && paymentOf(entry)) await retry(watched.key);
-  const cancelled = refunds.find((r) => r.id === `${watched.id}:cancel`);
-  if (FINAL.has(cancelled?.state) && back?.state === 'pending' && back.response?.status === 202) await retry(back.key);
+  const refunded = refunds.find((r) => r.id === back?.response?.body?.id);
+  if (FINAL.has(refunded?.state) && back?.state === 'pending' && back.response?.status === 202) await retry(back.key);
 }
 
 async function poll() {
