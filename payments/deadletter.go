@@ -54,8 +54,8 @@ func (s *System) listDeadLetters(r *http.Request, _ string) (any, error) {
 		list = append(list, each(page, s.bodyOfDeadLetter)...)
 	}
 
-	if s.shops.client != nil {
-		page, err := s.shops.client.DeadLetters(r.Context(), "", nil, maxDeadLetters)
+	if s.shops != nil {
+		page, err := s.shops.DeadLetters(r.Context(), "", nil, maxDeadLetters)
 		if err != nil {
 			return nil, err
 		}
@@ -111,10 +111,10 @@ func (s *System) redrive(r *http.Request, operator string) (any, error) {
 	case deadOutbox:
 		err = s.client.Redrive(ctx, "", id)
 	case deadWebhook:
-		if s.shops.client == nil {
+		if s.shops == nil {
 			return nil, notFound("cannot redrive the webhook: this server has no merchant webhook endpoints")
 		}
-		err = s.shops.client.Redrive(ctx, "", id)
+		err = s.shops.Redrive(ctx, "", id)
 	case deadInbox:
 		err = s.redriveMessage(ctx, id)
 	case deadProcessor, deadConflict:

@@ -1,16 +1,13 @@
 package payments
 
-import (
-	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/patterns/notify"
-)
+import "github.com/retryproof/retryproof"
 
 // observer turns each [retryproof.Observation], such as a replayed request or a sent event, into
 // metrics and into the per-payment counters of GET /payments/{id}/hops.
 type observer struct{ *System }
 
-// Observe implements [retryproof.Observer]: it counts an operation, outbox or inbox event in the
-// metrics and in its payment's diagnostic counters.
+// Observe implements [retryproof.Observer]: it counts o in the metrics and in its payment's
+// diagnostic counters.
 func (s observer) Observe(o retryproof.Observation) {
 	switch o.Component {
 	case "operation":
@@ -25,11 +22,16 @@ func (s observer) Observe(o retryproof.Observation) {
 			s.countHop(paymentOf(o.ID), hopQueue, "deliveries")
 			s.countHop(paymentOf(o.ID), hopWorker, workerCounters[o.Event])
 		}
+	case "notify":
+		s.deps.Metrics.Add("retryproof_notifications_total", 1, "result", o.Event)
+		s.countHop(paymentOf(o.ID), hopPush, sendCounters[o.Event])
+	case "webhook":
+		s.deps.Metrics.Add("retryproof_shop_webhooks_total", 1, "result", o.Event)
 	}
 }
 
-// These tables translate the event names of a [retryproof.Observation] or of the push notifier,
-// such as "replay", into the names of the per-payment counters shown by GET /payments/{id}/hops.
+// These tables translate the event names of a [retryproof.Observation], such as "replay",
+// into the names of the per-payment counters shown by GET /payments/{id}/hops.
 var (
 	requestCounters = map[string]struct{ hop, counter string }{
 		"first":       {hopAPI, "first requests"},
@@ -73,14 +75,6 @@ func (s *System) observeOperation(o retryproof.Observation) {
 		s.deps.Metrics.Add(requests, 1, "result", o.Event)
 		c := requestCounters[o.Event]
 		s.countHop(payment, c.hop, c.counter)
-	}
-}
-
-func (s *System) observeNotification(event string, n notify.Record) {
-	s.deps.Metrics.Add("retryproof_notifications_total", 1, "result", event)
-	s.countHop(paymentOf(n.EventID), hopPush, sendCounters[event])
-	if event == "rejected" {
-		s.deps.Logger.Warn("push notification failed permanently; the reason is stored with the notification in the database", "event", n.EventID)
 	}
 }
 

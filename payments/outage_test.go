@@ -316,10 +316,14 @@ func TestPrune_KeepsNotificationsOfOtherServices(t *testing.T) {
 
 	ctx, records := t.Context(), notify.In(w.deps.DB)
 	other := notify.Key{EventID: "e1", Channel: "orders.email"}
-	if err := records.Add(ctx, w.clock.Now(), notify.Record{Key: other}); err != nil {
+	if err := records.Add(ctx, w.clock.Now(), notify.Record{Key: other, To: "u2", Title: "Shipped"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := records.MarkSent(ctx, other, w.clock.Now()); err != nil {
+	notifier, err := notify.New(w.system.Client(), other.Channel, w.deps.Push, notify.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := notifier.Finish(ctx, other); err != nil {
 		t.Fatal(err)
 	}
 

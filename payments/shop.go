@@ -3,17 +3,11 @@ package payments
 import (
 	"context"
 	"fmt"
-	"sync"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/store"
 )
-
-// WebhookService is the service name of the outbox that holds the webhooks to merchants. It is
-// separate from the outbox of the events for the queue, so that an outage of one destination does
-// not delay the other.
-const WebhookService = "payments-webhooks"
 
 // webhookRefunded is the type of the webhook that reports a refund to a merchant, whether the
 // refund was made through this service or directly at the processor.
@@ -33,38 +27,11 @@ type webhookData struct {
 	Reason       string        `json:"reason,omitempty"`
 }
 
-// shopWebhooks sends webhooks to merchants. Its fields are nil without Deps.Webhook.
-type shopWebhooks struct {
-	client    *retryproof.Client[*store.Tx]
-	publisher *webhook.Publisher
-}
-
 func (s *System) initShopWebhooks() (err error) {
-	if s.deps.Webhook == nil {
-		return nil
+	if s.deps.Webhook != nil {
+		config := webhook.Config{Endpoint: s.shopEndpoint, Transport: s.deps.WebhookTransport}
+		s.shops, err = webhook.New(s.client, config)
 	}
-
-	s.shops.publisher, err = webhook.New(s.deps.DB, webhook.Config{
-		Service:   WebhookService,
-		Endpoint:  s.shopEndpoint,
-		Transport: s.deps.WebhookTransport,
-		Observe:   func(result, _ string) { s.deps.Metrics.Add("retryproof_shop_webhooks_total", 1, "result", result) },
-		Logger:    s.deps.Logger,
-		Clock:     s.deps.Clock,
-		Rand:      s.deps.Rand,
-	})
-	if err != nil {
-		return err
-	}
-
-	s.shops.client, err = retryproof.New(store.Portable(s.deps.DB), retryproof.Config{
-		Service: WebhookService,
-		Queue:   s.shops.publisher,
-		Outbox:  retryproof.OutboxConfig{PollInterval: s.config.RelayEvery, Lease: s.config.RelayLease},
-		Logger:  s.deps.Logger,
-		Clock:   s.deps.Clock,
-		Rand:    s.deps.Rand,
-	})
 	return err
 }
 
@@ -100,7 +67,7 @@ func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType str
 		AdjustmentID: e.AdjustmentID,
 		Reason:       e.Reason,
 	}
-	return s.shops.client.Publish(ctx, tx, retryproof.Event{
+	return s.shops.Publish(ctx, tx, retryproof.Event{
 		ID:    id,
 		Type:  eventType,
 		Group: e.MerchantID,
@@ -110,38 +77,15 @@ func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType str
 	})
 }
 
-// start relays and delivers webhooks in the background until ctx is canceled or stop is called.
-// stop waits for the goroutines to exit.
-func (w shopWebhooks) start(ctx context.Context) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var running sync.WaitGroup //nolint:forbidigo // the simulator never calls start
-	if w.client != nil {
-		running.Go(func() { _ = w.client.Run(ctx) }) // fails only if System.Run is already running
-		running.Go(func() { w.publisher.Run(ctx) })
-	}
-	return func() {
-		cancel()
-		running.Wait()
-	}
-}
-
 // WebhookClient returns the retryproof client whose outbox holds the webhooks to merchants, or nil
 // without Deps.Webhook.
-func (s *System) WebhookClient() *retryproof.Client[*store.Tx] { return s.shops.client }
+func (s *System) WebhookClient() *retryproof.Client[*store.Tx] { return s.shops }
 
 // WebhooksOnce moves one batch of merchant webhooks from the outbox to the delivery queue, and
 // tries to deliver those that are due. It returns the number of delivery attempts.
 func (s *System) WebhooksOnce(ctx context.Context) (int, error) {
-	if s.shops.client == nil {
-		return 0, nil
+	if _, err := s.runTasks(ctx, "webhooks:relay"); err != nil {
+		return 0, err
 	}
-
-	for _, task := range s.shops.client.Tasks() {
-		if task.Name == "relay" {
-			if _, err := task.RunOnce(ctx); err != nil {
-				return 0, err
-			}
-		}
-	}
-	return s.shops.publisher.RunOnce(ctx)
+	return s.runTasks(ctx, "webhooks:deliver")
 }

@@ -31,8 +31,8 @@ type System struct {
 	reader   Reader
 	charges  operation
 	refunds  operation
-	notifier *notify.Notifier
-	shops    shopWebhooks
+	notifier *notify.Notifier              // nil without Deps.Push
+	shops    *retryproof.Client[*store.Tx] // publishes webhooks to merchants; nil without Deps.Webhook
 	totals   *stream.Job[Total, Movement]
 	router   *region.Router      // routes requests to their merchant's home region; nil without Deps.Regions
 	handler  func() http.Handler // returns the HTTP API, which is built on first use
@@ -63,7 +63,10 @@ func New(deps Deps, config Config) (*System, error) {
 	s.limits.declines.size = s.config.MaxDeclines
 	s.limits.merchantDeclines.size = s.config.MaxMerchantDeclines
 	s.limits.voids.size = s.config.MaxVoids
-	if err := errors.Join(s.initClient(), s.initShopWebhooks()); err != nil {
+	if err := s.initClient(); err != nil {
+		return nil, err
+	}
+	if err := errors.Join(s.initNotifier(), s.initShopWebhooks()); err != nil {
 		return nil, err
 	}
 	if err := errors.Join(s.defineCharge(), s.defineRefund(), s.subscribe(), s.initTotals(), s.addTasks()); err != nil {
@@ -106,13 +109,14 @@ func (s *System) initClient() (err error) {
 	return err
 }
 
+func (s *System) initNotifier() (err error) {
+	if s.deps.Push != nil {
+		s.notifier, err = notify.New(s.client, channelPush, s.sender(), notify.Config{Outdated: s.outdated})
+	}
+	return err
+}
+
 func (s *System) subscribe() error {
-	s.notifier = notify.New(notify.In(s.deps.DB), channelPush, s.sender(), notify.Config{
-		Clock:    s.deps.Clock,
-		Rand:     s.deps.Rand,
-		Observe:  s.observeNotification,
-		Outdated: s.outdated,
-	})
 	return s.client.Subscribe(subscriptionCredit, s.handleCredit,
 		retryproof.WithConcurrency(s.config.Workers),
 		retryproof.WithBatchSize(creditBatch),
@@ -122,7 +126,6 @@ func (s *System) subscribe() error {
 
 func (s *System) addTasks() error {
 	tasks := []retryproof.Task{
-		{Name: "notify", RunOnce: s.NotifyOnce, Interval: 2 * time.Second},
 		{Name: "backpressure", RunOnce: s.checkPressure, Interval: time.Second},
 		{Name: "totals", RunOnce: s.pacedTotals, Interval: s.config.TotalsEvery},
 		{Name: "hops", RunOnce: s.flushHops, Interval: 500 * time.Millisecond},
@@ -161,10 +164,7 @@ const flushTimeout = 5 * time.Second
 // saves the buffered per-payment diagnostic counters and the merchants' daily totals. A failure of
 // those two writes loses no money and is only logged.
 func (s *System) Run(ctx context.Context) error {
-	stopNotifier, stopWebhooks := s.notifier.Start(), s.shops.start(ctx)
 	err := s.client.Run(ctx)
-	stopNotifier()
-	stopWebhooks()
 	if err != nil {
 		return err
 	}
@@ -209,12 +209,7 @@ func (s *System) PruneOnce(ctx context.Context) (int, error) { return s.runTasks
 
 // NotifyOnce sends one batch of due push notifications: retries, and those that were recorded but
 // never sent because their queue message was lost.
-func (s *System) NotifyOnce(ctx context.Context) (int, error) {
-	if s.deps.Push == nil {
-		return 0, nil
-	}
-	return s.notifier.RunOnce(ctx)
-}
+func (s *System) NotifyOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "notify:") }
 
 // runTasks runs one step of each background task whose name starts with prefix, and returns the
 // total number of items that they processed.

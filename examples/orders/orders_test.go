@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/examples/orders"
 	"github.com/retryproof/retryproof/examples/orders/internal/testbed"
 	"github.com/retryproof/retryproof/patterns/webhook"
@@ -167,14 +168,16 @@ func TestPartners_WebhooksVerifyWithOfficialLibrary(t *testing.T) {
 	db, err := postgres.New(t.Context(), newPool(t), postgres.Config{Migrate: true, Tables: webhook.Tables()})
 	check(t, err)
 	t.Cleanup(func() { _ = db.Close() })
-	partners, err := orders.NewPartners(db, map[string]webhook.Endpoint{"acme": {URL: receiver.URL, Secrets: secrets}})
+	client, err := retryproof.New(db, retryproof.Config{Service: "orders"})
+	check(t, err)
+	partners, err := orders.NewPartners(client, map[string]webhook.Endpoint{"acme": {URL: receiver.URL, Secrets: secrets}})
 	check(t, err)
 
-	check(t, partners.Transact(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
+	check(t, client.Transact(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
 		return partners.Shipped(ctx, tx, "acme", []byte(tea))
 	}))
 	var running sync.WaitGroup
-	running.Go(func() { _ = partners.Run(t.Context()) })
+	running.Go(func() { _ = client.Run(t.Context()) })
 	t.Cleanup(running.Wait)
 
 	if first, second := <-ids, <-ids; first == "" || first != second {

@@ -46,7 +46,8 @@ func TestRunOnce_CrashDuplicatesOnlyTheCurrentNotification(t *testing.T) {
 		now.Advance(10 * time.Minute)
 		func() {
 			defer func() { _ = recover() }()
-			process := notify.New(notify.In(db), "push", provider, notify.Config{Clock: now, Rand: half{}})
+			client := newClient(t, db, retryproof.Config{Clock: now, Rand: half{}})
+			process := newNotifier(t, client, "push", provider, notify.Config{})
 			for n := 1; n > 0; {
 				n, _ = process.RunOnce(t.Context())
 			}

@@ -28,11 +28,11 @@ const (
 	drainTimeout = 10 * time.Second
 )
 
-// Start makes [Notifier.Submit] and [Notifier.RunOnce] send in the background, up to
+// start makes [Notifier.Submit] and [Notifier.RunOnce] send in the background, up to
 // Config.Concurrency notifications at a time. The returned stop function waits up to 10 seconds for
 // queued notifications and cancels the rest, which stay PENDING. If the notifier is already
-// started, Start and its stop function do nothing.
-func (n *Notifier) Start() (stop func()) {
+// started, start and its stop function do nothing.
+func (n *Notifier) start() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	d := &dispatcher{n: n, ctx: ctx, held: map[Key]bool{}, lanes: map[string]*lane{}}
 	if !n.dispatcher.CompareAndSwap(nil, d) {
@@ -47,18 +47,18 @@ func (n *Notifier) Start() (stop func()) {
 		d.stopped = true
 		d.mu.Unlock()
 
-		grace, release := n.config.Clock.WithTimeout(ctx, drainTimeout)
+		grace, release := n.client.Clock.WithTimeout(ctx, drainTimeout)
 		defer release()
-		context.AfterFunc(grace, cancel) //nolint:forbidigo // the simulator never calls Start
+		context.AfterFunc(grace, cancel) //nolint:forbidigo // the simulator never calls Client.Run
 		d.running.Wait()
 	}
 }
 
 // Submit queues a committed notification and returns without I/O, so a consumer can acknowledge its
-// message immediately. If the process crashes or its queue is full, RunOnce of any notifier on
-// which Start was called picks the notification up 20 seconds after its creation.
+// message immediately. If the process crashes or its queue is full, any running client
+// picks the notification up 20 seconds after its creation.
 //
-// Without [Notifier.Start], as in a Lambda function, Submit is the same as [Notifier.Finish].
+// Outside retryproof.Client.Run, as in a Lambda function, Submit is the same as [Notifier.Finish].
 func (n *Notifier) Submit(ctx context.Context, k Key) error {
 	d := n.dispatcher.Load()
 	if d == nil {
@@ -85,7 +85,7 @@ func (n *Notifier) Submit(ctx context.Context, k Key) error {
 type dispatcher struct {
 	n       *Notifier
 	ctx     context.Context
-	running sync.WaitGroup //nolint:forbidigo // the simulator never calls Start
+	running sync.WaitGroup //nolint:forbidigo // the simulator never calls Client.Run
 
 	mu      sync.Mutex
 	stopped bool
@@ -145,15 +145,15 @@ func (d *dispatcher) loadJobs(jobs []job) {
 		keys[i] = j.Key
 	}
 
-	ctx, cancel := d.n.config.Clock.WithTimeout(d.ctx, storeTimeout)
+	ctx, cancel := d.n.client.Clock.WithTimeout(d.ctx, storeTimeout)
 	defer cancel()
-	records, err := d.n.store.GetMany(ctx, keys)
+	records, err := d.n.records.getMany(ctx, keys)
 
 	for i, j := range jobs {
 		found := err == nil && records[i] != nil
 		untried := found && records[i].State == Pending && records[i].NextAt.IsZero()
 		if found && !untried {
-			d.n.config.Observe("skipped", *records[i])
+			d.n.observe("skipped", j.Key)
 		}
 
 		d.mu.Lock()
@@ -255,13 +255,13 @@ func (d *dispatcher) send(l *lane, j job) {
 }
 
 func (d *dispatcher) attempt(j job) error {
-	if d.n.config.Clock.Now().After(j.startBy) || d.ctx.Err() != nil {
+	if d.n.client.Clock.Now().After(j.startBy) || d.ctx.Err() != nil {
 		return d.ctx.Err()
 	}
 
-	ctx, cancel := d.n.config.Clock.WithTimeout(j.ctx, sendTimeout+2*storeTimeout)
+	ctx, cancel := d.n.client.Clock.WithTimeout(j.ctx, sendTimeout+2*storeTimeout)
 	defer cancel()
-	defer context.AfterFunc(d.ctx, cancel)() //nolint:forbidigo // the simulator never calls Start
+	defer context.AfterFunc(d.ctx, cancel)() //nolint:forbidigo // the simulator never calls Client.Run
 
 	if finished, cause, err := d.n.attempt(ctx, j.Record); !finished {
 		return errors.Join(cause, err)

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
@@ -20,6 +21,7 @@ const latency = 50 * time.Millisecond
 // never responds for the recipient "hangs".
 type background struct {
 	*testing.T
+	db       *memory.Store
 	records  notify.Records
 	notifier *notify.Notifier
 	stop     func()
@@ -32,12 +34,28 @@ func inBackground(t *testing.T, config notify.Config, test func(b *background)) 
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := &background{T: t, records: notify.In(memory.New()), sent: map[string]bool{}}
-		b.notifier = notify.New(b.records, "push", b, config)
-		b.stop = b.notifier.Start()
-		defer b.stop()
+		db := memory.New()
+		b := &background{T: t, db: db, records: notify.In(db), sent: map[string]bool{}}
+		b.notifier, b.stop = b.run(config)
 		test(b)
 	})
+}
+
+// run starts a process. stop returns when its Client.Run has returned.
+func (b *background) run(config notify.Config) (_ *notify.Notifier, stop func()) {
+	client := newClient(b.T, b.db, retryproof.Config{})
+	notifier := newNotifier(b.T, client, "push", b, config)
+
+	ctx, cancel := context.WithCancel(b.Context())
+	var running sync.WaitGroup
+	running.Go(func() { _ = client.Run(ctx) })
+	b.Cleanup(running.Wait)
+	synctest.Wait()
+
+	return notifier, func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 func (b *background) Send(ctx context.Context, n push.Notification) error {
@@ -121,8 +139,7 @@ func TestSubmit_DistinguishesSourcesAndConsumers(t *testing.T) {
 
 func TestRunOnce_TakesOverFromSlowProcessWithoutDuplicates(t *testing.T) {
 	inBackground(t, notify.Config{Concurrency: 1}, func(b *background) {
-		other := notify.New(b.records, "push", b, notify.Config{})
-		defer other.Start()()
+		other, _ := b.run(notify.Config{})
 		for i := range 500 {
 			b.submit(numbered(i), "u1")
 		}

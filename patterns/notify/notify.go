@@ -1,7 +1,11 @@
 // Package notify sends notifications reliably. A notification is stored in the same transaction as
-// the change that it announces, sent after the commit, and then marked as sent. Call
-// [Notifier.Start] once, [Notifier.Submit] after each commit, and [Notifier.RunOnce] periodically
-// for retries and for notifications that a crash interrupted.
+// the change that it announces, sent after the commit, and then marked as sent. Call [Notifier.Submit]
+// after each commit. retryproof.Client.Run does the sending, and retries what failed or was
+// interrupted by a crash.
+//
+// The client's observers receive the Component "notify", the channel as Name and the event's ID.
+// The Event is "sent", "failed", "rejected" (once per notification), or "skipped" if the
+// notification is finished, not yet due, or deferred because sends to its recipient keep failing.
 //
 // Guarantees:
 //   - A SENT or REJECTED notification is never sent again.
@@ -17,16 +21,14 @@
 // Crash points:
 //   - Before the result is stored: PENDING; RunOnce or the redelivered event sends it, possibly again.
 //   - After a failure is stored: PENDING with NextAt; RunOnce retries it.
-//   - After RunOnce claims it: retried when the lease expires (1 min, or 20 s after Start).
+//   - After RunOnce claims it: retried when the lease expires (1 min, or 20 s during Client.Run).
 //   - After success is stored: SENT.
 package notify
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,7 +37,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
@@ -54,12 +56,12 @@ var ErrNoRetry = errors.New("the notification is not retried, to avoid a duplica
 type Config struct {
 	// Overdue is the age at which RunOnce picks up a notification that was never attempted. It
 	// should exceed the message queue's redelivery delay, so that RunOnce does not race with a
-	// consumer that calls Finish. Defaults to 5 min. After [Notifier.Start], a fixed 20 s applies
-	// instead.
+	// consumer that calls Finish. Defaults to 5 min. During retryproof.Client.Run, a fixed 20 s
+	// applies instead.
 	Overdue time.Duration
 
-	// Concurrency limits the sends in progress after [Notifier.Start]. One recipient may use an
-	// eighth of it. Defaults to 256.
+	// Concurrency limits the sends in progress during retryproof.Client.Run. One recipient may
+	// use an eighth of it. Defaults to 256.
 	Concurrency int
 
 	// GiveUpAfter limits how long a failing notification is retried. The time is not measured but
@@ -70,22 +72,11 @@ type Config struct {
 	// Outdated is called before each attempt. If it returns true, the notification becomes
 	// REJECTED without being sent. Optional.
 	Outdated func(ctx context.Context, rec Record) bool
-
-	// Clock is the time source. Defaults to clock.System().
-	Clock clock.Clock
-
-	// Rand is the source of retry jitter. Defaults to crypto/rand.
-	Rand rand.Source
-
-	// Observe is called with a notification and one of "sent", "skipped" (already finished, not yet
-	// due, or deferred because sends to its recipient keep failing), "failed" and, once per
-	// notification, "rejected". It may be called concurrently. Optional.
-	Observe func(what string, rec Record)
 }
 
 // Limits of RunOnce: the notifications claimed at a time, the timeout of one send, and how long the
 // claim lasts. batch × sendTimeout must be less than lease, so that a lease outlasts its batch.
-// After [Notifier.Start], loadBatch and ownedFor replace batch and lease.
+// During Client.Run, loadBatch and ownedFor replace batch and lease.
 const (
 	batch       = 10
 	sendTimeout = 5 * time.Second
@@ -109,12 +100,14 @@ var breakerBackoff = backoff.Doubling{Min: time.Second, Max: time.Minute}
 
 // Notifier sends the notifications of one channel. It is safe for concurrent use.
 type Notifier struct {
-	store   Store
-	sender  Sender
-	channel string
-	config  Config
+	records  Records
+	client   retryproof.Config
+	observer retryproof.Observer
+	sender   Sender
+	channel  string
+	config   Config
 
-	dispatcher atomic.Pointer[dispatcher] // sends in the background; nil unless Start was called
+	dispatcher atomic.Pointer[dispatcher] // sends in the background; nil outside Client.Run
 
 	mu       sync.Mutex
 	breakers map[string]breaker // circuit breakers, by recipient
@@ -132,7 +125,13 @@ const maxBreakers = 10_000
 // New returns a notifier for a channel, for example "orders.email". It sends every notification of
 // that channel in the database, so services that share a database need different channel names.
 // The payment service uses "push".
-func New(store Store, channel string, sender Sender, config Config) *Notifier {
+//
+// New adds [Notifier.RunOnce] to the client's background work as the task "notify:<channel>". The
+// client's database must have [Tables].
+func New[Tx any](client *retryproof.Client[Tx], channel string, sender Sender, config Config) (*Notifier, error) {
+	if channel == "" || sender == nil {
+		return nil, errors.New("notify: New requires a channel and a Sender")
+	}
 	if config.Overdue <= 0 {
 		config.Overdue = 5 * time.Minute
 	}
@@ -146,12 +145,16 @@ func New(store Store, channel string, sender Sender, config Config) *Notifier {
 		config.Outdated = func(context.Context, Record) bool { return false }
 	}
 
-	config.Clock = cmp.Or(config.Clock, clock.System())
-	config.Rand = cmp.Or[rand.Source](config.Rand, entropy.System())
-	if config.Observe == nil {
-		config.Observe = func(string, Record) {}
+	n := &Notifier{
+		records:  In(client.DB()),
+		client:   client.Config(),
+		observer: client,
+		sender:   sender,
+		channel:  channel,
+		config:   config,
+		breakers: map[string]breaker{},
 	}
-	return &Notifier{store: store, sender: sender, channel: channel, config: config, breakers: map[string]breaker{}}
+	return n, client.AddTask(retryproof.Task{Name: "notify:" + channel, RunOnce: n.RunOnce, Interval: 2 * time.Second})
 }
 
 // Finish sends the pending notification of an event, if there is one. It returns nil when the event
@@ -160,14 +163,14 @@ func New(store Store, channel string, sender Sender, config Config) *Notifier {
 // call Finish again. k.Channel is set to the notifier's channel.
 func (n *Notifier) Finish(ctx context.Context, k Key) error {
 	k.Channel = n.channel
-	notification, err := n.store.Get(ctx, k)
+	notification, err := n.records.Get(ctx, k)
 	if err != nil || notification == nil {
 		return err
 	}
 
 	scheduled := !notification.NextAt.IsZero() // RunOnce handles retries
 	if notification.State != Pending || scheduled || n.circuitOpen(notification.To) {
-		n.config.Observe("skipped", *notification)
+		n.observe("skipped", notification.Key)
 		return nil
 	}
 
@@ -182,8 +185,11 @@ func (n *Notifier) Finish(ctx context.Context, k Key) error {
 // Config.Overdue. It returns how many reached a final state, and the errors of the other attempts.
 // Several processes may call it concurrently; each batch is leased for one minute.
 //
-// After [Notifier.Start], it queues the batch and returns its size and the latest send error.
+// During retryproof.Client.Run, it queues the batch and returns its size and the latest send error.
 func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
+	if worker.Running(ctx) && n.dispatcher.Load() == nil {
+		worker.Defer(ctx, n.start())
+	}
 	if d := n.dispatcher.Load(); d != nil {
 		return d.claim(ctx)
 	}
@@ -196,7 +202,7 @@ func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
 	done := 0
 	var errs []error
 	for _, notification := range due {
-		if ctx.Err() != nil || clock.Stale(until, n.config.Clock.Now().Add(sendTimeout), 0) {
+		if ctx.Err() != nil || clock.Stale(until, n.client.Clock.Now().Add(sendTimeout), 0) {
 			break // the rest become due again when the lease expires
 		}
 		finished, cause, err := n.attempt(ctx, notification)
@@ -212,12 +218,12 @@ func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
 
 // claim leases up to limit due notifications and returns them with the end of the lease.
 func (n *Notifier) claim(ctx context.Context, overdue, lease time.Duration, limit int) ([]Record, time.Time, error) {
-	now := n.config.Clock.Now()
+	now := n.client.Clock.Now()
 	until := now.Add(lease)
 
-	ctx, cancel := n.config.Clock.WithTimeout(ctx, lease/2)
+	ctx, cancel := n.client.Clock.WithTimeout(ctx, lease/2)
 	defer cancel()
-	due, err := n.store.Claim(ctx, ClaimParams{
+	due, err := n.records.claim(ctx, claimParams{
 		Channel:   n.channel,
 		Now:       now,
 		OverdueAt: now.Add(-overdue),
@@ -235,7 +241,7 @@ func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, caus
 		replaceID = rec.Installation.Name(replaceID)
 	}
 	if cause = errOutdated; !n.config.Outdated(ctx, rec) {
-		timed, cancel := n.config.Clock.WithTimeout(ctx, sendTimeout) // leaves time to store the result
+		timed, cancel := n.client.Clock.WithTimeout(ctx, sendTimeout) // leaves time to store the result
 		cause = n.sender.Send(timed, push.Notification{
 			ID:        rec.Installation.Name(rec.id()),
 			Type:      rec.Type,
@@ -247,11 +253,11 @@ func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, caus
 		cancel()
 	}
 
-	now := n.config.Clock.Now()
+	now := n.client.Clock.Now()
 	n.recordResult(rec.To, cause, now)
 	if cause == nil {
-		n.config.Observe("sent", rec)
-		if _, err := n.store.MarkSent(ctx, rec.Key, now); err != nil {
+		n.observe("sent", rec.Key)
+		if _, err := n.records.markSent(ctx, rec.Key, now); err != nil {
 			// The store's error may be NotDone, which would hide the send.
 			return false, nil, &retryproof.Error{
 				Code:    retryproof.CodeUnknown,
@@ -262,12 +268,12 @@ func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, caus
 		return true, nil, nil
 	}
 
-	wait := retryBackoff.Drawn(rec.Attempts+1, n.config.Rand)
+	wait := retryBackoff.Drawn(rec.Attempts+1, n.client.Rand)
 	if e := (*retryproof.Error)(nil); errors.As(cause, &e) {
 		wait = max(wait, min(e.RetryAfter, maxRetryAfter))
 	}
 
-	f := Failure{
+	f := failure{
 		Key:      rec.Key,
 		Attempts: rec.Attempts,
 		NextAt:   now.Add(wait),
@@ -276,13 +282,18 @@ func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, caus
 
 	f.Rejected = isPermanent(cause) ||
 		retryBackoff.AtLeast(rec.Attempts+1, retryBackoff.Max) >= n.config.GiveUpAfter
-	recorded, err := n.store.Fail(ctx, f)
-	rec.Reason = f.Reason
-	n.config.Observe("failed", rec)
+	recorded, err := n.records.fail(ctx, f)
+	n.observe("failed", rec.Key)
 	if f.Rejected && recorded && err == nil {
-		n.config.Observe("rejected", rec)
+		n.observe("rejected", rec.Key)
+		n.client.Logger.Warn("notification failed permanently; the reason is stored with it",
+			"channel", n.channel, "event", rec.EventID)
 	}
 	return f.Rejected && err == nil, cause, err
+}
+
+func (n *Notifier) observe(event string, k Key) {
+	n.observer.Observe(retryproof.Observation{Component: "notify", Name: n.channel, Event: event, ID: k.EventID})
 }
 
 var errOutdated = retryproof.Reject(retryproof.CodePermanent, "the notification was not sent because it is outdated", nil)
@@ -318,7 +329,7 @@ func (n *Notifier) recordResult(recipient string, cause error, now time.Time) {
 }
 
 func (n *Notifier) circuitOpen(recipient string) bool {
-	now := n.config.Clock.Now()
+	now := n.client.Clock.Now()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return now.Before(n.breakers[recipient].openUntil)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -49,43 +51,49 @@ func (p *provider) Send(ctx context.Context, n push.Notification) error {
 	return err
 }
 
-// faultyStore is a Store whose methods return the configured errors.
-type faultyStore struct {
-	notify.Store
+// faultyDB returns the configured errors from the notifier's reads and writes.
+type faultyDB struct {
+	store.DB
 	readErr, markErr, failErr, claimErr error
 }
 
-func (c *faultyStore) Fail(ctx context.Context, f notify.Failure) (bool, error) {
-	if c.failErr != nil {
-		return false, c.failErr
+func (db *faultyDB) Update(ctx context.Context, op store.Op) error {
+	errs := map[string]error{"notify.mark_sent": db.markErr, "notify.fail": db.failErr, "notify.claim": db.claimErr}
+	if err := errs[op.Name]; err != nil {
+		return err
 	}
-	return c.Store.Fail(ctx, f)
+	return db.DB.Update(ctx, op)
 }
 
-func (c *faultyStore) Claim(ctx context.Context, q notify.ClaimParams) ([]notify.Record, error) {
-	if c.claimErr != nil {
-		return nil, c.claimErr
+func (db *faultyDB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	if db.readErr != nil {
+		return nil, db.readErr
 	}
-	return c.Store.Claim(ctx, q)
+	return db.DB.Read(ctx, keys...)
 }
 
-func (c *faultyStore) Get(ctx context.Context, k notify.Key) (*notify.Record, error) {
-	if c.readErr != nil {
-		return nil, c.readErr
+func newClient(t *testing.T, db store.DB, config retryproof.Config) *retryproof.Client[*store.Tx] {
+	t.Helper()
+	config.Service, config.Logger = "test", slog.New(slog.DiscardHandler)
+	client, err := retryproof.New(store.Portable(db), config)
+	if err != nil {
+		t.Fatal(err)
 	}
-	return c.Store.Get(ctx, k)
+	return client
 }
 
-func (c *faultyStore) MarkSent(ctx context.Context, k notify.Key, now time.Time) (bool, error) {
-	if c.markErr != nil {
-		return false, c.markErr
+func newNotifier(t *testing.T, client *retryproof.Client[*store.Tx], channel string, to notify.Sender, config notify.Config) *notify.Notifier {
+	t.Helper()
+	n, err := notify.New(client, channel, to, config)
+	if err != nil {
+		t.Fatal(err)
 	}
-	return c.Store.MarkSent(ctx, k, now)
+	return n
 }
 
 type fixture struct {
 	memory   *memory.Store
-	store    *faultyStore
+	store    *faultyDB
 	provider *provider
 	notifier *notify.Notifier
 	clock    *clocktest.Clock
@@ -99,24 +107,24 @@ func newFixture(t *testing.T) *fixture {
 	m := memory.New()
 	b := &fixture{
 		memory:   m,
-		store:    &faultyStore{Store: notify.In(m)},
+		store:    &faultyDB{DB: m},
 		provider: &provider{},
 		clock:    clocktest.New(start.Add(time.Minute)),
 	}
 
-	b.notifier = b.process()
+	b.notifier = b.process(t)
 	b.add(t, "ev_7", "u1")
 	return b
 }
 
 // process returns a notifier that represents another process.
-func (b *fixture) process() *notify.Notifier {
-	return notify.New(b.store, "push", b.provider, notify.Config{
-		Clock:   b.clock,
-		Rand:    half{},
-		Observe: func(what string, _ notify.Record) { b.seen = append(b.seen, what) },
-	})
+func (b *fixture) process(t *testing.T) *notify.Notifier {
+	t.Helper()
+	client := newClient(t, b.store, retryproof.Config{Clock: b.clock, Rand: half{}, Observer: b})
+	return newNotifier(t, client, "push", b.provider, notify.Config{})
 }
+
+func (b *fixture) Observe(o retryproof.Observation) { b.seen = append(b.seen, o.Event) }
 
 // half always returns the middle of the range, so a jittered delay is 75% of its maximum.
 type half struct{}
@@ -154,7 +162,7 @@ func (b *fixture) runs(t *testing.T, n *notify.Notifier, want int) {
 
 func (b *fixture) want(t *testing.T, state notify.State, sends int) {
 	t.Helper()
-	got, err := b.store.Store.Get(context.Background(), key)
+	got, err := notify.In(b.memory).Get(context.Background(), key)
 	if err != nil || got.State != state || got.Attempts != sends {
 		t.Errorf("got %+v, %v, want %s with %d sends", got, err, state, sends)
 	}
@@ -176,7 +184,7 @@ func TestFinish_SendsOnce(t *testing.T) {
 	}
 
 	b.want(t, notify.Sent, 1)
-	if got, _ := b.store.Get(context.Background(), key); !got.SentAt.Equal(b.clock.Now()) {
+	if got, _ := notify.In(b.memory).Get(context.Background(), key); !got.SentAt.Equal(b.clock.Now()) {
 		t.Errorf("sent at %v, want %v", got.SentAt, b.clock.Now())
 	}
 	if want := []string{"sent", "skipped", "skipped"}; !slices.Equal(b.seen, want) {
@@ -217,7 +225,7 @@ func TestFinish_IgnoresEventWithoutNotification(t *testing.T) {
 	if err := b.notifier.Finish(context.Background(), notify.Key{EventID: "ev_8"}); err != nil {
 		t.Errorf("got %v, want nil", err)
 	}
-	other := notify.New(b.store, "mail", b.provider, notify.Config{})
+	other := newNotifier(t, newClient(t, b.store, retryproof.Config{}), "mail", b.provider, notify.Config{})
 	if err := other.Finish(context.Background(), key); err != nil {
 		t.Errorf("another channel: got %v, want nil", err)
 	}

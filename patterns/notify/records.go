@@ -87,10 +87,8 @@ func Add(tx *store.Tx, now time.Time, list ...Record) {
 	}
 }
 
-// Records implements [Store]: it keeps notifications in a table of a store.DB.
+// Records adds and reads stored notifications.
 type Records struct{ db store.DB }
-
-var _ Store = Records{}
 
 // In returns a Records that reads and writes db. To use it inside your own transaction, pass the
 // result of store.Transactor.Within.
@@ -109,7 +107,7 @@ func (r Records) Add(ctx context.Context, now time.Time, list ...Record) error {
 	}})
 }
 
-// Get implements [Store]: it returns the notification with key k, or nil if it does not exist.
+// Get returns the notification with key k, or nil if it does not exist.
 func (r Records) Get(ctx context.Context, k Key) (*Record, error) {
 	row, err := notifications.Find(ctx, r.db, k.at()...)
 	if err != nil || row == nil {
@@ -118,9 +116,9 @@ func (r Records) Get(ctx context.Context, k Key) (*Record, error) {
 	return &row.Record, nil
 }
 
-// GetMany implements [Store]: it reads several notifications in one call and returns one entry per
+// getMany reads several notifications in one call and returns one entry per
 // key, which is nil if that notification does not exist.
-func (r Records) GetMany(ctx context.Context, keys []Key) ([]*Record, error) {
+func (r Records) getMany(ctx context.Context, keys []Key) ([]*Record, error) {
 	at := make([]store.Key, len(keys))
 	for i, k := range keys {
 		at[i] = notifications.At(k.at()...)
@@ -153,9 +151,9 @@ func (r Records) change(ctx context.Context, name string, k Key, move func(*Reco
 	}, notifications.At(k.at()...))
 }
 
-// MarkSent implements [Store]: it moves a notification from PENDING to SENT, and returns false if
+// markSent moves a notification from PENDING to SENT, and returns false if
 // it was not PENDING.
-func (r Records) MarkSent(ctx context.Context, k Key, now time.Time) (bool, error) {
+func (r Records) markSent(ctx context.Context, k Key, now time.Time) (bool, error) {
 	return r.change(ctx, "notify.mark_sent", k, func(rec *Record) bool {
 		rec.State, rec.SentAt, rec.NextAt = Sent, now, time.Time{}
 		rec.Attempts++
@@ -163,10 +161,10 @@ func (r Records) MarkSent(ctx context.Context, k Key, now time.Time) (bool, erro
 	})
 }
 
-// Fail implements [Store]: it records a failed attempt and either schedules a retry or marks the
+// fail records a failed attempt and either schedules a retry or marks the
 // notification REJECTED. It returns false unless the notification is PENDING with f.Attempts
 // attempts.
-func (r Records) Fail(ctx context.Context, f Failure) (bool, error) {
+func (r Records) fail(ctx context.Context, f failure) (bool, error) {
 	return r.change(ctx, "notify.fail", f.Key, func(rec *Record) bool {
 		if rec.Attempts != f.Attempts {
 			return false
@@ -179,9 +177,9 @@ func (r Records) Fail(ctx context.Context, f Failure) (bool, error) {
 	})
 }
 
-// Claim implements [Store]: it leases up to c.Limit due notifications by setting their NextAt to
-// c.Until, and returns them as they were before that.
-func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Record, error) {
+// claim leases up to c.Limit due notifications by setting their NextAt to
+// c.Until, and returns them as they were before that, earliest due first. It skips locked rows.
+func (r Records) claim(ctx context.Context, c claimParams) ([]Record, error) {
 	due := func(rec *row) bool {
 		untried := rec.NextAt.IsZero() && !rec.CreatedAt.After(c.OverdueAt)
 		return rec.Channel == c.Channel && rec.State == Pending &&

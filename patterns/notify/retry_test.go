@@ -20,7 +20,7 @@ var (
 
 func (b *fixture) notification(t *testing.T, event string) notify.Record {
 	t.Helper()
-	got, err := b.store.Store.Get(context.Background(), notify.Key{EventID: event, Channel: "push"})
+	got, err := notify.In(b.memory).Get(context.Background(), notify.Key{EventID: event, Channel: "push"})
 	if err != nil || got == nil {
 		t.Fatalf("got %v, %v", got, err)
 	}
@@ -214,7 +214,7 @@ func TestRunOnce_FailureDoesNotBlockOthers(t *testing.T) {
 func TestRunOnce_SkipsLeasedNotifications(t *testing.T) {
 	b := newFixture(t)
 	b.clock.Advance(time.Hour)
-	other := b.process()
+	other := b.process(t)
 	b.provider.during = func() {
 		b.provider.during = nil
 		b.runs(t, other, 0)
@@ -235,7 +235,7 @@ func TestRunOnce_TakesOverExpiredLease(t *testing.T) {
 	}()
 
 	b.provider.during = nil
-	other := b.process()
+	other := b.process(t)
 	b.clock.Advance(time.Minute - time.Microsecond)
 	b.runs(t, other, 0)
 	b.clock.Advance(time.Microsecond)

@@ -20,7 +20,7 @@ func (r *Runner) advance(ctx context.Context, rec Record) (Record, bool, error) 
 	d := r.definitions[rec.Name]
 	moved := false
 	for rec.Owner != "" {
-		now := r.config.Clock.Now()
+		now := r.client.Clock.Now()
 		next := Next(d, rec, now)
 		if ctx.Err() != nil && next.Command == Act { // shutting down: start no new call
 			next = Decision{Command: Wait, Until: rec.NextAt}
@@ -97,7 +97,7 @@ func (r *Runner) act(
 	rec Record,
 	next Decision,
 ) (after Record, held, definite bool, err error) {
-	now := r.config.Clock.Now()
+	now := r.client.Clock.Now()
 	started, i := begin(d, rec, next, now)
 	if before, again := rec.Entry(started.Log[i].Step, next.Cancel); again && before.State == Started {
 		// The previous runner stopped before it could record an outcome or raise an alert.
@@ -116,7 +116,7 @@ func (r *Runner) act(
 	r.observe(ObservedCalled, rec, e)
 	result, callErr := r.call(ctx, d.Steps[next.Step], rec, e)
 
-	now = r.config.Clock.Now()
+	now = r.client.Clock.Now()
 	ended, definite := conclude(rec, i, result, callErr, now)
 	r.observeEnd(ended, i)
 	ended.NextAt, ended.Until = now, now.Add(r.config.Lease)
@@ -149,7 +149,7 @@ func (r *Runner) call(ctx context.Context, s Step, rec Record, e Entry) (result 
 		log:         clone.Log,
 	}
 
-	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.config.CallTimeout)
+	ctx, cancel := r.client.Clock.WithTimeout(ctx, r.config.CallTimeout)
 	defer cancel()
 	defer func() {
 		if value := recover(); value != nil {
@@ -197,7 +197,7 @@ func (r *Runner) alert(ctx context.Context, rec Record, e Entry, cause error) in
 // RetryAfter up to MaxBackoff.
 func (r *Runner) wait(attempts int, err error) time.Duration {
 	policy := backoff.Doubling{Min: r.config.MinBackoff, Max: r.config.MaxBackoff}
-	wait := policy.Drawn(attempts, r.config.Rand)
+	wait := policy.Drawn(attempts, r.client.Rand)
 	var e *retryproof.Error
 	if errors.As(err, &e) {
 		wait = max(wait, min(e.RetryAfter, r.config.MaxBackoff))

@@ -1,7 +1,6 @@
 package saga
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -34,19 +33,6 @@ type Barrier struct {
 	Result    []byte
 	CreatedAt time.Time
 	UpdatedAt time.Time
-}
-
-// Barriers stores [Barrier] records in the database of a service that a saga calls. An error with
-// the outcome NotDone means that nothing was written; after any other error, the write may have
-// committed. Both methods are safe to retry with the same arguments.
-type Barriers interface {
-	// Mark inserts m, timestamped m.CreatedAt, unless its key exists, and returns the stored
-	// barrier. first reports whether this call inserted it, so it is false on a retry after a lost
-	// response.
-	Mark(ctx context.Context, m Barrier) (existing Barrier, first bool, err error)
-	// Move updates the state, result and UpdatedAt of a barrier. It returns false unless the
-	// barrier was in state m.From.
-	Move(ctx context.Context, m BarrierMove) (bool, error)
 }
 
 // BarrierMove is a request to change the [Barrier] with the given Key to state To, if it is still
@@ -97,15 +83,14 @@ func (m BarrierMove) Check() error {
 // and a compensation first resolves the action's outcome. After the undo but before CANCELLED is
 // stored, the undo is retried with the same key.
 type Participant struct {
-	barriers Barriers
+	barriers Records
 	clock    clock.Clock
 }
 
-// NewParticipant returns a Participant that records the state of each action in barriers. If c is
-// nil, it uses clock.System().
-func NewParticipant(barriers Barriers, c clock.Clock) *Participant {
-	c = cmp.Or(c, clock.System())
-	return &Participant{barriers: barriers, clock: c}
+// NewParticipant returns a Participant that records the state of each action in the client's
+// database, which must have [Tables].
+func NewParticipant[Tx any](client *retryproof.Client[Tx]) *Participant {
+	return &Participant{barriers: In(client.DB()), clock: client.Config().Clock}
 }
 
 // Do calls run to execute the action identified by c.OriginalKey, and stores its result. If the

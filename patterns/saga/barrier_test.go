@@ -12,7 +12,7 @@ import (
 func TestParticipant_ReplaysFirstResult(t *testing.T) {
 	t.Parallel()
 	l := newFixture(t)
-	p := saga.NewParticipant(saga.In(l.memory), l.clock)
+	p := saga.NewParticipant(l.client())
 	runs := 0
 	run := func(context.Context) ([]byte, error) { runs++; return []byte{byte('0' + runs)}, nil }
 	for range 3 {
@@ -27,7 +27,7 @@ func TestParticipant_ReplaysFirstResult(t *testing.T) {
 func TestParticipant_EarlyCancelBlocksAction(t *testing.T) {
 	t.Parallel()
 	l := newFixture(t)
-	p := saga.NewParticipant(saga.In(l.memory), l.clock)
+	p := saga.NewParticipant(l.client())
 	never := func(context.Context) ([]byte, error) { t.Error("it ran"); return nil, nil }
 	c := saga.Call{OriginalKey: "k"}
 	for range 2 {
@@ -71,7 +71,7 @@ func TestParticipant_CancelRequiresEvidence(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			l := newFixture(t)
-			p := saga.NewParticipant(saga.In(l.memory), l.clock)
+			p := saga.NewParticipant(l.client())
 			c := saga.Call{OriginalKey: "k"}
 			_, _ = p.Do(t.Context(), c, test.original)
 			err := p.Cancel(t.Context(), c, test.settle, test.undo)

@@ -5,11 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
-
-	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/entropy"
 )
 
 // Config configures a [Runner]. The zero value is valid.
@@ -25,12 +21,9 @@ type Config struct {
 	WriteTimeout time.Duration
 
 	// Lease is how long a [Runner] has exclusive ownership of a saga. It is renewed before every
-	// action or compensation and must be at least CallTimeout + WriteTimeout. Defaults to 30 s.
+	// action or compensation and must be at least CallTimeout + WriteTimeout. Another runner takes
+	// over once the lease and the client's ClockSkew have passed. Defaults to 30 s.
 	Lease time.Duration
-
-	// ClockSkew is the extra time that a [Runner] waits after another's lease expires before it
-	// takes over the saga. Defaults to 1 s.
-	ClockSkew time.Duration
 
 	// MinBackoff is the delay before the first retry of an action or compensation. It doubles with
 	// each attempt and is jittered to between 50% and 100%. Defaults to 2 s.
@@ -46,17 +39,8 @@ type Config struct {
 	// Alert notifies an operator of an action or compensation that keeps failing, or of a saga
 	// whose stored log does not match its definition. For a failing call, it is called after
 	// AlertAfter attempts and each time the count doubles. An alert is recorded after Alert
-	// returns, so a crash can duplicate it but not lose it. Optional.
+	// returns, so a crash can duplicate it but not lose it. Defaults to logging an error.
 	Alert func(ctx context.Context, a Alarm)
-
-	// Clock is the time source. Defaults to clock.System().
-	Clock clock.Clock
-
-	// Rand is the source of lease tokens and jitter. Defaults to crypto/rand.
-	Rand rand.Source
-
-	// Observe is called with each event in a saga's execution, for metrics and logs. Optional.
-	Observe func(Observation)
 }
 
 // Alarm describes a saga that needs an operator's attention.
@@ -86,7 +70,9 @@ func (p *Panic) Unwrap() error {
 	return err
 }
 
-// Kinds of event in a saga's execution, reported in [Observation.What].
+// The events that a [Runner] reports to the client's observers. The Component of each
+// retryproof.Observation is "saga", and its Name is the definition's name. Its ID is the key of the
+// action or compensation ([Entry].Key), or the saga's ID if the event concerns the whole saga.
 const (
 	// ObservedCalled is reported when an attempt of an action or compensation was recorded and is
 	// about to start.
@@ -130,44 +116,18 @@ const (
 	ObservedPanicked = "panicked"
 )
 
-// Observation is an event in a saga's execution, reported to Config.Observe.
-type Observation struct {
-	// What is the kind of event: one of the Observed constants, such as [ObservedCompleted].
-	What string
-	// ID and Saga are the saga's ID and definition name. Either is empty if the event, such as a
-	// store retry, does not carry it.
-	ID   string
-	Saga string
-	// Step is the step's name, or empty if the event concerns the whole saga. Cancel is true if it
-	// concerns the step's compensation.
-	Step   string
-	Cancel bool
-}
-
 func (c Config) withDefaults() Config {
 	c.CallTimeout = cmp.Or(c.CallTimeout, 20*time.Second)
 	c.WriteTimeout = cmp.Or(c.WriteTimeout, 5*time.Second)
 	c.Lease = cmp.Or(c.Lease, 30*time.Second)
-	c.ClockSkew = cmp.Or(c.ClockSkew, time.Second)
 	c.MinBackoff = cmp.Or(c.MinBackoff, 2*time.Second)
 	c.MaxBackoff = cmp.Or(c.MaxBackoff, 15*time.Minute)
 	c.Batch = cmp.Or(c.Batch, 20)
 	c.AlertAfter = cmp.Or(c.AlertAfter, 10)
-	if c.Alert == nil {
-		c.Alert = func(context.Context, Alarm) {}
-	}
-
-	c.Clock = cmp.Or(c.Clock, clock.System())
-	c.Rand = cmp.Or[rand.Source](c.Rand, entropy.System())
-	if c.Observe == nil {
-		c.Observe = func(Observation) {}
-	}
 	return c
 }
 
-// Validate reports all problems with the configuration.
-func (c Config) Validate() error {
-	c = c.withDefaults()
+func (c Config) validate() error {
 	var errs []error
 	if c.Batch < 0 || c.AlertAfter < 0 {
 		errs = append(errs, fmt.Errorf("saga: Batch %d and AlertAfter %d must not be negative",
@@ -177,10 +137,6 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf(
 			"saga: CallTimeout (%v) and WriteTimeout (%v) must not be negative or add up to more than Lease (%v)",
 			c.CallTimeout, c.WriteTimeout, c.Lease))
-	}
-
-	if c.ClockSkew < 0 {
-		errs = append(errs, fmt.Errorf("saga: ClockSkew %v must not be negative", c.ClockSkew))
 	}
 	if c.MinBackoff < 0 || c.MaxBackoff < c.MinBackoff {
 		errs = append(errs, fmt.Errorf("saga: MinBackoff (%v) must be between 0 and MaxBackoff (%v)",

@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/store"
 )
 
 // fault is a failure injected at a call to the store, the barriers or an external service.
@@ -50,49 +51,23 @@ func through[T any](f *faults, do func() (T, error)) (T, error) {
 	return v, err
 }
 
-// faultyStore injects faults into a Store.
-type faultyStore struct {
-	saga.Store
+// faultyDB injects faults into the reads and writes of sagas and barriers.
+type faultyDB struct {
+	store.DB
 	f *faults
 }
 
-func (s faultyStore) Start(ctx context.Context, a saga.Start) (saga.Record, error) {
-	return through(s.f, func() (saga.Record, error) { return s.Store.Start(ctx, a) })
+func (db faultyDB) Update(ctx context.Context, op store.Op) error {
+	_, err := through(db.f, func() (any, error) { return nil, db.DB.Update(ctx, op) })
+	return err
 }
 
-func (s faultyStore) Lease(ctx context.Context, a saga.Lease) (*saga.Record, error) {
-	return through(s.f, func() (*saga.Record, error) { return s.Store.Lease(ctx, a) })
+func (db faultyDB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	return through(db.f, func() ([]store.Row, error) { return db.DB.Read(ctx, keys...) })
 }
 
-func (s faultyStore) Save(ctx context.Context, a saga.Save) (bool, error) {
-	return through(s.f, func() (bool, error) { return s.Store.Save(ctx, a) })
-}
-
-func (s faultyStore) Read(ctx context.Context, id retryproof.ID) (*saga.Record, error) {
-	return through(s.f, func() (*saga.Record, error) { return s.Store.Read(ctx, id) })
-}
-
-// faultyMarks injects faults into Barriers.
-type faultyMarks struct {
-	saga.Barriers
-	f *faults
-}
-
-type marked struct {
-	m     saga.Barrier
-	first bool
-}
-
-func (s faultyMarks) Mark(ctx context.Context, a saga.Barrier) (saga.Barrier, bool, error) {
-	out, err := through(s.f, func() (marked, error) {
-		m, first, err := s.Barriers.Mark(ctx, a)
-		return marked{m, first}, err
-	})
-	return out.m, out.first, err
-}
-
-func (s faultyMarks) Move(ctx context.Context, a saga.BarrierMove) (bool, error) {
-	return through(s.f, func() (bool, error) { return s.Barriers.Move(ctx, a) })
+func (db faultyDB) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	return through(db.f, func() ([]store.Row, error) { return db.DB.List(ctx, l) })
 }
 
 // scenario is a saga and its expected final state.
@@ -122,7 +97,7 @@ func plain(s *shop, f *faults) saga.Definition {
 // marking charges through a Participant and also injects faults into its barriers.
 func marking(l *fixture, s *shop, f *faults) saga.Definition {
 	d := plain(s, f)
-	p := saga.NewParticipant(faultyMarks{saga.In(l.memory), f}, l.clock)
+	p := saga.NewParticipant(l.client())
 	call := func(key string, amount int64) func(context.Context) ([]byte, error) {
 		return func(context.Context) ([]byte, error) {
 			return through(f, func() ([]byte, error) { return []byte(s.psp.do(key, "charged", amount)), nil })
@@ -182,7 +157,7 @@ func scenarios() []scenario {
 func play(t *testing.T, sc scenario, plan map[int]fault) int {
 	t.Helper()
 	l, s, f := newFixture(t), newShop(), &faults{plan: plan}
-	l.store = faultyStore{saga.In(l.memory), f}
+	l.store = faultyDB{l.memory, f}
 	d := sc.plan(l, s, f)
 	for attempts := 0; ; attempts++ { // retry Start, as a caller would
 		if attempts > 5 {
@@ -272,7 +247,7 @@ func TestParticipant_RejectsDelayedAction(t *testing.T) {
 		t.Run(where, func(t *testing.T) {
 			t.Parallel()
 			l, psp := newFixture(t), newCallee()
-			p := saga.NewParticipant(saga.In(l.memory), l.clock)
+			p := saga.NewParticipant(l.client())
 			var late error
 			definition := func(slow func(at string)) saga.Definition {
 				return saga.Definition{Name: "order", Steps: []saga.Step{{

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof/patterns/saga"
-	"github.com/retryproof/retryproof/store/memory"
 )
 
 func TestDefinition_ReportsAllErrors(t *testing.T) {
@@ -48,26 +47,25 @@ func TestDefinition_ReportsAllErrors(t *testing.T) {
 func TestNew_ReportsAllErrors(t *testing.T) {
 	t.Parallel()
 	d := saga.Definition{Name: "order", Steps: []saga.Step{{Name: "seat", Action: done}}}
-	_, err := saga.New(saga.In(memory.New()), saga.Config{
+	_, err := saga.New(newFixture(t).client(), saga.Config{
 		Lease:      1,
 		MaxBackoff: 1,
-		ClockSkew:  -1,
 		AlertAfter: -1,
 	}, d, d, saga.Definition{})
 	if err == nil {
 		t.Fatal("got no error, want one")
 	}
 
-	for _, want := range []string{"Lease", "MinBackoff", "ClockSkew", "AlertAfter", `"order"`, "Steps"} {
+	for _, want := range []string{"Lease", "MinBackoff", "AlertAfter", `"order"`, "Steps"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want it to contain %q", err, want)
 		}
 	}
 
-	if _, err := saga.New(saga.In(memory.New()), saga.Config{}); err == nil {
+	if _, err := saga.New(newFixture(t).client(), saga.Config{}); err == nil {
 		t.Error("no definition: got no error, want one")
 	}
-	if _, err := saga.New(saga.In(memory.New()), saga.Config{}, d); err != nil {
+	if _, err := saga.New(newFixture(t).client(), saga.Config{}, d); err != nil {
 		t.Errorf("got %v, want the zero value to work", err)
 	}
 }

@@ -38,7 +38,7 @@
 //   - After logging a call: the entry is STARTED; the next runner retries with the same key.
 //   - After logging an outcome: the next runner continues with the following step.
 //   - A call panics: the outcome is UNKNOWN and the process survives. runtime.Goexit and panics in
-//     the store, Alert or Observe are not intercepted.
+//     the store, Alert or an observer are not intercepted.
 //   - A COMMIT is not acknowledged: the runner retries the write and reads it back before making
 //     another call. If that fails, it stops.
 package saga

@@ -89,7 +89,11 @@ func Example() {
 			{Name: "ticket", Action: a.sell}, // cannot be rejected, so it needs no Cancel
 		}}
 
-		runner, err := saga.New(saga.In(memory.New()), saga.Config{Clock: c}, booking)
+		client, err := retryproof.New(memory.New(), retryproof.Config{Service: "bookings", Clock: c})
+		if err != nil {
+			log.Fatal(err)
+		}
+		runner, err := saga.New(client, saga.Config{}, booking)
 		if err != nil {
 			fmt.Println(err)
 			return
@@ -119,11 +123,14 @@ func Example() {
 	// COMPLETED seat SOLD charges 1 <nil>
 }
 
-// In a service, a request handler starts the saga and a background task runs it.
+// In a service, a request handler starts the saga and Client.Run runs it.
 func ExampleRunner() {
 	ctx, stop := context.WithCancel(context.Background())
 	a, b := &airline{seat: "FREE", sold: stop}, &bank{charges: map[string]int64{}, calls: 1}
-	store := memory.New()
+	client, err := retryproof.New(memory.New(), retryproof.Config{Service: "bookings"})
+	if err != nil {
+		log.Fatal(err)
+	}
 
 	booking := saga.Definition{Name: "booking", Steps: []saga.Step{
 		{Name: "seat", Action: a.hold, Cancel: a.release},
@@ -135,7 +142,7 @@ func ExampleRunner() {
 		fmt.Println("needs attention:", alarm.Saga.ID, alarm.Cause)
 	}
 
-	runner, err := saga.New(saga.In(store), saga.Config{Alert: page}, booking)
+	runner, err := saga.New(client, saga.Config{Alert: page}, booking)
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -145,13 +152,6 @@ func ExampleRunner() {
 	rec, err := runner.Start(ctx, saga.Start{ID: id, Name: "booking", Input: []byte(`{"seat":"12A"}`)})
 	fmt.Println(rec.State, err)
 
-	client, err := retryproof.New(store, retryproof.Config{Service: "bookings"})
-	if err != nil {
-		log.Fatal(err)
-	}
-	if err := client.AddTask(retryproof.Task{Name: "sagas", RunOnce: runner.RunOnce}); err != nil {
-		log.Fatal(err)
-	}
 	if err := client.Run(ctx); err != nil { // blocks until ctx is canceled
 		log.Fatal(err)
 	}

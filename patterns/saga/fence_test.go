@@ -12,27 +12,24 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// hookedStore calls before ahead of every Save and returns its error, if any. It calls leased, if
-// set, after every Lease.
-type hookedStore struct {
-	saga.Store
-	before func(s saga.Save) error
+// hookedDB calls before ahead of every write of a saga's progress and returns its error, if any.
+// It calls leased, if set, after every lease.
+type hookedDB struct {
+	store.DB
+	before func(op store.Op) error
 	leased func()
 }
 
-func (h hookedStore) Lease(ctx context.Context, a saga.Lease) (*saga.Record, error) {
-	rec, err := h.Store.Lease(ctx, a)
-	if h.leased != nil {
-		h.leased()
+func (h hookedDB) Update(ctx context.Context, op store.Op) error {
+	if op.Name == "saga.save" {
+		if err := h.before(op); err != nil {
+			return err
+		}
 	}
-	return rec, err
-}
-
-func (h hookedStore) Save(ctx context.Context, s saga.Save) (bool, error) {
-	if err := h.before(s); err != nil {
-		return false, err
+	if op.Name == "saga.lease" && h.leased != nil {
+		defer h.leased()
 	}
-	return h.Store.Save(ctx, s)
+	return h.DB.Update(ctx, op)
 }
 
 // The lease expires before the owner's first write, whose response may also be lost.
@@ -71,9 +68,9 @@ func TestRunner_FencedOwnerMakesNoCall(t *testing.T) {
 			l, s := newFixture(t), newShop()
 			other := l.runner(s.definition())
 			saves, leases := 0, 0
-			l.store = hookedStore{
-				Store: l.store,
-				before: func(saga.Save) error {
+			l.store = hookedDB{
+				DB: l.store,
+				before: func(store.Op) error {
 					if saves++; saves > 1 {
 						return nil
 					}
@@ -112,12 +109,11 @@ func TestRunner_ReadsBackUnacknowledgedWrite(t *testing.T) {
 	t.Parallel()
 	l, s := newFixture(t), newShop()
 	saves := 0
-	right := saga.In(l.memory)
-	l.store = hookedStore{Store: right, before: func(a saga.Save) error {
+	l.store = hookedDB{DB: l.memory, before: func(op store.Op) error {
 		if saves++; saves != 1 {
 			return nil
 		}
-		_, _ = right.Save(t.Context(), a)
+		_ = l.memory.Update(t.Context(), op)
 		return errors.New("no response")
 	}}
 
@@ -140,7 +136,7 @@ func TestRunner_MakesNoCallWithoutLogging(t *testing.T) {
 	t.Parallel()
 	l, s := newFixture(t), newShop()
 	unavailable := true
-	l.store = hookedStore{Store: l.store, before: func(saga.Save) error {
+	l.store = hookedDB{DB: l.store, before: func(store.Op) error {
 		if unavailable {
 			return errors.New("no response")
 		}
@@ -186,7 +182,7 @@ func TestStart_LostCommitThenOutageIsUnknown(t *testing.T) {
 	l, s := newFixture(t), newShop()
 	db := &lostCommitDB{DB: l.memory, name: "saga.start"}
 	db.meanwhile = func() { db.down = true }
-	l.store = saga.In(db)
+	l.store = db
 
 	_, err := l.runner(s.definition()).Start(t.Context(), saga.Start{ID: "o_1", Name: "order"})
 	check(t, "the outcome", retryproof.OutcomeOf(err), retryproof.Unknown)
@@ -201,7 +197,7 @@ func TestCancel_LostCommitThenTakeoverSucceeds(t *testing.T) {
 	l, s := newFixture(t), newShop()
 	other := l.runner(s.definition())
 	l.start(other, "order", "o_1")
-	l.store = saga.In(&lostCommitDB{DB: l.memory, name: "saga.save", meanwhile: func() { l.once(other) }})
+	l.store = &lostCommitDB{DB: l.memory, name: "saga.save", meanwhile: func() { l.once(other) }}
 
 	rec, err := l.runner(s.definition()).Cancel(t.Context(), "o_1", "the buyer left")
 	check(t, "the error", err, nil)

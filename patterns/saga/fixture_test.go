@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -45,7 +47,7 @@ type fixture struct {
 	t      *testing.T
 	clock  *clocktest.Clock
 	memory *memory.Store
-	store  saga.Store
+	store  store.DB // memory, or a wrapper that injects faults
 	rand   *counter
 	seen   []string
 	alarms []saga.Alarm
@@ -53,32 +55,36 @@ type fixture struct {
 
 func newFixture(t *testing.T) *fixture {
 	m := memory.New()
-	return &fixture{t: t, clock: clocktest.New(start), memory: m, store: saga.In(m), rand: &counter{}}
+	return &fixture{t: t, clock: clocktest.New(start), memory: m, store: m, rand: &counter{}}
+}
+
+// Observe records each event with the part of its key that follows the saga's ID.
+func (l *fixture) Observe(o retryproof.Observation) {
+	_, call, _ := strings.Cut(o.ID, ":")
+	l.seen = append(l.seen, strings.TrimSpace(o.Event+" "+call))
+}
+
+func (l *fixture) client() *retryproof.Client[*store.Tx] {
+	l.t.Helper()
+	config := retryproof.Config{Service: "test", Clock: l.clock, Rand: l.rand, Observer: l}
+	client, err := retryproof.New(store.Portable(l.store), config)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	return client
 }
 
 func (l *fixture) config() saga.Config {
 	return saga.Config{
-		Clock:      l.clock,
-		Rand:       l.rand,
 		AlertAfter: 3,
-		Observe: func(o saga.Observation) {
-			what := o.What
-			if o.Step != "" {
-				what += " " + o.Step
-			}
-			if o.Cancel {
-				what += "!"
-			}
-			l.seen = append(l.seen, what)
-		},
-		Alert: func(_ context.Context, a saga.Alarm) { l.alarms = append(l.alarms, a) },
+		Alert:      func(_ context.Context, a saga.Alarm) { l.alarms = append(l.alarms, a) },
 	}
 }
 
 // runner returns a runner that represents a new process.
 func (l *fixture) runner(d ...saga.Definition) *saga.Runner {
 	l.t.Helper()
-	r, err := saga.New(l.store, l.config(), d...)
+	r, err := saga.New(l.client(), l.config(), d...)
 	if err != nil {
 		l.t.Fatal(err)
 	}

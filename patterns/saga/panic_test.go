@@ -67,9 +67,7 @@ func panicsUntilTheFourthTry(t *testing.T, value any, cancel bool) {
 	check(t, "the value in its message", strings.Contains(e.Message, "the call panicked: the map is nil"), true)
 	check(t, "the owner", rec.Owner, "")
 	check(t, "the backoff", rec.NextAt.After(l.clock.Now().Add(time.Second-time.Microsecond)), true)
-	check(t, "the panic was observed", slices.ContainsFunc(l.seen, func(s string) bool {
-		return strings.HasPrefix(s, "panicked charge")
-	}), true)
+	check(t, "the panic was observed", slices.Contains(l.seen, "panicked "+strings.TrimPrefix(key, "o_1:")), true)
 
 	check(t, "alerts after the first attempt", len(l.alarms), 0)
 
@@ -125,7 +123,7 @@ func TestStart_RejectsKeySeparatorInID(t *testing.T) {
 		_, err := r.Start(t.Context(), saga.Start{ID: id, Name: "refund"})
 		check(t, string(id), retryproof.CodeOf(err), retryproof.CodeInvalid)
 		check(t, string(id), retryproof.OutcomeOf(err), retryproof.NotDone)
-		rec, err := l.store.Read(context.Background(), id)
+		rec, err := r.Read(context.Background(), id)
 		if rec != nil || err != nil {
 			t.Errorf("%s: got %v, %v, want nothing stored", id, rec, err)
 		}

@@ -79,23 +79,21 @@ func (r *sagaRow) record() (*Record, error) {
 	return &r.Record, err
 }
 
-// Records implements [Store] and [Barriers]: it keeps sagas, and the [Barrier] records with which a
-// called service deduplicates saga actions, in tables of a store.DB.
+// Records reads and writes the tables directly, for listing sagas, and for starting a saga or
+// writing a [Barrier] in the application's own transaction.
+//
+// After an error with the outcome NotDone, nothing was written; after any other, the write may have
+// committed. Every method is safe to retry with the same arguments.
 type Records struct{ db store.DB }
-
-var (
-	_ Store    = Records{}
-	_ Barriers = Records{}
-)
 
 // In returns a Records that reads and writes db. To use it inside your own transaction, pass the
 // result of store.Transactor.Within.
 func In(db store.DB) Records { return Records{db} }
 
-// Start implements [Store]: it inserts a RUNNING saga unless its ID exists, and returns the stored
-// saga.
+// Start inserts a RUNNING saga unless its ID exists. It returns the stored saga, whose name or
+// fingerprint may then differ from those in s.
 func (r Records) Start(ctx context.Context, s Start) (Record, error) {
-	if err := s.Check(); err != nil {
+	if err := s.check(); err != nil {
 		return Record{}, err
 	}
 
@@ -125,10 +123,10 @@ func (r Records) Start(ctx context.Context, s Start) (Record, error) {
 	})
 }
 
-// Lease implements [Store]: it makes l.Owner the owner of one due saga, or of the saga l.ID, and
-// returns that saga. It returns nil if none is available.
-func (r Records) Lease(ctx context.Context, l Lease) (*Record, error) {
-	if err := l.Check(); err != nil {
+// lease makes l.Owner the owner of one due saga, or of the saga l.ID, and returns that saga. It
+// returns nil if none is available.
+func (r Records) lease(ctx context.Context, l leaseRequest) (*Record, error) {
+	if err := l.check(); err != nil {
 		return nil, err
 	}
 
@@ -177,10 +175,10 @@ func (r Records) Lease(ctx context.Context, l Lease) (*Record, error) {
 	return nil, nil
 }
 
-// Save implements [Store]: it writes a saga's progress. It returns false, and writes nothing, if
-// the saga has finished or its owner or version differs from s.
-func (r Records) Save(ctx context.Context, s Save) (bool, error) {
-	if err := s.Check(); err != nil {
+// save writes a saga's progress. It returns false, and writes nothing, if the saga has finished or
+// its owner or version differs from s.
+func (r Records) save(ctx context.Context, s saveRequest) (bool, error) {
+	if err := s.check(); err != nil {
 		return false, err
 	}
 
@@ -193,14 +191,14 @@ func (r Records) Save(ctx context.Context, s Save) (bool, error) {
 		row.State, row.Log, row.Reason = s.State, s.Log, s.Reason
 		row.NextAt, row.UpdatedAt, row.SavedBy = s.NextAt, s.Now, s.Owner
 		row.Version++
-		if row.Owner, row.Until = "", (time.Time{}); s.KeepsLease() {
+		if row.Owner, row.Until = "", (time.Time{}); s.keepsLease() {
 			row.Owner, row.Until = s.Owner, s.Until
 		}
 		return true, row.put(tx)
 	}, sagas.At(store.S(s.ID)))
 }
 
-// Read implements [Store]: it returns the saga with the given ID, or nil if it does not exist.
+// Read returns the saga with the given ID, or nil if it does not exist.
 func (r Records) Read(ctx context.Context, id retryproof.ID) (*Record, error) {
 	row, err := sagas.Find(ctx, r.db, store.S(id))
 	if err != nil {
@@ -209,7 +207,7 @@ func (r Records) Read(ctx context.Context, id retryproof.ID) (*Record, error) {
 	return row.record()
 }
 
-// List implements [Store]: it returns one page of the sagas that match q, oldest first.
+// List returns one page of the sagas that match q, oldest first.
 func (r Records) List(ctx context.Context, q Query) ([]Record, error) {
 	l := store.List{Index: "created"}
 	if q.After != nil {
@@ -232,9 +230,8 @@ func (r Records) List(ctx context.Context, q Query) ([]Record, error) {
 	return out, cmp.Or(err, decodeErr)
 }
 
-// Mark implements [Barriers]: it inserts m, a called service's record of one saga action, unless
-// the action's idempotency key is already recorded. It returns the stored record and reports
-// whether this call inserted it.
+// Mark inserts m, timestamped m.CreatedAt, unless its key exists. It returns the stored barrier and
+// whether this call inserted it, which is false on a retry after a lost response.
 func (r Records) Mark(ctx context.Context, m Barrier) (Barrier, bool, error) {
 	if err := m.Check(); err != nil {
 		return Barrier{}, false, err
@@ -257,8 +254,7 @@ func (r Records) Mark(ctx context.Context, m Barrier) (Barrier, bool, error) {
 	return existing.Barrier, existing.first, err
 }
 
-// Move implements [Barriers]: it changes the state of a [Barrier], a called service's record of one
-// saga action, from m.From to m.To. It returns false if the state was not m.From.
+// Move changes the state and result of a [Barrier]. It returns false if its state was not m.From.
 func (r Records) Move(ctx context.Context, m BarrierMove) (bool, error) {
 	if err := m.Check(); err != nil {
 		return false, err

@@ -1,6 +1,7 @@
 package saga
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,20 +23,33 @@ import (
 const maxKeyBytes = 255
 
 // Runner executes stored sagas, calling their actions and compensations in order. It is safe for
-// concurrent use; several runners may share a store.
+// concurrent use; several runners may share a database.
 type Runner struct {
-	store       Store
+	records     Records
+	client      retryproof.Config
+	observer    retryproof.Observer
 	config      Config
 	definitions map[string]Definition
 	names       []string
 }
 
-// New validates the configuration and definitions, whose names must be unique, and returns a
-// Runner. Runners that share a store may have different definitions; each leases only the sagas
-// that it can run.
-func New(records Store, config Config, definitions ...Definition) (*Runner, error) {
-	errs := []error{config.Validate()}
-	r := &Runner{store: records, config: config.withDefaults(), definitions: map[string]Definition{}}
+// New validates the configuration and definitions, whose names must be unique, and adds
+// [Runner.RunOnce] to the client's background work as the task "sagas". The client's database must
+// have [Tables]. Runners that share a database may have different definitions; each leases only the
+// sagas that it can run.
+func New[Tx any](client *retryproof.Client[Tx], config Config, definitions ...Definition) (*Runner, error) {
+	r := &Runner{
+		records:     In(client.DB()),
+		client:      client.Config(),
+		observer:    client,
+		config:      config.withDefaults(),
+		definitions: map[string]Definition{},
+	}
+	if config.Alert == nil {
+		r.config.Alert = r.logAlarm
+	}
+
+	errs := []error{r.config.validate()}
 	for _, d := range definitions {
 		errs = append(errs, d.Validate())
 		if _, existing := r.definitions[d.Name]; existing {
@@ -52,7 +66,11 @@ func New(records Store, config Config, definitions ...Definition) (*Runner, erro
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
-	return r, nil
+	return r, client.AddTask(retryproof.Task{Name: "sagas", RunOnce: r.RunOnce})
+}
+
+func (r *Runner) logAlarm(ctx context.Context, a Alarm) {
+	r.client.Logger.ErrorContext(ctx, "saga needs an operator", "id", a.Saga.ID, "step", a.Entry.Step, "error", a.Cause)
 }
 
 // Start stores a new saga for a [Runner] to execute. A retry with the same ID, name and fingerprint
@@ -75,10 +93,10 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 		s.Fingerprint = retryproof.FingerprintOf(retryproof.Text("input", string(s.Input)))
 	}
 	if s.Now.IsZero() {
-		s.Now = r.config.Clock.Now()
+		s.Now = r.client.Clock.Now()
 	}
 
-	if err := s.Check(); err != nil {
+	if err := s.check(); err != nil {
 		return Record{}, err
 	}
 	if strings.Contains(string(s.ID), ":") {
@@ -96,8 +114,8 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 	}
 
 	var rec Record
-	_, err := r.retry(ctx, func() (err error) {
-		rec, err = r.store.Start(ctx, s)
+	_, err := r.retry(ctx, Record{ID: s.ID, Name: s.Name}, func() (err error) {
+		rec, err = r.records.Start(ctx, s)
 		return err
 	})
 	if err != nil {
@@ -113,7 +131,7 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 // Read returns a saga, or nil if it does not exist. Check [State.Final] before relying on the
 // effects of its steps.
 func (r *Runner) Read(ctx context.Context, id retryproof.ID) (*Record, error) {
-	return r.store.Read(ctx, id)
+	return r.records.Read(ctx, id)
 }
 
 // RunOnce advances up to Config.Batch sagas as far as possible. It returns the number of sagas that
@@ -181,7 +199,7 @@ func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (R
 		if step := inDoubt(r.definitions[rec.Name], rec); step != "" {
 			rejection = inProgress("saga: cannot cancel yet: step " + step + " has an unknown outcome and no compensation")
 		} else {
-			next.State, next.NextAt = Compensating, r.config.Clock.Now()
+			next.State, next.NextAt = Compensating, r.client.Clock.Now()
 			next.Reason = clip.Text(reason, clip.Reason)
 		}
 	}
@@ -235,7 +253,7 @@ func inProgress(message string) error {
 }
 
 func (r *Runner) found(ctx context.Context, id retryproof.ID) (Record, error) {
-	rec, err := r.store.Read(ctx, id)
+	rec, err := r.records.Read(ctx, id)
 	if err != nil {
 		return Record{}, err
 	}
@@ -249,35 +267,35 @@ func (r *Runner) found(ctx context.Context, id retryproof.ID) (Record, error) {
 // token. It returns nil if none is available. If the store's response is lost, no step runs and the
 // lease expires.
 func (r *Runner) lease(ctx context.Context, id retryproof.ID) (*Record, error) {
-	now := r.config.Clock.Now()
-	l := Lease{
+	now := r.client.Clock.Now()
+	l := leaseRequest{
 		Names:     r.names,
 		ID:        id,
-		Owner:     "saga-" + entropy.Token(r.config.Rand),
+		Owner:     "saga-" + entropy.Token(r.client.Rand),
 		Now:       now,
 		Until:     now.Add(r.config.Lease),
-		ClockSkew: r.config.ClockSkew,
+		ClockSkew: r.client.ClockSkew,
 	}
 
-	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.config.WriteTimeout)
+	ctx, cancel := r.client.Clock.WithTimeout(ctx, r.config.WriteTimeout)
 	defer cancel()
-	return r.store.Lease(ctx, l)
+	return r.records.lease(ctx, l)
 }
 
 // save replaces the stored saga rec with next. It retries an unacknowledged COMMIT and uses
 // Record.SavedBy to detect whether the first write committed. held is false if another runner owns
 // the saga; the caller must then stop.
 func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held bool, err error) {
-	ctx, cancel := r.config.Clock.WithTimeout(context.WithoutCancel(ctx), r.config.WriteTimeout)
+	ctx, cancel := r.client.Clock.WithTimeout(context.WithoutCancel(ctx), r.config.WriteTimeout)
 	defer cancel()
 
 	next.NextAt = next.NextAt.Truncate(clock.Precision)
 	next.Until = next.Until.Truncate(clock.Precision)
-	s := Save{
+	s := saveRequest{
 		ID:      rec.ID,
 		Owner:   rec.Owner,
 		Version: rec.Version,
-		Now:     r.config.Clock.Now(),
+		Now:     r.client.Clock.Now(),
 		State:   next.State,
 		Log:     next.Log,
 		Reason:  next.Reason,
@@ -286,12 +304,12 @@ func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held
 	}
 
 	var moved bool
-	lost, err := r.retry(ctx, func() (err error) {
-		moved, err = r.store.Save(ctx, s)
+	lost, err := r.retry(ctx, rec, func() (err error) {
+		moved, err = r.records.save(ctx, s)
 		return err
 	})
 	if err == nil && !moved && lost {
-		moved, err = r.committed(ctx, s)
+		moved, err = r.committed(ctx, rec)
 	}
 	if err != nil {
 		return rec, false, &retryproof.Error{
@@ -309,45 +327,44 @@ func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held
 	}
 
 	next.Version, next.SavedBy, next.UpdatedAt = rec.Version+1, rec.Owner, s.Now
-	if !s.KeepsLease() {
+	if !s.keepsLease() {
 		next.Owner, next.Until = "", time.Time{}
 	}
 	return next, true, nil
 }
 
-// committed rereads the saga and reports whether s, a write whose COMMIT was not acknowledged, is
-// its latest write.
-func (r *Runner) committed(ctx context.Context, s Save) (bool, error) {
+// committed rereads the saga and reports whether its latest write is the one that replaced rec,
+// whose COMMIT was not acknowledged.
+func (r *Runner) committed(ctx context.Context, rec Record) (bool, error) {
 	var found *Record
-	_, err := r.retry(ctx, func() (err error) {
-		found, err = r.store.Read(ctx, s.ID)
+	_, err := r.retry(ctx, rec, func() (err error) {
+		found, err = r.records.Read(ctx, rec.ID)
 		return err
 	})
-	if err != nil || found == nil || found.Version != s.Version+1 || found.SavedBy != s.Owner {
+	if err != nil || found == nil || found.Version != rec.Version+1 || found.SavedBy != rec.Owner {
 		return false, err
 	}
-	r.config.Observe(Observation{What: ObservedReadBack, ID: string(s.ID)})
+	r.observe(ObservedReadBack, rec, Entry{})
 	return true, nil
 }
 
-// retry calls attempt, a store operation, and repeats it after write conflicts and unknown
+// retry calls attempt, a read or write of rec, and repeats it after write conflicts and unknown
 // outcomes. lost reports whether any outcome was unknown, in which case an earlier try may have
 // committed.
-func (r *Runner) retry(ctx context.Context, attempt func() error) (lost bool, err error) {
+func (r *Runner) retry(ctx context.Context, rec Record, attempt func() error) (lost bool, err error) {
 	const retries = 4
-	err = backoff.Retry(ctx, r.config.Clock, r.config.Rand, retries, attempt, func() {
+	err = backoff.Retry(ctx, r.client.Clock, r.client.Rand, retries, attempt, func() {
 		lost = true
-		r.config.Observe(Observation{What: ObservedLostCommit})
+		r.observe(ObservedLostCommit, rec, Entry{})
 	})
 	return lost, err
 }
 
 func (r *Runner) observe(what string, rec Record, e Entry) {
-	r.config.Observe(Observation{
-		What:   what,
-		ID:     string(rec.ID),
-		Saga:   rec.Name,
-		Step:   e.Step,
-		Cancel: e.Cancel,
+	r.observer.Observe(retryproof.Observation{
+		Component: "saga",
+		Name:      rec.Name,
+		Event:     what,
+		ID:        cmp.Or(e.Key, string(rec.ID)),
 	})
 }

@@ -115,7 +115,7 @@ type Record struct {
 
 	// SavedBy is the lease token under which the saga was last saved, or empty if it has been leased
 	// again since or was never saved. After an unacknowledged COMMIT, a [Runner] reads it to learn
-	// whether its [Save] took effect.
+	// whether its write took effect.
 	SavedBy string
 
 	// NextAt is the earliest time at which a [Runner] attempts the saga's next action or compensation.

@@ -73,14 +73,14 @@ var retryBackoff = backoff.Doubling{Min: time.Second, Max: time.Hour}
 
 // attempt leases a pending webhook delivery, sends it to its endpoint and records the result. The
 // delivery must already count toward the concurrency limits; see scheduler.start.
-func (p *Publisher) attempt(ctx context.Context, found *delivery) {
+func (p *publisher) attempt(ctx context.Context, found *delivery) {
 	defer p.scheduler.finish(found)
 
-	log := p.config.Logger.With("endpoint", found.event.Group)
+	log := p.client.Logger.With("endpoint", found.event.Group)
 	d, err := p.lease(ctx, found.id)
 	if d != nil {
 		failure := p.post(ctx, d)
-		switch failures, before := p.scheduler.record(d, failure == nil, p.config.Clock.Now()); {
+		switch failures, before := p.scheduler.record(d, failure == nil, p.client.Clock.Now()); {
 		case failures == 1:
 			log.Warn("webhook failed; retrying", "id", d.id, "error", failure)
 		case failures == 0 && before > 0:
@@ -89,7 +89,7 @@ func (p *Publisher) attempt(ctx context.Context, found *delivery) {
 
 		err = p.finish(ctx, d, failure)
 		p.scheduler.finish(found) // before waking the loop, so that it can start another attempt
-		p.wake.Notify()
+		p.wake()
 	}
 
 	if err != nil {
@@ -99,11 +99,11 @@ func (p *Publisher) attempt(ctx context.Context, found *delivery) {
 
 // lease reserves a delivery for one attempt and returns it. It returns nil if the delivery is gone
 // or no longer due, because another process took it first.
-func (p *Publisher) lease(ctx context.Context, id string) (*delivery, error) {
-	ctx, cancel := p.config.Clock.WithTimeout(ctx, storeTimeout)
+func (p *publisher) lease(ctx context.Context, id string) (*delivery, error) {
+	ctx, cancel := p.client.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 
-	now := p.config.Clock.Now()
+	now := p.client.Clock.Now()
 	return store.UpdateResult(ctx, store.Named(p.db, "webhook.lease"), now, func(tx *store.Tx) (leased *delivery, _ error) {
 		if d := deliveries.Get(tx, store.S(id)); d != nil && !d.nextAt.After(now) {
 			d.attempts, d.nextAt = d.attempts+1, now.Add(p.config.Timeout+storeTimeout)
@@ -115,13 +115,13 @@ func (p *Publisher) lease(ctx context.Context, id string) (*delivery, error) {
 }
 
 // finish records the result of an attempt, even if ctx is canceled.
-func (p *Publisher) finish(ctx context.Context, d *delivery, failure error) error {
-	ctx, cancel := p.config.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
+func (p *publisher) finish(ctx context.Context, d *delivery, failure error) error {
+	ctx, cancel := p.client.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
 
-	now, result := p.config.Clock.Now(), ObservedDelivered
+	now, result := p.client.Clock.Now(), ObservedDelivered
 	if failure != nil {
-		delay := retryBackoff.Drawn(d.attempts, p.config.Rand)
+		delay := retryBackoff.Drawn(d.attempts, p.client.Rand)
 		result = ObservedFailed
 		status, _ := errors.AsType[statusError](failure)
 		if status.gone() || d.attempts >= p.config.MaxAttempts {
@@ -137,9 +137,9 @@ func (p *Publisher) finish(ctx context.Context, d *delivery, failure error) erro
 		return nil
 	}})
 
-	p.config.Observe(result, d.event.Group)
+	p.observer.Observe(retryproof.Observation{Component: "webhook", Event: result, ID: d.event.ID})
 	if result == ObservedDeadLettered && err == nil {
-		p.config.Logger.Error("webhook dead-lettered; fix the endpoint and redrive the event",
+		p.client.Logger.Error("webhook dead-lettered; fix the endpoint and redrive the event",
 			"endpoint", d.event.Group, "event", d.event.ID, "error", failure)
 	}
 	return err

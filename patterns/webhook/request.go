@@ -87,8 +87,8 @@ type payload struct {
 const maxDrained = 64 << 10
 
 // post sends d to its endpoint in one HTTP request, and returns nil if the status is 2xx.
-func (p *Publisher) post(ctx context.Context, d *delivery) error {
-	ctx, cancel := p.config.Clock.WithTimeout(ctx, p.config.Timeout)
+func (p *publisher) post(ctx context.Context, d *delivery) error {
+	ctx, cancel := p.client.Clock.WithTimeout(ctx, p.config.Timeout)
 	defer cancel()
 
 	request, err := p.newRequest(ctx, d)
@@ -112,7 +112,7 @@ func (p *Publisher) post(ctx context.Context, d *delivery) error {
 	return statusError{response.StatusCode, time.Duration(seconds) * time.Second}
 }
 
-func (p *Publisher) newRequest(ctx context.Context, d *delivery) (*http.Request, error) {
+func (p *publisher) newRequest(ctx context.Context, d *delivery) (*http.Request, error) {
 	endpoint, err := p.config.Endpoint(ctx, d.event.Group)
 	if err != nil {
 		return nil, err
@@ -131,7 +131,7 @@ func (p *Publisher) newRequest(ctx context.Context, d *delivery) (*http.Request,
 		return nil, err
 	}
 
-	timestamp := strconv.FormatInt(p.config.Clock.Now().Unix(), 10)
+	timestamp := strconv.FormatInt(p.client.Clock.Now().Unix(), 10)
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("User-Agent", "retryproof-webhook")
 	request.Header.Set("Webhook-Id", d.id)

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -125,11 +126,11 @@ func (s *scheduler) swapCursor(next string) (previous string) {
 // in progress, so the caller must attempt each one. It reads the deliveries in pages, ordered by
 // endpoint and due time, and skips the rest of an endpoint that fills a page. One endpoint's
 // backlog therefore costs at most two queries.
-func (p *Publisher) findDue(ctx context.Context) (due []*delivery, _ error) {
-	ctx, cancel := p.config.Clock.WithTimeout(ctx, storeTimeout)
+func (p *publisher) findDue(ctx context.Context) (due []*delivery, _ error) {
+	ctx, cancel := p.client.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 
-	service, now := store.S(p.config.Service), p.config.Clock.Now()
+	service, now := store.S(p.client.Service), p.client.Clock.Now()
 	first := p.scheduler.swapCursor("")
 	after := first
 	for range maxPages {
@@ -155,7 +156,7 @@ func (p *Publisher) findDue(ctx context.Context) (due []*delivery, _ error) {
 	}
 
 	if p.scheduler.swapCursor(after); after != "" || first != "" { // only some endpoints were seen
-		p.wake.Expect(100 * time.Millisecond)
+		worker.Expect(ctx, 100*time.Millisecond)
 	}
 	return due, nil
 }

@@ -1,14 +1,14 @@
 // Package webhook delivers the events of a transactional outbox to HTTP endpoints, signed as in the
 // Standard Webhooks specification (standardwebhooks.com).
 //
-// Use a [Publisher] as the Queue of a retryproof.Client. An event's Group field names its endpoint,
+// Publish events with the client that [New] returns. An event's Group field names its endpoint,
 // and its Body must be JSON. The endpoint receives a POST with the headers webhook-id,
 // webhook-timestamp and webhook-signature, and this body:
 //
 //	{"type": Event.Type, "timestamp": Event.At, "data": Event.Body}
 //
 // Guarantees:
-//   - An event is delivered at least once, or becomes a dead letter of the client's outbox, from
+//   - An event is delivered at least once, or becomes a dead letter of that client's outbox, from
 //     where it can be redriven. Every copy has the same webhook-id.
 //   - A slow or failing endpoint does not delay the others, as long as fewer than 768 are slow at
 //     once. The outbox relay only moves events to a table, and never waits for an endpoint.
@@ -23,26 +23,18 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"log/slog"
-	"math/rand/v2"
 	"net/http"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 )
 
-// Config configures a [Publisher].
+// Config configures the delivery of webhooks.
 type Config struct {
-	// Service must equal Config.Service of the retryproof.Client that publishes the events.
-	// Required.
-	Service string
-
 	// Endpoint returns the URL and signing secrets of the endpoint with the given name, which comes
 	// from the Group field of the event being sent. It is called for every attempt, so a new URL or
 	// secret also applies to waiting events. An error fails the attempt. Required.
@@ -64,23 +56,10 @@ type Config struct {
 	// them doubles from 1 second to 1 hour, with jitter; a Retry-After header can extend it, up to
 	// 1 hour. Defaults to 100, or about three days. Status 410 dead-letters an event immediately.
 	MaxAttempts int
-
-	// Observe receives one of the Observed constants for every attempt. It is called concurrently
-	// and must not block. Optional.
-	Observe func(result, endpoint string)
-
-	// Logger receives a line when an endpoint starts failing or recovers, and for each dead letter.
-	// Defaults to slog.Default().
-	Logger *slog.Logger
-
-	// Clock is the time source. Defaults to clock.System().
-	Clock clock.Clock
-
-	// Rand is the source of retry jitter. Defaults to crypto/rand.
-	Rand rand.Source
 }
 
-// The results of a delivery attempt, as reported to Config.Observe.
+// The results of a delivery attempt, as reported to the observers of the client passed to [New].
+// The Component of each retryproof.Observation is "webhook", and its ID is the event's.
 const (
 	// ObservedDelivered reports an attempt for which the endpoint returned a 2xx status.
 	ObservedDelivered = "delivered"
@@ -90,55 +69,85 @@ const (
 	ObservedDeadLettered = "dead_lettered"
 )
 
-// Publisher delivers outbox events as signed webhooks. It implements retryproof.Sender. It is safe
-// for concurrent use, and any number of processes may share a database.
-type Publisher struct {
+// publisher is the queue of the webhooks' outbox. It is safe for concurrent use, and any number of
+// processes may share a database.
+type publisher struct {
 	db        store.DB
+	client    retryproof.Config // of the webhooks' own client
+	observer  retryproof.Observer
+	wake      func() // ends the pause of deliverTask
 	config    Config
-	wake      worker.Signal
 	scheduler scheduler
 }
 
-// New returns a Publisher. db must be the database of the retryproof.Client that publishes the
-// events, and must contain [Tables]. New performs no I/O.
-func New(db store.DB, config Config) (*Publisher, error) {
-	var errs []error
-	if db == nil || config.Service == "" || config.Endpoint == nil {
-		errs = append(errs, errors.New("webhook: db, Config.Service and Config.Endpoint are required"))
+const deliverTask = "webhooks:deliver"
+
+// New returns a second client on the same database, whose published events are delivered as
+// webhooks. It has its own outbox and dead letters, under the service name "<Service>-webhooks", so
+// an outage of the broker does not delay webhooks. One transaction can publish to both clients.
+//
+// The Run method of client does the background work of both, in tasks whose names start with
+// "webhooks:". The database must have [Tables]. New performs no I/O.
+func New[Tx any](client *retryproof.Client[Tx], config Config) (*retryproof.Client[Tx], error) {
+	if err := config.validate(); err != nil {
+		return nil, err
 	}
-	if config.Timeout < 0 || config.Concurrency < 0 || config.MaxAttempts < 0 {
+
+	p := &publisher{
+		db:       client.DB(),
+		client:   client.Config(),
+		observer: client,
+		wake:     func() { client.Wake(deliverTask) },
+		config:   config.withDefaults(),
+	}
+	p.scheduler.concurrency = p.config.Concurrency
+
+	p.client.Service += "-webhooks"
+	p.client.Queue = p
+	p.client.Outbox.Relays = 1
+	p.client.Observer = nil // its outbox events would be mistaken for those of client
+	webhooks, err := retryproof.New(client.DB(), p.client)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, task := range webhooks.Tasks() {
+		task.Name = "webhooks:" + task.Name
+		if err := client.AddTask(task); err != nil {
+			return nil, err
+		}
+	}
+	return webhooks, client.AddTask(retryproof.Task{Name: deliverTask, RunOnce: p.deliver})
+}
+
+func (c Config) validate() error {
+	var errs []error
+	if c.Endpoint == nil {
+		errs = append(errs, errors.New("webhook: Config.Endpoint is required"))
+	}
+	if c.Timeout < 0 || c.Concurrency < 0 || c.MaxAttempts < 0 {
 		errs = append(errs, errors.New("webhook: Config.Timeout, Concurrency and MaxAttempts must not be negative"))
 	}
-	if len(errs) > 0 {
-		return nil, errors.Join(errs...)
-	}
+	return errors.Join(errs...)
+}
 
-	config.Timeout = cmp.Or(config.Timeout, 15*time.Second)
-	config.Concurrency = cmp.Or(config.Concurrency, 8)
-	config.MaxAttempts = cmp.Or(config.MaxAttempts, 100)
-	config.Logger = cmp.Or(config.Logger, slog.Default())
-	config.Clock = cmp.Or(config.Clock, clock.System())
-	config.Rand = cmp.Or[rand.Source](config.Rand, entropy.System())
-	if config.Transport == nil {
-		config.Transport = httppool.DropIdleOnTimeout(publicTransport(config.Concurrency))
+func (c Config) withDefaults() Config {
+	c.Timeout = cmp.Or(c.Timeout, 15*time.Second)
+	c.Concurrency = cmp.Or(c.Concurrency, 8)
+	c.MaxAttempts = cmp.Or(c.MaxAttempts, 100)
+	if c.Transport == nil {
+		c.Transport = httppool.DropIdleOnTimeout(publicTransport(c.Concurrency))
 	}
-	if config.Observe == nil {
-		config.Observe = func(string, string) {}
-	}
-
-	p := &Publisher{db: db, config: config}
-	p.scheduler.concurrency = config.Concurrency
-	return p, nil
+	return c
 }
 
 // sendBatch is the number of events that Send stores per transaction.
 const sendBatch = 32
 
-// Send stores events for delivery by [Publisher.Run]. It is called by the background task that
-// relays a retryproof.Client's outbox. An event whose body is not JSON is rejected with
+// Send stores the outbox's events for delivery. An event whose body is not JSON is rejected with
 // CodePermanent.
-func (p *Publisher) Send(ctx context.Context, messages ...queue.Message) error {
-	defer p.wake.Notify()
+func (p *publisher) Send(ctx context.Context, messages ...queue.Message) error {
+	defer p.wake()
 
 	results := make(queue.SendErrors, len(messages))
 	for start := 0; start < len(messages); start += sendBatch {
@@ -150,13 +159,15 @@ func (p *Publisher) Send(ctx context.Context, messages ...queue.Message) error {
 
 // store inserts a pending delivery for each valid message, and sets results[i] to the error for
 // messages[i], or nil.
-func (p *Publisher) store(ctx context.Context, messages []queue.Message, results []error) {
-	now := p.config.Clock.Now()
+func (p *publisher) store(ctx context.Context, messages []queue.Message, results []error) {
+	now := p.client.Clock.Now()
 	var rows []*delivery
 	for i, m := range messages {
-		if results[i] = p.check(m); results[i] == nil {
-			rows = append(rows, newDelivery(m, now))
+		if !json.Valid(m.Body) {
+			results[i] = retryproof.Reject(retryproof.CodePermanent, "webhook: Event.Body must be JSON", nil)
+			continue
 		}
+		rows = append(rows, newDelivery(m, now))
 	}
 
 	err := p.db.Update(ctx, store.Op{Name: "webhook.store", Now: now, Decide: func(tx *store.Tx) error {
@@ -178,38 +189,15 @@ func (p *Publisher) store(ctx context.Context, messages []queue.Message, results
 	}
 }
 
-func (p *Publisher) check(m queue.Message) error {
-	switch {
-	case m.Source != p.config.Service:
-		return retryproof.Reject(retryproof.CodeUnavailable,
-			"webhook: Config.Service must match the service that published the event, which is "+m.Source, nil)
-	case !json.Valid(m.Body):
-		return retryproof.Reject(retryproof.CodePermanent, "webhook: Event.Body must be JSON", nil)
-	}
-	return nil
-}
-
-// Run delivers events until ctx is canceled. Requests in progress then get 10 seconds to finish.
-// Call it in every replica, next to retryproof.Client.Run.
-func (p *Publisher) Run(ctx context.Context) {
-	config := worker.Config{Logger: p.config.Logger, Clock: p.config.Clock, Rand: p.config.Rand}
-	worker.Run(ctx, config, worker.Loop{
-		Name: "webhooks",
-		Idle: time.Second,
-		Wake: &p.wake,
-		Step: func(ctx context.Context) (int, error) {
-			_, err := p.RunOnce(ctx)
-			return 0, err // a finished attempt wakes the loop
-		},
-	})
-}
-
-// RunOnce attempts a batch of due events, one after another, and returns their number. It is for
-// tests and programs that cannot call [Publisher.Run].
-func (p *Publisher) RunOnce(ctx context.Context) (int, error) {
+// deliver attempts a batch of due events: in the background during Client.Run, and otherwise one
+// after another. It returns the number of attempts that have finished.
+func (p *publisher) deliver(ctx context.Context) (int, error) {
 	due, err := p.findDue(ctx)
 	for _, d := range due {
 		worker.Go(ctx, func(ctx context.Context) { p.attempt(ctx, d) })
+	}
+	if worker.Running(ctx) {
+		return 0, err // each attempt wakes the task when it finishes
 	}
 	return len(due), err
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -58,31 +59,27 @@ func (f *fixture) requestsTo(endpoint string) []received {
 }
 
 // process creates a replica on db without starting it.
-func (f *fixture) process(db store.DB) (*retryproof.Client[*store.Tx], *Publisher) {
-	quiet := slog.New(slog.DiscardHandler)
-	publisher, err := New(db, Config{
-		Service:   "shop",
+func (f *fixture) process(db store.DB) (app, webhooks *retryproof.Client[*store.Tx]) {
+	app, err := retryproof.New(store.Portable(db), retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
+	f.check(err)
+
+	webhooks, err = New(app, Config{
 		Transport: f,
-		Logger:    quiet,
 		Endpoint: func(_ context.Context, name string) (Endpoint, error) {
 			return Endpoint{URL: "https://" + name, Secrets: []string{secret}}, nil
 		},
 	})
 	f.check(err)
-
-	client, err := retryproof.New(store.Portable(db), retryproof.Config{Service: "shop", Queue: publisher, Logger: quiet})
-	f.check(err)
-	return client, publisher
+	return app, webhooks
 }
 
-// start runs a replica until the test ends.
+// start runs a replica until the test ends, and returns its client for webhooks.
 func (f *fixture) start() *retryproof.Client[*store.Tx] {
-	client, publisher := f.process(f.db)
+	app, webhooks := f.process(f.db)
 	var running sync.WaitGroup
-	running.Go(func() { _ = client.Run(f.t.Context()) })
-	running.Go(func() { publisher.Run(f.t.Context()) })
+	running.Go(func() { _ = app.Run(f.t.Context()) })
 	f.t.Cleanup(running.Wait)
-	return client
+	return webhooks
 }
 
 func (f *fixture) publish(client *retryproof.Client[*store.Tx], endpoint string, count int) {
@@ -222,14 +219,13 @@ func TestPublisher_RejectedEventDoesNotBlockItsEndpoint(t *testing.T) {
 }
 
 // relayAndDeliver runs single steps until nothing is due.
-func (f *fixture) relayAndDeliver(client *retryproof.Client[*store.Tx], publisher *Publisher) {
-	for _, task := range client.Tasks() {
-		if task.Name == "relay" {
-			_, _ = task.RunOnce(f.t.Context())
+func (f *fixture) relayAndDeliver(app *retryproof.Client[*store.Tx]) {
+	for _, task := range app.Tasks() {
+		if task.Name == "webhooks:relay" || task.Name == deliverTask {
+			_, err := task.RunOnce(f.t.Context())
+			f.check(err)
 		}
 	}
-	_, err := publisher.RunOnce(f.t.Context())
-	f.check(err)
 }
 
 func TestPublisher_DeadLettersAndRedrivesWithSameID(t *testing.T) {
@@ -237,10 +233,10 @@ func TestPublisher_DeadLettersAndRedrivesWithSameID(t *testing.T) {
 	for status, attempts := range map[int]int{http.StatusInternalServerError: 100, http.StatusGone: 1} {
 		inVirtualTime(t, func(t *testing.T, f *fixture) {
 			f.respond = func(*http.Request) (int, http.Header) { return status, nil }
-			client, publisher := f.process(f.db)
+			app, client := f.process(f.db)
 			f.publish(client, "a", 1)
 			for range 110 {
-				f.relayAndDeliver(client, publisher)
+				f.relayAndDeliver(app)
 				pass(t.Context(), time.Hour)
 			}
 
@@ -251,7 +247,7 @@ func TestPublisher_DeadLettersAndRedrivesWithSameID(t *testing.T) {
 
 			status = http.StatusOK
 			f.check(client.Redrive(t.Context(), "", dead[0].ID))
-			f.relayAndDeliver(client, publisher)
+			f.relayAndDeliver(app)
 			if first, last := f.got[0], f.got[attempts]; first.id != last.id || first.body != last.body {
 				t.Errorf("got %+v after the redrive, want %+v", last, first)
 			}
@@ -273,9 +269,9 @@ func (d dyingDB) Update(ctx context.Context, op store.Op) error {
 func TestPublisher_ResendsAfterCrashOnceLeaseEnds(t *testing.T) {
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T, f *fixture) {
-		client, publisher := f.process(dyingDB{f.db})
+		app, client := f.process(dyingDB{f.db})
 		f.publish(client, "a", 1)
-		f.relayAndDeliver(client, publisher)
+		f.relayAndDeliver(app)
 
 		f.start()
 		pass(t.Context(), time.Minute)
@@ -310,10 +306,11 @@ func TestPublisher_DefaultTransportRejectsInternalAddresses(t *testing.T) {
 	}))
 	defer server.Close()
 
-	publisher, _ := New(memory.New(), Config{Service: "shop", Endpoint: func(context.Context, string) (Endpoint, error) {
+	config := Config{Endpoint: func(context.Context, string) (Endpoint, error) {
 		return Endpoint{URL: strings.Replace(server.URL, "127.0.0.1", "localhost", 1), Secrets: []string{secret}}, nil
-	}})
-	if err := publisher.post(t.Context(), &delivery{}); err == nil || !strings.Contains(err.Error(), "not public") {
+	}}
+	p := &publisher{config: config.withDefaults(), client: retryproof.Config{Clock: clock.System()}}
+	if err := p.post(t.Context(), &delivery{}); err == nil || !strings.Contains(err.Error(), "not public") {
 		t.Errorf("got %v, want the address rejected", err)
 	}
 

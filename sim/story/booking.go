@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/sim"
+	"github.com/retryproof/retryproof/store"
 )
 
 // sagaWriteTimeout limits one write to the saga log.
@@ -24,11 +25,8 @@ var bookingID = retryproof.DeriveScoped("book",
 // flight is a booking saga that reserves a seat and charges a card.
 type flight struct {
 	st *stage
-	// seat is the state of the airline's one seat: FREE, HELD or SOLD. barriers records the saga
-	// calls that the airline has received, so that it can reject duplicates and calls that arrive
-	// after their cancellation.
-	seat     string
-	barriers saga.Barriers
+	// seat is the state of the airline's one seat: FREE, HELD or SOLD.
+	seat string
 	// delayHold delays the first call to reserve the seat, so that it reaches the airline at
 	// Params.LateAt.
 	delayHold bool
@@ -38,7 +36,7 @@ type flight struct {
 
 func newFlight(st *stage) *flight {
 	st.names.register("book_7", string(bookingID))
-	return &flight{st: st, seat: "FREE", barriers: saga.In(st.store)}
+	return &flight{st: st, seat: "FREE"}
 }
 
 // runner creates a simulated server process and the saga runner that executes bookings in it.
@@ -49,20 +47,31 @@ func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner) {
 		CallTimeout:  st.p.Deadline,
 		WriteTimeout: sagaWriteTimeout,
 		Lease:        st.p.Deadline + sagaWriteTimeout,
-		ClockSkew:    st.p.Margin,
 		MinBackoff:   time.Millisecond,
-		Clock:        d.Clock,
-		Rand:         d.Rand,
-		Observe:      func(o saga.Observation) { f.observe(tag, o) },
 	}
-	r, err := saga.New(saga.In(d.DB), c, f.definition(d, tag))
+	client := st.sagaClient(d.DB, d)
+	client.AddObserver(sagaLog{st, tag})
+
+	r, err := saga.New(client, c, f.definition(d, tag))
 	st.recordErr(err)
 	return p, r
 }
 
-// observe adds a line to the scenario's timeline for the saga progress that o reports, such as a
-// started or compensated step.
-func (f *flight) observe(tag string, o saga.Observation) {
+// sagaClient returns a client on db for the sagas and barriers of the process that owns d.
+func (st *stage) sagaClient(db store.DB, d payments.Deps) *retryproof.Client[*store.Tx] {
+	config := retryproof.Config{Service: "sagas", ClockSkew: st.p.Margin, Logger: d.Logger, Clock: d.Clock, Rand: d.Rand}
+	client, err := retryproof.New(store.Portable(db), config)
+	st.recordErr(err)
+	return client
+}
+
+// sagaLog adds a saga's progress, such as a started or compensated step, to the timeline.
+type sagaLog struct {
+	st  *stage
+	tag string
+}
+
+func (l sagaLog) Observe(o retryproof.Observation) {
 	what := map[string]string{
 		saga.ObservedCalled:       "STARTED, before the call",
 		saga.ObservedDone:         "DONE",
@@ -72,35 +81,28 @@ func (f *flight) observe(tag string, o saga.Observation) {
 		saga.ObservedCompensating: "compensates the started steps in reverse order",
 		saga.ObservedCompleted:    "COMPLETED",
 		saga.ObservedCompensated:  "COMPENSATED",
-	}[o.What]
+	}[o.Event]
 	if what == "" {
 		return
 	}
 
-	if o.Step != "" {
-		key := bookingID.Sub(o.Step)
-		if o.Cancel {
-			key = bookingID.Sub("cancel",
-				map[string]string{"seat": "release", "charge": "refund"}[o.Step])
-		}
-		what = f.st.names.show(key) + " " + what
+	if o.ID != string(bookingID) {
+		what = l.st.names.show(o.ID) + " " + what
 	}
-
-	f.st.addLine("saga log", tag, "log", what)
+	l.st.addLine("saga log", l.tag, "log", what)
 }
 
 // definition returns the booking saga's steps: hold the seat, charge the card, issue the ticket.
 func (f *flight) definition(d payments.Deps, tag string) saga.Definition {
-	airline, bank := saga.NewParticipant(f.barriers, d.Clock), saga.NewParticipant(saga.In(f.st.store),
-		d.Clock)
+	participant := saga.NewParticipant(f.st.sagaClient(f.st.store, d))
 	seat := saga.Step{
 		Name:       "seat",
 		CancelName: "release",
 		Action: func(ctx context.Context, c saga.Call) ([]byte, error) {
-			return f.hold(ctx, d, tag, airline, c)
+			return f.hold(ctx, d, tag, participant, c)
 		},
 		Cancel: func(ctx context.Context, c saga.Call) ([]byte, error) {
-			return nil, f.release(ctx, d, tag, airline, c)
+			return nil, f.release(ctx, d, tag, participant, c)
 		},
 	}
 	if f.delayHold {
@@ -116,10 +118,10 @@ func (f *flight) definition(d payments.Deps, tag string) saga.Definition {
 			Name:       "charge",
 			CancelName: "refund",
 			Action: func(ctx context.Context, c saga.Call) ([]byte, error) {
-				return bank.Do(ctx, c, charge(ctx, c))
+				return participant.Do(ctx, c, charge(ctx, c))
 			},
 			Cancel: func(ctx context.Context, c saga.Call) ([]byte, error) {
-				return nil, bank.Cancel(ctx, c, charge(ctx, c), func(context.Context) ([]byte, error) {
+				return nil, participant.Cancel(ctx, c, charge(ctx, c), func(context.Context) ([]byte, error) {
 					return f.refund(ctx, d, c)
 				})
 			},
@@ -171,7 +173,7 @@ func (f *flight) hold(
 		f.st.w.Go(p, f.st.p.LateAt-f.st.w.Now(), func() {
 			f.st.addLine("airline", "late", "arrive",
 				"the delayed original arrives, key "+f.st.names.show(c.Key))
-			_, err := saga.NewParticipant(f.barriers, there.Clock).Do(background, c, hold)
+			_, err := saga.NewParticipant(f.st.sagaClient(f.st.store, there)).Do(background, c, hold)
 			what := "done"
 			if err != nil {
 				what = "rejected, " + string(retryproof.CodeOf(err))

@@ -131,12 +131,10 @@ func sagaWithoutKeys(n *naive) func(server) error {
 // saga runs a two-step order saga: reserve, then charge.
 func (n *naive) saga(s server, id retryproof.ID, charge func(saga.Call) error) error {
 	nothing := func(context.Context, saga.Call) ([]byte, error) { return nil, nil }
-	r, err := saga.New(saga.In(n.st.store), saga.Config{
+	r, err := saga.New(n.st.sagaClient(n.st.store, s.d), saga.Config{
 		CallTimeout: n.st.p.Deadline,
 		Lease:       n.st.p.Deadline + 5*time.Second,
 		MinBackoff:  time.Millisecond,
-		Clock:       s.d.Clock,
-		Rand:        s.d.Rand,
 	}, saga.Definition{
 		Name: "order",
 		Steps: []saga.Step{

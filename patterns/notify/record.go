@@ -1,7 +1,6 @@
 package notify
 
 import (
-	"context"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -78,7 +77,7 @@ type Record struct {
 	SentAt    time.Time
 
 	// NextAt is when a PENDING notification is next due to be sent. It is zero until an attempt
-	// fails or [Store.Claim] leases the notification.
+	// fails or [Notifier.RunOnce] leases the notification.
 	NextAt time.Time
 
 	// Reason is the error message of the last failed attempt to send the notification, or empty.
@@ -110,8 +109,8 @@ func (rec Record) Check() error {
 	)
 }
 
-// ClaimParams selects the notifications that [Store.Claim] leases.
-type ClaimParams struct {
+// claimParams selects the notifications that [Records.claim] leases.
+type claimParams struct {
 	Channel string
 	// Now is the current time. It selects notifications whose next attempt (Record.NextAt) is due
 	// by then.
@@ -126,10 +125,10 @@ type ClaimParams struct {
 	Limit int
 }
 
-// Failure describes a failed attempt to send a notification, for [Store.Fail] to record.
-type Failure struct {
+// failure describes a failed attempt to send a notification, for [Records.fail] to record.
+type failure struct {
 	Key
-	// Attempts is the value of Record.Attempts before the failed send. [Store.Fail] requires it to
+	// Attempts is the value of Record.Attempts before the failed send. [Records.fail] requires it to
 	// match, so that only one of two concurrent attempts is recorded.
 	Attempts int
 	// NextAt is when to retry sending the notification.
@@ -138,23 +137,4 @@ type Failure struct {
 	Rejected bool
 	// Reason is the error message of the failed send. It must be UTF-8 without NUL bytes.
 	Reason string
-}
-
-// Store persists notifications.
-type Store interface {
-	// Get returns a notification, or nil if it does not exist.
-	Get(ctx context.Context, k Key) (*Record, error)
-	// GetMany returns the notification for each key, or nil for one that does not exist.
-	GetMany(ctx context.Context, keys []Key) ([]*Record, error)
-	// MarkSent moves a notification from PENDING to SENT and increments Attempts. It returns false
-	// if the notification was not PENDING.
-	MarkSent(ctx context.Context, k Key, now time.Time) (bool, error)
-	// Claim leases PENDING notifications that are due to be sent, and returns them as they were
-	// before the lease, ordered by NextAt (or CreatedAt if unset) and then EventID. It skips rows
-	// locked by a concurrent Claim.
-	Claim(ctx context.Context, c ClaimParams) ([]Record, error)
-	// Fail records a failed attempt and either schedules a retry or moves the notification to
-	// REJECTED. It returns false unless the notification is PENDING with exactly f.Attempts
-	// attempts.
-	Fail(ctx context.Context, f Failure) (bool, error)
 }
