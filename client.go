@@ -187,8 +187,7 @@ func (c *Client[Tx]) prune(ctx context.Context) (int, error) {
 	ctx, cancel := c.config.Clock.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
-	pruner := store.Pruner{DB: c.db, Tables: Tables(), Clock: c.config.Clock}
-	n, err := pruner.RunOnce(ctx)
+	n, err := store.Prune(ctx, c.db, c.config.Clock.Now(), Tables(), nil)
 	if n < minPruned && err == nil {
 		err = c.warnIfUnsent(ctx)
 	}

@@ -4,24 +4,24 @@ import (
 	"context"
 	"time"
 
+	"github.com/retryproof/retryproof/patterns/backfill"
 	"github.com/retryproof/retryproof/payments/ledger"
-	"github.com/retryproof/retryproof/store/migration"
 )
 
 // backfills returns the service's data migrations. Append to the list, and never renumber it.
-func (s *System) backfills() migration.Backfills {
-	return migration.Backfills{
+func (s *System) backfills() backfill.Runner {
+	return backfill.Runner{
 		DB:      s.deps.DB,
 		Service: serviceName,
 		Clock:   s.deps.Clock,
-		List: []migration.Backfill{
+		List: []backfill.Migration{
 			{Version: 1, Name: "totals of earlier postings", Step: s.backfillTotals},
 		},
 	}
 }
 
 // Backfills returns the progress of the service's data migrations, which [System.Run] applies.
-func (r Reader) Backfills(ctx context.Context) ([]migration.Progress, error) {
+func (r Reader) Backfills(ctx context.Context) ([]backfill.Progress, error) {
 	idle := &System{deps: Deps{DB: r.db}} // reading the progress runs no step
 	return idle.backfills().Status(ctx)
 }

@@ -226,13 +226,8 @@ func (s *System) runTasks(ctx context.Context, prefix string) (total int, err er
 // prune deletes one batch of expired rows from the payment service's own tables. The retryproof
 // library prunes its tables separately.
 func (s *System) prune(ctx context.Context) (int, error) {
-	pruner := store.Pruner{
-		DB:     s.deps.DB,
-		Tables: serviceTables(),
-		Keep:   map[string]time.Duration{hopCounts.Name: s.config.HistoryRetention},
-		Clock:  s.deps.Clock,
-	}
-	return pruner.RunOnce(ctx)
+	keep := map[string]time.Duration{hopCounts.Name: s.config.HistoryRetention}
+	return store.Prune(ctx, s.deps.DB, s.deps.Clock.Now(), serviceTables(), keep)
 }
 
 // refOpening is the prefix of [ledger.Posting].Ref in the entry for a merchant's opening balance.

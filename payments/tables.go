@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/backfill"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/notify/delivery"
 	"github.com/retryproof/retryproof/patterns/region"
@@ -12,7 +13,6 @@ import (
 	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/store/migration"
 )
 
 // Payment is a row of the payments table.
@@ -188,6 +188,6 @@ func serviceTables() []*store.Schema {
 		region.Tables(),
 		totals.Schemas(),
 		[]*store.Schema{staleDays.Schema, corrections.Schema},
-		migration.Tables(),
+		backfill.Tables(),
 	)
 }

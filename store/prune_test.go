@@ -26,7 +26,7 @@ func letters(name string, e store.Expiry) *store.Table[letter] {
 	}, store.Index{Name: "read", By: []string{"read_at"}}).Expires(e)
 }
 
-func TestPruner_DeletesOldestExpiredRows(t *testing.T) {
+func TestPrune_DeletesExpiredRows(t *testing.T) {
 	t.Parallel()
 	mail := letters("mail", store.Expiry{Index: "read", After: time.Hour})
 	optIn := letters("keepsakes", store.Expiry{Index: "read", OptIn: true})
@@ -64,28 +64,46 @@ func TestPruner_DeletesOldestExpiredRows(t *testing.T) {
 		}
 		return strings.Join(all, "; ")
 	}
-	p := store.Pruner{DB: db, Tables: []*store.Schema{mail.Schema, optIn.Schema, stubborn.Schema}, Batch: 2}
+	schemas := []*store.Schema{mail.Schema, optIn.Schema, stubborn.Schema}
 	for i, want := range []string{
-		"3: mail: c d unread; keepsakes: a b c d unread; stubborn: a c d unread",
-		"1: mail: d unread; keepsakes: a b c d unread; stubborn: a c d unread",
+		"4: mail: d unread; keepsakes: a b c d unread; stubborn: a c d unread",
 		"0: mail: d unread; keepsakes: a b c d unread; stubborn: a c d unread",
 	} {
-		n, err := p.Prune(t.Context(), now)
+		n, err := store.Prune(t.Context(), db, now, schemas, nil)
 		if got := fmt.Sprintf("%d: %s", n, left()); got != want || err != nil {
 			t.Errorf("step %d: got %s, %v, want %s", i+1, got, err, want)
 		}
 	}
-	p.Keep = map[string]time.Duration{"keepsakes": time.Hour + time.Minute}
-	if n, err := p.Prune(t.Context(), now); n != 2 || err != nil {
+	keep := map[string]time.Duration{"keepsakes": time.Hour + time.Minute}
+	if n, err := store.Prune(t.Context(), db, now, schemas, keep); n != 2 || err != nil {
 		t.Errorf("with a time for keepsakes: got %d, %v, want 2", n, err)
 	}
 }
 
-func TestPruner_RejectsInvalidKeep(t *testing.T) {
+func TestPrune_DeletesOldestThousandRows(t *testing.T) {
 	t.Parallel()
-	p := store.Pruner{DB: memory.New(), Tables: []*store.Schema{letters("mail", store.Expiry{Index: "read"}).Schema},
-		Keep: map[string]time.Duration{"mial": time.Hour, "mail": -time.Hour}}
-	_, err := p.RunOnce(t.Context())
+	db, now, mail := memory.New(), time.Unix(1e6, 0), letters("mail", store.Expiry{Index: "read"})
+	err := db.Update(t.Context(), store.Op{Decide: func(tx *store.Tx) error {
+		for i := range 1001 {
+			mail.Insert(tx, &letter{fmt.Sprint(i), now.Add(-time.Duration(i+1) * time.Second)})
+		}
+		return nil
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	n, err := store.Prune(t.Context(), db, now, []*store.Schema{mail.Schema}, nil)
+	if newest, _ := mail.Find(t.Context(), db, store.S("0")); n != 1000 || err != nil || newest == nil {
+		t.Errorf("got %d, %v, want 1000 deleted and the newest row left", n, err)
+	}
+}
+
+func TestPrune_RejectsInvalidKeep(t *testing.T) {
+	t.Parallel()
+	tables := []*store.Schema{letters("mail", store.Expiry{Index: "read"}).Schema}
+	keep := map[string]time.Duration{"mial": time.Hour, "mail": -time.Hour}
+	_, err := store.Prune(t.Context(), memory.New(), time.Unix(1e6, 0), tables, keep)
 	for _, want := range []string{`"mial"`, "positive"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want it to mention %s", err, want)
@@ -105,7 +123,7 @@ func (r renewing) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return rows, err
 }
 
-func TestPruner_KeepsRenewedRows(t *testing.T) {
+func TestPrune_KeepsRenewedRows(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1e6, 0)
 	for name, mail := range map[string]*store.Table[letter]{
@@ -122,7 +140,7 @@ func TestPruner_KeepsRenewedRows(t *testing.T) {
 			}
 		}
 		put(now.Add(-time.Hour))
-		n, err := store.Pruner{DB: renewing{db, func() { put(now.Add(time.Hour)) }}, Tables: []*store.Schema{mail.Schema}}.Prune(t.Context(), now)
+		n, err := store.Prune(t.Context(), renewing{db, func() { put(now.Add(time.Hour)) }}, now, []*store.Schema{mail.Schema}, nil)
 		if found, findErr := mail.Find(t.Context(), db, store.S("a")); n != 0 || err != nil || found == nil || findErr != nil {
 			t.Errorf("%s: got %d, %v, and %v, %v, want it left", name, n, err, found, findErr)
 		}

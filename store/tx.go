@@ -84,9 +84,6 @@ func (i *Instance) after(newest int64) int64 {
 	}
 }
 
-// Installation returns the database's installation ID.
-func (tx *Tx) Installation() core.InstallationID { return tx.instance.id }
-
 // Stamp returns a new logical timestamp in Unix microseconds. It exceeds [Op.Now] and the version
 // of every row read, so causally related writes sort correctly regardless of clock skew.
 func (tx *Tx) Stamp() int64 {

@@ -190,7 +190,7 @@ func TestClaim_ReturnsOldestDueFirst(t *testing.T) {
 	r.is(strings.Count(r.claims("push", 500, 500, 600, 999), "many"), 130)
 }
 
-func TestPruner_DeletesOnlyFinalNotifications(t *testing.T) {
+func TestPrune_DeletesOnlyFinalNotifications(t *testing.T) {
 	db := memory.New()
 	r := records{t, notify.In(db)}
 	t.Parallel()
@@ -203,7 +203,7 @@ func TestPruner_DeletesOnlyFinalNotifications(t *testing.T) {
 		seconds float64
 		want    int
 	}{{90*24*3600 + 10, 0}, {90*24*3600 + 11, 1}, {1e9, 0}} {
-		n, err := store.Pruner{DB: db, Tables: notify.Tables()}.Prune(t.Context(), at(c.seconds))
+		n, err := store.Prune(t.Context(), db, at(c.seconds), notify.Tables(), nil)
 		if n != c.want || err != nil {
 			t.Errorf("after %v s: got %d, %v, want %d", c.seconds, n, err, c.want)
 		}

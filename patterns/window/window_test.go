@@ -116,16 +116,15 @@ func TestEnter_FailsOpen(t *testing.T) {
 	}
 }
 
-func TestPruner_DeletesExpiredRows(t *testing.T) {
+func TestPrune_DeletesExpiredRows(t *testing.T) {
 	db := memory.New()
 	r := newFixture(t, db)
 	r.want(t, window.Entry{Key: "left", Request: "a"})
 	r.Leave(t.Context(), "left", "a")
 	r.Leave(t.Context(), "missing", "a")
 	r.want(t, window.Entry{Key: "over", Request: "a", Length: time.Minute})
-	pruner := store.Pruner{DB: db, Tables: window.Tables()}
 	for _, want := range []int{0, 1, 0} {
-		if got, err := pruner.Prune(t.Context(), r.clock.Now()); got != want || err != nil {
+		if got, err := store.Prune(t.Context(), db, r.clock.Now(), window.Tables(), nil); got != want || err != nil {
 			t.Errorf("pruned: got %d, %v, want %d", got, err, want)
 		}
 		r.clock.Advance(time.Hour)

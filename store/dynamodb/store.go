@@ -16,7 +16,7 @@
 //   - Key strings of 240 bytes or more that share their first 208 bytes sort by digest.
 //   - Read and write in one Region. Global tables replicate items individually, so a replica can
 //     expose part of a transaction.
-//   - Do not enable TTL on the table. [store.Pruner] handles expiry, which sometimes has to keep
+//   - Do not enable TTL on the table. [store.Prune] handles expiry, which sometimes has to keep
 //     part of a row.
 package dynamodb
 

@@ -1,4 +1,4 @@
-package migration_test
+package backfill_test
 
 import (
 	"context"
@@ -9,11 +9,11 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/patterns/backfill"
 	"github.com/retryproof/retryproof/store/memory"
-	"github.com/retryproof/retryproof/store/migration"
 )
 
-func TestBackfills_ResumeInOrderAndRepeatAfterRollout(t *testing.T) {
+func TestRunner_ResumeInOrderAndRepeatAfterRollout(t *testing.T) {
 	t.Parallel()
 	var batches []string
 	failure := errors.New("the database is down")
@@ -32,11 +32,11 @@ func TestBackfills_ResumeInOrderAndRepeatAfterRollout(t *testing.T) {
 	}
 
 	clock := clocktest.New(time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC))
-	b := migration.Backfills{DB: memory.New(), Clock: clock, List: []migration.Backfill{
+	b := backfill.Runner{DB: memory.New(), Clock: clock, List: []backfill.Migration{
 		{Version: 1, Step: twoBatches("a")},
 		{Version: 2, Step: twoBatches("b")},
 	}}
-	wantBatches := func(b migration.Backfills, want ...string) {
+	wantBatches := func(b backfill.Runner, want ...string) {
 		t.Helper()
 		batches = nil
 		for range 10 {

@@ -1,4 +1,6 @@
-package migration
+// Package backfill migrates data in the background while a service runs. For changes to the
+// library's schema, see package store/migration.
+package backfill
 
 import (
 	"cmp"
@@ -10,12 +12,12 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Backfill is a numbered migration of data, such as filling a new column or table.
-type Backfill struct {
+// Migration is a numbered migration of data, such as filling a new column or table.
+type Migration struct {
 	// Version orders the backfills of a service and must never change. Required.
 	Version int
 
-	// Name is a human-readable description of the backfill, which [Backfills.Status] reports.
+	// Name is a human-readable description of the backfill, which [Runner.Status] reports.
 	Name string
 
 	// Step migrates one bounded batch after cursor, which is empty at first, and returns the next
@@ -24,11 +26,11 @@ type Backfill struct {
 	Step func(ctx context.Context, cursor string) (next string, err error)
 }
 
-// Backfills applies backfills in the background while the service runs, and resumes them after a
+// Runner applies backfills in the background while the service runs, and resumes them after a
 // restart. Each backfill makes two passes over the data, because the previous release may write
 // unmigrated rows until it has been replaced. A release ignores backfill versions that it does not
 // know, so it can be rolled back.
-type Backfills struct {
+type Runner struct {
 	// DB stores the progress of each backfill. It must have the table from [Tables]. Required.
 	DB store.DB
 
@@ -36,7 +38,7 @@ type Backfills struct {
 	Service string
 
 	// List holds the backfills in increasing order of version.
-	List []Backfill
+	List []Migration
 
 	// Rollout is the pause between a backfill's first and second pass over the data. It must exceed
 	// the time for which the old and new releases of the service run side by side during a deployment.
@@ -73,24 +75,24 @@ var progress = store.NewTable("backfills", func(p *Progress, c *store.Columns) {
 	store.Raw(c, "next_batch", &p.cursor)
 })
 
-// Tables returns the table in which [Backfills] stores its progress.
+// Tables returns the table in which [Runner] stores its progress.
 func Tables() []*store.Schema { return []*store.Schema{progress.Schema} }
 
 // Status returns the progress of each backfill in the list.
-func (b Backfills) Status(ctx context.Context) ([]Progress, error) {
+func (r Runner) Status(ctx context.Context) ([]Progress, error) {
 	var list []Progress
-	for i, backfill := range b.List {
-		if backfill.Step == nil || i > 0 && backfill.Version <= b.List[i-1].Version {
+	for i, backfill := range r.List {
+		if backfill.Step == nil || i > 0 && backfill.Version <= r.List[i-1].Version {
 			return nil, store.Invalid(fmt.Sprintf(
-				"migration: backfill %d must have a Step function and a higher Version than the "+
+				"backfill: version %d must have a Step function and a higher Version than the "+
 					"previous backfill", backfill.Version))
 		}
 
-		stored, err := progress.Find(ctx, b.DB, store.S(b.Service), store.N(backfill.Version))
+		stored, err := progress.Find(ctx, r.DB, store.S(r.Service), store.N(backfill.Version))
 		if err != nil {
 			return nil, err
 		}
-		list = append(list, *cmp.Or(stored, &Progress{service: b.Service, Version: backfill.Version, Name: backfill.Name}))
+		list = append(list, *cmp.Or(stored, &Progress{service: r.Service, Version: backfill.Version, Name: backfill.Name}))
 	}
 	return list, nil
 }
@@ -98,17 +100,17 @@ func (b Backfills) Status(ctx context.Context) ([]Progress, error) {
 // RunOnce runs one batch of the first backfill that is due, and returns 1, or 0 if none is due. Use
 // it as the RunOnce of a retryproof.Task. A backfill starts once those before it have completed
 // their first pass over the data.
-func (b Backfills) RunOnce(ctx context.Context) (int, error) {
-	list, err := b.Status(ctx)
+func (r Runner) RunOnce(ctx context.Context) (int, error) {
+	list, err := r.Status(ctx)
 	if err != nil {
 		return 0, err
 	}
 
-	now := cmp.Or(b.Clock, clock.System()).Now()
+	now := cmp.Or(r.Clock, clock.System()).Now()
 	for i, p := range list {
-		if p.Passes == 0 || p.Passes == 1 && now.Sub(p.PassedAt) >= cmp.Or(b.Rollout, time.Hour) {
-			if err := b.runBatch(ctx, b.List[i], p, now); err != nil {
-				return 0, fmt.Errorf("migration: backfill %d (%s): %w", p.Version, p.Name, err)
+		if p.Passes == 0 || p.Passes == 1 && now.Sub(p.PassedAt) >= cmp.Or(r.Rollout, time.Hour) {
+			if err := r.runBatch(ctx, r.List[i], p, now); err != nil {
+				return 0, fmt.Errorf("backfill: version %d (%s): %w", p.Version, p.Name, err)
 			}
 			return 1, nil
 		}
@@ -116,7 +118,7 @@ func (b Backfills) RunOnce(ctx context.Context) (int, error) {
 	return 0, nil
 }
 
-func (b Backfills) runBatch(ctx context.Context, backfill Backfill, before Progress, now time.Time) (err error) {
+func (r Runner) runBatch(ctx context.Context, backfill Migration, before Progress, now time.Time) (err error) {
 	after := before
 	if after.cursor, err = backfill.Step(ctx, before.cursor); err != nil {
 		return err
@@ -125,9 +127,9 @@ func (b Backfills) runBatch(ctx context.Context, backfill Backfill, before Progr
 		after.Passes, after.PassedAt = before.Passes+1, now
 	}
 
-	return b.DB.Update(ctx, store.Op{Name: "migration.backfill", Now: now, Decide: func(tx *store.Tx) error {
+	return r.DB.Update(ctx, store.Op{Name: "backfill.advance", Now: now, Decide: func(tx *store.Tx) error {
 		// If another replica or a restore has moved the progress, continue from there.
-		current := cmp.Or(progress.Get(tx, store.S(b.Service), store.N(before.Version)), &Progress{})
+		current := cmp.Or(progress.Get(tx, store.S(r.Service), store.N(before.Version)), &Progress{})
 		if current.Passes == before.Passes && current.cursor == before.cursor {
 			progress.Put(tx, &after)
 		}
