@@ -100,7 +100,7 @@ linters:
             - "!${config-path}/bench/**"
             - "!${config-path}/cmd/**"
             - "!${config-path}/examples/**"
-            - "!${config-path}/faults/**"
+            - "!${config-path}/test/**"
             - "!${config-path}/sim/**"
             - "!${config-path}/**test/**"
             - "!${config-path}/queue/nats/embedded/**"

@@ -29,7 +29,7 @@ fuzz: ## run each fuzz test for FUZZTIME (default: 20s)
 	scripts/fuzz.sh $(FUZZTIME)
 
 faults: ## kill, freeze and partition real processes
-	scripts/test.sh --only services ./faults
+	scripts/test.sh --only services ./test/faults
 
 serve: ## run the payment service on embedded backends
-	go run ./cmd/retryproof serve
+	go run ./cmd/retryproof-payments serve

@@ -7,7 +7,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
-go -C cmd/retryproof build -o "$dir/retryproof" .
+go -C cmd/retryproof-payments build -o "$dir/retryproof" .
 GOWORK=off go -C bench build -o "$dir/bench" .
 
 scripts/services.sh run --only postgres,nats,kafka -- \

@@ -36,7 +36,7 @@ func serveLoad(merchants, pushLatency string) workload {
 	}
 }
 
-// serveIdle measures the database round trips per second and the CPU usage of "retryproof serve",
+// serveIdle measures the database round trips per second and the CPU usage of "retryproof-payments serve",
 // with its embedded broker and provider emulators, while it receives no traffic.
 func serveIdle(t *trial) ([]float64, error) {
 	proxy, err := t.interpose(&t.postgres, 0)
@@ -61,7 +61,7 @@ func serveIdle(t *trial) ([]float64, error) {
 	}
 	t.cleanup(func() { _ = cmd.Wait() })
 	if _, err := bufio.NewReader(stdout).ReadString('\n'); err != nil {
-		return nil, fmt.Errorf("retryproof serve did not start: %w", err)
+		return nil, fmt.Errorf("retryproof-payments serve did not start: %w", err)
 	}
 
 	// The first pause lets the start-up work finish.

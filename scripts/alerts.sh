@@ -13,12 +13,12 @@ for tool in prometheus promtool sqlite3 jq curl; do command -v "$tool" >/dev/nul
 dir=$(mktemp -d); pids=()
 trap 'kill "${pids[@]}" 2>/dev/null || true; wait; rm -rf "$dir"' EXIT
 
-(cd cmd/retryproof && go build -o "$dir/retryproof" .)
+go build -o "$dir" ./cmd/retryproof ./cmd/retryproof-payments
 store=sqlite:$dir/data/ledger.db
 # start ADDRESS: starts the server and waits until it is ready.
 start() {
   : >"$dir/ready"
-  "$dir/retryproof" serve --listen "$1" --data "$dir/data" --queue "$RETRYPROOF_TEST_NATS" --log-level error >>"$dir/ready" 2>>"$dir/log" &
+  "$dir/retryproof-payments" serve --listen "$1" --data "$dir/data" --queue "$RETRYPROOF_TEST_NATS" --log-level error >>"$dir/ready" 2>>"$dir/log" &
   server=$!; pids+=("$server")
   until grep -q ready: "$dir/ready"; do kill -0 "$server"; sleep 0.2; done
 }
@@ -40,7 +40,7 @@ pay() { payments=$((payments + 1)); curl -sS -o /dev/null "$url/payments" -H 'Au
   -d "{\"order_id\":\"${1:-$payments}\",\"amount\":3000,\"currency\":\"USD\",\"payment_method\":\"pm_1\",\"merchant_id\":\"m1\"}"; }
 fault() { curl -sS -o /dev/null "$url/outside/$1/_emulator/faults" -d "$2"; }
 export RETRYPROOF_OPERATOR_TOKEN=demo-operator
-operator() { "$dir/retryproof" operator --api "$url" "$@"; }
+operator() { "$dir/retryproof-payments" operator --api "$url" "$@"; }
 recheck() { operator recheck "$stuck" >/dev/null; }
 # alert firing|resolved NAME [CMD...]: repeats CMD until the alert has that state.
 alert() {
@@ -97,7 +97,7 @@ i=0; until operator resolve "$stuck" --state VOID --reason 'the processor has no
 
 sqlite3 "$dir/data/ledger.db" 'alter table retryproof_inbox rename to away'
 alert firing RetryproofConsumerStalled pay
-"$dir/retryproof" migrate --store "$store" up >/dev/null
+"$dir/retryproof-payments" migrate --store "$store" up >/dev/null
 alert resolved RetryproofConsumerStalled true
 
 nats=$(ss -ltnpH "sport = :${RETRYPROOF_TEST_NATS##*:}" | grep -o 'pid=[0-9]*' | head -1)
@@ -112,7 +112,7 @@ alert firing RetryproofDown true
 start "${url#http://}"
 alert resolved RetryproofDown true
 for ((i = 0; ; i++)); do # in-flight messages are redelivered within a minute
-  if "$dir/retryproof" audit --store "$store" >"$dir/audit" && ! grep -q outstanding "$dir/audit"; then break; fi
+  if "$dir/retryproof-payments" audit --store "$store" >"$dir/audit" && ! grep -q outstanding "$dir/audit"; then break; fi
   ((i < 90)) || { cat "$dir/audit" >&2; exit 1; }
   sleep 1
 done

@@ -9,6 +9,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
+binaries=(retryproof retryproof-payments)
 image=
 if [[ ${1:-} == --image ]]; then
   image=${2:?--image needs a name}
@@ -21,10 +22,12 @@ platforms=("$@")
 
 mkdir -p dist
 for platform in "${platforms[@]}"; do
-  file=retryproof-${platform/\//-}
-  [[ $platform != windows/* ]] || file+=.exe
-  echo "build: dist/$file" >&2
-  (cd cmd/retryproof && CGO_ENABLED=0 GOOS=${platform%/*} GOARCH=${platform#*/} go build -trimpath -ldflags='-s -w' -o "../../dist/$file" .)
+  for name in "${binaries[@]}"; do
+    file=$name-${platform/\//-}
+    [[ $platform != windows/* ]] || file+=.exe
+    echo "build: dist/$file" >&2
+    CGO_ENABLED=0 GOOS=${platform%/*} GOARCH=${platform#*/} go build -trimpath -ldflags='-s -w' -o "dist/$file" "./cmd/$name"
+  done
 done
 (cd dist && rm -f SHA256SUMS && sha256sum retryproof-* >SHA256SUMS)
 
@@ -41,7 +44,7 @@ fi
 # The modes are set here: COPY --chmod needs BuildKit, which not every engine has.
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
-install -m 0555 "dist/retryproof-${here/\//-}" "$context/retryproof"
+for name in "${binaries[@]}"; do install -m 0555 "dist/$name-${here/\//-}" "$context/$name"; done
 install -d -m 0700 "$context/root/data"
 cp deploy/Dockerfile "$context"
 "${build[@]}" --quiet --tag "$image" "$context"

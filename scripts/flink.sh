@@ -28,10 +28,10 @@ mvn -B -ntp -q -f payments/flink/pom.xml package -DskipTests
 if [[ ${1:-} == faults ]]; then
   shift
   RETRYPROOF_TEST_FLINK="$jars/*" exec scripts/services.sh run --only postgres,kafka -- \
-    go test ./faults -v -timeout 0 -run Recovery -setup flink "$@"
+    go test ./test/faults -v -timeout 0 -run Recovery -setup flink "$@"
 fi
 
 # shellcheck disable=SC2016 # services.sh sets these
 scripts/services.sh run --only postgres,kafka -- bash -c '
-  go run ./cmd/retryproof migrate up --store "$RETRYPROOF_TEST_POSTGRES" >/dev/null
+  go run ./cmd/retryproof-payments migrate up --store "$RETRYPROOF_TEST_POSTGRES" >/dev/null
   exec mvn -B -ntp -f payments/flink/pom.xml surefire:test "$@"' - -Dtest="$tests" -Dflink.jars="$jars" "$@"

@@ -3,14 +3,14 @@
 #
 #   scripts/foreign.sh NAME PORT [FILE]
 #
-# NAME is a directory in cmd/retryproof/testdata/foreign. Its dependencies are installed into bin/
+# NAME is a directory in test/testdata/foreign. Its dependencies are installed into bin/
 # on first use. It serves POST and GET /orders on 127.0.0.1:PORT, and returns 5xx while FILE exists.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-source=$PWD/cmd/retryproof/testdata/foreign/${1:-}
+source=$PWD/test/testdata/foreign/${1:-}
 [[ $# -ge 2 && -n $1 && -d $source ]] || {
   sed -n '2,/^set -/{/^set -/!s/^# \{0,1\}//p;}' "${BASH_SOURCE[0]}" >&2
-  ls cmd/retryproof/testdata/foreign >&2
+  ls test/testdata/foreign >&2
   exit 2
 }
 need() { command -v "$1" >/dev/null || { echo "foreign: $1 is missing" >&2; exit 1; }; }
@@ -22,7 +22,7 @@ if [[ ! -e $installed/ready ]]; then
   mkdir -p "$installed"
   cd "$source"
   {
-    if [[ -f go.mod ]]; then
+    if [[ -f main.go ]]; then
       need go
       GOWORK=off go build -o "$installed/server" .
     elif [[ -f package.json ]]; then

@@ -25,7 +25,7 @@ kind=${1:-}
 
 api=http://127.0.0.1:8080 processor=http://127.0.0.1:8070
 export STRIPE_API_KEY=sk_test_installs STRIPE_WEBHOOK_SECRET=whsec_installs
-binary=dist/retryproof-linux-$(go env GOARCH)
+binary=dist/retryproof-payments-linux-$(go env GOARCH)
 
 # need PROGRAM [PACKAGE]
 need() { command -v "$1" >/dev/null || install "${2:-$1}" || die "$1 is missing (Debian: apt-get install ${2:-$1})"; }

@@ -47,23 +47,24 @@ while IFS= read -r directory; do
     grep -vxF "$(sed -n 's/^module //p' go.mod)" || true)
   [[ ${#edits[@]} -eq 0 ]] || (cd "$tmp/tree/$directory" && go mod edit "${edits[@]}")
   tags+=("$(tag_name "$directory")")
-done < <(scripts/each-module.sh)
+done < <(scripts/each-module.sh | grep -vE '^\./(examples|test)$') # no other module requires these
 
 cd "$tmp/tree"
-! grep -rn --include=go.mod --exclude-dir=bench '^replace\|=> \.' . || die "the replace directives above were not removed"
+! grep -rn --include=go.mod --exclude-dir={bench,examples,test} '^replace\|=> \.' . || die "the replace directives above were not removed"
 git config user.name "$(git -C "$OLDPWD" config user.name || echo retryproof)"
 git config user.email "$(git -C "$OLDPWD" config user.email || echo retryproof@localhost)"
 git commit --quiet --all --message "Release $version"
 for tag in "${tags[@]}"; do git tag --annotate --message "$tag" "$tag"; done
 
 if [[ $try == yes ]]; then
-  echo "release: installing $root/cmd/retryproof@$version from the copy" >&2
+  echo "release: installing $root/cmd/...@$version from the copy" >&2
   # Resolve dependencies from the local cache and our modules from the clone. The flags match
   # scripts/build.sh so that both share the build cache.
   GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.file://$tmp/tree.insteadOf" GIT_CONFIG_VALUE_0="https://$root" \
     GOPROXY="file://$(go env GOMODCACHE)/cache/download,$(go env GOPROXY)" GOPRIVATE=$root GOMODCACHE=$tmp/modules GOWORK=off GOBIN=$tmp/bin CGO_ENABLED=0 \
-    bash -c "cd / && go install -trimpath $root/cmd/retryproof@$version"
+    bash -c "cd / && go install -trimpath $root/cmd/retryproof@$version $root/cmd/retryproof-payments@$version"
   "$tmp/bin/retryproof" version
+  "$tmp/bin/retryproof-payments" version
   exit
 fi
 

@@ -161,7 +161,7 @@ test_flink() {
   { have javac && have mvn; } || { unavailable flink "JDK 17 or Maven"; return; }
 
   if [[ -n ${RETRYPROOF_TEST_POSTGRES:-} ]]; then
-    go run ./cmd/retryproof migrate up --store "$RETRYPROOF_TEST_POSTGRES" >/dev/null || return 1
+    go run ./cmd/retryproof-payments migrate up --store "$RETRYPROOF_TEST_POSTGRES" >/dev/null || return 1
   fi
   mvn -B -ntp -f payments/flink/pom.xml test >"$tmp/flink" 2>&1 || status=1
   grep -E 'Tests run:|\[ERROR\]' "$tmp/flink"

@@ -17,7 +17,7 @@ import (
 // Mutant disables one safeguard by changing the service's dependencies, configuration or clients.
 // Production code is never modified. The function fields are optional, and mutants can be combined.
 type Mutant struct {
-	// Name identifies the safeguard that the mutant disables, as in "retryproof explore --without
+	// Name identifies the safeguard that the mutant disables, as in "retryproof-payments explore --without
 	// NAME".
 	Name string
 	// Description states what the system does without the safeguard.

@@ -15,9 +15,9 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/clitest"
+	"github.com/retryproof/retryproof/cmd/internal/open"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/store"
 )
@@ -158,18 +158,6 @@ func TestAdmin_ConsoleNeedsItsPassword(t *testing.T) {
 	for given, want := range map[string]int{"": 401, "guess": 401, password: 200} {
 		if got := statusWithPassword(t, url, given); got != want {
 			t.Errorf("password %q: got %d, want %d", given, got, want)
-		}
-	}
-}
-
-func TestServe_AdminConsoleIsForOperators(t *testing.T) {
-	t.Parallel()
-	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
-	defer s.stop()
-
-	for token, want := range map[string]int{"": 401, "demo-u1": 401, "demo-operator": 200} {
-		if got := statusWithPassword(t, s.url+"/admin/", token); got != want {
-			t.Errorf("token %q: got %d, want %d", token, got, want)
 		}
 	}
 }

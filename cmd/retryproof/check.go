@@ -7,9 +7,9 @@ import (
 	"os"
 	"strings"
 
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/checkconfig"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/checkurl"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/patterns/check"
 )
 

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 )
 
 const checkExample = "../../examples/check/payments.json"
@@ -31,7 +33,7 @@ const unsafeSettings = `{
 func TestCheckConfig_ExamplePasses(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := runHere(t, "check", "config", checkExample)
-	if code != exitOK || stderr != "" ||
+	if code != cli.ExitOK || stderr != "" ||
 		!strings.Contains(stdout, "0 errors, 0 warnings, 19 passed") ||
 		!strings.Contains(stdout, "5s + 20ms + 500ms = 5.52s < 10s") {
 		t.Errorf("got %d, %q, %q, want 0 and the passing rules", code, stdout, stderr)
@@ -50,7 +52,7 @@ func TestCheckConfig_FailureShowsRuleAndValues(t *testing.T) {
 		}
 	}
 
-	if code != exitFailure || strings.Count(stderr, "\n") != 1 ||
+	if code != cli.ExitFailure || strings.Count(stderr, "\n") != 1 ||
 		!strings.Contains(stderr, "retry-horizon, client-timeout") {
 		t.Errorf("got %d and %q, want 1 and one line", code, stderr)
 	}
@@ -78,7 +80,7 @@ func TestCheckConfig_JSONOutput(t *testing.T) {
 		if err := json.Unmarshal([]byte(stdout), &got); err != nil {
 			t.Fatal(err)
 		}
-		if got.File != path || got.OK != want.OK || (code == exitOK) != want.OK ||
+		if got.File != path || got.OK != want.OK || (code == cli.ExitOK) != want.OK ||
 			len(got.Findings) != len(want.Findings) || len(got.Left) != len(want.Left) || len(got.Held) == 0 {
 			t.Errorf("got %d, %+v", code, got)
 		}
@@ -112,7 +114,7 @@ func TestCheckConfig_UsageErrorIsOneLine(t *testing.T) {
 		"no format":   {[]string{checkExample, "--format", "yaml"}, "json"},
 	} {
 		code, stdout, stderr := runHere(t, append([]string{"check", "config"}, c.args...)...)
-		if code != exitMisuse || stdout != "" || strings.Count(stderr, "\n") != 1 ||
+		if code != cli.ExitMisuse || stdout != "" || strings.Count(stderr, "\n") != 1 ||
 			!strings.Contains(stderr, c.hint) {
 			t.Errorf("%s: got %d, %q, %q, want 2 and one line with %q", name, code, stdout, stderr, c.hint)
 		}

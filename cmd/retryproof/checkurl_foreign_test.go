@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	"github.com/retryproof/retryproof/internal/testservice"
 )
 
@@ -55,9 +56,9 @@ func TestCheckURL_ThirdPartyLibraries(t *testing.T) {
 // foreign starts a server from testdata/foreign. It returns 5xx while the file down exists.
 func foreign(t *testing.T, name, down string) string {
 	t.Helper()
-	address := freeAddress(t)
+	address := clitest.FreeAddress(t)
 	_, port, _ := net.SplitHostPort(address)
-	output := &syncBuffer{}
+	output := &clitest.Buffer{}
 	server := exec.CommandContext(t.Context(), "../../scripts/foreign.sh", name, port, down)
 	server.Stdout, server.Stderr, server.WaitDelay = output, output, time.Second
 	if err := server.Start(); err != nil {

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	"github.com/retryproof/retryproof/patterns/check"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -47,15 +49,6 @@ func results(t *testing.T, args ...string) map[string]string {
 	return found
 }
 
-func TestCheckURL_ServePasses(t *testing.T) {
-	t.Parallel()
-	s := startServe(t, t.TempDir())
-	if got := results(t, s.url+"/payments", "--recipe", "retryproof"); len(got) > 0 {
-		t.Errorf("findings: got %v, want none", got)
-	}
-	s.stop()
-}
-
 func TestCheckURL_ProxyFixesNonIdempotentService(t *testing.T) {
 	t.Parallel()
 	service := shopServer(t, &plainShop{})
@@ -81,14 +74,14 @@ func TestCheckURL_ExitCodes(t *testing.T) {
 		code int
 		want string
 	}{
-		{[]string{"curl", plain, "-d", "tea", "--only", "key-missing"}, exitOK, "result: pass"},
-		{[]string{plain, "-d", "tea", "--only", "key-missing", "--strict"}, exitFailure, "key-missing"},
-		{[]string{plain, "-d", "tea", "--only", "same-key"}, exitFailure, check.Page("same-key")},
-		{[]string{plain, "--only", "magic"}, exitMisuse, "--list"},
-		{[]string{plain, "--only", "server-error"}, exitInconclusive, "--outage"},
-		{[]string{"http://127.0.0.1:1/", "--wait", "1ms"}, exitInconclusive, "server is running"},
-		{[]string{"https://api.example.com/orders"}, exitMisuse, "--i-own-this https://api.example.com"},
-		{[]string{"https://api.example.com/orders", "--dry-run"}, exitOK, "POST https://api.example.com/orders"},
+		{[]string{"curl", plain, "-d", "tea", "--only", "key-missing"}, cli.ExitOK, "result: pass"},
+		{[]string{plain, "-d", "tea", "--only", "key-missing", "--strict"}, cli.ExitFailure, "key-missing"},
+		{[]string{plain, "-d", "tea", "--only", "same-key"}, cli.ExitFailure, check.Page("same-key")},
+		{[]string{plain, "--only", "magic"}, cli.ExitMisuse, "--list"},
+		{[]string{plain, "--only", "server-error"}, cli.ExitInconclusive, "--outage"},
+		{[]string{"http://127.0.0.1:1/", "--wait", "1ms"}, cli.ExitInconclusive, "server is running"},
+		{[]string{"https://api.example.com/orders"}, cli.ExitMisuse, "--i-own-this https://api.example.com"},
+		{[]string{"https://api.example.com/orders", "--dry-run"}, cli.ExitOK, "POST https://api.example.com/orders"},
 	} {
 		code, stdout, stderr := runHere(t, append([]string{"check", "url"}, c.args...)...)
 		if code != c.code || !strings.Contains(stdout+stderr, c.want) {
@@ -97,57 +90,62 @@ func TestCheckURL_ExitCodes(t *testing.T) {
 	}
 }
 
-// Kills real processes mid-request: one with durable keys and one with keys in memory.
-func TestKill9_CheckURLRestartsServer(t *testing.T) {
+// startKillable runs a server, restarts it whenever it exits, and returns its URL and a shell
+// command that kills it.
+func startKillable(t *testing.T, command ...string) (url, kill string) {
+	t.Helper()
+	dir, address := t.TempDir(), clitest.FreeAddress(t)
+	var processes sync.WaitGroup
+	t.Cleanup(processes.Wait)
+	processes.Go(func() { // restart only after the previous process has released its port and directory
+		for t.Context().Err() == nil {
+			args := slices.Concat([]string{"-c", `echo $$ >pid; exec "$0" "$@"`}, command, []string{"--listen", address})
+			process := exec.CommandContext(t.Context(), "sh", args...)
+			process.Dir, process.Env = dir, append(os.Environ(), asCommand+"=1")
+			_ = process.Run()
+		}
+	})
+
+	for up := false; !up; _ = clock.System().Sleep(t.Context(), 20*time.Millisecond) {
+		if c, err := net.Dial("tcp", address); err == nil {
+			up = c.Close() == nil
+		}
+	}
+
+	const script = "p=$(cat '%s'); kill -9 $p; while kill -0 $p 2>/dev/null; do sleep 0.01; done"
+	return "http://" + address, fmt.Sprintf(script, filepath.Join(dir, "pid"))
+}
+
+func TestKill9_CheckURLPassesPaymentService(t *testing.T) {
+	t.Parallel()
+	binary := filepath.Join(t.TempDir(), "retryproof-payments")
+	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", binary, "../retryproof-payments")
+	if output, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
+
+	url, kill := startKillable(t, binary, "serve")
+	if got := results(t, url+"/payments", "--recipe", "retryproof"); len(got) > 0 {
+		t.Errorf("findings: got %v, want none", got)
+	}
+	if got := results(t, url+"/payments", "--recipe", "retryproof", "--restart", kill, "--only", "server-killed"); len(got) > 0 {
+		t.Errorf("findings with kills: got %v, want none", got)
+	}
+}
+
+func TestKill9_CheckURLFindsKeysInMemory(t *testing.T) {
 	t.Parallel()
 	binary, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	shop := shopServer(t, &plainShop{})
-	for _, c := range []struct {
-		name, path string
-		server     []string
-		check      []string
-		want       map[string]string
-	}{
-		{"keeps keys", "/payments", []string{"serve"}, []string{"--recipe", "retryproof"}, map[string]string{}},
-		{
-			"loses keys", "/orders",
-			[]string{"proxy", "--upstream", shop, "--route", "POST /orders", "--store", "memory", "--anonymous"},
-			[]string{"-d", `{"item":"{unique}"}`, "--count", "/orders", "--select", "$.orders[*]"},
-			map[string]string{"server-killed": "error"},
-		},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			dir, address := t.TempDir(), freeAddress(t)
-			pid := filepath.Join(dir, "pid")
-			var processes sync.WaitGroup
-			t.Cleanup(processes.Wait)
-			processes.Go(func() { // restart only after the previous process has released its port and directory
-				for t.Context().Err() == nil {
-					process := exec.CommandContext(t.Context(), "sh",
-						slices.Concat([]string{"-c", `echo $$ >pid; exec "$0" "$@"`, binary},
-							c.server, []string{"--listen", address})...)
-					process.Dir, process.Env = dir, append(os.Environ(), asCommand+"=1")
-					_ = process.Run()
-				}
-			})
-
-			kill := fmt.Sprintf("p=$(cat '%s'); kill -9 $p; while kill -0 $p 2>/dev/null; do sleep 0.01; done",
-				pid)
-			for up := false; !up; _ = clock.System().Sleep(t.Context(), 20*time.Millisecond) {
-				if c, err := net.Dial("tcp", address); err == nil {
-					up = c.Close() == nil
-				}
-			}
-
-			if got := results(t, append(c.check, "http://"+address+c.path, "--restart", kill, "--only", "server-killed")...); !maps.Equal(got, c.want) {
-				t.Errorf("findings: got %v, want %v", got, c.want)
-			}
-		})
+	url, kill := startKillable(t, binary, "proxy", "--upstream", shopServer(t, &plainShop{}),
+		"--route", "POST /orders", "--store", "memory", "--anonymous")
+	got := results(t, url+"/orders", "-d", `{"item":"{unique}"}`, "--count", "/orders", "--select", "$.orders[*]",
+		"--restart", kill, "--only", "server-killed")
+	if want := map[string]string{"server-killed": "error"}; !maps.Equal(got, want) {
+		t.Errorf("findings: got %v, want %v", got, want)
 	}
 }
 

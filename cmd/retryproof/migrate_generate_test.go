@@ -4,12 +4,14 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 )
 
 func TestMigrateGenerate_PrintsSelectedFeaturesWithoutDrops(t *testing.T) {
 	t.Parallel()
 	code, out, stderr := runHere(t, "migrate", "generate", "--dialect", "mysql", "--features", "keys,inbox")
-	if code != exitOK || !strings.Contains(out, "idempotency_keys") ||
+	if code != cli.ExitOK || !strings.Contains(out, "idempotency_keys") ||
 		strings.Contains(out, "outbox_events") || strings.Contains(out, "DROP") {
 		t.Errorf("got %d, %q, %q", code, out, stderr)
 	}
@@ -24,7 +26,7 @@ func TestMigrateGenerate_SecondRunWritesNothing(t *testing.T) {
 	dir := t.TempDir()
 	for range 2 {
 		code, _, stderr := runHere(t, "migrate", "generate", "--dialect", "postgres", "--format", "golang-migrate", "--dir", dir)
-		if files, _ := os.ReadDir(dir); code != exitOK || len(files) != 2 {
+		if files, _ := os.ReadDir(dir); code != cli.ExitOK || len(files) != 2 {
 			t.Errorf("got %d, %q and files %v, want an up and a down file", code, stderr, files)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	retryclient "github.com/retryproof/retryproof/idempotency/client"
 )
 
@@ -27,7 +28,7 @@ var proxyKills = flag.Int("proxy-kills", 3, "number of kills in TestKill9_Proxy"
 //	go test ./cmd/retryproof -run Kill9_Proxy -v -args -proxy-kills 100
 func TestKill9_Proxy(t *testing.T) {
 	t.Parallel()
-	dir, address := t.TempDir(), freeAddress(t)
+	dir, address := t.TempDir(), clitest.FreeAddress(t)
 	binary, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

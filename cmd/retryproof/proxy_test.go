@@ -21,19 +21,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/clitest"
 )
-
-// asCommand is the environment variable that makes the test binary run main, so tests can kill it.
-const asCommand = "RETRYPROOF_TEST_COMMAND"
-
-func TestMain(m *testing.M) {
-	if os.Getenv(asCommand) != "" {
-		main()
-	}
-	http.DefaultClient.Transport = &http.Transport{} // httptest.Server.Close closes the default transport's connections
-	os.Exit(m.Run())
-}
 
 // plainShop is a non-idempotent service: every POST creates an order. It stores the key header to
 // support lookups.
@@ -102,7 +92,7 @@ func startProxy(t *testing.T, upstream string, args ...string) (address, store s
 	t.Helper()
 	store = "sqlite:" + filepath.Join(t.TempDir(), "proxy.db")
 	stdout, in := io.Pipe()
-	stderr := &syncBuffer{}
+	stderr := &clitest.Buffer{}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan int, 1)
 	go func() {
@@ -115,7 +105,7 @@ func startProxy(t *testing.T, upstream string, args ...string) (address, store s
 
 	t.Cleanup(func() {
 		cancel()
-		if code := <-ended; code != exitOK {
+		if code := <-ended; code != cli.ExitOK {
 			t.Errorf("exit code of the proxy: got %d, want 0: %s", code, stderr)
 		}
 	})
@@ -219,7 +209,7 @@ func TestProxy_ManualResolution(t *testing.T) {
 	id, list := strings.Split(s.all()[0].Key, ":")[1], ""
 	for !strings.Contains(list, id) { // the proxy registers its name in the background
 		var code int
-		if code, list, _ = runHere(t, "admin", "--store", store, "unknown"); code == exitOK && !strings.Contains(list, id) {
+		if code, list, _ = runHere(t, "admin", "--store", store, "unknown"); code == cli.ExitOK && !strings.Contains(list, id) {
 			t.Fatalf("the list lacks %s:\n%s", id, list)
 		}
 	}
@@ -330,7 +320,7 @@ func killProxies(t *testing.T, store string) {
 
 	config := lookupConfig(t, upstream, "500ms")
 	ctx, stop := context.WithCancel(t.Context())
-	instances := []string{freeAddress(t), freeAddress(t)}
+	instances := []string{clitest.FreeAddress(t), clitest.FreeAddress(t)}
 	var kills sync.WaitGroup
 	killed := make([]int, len(instances))
 	for i, listen := range instances {
@@ -398,4 +388,9 @@ func killProxies(t *testing.T, store string) {
 	}
 
 	t.Logf("kills: %v", killed)
+}
+
+func TestProxy_KilledInstancesCreateEachOrderOnceOnMySQL(t *testing.T) {
+	t.Parallel()
+	killProxies(t, clitest.FreshMySQL(t))
 }

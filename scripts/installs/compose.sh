@@ -21,6 +21,6 @@ start() {
 crash() { compose kill && compose up --detach --wait; } # the database and the queue too
 upgrade() { version=new && compose up --detach --wait --force-recreate --no-deps retryproof; }
 update_tokens() { cp "$dir/tokens.json" "$dir/deploy/tokens/buyers.json"; }
-audit() { compose exec -T retryproof /retryproof audit --format json; }
+audit() { compose exec -T retryproof /retryproof-payments audit --format json; }
 logs() { compose logs retryproof; }
 stop() { [[ -z ${version:-} ]] || compose down --volumes; }

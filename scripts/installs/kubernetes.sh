@@ -97,7 +97,7 @@ start() {
 pods_are() { kubectl get pods -o json | jq -e "[.items[].status.containerStatuses[0].ready] | length == $1 and all"; }
 
 crash() {
-  pkill -KILL -f '^/retryproof serve'
+  pkill -KILL -f '^/retryproof-payments serve'
   sleep 3
   within 120 "both pods are back" pods_are 2
 }

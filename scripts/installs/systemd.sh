@@ -14,7 +14,7 @@ booted() { [[ $(inside systemctl is-system-running) =~ running|degraded ]]; }
 start() {
   isolate
   mkdir "$dir/deploy" "$dir/dist"
-  cp "$old/$binary" "$dir/dist/retryproof-linux-amd64"
+  cp "$old/$binary" "$dir/dist/retryproof-payments-linux-amd64"
   sed "s|https://api.stripe.com|$processor|; s|--push=fcm,apns|--push=emulator|" deploy/retryproof.service >"$dir/deploy/retryproof.service"
   echo "$RETRYPROOF_TEST_POSTGRES" >"$dir/store"
   echo "$RETRYPROOF_TEST_NATS" >"$dir/queue"
@@ -35,7 +35,7 @@ crash() {
 
 upgrade() {
   cp "$binary" "$dir/new"
-  inside install -m 0755 new /usr/local/bin/retryproof
+  inside install -m 0755 new /usr/local/bin/retryproof-payments
   inside systemctl restart retryproof
 }
 

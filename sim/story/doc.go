@@ -1,4 +1,4 @@
-// Package story runs the acceptance scenarios behind "retryproof story": one payment that is
+// Package story runs the acceptance scenarios behind "retryproof-payments story": one payment that is
 // retried at every hop, and variations of it called branches. The payment branches run the
 // production service, [payments.New], in several processes on the virtual clock of package
 // sim.

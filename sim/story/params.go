@@ -42,7 +42,7 @@ type Params struct {
 
 // Parameter describes one field of [Params].
 type Parameter struct {
-	// Name is the parameter's name, as in "retryproof story run --set name=value".
+	// Name is the parameter's name, as in "retryproof-payments story run --set name=value".
 	Name string `json:"name"`
 	// Unit is "s", "minor units" or "number".
 	Unit string `json:"unit"`

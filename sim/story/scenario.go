@@ -15,7 +15,7 @@ import (
 
 // scenario defines one acceptance scenario, which the command line calls a branch.
 type scenario struct {
-	// group is the heading under which "retryproof story list" shows the scenario.
+	// group is the heading under which "retryproof-payments story list" shows the scenario.
 	group, id, title, lesson string
 	// defaults overrides parameter defaults for this scenario. The --set flag takes precedence over
 	// it.

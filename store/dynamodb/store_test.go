@@ -13,9 +13,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
-	"github.com/retryproof/retryproof/patterns/locator"
-	"github.com/retryproof/retryproof/patterns/saga"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/store/dynamodb"
 	"github.com/retryproof/retryproof/store/storetest"
 )
@@ -29,7 +26,7 @@ func clientOf(endpoint string) *sdk.Client {
 }
 
 var (
-	tables     = slices.Concat(storetest.Tables(), retryproof.Tables(), payments.Tables(), saga.Tables(), locator.Tables())
+	tables     = slices.Concat(storetest.Tables(), retryproof.Tables())
 	tableNames atomic.Int64
 )
 
@@ -54,7 +51,7 @@ func TestStore_Conformance(t *testing.T) {
 	t.Run("store=dynamodb", func(t *testing.T) {
 		t.Parallel()
 		endpoint := testservice.DynamoDB(t)
-		storetest.Run(t, storetest.Traits{Tables: tables, MaxRows: 33}, func(t *testing.T) storetest.Database {
+		storetest.Run(t, storetest.Traits{MaxRows: 33}, func(t *testing.T) storetest.Database {
 			table := tableName()
 			t.Cleanup(func() {
 				_, _ = clientOf(endpoint).DeleteTable(context.Background(), &sdk.DeleteTableInput{TableName: &table})

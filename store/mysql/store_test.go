@@ -3,14 +3,12 @@ package mysql_test
 import (
 	"context"
 	"database/sql"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/mysql"
@@ -22,10 +20,6 @@ const unusual = "&charset=latin1&sql_mode='ANSI,NO_BACKSLASH_ESCAPES'&completion
 
 func conformanceDatabase(t *testing.T, dsn string) storetest.Database {
 	config := mysql.Config{Features: keysOnly, Tables: storetest.Tables()}
-	if strings.Contains(t.Name(), "Tables_") {
-		config.Tables = slices.Concat(config.Tables, payments.Tables())
-	}
-
 	db := storetest.FromTransactor(newStore(t, connect(t, dsn), config))
 	db.Second = func(t *testing.T) storetest.Database { return conformanceDatabase(t, dsn) }
 	db.Reopen = db.Second
@@ -37,7 +31,7 @@ func TestStore_Conformance(t *testing.T) {
 	for name, params := range map[string]string{"default": "", "unusual": unusual} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			storetest.Run(t, storetest.Traits{Tables: payments.Tables()}, func(t *testing.T) storetest.Database {
+			storetest.Run(t, storetest.Traits{}, func(t *testing.T) storetest.Database {
 				return conformanceDatabase(t, newDSN(t)+params)
 			})
 		})

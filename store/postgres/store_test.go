@@ -9,21 +9,18 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
-	"github.com/retryproof/retryproof/patterns/locator"
-	"github.com/retryproof/retryproof/patterns/saga"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/postgres"
 	"github.com/retryproof/retryproof/store/storetest"
 )
 
-var allTables = slices.Concat(storetest.Tables(), retryproof.Tables(), payments.Tables(), saga.Tables(), locator.Tables())
+var allTables = slices.Concat(storetest.Tables(), retryproof.Tables())
 
 func runConformance(t *testing.T, connect func(*testing.T, postgres.Config) storetest.Database) {
 	// Creating the tables takes longer than most cases, so schemas are emptied and reused.
 	free, parent := make(chan string, 100), t
 
-	storetest.Run(t, storetest.Traits{Tables: allTables}, func(t *testing.T) storetest.Database {
+	storetest.Run(t, storetest.Traits{}, func(t *testing.T) storetest.Database {
 		config := postgres.Config{Tables: allTables, Migrate: true}
 		select {
 		case config.Schema = <-free:

@@ -7,9 +7,6 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/patterns/locator"
-	"github.com/retryproof/retryproof/patterns/saga"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/sqlite"
@@ -91,10 +88,10 @@ func (m mode) database(t *testing.T, config sqlite.Config) storetest.Database {
 
 func TestStore_Conformance(t *testing.T) {
 	t.Parallel()
-	tables := slices.Concat(storetest.Tables(), retryproof.Tables(), payments.Tables(), saga.Tables(), locator.Tables())
+	tables := slices.Concat(storetest.Tables(), retryproof.Tables())
 
 	eachMode(t, func(t *testing.T, m mode) {
-		storetest.Run(t, storetest.Traits{Tables: tables}, func(t *testing.T) storetest.Database {
+		storetest.Run(t, storetest.Traits{}, func(t *testing.T) storetest.Database {
 			return m.database(t, sqlite.Config{Path: m.newPath(t), Tables: tables})
 		})
 	})

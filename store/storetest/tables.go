@@ -107,10 +107,10 @@ func extremeRow(t *store.Table[store.Row], n int) store.Row {
 	return row
 }
 
-// everyTable tests that the largest values that the library accepts fit in every table and index.
-func everyTable(fx *fixture) {
+// fillTables writes, reads, lists and deletes extreme rows in each table.
+func (fx *fixture) fillTables(tables []*store.Schema) {
 	all := fx.instances()
-	for _, s := range append(Tables(), fx.traits.Tables...) {
+	for _, s := range tables {
 		t := raw(s)
 		rows := make([]store.Row, 4)
 		for i := range rows {

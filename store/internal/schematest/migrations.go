@@ -46,7 +46,7 @@ func migrateWith(t *testing.T, format string, db Database) {
 	dir := t.TempDir()
 	run := func(direction string) {
 		command := exec.CommandContext(t.Context(), "go", "run", ".", format, db.Dialect, db.DSN, dir, direction)
-		command.Dir = "../migration/testdata/tools"
+		command.Dir = "../../test/testdata/migrate"
 		command.Env = append(command.Environ(), "GOWORK=off")
 		if output, err := command.CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", direction, err, output)

@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 )
 
 // actionCommand implements the subcommands that submit an operator action: retry, dismiss, redrive,

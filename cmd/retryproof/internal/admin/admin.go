@@ -10,8 +10,8 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/open"
 	"github.com/retryproof/retryproof/internal/clip"
 )
 

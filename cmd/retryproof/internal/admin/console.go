@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 )
 
 type consoleCommand struct {

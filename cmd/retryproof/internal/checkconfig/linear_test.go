@@ -3,7 +3,7 @@ package checkconfig
 import (
 	"testing"
 
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/internal/lineartest"
 )
 

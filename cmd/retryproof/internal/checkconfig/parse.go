@@ -14,7 +14,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/internal/spelling"
 	"github.com/retryproof/retryproof/patterns/check"
 	"github.com/retryproof/retryproof/patterns/deadline"

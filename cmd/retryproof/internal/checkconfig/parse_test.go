@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/patterns/check"
 	"github.com/retryproof/retryproof/patterns/deadline"
 )

@@ -18,7 +18,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/internal/clip"
 )
 

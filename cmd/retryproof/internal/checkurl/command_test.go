@@ -17,7 +17,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 )
 
 // The commands are typical of browser dev tools, Postman and hand-written curl.

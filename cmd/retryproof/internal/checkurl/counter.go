@@ -18,7 +18,7 @@ import (
 
 	"github.com/theory/jsonpath"
 
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 )
 
 // counterKind is the method by which the checker uses the --count URL or --count-command to

@@ -15,7 +15,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 	retryclient "github.com/retryproof/retryproof/idempotency/client"
 )
 

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/patterns/check"
 )

@@ -14,7 +14,7 @@ import (
 
 	"github.com/theory/jsonpath"
 
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 )
 
 // validate checks the description of the request to test and the checker's other settings, and

@@ -17,9 +17,9 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/open"
+	"github.com/retryproof/retryproof/cmd/internal/server"
 )
 
 // Command holds the flags of "retryproof proxy", which runs a reverse proxy that deduplicates

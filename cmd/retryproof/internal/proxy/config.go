@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/server"
 	"github.com/retryproof/retryproof/idempotency"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 )
 
 const validConfig = `upstream:

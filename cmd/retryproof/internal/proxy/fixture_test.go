@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/clitest"
 )
 
 // shop is an upstream that does not deduplicate. It stores the key header to support lookups.

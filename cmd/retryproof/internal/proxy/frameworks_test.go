@@ -24,8 +24,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	"github.com/retryproof/retryproof/internal/testservice"
 )
 

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
+	"github.com/retryproof/retryproof/cmd/internal/server"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/store"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
+	"github.com/retryproof/retryproof/cmd/internal/clitest"
 )
 
 // raw sends a request exactly as written.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
+	"github.com/retryproof/retryproof/cmd/internal/clitest"
 )
 
 func deadlineOf(r *http.Request) time.Time {

@@ -16,7 +16,7 @@ import (
 	"github.com/theory/jsonpath"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 )
 
 // source decodes a YAML file and keeps the position of each setting, which yaml.Unmarshal would

@@ -1,4 +1,4 @@
-# retryproof serve, with its demo buyers
+# retryproof-payments serve, with its demo buyers
 url: http://127.0.0.1:8080/payments
 headers:
   Authorization: Bearer demo-u1

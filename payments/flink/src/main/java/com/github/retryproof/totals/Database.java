@@ -15,7 +15,7 @@ import org.postgresql.Driver;
 /**
  * PostgreSQL connection settings.
  *
- * @param url postgres://USER:PASSWORD@HOST:PORT/NAME?sslmode=…, as for {@code retryproof serve}, or
+ * @param url postgres://USER:PASSWORD@HOST:PORT/NAME?sslmode=…, as for {@code retryproof-payments serve}, or
  *     file:PATH to read the URL on each task manager and keep the password out of the job's settings
  */
 record Database(String url) implements Serializable {

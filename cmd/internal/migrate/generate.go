@@ -1,0 +1,69 @@
+package migrate
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/migration"
+)
+
+// generateFlags holds the flags of "migrate generate", which writes SQL migrations for
+// goose or golang-migrate.
+type generateFlags struct {
+	Dialect   string          `help:"SQL dialect: postgres, mysql or sqlite. Required." placeholder:"NAME"`
+	Format    string          `help:"Migration tool: goose (default) or golang-migrate." placeholder:"TOOL"`
+	Features  []store.Feature `help:"Library features to create tables for: keys (idempotency keys), operations (external calls), outbox (publishing events, or subscribing without a broker), inbox (subscribing). Default: all." placeholder:"NAME"`
+	Namespace string          `help:"PostgreSQL schema, or table name prefix for MySQL and SQLite. Set it if your store's configuration overrides the default." placeholder:"NAME"`
+	Dir       string          `help:"Your migration directory. If its migrations lack part of the required schema, a migration with the next number is added. Default: print the initial migration to standard output." placeholder:"DIR"`
+}
+
+func (g generateFlags) run(out cli.Output, tables []*store.Schema) error {
+	config := migration.Config{
+		Dialect:   g.Dialect,
+		Format:    g.Format,
+		Features:  g.Features,
+		Namespace: g.Namespace,
+		Tables:    tables,
+	}
+	if g.Dir != "" {
+		if info, err := os.Stat(g.Dir); err != nil || !info.IsDir() {
+			return cli.Misusef("--dir %s is not a directory; create it first", g.Dir)
+		}
+		config.Existing = os.DirFS(g.Dir)
+	}
+
+	files, err := migration.Generate(config)
+	switch {
+	case err != nil:
+		return cli.Misusef("%w", err)
+	case len(files) == 0:
+		fmt.Fprintf(out.Stdout, "%s is up to date\n", g.Dir)
+	case g.Dir == "":
+		_, err := fmt.Fprint(out.Stdout, upSection(files[0].SQL))
+		return err
+	}
+
+	for _, file := range files {
+		path := filepath.Join(g.Dir, file.Name)
+		if err := os.WriteFile(path, []byte(file.SQL), 0o600); err != nil {
+			return err
+		}
+		// Override the process's private umask: another user may apply the migration.
+		if err := os.Chmod(path, 0o644); err != nil { //nolint:gosec // source code
+			return err
+		}
+		fmt.Fprintln(out.Stdout, "created", path)
+	}
+	return nil
+}
+
+// upSection returns a migration script without goose's down section, which would drop the tables if
+// the output were piped to an SQL client.
+func upSection(script string) string {
+	up, _, _ := strings.Cut(script, "\n-- +goose Down")
+	return up
+}

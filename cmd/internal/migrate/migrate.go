@@ -1,0 +1,114 @@
+// Package migrate implements the migrate command of both binaries.
+package migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/open"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/sqlite"
+)
+
+// Schema describes what a binary stores besides the library's tables.
+type Schema struct {
+	Tables []*store.Schema
+	// OptionalTables are managed in a database, but left out of generated migrations.
+	OptionalTables []*store.Schema
+	// Initialize, if set, runs after the tables are created.
+	Initialize func(store.DB) error
+	// Status, if set, prints further status lines for a database that has all its tables.
+	Status func(store.DB) error
+}
+
+// Flags holds the command's flags and arguments.
+type Flags struct {
+	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file." placeholder:"URL"`
+	Action string `arg:"" enum:"up,down,status,sql,generate" help:"up creates missing tables, columns and indexes; sql prints those statements without running them; status lists which are applied or missing; down drops retryproof's tables and their data; generate writes a migration file for goose or golang-migrate and needs no database."`
+
+	Generate generateFlags `embed:"" group:"Flags for migrate generate"`
+}
+
+// migratable is a store that manages its schema.
+type migratable interface {
+	store.DB
+	Tables(ctx context.Context) ([]sqlite.Step, error)
+	Migrate(ctx context.Context) error
+	Drop(ctx context.Context) error
+	Close() error
+}
+
+// Apply performs the migrate action, such as up or down, then prints the status of each table, column
+// and index. For the sql action it prints the pending statements instead. The generate action only
+// writes a migration, without opening a database.
+func (c *Flags) Apply(ctx context.Context, out cli.Output, schema Schema) (err error) {
+	switch {
+	case c.Action == "generate":
+		return c.Generate.run(out, schema.Tables)
+	case c.Store == "":
+		return cli.Misusef("migrate %s requires --store", c.Action)
+	case !reflect.ValueOf(c.Generate).IsZero():
+		return cli.Misusef("migrate %s accepts only --store; the other flags apply to migrate generate", c.Action)
+	}
+
+	s, err := c.open(ctx, slices.Concat(schema.Tables, schema.OptionalTables))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+
+	switch c.Action {
+	case "up":
+		if err = s.Migrate(ctx); err == nil && schema.Initialize != nil {
+			err = schema.Initialize(s)
+		}
+	case "down":
+		err = s.Drop(ctx)
+	}
+
+	if err != nil {
+		return open.StoreError(err)
+	}
+
+	steps, err := s.Tables(ctx)
+	for _, step := range steps {
+		switch {
+		case c.Action == "sql" && !step.Applied:
+			fmt.Fprintf(out.Stdout, "%s;\n", step.SQL)
+		case c.Action == "sql":
+		case step.Applied:
+			fmt.Fprintf(out.Stdout, "applied  %s\n", step.Object)
+		default:
+			fmt.Fprintf(out.Stdout, "missing  %s\n", step.Object)
+		}
+	}
+
+	complete := !slices.ContainsFunc(steps, func(step sqlite.Step) bool { return !step.Applied })
+	if err != nil || c.Action != "status" || !complete || schema.Status == nil {
+		return err
+	}
+	return schema.Status(s)
+}
+
+func (c *Flags) open(ctx context.Context, tables []*store.Schema) (migratable, error) {
+	if c.Store == "memory" || c.Action == "sql" && strings.HasPrefix(c.Store, "dynamodb:") {
+		return nil, cli.Misusef("--store %s does not support migrate %s", c.Store, c.Action)
+	}
+	if c.Action != "up" || c.Store == "sqlite:" || c.Store == "sqlite://" { // only up may create the file
+		if err := open.CheckSQLiteFile(c.Store); err != nil {
+			return nil, err
+		}
+	}
+
+	s, err := open.Store(ctx, c.Store, tables, open.SkipSchema)
+	if err != nil {
+		return nil, err
+	}
+
+	return s.DB.(migratable), nil
+}

@@ -1,0 +1,212 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/open"
+	"github.com/retryproof/retryproof/payments"
+)
+
+// auditCommand checks that payments, ledger entries and notifications are consistent.
+type auditCommand struct {
+	Store string `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file." required:"" placeholder:"URL"`
+	cli.FormatFlag
+}
+
+// auditReport is the output of the audit command. Sums are in minor units.
+type auditReport struct {
+	Payments struct {
+		Pending   int64 `json:"pending"`
+		Unknown   int64 `json:"unknown"`
+		Succeeded int64 `json:"succeeded"`
+		Failed    int64 `json:"failed"`
+		Void      int64 `json:"void"`
+	} `json:"payments"`
+	SucceededSum          int64 `json:"succeeded_sum"`
+	Credits               int64 `json:"credits"`
+	CreditSum             int64 `json:"credit_sum"`
+	Refunds               int64 `json:"refunds_succeeded"`
+	RefundsOpen           int64 `json:"refunds_open"`
+	RefundedSum           int64 `json:"refunded_sum"`
+	Debits                int64 `json:"debits"`
+	DebitSum              int64 `json:"debit_sum"`
+	WrongRefunded         int64 `json:"wrong_reservations"`
+	Unbalanced            int64 `json:"unbalanced_entries"`
+	WrongBalances         int64 `json:"wrong_balances"`
+	OutboxWaiting         int64 `json:"outbox_waiting"`
+	OutboxDeadLetters     int64 `json:"outbox_dead_letters"`
+	InboxDeadLetters      int64 `json:"inbox_dead_letters"`
+	NotificationsPending  int64 `json:"notifications_pending"`
+	NotificationsSent     int64 `json:"notifications_sent"`
+	NotificationsRejected int64 `json:"notifications_rejected"`
+	ClaimsInProgress      int64 `json:"claims_in_progress"`
+	// Outstanding counts the ledger credits and debits not yet posted for SUCCEEDED payments and
+	// refunds. The event that posts each one is either still on its way or was lost.
+	Outstanding struct {
+		Credits int64 `json:"credits"`
+		Debits  int64 `json:"debits"`
+	} `json:"outstanding"`
+	Disagreements []string `json:"disagreements"`
+}
+
+// Run prints the counts and sums of payments, refunds, ledger entries and notifications. It returns
+// an error if they disagree, unless the difference can be due to events still being processed.
+func (c *auditCommand) Run(ctx context.Context, out cli.Output) error {
+	if c.Store == "memory" {
+		return cli.Misusef("--store memory is not persistent, so there is nothing to audit")
+	}
+	if err := open.CheckSQLiteFile(c.Store); err != nil {
+		return err
+	}
+
+	store, err := open.Store(ctx, c.Store, payments.Tables(), open.RequireSchema)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = store.Close() }()
+
+	a, err := payments.NewReader(store.DB).Audit(ctx)
+	if err != nil {
+		return fmt.Errorf("audit: %w", err)
+	}
+
+	r := report(a)
+	if c.Format == "json" {
+		err = out.JSON(r)
+	} else {
+		r.print(out)
+	}
+	if err == nil && len(r.Disagreements) > 0 {
+		err = fmt.Errorf("audit: %s", strings.Join(r.Disagreements, "; "))
+	}
+
+	return err
+}
+
+func report(a payments.Audit) auditReport {
+	r := auditReport{
+		SucceededSum:          a.SucceededSum,
+		Credits:               a.Credits,
+		CreditSum:             a.CreditSum,
+		Unbalanced:            a.Unbalanced,
+		Refunds:               a.RefundsByState[retryproof.StateSucceeded],
+		RefundsOpen:           a.RefundsByState[retryproof.StatePending] + a.RefundsByState[retryproof.StateUnknown],
+		RefundedSum:           a.RefundedSum,
+		Debits:                a.Debits,
+		DebitSum:              a.DebitSum,
+		WrongRefunded:         a.WrongRefunded,
+		WrongBalances:         a.WrongBalance,
+		OutboxWaiting:         a.OutboxWaiting,
+		OutboxDeadLetters:     a.OutboxDeadLetters,
+		InboxDeadLetters:      a.InboxDeadLetters,
+		NotificationsPending:  a.NotificationsPending,
+		NotificationsSent:     a.NotificationsSent,
+		NotificationsRejected: a.NotificationsRejected,
+		ClaimsInProgress:      a.ClaimsInProgress,
+		Disagreements:         []string{},
+	}
+
+	r.Payments.Pending = a.ByState[retryproof.StatePending]
+	r.Payments.Unknown = a.ByState[retryproof.StateUnknown]
+	r.Payments.Succeeded = a.ByState[retryproof.StateSucceeded]
+	r.Payments.Failed = a.ByState[retryproof.StateFailed]
+	r.Payments.Void = a.ByState[retryproof.StateVoid]
+	r.Outstanding.Credits = max(r.Payments.Succeeded-r.Credits, 0)
+	r.Outstanding.Debits = max(r.Refunds-r.Debits, 0)
+	disagree := func(when bool, format string, args ...any) {
+		if when {
+			r.Disagreements = append(r.Disagreements, fmt.Sprintf(format, args...))
+		}
+	}
+
+	disagree(a.Unbalanced > 0, "%d ledger entries have postings that do not sum to 0", a.Unbalanced)
+	disagree(a.WrongBalance > 0, "%d account balances differ from the sum of their postings", a.WrongBalance)
+	disagree(a.Credits > r.Payments.Succeeded, "the ledger has %d credits for %d succeeded payments; expected at most one each",
+		a.Credits, r.Payments.Succeeded)
+
+	quiet := a.OutboxWaiting == 0 && a.OutboxDeadLetters == 0 && a.InboxDeadLetters == 0 &&
+		a.NotificationsPending == 0
+	disagree(quiet && a.CreditSum > a.SucceededSum, "merchants were credited more than buyers paid: %d credited, %d charged", a.CreditSum, a.SucceededSum)
+	disagree(a.WrongRefunded > 0, "%d payments have a refunded amount that is not the sum of their refunds",
+		a.WrongRefunded)
+
+	disagree(a.Debits > r.Refunds, "the ledger has %d debits for %d succeeded refunds; expected at most one each", a.Debits, r.Refunds)
+	disagree(quiet && a.DebitSum > a.RefundedSum, "merchants were debited more than buyers got back: %d debited, %d refunded", a.DebitSum, a.RefundedSum)
+	intents := a.NotificationsPending + a.NotificationsSent + a.NotificationsRejected
+	disagree(intents != a.Credits+a.Debits, "%d notifications for %d credits and %d debits in the ledger; expected one for each",
+		intents, a.Credits, a.Debits)
+
+	return r
+}
+
+func (r auditReport) print(out cli.Output) {
+	rows := []struct {
+		name  string
+		value int64
+	}{
+		{"payments PENDING", r.Payments.Pending},
+		{"payments UNKNOWN", r.Payments.Unknown},
+		{"payments SUCCEEDED", r.Payments.Succeeded},
+		{"payments FAILED", r.Payments.Failed},
+		{"payments VOID", r.Payments.Void},
+		{"amount paid, minor currency units", r.SucceededSum},
+		{"credits", r.Credits},
+		{"credit total, minor currency units", r.CreditSum},
+		{"refunds SUCCEEDED", r.Refunds},
+		{"refunds unresolved", r.RefundsOpen},
+		{"refund total, minor currency units", r.RefundedSum},
+		{"debits", r.Debits},
+		{"debit total, minor currency units", r.DebitSum},
+		{"payments with a wrong refunded sum", r.WrongRefunded},
+		{"unbalanced entries", r.Unbalanced},
+		{"incorrect balances", r.WrongBalances},
+		{"events waiting", r.OutboxWaiting},
+		{"outbox dead letters", r.OutboxDeadLetters},
+		{"inbox dead letters", r.InboxDeadLetters},
+		{"notifications pending", r.NotificationsPending},
+		{"notifications sent", r.NotificationsSent},
+		{"notifications rejected", r.NotificationsRejected},
+		{"idempotency keys in progress", r.ClaimsInProgress},
+	}
+
+	for _, row := range rows {
+		fmt.Fprintf(out.Stdout, "%-34s %12d\n", row.name, row.value)
+	}
+
+	fmt.Fprint(out.Stdout, r.outstanding("credit", r.Outstanding.Credits),
+		r.outstanding("debit", r.Outstanding.Debits))
+	for _, d := range r.Disagreements {
+		fmt.Fprintln(out.Stdout, "MISMATCH:", d)
+	}
+}
+
+// outstanding returns the report line for n entries that are missing from the ledger, or "" if n is
+// 0. name is "credit" or "debit". The line lists where the entries' unprocessed events may be, such
+// as in the outbox.
+func (r auditReport) outstanding(name string, n int64) string {
+	if n == 0 {
+		return ""
+	}
+
+	places := ""
+	if r.OutboxWaiting > 0 {
+		places = "in the outbox, "
+	}
+	if r.OutboxDeadLetters > 0 {
+		places += "dead-lettered by the outbox relay, "
+	}
+	if r.InboxDeadLetters > 0 {
+		places += "dead-lettered by a consumer, "
+	}
+
+	if n == 1 {
+		return fmt.Sprintf("1 %s outstanding (not in the ledger): its event is %sin the queue, or was lost\n", name, places)
+	}
+
+	return fmt.Sprintf("%d %ss outstanding (not in the ledger): their events are %sin the queue, or were lost\n",
+		n, name, places)
+}

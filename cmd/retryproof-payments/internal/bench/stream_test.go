@@ -1,0 +1,79 @@
+package bench
+
+import (
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/cmd/internal/clitest"
+	"github.com/retryproof/retryproof/cmd/internal/open"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/payments"
+)
+
+func TestTotals_CorrectAfterCrashes(t *testing.T) {
+	t.Parallel()
+	for name, url := range map[string]func(testing.TB) string{
+		"sqlite":   func(t testing.TB) string { return "sqlite:" + t.TempDir() + "/totals.db" },
+		"postgres": clitest.FreshDatabase,
+	} {
+		t.Run("store="+name, func(t *testing.T) {
+			t.Parallel()
+			countWithRestarts(t, url(t), 3000, 1)
+		})
+	}
+}
+
+// DynamoDB's transaction limit is smaller than the job's initial batch.
+func TestTotals_CorrectAfterCrashesOnDynamoDB(t *testing.T) { //nolint:paralleltest // it sets the environment
+	t.Setenv("AWS_ACCESS_KEY_ID", "test")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
+	countWithRestarts(t,
+		"dynamodb://eu-central-1/totals_"+entropy.Token(entropy.System())[:8]+"?partitions=1&endpoint="+testservice.DynamoDB(t), 100, 20)
+}
+
+// countWithRestarts processes the events with a series of jobs, each abandoned after a few steps.
+func countWithRestarts(t *testing.T, url string, events, steps int) {
+	t.Helper()
+	opened, err := open.Store(t.Context(), url, payments.Tables(), open.MigrateSchema)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = opened.Close() }()
+
+	count := func() (n int) {
+		program := payments.TotalsProgram(func(string) *time.Location { return time.UTC })
+		err := program.Tables.Each(t.Context(), opened.DB, "test", nil, nil, func(r payments.Total) bool {
+			n += int(r.Count)
+			return r.Total == 3000*r.Count
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+
+	source := &syntheticSource{
+		merchants: 150,
+		limit:     events,
+		start:     time.Now().Add(-time.Hour),
+		interval:  time.Millisecond,
+	}
+
+	for restart := 0; restart < 100 && count() != events; restart++ {
+		job, err := totalsJob(opened.DB, source, "test", 2*time.Hour, 100*time.Millisecond)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range restart%10 + steps {
+			_, err = job.RunOnce(t.Context()) // oversized transactions are retried in smaller batches
+		}
+		if restart == 99 {
+			t.Logf("the last error: %v", err)
+		}
+	}
+
+	if got := count(); got != events {
+		t.Errorf("got %d events in the totals, want %d", got, events)
+	}
+}

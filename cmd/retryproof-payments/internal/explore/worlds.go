@@ -1,0 +1,92 @@
+package explore
+
+import (
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/open"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/sim"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/postgres"
+	"github.com/retryproof/retryproof/store/sqlite"
+)
+
+// Worlds runs simulations in sequence, each on an empty database.
+type Worlds struct {
+	// db is emptied after each simulation and reused, because opening a database takes as long as a
+	// small simulation. It is nil for the in-memory store.
+	db interface {
+		store.DB
+		io.Closer
+	}
+}
+
+// OpenWorlds opens the database at url (--store) for running simulations. A simulation must not
+// block, so the driver is configured to return a conflict error instead of waiting for a lock.
+func OpenWorlds(ctx context.Context, url string) (w Worlds, err error) {
+	switch {
+	case url == "memory":
+		return w, nil
+	case url == "sqlite":
+		w.db, err = sqlite.Open(ctx, sqlite.Config{
+			Path:        ":memory:",
+			Tables:      payments.Tables(),
+			Migrate:     true,
+			BusyTimeout: -1,
+			Readers:     1,
+		})
+	case open.IsPostgres(url):
+		w.db, err = postgres.Open(ctx, postgres.Config{
+			URL:         url,
+			Tables:      payments.Tables(),
+			Migrate:     true,
+			LockTimeout: time.Millisecond,
+			MaxGroup:    1,
+		})
+	default:
+		return w, cli.Misusef("--store %q is not supported; use memory, sqlite or a postgres:// URL", cli.Redacted(url))
+	}
+	if err != nil {
+		return w, open.StoreError(err)
+	}
+
+	// Check every table: a database used by the proxy or the library has rows but no payments.
+	for _, t := range payments.Tables() {
+		rows, err := w.db.List(ctx, store.List{Table: t, Limit: 1})
+		if len(rows) > 0 {
+			err = cli.Misusef("--store must be an empty database: explore deletes all rows after each seed")
+		}
+		if err != nil {
+			return w, errors.Join(err, w.db.Close())
+		}
+	}
+	return w, nil
+}
+
+// Run runs the simulation for one random seed, with the safeguards in mutants disabled, and empties
+// the database afterwards.
+func (w Worlds) Run(ctx context.Context, seed uint64, mutants []sim.Mutant) (sim.Result, error) {
+	p := sim.PlanOf(seed)
+	p.Mutants = mutants
+	return w.runPlan(ctx, p)
+}
+
+func (w Worlds) runPlan(ctx context.Context, p sim.Plan) (sim.Result, error) {
+	if w.db == nil {
+		return sim.Run(p)
+	}
+	p.DB = w.db
+	r, err := sim.Run(p)
+	return r, errors.Join(err, store.Empty(context.WithoutCancel(ctx), w.db, payments.Tables()))
+}
+
+// Close closes the database that the simulations run on, if there is one.
+func (w Worlds) Close() {
+	if w.db != nil {
+		_ = w.db.Close() // the database is empty, so nothing can be lost
+	}
+}

@@ -1,0 +1,248 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/patterns/push/apns"
+	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
+	"github.com/retryproof/retryproof/patterns/push/fcm"
+	"github.com/retryproof/retryproof/patterns/push/gateway"
+	"github.com/retryproof/retryproof/patterns/push/smtp"
+	"github.com/retryproof/retryproof/patterns/push/webpush"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/store/sqlite"
+)
+
+// pushProviders maps each notification provider name in --push to the provider's constructor. By
+// default the smtp provider resends an email that may already have been sent, because a duplicate
+// payment receipt is better than none.
+var pushProviders = map[string]func(o *emulators, s *secrets) (delivery.Channel, error){
+	"apns": func(_ *emulators, s *secrets) (delivery.Channel, error) {
+		c, err := apns.New(apns.Config{
+			Key:    []byte(s.need("APNS_KEY")),
+			KeyID:  s.need("APNS_KEY_ID"),
+			TeamID: s.need("APNS_TEAM_ID"),
+			Topic:  s.need("APNS_TOPIC"),
+			URL:    s.get("APNS_URL"),
+		})
+		return delivery.Channel{Provider: c}, err
+	},
+	"fcm": func(_ *emulators, s *secrets) (delivery.Channel, error) {
+		c, err := fcm.New(fcm.Config{Credentials: []byte(s.need("FCM_CREDENTIALS")), URL: s.get("FCM_URL")})
+		return delivery.Channel{Provider: c}, err
+	},
+	"webpush": func(o *emulators, s *secrets) (delivery.Channel, error) {
+		o.webPushKey = s.need("VAPID_PUBLIC_KEY")
+		c, err := webpush.New(webpush.Config{
+			PublicKey:  o.webPushKey,
+			PrivateKey: s.need("VAPID_PRIVATE_KEY"),
+			Contact:    s.need("VAPID_CONTACT"),
+			Hosts:      append(strings.Fields(strings.ReplaceAll(s.get("WEBPUSH_HOSTS"), ",", " ")), webpush.Browsers...),
+		})
+		return delivery.Channel{Provider: c}, err
+	},
+	"smtp": func(_ *emulators, s *secrets) (delivery.Channel, error) {
+		c, err := smtp.New(smtp.Config{URL: s.need("SMTP_URL"), From: s.need("SMTP_FROM")})
+		return delivery.Channel{Provider: c, Policy: delivery.AtLeastOnce, Direct: true}, err
+	},
+	"gateway": func(_ *emulators, s *secrets) (delivery.Channel, error) {
+		c := &gateway.Client{URL: s.need("GATEWAY_URL"), Token: s.get("GATEWAY_TOKEN")}
+		if _, err := cli.WebURL("push", c.URL); err != nil {
+			return delivery.Channel{}, fmt.Errorf(
+				"GATEWAY_URL %q must be an http or https URL without a user, query or fragment", cli.Redacted(c.URL))
+		}
+		return delivery.Channel{Provider: c, Policy: delivery.Lookup, Direct: true}, nil
+	},
+}
+
+// secrets reads a notification provider's settings, each from the environment variable NAME or from
+// the file named by NAME_FILE. It collects the errors in errs.
+type secrets struct{ errs []error }
+
+func (s *secrets) get(name string) string {
+	path := os.Getenv(name + "_FILE")
+	if path == "" {
+		return os.Getenv(name)
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		s.errs = append(s.errs, fmt.Errorf("%s_FILE: %w", name, err))
+	}
+	return strings.TrimSpace(string(text))
+}
+
+func (s *secrets) need(name string) string {
+	value := s.get(name)
+	if value == "" {
+		s.errs = append(s.errs, fmt.Errorf("%s or %s_FILE is missing from the environment or empty", name, name))
+	}
+	return value
+}
+
+// noPush is the --push value that disables notifications.
+const noPush = "none"
+
+// checkPush rejects unknown and duplicate --push values.
+func checkPush(names []string) error {
+	var errs []error
+	for i, name := range names {
+		if slices.Contains(names[:i], name) {
+			errs = append(errs, fmt.Errorf("--push lists %s twice", name))
+		}
+		if pushProviders[name] != nil || name == emulated || name == noPush && len(names) == 1 {
+			continue
+		}
+		if _, err := cli.WebURL("push", name); err != nil {
+			errs = append(errs, fmt.Errorf("%w; --push also accepts the provider names apns, fcm, webpush, smtp, "+
+				"gateway and emulator, or none (as the only value)", err))
+		}
+	}
+
+	return errors.Join(errs...)
+}
+
+var pushPolicies = map[string]delivery.Policy{
+	"at-least-once": delivery.AtLeastOnce,
+	"at-most-once":  delivery.AtMostOnce,
+	"lookup":        delivery.Lookup,
+}
+
+// checkPolicies validates --push-policy against the providers in --push.
+func checkPolicies(policies map[string]string, providers []string) error {
+	var errs []error
+	for _, target := range slices.Sorted(maps.Keys(policies)) {
+		provider, kind, byType := strings.Cut(target, "/")
+		policy, known := pushPolicies[policies[target]]
+
+		var problem string
+		switch {
+		case pushProviders[provider] == nil || !slices.Contains(providers, provider):
+			problem = "the notification provider must be listed in --push and must not be an emulator"
+		case byType && kind != payments.EventSucceeded && kind != payments.EventRefunded:
+			problem = "the event type must be " + payments.EventSucceeded + " or " + payments.EventRefunded
+		case !known:
+			problem = "the notification retry policy must be at-least-once, at-most-once or lookup"
+		case policy == delivery.Lookup && provider != "gateway":
+			problem = "the lookup policy (query before resending) is supported only by --push gateway"
+		default:
+			continue
+		}
+		errs = append(errs, fmt.Errorf("--push-policy %s: %s", target, problem))
+	}
+	return errors.Join(errs...)
+}
+
+// withPolicies returns channel with the --push-policy entries for the named provider. They decide
+// whether a notification that may already have been sent is sent again.
+func withPolicies(channel delivery.Channel, name string, policies map[string]string) delivery.Channel {
+	channel.PolicyByType = map[string]delivery.Policy{}
+	for target, policy := range policies {
+		switch provider, kind, byType := strings.Cut(target, "/"); {
+		case provider != name:
+		case byType:
+			channel.PolicyByType[kind] = pushPolicies[policy]
+		default:
+			channel.Policy = pushPolicies[policy]
+		}
+	}
+	return channel
+}
+
+// openPush opens the notification providers in --push. Those that address recipients by user ID are
+// called once per notification; the others once for each of the user's registered devices.
+func (s *service) openPush(ctx context.Context) error {
+	names := s.flags.Push
+	if len(names) == 0 && s.tokens.demo {
+		names = []string{emulated}
+	}
+	if len(names) == 0 || names[0] == noPush {
+		return nil
+	}
+
+	channels := map[string]delivery.Channel{}
+	for _, name := range names {
+		if open := pushProviders[name]; open != nil {
+			env := &secrets{}
+			channel, err := open(&s.emulators, env)
+			if len(env.errs) > 0 {
+				err = errors.Join(env.errs...)
+			}
+			if err != nil {
+				return cli.Misusef("--push %s: %w", name, err)
+			}
+			channels[name] = withPolicies(channel, name, s.flags.PushPolicy)
+			continue
+		}
+
+		s.deps.Push = &pushemulator.Client{BaseURL: name}
+		if name == emulated {
+			if err := s.emulatePush(ctx); err != nil {
+				return err
+			}
+		}
+
+		channels[name] = delivery.Channel{Provider: userProvider{s.deps.Push}, Direct: true}
+	}
+
+	if len(names) == 1 && s.deps.Push != nil {
+		return nil
+	}
+
+	sender, err := delivery.New(delivery.Config{
+		DB:       s.store.DB,
+		Channels: channels,
+		Observe: func(d delivery.Send) {
+			s.log.Info("notification", "provider", d.Provider, "device", d.Device, "state",
+				d.State, "message", d.MessageID, "replaces", d.Replaces, "reason", d.Reason)
+		},
+	})
+
+	s.deps.Push = sender
+	return err
+}
+
+// userProvider adapts a notify.Sender, such as the push emulator's client, to the provider
+// interface of a delivery.Channel. Such a sender addresses a user ID rather than a device.
+type userProvider struct{ notify.Sender }
+
+func (p userProvider) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
+	return push.Receipt{Replaces: n.ReplaceID}, p.Sender.Send(ctx, n)
+}
+
+// emulatePush starts the push emulator and connects to it over HTTP.
+func (s *service) emulatePush(ctx context.Context) error {
+	journal, err := sqlite.OpenJournal(ctx, filepath.Join(s.flags.Data, "push.db"))
+	if err != nil {
+		return fmt.Errorf("open the push emulator's state file push.db: %w", err)
+	}
+
+	s.emulators.phones = startLoader(ctx, func(ctx context.Context) (*pushemulator.Emulator, error) {
+		phones, err := pushemulator.New(ctx, pushemulator.Config{Clock: clock.System(), Journal: journal})
+		if err != nil {
+			return nil, fmt.Errorf("load the push emulator's state from push.db: %w", err)
+		}
+		return phones, nil
+	})
+
+	s.closers = append(s.closers, journal.Close, s.emulators.phones.stop)
+	s.deps.Push = &pushemulator.Client{BaseURL: inProcessURL, HTTP: s.serveInProcess(s.emulators.pushAPI())}
+	return nil
+}
+
+// pushAPI returns the push emulator's HTTP handler.
+func (o *emulators) pushAPI() http.Handler {
+	return o.phones.handler((*pushemulator.Emulator).Handler, stillLoading)
+}

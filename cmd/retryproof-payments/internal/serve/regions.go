@@ -1,0 +1,161 @@
+package serve
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/regions"
+	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/payments"
+)
+
+// regionFlags configure this server as one of several Regions: deployments that share a database.
+type regionFlags struct {
+	Region  string `help:"Name of the Region (one of several deployments of the service) that this server belongs to, as added with 'regions add'. All Regions must use the same --store." placeholder:"NAME"`
+	Routing string `help:"What to do with a payment or refund whose merchant is assigned to another Region (deployment of this service): forward it there, redirect (307), reject (409 with that Region's URL), or local (merchants are not assigned; any Region serves them)." enum:"forward,redirect,reject,local" name:"cross-region" default:"forward"`
+}
+
+// routings maps each --cross-region value to what a server does with a request whose merchant is
+// assigned to another Region (deployment). "local" is absent, because with it any Region serves any
+// merchant.
+var routings = map[string]region.Routing{
+	"forward":  region.Forward,
+	"redirect": region.Redirect,
+	"reject":   region.Reject,
+}
+
+func (c *Command) strongClaims() bool { return strings.HasPrefix(c.Keys, "etcd") }
+
+func (c *Command) regionConfig(log *slog.Logger) regions.Config {
+	_, homes := routings[c.Routing]
+	onOff := map[bool]string{true: "on", false: "off"}
+
+	return regions.Config{
+		Name:   c.Region,
+		Logger: log,
+		Settings: regions.Settings{
+			"merchant homes":     onOff[homes],
+			"strong claims":      onOff[c.strongClaims()],
+			"live processor key": onOff[strings.Contains(os.Getenv("STRIPE_API_KEY"), "_live_")],
+		},
+	}
+}
+
+// admitRegion returns an error if this server's database or settings differ from those of the other
+// Regions (deployments of the service). It runs at startup, before anything is written.
+func (c *Command) admitRegion(ctx context.Context, log *slog.Logger) error {
+	switch {
+	case c.Region != "":
+		return regions.Admit(ctx, c.Store, c.regionConfig(log))
+	case c.Routing != "forward":
+		return cli.Misusef("--cross-region requires --region")
+	}
+	return nil
+}
+
+// requireRegion returns an error if --region is not set although servers have run on this database
+// with --region.
+func (s *service) requireRegion(ctx context.Context) error {
+	if s.flags.Region != "" {
+		return nil
+	}
+	return regions.RequireNone(ctx, s.store.DB)
+}
+
+// openRegion sets up this server as part of the deployment named by --region: its heartbeats, its
+// configuration checks against other deployments, and the routing of requests to them. It must run
+// after openStore and openProcessor.
+func (s *service) openRegion(ctx context.Context) (err error) {
+	c := s.flags
+	if c.Region == "" {
+		return nil
+	}
+
+	if err := s.checkAccount(ctx); err != nil {
+		return cli.Misusef("--region %s cannot start: %w", c.Region, err)
+	}
+	if s.region, err = regions.NewNode(ctx, s.store.DB, c.regionConfig(s.log), s.checkAccount); err != nil {
+		return err
+	}
+
+	if routing, homes := routings[c.Routing]; homes {
+		s.deps.Regions = &region.Config{
+			Here:      c.Region,
+			Address:   s.region.Address,
+			Routing:   routing,
+			Transport: regions.NewTransport(),
+		}
+	}
+
+	s.tasks = append(s.tasks, s.region.Tasks()...)
+	gauge(s.metrics, "retryproof_region_disagreements",
+		func(context.Context) (int64, error) { return s.region.Disagreements(), nil },
+		func(n int64) float64 { return float64(n) })
+	return nil
+}
+
+// checkAccount detects a wrong card processor account: it returns an error if the processor finds
+// none of a sample of the charges that the database recorded in the last 24 hours. Idempotency keys
+// are scoped to an account, so a retry on a server with another account would be charged again. If
+// the processor is unreachable, it returns nil.
+func (s *service) checkAccount(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+
+	since := clock.System().Now().Add(-24 * time.Hour)
+	recent, _ := payments.NewReader(s.store.DB).Payments(ctx, payments.Query{From: since, Limit: 20})
+
+	// An operator may have typed in the ID of one charge, so any charge that is found is enough.
+	var missing string
+	for _, p := range recent {
+		if p.State != retryproof.StateSucceeded || p.ChargeID == "" {
+			continue
+		}
+		if _, err := s.deps.PSP.Retrieve(ctx, p.ChargeID); retryproof.CodeOf(err) != retryproof.CodeNotFound {
+			return nil
+		}
+		missing = p.ChargeID
+	}
+	if missing == "" {
+		return nil
+	}
+
+	return fmt.Errorf("the card processor cannot find charge %s, which this database records: "+
+		"set --psp and STRIPE_API_KEY to the same processor account on all servers that share the database", missing)
+}
+
+// inRegion wraps next to add the name of this server's Region (deployment) to every response as a
+// header, and to serve GET /region, from which other Regions read its settings. Without --region it
+// returns next.
+func (s *service) inRegion(next http.Handler) http.Handler {
+	if s.region == nil {
+		return next
+	}
+
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set(region.HeaderRegion, s.flags.Region)
+		if r.Method == http.MethodGet && r.URL.Path == regions.Path {
+			s.region.ServeHTTP(w, r)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// joinRegions compares this server's database and settings with those of the other Regions
+// (deployments), and starts writing heartbeats to the database. The listener must already be
+// serving, so that the others can query this server.
+func (s *service) joinRegions(ctx context.Context) error {
+	if s.region == nil {
+		return nil
+	}
+	return s.region.Join(ctx)
+}

@@ -1,0 +1,274 @@
+package serve
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/redis/go-redis/v9/logging"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/open"
+	"github.com/retryproof/retryproof/cmd/internal/server"
+	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/broker"
+	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/regions"
+	"github.com/retryproof/retryproof/patterns/deadline"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/etcd"
+	"github.com/retryproof/retryproof/store/valkey"
+)
+
+// service holds the components of one serve process.
+type service struct {
+	flags   *Command
+	log     *slog.Logger
+	tokens  *tokens
+	metrics *promMetrics
+	server  *server.Server
+	// region, traces and arrivals are optional features. region is nil unless --region is set,
+	// traces unless an OTLP endpoint is set, and arrivals unless --trusted-proxies is set.
+	region    *regions.Node
+	traces    *traces
+	arrivals  *deadline.Arrivals
+	store     open.OpenedStore
+	emulators emulators
+	// deps and config are the arguments of payments.New. openStore, openQueue and the other open
+	// methods fill them in.
+	deps    payments.Deps
+	config  payments.Config
+	system  *payments.System
+	console http.Handler
+	tasks   []retryproof.Task // extra background tasks for the payment system's retryproof.Client
+	closers []func() error
+}
+
+// compose opens the database, queue and providers, and builds the payment system from them. address
+// is this server's base URL, to which the emulated payment provider sends its webhooks.
+func (s *service) compose(ctx context.Context, address string) (err error) {
+	c := s.flags
+	s.emulators.webhooks = address + "/webhooks/psp"
+	s.deps = payments.Deps{
+		Authenticate: s.tokens.As(server.Buyer),
+		Merchant:     s.tokens.As(server.Merchant),
+		Operator:     s.tokens.As(server.Operator),
+		Logger:       s.log,
+		Metrics:      s.metrics,
+		Currencies:   psp.StripeCurrencies(), // every --psp is Stripe-compatible
+	}
+
+	s.config = payments.Config{
+		Deadline:     c.Deadline,
+		Margin:       c.Margin,
+		ResponseTTL:  c.ResponseTTL,
+		Workers:      c.Workers,
+		Relays:       c.Relays,
+		MaxBacklog:   c.MaxBacklog,
+		MaxLag:       c.MaxLag,
+		BuyerRefunds: c.BuyerRefunds,
+	}
+	c.limitFlags.apply(&s.config)
+	if s.config.FingerprintSecrets, err = cli.FingerprintSecrets(); err != nil {
+		return err
+	}
+	if c.Merchants != "" {
+		s.deps.IsMerchant = s.tokens.Knows(server.Merchant)
+	} else if !s.tokens.demo {
+		s.log.Warn("buyers can pay any merchant_id: set --merchants to accept only known merchants")
+	}
+	if s.tokens.demo {
+		s.config.Merchants = slices.Sorted(maps.Keys(demoOpening))
+		s.config.BuyerRefunds = cmp.Or(c.BuyerRefunds, 24*time.Hour)
+	}
+
+	for _, part := range []func(context.Context) error{
+		s.openStore, s.requireRegion, s.openWindow, s.openKeys, s.openQueue, s.openPush, s.openProcessor,
+		s.awaitEmulators, s.openWebhooks, s.openRegion, s.openArrivals, s.openTraces, s.openTotals,
+	} {
+		if err := part(ctx); err != nil {
+			return err
+		}
+	}
+
+	if s.system, err = payments.New(s.deps, s.config); err != nil {
+		return cli.Misuse(cli.InFlags(err))
+	}
+
+	for _, m := range s.config.Merchants {
+		if err := s.system.OpenMerchant(ctx, m, "USD", demoOpening[m]); err != nil {
+			return fmt.Errorf("opening balances: %w", err)
+		}
+	}
+
+	watchConsumer(s.metrics, s.system)
+	if err := watchStore(s.metrics, s.system.Client(), s.store.DB); err != nil {
+		return err
+	}
+
+	for _, task := range append(s.tasks, s.tokens.ReloadTask(s.log)) {
+		if err := s.system.Client().AddTask(task); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// openStore opens the --store database, by default an SQLite file in --data, and creates any
+// missing tables.
+func (s *service) openStore(ctx context.Context) (err error) {
+	if err := checkDatabaseFile(ctx, s.flags.Data, s.flags.Store); err != nil {
+		return err
+	}
+
+	url := cmp.Or(s.flags.Store, "sqlite:"+filepath.Join(s.flags.Data, "ledger.db"))
+	if s.store, err = open.Store(ctx, url, payments.Tables(), open.MigrateSchema); err != nil {
+		return err
+	}
+
+	s.closers = append(s.closers, s.store.Close)
+	s.deps.DB = s.store.DB
+	s.config.Alone = s.flags.Store == "" || s.store.Kind == "memory" // the data directory is locked
+	if s.store.Kind == "dynamodb" {
+		s.config.TotalsEvery = 2 * time.Second // each poll is billed
+	}
+
+	if err := payments.Initialize(ctx, s.store.DB, time.Now()); err != nil {
+		return fmt.Errorf("--store: %w", err)
+	}
+	return markStarted(s.flags.Data, s.flags.Store)
+}
+
+// openQueue connects to the --queue broker, or starts the embedded one. The default stream name
+// contains the installation ID, so that several installations can share a broker.
+func (s *service) openQueue(ctx context.Context) error {
+	stream := cmp.Or(s.flags.Stream, "RETRYPROOF_"+string(s.store.DB.ID()))
+	q, err := broker.Open(ctx, s.flags.Queue, stream, filepath.Join(s.flags.Data, "queue"), s.log)
+	if err != nil {
+		return err
+	}
+	s.closers = append(s.closers, q.Close)
+	s.deps.Queue = q
+	watchQueue(s.metrics, q)
+	return nil
+}
+
+// openWindow connects to the Valkey server in --window, if set. That server remembers recently paid
+// orders, so that a second payment with a different idempotency key can be declined.
+func (s *service) openWindow(ctx context.Context) (err error) {
+	if s.flags.Window != "" {
+		s.deps.Window, err = s.openValkey(ctx, "window", s.flags.Window)
+	}
+	return err
+}
+
+// openKeys connects to the separate idempotency key store in --keys, if set. If that store is
+// Valkey, it is only a cache and the main database still detects duplicate requests. If it is etcd,
+// etcd detects them.
+func (s *service) openKeys(ctx context.Context) (err error) {
+	switch url := s.flags.Keys; {
+	case s.flags.strongClaims():
+		s.deps.StrongClaims = true
+		s.deps.KeyStore, err = s.openEtcd(ctx, "keys", url)
+	case url != "":
+		s.deps.KeyStore, err = s.openValkey(ctx, "keys", url)
+	}
+	return err
+}
+
+// prefix returns the prefix of this installation's keys in Valkey or etcd, so that several
+// installations can share a server.
+func (s *service) prefix() string { return "retryproof:" + string(s.store.DB.ID()) + ":" }
+
+func (s *service) openEtcd(ctx context.Context, flag, url string) (store.DB, error) {
+	db, err := etcd.Open(etcd.Config{URL: url, Prefix: s.prefix()})
+	if err != nil {
+		return nil, cli.Misusef("--%s %q: %w", flag, cli.Redacted(url), err)
+	}
+	s.closers = append(s.closers, db.Close)
+
+	// Any read needs a quorum, whether or not the row exists.
+	if _, err := payments.PaymentsTable.Find(ctx, db, store.S("probe")); err != nil {
+		s.log.Warn("--"+flag+": etcd is unavailable; payments fail until it has a quorum", "error", err)
+	}
+	return db, nil
+}
+
+// openValkey connects to the Valkey (or Redis) server at url. Payments work without it, so if it is
+// unavailable, openValkey only logs a warning.
+func (s *service) openValkey(ctx context.Context, flag, url string) (store.DB, error) {
+	logging.Disable() // the client logs every failed connection
+	db, err := valkey.Open(valkey.Config{
+		URL:     url,
+		Prefix:  s.prefix(),
+		OnError: func(error) { s.metrics.Add("retryproof_valkey_errors_total", 1, "flag", flag) },
+	})
+	if err != nil {
+		return nil, cli.Misusef("--%s %q: %w", flag, cli.Redacted(url), err)
+	}
+
+	s.closers = append(s.closers, db.Close)
+	if err := db.CheckMemory(ctx); err != nil {
+		s.log.Warn("--"+flag+": Valkey is unavailable or may evict keys; payments continue without it", "error", err)
+	}
+
+	return db, nil
+}
+
+// run serves until ctx is cancelled, then shuts down in order: it stops the payment emulator's
+// webhooks (while the listener is still open), waits for in-flight requests, and stops the
+// background tasks last, so that they can still process the work that those requests created.
+func (s *service) run(ctx context.Context, listener net.Listener, handler http.Handler) (err error) {
+	stopTasks := cli.Background(ctx, s.system.Run)
+	stopEmulators := cli.Background(ctx, s.deliverWebhooks)
+
+	failed := make(chan error, 2)
+	go func() { failed <- s.server.Serve(listener, handler) }()
+	go func() {
+		err := s.joinRegions(ctx)
+		if err == nil {
+			err = s.emulators.wait(ctx)
+		}
+		if err != nil {
+			failed <- err
+		}
+	}()
+
+	select {
+	case err = <-failed:
+	case <-ctx.Done():
+	}
+
+	err = errors.Join(err, stopEmulators())
+	s.log.Info("stopping: draining requests and background tasks")
+	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), 15*time.Second)
+	defer cancel()
+
+	return errors.Join(err, s.server.Shutdown(drain), stopTasks())
+}
+
+// serveUntilClosed runs srv in the background until [service.close] is called, so it stays up while
+// the public server finishes its requests during shutdown.
+func (s *service) serveUntilClosed(listener net.Listener, srv *http.Server) {
+	go func() { _ = srv.Serve(listener) }()
+	s.closers = append(s.closers, srv.Close)
+}
+
+// close releases resources in reverse order of opening.
+func (s *service) close() {
+	for _, closer := range slices.Backward(s.closers) {
+		if err := closer(); err != nil {
+			s.log.Warn("failed to close a component", "error", err)
+		}
+	}
+}

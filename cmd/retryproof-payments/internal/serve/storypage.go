@@ -1,0 +1,176 @@
+package serve
+
+import (
+	"errors"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/sim/story"
+)
+
+const (
+	// maxStoryQuery limits the query string of GET /story/run, in bytes. It is long enough to set
+	// every simulation parameter.
+	maxStoryQuery = 2048
+	// maxStoryTime limits the duration parameters of a simulation on the /story page. Some
+	// scenarios poll, so simulating months would take minutes of CPU. Just over a day is longer
+	// than the default of every such parameter.
+	maxStoryTime = 100_000 * time.Second
+	// storyQueueTimeout is how long a /story/run request waits for another request's simulation to
+	// finish before it is rejected.
+	storyQueueTimeout = 5 * time.Second
+)
+
+// storyView runs simulations for the /story page. A run takes milliseconds and does no I/O. Runs
+// are serialized so that the page cannot slow down payments.
+type storyView struct {
+	turn    chan struct{}
+	timeout time.Duration
+}
+
+func newStoryView() *storyView {
+	return &storyView{turn: make(chan struct{}, 1), timeout: storyQueueTimeout}
+}
+
+// storyBranch is one failure scenario (branch) in the list that the /story page shows.
+type storyBranch struct {
+	story.Branch
+	// Defaults maps parameter names to their defaults in this failure scenario, where those differ
+	// from the defaults of the scenario named "main".
+	Defaults map[string]string `json:"defaults,omitempty"`
+}
+
+// storyRun is the response of GET /story/run: a simulation's result and its timeline, which the
+// /story page draws.
+type storyRun struct {
+	*story.Result
+	Actors []string     `json:"actors"`
+	Lines  []story.Line `json:"lines"`
+}
+
+// storyProblem is an error response of GET /story/run. It lists the valid scenarios (branches) and
+// parameters.
+type storyProblem struct {
+	idempotency.Problem
+	Branches   []string `json:"branches,omitempty"`
+	Parameters []string `json:"parameters,omitempty"`
+}
+
+// listStory handles GET /story/branches: it lists the failure scenarios and their parameters.
+func listStory(w http.ResponseWriter, _ *http.Request) {
+	sendJSON(w, http.StatusOK, map[string]any{"branches": storyBranches(), "parameters": story.Parameters()})
+}
+
+// run handles GET /story/run?id=main&amount=4200: it simulates the failure scenario named by id
+// with the given parameters, and responds with the result and its timeline.
+func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
+	if len(r.URL.RawQuery) > maxStoryQuery {
+		writeStoryError(w, http.StatusRequestURITooLong, "the URL query string is longer than 2048 bytes")
+		return
+	}
+
+	id, settings, problem := storySettings(r.URL.RawQuery)
+	if name, longest, err := story.Longest(settings...); problem == "" && err == nil && longest > maxStoryTime {
+		problem = name + " exceeds the web simulator's limit of 100000 s: use retryproof-payments story run for longer durations"
+	}
+	if problem != "" {
+		writeStoryError(w, http.StatusBadRequest, problem)
+		return
+	}
+
+	select {
+	case v.turn <- struct{}{}:
+		defer func() { <-v.turn }()
+	case <-time.After(v.timeout):
+		cli.Reject(w, retryproof.CodeRateLimited, "another simulation is still running; retry shortly")
+		return
+	case <-r.Context().Done():
+		return // the client disconnected
+	}
+
+	result, err := story.Run(id, settings...)
+	var wrong *story.MisuseError
+	switch {
+	case errors.As(err, &wrong):
+		writeStoryError(w, http.StatusBadRequest, wrong.What)
+	case err != nil:
+		writeStoryError(w, http.StatusInternalServerError, err.Error())
+	default:
+		actors, lines := result.Timeline()
+		sendJSON(w, http.StatusOK, storyRun{&result, actors, lines})
+	}
+}
+
+// storySettings parses a URL query into a scenario ID (default "main") and name=value parameter
+// overrides. problem describes what is wrong with the query, and is empty if it is valid.
+func storySettings(query string) (id string, settings []string, problem string) {
+	values, err := url.ParseQuery(query)
+	if err != nil {
+		return "", nil, "malformed query: expected a scenario ID and parameters, such as id=main&amount=4200"
+	}
+
+	id = "main"
+	for name, given := range values { // order: sorted below
+		switch {
+		case len(given) > 1:
+			return "", nil, name + " is given twice in the query string"
+		case name == "id":
+			id = given[0]
+		case strings.Contains(name, "="):
+			return "", nil, "unknown parameter" // the rest would be parsed as its value
+		default:
+			settings = append(settings, name+"="+given[0])
+		}
+	}
+
+	slices.Sort(settings)
+	if !slices.ContainsFunc(story.List(), func(b story.Branch) bool { return b.ID == id }) {
+		return "", nil, "unknown branch"
+	}
+
+	return id, settings, ""
+}
+
+func storyBranches() []storyBranch {
+	var out []storyBranch
+	plain := story.Parameters()
+	for _, b := range story.List() {
+		line := storyBranch{Branch: b, Defaults: map[string]string{}}
+		own, _ := story.ParametersOf(b.ID) // cannot fail for a listed branch
+		for i := range own {
+			if own[i].Default != plain[i].Default {
+				line.Defaults[own[i].Name] = own[i].Default
+			}
+		}
+		out = append(out, line)
+	}
+
+	return out
+}
+
+// writeStoryError writes a problem+json error for GET /story/run. It lists the failure scenarios
+// and parameters that can be simulated.
+func writeStoryError(w http.ResponseWriter, status int, detail string) {
+	code := retryproof.CodeInvalid
+	if status >= http.StatusInternalServerError {
+		code = retryproof.CodePermanent
+	}
+
+	p := storyProblem{Problem: idempotency.ProblemOf(retryproof.Reject(code, detail, nil))}
+	p.Status = status
+	for _, b := range story.List() {
+		p.Branches = append(p.Branches, b.ID)
+	}
+
+	for _, parameter := range story.Parameters() {
+		p.Parameters = append(p.Parameters, parameter.Name)
+	}
+
+	sendJSON(w, status, p)
+}

@@ -1,0 +1,58 @@
+package serve
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+	_ "time/tzdata" // scratch images have no time zone database
+
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+)
+
+// totalsFlags configure how each merchant's daily payment totals are computed.
+type totalsFlags struct {
+	Totals      string            `help:"How each merchant's daily payment totals are computed: serve (poll the database), decoding (PostgreSQL logical decoding; requires wal_level = logical and a REPLICATION role) or external (a separate job, such as Apache Flink)." enum:"serve,decoding,external" default:"serve"`
+	DecodingURL string            `name:"decoding-url" type:"address" env:"RETRYPROOF_DECODING_URL" help:"PostgreSQL URL for logical decoding when --totals=decoding. Set it to use another role or bypass a connection pooler. Must be the same database as --store. Use file:PATH to read the URL from a file. Default: --store." placeholder:"URL"`
+	TimeZones   map[string]string `name:"time-zones" help:"Time zones in which payments are grouped into daily totals, as MERCHANT=ZONE pairs separated by semicolons; *=ZONE covers all other merchants. Default: UTC." placeholder:"m1=Europe/Berlin;*=UTC"`
+}
+
+// allMerchants is the --time-zones key that applies to every merchant without its own entry.
+const allMerchants = "*"
+
+// readZones parses --time-zones into a function that returns a merchant's time zone, by default
+// UTC.
+func readZones(names map[string]string) (func(merchant string) *time.Location, error) {
+	zones := map[string]*time.Location{allMerchants: time.UTC}
+	var errs []error
+	for _, merchant := range slices.Sorted(maps.Keys(names)) {
+		zone, err := time.LoadLocation(names[merchant])
+		if err != nil || names[merchant] == "Local" {
+			errs = append(errs,
+				fmt.Errorf("--time-zones: merchant %s: unknown time zone %q: use an IANA name such as Europe/Berlin",
+					merchant, names[merchant]))
+		}
+		zones[merchant] = zone
+	}
+
+	return func(merchant string) *time.Location { return cmp.Or(zones[merchant], zones[allMerchants]) }, errors.Join(errs...)
+}
+
+// openTotals configures the merchants' daily payment totals: how they are computed (--totals), and
+// each merchant's time zone (--time-zones).
+func (s *service) openTotals(ctx context.Context) (err error) {
+	if s.config.TimeZone, err = readZones(s.flags.TimeZones); err != nil {
+		return cli.Misuse(err)
+	}
+	s.config.ExternalTotals = s.flags.Totals == "external"
+	if s.flags.Totals == "decoding" {
+		return s.openDecoding(ctx)
+	}
+	if s.store.Kind == "postgres" {
+		s.warnUnusedSlot(ctx)
+	}
+	return nil
+}

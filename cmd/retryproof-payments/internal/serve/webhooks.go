@@ -1,0 +1,119 @@
+package serve
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/httppool"
+	"github.com/retryproof/retryproof/patterns/webhook"
+)
+
+// webhookFile holds the merchants' webhook endpoints, loaded from the --webhooks file.
+type webhookFile struct {
+	path      string
+	text      []byte // file contents at the last successful load, to detect changes
+	endpoints atomic.Pointer[map[string]webhook.Endpoint]
+}
+
+// openWebhooks loads the merchants' webhook endpoints from the --webhooks file, if set, and adds a
+// task that reloads it.
+func (s *service) openWebhooks(context.Context) error {
+	if s.flags.Webhooks == "" {
+		return nil
+	}
+
+	file := &webhookFile{path: s.flags.Webhooks}
+	if _, err := file.reload(context.Background()); err != nil {
+		return cli.Misuse(err)
+	}
+	for merchant := range *file.endpoints.Load() {
+		if s.deps.IsMerchant != nil && !s.deps.IsMerchant(merchant) {
+			s.log.Warn("--webhooks lists a merchant that is not in --merchants", "merchant", merchant)
+		}
+	}
+
+	// The operator chose the URLs, so they may be internal.
+	transport := httppool.NewTransport(8)
+	s.deps.Webhook, s.deps.WebhookTransport = file.endpoint, httppool.DropIdleOnTimeout(transport)
+
+	s.tasks = append(s.tasks, retryproof.Task{Name: "webhook endpoints", RunOnce: file.reload, Interval: 2 * time.Second})
+	s.watchWebhooks()
+	return nil
+}
+
+func (f *webhookFile) endpoint(merchant string) (webhook.Endpoint, bool) {
+	endpoint, ok := (*f.endpoints.Load())[merchant]
+	return endpoint, ok
+}
+
+// reload reads the merchants' webhook endpoints from the --webhooks file and applies any change.
+// After an error it keeps the previous endpoints, because a merchant without one would miss its
+// events. (A broken file of bearer tokens, by contrast, revokes them.)
+func (f *webhookFile) reload(context.Context) (int, error) {
+	text, err := os.ReadFile(f.path)
+	if err != nil {
+		return 0, fmt.Errorf("--webhooks: %w", err)
+	}
+	if f.text != nil && bytes.Equal(text, f.text) {
+		return 0, nil
+	}
+
+	endpoints, err := parseWebhooks(text)
+	if err != nil {
+		return 0, fmt.Errorf("--webhooks %s: %w", f.path, err)
+	}
+	f.text = text
+	f.endpoints.Store(&endpoints)
+	return 0, nil
+}
+
+// parseWebhooks parses the --webhooks file into endpoints by merchant ID. Its errors never include
+// a URL or a secret.
+func parseWebhooks(text []byte) (map[string]webhook.Endpoint, error) {
+	const shape = `{"url": "https://…", "secrets": ["whsec_…"]}`
+
+	members, err := idempotency.ObjectMembers(text)
+	if err != nil {
+		return nil, fmt.Errorf(`the file must be a JSON object that maps each merchant ID, once, to %s`, shape)
+	}
+
+	endpoints := map[string]webhook.Endpoint{}
+	for i, m := range members {
+		var endpoint webhook.Endpoint
+		decoder := json.NewDecoder(bytes.NewReader(m.Value))
+		decoder.DisallowUnknownFields()
+		if decoder.Decode(&endpoint) != nil {
+			return nil, fmt.Errorf("entry %d is not a webhook endpoint of the form %s", i+1, shape)
+		}
+		if err := endpoint.Check(); err != nil {
+			return nil, fmt.Errorf("entry %d: %w", i+1, err)
+		}
+		endpoints[m.Name] = endpoint
+	}
+	return endpoints, nil
+}
+
+func (s *service) watchWebhooks() {
+	stats := func(ctx context.Context) (retryproof.Stats, error) { return s.system.WebhookClient().Stats(ctx) }
+	gauge(s.metrics, "retryproof_shop_webhook_dead_letters", stats,
+		func(stats retryproof.Stats) float64 { return float64(stats.OutboxDeadLetters) })
+
+	oldest := func(ctx context.Context) (time.Time, error) {
+		_, at, err := webhook.Backlog(ctx, s.store.DB)
+		return at, err
+	}
+	gauge(s.metrics, "retryproof_shop_webhook_oldest_age_seconds", oldest, func(at time.Time) float64 {
+		if at.IsZero() {
+			return 0
+		}
+		return max(0, time.Since(at).Seconds())
+	})
+}

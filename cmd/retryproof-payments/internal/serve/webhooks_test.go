@@ -1,0 +1,38 @@
+package serve
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/retryproof/retryproof/cmd/internal/clitest"
+)
+
+func TestWebhookFile_InvalidChangeKeepsEndpoints(t *testing.T) {
+	t.Parallel()
+	file := &webhookFile{path: filepath.Join(t.TempDir(), "webhooks.json")}
+	load := func(text string) error {
+		clitest.WriteFile(t, file.path, text)
+		_, err := file.reload(t.Context())
+		return err
+	}
+
+	entry := `{"url":"https://shop.example","secrets":["whsec_` + strings.Repeat("c2Vj", 8) + `"]}`
+	if err := load(`{"m1":` + entry + `}`); err != nil {
+		t.Fatal(err)
+	}
+	for _, text := range []string{
+		"", "[]", `{"m1":"hunter2"}`, `{"m1":` + entry + `,"m1":` + entry + `}`,
+		`{"m1":{"url":"https://a","secret":"hunter2"}}`, `{"m1":{"url":"https://a","secrets":["hunter2"]}}`,
+	} {
+		err := load(text)
+		if _, ok := file.endpoint("m1"); !ok || err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%q: got %v, endpoint kept: %v", text, err, ok)
+		}
+	}
+
+	err := load(`{"m2":` + entry + `}`)
+	if _, ok := file.endpoint("m1"); ok || err != nil {
+		t.Errorf("after its removal: got %v, endpoint kept: %v", err, ok)
+	}
+}

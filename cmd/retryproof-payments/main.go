@@ -1,0 +1,47 @@
+// Command retryproof-payments runs, simulates and operates the payment service.
+//
+// Small commands are files in this directory; larger ones are packages under internal.
+//
+// Exit codes: 0 success, 1 failure, 2 usage error.
+package main
+
+import (
+	"context"
+	"io"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/bench"
+	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/explore"
+	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/operator"
+	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/regions"
+	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/serve"
+)
+
+type commands struct {
+	Serve    serve.Command      `cmd:"" help:"Run the payment service. Without flags it starts a demo with an embedded database, queue and provider emulators."`
+	Migrate  migrateCommand     `cmd:"" help:"Create, drop or inspect database tables."`
+	Bench    bench.Command      `cmd:"" help:"Measure throughput and CPU cost on this machine."`
+	Audit    auditCommand       `cmd:"" help:"Check that payments, ledger entries and notifications are consistent."`
+	Explore  explore.Command    `cmd:"" help:"Simulate crashes, lost responses and other random faults, and check that nothing is lost or takes effect twice."`
+	Story    storyCommand       `cmd:"" help:"Simulate scripted failure scenarios, to show which designs prevent duplicates and which do not."`
+	Operator operator.Command   `cmd:"" help:"Inspect, resolve and reconcile payments on a running server."`
+	Regions  regions.Command    `cmd:"" help:"List, add and remove Regions (deployments of the payment service that share one database), and move merchants between them."`
+	Health   healthCommand      `cmd:"" help:"Check whether a running server is ready to accept payments."`
+	Version  cli.VersionCommand `cmd:"" help:"Print the version, revision and Go version."`
+
+	ShowVersion kong.VersionFlag `name:"version" help:"Print version information."`
+}
+
+func main() { cli.Main(run) }
+
+// run executes one command line and returns its exit code.
+func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
+	program := cli.Program{
+		Name:        "retryproof-payments",
+		Description: "A payment service that charges once, and its simulator.",
+		Commands:    &commands{},
+	}
+	return program.Run(ctx, args, cli.Output{Stdout: stdout, Stderr: stderr})
+}

@@ -1,7 +1,0 @@
-//go:build !unix
-
-package main
-
-// keepPrivate does nothing on this platform. On Unix, it makes new files accessible only to their
-// owner.
-func keepPrivate() {}

@@ -1,3 +1,0 @@
-// Package browsertest tests the web pages in headless Chromium. It is a separate module to keep
-// the root module free of dependencies.
-package browsertest

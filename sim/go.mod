@@ -1,0 +1,15 @@
+module github.com/retryproof/retryproof/sim
+
+go 1.26.0
+
+require (
+	github.com/retryproof/retryproof v0.0.0
+	github.com/retryproof/retryproof/patterns v0.0.0
+	github.com/retryproof/retryproof/payments v0.0.0
+)
+
+replace (
+	github.com/retryproof/retryproof => ..
+	github.com/retryproof/retryproof/patterns => ../patterns
+	github.com/retryproof/retryproof/payments => ../payments
+)

@@ -1,4 +1,0 @@
-package valkey
-
-// ErrBreakerOpen is exported for tests.
-var ErrBreakerOpen = errBreakerOpen

@@ -1,0 +1,170 @@
+package browser
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/idempotency"
+	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+type cardCharge struct {
+	ID string `json:"id"`
+}
+
+// shop is a library user's service, with an order route, a subscription and an external call.
+type shop struct {
+	*http.ServeMux
+	t      *testing.T
+	clock  *clocktest.Clock
+	client *retryproof.Client[store.DB]
+	topUp  *retryproof.Runner[store.DB, map[string]int, cardCharge, cardCharge]
+
+	broken  atomic.Bool
+	shipped atomic.Int64
+}
+
+func (s *shop) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func newShop(t *testing.T) *shop {
+	t.Helper()
+	s := &shop{ServeMux: http.NewServeMux(), t: t, clock: clocktest.New(time.Now())}
+	q, err := queuememory.New(s.clock, queuememory.Config{})
+	s.must(err)
+	s.client, err = retryproof.New(memory.New(), retryproof.Config{
+		Service: "shop",
+		Queue:   q,
+		Clock:   s.clock,
+		Logger:  slog.New(slog.DiscardHandler),
+	})
+	s.must(err)
+
+	s.topUp, err = retryproof.Define(s.client, "top-up", retryproof.Operation[store.DB, map[string]int, cardCharge, cardCharge]{
+		Call: func(context.Context, string, map[string]int) (cardCharge, error) {
+			return cardCharge{}, errors.New("POST /v1/charges: 504 <img src=x onerror=alert(1)>")
+		},
+	})
+	s.must(err)
+	s.must(s.client.Subscribe("shipping", func(context.Context, store.DB, retryproof.Message) error {
+		if s.broken.Load() {
+			return retryproof.Reject(retryproof.CodePermanent, "no warehouse stocks <script>alert(1)</script>", nil)
+		}
+		s.shipped.Add(1)
+		return nil
+	}))
+
+	user := func(*http.Request) (string, error) { return "olga", nil }
+	keys := idempotency.New(s.client, idempotency.Config{Caller: user})
+	s.Handle("POST /orders", keys.Tx(func(w http.ResponseWriter, r *http.Request, tx store.DB) error {
+		w.WriteHeader(http.StatusCreated)
+		return s.client.Publish(r.Context(), tx, retryproof.Event{Type: "order.placed", Body: []byte(`{"item":"tea"}`)})
+	}))
+
+	console, err := admin.New(s.client).Handler(admin.Config{Authorize: user})
+	s.must(err)
+	s.Handle("/staff/retries/", http.StripPrefix("/staff", console))
+	return s
+}
+
+// order sends one request per key, and lets a minute pass in which their events are delivered.
+func (s *shop) order(keys ...int) {
+	for _, key := range keys {
+		r := httptest.NewRequest(http.MethodPost, "/orders", nil)
+		r.Header.Set("Idempotency-Key", strconv.Itoa(key))
+		s.ServeHTTP(httptest.NewRecorder(), r)
+	}
+
+	lag := time.Duration(len(keys)/3) * time.Second
+	s.clock.Advance(lag)
+	for _, prefix := range []string{"admin:", "relay", "consume:"} {
+		for _, task := range s.client.Tasks() {
+			for n := 1; n > 0 && strings.HasPrefix(task.Name, prefix); {
+				n, _ = task.RunOnce(s.t.Context()) // the handler fails on purpose
+			}
+		}
+	}
+	s.clock.Advance(time.Minute - lag)
+}
+
+// inspect waits for a page of the console and checks it on a phone and a desktop.
+func (p *tab) inspect(page string) {
+	p.t.Helper()
+	p.await(fmt.Sprintf(`location.pathname.endsWith(%q) && document.readyState === 'complete'`, page))
+
+	const check = `document.documentElement.scrollWidth <= innerWidth && !document.querySelector('main img, main script') &&
+		[...document.querySelectorAll('input:not([type=hidden]), select, textarea')].every((e) => e.labels.length || e.ariaLabel)`
+	for _, width := range []int64{375, 1280} {
+		p.do(chromedp.EmulateViewport(width, 800))
+		if ok, err := evaluate[bool](p, check); !ok {
+			p.t.Errorf("%s at %d px overflows, has an unlabeled field or contains injected markup (%v)", page, width, err)
+		}
+		p.screenshot(fmt.Sprintf("admin-%s-%d", page, width))
+	}
+}
+
+func TestAdmin_ResolvesUnknownOutcomeAndDeadLetter(t *testing.T) {
+	s := newShop(t)
+	for minute := range 58 {
+		var keys []int
+		for i := range 3 + minute*minute%11 {
+			keys = append(keys, minute*100+i%(5+minute%4))
+		}
+		s.order(keys...)
+	}
+	s.broken.Store(true)
+	s.order(-1)
+	s.broken.Store(false)
+	s.shipped.Store(0)
+
+	topUp := func() (cardCharge, error) {
+		return s.topUp.Do(t.Context(), retryproof.Scope{Caller: "ann", Key: "k1"}, map[string]int{"cents": 2500})
+	}
+	if _, err := topUp(); retryproof.CodeOf(err) != retryproof.CodeUnknown {
+		t.Fatalf("got %v, want an unknown outcome", err)
+	}
+
+	server := httptest.NewServer(s)
+	t.Cleanup(server.Close)
+	p := openTab(t, server.URL+"/staff/retries/overview")
+	p.inspect("overview")
+	p.await(`(document.getElementById('unknown')?.click(), true)`) // in one step, because the page refreshes itself
+	p.inspect("unknown")
+	p.do(chromedp.Click(chromedp.CSS("a.id")))
+	p.inspect("request")
+	p.click("succeeded")
+	p.await(`reply.value = reply.value.replace('""', '"ch_42"')`)
+	p.await(`reason.value = 'found in the dashboard'`)
+	p.click("resolve")
+	p.await(`document.querySelector('[data-value=done]')`)
+
+	p.do(chromedp.Navigate(server.URL + "/staff/retries/dead-letters"))
+	p.inspect("dead-letters")
+	p.await(`reason.value = 'restocked'`)
+	p.click("all", "redrive")
+	p.inspect("actions")
+
+	if got, err := topUp(); got.ID != "ch_42" || s.shipped.Load() != 1 {
+		t.Errorf("got charge %q (%v) and %d shipments, want ch_42 and 1", got.ID, err, s.shipped.Load())
+	}
+}

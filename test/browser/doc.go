@@ -1,0 +1,2 @@
+// Package browser tests the web pages in headless Chromium.
+package browser

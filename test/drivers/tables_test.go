@@ -1,0 +1,100 @@
+package drivers
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	sdk "github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/patterns/locator"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/dynamodb"
+	"github.com/retryproof/retryproof/store/mysql"
+	"github.com/retryproof/retryproof/store/postgres"
+	"github.com/retryproof/retryproof/store/sqlite"
+	"github.com/retryproof/retryproof/store/storetest"
+)
+
+// A key that lacks a part of a message's identity silently merges different messages.
+func TestTables_MessageKeysHoldTheWholeIdentity(t *testing.T) {
+	t.Parallel()
+	want := map[string]string{
+		"outbox_events":           "service slot group_key seq event_id",
+		"outbox_slots":            "service slot",
+		"outbox_dead_letters":     "service id",
+		"queue_messages":          "subscription slot group_key seq event_id",
+		"queue_subscriptions":     "service",
+		"inbox":                   "consumer source event_id type",
+		"inbox_attempts":          "digest",
+		"inbox_dead_letters":      "service subscription digest",
+		"inbox_dead_letter_parts": "digest n",
+		"notifications":           "event_id channel source consumer",
+	}
+
+	for _, table := range slices.Concat(retryproof.Tables(), notify.Tables()) {
+		var key []string
+		for _, c := range table.Columns[:table.Key] {
+			key = append(key, c.Name)
+		}
+
+		prefix, _, _ := strings.Cut(table.Name, "_")
+		if slices.Contains([]string{"outbox", "queue", "inbox", "notifications"}, prefix) {
+			if got := strings.Join(key, " "); got != want[table.Name] {
+				t.Errorf("key of %s: got %q, want %q", table.Name, got, want[table.Name])
+			}
+			delete(want, table.Name)
+		}
+	}
+	if len(want) > 0 {
+		t.Errorf("missing tables: %v", want)
+	}
+}
+
+func TestTables_HoldExtremeValuesOnEveryDriver(t *testing.T) {
+	t.Parallel()
+	tables := slices.Concat(retryproof.Tables(), payments.Tables(), saga.Tables(), locator.Tables())
+
+	type database interface {
+		store.DB
+		Drop(context.Context) error
+		Close() error
+	}
+	for name, open := range map[string]func(*testing.T) (database, error){
+		"sqlite": func(t *testing.T) (database, error) {
+			return sqlite.Open(t.Context(), sqlite.Config{Path: filepath.Join(t.TempDir(), "db"), Tables: tables, Migrate: true})
+		},
+		"postgres": func(t *testing.T) (database, error) {
+			return postgres.Open(t.Context(), postgres.Config{URL: testservice.Postgres(t), Schema: uniqueName(), Tables: tables, Migrate: true})
+		},
+		"mysql": func(t *testing.T) (database, error) {
+			return mysql.Open(t.Context(), mysql.Config{URL: newMySQLDatabase(t), Tables: tables, Migrate: true})
+		},
+		"dynamodb": func(t *testing.T) (database, error) {
+			client := sdk.New(sdk.Options{
+				Region:       "eu-central-1",
+				BaseEndpoint: new(testservice.DynamoDB(t)),
+				Credentials:  credentials.NewStaticCredentialsProvider("test", "test", ""),
+			})
+			return dynamodb.New(t.Context(), client, dynamodb.Config{Table: uniqueName(), Tables: tables, Migrate: true, Partitions: 2})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			db, err := open(t)
+			must(t, err)
+			t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
+
+			storetest.RunTables(t, db, tables)
+		})
+	}
+}
