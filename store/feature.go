@@ -18,3 +18,13 @@ const (
 	// FeatureInbox selects the tables that deduplicate received events, which Client.Subscribe needs.
 	FeatureInbox Feature = "inbox"
 )
+
+// MigrationStep is one step of a driver's schema migration.
+type MigrationStep struct {
+	// Object is what the step creates, such as "table payments" or "column payments.note".
+	Object string
+	// Applied reports whether Object already exists.
+	Applied bool
+	// SQL applies the step and Undo reverts it. They are empty for drivers without SQL.
+	SQL, Undo string
+}

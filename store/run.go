@@ -117,12 +117,18 @@ func (tx *Tx) read(ctx context.Context, s Session, keys []Key) error {
 	return nil
 }
 
-// ReadSorted helps a driver implement [DB.Read]. It calls read with the keys sorted, omitting
-// duplicates and keys that cannot be stored, and returns the rows in the original order of keys.
-func ReadSorted(keys []Key, read func([]Key) ([]Row, error)) ([]Row, error) {
+// SortedKeys returns keys in locking order, without duplicates and without keys that cannot be
+// stored.
+func SortedKeys(keys []Key) []Key {
 	sorted := slices.DeleteFunc(slices.Clone(keys), func(k Key) bool { return !k.valid() })
 	slices.SortFunc(sorted, CompareKeys)
-	sorted = slices.Compact(sorted)
+	return slices.Compact(sorted)
+}
+
+// ReadSorted helps a driver implement [DB.Read]. It calls read with the [SortedKeys], and returns
+// the rows in the original order of keys.
+func ReadSorted(keys []Key, read func([]Key) ([]Row, error)) ([]Row, error) {
+	sorted := SortedKeys(keys)
 	if len(sorted) == 0 {
 		return make([]Row, len(keys)), nil
 	}

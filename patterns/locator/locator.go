@@ -252,12 +252,12 @@ func (m Move) Check() error {
 
 // Validate returns an error if a field is empty, too long, or not UTF-8 without NUL bytes.
 func (n Name) Validate() error {
-	switch "" {
-	case n.Kind:
+	switch {
+	case n.Kind == "":
 		return store.Invalid("locator: Name.Kind is required")
-	case n.Owner:
+	case n.Owner == "":
 		return store.Invalid("locator: Name.Owner is required")
-	case n.ID:
+	case n.ID == "":
 		return store.Invalid("locator: Name.ID is required")
 	}
 	return retryproof.CheckIDs("locator: Name.Kind, Name.Owner or Name.ID", n.Kind, n.Owner, n.ID)

@@ -137,8 +137,8 @@ func (p *Participant) Do(
 // action ran. It returns the stored result, or an error with CodeVoid if the action was
 // compensated.
 func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
-	m, _, err := p.barriers.Mark(ctx, Barrier{Key: key, State: BarrierStarted, CreatedAt: p.clock.Now()})
-	if err != nil {
+	m, err := barriers.Find(ctx, p.barriers.db, store.S(key))
+	if err != nil || m == nil {
 		return nil, unknownOutcome(err)
 	}
 	if m.State == BarrierDone {

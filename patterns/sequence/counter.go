@@ -61,7 +61,7 @@ func (c *Counter) Next(ctx context.Context) (int64, error) {
 }
 
 // Restore repairs a counter whose stored value the app has lost. It raises the counter to at least
-// accepted, the highest version that the server has applied (see [Store.Last]). Call it before the
+// accepted, the highest version that the server has applied (see [Records.Last]). Call it before the
 // first action of a newly installed app, and when the server reports a new action as Stale or
 // Mismatch.
 func (c *Counter) Restore(ctx context.Context, accepted int64) error {

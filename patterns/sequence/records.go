@@ -35,18 +35,18 @@ func (id CounterID) at() []store.Value {
 	return []store.Value{store.S(id.Stream), store.S(id.Caller), store.S(id.Device)}
 }
 
-// Records implements [Store]: it keeps each counter's latest write to each object (Write.Subject)
-// in a table of a store.DB.
+// Records stores the latest write to each object (Write.Subject) as a high-water [Mark].
+//
+// An error with the outcome NotDone means that nothing was written. After any other error the
+// outcome is unknown, so retry the same write: [Duplicate] means that the first attempt committed.
 type Records struct{ db store.DB }
-
-var _ Store = Records{}
 
 // In returns a Records that reads and writes db. To use it inside your own transaction, pass the
 // result of store.Transactor.Within.
 func In(db store.DB) Records { return Records{db} }
 
-// Apply implements [Store]: in one transaction, it stores w unless the object that it changes,
-// w.Subject, already has a write with the same or a higher version.
+// Apply stores w, in one transaction, unless w.Subject already has a write with the same or a
+// higher version.
 func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
 	w, err := Check(w)
 	if err != nil {
@@ -68,7 +68,8 @@ func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
 	}, marks.At(key...))
 }
 
-// Last implements [Store]: it returns the counter's stored write with the highest version, or nil.
+// Last returns the counter's stored write with the highest version, or nil. If a faulty device used
+// one version for two objects, it returns the write whose Subject sorts first.
 func (r Records) Last(ctx context.Context, id CounterID) (*Mark, error) {
 	last, err := r.Recent(ctx, id, Mark{}, 1)
 	if err != nil || len(last) == 0 {
@@ -77,8 +78,10 @@ func (r Records) Last(ctx context.Context, id CounterID) (*Mark, error) {
 	return &last[0], nil
 }
 
-// Recent implements [Store]: it returns one page of the counter's latest writes, one per changed
-// object (Write.Subject), highest version first.
+// Recent returns up to limit of a counter's stored writes, ordered by descending Version and then
+// by Subject. Pass the last [Mark] of the previous page as after, or the zero Mark for the first
+// page. Only the latest write to each subject is stored, so use a separate subject per action to
+// keep a full history.
 func (r Records) Recent(ctx context.Context, id CounterID, after Mark, limit int) ([]Mark, error) {
 	q := store.List{Index: "newest", Prefix: id.at(), Limit: limit}
 	if after.Version > 0 {
@@ -92,8 +95,7 @@ func (r Records) Recent(ctx context.Context, id CounterID, after Mark, limit int
 	return out, err
 }
 
-// Get implements [Store]: it returns the latest write that the counter id numbered for the object
-// named by subject, or nil if there is none.
+// Get returns the counter's latest write to subject, or nil if there is none.
 func (r Records) Get(ctx context.Context, id CounterID, subject string) (*Mark, error) {
 	row, err := marks.Find(ctx, r.db, append(id.at(), store.S(subject))...)
 	if err != nil || row == nil {

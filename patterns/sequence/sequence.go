@@ -10,7 +10,7 @@
 //     state. Neither changes anything.
 //   - Reusing the latest version with different content is rejected.
 //   - Marks never expire. An app that lost its local records can get its last accepted action from
-//     [Store.Last] or, if that action later failed, earlier ones from [Store.Recent].
+//     [Records.Last] or, if that action later failed, earlier ones from [Records.Recent].
 //
 // Limitations: writes from different devices are not ordered. The original result of an older
 // write is not stored. To replay it, call Apply inside retryproof.Once, so that the mark and the
@@ -26,7 +26,6 @@ package sequence
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"time"
 
@@ -37,29 +36,6 @@ import (
 // MaxValueBytes is the maximum size of [Write.Value]. It is small because the latest value of each
 // object (Write.Subject) is stored forever.
 const MaxValueBytes = 8 << 10
-
-// Store persists the latest write to each object (Write.Subject) as a high-water [Mark]. Each
-// method is one self-contained transaction.
-//
-// An error with the outcome NotDone means that nothing was written. After any other error the
-// outcome is unknown, so retry the same write: [Duplicate] means that the first attempt committed.
-type Store interface {
-	// Apply stores w if its version is higher than that of the latest write to the same object,
-	// w.Subject. It returns the outcome, such as Applied or Stale, and the write that is now the
-	// latest.
-	Apply(ctx context.Context, w Write) (Result, error)
-	// Last returns the counter's stored write with the highest version, or nil. If a faulty device
-	// used one version for two objects, it returns the write whose Subject sorts first.
-	Last(ctx context.Context, id CounterID) (*Mark, error)
-	// Recent returns up to limit of a counter's stored writes, ordered by descending Version and then
-	// by Subject. Pass the last [Mark] of the previous page as after, or the zero Mark for the first
-	// page. Only the latest write to each object (Write.Subject) is stored, so use a separate subject
-	// per action to keep a full history.
-	Recent(ctx context.Context, id CounterID, after Mark, limit int) ([]Mark, error)
-	// Get returns the latest write that the counter id numbered for the object named by subject, or
-	// nil if there is none.
-	Get(ctx context.Context, id CounterID, subject string) (*Mark, error)
-}
 
 // CounterID identifies a version counter. There is one counter for each combination of
 // authenticated caller, device and kind of action.
@@ -133,7 +109,7 @@ const (
 	Mismatch Status = "mismatch"
 )
 
-// Result is the outcome of [Store.Apply].
+// Result is the outcome of [Records.Apply].
 type Result struct {
 	Status Status
 	// Mark is the latest write to the object named by Write.Subject: the one just applied, or the one
@@ -205,12 +181,12 @@ func Check(w Write) (Write, error) {
 
 // Validate returns an error if a field is empty or too long.
 func (id CounterID) Validate() error {
-	switch "" {
-	case id.Stream:
+	switch {
+	case id.Stream == "":
 		return store.Invalid("sequence: CounterID.Stream is required")
-	case id.Caller:
+	case id.Caller == "":
 		return store.Invalid("sequence: CounterID.Caller is required")
-	case id.Device:
+	case id.Device == "":
 		return store.Invalid("sequence: CounterID.Device is required")
 	}
 	return retryproof.CheckIDs("sequence: a field of CounterID", id.Stream, id.Caller, id.Device)

@@ -59,11 +59,9 @@ func validate(f queue.Features) error {
 // over the subscriptions.
 type Stats struct {
 	Depth     int   // unacknowledged messages, including those in flight or delayed
-	InFlight  int   // deliveries whose visibility timeout is running
 	Sent      int64 // messages stored
 	Dropped   int64 // duplicates dropped
 	Delivered int64 // deliveries, including redeliveries
-	Acked     int64 // messages acknowledged
 }
 
 // Queue is an in-memory [queue.Queue].
@@ -240,7 +238,6 @@ func (q *Queue) Ack(_ context.Context, deliveries ...queue.Delivery) (bool, erro
 			delete(q.seen.until, q.dedupKey(e.Message))
 		}
 		s.depth--
-		q.stats.Acked++
 		return true
 	}), nil
 }
@@ -295,7 +292,6 @@ func (q *Queue) Stats() Stats {
 	stats := q.stats
 	for _, s := range q.subscriptions {
 		stats.Depth += s.depth
-		stats.InFlight += s.InFlight()
 	}
 	return stats
 }

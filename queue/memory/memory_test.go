@@ -219,12 +219,11 @@ func TestStats_CountsMessages(t *testing.T) {
 	if err := q.Nack(t.Context(), ds[1], time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	want := memory.Stats{Depth: 3, InFlight: 2, Sent: 4, Dropped: 1, Delivered: 4, Acked: 1}
+	want := memory.Stats{Depth: 3, Sent: 4, Dropped: 1, Delivered: 4}
 	if got := q.Stats(); got != want {
 		t.Errorf("stats: got %+v, want %+v", got, want)
 	}
 	clk.Advance(5 * time.Minute)
-	want.InFlight = 0
 	if got := q.Stats(); got != want {
 		t.Errorf("stats after the windows: got %+v, want %+v", got, want)
 	}

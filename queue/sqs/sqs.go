@@ -18,6 +18,7 @@ package sqs
 import (
 	"cmp"
 	"context"
+	"encoding/base64"
 	"fmt"
 	"log/slog"
 	"regexp"
@@ -160,7 +161,7 @@ func (q *Queue) Features() queue.Features {
 		MaxNackDelay:      maxDelay,
 		Visibility:        q.cfg.Visibility,
 		ExtendsVisibility: true,
-		MaxMessageBytes:   max(q.maxBytes-broker.HeaderRoom, 0) / 4 * 3, // allows for base64
+		MaxMessageBytes:   base64.StdEncoding.DecodedLen(max(q.maxBytes-broker.HeaderRoom, 0)),
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 // Such tables do not support transactions, so an update may access only one row. Range queries and
 // counters are not supported, and rows do not expire automatically. A write that conflicts with
 // another Region (ReplicatedWriteConflictException) is retried for [Config.ConflictTimeout].
-type Strong struct{ *database }
+type Strong struct{ store.DB }
 
 // NewStrong opens the existing table config.Table, which must have the string partition key pk and
 // the binary sort key sk. Config.Tables, Migrate and Partitions do not apply.
@@ -100,5 +100,3 @@ func (d *database) commitOne(ctx context.Context, actions []types.TransactWriteI
 	}
 	return notDone(err)
 }
-
-var _ store.DB = Strong{}

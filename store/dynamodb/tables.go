@@ -22,9 +22,6 @@ var keySchema = []types.KeySchemaElement{
 	{AttributeName: aws.String(sortKey), KeyType: types.KeyTypeRange},
 }
 
-// Step is a migration step. Only Object (such as "index payments.due") and Applied are set.
-type Step = sqltable.Step
-
 // layoutKey is the key of the metadata item, which records the partition count and the indexes that
 // have been fully built.
 var layoutKey = itemKey{"retryproof", "layout"}
@@ -32,16 +29,16 @@ var layoutKey = itemKey{"retryproof", "layout"}
 func indexName(t *store.Schema, ix store.Index) string { return t.Name + "." + ix.Name }
 
 // Tables returns the migration steps for the store's tables and whether each has been applied.
-func (s *Store) Tables(ctx context.Context) ([]Step, error) {
+func (s *Store) Tables(ctx context.Context) ([]store.MigrationStep, error) {
 	present, err := s.db.exists(ctx)
-	out := []Step{{Object: "DynamoDB table " + s.db.config.Table, Applied: present}}
+	out := []store.MigrationStep{{Object: "DynamoDB table " + s.db.config.Table, Applied: present}}
 	var has []string
 	if present && err == nil {
 		has, err = s.db.layout(ctx)
 	}
 	for _, t := range s.db.config.Tables {
 		for _, ix := range t.Indexes {
-			out = append(out, Step{Object: "index " + indexName(t, ix), Applied: slices.Contains(has, indexName(t, ix))})
+			out = append(out, store.MigrationStep{Object: "index " + indexName(t, ix), Applied: slices.Contains(has, indexName(t, ix))})
 		}
 	}
 	return out, err

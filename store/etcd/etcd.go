@@ -240,17 +240,19 @@ func (c *cluster) leaseFor(ctx context.Context, ttl time.Duration) (clientv3.Lea
 		return 0, store.Unavailable(errors.New(
 			"etcd: cannot set the row's TTL, because a request for an etcd lease failed less than a second ago"))
 	}
-	end := now.Add(ttl)
-	if !c.leaseExpiry.IsZero() && !end.After(c.leaseExpiry) && c.leaseExpiry.Sub(end) <= ttl/5 {
+
+	// A lease is granted for longer than ttl, so that the rows written soon after can share it.
+	end, spare := now.Add(ttl), ttl/10
+	if !c.leaseExpiry.IsZero() && !end.After(c.leaseExpiry) && c.leaseExpiry.Sub(end) <= 2*spare {
 		return c.lease, nil
 	}
-	longer := ttl + ttl/10 + time.Second
+	seconds := int64((ttl+spare)/time.Second) + 1 // rounded up
 
 	// Retrying is safe, because an unused lease simply expires.
 	err := c.read(ctx, func(ctx context.Context, client *clientv3.Client) error {
-		granted, err := client.Grant(ctx, int64(longer/time.Second))
+		granted, err := client.Grant(ctx, seconds)
 		if err == nil {
-			c.lease, c.leaseExpiry = granted.ID, end.Add(longer-ttl-time.Second)
+			c.lease, c.leaseExpiry = granted.ID, end.Add(spare)
 		}
 		return err
 	})

@@ -99,7 +99,7 @@ type schema struct {
 	target string
 
 	preamble  string // SQL that precedes the statements of the first migration
-	steps     func([]*store.Schema, sqltable.Found) []sqltable.Step
+	steps     func([]*store.Schema, sqltable.Found) []store.MigrationStep
 	indexName func(*store.Schema, string) string
 }
 
@@ -129,7 +129,7 @@ func (c Config) schema() schema {
 func (s schema) script(tables []*store.Schema, past history) (up, down string) {
 	for _, t := range tables {
 		steps := s.steps([]*store.Schema{t}, past.found)
-		steps = slices.DeleteFunc(steps, func(step sqltable.Step) bool { return step.Applied })
+		steps = slices.DeleteFunc(steps, func(step store.MigrationStep) bool { return step.Applied })
 		if len(steps) == 0 {
 			continue
 		}

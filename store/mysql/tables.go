@@ -14,14 +14,9 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Step is one step of a schema migration. Its fields are Object (what it creates, such as "table
-// payments"), Applied (whether that already exists), SQL (the statement that creates it) and Undo
-// (the statement that reverts the step).
-type Step = sqltable.Step
-
 // Tables returns the migration steps for the store's tables and whether each has been applied. It
 // fails if an existing column has the wrong type.
-func (s *Store) Tables(ctx context.Context) ([]Step, error) {
+func (s *Store) Tables(ctx context.Context) ([]store.MigrationStep, error) {
 	const filter = " WHERE table_schema = DATABASE()"
 	d := s.db
 
@@ -137,7 +132,7 @@ func (s *Store) Drop(ctx context.Context) error {
 // a step may build an index on a large table.
 const migrationTimeout = 15 * time.Minute
 
-func (d *database) apply(ctx context.Context, steps []Step) error {
+func (d *database) apply(ctx context.Context, steps []store.MigrationStep) error {
 	// These errors mean that another process has just applied the step.
 	const duplicateColumn, duplicateIndex = 1060, 1061
 

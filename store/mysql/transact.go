@@ -35,7 +35,7 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 		Instance:  &s.db.Instance,
 		Isolation: min(max(opts.Isolation, s.db.settings.isolation), store.Serializable),
 		Now:       opts.Now,
-		Keys:      apptx.SortedKeys(opts.Reads),
+		Keys:      store.SortedKeys(opts.Reads),
 		Stale:     len(opts.Reads) > 0,
 		Intercept: c.intercept,
 	}

@@ -7,13 +7,14 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/store"
 )
 
 // splitIndexes separates the missing indexes of existing tables from the other migration steps, so
 // that they can be built with CREATE INDEX CONCURRENTLY. Building one in a transaction would block
 // writes to its table. Behind a pooler nothing is separated, because a concurrent build needs a
 // dedicated session.
-func (d *database) splitIndexes(steps []Step) (quick, indexes []Step) {
+func (d *database) splitIndexes(steps []store.MigrationStep) (quick, indexes []store.MigrationStep) {
 	tableExists := false
 	for _, step := range steps {
 		if strings.HasPrefix(step.Object, "table ") {
@@ -52,7 +53,7 @@ func (d *database) buildIndexes(ctx context.Context) error {
 		}
 	}
 
-	var steps []Step
+	var steps []store.MigrationStep
 	err = pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) (err error) {
 		steps, err = d.steps(ctx, tx)
 		return err

@@ -15,17 +15,15 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sweep"
 )
 
-// SQL is a PostgreSQL store for applications that use database/sql, including sqlx and GORM. It
-// also has the Tables, Migrate and Drop methods of [Store]. It is safe for concurrent use.
+// SQL is a PostgreSQL store for applications that use database/sql, including sqlx and GORM. It is
+// safe for concurrent use.
 type SQL struct {
-	*base
+	store.DB
+	base   *Store
+	db     *database
 	handle *sql.DB
 	pool   *apptx.SQLPool
 }
-
-// base is an unexported alias of Store, which [SQL] embeds to inherit its methods. Embedding Store
-// directly would export the field, and callers could then reach the pgx methods that SQL overrides.
-type base = Store
 
 var _ store.Transactor[*sql.Tx] = (*SQL)(nil)
 
@@ -50,10 +48,12 @@ func NewSQL(ctx context.Context, db *sql.DB, config Config) (*SQL, error) {
 		return nil, err
 	}
 
-	s := &SQL{handle: db}
-	if s.base, err = open(ctx, parsed, config); err != nil {
+	base, err := open(ctx, parsed, config)
+	if err != nil {
 		return nil, err
 	}
+
+	s := &SQL{DB: base.DB, base: base, db: base.db, handle: db}
 	s.pool = apptx.NewSQLPool(s, &s.db.DB, apptx.From(db))
 	s.db.startMonitor(ctx, func(ctx context.Context) { sweep.Idle(ctx, db, s.db.pingStatement()) })
 
@@ -126,6 +126,15 @@ func (s *SQL) inspectHandle(ctx context.Context) error {
 // Set connection limits on the original handle, not on this one. Prepared statements are sent as
 // ordinary queries, and only those prepared on this handle can be passed to Tx.StmtContext.
 func (s *SQL) Pool() *sql.DB { return s.pool.DB }
+
+// Tables is like [Store.Tables].
+func (s *SQL) Tables(ctx context.Context) ([]store.MigrationStep, error) { return s.base.Tables(ctx) }
+
+// Migrate is like [Store.Migrate].
+func (s *SQL) Migrate(ctx context.Context) error { return s.base.Migrate(ctx) }
+
+// Drop is like [Store.Drop].
+func (s *SQL) Drop(ctx context.Context) error { return s.base.Drop(ctx) }
 
 // Close closes the store's private connections and [SQL.Pool], but not the original handle.
 func (s *SQL) Close() error { return errors.Join(s.pool.DB.Close(), s.base.Close()) }

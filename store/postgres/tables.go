@@ -13,13 +13,8 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Step is one step of a schema migration. Its fields are Object (what it creates, such as "table
-// payments"), Applied (whether that already exists), SQL (the statement that creates it) and Undo
-// (the statement that reverts the step).
-type Step = sqltable.Step
-
 // Tables returns the migration steps for the store's tables and whether each has been applied.
-func (s *Store) Tables(ctx context.Context) (out []Step, err error) {
+func (s *Store) Tables(ctx context.Context) (out []store.MigrationStep, err error) {
 	ctx, cancel := s.db.config.boundSetup(ctx)
 	defer cancel()
 
@@ -45,7 +40,7 @@ func (s *Store) Migrate(ctx context.Context) error {
 		return err
 	}
 
-	var indexes []Step
+	var indexes []store.MigrationStep
 	err := s.db.inTx(ctx, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", s.db.migrationLock()); err != nil {
 			return err
@@ -155,7 +150,7 @@ func (d *database) migrationLock() int64 { return d.lockID("\x00migration") }
 
 // steps returns the migration steps for the declared tables, and marks as applied those that the
 // system catalog already has.
-func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]Step, error) {
+func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]store.MigrationStep, error) {
 	found := sqltable.Found{Columns: map[string][]string{}}
 	rows, err := tx.Query(ctx, `
 		SELECT coalesce(c.relkind::text, ''), coalesce(c.relname::text, ''), coalesce(a.attname::text, '')
@@ -169,7 +164,7 @@ func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]Step, error) {
 	}
 	defer rows.Close()
 
-	schema := Step{
+	schema := store.MigrationStep{
 		Object: "schema " + d.config.Schema,
 		SQL:    "CREATE SCHEMA IF NOT EXISTS " + d.config.Schema,
 	}
@@ -186,7 +181,7 @@ func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]Step, error) {
 			found.Columns[name] = append(found.Columns[name], column)
 		}
 	}
-	return append([]Step{schema}, d.Steps(d.config.Tables, found)...), rows.Err()
+	return append([]store.MigrationStep{schema}, d.Steps(d.config.Tables, found)...), rows.Err()
 }
 
 func (d *database) exists(ctx context.Context, t *store.Schema) (found bool, err error) {

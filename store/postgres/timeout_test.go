@@ -282,7 +282,7 @@ func TestMigrate_BuildsIndexWhileOldVersionWrites(t *testing.T) {
 	observer.until("NOT " + invalid)
 
 	steps, err := upgraded.Tables(t.Context())
-	if err != nil || slices.ContainsFunc(steps, func(s postgres.Step) bool { return !s.Applied }) {
+	if err != nil || slices.ContainsFunc(steps, func(s store.MigrationStep) bool { return !s.Applied }) {
 		t.Errorf("got %+v, %v, want every step applied", steps, err)
 	}
 }

@@ -61,7 +61,7 @@ func (s *Store) Within(tx pgx.Tx) store.DB {
 
 func (d *database) txConfig(conn apptx.Conn, opts store.TxOptions) apptx.Config {
 	isolation := max(opts.Isolation, d.settings.isolation)
-	keys := apptx.SortedKeys(opts.Reads)
+	keys := store.SortedKeys(opts.Reads)
 	return apptx.Config{
 		Conn:        conn,
 		Instance:    &d.Instance,

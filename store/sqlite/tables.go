@@ -10,13 +10,8 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Step is one step of a schema migration. Its fields are Object (what it creates, such as "table
-// payments"), Applied (whether that already exists), SQL (the statement that creates it) and Undo
-// (the statement that reverts the step).
-type Step = sqltable.Step
-
 // Tables returns the migration steps for the store's tables and whether each has been applied.
-func (s *Store) Tables(ctx context.Context) (out []Step, err error) {
+func (s *Store) Tables(ctx context.Context) (out []store.MigrationStep, err error) {
 	err = s.db.read(ctx, func(q sqltable.Query) error {
 		out, err = s.db.steps(ctx, q)
 		return err
@@ -64,7 +59,7 @@ func (s *Store) checkTables(ctx context.Context) error {
 
 // steps returns the migration steps for the declared tables, and marks as applied those that
 // sqlite_schema already has.
-func (d *database) steps(ctx context.Context, q sqltable.Query) ([]Step, error) {
+func (d *database) steps(ctx context.Context, q sqltable.Query) ([]store.MigrationStep, error) {
 	has := sqltable.Found{Columns: map[string][]string{}}
 	rows, err := q.QueryContext(ctx, `
 		SELECT m.type, m.name, coalesce(c.name, '')

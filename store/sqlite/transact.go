@@ -30,7 +30,7 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 			Instance:  &s.db.Instance,
 			Isolation: store.Serializable,
 			Now:       opts.Now,
-			Keys:      apptx.SortedKeys(opts.Reads),
+			Keys:      store.SortedKeys(opts.Reads),
 		}
 		if config.Rows, err = tx.Read(ctx, config.Keys); err != nil {
 			session.Abort(ctx)

@@ -12,7 +12,6 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/open"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/store/sqlite"
 )
 
 // Schema describes what a binary stores besides the library's tables.
@@ -37,7 +36,7 @@ type Flags struct {
 // migratable is a store that manages its schema.
 type migratable interface {
 	store.DB
-	Tables(ctx context.Context) ([]sqlite.Step, error)
+	Tables(ctx context.Context) ([]store.MigrationStep, error)
 	Migrate(ctx context.Context) error
 	Drop(ctx context.Context) error
 	Close() error
@@ -88,7 +87,7 @@ func (c *Flags) Apply(ctx context.Context, out cli.Output, schema Schema) (err e
 		}
 	}
 
-	complete := !slices.ContainsFunc(steps, func(step sqlite.Step) bool { return !step.Applied })
+	complete := !slices.ContainsFunc(steps, func(step store.MigrationStep) bool { return !step.Applied })
 	if err != nil || c.Action != "status" || !complete || schema.Status == nil {
 		return err
 	}

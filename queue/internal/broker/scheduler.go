@@ -228,9 +228,6 @@ func (s *Scheduler) NextDue() (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// InFlight returns the number of deliveries that have not been acknowledged, nacked or timed out.
-func (s *Scheduler) InFlight() int { return len(s.receipts) }
-
 // drop removes the messages of a partition and invalidates their receipts.
 func (s *Scheduler) drop(p *Partition) {
 	maps.DeleteFunc(s.groups, func(key groupKey, _ *group) bool { return key.partition == p })

@@ -208,16 +208,6 @@ func (l *lazySession) Abort(ctx context.Context) {
 	}
 }
 
-// SortedKeys returns keys sorted, without duplicates and without keys that contain invalid UTF-8 or
-// a NUL byte, which cannot be stored.
-func SortedKeys(keys []store.Key) (sorted []store.Key) {
-	_, _ = store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
-		sorted = keys
-		return make([]store.Row, len(keys)), nil
-	})
-	return sorted
-}
-
 // Unmanaged returns a store.DB for a transaction that the application began and will end itself.
 // Writes are sent immediately, even with Op.Deferred. If rows is nil, every call fails.
 func Unmanaged(instance *store.Instance, rows Rows) store.DB { return unmanaged{instance, rows} }

@@ -93,10 +93,10 @@ func (m MySQL) create(t *store.Schema) string {
 
 // Steps returns the MySQL migration steps for tables, and marks as applied those that the existing
 // schema, found, already has.
-func (m MySQL) Steps(tables []*store.Schema, found Found) (steps []Step) {
+func (m MySQL) Steps(tables []*store.Schema, found Found) (steps []store.MigrationStep) {
 	for _, t := range tables {
 		columns := found.Columns[t.Name]
-		steps = append(steps, Step{
+		steps = append(steps, store.MigrationStep{
 			Object:  "table " + t.Name,
 			Applied: columns != nil,
 			SQL:     m.create(t),
@@ -109,7 +109,7 @@ func (m MySQL) Steps(tables []*store.Schema, found Found) (steps []Step) {
 		alter := "ALTER TABLE " + m.Name(t)
 		for i, c := range t.Columns {
 			if !slices.Contains(columns, c.Name) {
-				steps = append(steps, Step{
+				steps = append(steps, store.MigrationStep{
 					Object: "column " + t.Name + "." + c.Name,
 					SQL:    alter + " ADD COLUMN " + m.column(t, i),
 					Undo:   alter + " DROP COLUMN " + m.Quote(c.Name),
@@ -119,7 +119,7 @@ func (m MySQL) Steps(tables []*store.Schema, found Found) (steps []Step) {
 
 		for _, index := range t.Indexes {
 			name := m.IndexName(t, index.Name)
-			steps = append(steps, Step{
+			steps = append(steps, store.MigrationStep{
 				Object:  "index " + name,
 				Applied: slices.Contains(found.Indexes, name),
 				SQL:     alter + " ADD " + m.index(t, index.Name),

@@ -96,18 +96,6 @@ func (d Dialect) column(t *store.Schema, i int) string {
 	}
 }
 
-// Step is one step of a schema migration.
-type Step struct {
-	// Object is what the step creates, such as "table payments" or "column payments.note".
-	Object string
-	// Applied reports whether the table, column or index that the step creates already exists.
-	Applied bool
-	// SQL is the statement that applies the step.
-	SQL string
-	// Undo is the statement that reverts the step.
-	Undo string
-}
-
 // Found describes the schema that already exists: the column names of each table, keyed by table
 // name without its prefix, and the names of all indexes.
 type Found struct {
@@ -118,8 +106,8 @@ type Found struct {
 // Steps returns the migration steps for tables, and marks as applied those that the existing
 // schema, found, already has. Steps only add tables, columns and indexes, so two application
 // versions can share a database during a rollout.
-func (d Dialect) Steps(tables []*store.Schema, found Found) []Step {
-	var out []Step
+func (d Dialect) Steps(tables []*store.Schema, found Found) []store.MigrationStep {
+	var out []store.MigrationStep
 	for _, t := range tables {
 		columns := found.Columns[t.Name]
 		defs := make([]string, len(t.Columns))
@@ -130,7 +118,7 @@ func (d Dialect) Steps(tables []*store.Schema, found Found) []Step {
 		if t.Fixed < len(t.Columns) && !t.RarelyChanges {
 			options += d.MutableOptions
 		}
-		out = append(out, Step{
+		out = append(out, store.MigrationStep{
 			Object:  "table " + t.Name,
 			Applied: columns != nil,
 			Undo:    "DROP TABLE IF EXISTS " + d.Name(t),
@@ -140,7 +128,7 @@ func (d Dialect) Steps(tables []*store.Schema, found Found) []Step {
 
 		for i, c := range t.Columns {
 			if columns != nil && !slices.Contains(columns, c.Name) {
-				out = append(out, Step{
+				out = append(out, store.MigrationStep{
 					Object: "column " + t.Name + "." + c.Name,
 					SQL:    fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s", d.Name(t), defs[i]),
 					Undo:   fmt.Sprintf("ALTER TABLE %s DROP COLUMN %s", d.Name(t), c.Name),
@@ -150,7 +138,7 @@ func (d Dialect) Steps(tables []*store.Schema, found Found) []Step {
 
 		for _, ix := range t.Indexes {
 			name, order := d.IndexName(t, ix.Name), Order(t, ix.Name)
-			out = append(out, Step{
+			out = append(out, store.MigrationStep{
 				Object:  "index " + name,
 				Applied: slices.Contains(found.Indexes, name),
 				Undo:    "DROP INDEX IF EXISTS " + d.Prefix[:strings.Index(d.Prefix, ".")+1] + name,
@@ -163,7 +151,7 @@ func (d Dialect) Steps(tables []*store.Schema, found Found) []Step {
 }
 
 // Script returns the SQL of the steps that have not been applied.
-func Script(steps []Step) (script string) {
+func Script(steps []store.MigrationStep) (script string) {
 	for _, s := range steps {
 		if !s.Applied {
 			script += s.SQL + ";\n"
@@ -182,7 +170,7 @@ func (d Dialect) Drop(tables []*store.Schema) (script string) {
 
 // Missing returns an error that names the table, column or index of the first unapplied migration
 // step and carries hint as advice. It returns nil if all steps have been applied.
-func Missing(steps []Step, hint string) error {
+func Missing(steps []store.MigrationStep, hint string) error {
 	for _, s := range steps {
 		if !s.Applied {
 			return &retryproof.Error{
