@@ -5,6 +5,7 @@ package retryproof
 import (
 	"context"
 	"encoding/json"
+	"regexp"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/codec"
@@ -48,18 +49,31 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 	}
 }
 
+// typedReference matches a provider's reference that an operator may enter. It catches invisible
+// characters that were pasted with the ID, because a resolution cannot be corrected.
+var typedReference = regexp.MustCompile(`^[ -~]{1,200}$`)
+
 func (r *Runner[Tx, In, Reply, Out]) resolveAction(ctx context.Context, a *control.Action) error {
 	resolution := Resolution[Reply]{State: State(a.Outcome), Actor: a.Actor, Reason: a.Reason}
-	switch resolution.State {
-	case StateSucceeded:
+	reference := ""
+	if len(a.Reply) > 0 {
 		if err := codec.DecodeStrict(a.Reply, &resolution.Reply); err != nil {
 			return invalid("the provider reply in the operator's manual resolution is not a valid %T: %v", resolution.Reply, err)
 		}
-		if r.op.Reference != nil && r.op.Reference(resolution.Reply) == "" {
-			return invalid("the reply in a manual resolution must contain the provider's reference, such as a charge ID")
+		if r.op.Reference != nil {
+			if reference = r.op.Reference(resolution.Reply); !typedReference.MatchString(reference) {
+				return invalid("the reply in a manual resolution must contain the provider's reference, " +
+					"such as a charge ID, as 1 to 200 printable ASCII characters")
+			}
 		}
-	case StateFailed:
-		resolution.Failure = &Failure{Code: "operator", Message: "an operator recorded the operation as failed"}
+	}
+
+	if resolution.State == StateFailed {
+		resolution.Failure = &Failure{
+			Code:      "operator",
+			Message:   "an operator recorded the operation as failed",
+			Reference: reference,
+		}
 	}
 	return r.Resolve(ctx, ID(a.Target), resolution)
 }

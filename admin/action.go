@@ -60,8 +60,9 @@ type Command struct {
 	Outcome retryproof.State `json:"outcome,omitempty"`
 
 	// Reply is the JSON form of what Operation.Call would have returned, at most 64 KiB. It is
-	// required if Outcome is SUCCEEDED, and the command must then have a single target. Unknown
-	// fields are rejected.
+	// required if Outcome is SUCCEEDED, and the command must then have a single target. With
+	// FAILED it is optional, and only its reference is recorded. Unknown fields are rejected, and so
+	// is a reference that is not 1 to 200 printable ASCII characters.
 	Reply json.RawMessage `json:"reply,omitempty"`
 
 	// Reason explains the command in the audit log. It is required, and at most 1,000 bytes.
@@ -78,7 +79,7 @@ const (
 )
 
 func (c Command) validate() error {
-	succeeded := c.Outcome == retryproof.StateSucceeded
+	replied := c.Outcome == retryproof.StateSucceeded || c.Outcome == retryproof.StateFailed && len(c.Reply) > 0
 	switch {
 	case !slices.Contains([]Kind{Retry, Resolve, Dismiss, Redrive, Discard, Erase}, c.Kind):
 		return invalid("the command's kind must be retry, resolve, dismiss, redrive, discard or erase")
@@ -87,12 +88,12 @@ func (c Command) validate() error {
 			"FAILED, or VOID (the call never reached the external provider)")
 	case c.Kind != Resolve && c.Outcome != "":
 		return invalid("the outcome field applies only to resolve commands; omit it")
-	case succeeded && len(c.Targets) > 1:
-		return invalid("resolve operations as SUCCEEDED one at a time, because each needs its own provider reply")
-	case succeeded && (len(c.Reply) > maxReply || !json.Valid(c.Reply)):
-		return invalid("the outcome SUCCEEDED requires the provider's reply as JSON of at most 64 KiB")
-	case !succeeded && len(c.Reply) > 0:
-		return invalid("a provider reply applies only to a resolve command with the outcome SUCCEEDED; omit it")
+	case replied && len(c.Targets) > 1:
+		return invalid("a provider reply belongs to one operation; resolve them one at a time")
+	case replied && (len(c.Reply) > maxReply || !json.Valid(c.Reply)):
+		return invalid("the provider's reply must be JSON of at most 64 KiB; put a plain ID in double quotes")
+	case !replied && len(c.Reply) > 0:
+		return invalid("a provider reply applies only to the outcomes SUCCEEDED and FAILED; omit it")
 	}
 	return cmp.Or(c.validateTargets(), control.CheckAudit(c.Actor, c.Reason))
 }

@@ -3,7 +3,7 @@
 // caller's data.
 //
 // Mount [Admin.Handler] in the service, or call the methods of [Admin] from your own tools. The
-// command "retryproof admin" does the same with only a database URL.
+// command "retryproof admin" does the same through that handler, or with only a database URL.
 //
 // Every change goes through [Admin.Submit], which stores an audit record before anything runs.
 package admin
@@ -12,6 +12,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -24,8 +26,9 @@ import (
 // Admin inspects and repairs the state of one service. It is safe for concurrent use. Its methods
 // perform no authorization, and each read times out after 30 seconds unless noted otherwise.
 type Admin struct {
-	client  client
-	service *control.Service
+	client   client
+	service  *control.Service
+	outboxes map[string]client // by service name
 
 	watch    sync.Once
 	activity activity
@@ -42,8 +45,17 @@ type client interface {
 }
 
 // New returns an Admin for the client's service. It performs no I/O.
-func New[Tx any](c *retryproof.Client[Tx]) *Admin {
-	return &Admin{client: c, service: control.Of(c)}
+//
+// outboxes are further clients that the service only publishes with, for example to send webhooks.
+// Their dead letters are handled like those of a subscription named after their Config.Service.
+func New[Tx any](c *retryproof.Client[Tx], outboxes ...*retryproof.Client[Tx]) *Admin {
+	a := &Admin{client: c, service: control.Of(c), outboxes: map[string]client{}}
+	for _, outbox := range outboxes {
+		service := control.Of(outbox)
+		a.service.AddOutbox(service)
+		a.outboxes[service.Name] = outbox
+	}
+	return a
 }
 
 // Open returns an Admin for a tool that has only the service's database. Erasures and actions that
@@ -137,6 +149,12 @@ func (a *Admin) Status(ctx context.Context) (Status, error) {
 	}
 	if a.service.Detached {
 		s.ConsumerLag = -1
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.outboxes)) {
+		if stats, err = a.outboxes[name].Stats(ctx); err != nil {
+			return Status{}, err
+		}
+		s.OutboxDeadLetters += stats.OutboxDeadLetters
 	}
 
 	seen := 0

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"html/template"
 	"io"
 	"mime"
 	"net/http"
@@ -28,16 +29,20 @@ type Config struct {
 	// Challenge is the WWW-Authenticate header of a 401. With `Basic realm="admin"`, browsers prompt
 	// for a password. Optional.
 	Challenge string
+
+	// Extensions are the application's own pages. Optional.
+	Extensions []Extension
 }
 
 // Handler returns the console and its JSON API. Mount it on any pattern that ends in a slash;
-// http.StripPrefix is not needed. It returns an error if config.Authorize is nil.
+// http.StripPrefix is not needed. It returns an error if config.Authorize is nil or an extension
+// is invalid.
 //
 // Each page is also available as JSON. Errors are problem details (RFC 9457).
 //
 //	GET  overview.json
 //	GET  find.json?key=&caller=&endpoint=&after=
-//	GET  request.json?id=
+//	GET  request.json?id=                            (also action)
 //	GET  unknown.json?name=&contains=&after=&limit=  (also conflicts, dead-letters and actions)
 //	POST actions.json                                (a Command; returns a Page of Action)
 //
@@ -47,12 +52,17 @@ func (a *Admin) Handler(config Config) (http.Handler, error) {
 	if config.Authorize == nil {
 		return nil, invalid("admin: Config.Authorize is required, because the console shows and changes stored requests")
 	}
-	return &handler{admin: a, config: config}, a.watchActivity()
+	pages, err := parsePages(config.Extensions)
+	if err != nil {
+		return nil, err
+	}
+	return &handler{admin: a, config: config, pages: pages}, a.watchActivity()
 }
 
 type handler struct {
 	admin   *Admin
 	config  Config
+	pages   *template.Template
 	origins http.CrossOriginProtection
 }
 
@@ -78,17 +88,24 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// Only the last segment is routed and all links are relative, so the mount point does not matter.
 	_, file := path.Split(r.URL.Path)
 	name, api := strings.CutSuffix(file, ".json")
-	v := &view{admin: h.admin, Page: cmp.Or(name, "overview"), Actor: actor, Query: r.URL.Query()}
+	v := &view{handler: h, Page: cmp.Or(name, "overview"), Actor: actor, Query: r.URL.Query()}
+	extension := h.extension(name)
+	r.Body = http.MaxBytesReader(nil, r.Body, maxBody)
 
 	switch {
 	case r.Method == http.MethodPost && name == "actions":
 		v.Data, err = h.submit(r, actor, api)
+	case r.Method == http.MethodPost && extension.Run != nil:
+		v.Data, err = h.run(r, extension, actor, api)
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
-		err = notFound("endpoint not found; POST is supported only for actions.json, and other paths require GET")
+		err = notFound("endpoint not found; this path requires GET")
 	case assetTypes[file] != "":
 		serveAsset(w, file)
 		return
 	case file == "find" && len(v.Query) == 0: // the empty form
+	case extension.Name != "" && extension.Load == nil: // likewise
+	case file == "action.json":
+		v.Data, err = h.admin.Action(r.Context(), v.Query.Get("id"))
 	default:
 		v.Data, err = h.load(r.Context(), v.Page, v.Query)
 	}
@@ -101,6 +118,7 @@ func respond(w http.ResponseWriter, r *http.Request, v *view, api bool, err erro
 		problem := idempotency.ProblemOf(err)
 		if problem.Status >= http.StatusInternalServerError {
 			v.admin.service.Logger.Error("admin request failed", "page", v.Page, "error", err)
+			problem.Detail = err.Error() // operators may see the cause, as they do in stored errors
 		}
 		if api {
 			problem.Write(w)
@@ -112,7 +130,7 @@ func respond(w http.ResponseWriter, r *http.Request, v *view, api bool, err erro
 	case api:
 		writeJSON(w, v.Data)
 
-	case r.Method == http.MethodPost:
+	case r.Method == http.MethodPost && v.Page == "actions":
 		// http.Redirect would make the location absolute, which is wrong behind http.StripPrefix.
 		w.Header().Set("Location", "actions")
 		w.WriteHeader(http.StatusSeeOther)
@@ -135,6 +153,12 @@ func (h *handler) authorize(r *http.Request) (string, error) {
 }
 
 func (h *handler) load(ctx context.Context, page string, q url.Values) (any, error) {
+	if load := h.extension(page).Load; load != nil {
+		ctx, cancel := h.admin.bound(ctx)
+		defer cancel()
+		return load(ctx, q)
+	}
+
 	limit, err := strconv.Atoi(cmp.Or(q.Get("limit"), "0"))
 	if err != nil {
 		return nil, invalid("the limit parameter must be a number")
@@ -164,12 +188,7 @@ func (h *handler) load(ctx context.Context, page string, q url.Values) (any, err
 const maxBody = 1 << 20
 
 func (h *handler) submit(r *http.Request, actor string, api bool) (Page[Action], error) {
-	r.Body = http.MaxBytesReader(nil, r.Body, maxBody)
-	parse := parseForm
-	if api {
-		parse = parseJSON
-	}
-	command, err := parse(r)
+	command, err := readCommand(r, api)
 	if err != nil {
 		return Page[Action]{}, invalid("invalid command: %v", err)
 	}
@@ -179,30 +198,16 @@ func (h *handler) submit(r *http.Request, actor string, api bool) (Page[Action],
 	return Page[Action]{Items: actions}, err
 }
 
-func parseJSON(r *http.Request) (c Command, err error) {
-	if mediaType, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")); mediaType != "application/json" {
-		return c, invalid("Content-Type must be application/json")
+// readCommand reads a Command from JSON or from a form. One form can have several submit buttons,
+// such as Retry and Resolve, so its fields that do not apply to the chosen action are ignored.
+func readCommand(r *http.Request, api bool) (c Command, err error) {
+	if api {
+		err = readJSON(r, &c)
+		return c, err
 	}
 
-	body, err := io.ReadAll(r.Body)
-	if err == nil {
-		err = codec.DecodeStrict(body, &c)
-	}
-	return c, err
-}
-
-// parseForm reads an operator's Command from an HTML form posted by the admin web console. One form
-// can have several submit buttons, such as Retry and Resolve, so fields that do not apply to the
-// chosen action are ignored.
-func parseForm(r *http.Request) (Command, error) {
-	// Browsers that send neither header cannot be protected from forged forms.
-	if r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get("Origin") == "" {
-		return Command{}, invalid("form submissions require an Origin header; scripts should POST to actions.json")
-	}
-
-	err := r.ParseForm()
-	form := r.PostForm
-	c := Command{Kind: Kind(form.Get("kind")), Targets: form["target"], Reason: form.Get("reason")}
+	form, err := readForm(r)
+	c = Command{Kind: Kind(form.Get("kind")), Targets: form["target"], Reason: form.Get("reason")}
 	if c.Kind == Resolve {
 		c.Outcome = retryproof.State(form.Get("outcome"))
 	}
@@ -210,6 +215,28 @@ func parseForm(r *http.Request) (Command, error) {
 		c.Reply = json.RawMessage(form.Get("reply"))
 	}
 	return c, err
+}
+
+func readJSON(r *http.Request, into any) error {
+	if mediaType, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")); mediaType != "application/json" {
+		return invalid("Content-Type must be application/json")
+	}
+
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return err
+	}
+	return codec.DecodeStrict(body, into)
+}
+
+func readForm(r *http.Request) (url.Values, error) {
+	// Browsers that send neither header cannot be protected from forged forms.
+	if r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get("Origin") == "" {
+		return nil, invalid("form submissions require an Origin header; scripts should POST JSON to the .json path")
+	}
+
+	err := r.ParseForm()
+	return r.PostForm, err
 }
 
 func writeJSON(w http.ResponseWriter, body any) {

@@ -2,25 +2,18 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"embed"
 	"encoding/json"
 	"fmt"
-	"html/template"
 	"maps"
 	"net/http"
 	"net/url"
-	"sync"
 	"time"
 )
 
 //go:embed console
 var files embed.FS
-
-// templates returns the console's HTML templates, which escape every value. To keep stored data
-// from injecting markup, no code in this package may convert a value to template.HTML.
-var templates = sync.OnceValue(func() *template.Template {
-	return template.Must(template.ParseFS(files, "console/*.html"))
-})
 
 var assetTypes = map[string]string{
 	"console.css": "text/css; charset=utf-8",
@@ -36,7 +29,7 @@ func serveAsset(w http.ResponseWriter, name string) {
 
 // view is the data that the HTML template of one console page receives.
 type view struct {
-	admin *Admin
+	*handler
 	Page  string
 	Actor string
 	Query url.Values
@@ -45,7 +38,7 @@ type view struct {
 
 func (v *view) render(w http.ResponseWriter, status int) {
 	var page bytes.Buffer
-	if err := templates().ExecuteTemplate(&page, v.Page+".html", v); err != nil {
+	if err := v.pages.ExecuteTemplate(&page, v.Page+".html", v); err != nil {
 		v.admin.service.Logger.Error("cannot render an admin page", "page", v.Page, "error", err)
 		http.Error(w, "cannot render the page; see the service's log", http.StatusInternalServerError)
 		return
@@ -71,7 +64,9 @@ func (*view) Menu() []string {
 	return []string{"overview", "unknown", "conflicts", "dead-letters", "find", "actions"}
 }
 
-func (*view) Title(page string) string { return titles[page] }
+func (v *view) Extensions() []Extension { return v.config.Extensions }
+
+func (v *view) Title(page string) string { return cmp.Or(titles[page], v.extension(page).Title) }
 
 func (v *view) Service() string { return v.admin.service.Name }
 

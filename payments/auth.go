@@ -13,7 +13,7 @@ import (
 //
 // A buyer can pay, view their payments and refund them within Config.BuyerRefunds. A merchant can
 // create payments to itself, view its balance, and view and refund payments made to it. An operator
-// can view and refund any payment and resolve unknown outcomes.
+// can view and refund any payment.
 type principal struct{ buyer, merchant, operator string }
 
 // asMerchant and asOperator are the prefixes of the caller names stored for merchants and
@@ -78,20 +78,6 @@ func (s *System) payer(r *http.Request) (string, error) {
 		return "", s.unauthorized(r, "a merchant's or a buyer's bearer token is required")
 	}
 	return p.String(), err
-}
-
-// forOperators restricts an endpoint to operators and passes it the operator's name.
-func (s *System) forOperators(e func(r *http.Request, name string) (any, error)) endpoint {
-	return func(r *http.Request) (any, error) {
-		p, err := s.authenticate(r)
-		if err != nil {
-			return nil, err
-		}
-		if p.operator == "" {
-			return nil, s.unauthorized(r, "an operator's bearer token is required")
-		}
-		return e(r, p.operator)
-	}
 }
 
 // forMerchant returns an error unless the client is the given merchant or an operator.

@@ -37,7 +37,7 @@ func TestAuth_PermissionsByRole(t *testing.T) {
 		{"op-alice", "POST", paid + "/refunds", 201},
 		{"t-m1", "POST", "/payments", 400},
 		{"op-alice", "POST", "/payments", 401},
-		{"t-m1", "GET", "/operator/unknown", 401},
+		{"t-m1", "GET", "/admin/unknown.json", 401},
 	} {
 		got := w.send(request{method: c.method, path: c.path, token: c.who, key: keyRa, body: part})
 		if got.status != c.status {
@@ -50,7 +50,7 @@ func TestAuth_PermissionsByRole(t *testing.T) {
 	want(t, w.send(request{path: paid + "/refunds", key: keyRb, body: part}), http.StatusForbidden,
 		retryproof.CodeForbidden)
 	want(t, w.send(request{path: paid + "/refunds", token: "t-m1", key: keyRb, body: part}), http.StatusCreated, "")
-	shown := w.asOperator(request{method: http.MethodGet, path: "/operator" + paid}).body
+	shown := w.asOperator(request{method: http.MethodGet, path: operatorPath()}).body
 	for _, who := range []string{`"caller":"u1"`, `"caller":"merchant m1"`, `"caller":"operator alice"`} {
 		if !strings.Contains(shown, who) {
 			t.Errorf("got %s, want %s among the refund callers", shown, who)
@@ -90,12 +90,12 @@ func TestReconcile_RecordsOperator(t *testing.T) {
 	w.at(60)
 	got := w.asOperator(
 		request{
-			path: "/operator/reconciliations",
-			body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":true}`,
+			path: "/admin/reconcile.json",
+			body: `{"reason":"x","from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":"true"}`,
 		},
 	)
 	want(t, got, http.StatusOK, "")
-	if e := w.operatorView().Evidence; len(e) != 1 || e[0].By != "operator alice" ||
+	if e := w.operatorView().Evidence; len(e) != 1 || e[0].Actor != "operator alice" ||
 		!strings.Contains(e[0].Detail, "the processor lists") {
 		t.Errorf("got %+v, want the operator in the evidence", e)
 	}

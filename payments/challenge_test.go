@@ -145,7 +145,7 @@ func TestChallenge_OnlyThePayerSeesTheSecret(t *testing.T) {
 	secret := w.startChallenge()
 	w.recoverFor(time.Minute)
 
-	for _, path := range []string{pathK1, pathK1 + "/hops", "/operator" + pathK1, "/operator/payments"} {
+	for _, path := range []string{pathK1, pathK1 + "/hops", operatorPath(), "/admin/payments.json?q=u1", "/admin/request?id=" + string(idOf("u1", keyK1))} {
 		if got := w.getAsOperator(path); strings.Contains(got.body, secret) {
 			t.Errorf("%s discloses the secret: %s", path, got.body)
 		}
@@ -247,17 +247,13 @@ func TestChallenge_AlertsIfItCannotBeCanceled(t *testing.T) {
 
 func TestChallenge_OperatorCannotFailAnOpenOne(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newWorld(t, withOperators)
 	w.startChallenge()
 
 	for _, state := range []string{"FAILED", "VOID"} {
-		got := w.send(request{
-			path:  "/operator" + pathK1 + "/resolution",
-			token: "t-olga",
-			body:  `{"state":"` + state + `","reason":"no charge in the dashboard"}`,
-		})
-		if got.status < 400 || !strings.Contains(got.body, "cancel the payment") {
-			t.Errorf("%s: got %d %s", state, got.status, got.body)
+		got := w.resolveManually("", state, "", "no charge in the dashboard")
+		if got.Status != admin.Failed || !strings.Contains(got.Detail, "cancel the payment") {
+			t.Errorf("%s: got %+v", state, got)
 		}
 	}
 	w.wantState(keyK1, retryproof.StateUnknown)

@@ -69,7 +69,7 @@ func TestConflict_RecordedOnceInEveryState(t *testing.T) {
 			payload := w.webhooks()[0]
 			if state != retryproof.StateUnknown {
 				reference := map[bool]string{true: chargeID(t, w)}[state == retryproof.StateSucceeded]
-				want(t, w.resolveManually("", string(state), reference, "seen"), http.StatusOK, "")
+				wantAction(t, w.resolveManually("", string(state), reference, "seen"), admin.Done)
 			}
 			evt9 := edited(t, payload, eventID(t, payload), "evt_9", `"amount":3000`, `"amount":2900`)
 			before, balance := w.audit(), w.audit().OutboxWaiting
@@ -109,7 +109,7 @@ func TestConflict_SecondOneIsRecordedSeparately(t *testing.T) {
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	payload := w.webhooks()[0]
 	wantWebhook(t, w.post(edited(t, payload, eventID(t, payload), "evt_9", `"amount":3000`, `"amount":2900`)), "conflict")
-	want(t, w.resolveManually("", "FAILED", "", "not found"), http.StatusOK, "")
+	wantAction(t, w.resolveManually("", "FAILED", "", "not found"), admin.Done)
 	wantWebhook(t, w.post(payload), "conflict") // succeeded at the processor, FAILED locally
 	w.wantConflicts(2)
 	w.wantMetric("retryproof_psp_conflicts_total ", 2)

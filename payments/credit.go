@@ -41,7 +41,8 @@ func (s *System) aroundCredit(
 ) (err error) {
 	ctx, endSpan := s.deps.Tracer.Start(ctx, "process "+m.Type, m.Trace)
 	defer func() { endSpan(err) }()
-	s.lastDelivery.Store(&deliveryTimes{sentAt: m.SentAt, receivedAt: s.deps.Clock.Now()})
+	now := s.deps.Clock.Now()
+	s.lastMessage.Store(&lastMessage{At: now, DelaySeconds: max(0, now.Sub(m.SentAt).Seconds())})
 
 	if informational(m.Type) && (m.Source == "" || m.Source == string(s.deps.DB.ID())) {
 		return apply(ctx)

@@ -2,7 +2,6 @@ package payments_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
@@ -10,35 +9,15 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 )
 
-// deadLetterList is the response of GET /operator/dead-letters.
-type deadLetterList struct {
-	DeadLetters []struct {
-		Hop, ID, Group, Type, Reason string
-		Bytes, Attempts              int
-		DeadLetteredAt               time.Time `json:"dead_lettered_at"`
-	} `json:"dead_letters"`
-	Limit int
-}
-
-func (w *world) deadLetterList() deadLetterList {
+func (w *world) deadLetters() []admin.DeadLetter {
 	w.t.Helper()
-	got := w.asOperator(request{method: http.MethodGet, path: "/operator/dead-letters"})
-	want(w.t, got, http.StatusOK, "")
-	var out deadLetterList
-	if err := json.Unmarshal([]byte(got.body), &out); err != nil {
-		w.t.Fatal(err)
-	}
-	return out
-}
-
-func (w *world) redrive(hop, id string) response {
-	w.t.Helper()
-	return w.asOperator(request{path: "/operator/dead-letters/" + hop + "/" + id + "/redrive"})
+	return listed[admin.DeadLetter](w, "dead-letters")
 }
 
 func TestDeadLetter_OutboxListAndRedrive(t *testing.T) {
@@ -48,18 +27,18 @@ func TestDeadLetter_OutboxListAndRedrive(t *testing.T) {
 		q = &flakyQueue{Queue: w.queue, failSend: retryproof.Reject(retryproof.CodePermanent, "too large", nil)}
 		w.deps.Queue = q
 	})
-	if got := w.deadLetterList(); len(got.DeadLetters) != 0 {
+	if got := w.deadLetters(); len(got) != 0 {
 		t.Errorf("before: got %+v, want nothing", got)
 	}
 
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver()
 	id := idOf("u1", keyK1).Sub("SUCCEEDED")
-	got := w.deadLetterList().DeadLetters
-	if len(got) != 1 || got[0].Hop != "outbox" || got[0].ID != id || got[0].Group != "m1" || got[0].Type != payments.EventSucceeded ||
-		got[0].Bytes == 0 || got[0].Attempts != 1 ||
+	got := w.deadLetters()
+	if len(got) != 1 || got[0].ID != "/"+id || got[0].Group != "m1" || got[0].Type != payments.EventSucceeded ||
+		got[0].Body == "" || got[0].Attempts != 1 ||
 		!strings.Contains(got[0].Reason, "too large") ||
-		!got[0].DeadLetteredAt.Equal(w.clock.Now()) {
+		!got[0].At.Equal(w.clock.Now()) {
 		t.Errorf("got %+v, want the event and its reason", got)
 	}
 	if n := w.log.lines("dead-letter"); n != 1 {
@@ -67,17 +46,16 @@ func TestDeadLetter_OutboxListAndRedrive(t *testing.T) {
 	}
 
 	q.failSend = nil
-	want(t, w.redrive("outbox", id), http.StatusOK, "")
-	want(t, w.redrive("outbox", id), http.StatusNotFound, retryproof.CodeNotFound)
+	wantAction(t, w.act(admin.Redrive, got[0].ID), admin.Done)
+	wantAction(t, w.act(admin.Redrive, got[0].ID), admin.Failed)
 	w.deliver()
 	w.wantBalance(15_000)
-	if got := w.deadLetterList(); len(got.DeadLetters) != 0 {
+	if got := w.deadLetters(); len(got) != 0 {
 		t.Errorf("after: got %+v, want nothing", got)
 	}
 
-	w.wantMetric("retryproof_redrives_total hop=outbox", 1)
-	if n := w.log.lines("by=alice"); n != 1 {
-		t.Errorf("got %d lines that name the operator, want 1", n)
+	if log := listed[admin.Action](w, "actions"); len(log) != 2 || log[0].Actor != "operator alice" {
+		t.Errorf("got %+v, want both actions with their operator", log)
 	}
 }
 
@@ -120,8 +98,8 @@ func TestDeadLetter_PoisonMessageDoesNotBlockMerchant(t *testing.T) {
 	}
 
 	w.wantBalance(15_000)
-	got := w.deadLetterList().DeadLetters
-	if len(got) != 1 || got[0].Hop != "inbox" || got[0].ID != "pay_x:SUCCEEDED" || got[0].Group != "m1" ||
+	got := w.deadLetters()
+	if len(got) != 1 || got[0].Subscription != "merchant-credit" || !strings.HasSuffix(got[0].ID, "pay_x:SUCCEEDED") ||
 		got[0].Attempts != 1 ||
 		!strings.Contains(got[0].Reason, "JSON") {
 		t.Errorf("got %+v, want the message and its reason", got)
@@ -131,10 +109,9 @@ func TestDeadLetter_PoisonMessageDoesNotBlockMerchant(t *testing.T) {
 	}
 
 	w.wantMetric("retryproof_inbox_messages_total result=dead_lettered", 1)
-	again := w.redrive("inbox", "pay_x:SUCCEEDED")
-	if again.status < 400 || len(w.deadLetterList().DeadLetters) != 1 {
-		t.Errorf("redrive of a malformed message: got %d %s, want an error and the dead letter kept",
-			again.status, again.body)
+	wantAction(t, w.act(admin.Redrive, got[0].ID), admin.Failed)
+	if len(w.deadLetters()) != 1 {
+		t.Error("the malformed message is no longer a dead letter")
 	}
 }
 
@@ -163,21 +140,11 @@ func TestDeadLetter_RedriveAppliesOnce(t *testing.T) {
 
 	w.wantBalance(12_000)
 
-	id := idOf("u1", keyK1).Sub("SUCCEEDED")
-	want(t, w.redrive("inbox", id), http.StatusOK, "")
+	id := w.deadLetters()[0].ID
+	wantAction(t, w.act(admin.Redrive, id), admin.Done)
 	w.wantBalance(15_000)
-	want(t, w.redrive("inbox", id), http.StatusNotFound, retryproof.CodeNotFound)
+	wantAction(t, w.act(admin.Redrive, id), admin.Failed)
 	if got := len(w.phones.Screen("u1")); got != 1 {
 		t.Errorf("got %d notifications, want 1", got)
 	}
-}
-
-func TestDeadLetter_RequiresOperatorAndKnownID(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, withOperators)
-	want(t, w.get("/operator/dead-letters"), http.StatusUnauthorized, retryproof.CodeUnauthorized)
-	want(t, w.send(request{path: "/operator/dead-letters/inbox/ev_7/redrive"}), http.StatusUnauthorized,
-		retryproof.CodeUnauthorized)
-	want(t, w.redrive("inbox", "ev_7"), http.StatusNotFound, retryproof.CodeNotFound)
-	want(t, w.redrive("moon", "ev_7"), http.StatusNotFound, retryproof.CodeNotFound)
 }

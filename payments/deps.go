@@ -111,8 +111,8 @@ type Deps struct {
 	// IsMerchant reports whether a merchant accepts new payments. Unlike Config.Merchants, it may
 	// change over time and does not affect retries. It must not block. Defaults to true for all.
 	IsMerchant func(merchant string) bool
-	// Operator maps a bearer token to an operator, who can view and refund every payment and resolve
-	// unknown outcomes. Defaults to rejecting every token.
+	// Operator maps a bearer token to an operator, who can view and refund every payment. Defaults to
+	// rejecting every token. [System.Console] has its own authorization.
 	Operator func(token string) (name string, ok bool)
 	// Arrived returns a request's arrival time as recorded by a trusted proxy; see
 	// deadline.Arrivals. Defaults to the time at which the handler starts.

@@ -29,30 +29,6 @@ func FuzzParseRefund(f *testing.F) {
 	})
 }
 
-// An accepted resolution has a final state and a reason that can be stored.
-func FuzzParseResolution(f *testing.F) {
-	for _, s := range []string{`{"state":"SUCCEEDED","reference":"ch_1","reason":"x"}`, `{"state":"VOID","reason":"a\nb"}`, `{"state":"FAILED","reason":"\u0000"}`, `{"state":1}`, `{}`, `{"a":1,"a":1}`, "null", "\xff"} {
-		f.Add([]byte(s))
-	}
-
-	f.Fuzz(func(t *testing.T, body []byte) {
-		v, err := parseResolution(body)
-		if err != nil {
-			if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
-				t.Errorf("%q: got %v, want it rejected", body, err)
-			}
-			return
-		}
-		if !v.State.Final() || v.Reason == "" || len(v.Reason) > maxReason ||
-			retryproof.CheckText("reason", v.Reason) != nil {
-			t.Errorf("%q: accepted %+v", body, v)
-		}
-		if len(v.Reference) > MaxFieldBytes || (v.State == retryproof.StateSucceeded) && v.Reference == "" {
-			t.Errorf("%q: got the reference %q", body, v.Reference)
-		}
-	})
-}
-
 // A cursor round-trips for any ID.
 func FuzzCursor(f *testing.F) {
 	f.Add("pay_1:cancel", int64(1_772_600_767_000_000))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -48,7 +49,7 @@ func TestConflict_RecoveryChargesAfterManualVoid(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.duringNextCharge(func() {
-		want(t, w.resolveManually("", "VOID", "", "confirmed by support"), http.StatusOK, "")
+		wantAction(t, w.resolveManually("", "VOID", "", "confirmed by support"), admin.Done)
 	})
 	w.resolve(0)
 	w.wantState(keyK1, retryproof.StateVoid)
@@ -66,7 +67,7 @@ func TestConflict_PausedRequestChargesAfterManualFailure(t *testing.T) {
 		})
 		w.resolve(0)
 		w.psp.set(nil)
-		want(t, w.resolveManually("", "FAILED", "", "confirmed by support"), http.StatusOK, "")
+		wantAction(t, w.resolveManually("", "FAILED", "", "confirmed by support"), admin.Done)
 	})
 	want(t, w.send(request{key: keyK1}), http.StatusPaymentRequired, "")
 	w.wantState(keyK1, retryproof.StateFailed)
@@ -81,11 +82,7 @@ func TestResolution_CannotFailPaymentDuringRecovery(t *testing.T) {
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		for _, state := range []string{"VOID", "FAILED"} {
-			got := w.resolveManually("", state, "", "confirmed by support")
-			want(t, got, http.StatusConflict, retryproof.CodeInProgress)
-			if got.header.Get("Retry-After") == "" {
-				t.Error("no Retry-After")
-			}
+			wantAction(t, w.resolveManually("", state, "", "confirmed by support"), admin.Failed)
 		}
 		return next(ctx, r)
 	})
@@ -166,7 +163,7 @@ func TestCharge_LateResponseResolvesUnknown(t *testing.T) {
 	}
 
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
-	want(t, w.resolveManually("", "FAILED", "", "confirmed by support"), http.StatusConflict, retryproof.CodeStateChanged)
+	wantAction(t, w.resolveManually("", "FAILED", "", "confirmed by support"), admin.Failed)
 }
 
 func TestConflict_MistypedManualReference(t *testing.T) {
@@ -175,7 +172,7 @@ func TestConflict_MistypedManualReference(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
-		want(t, w.resolveManually("", "SUCCEEDED", "ch_typo", "seen in the dashboard"), http.StatusOK, "")
+		wantAction(t, w.resolveManually("", "SUCCEEDED", "ch_typo", "seen in the dashboard"), admin.Done)
 		return next(ctx, r)
 	})
 	w.resolve(0)

@@ -21,7 +21,6 @@ func hardest() []lineartest.Case {
 			Parse: func(text string) { _, _ = parseRefund([]byte(text), psp.CommonCurrencies(), "USD") },
 			Input: members,
 		},
-		{Name: "resolution", Parse: func(text string) { _, _ = parseResolution([]byte(text)) }, Input: members},
 		{Name: "message", Parse: func(text string) { _ = readEvent([]byte(text), new(eventBody)) }, Input: members},
 		{Name: "cursor", Parse: func(text string) { _, _, _ = fromCursor(text) }, Input: lineartest.Repeat("", "1 ", "")},
 		{Name: "device", Parse: func(text string) {

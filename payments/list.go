@@ -48,7 +48,7 @@ func (s *System) listPayments(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if who.operator != "" {
-		return nil, retryproof.Reject(retryproof.CodeForbidden, "this endpoint is for buyers and merchants; operators must use GET /operator/payments", nil)
+		return nil, retryproof.Reject(retryproof.CodeForbidden, "this endpoint is for buyers and merchants; operators search in the console", nil)
 	}
 
 	key, err := s.backupKey(r.Context())

@@ -207,133 +207,15 @@ paths:
       responses:
         "200": {description: The check passed, content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}}
         default: {$ref: "#/components/responses/Problem"}
-  /operator/status:
-    get:
-      operationId: showStatus
-      summary: Retrieve the outbox backlog and the queue delay
-      security: [{operator: []}]
-      responses:
-        "200": {description: Backlogs, content: {application/json: {schema: {$ref: "#/components/schemas/OperatorStatus"}}}}
-        default: {$ref: "#/components/responses/Problem"}
-  /operator/totals:
-    get:
-      operationId: showTotalsJob
-      summary: Retrieve the progress of the totals job
-      security: [{operator: []}]
-      responses:
-        "200": {description: The job, content: {application/json: {schema: {type: object}}}}
-        default: {$ref: "#/components/responses/Problem"}
-  /operator/payments:
-    get:
-      operationId: findPayments
-      summary: Search payments by payment, refund, order, key, buyer or charge ID
-      security: [{operator: []}]
-      parameters: [{name: q, in: query, required: true, schema: {type: string}}]
-      responses:
-        "200": {description: "Matching payments, newest first", content: {application/json: {schema: {$ref: "#/components/schemas/Found"}}}}
-        default: {$ref: "#/components/responses/Problem"}
-  /operator/payments/{id}:
-    parameters: [{$ref: "#/components/parameters/ID"}]
-    get:
-      operationId: showToOperator
-      summary: Retrieve a payment with its evidence, refunds and hops
-      security: [{operator: []}]
-      responses:
-        "200": {$ref: "#/components/responses/OperatorPayment"}
-        default: {$ref: "#/components/responses/Problem"}
-  /operator/payments/{id}/recheck:
-    parameters: [{$ref: "#/components/parameters/ID"}]
-    post:
-      operationId: recheckPayment
-      summary: Schedule an immediate recovery attempt for an UNKNOWN payment
-      security: [{operator: []}]
-      responses:
-        "200": {$ref: "#/components/responses/OperatorPayment"}
-        default: {$ref: "#/components/responses/Problem"}
-  /operator/payments/{id}/resolution:
-    parameters: [{$ref: "#/components/parameters/ID"}]
-    post:
-      operationId: resolvePaymentManually
-      summary: Record the outcome of an UNKNOWN payment
-      security: [{operator: []}]
-      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Resolution"}}}}
-      responses:
-        "200": {$ref: "#/components/responses/OperatorPayment"}
-        default: {$ref: "#/components/responses/Problem"}
-  /operator/payments/{id}/refunds/{refund}/recheck:
-    parameters: [{$ref: "#/components/parameters/ID"}, {$ref: "#/components/parameters/RefundID"}]
-    post:
-      operationId: recheckRefund
-      summary: Schedule an immediate recovery attempt for an UNKNOWN refund
-      security: [{operator: []}]
-      responses:
-        "200": {$ref: "#/components/responses/OperatorPayment"}
-        default: {$ref: "#/components/responses/Problem"}
-  /operator/payments/{id}/refunds/{refund}/resolution:
-    parameters: [{$ref: "#/components/parameters/ID"}, {$ref: "#/components/parameters/RefundID"}]
-    post:
-      operationId: resolveRefundManually
-      summary: Record the outcome of an UNKNOWN refund
-      security: [{operator: []}]
-      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Resolution"}}}}
-      responses:
-        "200": {$ref: "#/components/responses/OperatorPayment"}
-        default: {$ref: "#/components/responses/Problem"}
-  /operator/unknown:
-    get:
-      operationId: listUnknown
-      summary: List unresolved payments and refunds
-      security: [{operator: []}]
-      responses:
-        "200": {description: Ordered by next recovery attempt, content: {application/json: {schema: {$ref: "#/components/schemas/Unknown"}}}}
-        default: {$ref: "#/components/responses/Problem"}
-  /operator/dead-letters:
-    get:
-      operationId: listDeadLetters
-      summary: List dead letters and open conflicts
-      security: [{operator: []}]
-      responses:
-        "200": {description: Oldest first, content: {application/json: {schema: {$ref: "#/components/schemas/DeadLetters"}}}}
-        default: {$ref: "#/components/responses/Problem"}
-  /operator/dead-letters/{hop}/{id}/redrive:
-    parameters: [{$ref: "#/components/parameters/Hop"}, {$ref: "#/components/parameters/ID"}]
-    post:
-      operationId: redrive
-      summary: Redrive a dead letter, or dismiss a conflict
-      security: [{operator: []}]
-      responses:
-        "200": {description: The entry was removed from the list, content: {application/json: {schema: {$ref: "#/components/schemas/Redriven"}}}}
-        default: {$ref: "#/components/responses/Problem"}
-  /operator/reconciliations:
-    post:
-      operationId: reconcile
-      summary: Compare a period with the processor's records
-      security: [{operator: []}]
-      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Period"}}}}
-      responses:
-        "200": {description: The differences, content: {application/json: {schema: {$ref: "#/components/schemas/Reconciliation"}}}}
-        default: {$ref: "#/components/responses/Problem"}
-  /operator/replays:
-    post:
-      operationId: replay
-      summary: Rebuild and apply a period's events after the queue lost them
-      security: [{operator: []}]
-      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Period"}}}}
-      responses:
-        "200": {description: The number of events checked and newly applied, content: {application/json: {schema: {$ref: "#/components/schemas/Replayed"}}}}
-        default: {$ref: "#/components/responses/Problem"}
 
 components:
   securitySchemes:
     merchant: {type: http, scheme: bearer}
     buyer: {type: http, scheme: bearer}
-    operator: {type: http, scheme: bearer}
 
   parameters:
     ID: {name: id, in: path, required: true, schema: {type: string}}
-    RefundID: {name: refund, in: path, required: true, schema: {type: string}}
     Device: {name: device, in: path, required: true, schema: {type: string, maxLength: 64}}
-    Hop: {name: hop, in: path, required: true, schema: {type: string, enum: [outbox, inbox, webhook, conflict, processor]}}
     Key: {name: Idempotency-Key, in: header, required: true, description: "Unique per payment or refund, and the same for every retry", schema: {type: string, minLength: 1, maxLength: 257}}
     Prefer: {name: Prefer, in: header, description: "wait=N: wait up to N seconds for a running request with this key", schema: {type: string}}
     DeviceID: {name: Device-Id, in: header, schema: {type: string, maxLength: 64}}
@@ -362,9 +244,6 @@ components:
       description: The outcome is not known yet. Retry with the same key, or poll Location
       headers: {Location: {$ref: "#/components/headers/Location"}, Retry-After: {$ref: "#/components/headers/RetryAfter"}}
       content: {application/json: {schema: {$ref: "#/components/schemas/Refund"}}}
-    OperatorPayment:
-      description: The payment with its evidence
-      content: {application/json: {schema: {$ref: "#/components/schemas/OperatorPayment"}}}
     Problem:
       description: "Problem details (RFC 9457) with a stable code. After any 5xx status, retry with the same key"
       headers: {Retry-After: {$ref: "#/components/headers/RetryAfter"}}
@@ -444,12 +323,6 @@ components:
         type: {type: string, enum: [payment.disputed, payment.dispute_reversed, refund.external, refund.reversed]},
         amount: {type: integer, format: int64, description: The signed change of the merchant's balance}, currency: {type: string},
         reason: {type: string}, source: {type: string}, created_at: {type: string, format: date-time}}
-    AdjustmentReport:
-      type: object
-      additionalProperties: false
-      required: [matched, booked, missing]
-      properties: {matched: {type: integer}, booked: {type: integer}, missing: {type: integer},
-        differences: {type: array, items: {$ref: "#/components/schemas/Adjustment"}}}
     Refunds:
       type: object
       additionalProperties: false
@@ -505,115 +378,6 @@ components:
       additionalProperties: false
       required: [status]
       properties: {status: {type: string}}
-    OperatorStatus:
-      type: object
-      additionalProperties: false
-      required: [operator, now, outbox]
-      properties: {operator: {type: string}, now: {type: string, format: date-time}, outbox: {$ref: "#/components/schemas/OutboxStatus"},
-        queue: {$ref: "#/components/schemas/QueueStatus"}}
-    OutboxStatus:
-      type: object
-      additionalProperties: false
-      required: [waiting, dead_letters, oldest_seconds]
-      properties: {waiting: {type: integer}, dead_letters: {type: integer}, oldest_seconds: {type: number}}
-    QueueStatus:
-      type: object
-      additionalProperties: false
-      required: [last_at, delay_seconds]
-      properties: {last_at: {type: string, format: date-time}, delay_seconds: {type: number}}
-    Found:
-      type: object
-      additionalProperties: false
-      required: [limit, found]
-      properties: {limit: {type: integer}, found: {type: array, items: {$ref: "#/components/schemas/FoundPayment"}}}
-    FoundPayment:
-      type: object
-      additionalProperties: false
-      required: [id, state, by]
-      properties: {id: {type: string}, state: {type: string, enum: [PENDING, UNKNOWN, SUCCEEDED, FAILED, VOID]}, amount: {type: integer,
-        format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, order_id: {type: string}, merchant_id: {type: string},
-        payment_method: {type: string}, decline_code: {type: string}, caller: {type: string}, created_at: {type: string, format: date-time},
-        buyer: {type: string}, by: {type: string}, failure_code: {type: string}}
-    Evidence:
-      type: object
-      additionalProperties: false
-      required: [at, kind, by, detail]
-      properties: {at: {type: string, format: date-time}, kind: {type: string}, by: {type: string}, detail: {type: string}}
-    OperatorPayment:
-      type: object
-      additionalProperties: false
-      required: [id, state, caller, refunded, created_at, updated_at, evidence, refunds]
-      properties: {id: {type: string}, state: {type: string, enum: [PENDING, UNKNOWN, SUCCEEDED, FAILED, VOID]}, amount: {type: integer,
-        format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, order_id: {type: string}, merchant_id: {type: string},
-        payment_method: {type: string}, decline_code: {type: string}, caller: {type: string}, buyer: {type: string}, charge_id: {type: string}, refunded: {type: integer,
-        format: int64}, created_at: {type: string, format: date-time}, updated_at: {type: string, format: date-time}, evidence: {type: array,
-        items: {$ref: "#/components/schemas/Evidence"}}, refunds: {type: array, items: {$ref: "#/components/schemas/OperatorRefund"}},
-        hops: {type: array, items: {$ref: "#/components/schemas/Hop"}}, disputed: {type: integer, format: int64}, failure_code: {type: string},
-        adjustments: {type: array, items: {$ref: "#/components/schemas/Adjustment"}}}
-    OperatorRefund:
-      type: object
-      additionalProperties: false
-      required: [id, state, caller, created_at, evidence]
-      properties: {id: {type: string}, payment_id: {type: string}, state: {type: string, enum: [PENDING, UNKNOWN, SUCCEEDED, FAILED, VOID]},
-        amount: {type: integer, format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, failure_code: {type: string}, caller: {type: string},
-        refund_id: {type: string}, created_at: {type: string, format: date-time}, evidence: {type: array,
-        items: {$ref: "#/components/schemas/Evidence"}}}
-    Resolution:
-      type: object
-      additionalProperties: false
-      required: [state, reason]
-      properties: {state: {type: string, enum: [SUCCEEDED, FAILED, VOID]}, reference: {type: string}, reason: {type: string, minLength: 1,
-        maxLength: 1000}}
-    Unknown:
-      type: object
-      additionalProperties: false
-      required: [limit, unknown]
-      properties: {limit: {type: integer}, unknown: {type: array, items: {$ref: "#/components/schemas/UnknownOperation"}}}
-    UnknownOperation:
-      type: object
-      additionalProperties: false
-      required: [id, payment_id, kind, state]
-      properties: {id: {type: string}, payment_id: {type: string}, kind: {type: string, enum: [payment, refund]}, state: {type: string, enum: [PENDING,
-        UNKNOWN]}, amount: {type: integer, format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, attempts: {type: integer},
-        created_at: {type: string, format: date-time}, next_at: {type: string, format: date-time}}
-    DeadLetters:
-      type: object
-      additionalProperties: false
-      required: [limit, dead_letters]
-      properties: {limit: {type: integer}, dead_letters: {type: array, items: {$ref: "#/components/schemas/DeadLetter"}}}
-    DeadLetter:
-      type: object
-      additionalProperties: false
-      required: [hop, id, reason, dead_lettered_at]
-      properties: {hop: {type: string}, id: {type: string}, group: {type: string}, type: {type: string}, bytes: {type: integer},
-        attempts: {type: integer}, reason: {type: string}, dead_lettered_at: {type: string, format: date-time}}
-    Redriven:
-      type: object
-      additionalProperties: false
-      required: [hop, id, status]
-      properties: {hop: {type: string}, id: {type: string}, status: {type: string}}
-    Period:
-      type: object
-      additionalProperties: false
-      required: [from, to]
-      properties: {from: {type: string, format: date-time}, to: {type: string, format: date-time}, settle: {type: boolean}}
-    Reconciliation:
-      type: object
-      additionalProperties: false
-      required: [payments, refunds, other_installations]
-      properties: {payments: {$ref: "#/components/schemas/Report"}, refunds: {$ref: "#/components/schemas/Report"}, other_installations: {type: integer},
-        adjustments: {$ref: "#/components/schemas/AdjustmentReport"}}
-    Report:
-      type: object
-      additionalProperties: false
-      required: [from, to, local, remote]
-      properties: {from: {type: string, format: date-time}, to: {type: string, format: date-time}, local: {type: integer}, remote: {type: integer},
-        settled: {type: integer}, failed: {type: integer}, differences: {type: array, nullable: true, items: {type: object}}}
-    Replayed:
-      type: object
-      additionalProperties: false
-      required: [events, applied]
-      properties: {events: {type: integer}, applied: {type: integer}}
     Problem:
       type: object
       additionalProperties: false

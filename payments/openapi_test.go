@@ -37,7 +37,7 @@ func TestOpenAPI_DescribesEveryRoute(t *testing.T) {
 
 	slices.Sort(got)
 	slices.Sort(want)
-	if len(want) < 20 || !slices.Equal(got, want) {
+	if len(want) < 15 || !slices.Equal(got, want) {
 		t.Errorf("openapi.yaml describes\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 }

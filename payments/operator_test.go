@@ -1,14 +1,17 @@
 package payments_test
 
 import (
+	"cmp"
 	"encoding/json"
-	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/payments"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
@@ -20,26 +23,87 @@ func withOperators(w *world) {
 	}
 }
 
-func operatorPath() string { return "/operator/payments/" + string(idOf("u1", keyK1)) }
+func operatorPath() string { return "/admin/payment.json?id=" + string(idOf("u1", keyK1)) }
 
-// operatorView is the response of GET /operator/payments/{id}.
+// operatorView is the response of GET /admin/payment.json.
 type operatorView struct {
-	State    string          `json:"state"`
-	Caller   string          `json:"caller"`
-	ChargeID string          `json:"charge_id"`
-	Refunded int64           `json:"refunded"`
-	Evidence []shownEvidence `json:"evidence"`
+	State    string           `json:"state"`
+	Caller   string           `json:"caller"`
+	ChargeID string           `json:"charge_id"`
+	Refunded int64            `json:"refunded"`
+	Evidence []admin.Evidence `json:"evidence"`
 	Refunds  []struct {
-		ID       string          `json:"id"`
-		State    string          `json:"state"`
-		RefundID string          `json:"refund_id"`
-		Evidence []shownEvidence `json:"evidence"`
+		ID       string           `json:"id"`
+		State    string           `json:"state"`
+		RefundID string           `json:"refund_id"`
+		Evidence []admin.Evidence `json:"evidence"`
 	} `json:"refunds"`
 }
 
-type shownEvidence struct {
-	At               time.Time
-	Kind, By, Detail string
+func (w *world) sendToConsole(a request) response {
+	w.t.Helper()
+	if w.consoles[w.system] == nil {
+		console, err := w.system.Console(admin.Config{Authorize: func(r *http.Request) (string, error) {
+			if name, ok := w.deps.Operator(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")); ok {
+				return "operator " + name, nil
+			}
+			return "", nil
+		}})
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		if w.consoles == nil {
+			w.consoles = map[*payments.System]http.Handler{}
+		}
+		w.consoles[w.system] = console
+	}
+
+	r, rec := a.request(), httptest.NewRecorder()
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	if strings.Contains(a.path, ".json") {
+		r.Header.Set("Content-Type", "application/json")
+	}
+	w.consoles[w.system].ServeHTTP(rec, r)
+	return read(w.t, rec.Result())
+}
+
+// items returns the items of a list that the console's API responds with.
+func items[T any](w *world, a request) []T {
+	w.t.Helper()
+	got := w.send(a)
+	var page admin.Page[T]
+	if err := json.Unmarshal([]byte(got.body), &page); err != nil || got.status != http.StatusOK {
+		w.t.Fatalf("%s: got %d %s, %v", a.path, got.status, got.body, err)
+	}
+	return page.Items
+}
+
+// listed returns the first page of one of the console's lists.
+func listed[T any](w *world, list string) []T {
+	w.t.Helper()
+	return items[T](w, request{method: http.MethodGet, path: "/admin/" + list + ".json", token: "op-alice"})
+}
+
+// submit submits a command with one target as the operator with the given token.
+func (w *world) submit(token string, c admin.Command) admin.Action {
+	w.t.Helper()
+	body, err := json.Marshal(c)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return items[admin.Action](w, request{path: "/admin/actions.json", token: token, body: string(body)})[0]
+}
+
+func (w *world) act(kind admin.Kind, target string) admin.Action {
+	w.t.Helper()
+	return w.submit("op-alice", admin.Command{Kind: kind, Targets: []string{target}, Reason: "checked"})
+}
+
+func wantAction(t testing.TB, got admin.Action, want admin.ActionStatus) {
+	t.Helper()
+	if got.Status != want {
+		t.Errorf("got %+v, want %s", got, want)
+	}
 }
 
 func (w *world) asOperator(a request) response {
@@ -65,19 +129,23 @@ func (w *world) operatorView() operatorView {
 	return out
 }
 
-// resolveManually posts a resolution for K1's payment or, if refund is set, for that refund.
-func (w *world) resolveManually(refund, state, reference, reason string) response {
-	w.t.Helper()
-	path := operatorPath()
-	if refund != "" {
-		path += "/refunds/" + refund
+func resolution(id, state, reference, reason string) admin.Command {
+	c := admin.Command{
+		Kind:    admin.Resolve,
+		Targets: []string{cmp.Or(id, string(idOf("u1", keyK1)))},
+		Outcome: retryproof.State(state),
+		Reason:  reason,
 	}
+	if reference != "" {
+		c.Reply, _ = json.Marshal(reference)
+	}
+	return c
+}
 
-	body, err := json.Marshal(map[string]string{"state": state, "reference": reference, "reason": reason})
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	return w.asOperator(request{path: path + "/resolution", body: string(body)})
+// resolveManually resolves the payment or refund id, by default K1's payment.
+func (w *world) resolveManually(id, state, reference, reason string) admin.Action {
+	w.t.Helper()
+	return w.submit("op-alice", resolution(id, state, reference, reason))
 }
 
 // unknown returns a world in which K1's payment is UNKNOWN.
@@ -92,16 +160,15 @@ func TestOperator_RequiresOperatorToken(t *testing.T) {
 	t.Parallel()
 	w := unknown(t)
 	unconfigured := newWorld(t) // alice is not an operator here
-	body := `{"state":"FAILED","reason":"x"}`
+	period := `{"day":"2026-03-04","reason":"x"}`
 	for _, a := range []request{
-		{method: http.MethodGet, path: "/operator/unknown"},
+		{method: http.MethodGet, path: "/admin/payments.json?q=42"},
+		{method: http.MethodGet, path: "/admin/jobs"},
 		{method: http.MethodGet, path: operatorPath()},
-		{path: operatorPath() + "/resolution", body: body},
-		{path: operatorPath() + "/refunds/ref_1/resolution", body: body},
-		{path: "/operator/reconciliations", body: `{"from":"2026-03-01T00:00:00Z","to":"2026-03-02T00:00:00Z"}`},
-		{path: "/operator/replays", body: `{"from":"2026-03-01T00:00:00Z","to":"2026-03-02T00:00:00Z"}`},
+		{path: "/admin/reconcile.json", body: period},
+		{path: "/admin/replay.json", body: period},
 	} {
-		for _, token := range []string{"t-u1", "none", "alice"} {
+		for _, token := range []string{"t-u1", "t-m1", "none", "alice"} {
 			a.token = token
 			want(t, w.send(a), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 		}
@@ -122,6 +189,7 @@ func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
 	}{
 		{"SUCCEEDED", "ch_by_hand", http.StatusCreated, "", 15_000},
 		{"FAILED", "", http.StatusPaymentRequired, "", 12_000},
+		{"FAILED", "ch_declined", http.StatusPaymentRequired, "", 12_000},
 		{"VOID", "", http.StatusConflict, retryproof.CodeVoid, 12_000},
 	} {
 		t.Run(c.state, func(t *testing.T) {
@@ -129,7 +197,7 @@ func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
 			w := unknown(t)
 			want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 			w.clock.Advance(time.Hour)
-			want(t, w.resolveManually("", c.state, c.reference, "seen in the dashboard"), http.StatusOK, "")
+			wantAction(t, w.resolveManually("", c.state, c.reference, "seen in the dashboard"), admin.Done)
 			for range 2 {
 				want(t, w.send(request{key: keyK1}), c.status, c.code)
 				w.clock.Advance(48 * time.Hour) // the claim expires
@@ -142,7 +210,7 @@ func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
 			if len(shown.Evidence) != 1 || shown.State != c.state || shown.ChargeID != c.reference {
 				t.Fatalf("got %+v, want %s with one evidence", shown, c.state)
 			}
-			if e := shown.Evidence[0]; e.Kind != "resolution" || e.By != "operator alice" ||
+			if e := shown.Evidence[0]; e.Kind != "resolution" || e.Actor != "operator alice" ||
 				e.Detail != "seen in the dashboard" ||
 				!e.At.Equal(start.Add(time.Hour)) {
 				t.Errorf("got %+v, want the operator, time and reason", e)
@@ -156,33 +224,22 @@ func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
 }
 
 // Only an identical resolution by the same operator succeeds again.
-func TestResolution_FinalStateReturns409(t *testing.T) {
+func TestResolution_FinalStateIsKept(t *testing.T) {
 	t.Parallel()
 	w := unknown(t)
-	first := w.resolveManually("", "SUCCEEDED", "ch_1", "seen")
-	want(t, first, http.StatusOK, "")
-	want(t, w.resolveManually("", "SUCCEEDED", "ch_1", "seen"), http.StatusOK, "")
-	rejected := func(got response, words string) {
+	wantAction(t, w.resolveManually("", "SUCCEEDED", "ch_1", "seen"), admin.Done)
+	wantAction(t, w.resolveManually("", "SUCCEEDED", "ch_1", "seen"), admin.Done)
+	rejected := func(got admin.Action, words string) {
 		t.Helper()
-		want(t, got, http.StatusConflict, retryproof.CodeStateChanged)
-		if !strings.Contains(got.body, words) {
-			t.Errorf("got %s, want %q", got.body, words)
+		if got.Status != admin.Failed || !strings.Contains(got.Detail, words) {
+			t.Errorf("got %+v, want a failure with %q", got, words)
 		}
 	}
 
 	rejected(w.resolveManually("", "FAILED", "", "no"), "SUCCEEDED")
 	rejected(w.resolveManually("", "VOID", "", "no"), "SUCCEEDED")
 	rejected(w.resolveManually("", "SUCCEEDED", "ch_2", "seen again"), "ch_1")
-	rejected(
-		w.send(
-			request{
-				path:  operatorPath() + "/resolution",
-				token: "op-bob",
-				body:  `{"state":"SUCCEEDED","reference":"ch_1","reason":"me too"}`,
-			},
-		),
-		"SUCCEEDED",
-	)
+	rejected(w.submit("op-bob", resolution("", "SUCCEEDED", "ch_1", "me too")), "SUCCEEDED")
 	w.deliver()
 	w.wantBalance(15_000)
 	w.wantMetric("retryproof_payment_recovery_total result=resolved", 1)
@@ -194,49 +251,33 @@ func TestResolution_FinalStateReturns409(t *testing.T) {
 	}
 
 	none := newWorld(t, withOperators)
-	want(t, none.resolveManually("", "FAILED", "", "x"), http.StatusNotFound, retryproof.CodeNotFound)
+	wantAction(t, none.resolveManually("", "FAILED", "", "x"), admin.Failed)
 	want(t, none.asOperator(request{method: http.MethodGet, path: operatorPath()}), http.StatusNotFound,
 		retryproof.CodeNotFound)
 }
 
-func TestResolution_ReportsEveryInvalidField(t *testing.T) {
+func TestResolution_RejectsInvalidFields(t *testing.T) {
 	t.Parallel()
 	w := unknown(t)
 	long := strings.Repeat("x", 1001)
-	for _, c := range []struct {
-		body string
-		want []string
-	}{
-		{" ", nil},
-		{"null", nil},
-		{"[]", nil},
-		{`{"state":"FAILED","reason":"x"}{}`, nil},
-		{`{"state":"FAILED","state":"VOID","reason":"x"}`, nil},
-		{"{\"state\":\"FAILED\",\"reason\":\"\xff\"}", nil},
-		{`{}`, []string{"state", "reason"}},
-		{`{"state":"SUCCEEDED"}`, []string{"reference", "reason"}},
-		{`{"state":"UNKNOWN","reference":"ch é","reason":"` + long + `","why":1}`, []string{"state", "reference", "reason", "why"}},
-		{`{"state":1,"reason":true,"reference":[]}`, []string{"state must be a string", "reason must be a string", "reference must be a string"}},
-		{`{"state":"VOID","reference":"ch_1","reason":"x"}`, []string{"reference"}},
-		{`{"state":"FAILED","reason":"a\u0000b"}`, []string{"reason"}},
-		{`{"state":"FAILED","reference":"` + long + `","reason":"x"}`, []string{"reference"}},
+	for _, c := range []admin.Command{
+		resolution("", "UNKNOWN", "", "x"),
+		resolution("", "SUCCEEDED", "", "x"),
+		resolution("", "VOID", "ch_1", "x"),
+		resolution("", "FAILED", "", ""),
+		resolution("", "FAILED", "", "a\x00b"),
+		resolution("", "FAILED", "", long),
 	} {
-		got := w.asOperator(request{path: operatorPath() + "/resolution", body: c.body})
-		want(t, got, http.StatusBadRequest, retryproof.CodeInvalid)
-		var problem struct{ Detail string }
-		if err := json.Unmarshal([]byte(got.body), &problem); err != nil {
-			t.Fatal(err)
-		}
-		for _, want := range c.want {
-			if !strings.Contains(problem.Detail, want) {
-				t.Errorf("%s: got %q, want %q", c.body, problem.Detail, want)
-			}
-		}
+		body, _ := json.Marshal(c)
+		want(t, w.asOperator(request{path: "/admin/actions.json", body: string(body)}),
+			http.StatusBadRequest, retryproof.CodeInvalid)
 	}
 
-	huge := `{"state":"FAILED","reason":"` + strings.Repeat("x", 20<<10) + `"}`
-	want(t, w.asOperator(request{path: operatorPath() + "/resolution", body: huge}),
-		http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge)
+	for _, reference := range []string{"ch é", "ch_1\u200b", "ch_1\n", long[:201]} {
+		wantAction(t, w.resolveManually("", "SUCCEEDED", reference, "x"), admin.Failed)
+		wantAction(t, w.resolveManually("", "FAILED", reference, "x"), admin.Failed)
+	}
+
 	w.wantState(keyK1, retryproof.StateUnknown)
 	if e := w.operatorView().Evidence; len(e) != 0 {
 		t.Errorf("got evidence %+v, want none", e)
@@ -253,19 +294,18 @@ func TestResolution_OfRefund(t *testing.T) {
 			want(t, w.refundAll(), http.StatusAccepted, "")
 			id := string(idOfRefundAll)
 			reference := map[bool]string{true: "re_by_hand"}[state == "SUCCEEDED"]
-			want(t, w.resolveManually("ref_missing", state, reference, "x"), http.StatusNotFound, retryproof.CodeNotFound)
+			wantAction(t, w.resolveManually("ref_missing", state, reference, "x"), admin.Failed)
 			for range 2 {
-				want(t, w.resolveManually(id, state, reference, "seen in the dashboard"), http.StatusOK, "")
+				wantAction(t, w.resolveManually(id, state, reference, "seen in the dashboard"), admin.Done)
 			}
 			w.wantRefunds(refunded, map[retryproof.State]int64{retryproof.State(state): 1})
 			shown := w.operatorView()
 			if len(shown.Refunds) != 1 || shown.Refunds[0].State != state || len(shown.Refunds[0].Evidence) != 1 ||
-				shown.Refunds[0].Evidence[0].By != "operator alice" ||
+				shown.Refunds[0].Evidence[0].Actor != "operator alice" ||
 				shown.Refunded != refunded {
 				t.Errorf("got %+v, want the refund with its evidence", shown)
 			}
-			want(t, w.resolveManually(id, map[bool]string{true: "FAILED", false: "VOID"}[state != "FAILED"], "", "no"),
-				http.StatusConflict, retryproof.CodeStateChanged)
+			wantAction(t, w.resolveManually(id, map[bool]string{true: "FAILED", false: "VOID"}[state != "FAILED"], "", "no"), admin.Failed)
 			w.deliver()
 			w.wantBalance(15_000 - refunded)
 			if refunded == 0 {
@@ -283,60 +323,61 @@ func TestOperator_ListsUnresolved(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.Error500})
 	want(t, w.send(request{key: keyK2, amount: 500}), http.StatusAccepted, "")
 	w.resolveFor(2 * time.Hour)
-	got := w.asOperator(request{method: http.MethodGet, path: "/operator/unknown"})
-	want(t, got, http.StatusOK, "")
-	var list struct {
-		Unknown []struct {
-			ID        string `json:"id"`
-			PaymentID string `json:"payment_id"`
-			Kind      string `json:"kind"`
-			State     string `json:"state"`
-			Amount    int64  `json:"amount"`
-			Attempts  int    `json:"attempts"`
-			NextAt    string `json:"next_at"`
-		} `json:"unknown"`
-	}
-	if err := json.Unmarshal([]byte(got.body), &list); err != nil {
-		t.Fatal(err)
-	}
-	if len(list.Unknown) != 1 { // recovery has completed the refund
+	list := listed[admin.Request](w, "unknown")
+	if len(list) != 1 { // recovery has completed the refund
 		t.Fatalf("got %+v, want the payment", list)
 	}
-	if o := list.Unknown[0]; o.ID != string(idOf("u1", keyK2)) || o.PaymentID != o.ID || o.Kind != "payment" ||
-		o.State != "UNKNOWN" ||
-		o.Amount != 500 ||
-		o.Attempts < 2 ||
-		o.NextAt == "" {
+	if o := list[0]; o.ID != idOf("u1", keyK2) || o.State != "UNKNOWN" || o.Attempts < 2 || o.NextAttemptAt.IsZero() {
 		t.Errorf("got %+v, want K2's payment", o)
 	}
 
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseRequest})
 	want(t, w.refund(keyRb, 700), http.StatusAccepted, "")
-	got = w.asOperator(request{method: http.MethodGet, path: "/operator/unknown"})
-	if want := fmt.Sprintf(
-		`"payment_id":"%s","kind":"refund","state":"UNKNOWN","amount":700`,
-		idOf("u1", keyK1),
-	); !strings.Contains(
-		got.body,
-		want,
-	) {
-		t.Errorf("got %s, want %s", got.body, want)
+	if list = listed[admin.Request](w, "unknown"); len(list) != 2 || list[1].Operation != "refund" {
+		t.Fatalf("got %+v, want the payment and the refund", list)
 	}
-	if strings.Contains(got.body, keyK2) || strings.Contains(got.body, keyRb) {
-		t.Errorf("got %s, with a client's key", got.body)
+
+	page := w.asOperator(request{method: http.MethodGet, path: "/admin/payment?id=" + string(list[1].ID)})
+	if !strings.Contains(page.body, string(idOf("u1", keyK1))) || !strings.Contains(page.body, "7.00") {
+		t.Errorf("got %s, want the refund's payment", page.body)
 	}
 }
 
-func TestResolution_AfterRecoveryReturns409(t *testing.T) {
+func TestConsole_RendersEveryPageEscaped(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, withOperators, withLister)
+	want(t, w.send(request{key: keyK1, body: strings.Replace(order(3000), "42", `<xss>\u202e`, 1)}), http.StatusCreated, "")
+	w.deliver()
+	w.chargeDirectly(w.open("resolvable"), 3000)
+	w.chargeDirectly("pay_elsewhere", 700)
+	w.open("missing")
+
+	form := request{body: "day=2026-03-04&from=&to=&reason=x", header: http.Header{"Sec-Fetch-Site": {"same-origin"}}}
+	for _, page := range []string{"payments", "payments?q=u1", "payment?id=" + string(idOf("u1", keyK1)), "jobs", "reconcile", "replay"} {
+		form.path = "/admin/" + page
+		requests := []request{{method: http.MethodGet, path: form.path}}
+		if strings.HasPrefix(page, "re") {
+			requests = append(requests, form)
+		}
+		for _, a := range requests {
+			got := w.asOperator(a)
+			if got.status != http.StatusOK || strings.Contains(got.body, "<xss") || strings.Contains(got.body, "\u202e") {
+				t.Errorf("%s %s: got %d %s", a.method, page, got.status, got.body)
+			}
+		}
+	}
+}
+
+func TestResolution_AfterRecoveryFails(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.resolve(1)
-	want(t, w.resolveManually("", "FAILED", "", "too late"), http.StatusConflict, retryproof.CodeStateChanged)
+	wantAction(t, w.resolveManually("", "FAILED", "", "too late"), admin.Failed)
 	w.wantState(keyK1, retryproof.StateSucceeded)
 	shown := w.operatorView()
-	if len(shown.Evidence) != 1 || !strings.HasPrefix(shown.Evidence[0].By, "resolver-") ||
+	if len(shown.Evidence) != 1 || !strings.HasPrefix(shown.Evidence[0].Actor, "resolver-") ||
 		!strings.Contains(shown.Evidence[0].Detail, shown.ChargeID) {
 		t.Errorf("got %+v, want recovery's evidence", shown.Evidence)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
@@ -222,8 +223,8 @@ func TestOutbox_UnsendableEventIsDeadLettered(t *testing.T) {
 	}
 
 	w.wantMetric("retryproof_outbox_events_total result=dead_lettered", 1)
-	redrive := "/operator/dead-letters/outbox/" + idOf("u1", keyK1).Sub("SUCCEEDED") + "/redrive"
-	want(t, w.send(request{path: redrive, token: "t-olga"}), http.StatusOK, "")
+	redrive := admin.Command{Kind: admin.Redrive, Targets: []string{"/" + idOf("u1", keyK1).Sub("SUCCEEDED")}, Reason: "x"}
+	wantAction(t, w.submit("t-olga", redrive), admin.Done)
 	w.deliver()
 	w.wantBalance(18_000)
 }

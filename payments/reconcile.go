@@ -2,9 +2,7 @@ package payments
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"net/http"
 	"strconv"
 	"strings"
 	"time"
@@ -215,46 +213,4 @@ func fromCursor(s string) (retryproof.ID, time.Time, error) {
 		return "", time.Time{}, invalid("malformed list cursor")
 	}
 	return retryproof.ID(id), time.UnixMicro(at).UTC(), nil
-}
-
-// maxPeriod is the longest time range that an operator can reconcile, or check for lost events, in
-// one HTTP request.
-const maxPeriod = 31 * 24 * time.Hour
-
-// periodBody is the time range in an operator's request to reconcile with the processor or to apply
-// lost events.
-type periodBody struct {
-	From time.Time `json:"from"`
-	To   time.Time `json:"to"`
-	// Settle resolves unknown outcomes that are final at the processor, and rebuilds lost records.
-	Settle bool `json:"settle"`
-}
-
-func readPeriod(r *http.Request) (body periodBody, err error) {
-	d := json.NewDecoder(http.MaxBytesReader(nil, r.Body, 16<<10))
-	d.DisallowUnknownFields()
-	if d.Decode(&body) != nil || d.More() || !body.From.Before(body.To) || body.To.Sub(body.From) > maxPeriod {
-		err = invalid(`the body must be a JSON object with a time range of at most 31 days, such as ` +
-			`{"from": "2026-03-01T00:00:00Z", "to": "2026-03-02T00:00:00Z", "settle": false}`)
-	}
-	return body, err
-}
-
-// reconcileForOperator serves POST /operator/reconciliations. It returns 200 even if some outcomes
-// could not be resolved; the report has their errors.
-func (s *System) reconcileForOperator(r *http.Request, name string) (any, error) {
-	body, err := readPeriod(r)
-	if err != nil {
-		return nil, err
-	}
-	out, err := s.Reconcile(r.Context(), asOperator+name, body.From, body.To, reconcile.Config{Settle: body.Settle})
-	if err != nil {
-		return nil, err
-	}
-
-	s.deps.Logger.Info("period reconciled", "by", name, "from", body.From, "to", body.To,
-		"differences", len(out.Payments.Differences)+len(out.Refunds.Differences),
-		"settled", out.Payments.Settled+out.Refunds.Settled,
-		"failed", out.Payments.Failed+out.Refunds.Failed)
-	return out, nil
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
@@ -101,17 +102,7 @@ func withDifferences(t *testing.T) (*world, []string) {
 	want(t, w.send(request{key: "declined"}), http.StatusAccepted, "")
 
 	missing := w.open("missing")
-	want(
-		t,
-		w.asOperator(
-			request{
-				path: "/operator/payments/" + string(missing) + "/resolution",
-				body: `{"state":"SUCCEEDED","reference":"ch_missing","reason":"confirmed by support"}`,
-			},
-		),
-		http.StatusOK,
-		"",
-	)
+	wantAction(t, w.resolveManually(string(missing), "SUCCEEDED", "ch_missing", "confirmed by support"), admin.Done)
 	w.chargeDirectly("pay_elsewhere", 700)
 	void := idOf("u1", "void")
 	wantBodyState(t, w.resolveKey("void"), http.StatusOK, "VOID")
@@ -223,16 +214,18 @@ func TestReconcile_OperatorEndpoint(t *testing.T) {
 	w := newWorld(t, withOperators, withLister)
 	id := w.open("resolvable")
 	w.chargeDirectly(id, 3000)
-	const path = "/operator/reconciliations"
+	const path = "/admin/reconcile.json"
 	for _, body := range []string{
-		" ", "{}", `{"from":"2026-03-04T00:00:00Z"}`, `{"from":"2026-03-05T00:00:00Z","to":"2026-03-04T00:00:00Z"}`, `{"from":"2026-03-04T00:00:00Z","to":"2026-03-04T00:00:00Z"}`,
-		`{"from":"2026-03-01T00:00:00Z","to":"2026-05-01T00:00:00Z"}`, `{"from":"today","to":"2026-03-05T00:00:00Z"}`, `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","fix":true}`,
+		" ", "{}", `{"reason":"x","from":"2026-03-04T00:00:00Z"}`, `{"reason":"x","from":"2026-03-05T00:00:00Z","to":"2026-03-04T00:00:00Z"}`, `{"reason":"x","from":"2026-03-04T00:00:00Z","to":"2026-03-04T00:00:00Z"}`,
+		`{"reason":"x","from":"2026-03-01T00:00:00Z","to":"2026-05-01T00:00:00Z"}`, `{"reason":"x","from":"today","to":"2026-03-05T00:00:00Z"}`, `{"reason":"x","from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","fix":"true"}`,
+		`{"day":"2026-03-04"}`, `{"reason":"x","day":"4 March"}`, `{"reason":"x","day":"2026-03-04","settle":"yes"}`,
+		`{"reason":"x","day":"2026-03-04","to":"2026-03-05T00:00:00Z"}`,
 	} {
 		want(t, w.asOperator(request{path: path, body: body}), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
 
 	got := w.asOperator(
-		request{path: path, body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":true}`},
+		request{path: path, body: `{"reason":"x","from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":"true"}`},
 	)
 	want(t, got, http.StatusOK, "")
 	var r struct{ Payments, Refunds reconcile.Report }
@@ -245,7 +238,7 @@ func TestReconcile_OperatorEndpoint(t *testing.T) {
 	}
 
 	without := newWorld(t, withOperators)
-	want(t, without.asOperator(request{path: path, body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z"}`}),
+	want(t, without.asOperator(request{path: path, body: `{"reason":"x","from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z"}`}),
 		http.StatusBadRequest, retryproof.CodeInvalid)
 }
 
@@ -266,8 +259,8 @@ func TestReconcile_ReportsSettleErrors(t *testing.T) {
 	reject = true
 	got := w.asOperator(
 		request{
-			path: "/operator/reconciliations",
-			body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":true}`,
+			path: "/admin/reconcile.json",
+			body: `{"reason":"x","from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":"true"}`,
 		},
 	)
 	want(t, got, http.StatusOK, "")

@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
@@ -346,40 +344,4 @@ func (s *System) changing(ctx context.Context) (map[Total]bool, error) {
 			return out, err
 		}
 	}
-}
-
-// showTotalsJob serves GET /operator/totals, the status of the job that sums the merchants' daily
-// totals.
-func (s *System) showTotalsJob(r *http.Request, _ string) (any, error) {
-	db := s.deps.DB
-	saved, err := stream.Last(r.Context(), db, TotalsJob)
-	if err != nil {
-		return nil, err
-	}
-	last, err := recounts.Find(r.Context(), db, store.S(s.recountKey()))
-	if err != nil {
-		return nil, err
-	}
-
-	body := map[string]any{
-		"checkpoint_at":     timeOrNil(saved.SavedAt),
-		"newest_posting_at": timeOrNil(saved.Watermark),
-		"last_recount":      nil,
-	}
-	if last != nil {
-		body["last_recount"] = map[string]any{
-			"day":         last.day,
-			"finished_at": last.at,
-			"compared":    last.compared,
-			"differences": last.wrong,
-		}
-	}
-	return body, nil
-}
-
-func timeOrNil(t time.Time) any {
-	if t.IsZero() {
-		return nil
-	}
-	return t
 }

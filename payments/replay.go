@@ -2,7 +2,6 @@ package payments
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -149,22 +148,4 @@ func (s *System) applyLostEvent(ctx context.Context, op *operation, id retryproo
 		Now:    s.deps.Clock.Now(),
 		Decide: func(tx *store.Tx) error { return s.credit(tx, event) },
 	})
-}
-
-// replayForOperator serves POST /operator/replays, which applies the payment and refund events of a
-// time range in case the queue lost them.
-func (s *System) replayForOperator(r *http.Request, operator string) (any, error) {
-	period, err := readPeriod(r)
-	if err != nil {
-		return nil, err
-	}
-	result, err := s.Replay(r.Context(), period.From, period.To)
-	if err != nil {
-		return nil, err
-	}
-
-	s.deps.Logger.Info("events replayed",
-		"by", operator, "from", period.From, "to", period.To,
-		"events", result.Events, "applied", result.Applied)
-	return result, nil
 }

@@ -47,7 +47,7 @@ func TestReplay_AppliesEventsOfLostQueue(t *testing.T) {
 	w.deliver()
 	w.wantBalance(12_000)
 
-	replay := request{path: "/operator/replays", body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z"}`}
+	replay := request{path: "/admin/replay.json", body: `{"reason":"x","from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z"}`}
 	for _, applied := range []string{"3", "0"} {
 		got := w.asOperator(replay)
 		if want(t, got, http.StatusOK, ""); got.body != `{"events":3,"applied":`+applied+"}\n" {

@@ -36,20 +36,6 @@ func (s *System) routes() http.Handler {
 		"GET /openapi.yaml":                   http.HandlerFunc(s.describe),
 		"GET /healthz":                        endpoint(s.healthy),
 		"GET /readyz":                         endpoint(s.ready),
-
-		"GET /operator/unknown":                                    s.forOperators(s.listUnknown),
-		"GET /operator/status":                                     s.forOperators(s.showStatus),
-		"GET /operator/payments":                                   s.forOperators(s.searchPayments),
-		"GET /operator/payments/{id}":                              s.forOperators(s.showToOperator),
-		"POST /operator/payments/{id}/recheck":                     s.forOperators(s.recheck),
-		"POST /operator/payments/{id}/refunds/{refund}/recheck":    s.forOperators(s.recheck),
-		"POST /operator/payments/{id}/resolution":                  s.forOperators(s.resolveManually),
-		"POST /operator/payments/{id}/refunds/{refund}/resolution": s.forOperators(s.resolveManually),
-		"POST /operator/reconciliations":                           s.forOperators(s.reconcileForOperator),
-		"POST /operator/replays":                                   s.forOperators(s.replayForOperator),
-		"GET /operator/totals":                                     s.forOperators(s.showTotalsJob),
-		"GET /operator/dead-letters":                               s.forOperators(s.listDeadLetters),
-		"POST /operator/dead-letters/{hop}/{id}/redrive":           s.forOperators(s.redrive),
 	} {
 		m.Handle(pattern, s.atHome(pattern, serve))
 	}

@@ -2,7 +2,7 @@ package payments
 
 import (
 	"context"
-	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -10,39 +10,46 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// maxFound is the most payments that a search with GET /operator/payments returns for each kind of
-// match, such as by order ID or by buyer.
+// maxFound is the most payments that a search returns for each kind of match, such as by order ID or
+// by buyer.
 const maxFound = 50
 
-// foundBody is one search result of GET /operator/payments.
+// searchResult is the data of the console's page "payments".
+type searchResult struct {
+	formatter
+	Found []foundBody `json:"found"`
+	Limit int         `json:"limit"`
+}
+
 type foundBody struct {
-	paymentBody
-	State     retryproof.State `json:"state"`
-	Caller    string           `json:"caller"`
-	CreatedAt time.Time        `json:"created_at"`
+	operatorPayment
 	// By is the kind of identifier that matched the search: payment, refund, order, key, buyer or
 	// charge.
 	By string `json:"by"`
 }
 
-// searchPayments serves GET /operator/payments. Results are ordered newest first.
-func (s *System) searchPayments(r *http.Request, _ string) (any, error) {
-	name := strings.TrimSpace(r.URL.Query().Get("q"))
+// searchPayments returns the payments that match the parameter q, newest first.
+func (s *System) searchPayments(ctx context.Context, query url.Values) (any, error) {
+	result := searchResult{formatter{s.deps.Currencies}, []foundBody{}, maxFound}
+	if !query.Has("q") {
+		return result, nil // the empty form
+	}
+
+	name := strings.TrimSpace(query.Get("q"))
 	if name == "" || len(name) > 3*MaxFieldBytes {
 		return nil, invalid("the query parameter q must be a payment ID, refund ID, order ID, MERCHANT/ORDER, " +
 			"idempotency key, buyer or processor charge ID")
 	}
 
-	found := []foundBody{}
-	err := s.search(r.Context(), name, func(by string, list ...Payment) {
+	err := s.search(ctx, name, func(by string, list ...Payment) {
 		for _, p := range list {
-			if !slices.ContainsFunc(found, func(f foundBody) bool { return f.ID == p.ID }) {
-				found = append(found, foundBody{bodyOf(p), p.State, p.Caller, p.CreatedAt, by})
+			if !slices.ContainsFunc(result.Found, func(f foundBody) bool { return f.ID == p.ID }) {
+				result.Found = append(result.Found, foundBody{operatorPaymentOf(p), by})
 			}
 		}
 	})
-	slices.SortStableFunc(found, func(a, b foundBody) int { return b.CreatedAt.Compare(a.CreatedAt) })
-	return map[string]any{"found": found, "limit": maxFound}, err
+	slices.SortStableFunc(result.Found, func(a, b foundBody) int { return b.CreatedAt.Compare(a.CreatedAt) })
+	return result, err
 }
 
 // search calls found with the payments that match name, an identifier that an operator has entered.

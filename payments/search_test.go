@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
@@ -18,7 +19,7 @@ import (
 // found searches as an operator and returns each result's match type and payment ID.
 func (w *world) found(name string) string {
 	w.t.Helper()
-	got := w.asOperator(request{method: http.MethodGet, path: "/operator/payments?q=" + url.QueryEscape(name)})
+	got := w.asOperator(request{method: http.MethodGet, path: "/admin/payments.json?q=" + url.QueryEscape(name)})
 	want(w.t, got, http.StatusOK, "")
 	var list struct{ Found []struct{ ID, By string } }
 	if err := json.Unmarshal([]byte(got.body), &list); err != nil {
@@ -69,13 +70,13 @@ func TestSearch_ByEveryIdentifier(t *testing.T) {
 		}
 	}
 
-	for _, q := range []string{"", "?q=", "?q=" + strings.Repeat("x", 601)} {
-		want(t, w.asOperator(request{method: http.MethodGet, path: "/operator/payments" + q}),
+	for _, q := range []string{"?q=", "?q=" + strings.Repeat("x", 601)} {
+		want(t, w.asOperator(request{method: http.MethodGet, path: "/admin/payments.json" + q}),
 			http.StatusBadRequest, retryproof.CodeInvalid)
 	}
 
 	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.LoseReply})
-	want(t, w.asOperator(request{method: http.MethodGet, path: "/operator/payments?q=missing"}),
+	want(t, w.asOperator(request{method: http.MethodGet, path: "/admin/payments.json?q=missing"}),
 		http.StatusServiceUnavailable, retryproof.CodeUnavailable)
 }
 
@@ -95,7 +96,7 @@ func TestSearch_ReturnsBuyersNewestPayments(t *testing.T) {
 	}
 }
 
-func TestRecheck_SchedulesImmediateRecovery(t *testing.T) {
+func TestRetry_SchedulesImmediateRecovery(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply, Count: 2})
@@ -105,19 +106,17 @@ func TestRecheck_SchedulesImmediateRecovery(t *testing.T) {
 	w.resolve(0) // this response is lost too, so recovery backs off
 	w.at(1.5)
 	w.resolve(0)
-	want(t, w.asOperator(request{path: operatorPath() + "/recheck"}), http.StatusOK, "")
+	id := string(idOf("u1", keyK1))
+	wantAction(t, w.act(admin.Retry, id), admin.Done)
 	w.resolve(1)
 	w.wantState(keyK1, retryproof.StateSucceeded)
 	p := w.operatorView()
-	if e := p.Evidence[0]; e.Kind != "action" || e.By != "operator alice" {
+	if e := p.Evidence[0]; e.Kind != "action" || e.Actor != "operator alice" {
 		t.Errorf("got %+v, want the operator's action", p.Evidence)
 	}
 
-	want(t, w.asOperator(request{path: operatorPath() + "/recheck"}), http.StatusConflict, retryproof.CodeStateChanged)
-	want(t, w.asOperator(request{path: "/operator/payments/pay_x/recheck"}), http.StatusNotFound, retryproof.CodeNotFound)
-	want(t, w.asOperator(request{path: operatorPath() + "/refunds/ref_x/recheck"}), http.StatusNotFound,
-		retryproof.CodeNotFound)
-	want(t, w.send(request{path: operatorPath() + "/recheck"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	wantAction(t, w.act(admin.Retry, id), admin.Failed)
+	wantAction(t, w.act(admin.Retry, "pay_x"), admin.Failed)
 }
 
 func TestConflict_ListedUntilDismissed(t *testing.T) {
@@ -127,62 +126,46 @@ func TestConflict_ListedUntilDismissed(t *testing.T) {
 	w.at(1)
 	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 	w.deliver()
-	got := w.deadLetterList().DeadLetters
-	if len(got) != 1 || got[0].Hop != "conflict" || got[0].ID != string(idOf("u1", keyK2)) ||
-		!strings.Contains(got[0].Reason, string(idOf("u1", keyK1))) {
+	got, id := listed[admin.Conflict](w, "conflicts"), string(idOf("u1", keyK2))
+	if len(got) != 1 || string(got[0].ID) != id || !strings.Contains(got[0].Detail, string(idOf("u1", keyK1))) {
 		t.Fatalf("got %+v, want the order that was paid twice", got)
 	}
 
-	want(t, w.redrive("conflict", got[0].ID), http.StatusOK, "")
-	want(t, w.redrive("conflict", got[0].ID), http.StatusNotFound, retryproof.CodeNotFound)
+	redrive := request{path: "/admin/actions.json", body: `{"kind":"redrive","targets":["` + id + `"],"reason":"x"}`}
+	want(t, w.asOperator(redrive), http.StatusBadRequest, retryproof.CodeInvalid)
+	wantAction(t, w.act(admin.Redrive, "conflict/"+id), admin.Queued) // no process has this subscription
+	wantAction(t, w.act(admin.Redrive, "/"+id), admin.Failed)
+	if got := listed[admin.Conflict](w, "conflicts"); len(got) != 1 {
+		t.Fatalf("got %+v, want the conflict to survive a redrive", got)
+	}
+
+	wantAction(t, w.act(admin.Dismiss, id), admin.Done)
 	w.deliver()
-	if got := w.deadLetterList().DeadLetters; len(got) != 0 {
+	if got := listed[admin.Conflict](w, "conflicts"); len(got) != 0 {
 		t.Errorf("got %+v, want nothing", got)
 	}
 
-	shown := w.asOperator(request{method: http.MethodGet, path: "/operator/payments/" + string(idOf("u1", keyK2))})
+	shown := w.asOperator(request{method: http.MethodGet, path: "/admin/payment.json?id=" + id})
 	if !strings.Contains(shown.body, `"kind":"action"`) || !strings.Contains(shown.body, "operator alice") {
 		t.Errorf("got %s, want the operator in the evidence", shown.body)
 	}
 }
 
-func TestStatus_ReportsBacklogAndDelay(t *testing.T) {
+func TestJobs_ReportsQueueDelay(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, withOperators)
-	status := func() (out struct {
-		Operator string
-		Outbox   struct {
-			Waiting, DeadLetters int
-			OldestSeconds        float64 `json:"oldest_seconds"`
-		}
-		Queue *struct {
-			DelaySeconds float64 `json:"delay_seconds"`
-		}
-	}) {
-		got := w.asOperator(request{method: http.MethodGet, path: "/operator/status"})
-		want(t, got, http.StatusOK, "")
-		if err := json.Unmarshal([]byte(got.body), &out); err != nil {
-			t.Fatal(err)
-		}
-		return out
+	w := newWorld(t)
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+	if got := w.getAsOperator("/admin/jobs.json").body; strings.Contains(got, "last_message") {
+		t.Errorf("got %s, want no message yet", got)
 	}
 
-	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.at(7)
-	if got := status(); got.Operator != "alice" || got.Outbox.Waiting != 1 || got.Outbox.OldestSeconds != 7 ||
-		got.Queue != nil {
-		t.Errorf("got %+v, want one event, 7 s old", got)
-	}
 	if _, err := w.system.RelayOnce(t.Context(), 0); err != nil {
 		t.Fatal(err)
 	}
-
 	w.at(9)
 	w.deliver()
-	if got := status(); got.Outbox.Waiting != 0 || got.Outbox.OldestSeconds != 0 || got.Queue == nil ||
-		got.Queue.DelaySeconds != 2 {
-		t.Errorf("got %+v, want an empty outbox and a delay of 2 s", got)
+	if got := w.getAsOperator("/admin/jobs.json").body; !strings.Contains(got, `"delay_seconds":2}`) {
+		t.Errorf("got %s, want a delay of 2 s", got)
 	}
-
-	want(t, w.get("/operator/status"), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
@@ -28,17 +29,7 @@ func TestSecrets_StayOutOfLogsMetricsAndEvidence(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.Error500})
 	want(t, w.send(request{key: keyK2}), http.StatusAccepted, "")
 	w.resolveFor(12 * time.Hour) // to the alert
-	want(
-		t,
-		w.asOperator(
-			request{
-				path: "/operator/payments/" + string(idOf("u1", keyK2)) + "/resolution",
-				body: `{"state":"FAILED","reason":"gone"}`,
-			},
-		),
-		http.StatusOK,
-		"",
-	)
+	wantAction(t, w.resolveManually(string(idOf("u1", keyK2)), "FAILED", "", "gone"), admin.Done)
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseRequest, Always: true})
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
 	w.resolveFor(12 * time.Hour)

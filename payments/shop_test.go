@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/webhook"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -88,17 +89,17 @@ func TestShopWebhooks_ReportEachOutcomeOnceWithoutTheBroker(t *testing.T) {
 func TestShopWebhooks_OperatorRedrivesDeadLetter(t *testing.T) {
 	t.Parallel()
 	shop := &shopEndpoint{status: http.StatusGone}
-	w := newWorld(t, shop.install)
+	w := newWorld(t, shop.install, withOperators)
 	w.send(sale("a", "7", "pm_1"))
 	w.sendShopWebhooks()
 
-	id := idOf("merchant m1", "a").Sub("SUCCEEDED")
-	if got := w.getAsOperator("/operator/dead-letters").body; !strings.Contains(got, `"hop":"webhook","id":"`+id+`","group":"m1"`) {
-		t.Fatalf("got %s, want the webhook", got)
+	id := w.system.WebhookClient().Config().Service + "/" + idOf("merchant m1", "a").Sub("SUCCEEDED")
+	if got := w.deadLetters(); len(got) != 1 || got[0].ID != id || got[0].Group != "m1" {
+		t.Fatalf("got %+v, want the webhook", got)
 	}
 
 	shop.status = http.StatusOK
-	want(t, w.send(request{path: "/operator/dead-letters/webhook/" + id + "/redrive", token: "t-olga"}), 200, "")
+	wantAction(t, w.act(admin.Redrive, id), admin.Done)
 	w.sendShopWebhooks()
 	if len(shop.got) != 1 {
 		t.Errorf("got %q, want the event", shop.got)

@@ -44,7 +44,7 @@ type System struct {
 	hopBuffer      hopBuffer
 	external       externalJob
 	cachedKey      atomic.Pointer[backupKey]
-	lastDelivery   atomic.Pointer[deliveryTimes]
+	lastMessage    atomic.Pointer[lastMessage]
 	recountedAt    time.Time    // when this process last looked for daily totals to verify
 	unauthorizedAt atomic.Int64 // when an authentication failure was last logged, in Unix nanoseconds
 	largeWebhooks  atomic.Int32 // how many large webhook bodies (over smallWebhookBytes) are being read now

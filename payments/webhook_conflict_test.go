@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
@@ -82,7 +83,7 @@ func TestConflict_SurvivesCrashBeforeAlert(t *testing.T) {
 	wantWebhook(t, w.post(wrong), "duplicate")
 
 	// The log line is lost, but the conflict committed with its evidence and feeds the gauge.
-	if got := w.deadLetterList().DeadLetters; len(got) != 1 || got[0].Hop != "conflict" {
+	if got := listed[admin.Conflict](w, "conflicts"); len(got) != 1 {
 		t.Errorf("got %+v, want one open conflict", got)
 	}
 	if stats, err := w.system.Client().Stats(t.Context()); err != nil || stats.Conflicts != 1 {
@@ -123,7 +124,7 @@ func TestConflict_PaymentFailsDuringWebhook(t *testing.T) {
 		if op == opTransition && !raced {
 			raced = true
 			w.system = healthy
-			want(t, w.resolveManually("", "FAILED", "", "the processor says that there is none"), http.StatusOK, "")
+			wantAction(t, w.resolveManually("", "FAILED", "", "the processor says that there is none"), admin.Done)
 		}
 		return nil
 	}}

@@ -52,6 +52,7 @@ type world struct {
 	deps     payments.Deps
 	config   payments.Config
 	system   *payments.System
+	consoles map[*payments.System]http.Handler
 }
 
 // newWorld creates a world; tune can change its dependencies and configuration. The
@@ -249,6 +250,9 @@ type response struct {
 
 func (w *world) send(a request) response {
 	w.t.Helper()
+	if strings.HasPrefix(a.path, "/admin/") {
+		return w.sendToConsole(a)
+	}
 	return sendTo(w.t, w.system, a)
 }
 

@@ -104,7 +104,7 @@ func (c Counts) Missing() []string {
 		{"adjustments", c.Adjustments},
 		{"reconciled adjustments", c.Reconciled},
 		{"manual resolutions", c.Resolutions},
-		{"manual resolutions by an operator after the outcome was already final", c.LateResolutions},
+		{"manual resolutions by an operator that were rejected as too late", c.LateResolutions},
 		{"late notifications", c.LateNotifications},
 		{"duplicates dropped by the Kafka-like log", c.LogDuplicates},
 		{"Region failures", c.RegionsFailed},
@@ -147,9 +147,5 @@ func (m *metrics) Add(name string, _ float64, labels ...string) {
 		c.Voids++
 	case "retryproof_refund_recovery_total recovered":
 		c.RefundsResolved++
-	case "retryproof_manual_resolutions_total SUCCEEDED",
-		"retryproof_manual_resolutions_total FAILED",
-		"retryproof_manual_resolutions_total VOID":
-		c.Resolutions++
 	}
 }

@@ -4,10 +4,14 @@ import (
 	"encoding/json"
 	"net/http"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
@@ -39,82 +43,104 @@ func (w *World) startOperator() {
 	})
 }
 
-// unknownItem is an operation with an unknown outcome, as listed by GET /operator/unknown.
-type unknownItem struct {
-	ID        string           `json:"id"`
-	PaymentID string           `json:"payment_id"`
-	Kind      string           `json:"kind"`
-	State     retryproof.State `json:"state"`
+// withConsole adds the operator console to the API of a payment service.
+func withConsole(s *payments.System) http.Handler {
+	authorize := func(r *http.Request) (string, error) {
+		if bearer(r.Header) != operatorToken {
+			return "", nil
+		}
+		return "operator alice", nil
+	}
+
+	var console http.Handler // built on first use, because most runs have no operator
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasPrefix(r.URL.Path, "/admin/") {
+			s.Handler().ServeHTTP(w, r)
+			return
+		}
+		if console == nil {
+			var err error
+			console, err = s.Console(admin.Config{Authorize: authorize})
+			must(err)
+		}
+		console.ServeHTTP(w, r)
+	})
+}
+
+// askConsole sends the operator's request and returns the items of the response, if there is one.
+func askConsole[T any](w *World, p *Process, request Message) []T {
+	request.Token = operatorToken
+	r, ok := w.Exchange(p, request, 10*time.Second)
+
+	var page admin.Page[T]
+	if !ok || r.Status != http.StatusOK || json.Unmarshal(r.Body, &page) != nil {
+		return nil
+	}
+	return page.Items
 }
 
 func (w *World) resolveUnknown(p *Process) {
-	request := Message{Label: "operator list", Method: http.MethodGet, Path: "/operator/unknown", Token: operatorToken}
-	r, ok := w.Exchange(p, request, 10*time.Second)
-	var list struct {
-		Unknown []unknownItem `json:"unknown"`
-	}
-	if !ok || r.Status != http.StatusOK || json.Unmarshal(r.Body, &list) != nil {
-		return
-	}
-
-	for _, o := range list.Unknown {
+	list := Message{Label: "operator list", Method: http.MethodGet, Path: "/admin/unknown.json?limit=500"}
+	for _, o := range askConsole[admin.Request](w, p, list) {
 		if o.State != retryproof.StateUnknown {
 			continue
 		}
-		path := "/operator/payments/" + o.PaymentID
-		if o.Kind == "refund" {
-			path += "/refunds/" + o.ID
-		}
-		v, decided := w.resolution(o)
-		if !decided {
+		state, reference := w.resolution(o.Operation, string(o.ID))
+		if state == "" {
 			continue
 		}
 
-		body, err := json.Marshal(v)
+		command := admin.Command{
+			Kind:    admin.Resolve,
+			Targets: []string{string(o.ID)},
+			Outcome: state,
+			Reason:  "checked in the processor's dashboard",
+		}
+		if reference != "" {
+			command.Reply = []byte(strconv.Quote(reference))
+		}
+		body, err := json.Marshal(command)
 		must(err)
-		request := Message{Label: "operator resolution", Path: path + "/resolution", Token: operatorToken, Body: body}
-		r, ok := w.Exchange(p, request, 10*time.Second)
-		if ok && r.Status == http.StatusConflict {
-			w.counts.LateResolutions++
+
+		request := Message{Label: "operator resolution", Path: "/admin/actions.json", Body: body}
+		for _, action := range askConsole[admin.Action](w, p, request) {
+			switch action.Status {
+			case admin.Done:
+				w.counts.Resolutions++
+			case admin.Failed:
+				w.counts.LateResolutions++
+			}
 		}
 	}
 }
 
-// resolutionJSON is the request body of a manual resolution.
-type resolutionJSON struct {
-	State     retryproof.State `json:"state"`
-	Reference string           `json:"reference,omitempty"`
-	Reason    string           `json:"reason"`
-}
-
-// resolution returns the manual resolution that the payment processor's records justify for an
-// unknown outcome, or false if the operator cannot decide yet.
-func (w *World) resolution(o unknownItem) (resolutionJSON, bool) {
-	if o.Kind == "refund" {
+// resolution returns the state and reference that the payment processor's records justify for an
+// unknown outcome. The state is empty if the operator cannot decide yet.
+func (w *World) resolution(operation, id string) (_ retryproof.State, reference string) {
+	if operation == "refund" {
 		all := w.core.Refunds()
-		if at := slices.IndexFunc(all, func(r emulator.RefundRecord) bool { return localID(r.Reference) == o.ID }); at >= 0 {
+		if at := slices.IndexFunc(all, func(r emulator.RefundRecord) bool { return localID(r.Reference) == id }); at >= 0 {
 			switch all[at].Status {
 			case "succeeded":
-				return resolutionJSON{retryproof.StateSucceeded, all[at].ID, "succeeded in the processor's dashboard"}, true
+				return retryproof.StateSucceeded, all[at].ID
 			case "failed":
-				return resolutionJSON{retryproof.StateFailed, all[at].ID, "failed in the processor's dashboard"}, true
+				return retryproof.StateFailed, all[at].ID
 			}
-			return resolutionJSON{}, false
+			return "", ""
 		}
 	} else {
 		all := w.core.Charges()
-		if at := slices.IndexFunc(all, func(c emulator.ChargeRecord) bool { return localID(c.Reference) == o.ID }); at >= 0 {
-			return resolutionJSON{retryproof.StateSucceeded, all[at].Intent, "succeeded in the processor's dashboard"}, true
+		if at := slices.IndexFunc(all, func(c emulator.ChargeRecord) bool { return localID(c.Reference) == id }); at >= 0 {
+			return retryproof.StateSucceeded, all[at].Intent
 		}
 	}
 
-	t := w.audit.byID[o.ID]
-	if !w.healed || w.now < w.healedAt+quietAfter || !w.audit.unprovable(t) || !t.has(engine.EvidenceAlert) {
-		return resolutionJSON{}, false
+	t := w.audit.byID[id]
+	switch {
+	case !w.healed || w.now < w.healedAt+quietAfter || !w.audit.unprovable(t) || !t.has(engine.EvidenceAlert):
+		return "", ""
+	case w.rand.IntN(2) == 0:
+		return retryproof.StateFailed, ""
 	}
-	state := retryproof.StateVoid
-	if w.rand.IntN(2) == 0 {
-		state = retryproof.StateFailed
-	}
-	return resolutionJSON{State: state, Reason: "no record in the processor's dashboard"}, true
+	return retryproof.StateVoid, ""
 }

@@ -327,7 +327,7 @@ func (w *World) startProcess(n *Node) (err error) {
 		return nil
 	}
 
-	n.Handler = n.System.Handler()
+	n.Handler = withConsole(n.System)
 	if in.middleware != nil {
 		n.Handler = in.middleware(n.Handler)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	"github.com/retryproof/retryproof/internal/entropy"
@@ -267,18 +268,24 @@ func TestInstallations_RestoreFromBackupIsDetected(t *testing.T) {
 		}
 
 		id := strings.TrimPrefix(path, "/payments/")
-		back.want("/operator/dead-letters", "olga", `"hop":"processor","id":"`+id+`"`)
+		ops := admin.New(back.system.Client())
+		if got, err := ops.Conflicts(t.Context(), admin.Filter{Contains: id}); len(got.Items) != 1 {
+			t.Errorf("got %+v, %v, want the charge that has no local record", got, err)
+		}
 		if back.pay() != path || len(m.core.Charges()) != 1 {
 			t.Errorf("got %d charges, want the retry to reuse the first", len(m.core.Charges()))
 		}
-		if code, body := back.request(http.MethodPost, "/operator/dead-letters/processor/"+id+"/redrive", "olga", ""); code != http.StatusOK {
-			t.Errorf("got %d %s, want it dismissed", code, body)
+		dismiss := admin.Command{Kind: admin.Dismiss, Targets: []string{id}, Actor: "olga", Reason: "reviewed"}
+		if got, err := ops.Submit(t.Context(), dismiss); err != nil || got[0].Status != admin.Done {
+			t.Errorf("got %+v, %v, want it dismissed", got, err)
 		}
 
 		if _, err := back.system.CompareOnce(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 
-		back.want("/operator/dead-letters", "olga", `"dead_letters":[]`)
+		if got, err := ops.Conflicts(t.Context(), admin.Filter{}); err != nil || len(got.Items) != 0 {
+			t.Errorf("got %+v, %v, want no conflict", got, err)
+		}
 	})
 }

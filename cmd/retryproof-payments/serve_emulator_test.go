@@ -47,8 +47,8 @@ func TestServe_SecondProcessSharesEmulator(t *testing.T) {
 				t.Errorf("--psp …%s: got %+v, want 402", path, declined)
 			}
 
-			got := second.do("POST", "/operator/reconciliations", "demo-operator", "",
-				`{"from":"`+time.Now().UTC().Add(-time.Hour).Format(time.RFC3339)+`","to":"`+time.Now().UTC().Add(time.Hour).Format(time.RFC3339)+`"}`)
+			got := second.do("POST", "/admin/reconcile.json", "demo-operator", "",
+				`{"reason":"test","from":"`+time.Now().UTC().Add(-time.Hour).Format(time.RFC3339)+`","to":"`+time.Now().UTC().Add(time.Hour).Format(time.RFC3339)+`"}`)
 			if got.status != http.StatusOK || !strings.Contains(got.body, `"payments":{`) ||
 				strings.Contains(got.body, `"kind"`) {
 				t.Errorf("--psp …%s: a reconciliation: got %+v, want 200 without a difference", path, got)

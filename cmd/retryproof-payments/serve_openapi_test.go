@@ -54,7 +54,7 @@ func describe(url string) (routers.Router, error) {
 }
 
 // apiPath matches API paths, as opposed to web pages and demo endpoints.
-var apiPath = regexp.MustCompile(`^/(payments|merchants|operator|devices|currencies|healthz|readyz)\b`)
+var apiPath = regexp.MustCompile(`^/(payments|merchants|devices|currencies|healthz|readyz)\b`)
 
 // validateOpenAPI validates a response, and the request if it was accepted, against the OpenAPI
 // document.

@@ -91,6 +91,9 @@ func (s *served) do(method, path, token, key, body string) reply {
 	}
 
 	r.Header.Set("Authorization", "Bearer "+cmp.Or(token, "demo-u1"))
+	if strings.HasPrefix(path, "/admin/") {
+		r.Header.Set("Content-Type", "application/json")
+	}
 	if key != "" {
 		r.Header.Set("Idempotency-Key", key)
 	}
@@ -354,13 +357,13 @@ func TestServe_AdminListenerSeparatesOperatorRoutes(t *testing.T) {
 	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--admin-listen", admin)
 	public, apart := s.url, "http://"+admin
 	for path, want := range map[string][2]int{
-		"/metrics":         {404, 200},
-		"/ops":             {404, 200},
-		"/operator/status": {404, 200},
-		"/healthz":         {200, 200},
-		"/readyz":          {200, 200},
-		"/payments/pay_x":  {401, 404},
-		"/":                {200, 404},
+		"/metrics":             {404, 200},
+		"/admin/payments":      {404, 200},
+		"/admin/overview.json": {404, 200},
+		"/healthz":             {200, 200},
+		"/readyz":              {200, 200},
+		"/payments/pay_x":      {401, 404},
+		"/":                    {200, 404},
 	} {
 		for i, url := range []string{public, apart} {
 			s.url = url

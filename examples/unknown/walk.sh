@@ -16,6 +16,7 @@ base=${1:-http://127.0.0.1:8080}
 run=$(date +%s)-$$ # makes keys and order IDs unique to this run
 buyer='Authorization: Bearer demo-u1'
 operator='Authorization: Bearer demo-operator'
+json='Content-Type: application/json'
 body= status=
 
 step() { printf '\n== %s\n' "$*"; }
@@ -98,21 +99,23 @@ fault '{"operation":"charge","do":"error_500","when":"before"}'
 pay "stuck-$run" "stuck-$run"
 expect 202 '"state":"PROCESSING"'
 stuck=$(field id)
-request GET /operator/unknown -H "$operator"
+request GET /admin/unknown.json -H "$operator"
 expect 200 "$stuck"
 
 step "7. An operator confirms that there was no charge and voids the payment"
-# The endpoint returns 409 in-progress while recovery is calling the provider.
-poll_until '"state":"VOID"' request POST "/operator/payments/$stuck/resolution" -H "$operator" \
-  -d '{"state":"VOID","reason":"provider support confirmed that no charge exists, ticket 4711"}'
-expect 200 '"state":"VOID"'
-[[ $body == *'"by":"operator demo"'* ]] || fail "resolution does not identify the operator"
-request POST "/operator/payments/$stuck/resolution" -H "$operator" -d '{"state":"FAILED","reason":"conflicting resolution"}'
-expect 409 '"code":"state-changed"'
+resolve() {
+  request POST /admin/actions.json -H "$operator" -H "$json" \
+    -d '{"kind":"resolve","targets":["'"$stuck"'"],"outcome":"'"$1"'","reason":"'"$2"'"}'
+}
+# The action fails while recovery is calling the provider.
+poll_until '"status":"done"' resolve VOID 'provider support confirmed that no charge exists, ticket 4711'
+expect 200 '"actor":"operator demo"'
+resolve FAILED 'conflicting resolution'
+expect 200 '"status":"failed"'
 pay "stuck-$run" "stuck-$run"
 expect 409 '"code":"void"'
 
 step "8. Reconciliation compares today's payments with the provider's records"
-request POST /operator/reconciliations -H "$operator" -d '{"from":"'"$(date -u +%F)"'T00:00:00Z","to":"'"$(date -u +%F)"'T23:59:59Z"}'
+request POST /admin/reconcile.json -H "$operator" -H "$json" -d '{"day":"'"$(date -u +%F)"'","reason":"daily check"}'
 expect 200 '"differences"'
 step "done"

@@ -35,10 +35,8 @@ func (s *Service) Submit(ctx context.Context, a *Action) error {
 	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 
-	now := s.Clock.Now()
-	a.ID = fmt.Sprintf("act_%016x%.12s", math.MaxInt64-now.UnixMicro(), entropy.Token(s.Rand))
-	a.service, a.CreatedAt, a.Status = s.Name, now, Queued
-	a.queue, a.due = []byte(s.Name), now
+	now := s.identify(a)
+	a.Status, a.queue, a.due = Queued, []byte(s.Name), now
 
 	if a.Kind == Retry || a.Kind == Resolve || a.Kind == Dismiss {
 		g, err := engine.FindGuard(ctx, s.DB, s.Name, core.ID(a.Target))
@@ -60,15 +58,47 @@ func (s *Service) Submit(ctx context.Context, a *Action) error {
 	return err
 }
 
-// save stores the action a and reports whether it did. It skips the write if the stored action has
-// ended or its execution count differs from runs, which means that another process has taken over.
+// identify gives a new action its ID and creation time, and returns that time.
+func (s *Service) identify(a *Action) time.Time {
+	now := s.Clock.Now()
+	a.ID = fmt.Sprintf("act_%016x%.12s", math.MaxInt64-now.UnixMicro(), entropy.Token(s.Rand))
+	a.service, a.CreatedAt = s.Name, now
+	return now
+}
+
+// Audit stores a as Unconfirmed, calls run, and stores the result. It returns the error of run. The
+// action is never queued, so it stays Unconfirmed after a crash.
+func (s *Service) Audit(ctx context.Context, a *Action, run func() error) error {
+	s.identify(a)
+	a.end(Unconfirmed, "running, or interrupted")
+	if _, err := s.save(ctx, *a, 0); err != nil {
+		return err
+	}
+
+	err := run()
+	a.runs++
+	if err == nil {
+		a.end(Done, "")
+	} else {
+		a.unsure = core.CodeOf(err) != core.CodeInvalid // any other error may follow partial work
+		a.end(Failed, clip.Text(err.Error(), clip.Reason))
+	}
+
+	if _, err := s.save(ctx, *a, 0); err != nil {
+		s.Logger.Warn("cannot store the result of an operator action", "id", a.ID, "error", err)
+	}
+	return err
+}
+
+// save stores the action a and reports whether it did. It skips the write if an execution has ended
+// the stored action, or its execution count differs from runs: another process has then taken over.
 func (s *Service) save(ctx context.Context, a Action, runs int) (bool, error) {
 	ctx, cancel := s.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
 
 	key := Actions.At(store.S(s.Name), store.S(a.ID))
 	return store.UpdateResult(ctx, store.Named(s.DB, "admin.action"), s.Clock.Now(), func(tx *store.Tx) (bool, error) {
-		if old := Actions.Get(tx, key.Values()...); old != nil && (old.Status != Queued || old.runs != runs) {
+		if old := Actions.Get(tx, key.Values()...); old != nil && (old.runs != runs || runs > 0 && old.Status != Queued) {
 			return false, nil
 		}
 		Actions.Put(tx, &a)
@@ -127,7 +157,8 @@ func (s *Service) canRun(a *Action) bool {
 	case Retry, Resolve:
 		return s.Operation(a.Name) != nil
 	case Redrive:
-		return a.Name == "" || s.Subscribed(a.Name)
+		_, subscription := s.source(a.Name)
+		return subscription == "" || s.Subscribed(subscription)
 	case Erase:
 		return !s.Detached
 	}
@@ -228,10 +259,11 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 	if err != nil {
 		return err
 	}
+	source, subscription := s.source(a.Name)
 	if a.Kind == Discard {
-		return s.Discard(ctx, a.Name, letter)
+		return source.Discard(ctx, subscription, letter)
 	}
-	return s.Redrive(ctx, a.Name, letter)
+	return source.Redrive(ctx, subscription, letter)
 }
 
 // resolve executes a manual resolution. It rejects the outcomes FAILED and VOID if the external

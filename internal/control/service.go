@@ -46,6 +46,7 @@ type Service struct {
 	announced  atomic.Bool
 	mu         sync.Mutex
 	operations map[string]*Operation
+	outboxes   map[string]*Service
 }
 
 // Operation holds the functions with which operator actions retry or manually resolve requests of
@@ -74,6 +75,29 @@ func (s *Service) Operation(name string) *Operation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.operations[name]
+}
+
+// AddOutbox lets actions address the dead letters in the outbox of another service, with that
+// service's name in place of a subscription's.
+func (s *Service) AddOutbox(other *Service) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.outboxes == nil {
+		s.outboxes = map[string]*Service{}
+	}
+	s.outboxes[other.Name] = other
+}
+
+// source returns the service and the subscription that hold the dead letters listed under name.
+func (s *Service) source(name string) (_ *Service, subscription string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if other := s.outboxes[name]; other != nil {
+		return other, ""
+	}
+	return s, name
 }
 
 // OperationNames returns the sorted names of the operations that this process has defined.

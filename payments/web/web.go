@@ -1,9 +1,9 @@
-// Package web serves the payment service's pages: a phone demo with fault injection, an
-// interactive sequence diagram of one payment (the story), and the operator console. All assets
-// are embedded, and nothing is loaded from other origins.
+// Package web serves the payment service's pages: a phone demo with fault injection, and an
+// interactive sequence diagram of one payment (the story). All assets are embedded,
+// and nothing is loaded from other origins.
 //
-// The pages contain no secrets: the demo uses sample accounts, and operators enter their own
-// tokens. The API must be on the same origin; README.md lists the endpoints used.
+// The pages contain no secrets: the demo uses sample accounts. The API must be on the same origin;
+// README.md lists the endpoints used.
 package web
 
 import (
@@ -12,25 +12,18 @@ import (
 	"embed"
 	"encoding/hex"
 	"io/fs"
-	"maps"
 	"net/http"
 	"path"
-	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/js"
 )
 
-// Policy is the Content-Security-Policy of the responses of [Handler]; the operator console extends
-// it. It blocks inline code, other origins, framing and form submission.
+// Policy is the Content-Security-Policy of the responses of [Handler]. It blocks inline code,
+// other origins, framing and form submission.
 const Policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
-
-// consolePolicy is the Content-Security-Policy of the operator console. It adds Trusted Types to
-// [Policy], because the console displays buyer-supplied text.
-const consolePolicy = Policy + "; require-trusted-types-for 'script'; trusted-types 'none'"
 
 //go:embed static
 var static embed.FS
@@ -40,14 +33,6 @@ type Config struct {
 	// MaxAge is how long browsers may cache a file before revalidating its ETag.
 	// With the default of 0, they revalidate on every use.
 	MaxAge time.Duration
-	// ConsoleOnly disables the demo pages and serves only the operator console.
-	ConsoleOnly bool
-}
-
-// consoleFiles lists the paths served when ConsoleOnly is set.
-var consoleFiles = []string{
-	"/ops", "/ops.js", "/ops.css", "/opsview.js", "/page.css",
-	"/plain.js", "/money.js", "/currencies.js", "/icon.svg",
 }
 
 type file struct {
@@ -55,15 +40,11 @@ type file struct {
 	data             []byte
 }
 
-// Handler serves the phone demo at "/", the interactive sequence diagram at "/story", the operator
-// console at "/ops", their assets, and the browser client at "/js/retryproof.js". It returns 404
+// Handler serves the phone demo at "/", the interactive sequence diagram at "/story", their
+// assets, and the browser client at "/js/retryproof.js". It returns 404
 // for other paths and 405 for methods other than GET and HEAD.
 func Handler(config Config) http.Handler {
 	files := load()
-	if config.ConsoleOnly {
-		maps.DeleteFunc(files, func(at string, _ file) bool { return !slices.Contains(consoleFiles, at) })
-	}
-
 	cache := "no-cache"
 	if seconds := int64(config.MaxAge / time.Second); seconds > 0 {
 		cache = "max-age=" + strconv.FormatInt(seconds, 10)
@@ -75,9 +56,6 @@ func Handler(config Config) http.Handler {
 		h.Set("Referrer-Policy", "no-referrer")
 		h.Set("Cross-Origin-Opener-Policy", "same-origin")
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
-		if r.URL.Path == "/ops" {
-			h.Set("Content-Security-Policy", consolePolicy)
-		}
 		f, ok := files[r.URL.Path]
 		switch {
 		case !ok:
@@ -122,8 +100,8 @@ func load() map[string]file {
 		switch e.Name() {
 		case "index.html":
 			at = "/"
-		case "story.html", "ops.html":
-			at = "/" + strings.TrimSuffix(e.Name(), ".html")
+		case "story.html":
+			at = "/story"
 		}
 		add(at, static, "static/"+e.Name())
 	}

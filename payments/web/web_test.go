@@ -17,10 +17,6 @@ import (
 var served = map[string]string{
 	"/":                 "text/html; charset=utf-8",
 	"/story":            "text/html; charset=utf-8",
-	"/ops":              "text/html; charset=utf-8",
-	"/ops.css":          "text/css; charset=utf-8",
-	"/ops.js":           "text/javascript; charset=utf-8",
-	"/opsview.js":       "text/javascript; charset=utf-8",
 	"/page.css":         "text/css; charset=utf-8",
 	"/phone.css":        "text/css; charset=utf-8",
 	"/story.css":        "text/css; charset=utf-8",
@@ -118,7 +114,6 @@ var pages = map[string]struct {
 }{
 	"/":      {94_000, []string{"/page.css", "/phone.css", "/phone.js", "/view.js", "/messages.js", "/money.js", "/plain.js", "/currencies.js", "/faults.js", "/push.js", "/icon.svg", "/js/retryproof.js"}},
 	"/story": {46_000, []string{"/page.css", "/story.css", "/story.js", "/storyline.js", "/diagram.js", "/tables.js", "/money.js", "/plain.js", "/currencies.js", "/icon.svg"}},
-	"/ops":   {34_000, []string{"/page.css", "/ops.css", "/ops.js", "/opsview.js", "/money.js", "/plain.js", "/currencies.js", "/icon.svg"}},
 }
 
 func TestPages_StayWithinSizeLimits(t *testing.T) {

@@ -267,7 +267,7 @@ func (c *regionChange) queryAt(region *process) {
 	want := map[string]int64{"m1": 12_000 - c.refunded["m1"], "m2": -c.refunded["m2"]}
 	for _, o := range c.orders {
 		want[o.merchant()] += o.amount()
-		c.send(request{url: region.url() + "/operator/payments/" + o.id, authorization: "Bearer demo-operator"}, http.StatusOK)
+		c.send(request{url: region.url() + "/admin/payment.json?id=" + o.id, authorization: "Bearer demo-operator"}, http.StatusOK)
 	}
 
 	for _, merchant := range merchants {

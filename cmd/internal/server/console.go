@@ -7,9 +7,9 @@ import (
 	"github.com/retryproof/retryproof/admin"
 )
 
-// Console returns the handler of the admin web console. It accepts an operator's token as a bearer
-// token or, for browsers, as the Basic authentication password.
-func Console(ops *admin.Admin, tokens *Tokens, metrics *Metrics) (http.Handler, error) {
+// Console returns the configuration of the operator console. It accepts an operator's token as a
+// bearer token or, for browsers, as the Basic authentication password.
+func Console(tokens *Tokens, metrics *Metrics) admin.Config {
 	authorize := func(r *http.Request) (string, error) {
 		who, known := tokens.Bearer(r)
 		name, ok := who.Name, known && who.Role == Operator
@@ -17,15 +17,16 @@ func Console(ops *admin.Admin, tokens *Tokens, metrics *Metrics) (http.Handler, 
 			name, ok = tokens.As(Operator)(password)
 		}
 
-		if !ok {
+		// Proxies disagree about which of several Authorization headers applies.
+		if !ok || len(r.Header.Values("Authorization")) > 1 {
 			metrics.Add("retryproof_unauthorized_total", 1)
 			return "", errors.New("the bearer token or password is missing or is not an operator's token")
 		}
 		return "operator " + name, nil
 	}
 
-	return ops.Handler(admin.Config{
+	return admin.Config{
 		Authorize: authorize,
 		Challenge: `Basic realm="operator token as the password"`,
-	})
+	}
 }

@@ -46,7 +46,6 @@ var metricHelp = map[string]string{
 	"retryproof_shop_webhooks_total":             "Attempts to deliver a webhook to a merchant, by result.",
 	"retryproof_shop_webhook_dead_letters":       "Webhooks to merchants that are no longer retried until an operator redrives them.",
 	"retryproof_shop_webhook_oldest_age_seconds": "Age of the oldest webhook that its merchant has not acknowledged; 0 if there is none.",
-	"retryproof_redrives_total":                  "Dead letters that operators retried, and conflicts with the provider's records that they dismissed, by kind (the hop label).",
 	"retryproof_replayed_events_total":           "Events lost by the queue and later applied from the payment records.",
 	"retryproof_refund_recovery_total":           "Steps in resolving refunds with an unknown outcome, by result, such as recovery_attempt, recovered or still_unknown.",
 	"retryproof_refunds_total":                   "Steps in processing refunds, by result, such as first attempt, replayed response, takeover of an expired attempt or unknown outcome.",
@@ -59,6 +58,5 @@ var metricHelp = map[string]string{
 	"retryproof_unauthorized_total":              "Requests with a missing or unknown bearer token, or one whose role may not use the endpoint.",
 	"retryproof_unknown_alerts_total":            "Payments and refunds that stayed UNKNOWN long enough to need manual resolution.",
 	"retryproof_valkey_errors_total":             "Failed calls to Valkey, which caches responses (--keys) or detects orders paid twice (--window). Payments continue without it.",
-	"retryproof_manual_resolutions_total":        "UNKNOWN payments and refunds whose outcome an operator recorded, by final state.",
 	"retryproof_webhooks_total":                  "Webhooks received from the payment provider, by result.",
 }

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/server"
 	"github.com/retryproof/retryproof/idempotency"
@@ -16,7 +15,7 @@ import (
 // routes returns the handler for --listen and starts the --admin-listen server, if configured.
 func (s *service) routes() (_ http.Handler, err error) {
 	api := traced(s.traces, s.metrics.Measure(s.system.Handler()))
-	if s.console, err = server.Console(admin.New(s.system.Client()), s.tokens.Tokens, s.metrics); err != nil {
+	if s.console, err = s.system.Console(server.Console(s.tokens.Tokens, s.metrics)); err != nil {
 		return nil, err
 	}
 	if s.flags.AdminListen != "" {
@@ -47,7 +46,7 @@ func (s *service) guarded(h http.Handler) http.Handler {
 // checks. The public listener serves the health checks too.
 func (s *service) admin(api http.Handler) http.Handler {
 	mux := http.NewServeMux()
-	for _, pattern := range []string{"/operator/", "/currencies", "/healthz", "/readyz"} {
+	for _, pattern := range []string{"/currencies", "/healthz", "/readyz"} {
 		mux.Handle(pattern, api)
 	}
 	for _, pattern := range []string{"/payments/", "/merchants/"} { // operators refund and read balances here
@@ -55,7 +54,7 @@ func (s *service) admin(api http.Handler) http.Handler {
 	}
 	mux.Handle("/admin/", s.console)
 	mux.Handle("GET /metrics", s.metrics.Handler())
-	mux.Handle("/", withProblemErrors(web.Handler(web.Config{ConsoleOnly: true})))
+	mux.Handle("/", withProblemErrors(http.NotFoundHandler()))
 	return mux
 }
 
@@ -70,26 +69,21 @@ func (s *service) public(api http.Handler) http.Handler {
 		mux.Handle(pattern, api)
 	}
 
-	pages := web.Handler(web.Config{ConsoleOnly: !s.tokens.demo})
-	switch {
-	case s.flags.AdminListen == "":
-		mux.Handle("/operator/", api)
+	if s.flags.AdminListen == "" {
 		mux.Handle("/admin/", s.console)
 		rest.Handle("GET /metrics", s.metrics.Handler())
-	case s.tokens.demo:
-		mux.Handle("/ops", withProblemErrors(http.NotFoundHandler()))
-	default:
-		pages = http.NotFoundHandler()
 	}
 
-	mux.Handle("/", withProblemErrors(either(rest, pages)))
+	pages := http.NotFoundHandler()
 	if s.tokens.demo {
+		pages = web.Handler(web.Config{})
 		s.mountDemo(rest)
 	} else if s.emulators.sharedKey {
 		rest.Handle("/v1/", s.emulators.pspAPI)
 		rest.Handle("/outside/psp/v1/", http.StripPrefix("/outside/psp", s.emulators.pspAPI))
 	}
 
+	mux.Handle("/", withProblemErrors(either(rest, pages)))
 	return mux
 }
 

@@ -257,7 +257,7 @@ func (s *service) listen(setting, address string) (net.Listener, error) {
 // separate listener, because every path on the public one is forwarded to the upstream.
 func (s *service) serveAdmin(p *Proxy) (address string, stop func() error, err error) {
 	ops := admin.New(p.client)
-	console, err := server.Console(ops, s.operators, p.metrics)
+	console, err := ops.Handler(server.Console(s.operators, p.metrics))
 	if err = cmp.Or(err, p.client.AddTask(s.operators.ReloadTask(s.log))); err != nil {
 		return "", nil, err
 	}

@@ -1,0 +1,111 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"html/template"
+	"net/http"
+	"net/url"
+	"regexp"
+
+	"github.com/retryproof/retryproof/internal/control"
+)
+
+// Extension is an application's own page in the console. It shares the console's layout,
+// authorization, protection from forged requests and audit log.
+type Extension struct {
+	// Name is the page's path, such as "invoices": lowercase letters and hyphens. Its data is served
+	// at Name + ".json". It must differ from the names of all other pages.
+	Name string
+
+	// Title is the page's heading and the text of the links to it.
+	Title string
+
+	// Detail marks a page about the request in its id parameter. It is linked from the page of each
+	// operation instead of from the menu.
+	Detail bool
+
+	// Template is the html/template source of the page's content. .Data is the result of Load or Run,
+	// and .Query holds the URL's parameters. {{template "time" $.When TIME}} and {{template "badge"
+	// STATE}} format values, and {{template "link" ID}} links to a request. A form for Run needs
+	// method="post" and {{template "reason"}}.
+	Template string
+
+	// Load returns the data for a GET request. It must change nothing. Its context ends after 30
+	// seconds. Optional.
+	Load func(ctx context.Context, query url.Values) (any, error)
+
+	// Run handles a POST request: a form, or a JSON object of strings. The field "reason" is required
+	// and is not passed on. Before Run is called, the request is stored in the audit log as an
+	// [Action] of kind Name, which is [Unconfirmed] until Run returns. Optional.
+	Run func(ctx context.Context, actor string, input url.Values) (any, error)
+}
+
+var extensionName = regexp.MustCompile(`^[a-z][a-z-]*$`)
+
+// parsePages returns the templates of the console's own pages and of the extensions. They escape
+// every value. To keep stored data from injecting markup, no code in this package may convert a
+// value to template.HTML.
+func parsePages(extensions []Extension) (*template.Template, error) {
+	pages := template.Must(template.ParseFS(files, "console/*.html"))
+	for _, e := range extensions {
+		if !extensionName.MatchString(e.Name) || e.Name == "action" || pages.Lookup(e.Name+".html") != nil {
+			return nil, invalid("admin: Extension.Name %q is invalid or already in use", e.Name)
+		}
+
+		source := `{{template "top" .}}` + e.Template + `{{template "bottom"}}`
+		if _, err := pages.New(e.Name + ".html").Parse(source); err != nil {
+			return nil, invalid("admin: Extension.Template: %v", err)
+		}
+	}
+	return pages, nil
+}
+
+// extension returns the extension with the given name, or the zero value.
+func (h *handler) extension(name string) Extension {
+	for _, e := range h.config.Extensions {
+		if e.Name == name {
+			return e
+		}
+	}
+	return Extension{}
+}
+
+// run handles a POST request to an extension.
+func (h *handler) run(r *http.Request, e Extension, actor string, api bool) (result any, err error) {
+	input, err := readInput(r, api)
+	if err != nil {
+		return nil, invalid("invalid request: %v", err)
+	}
+	reason := input.Get("reason")
+	input.Del("reason")
+
+	row := &control.Action{Kind: e.Name, Target: input.Encode(), Actor: actor, Reason: reason}
+	if len(row.Target) > maxTarget {
+		err = invalid("the request's fields exceed %d bytes", maxTarget)
+	}
+	if err := cmp.Or(err, control.CheckAudit(actor, reason)); err != nil {
+		return nil, err
+	}
+
+	err = h.admin.service.Audit(r.Context(), row, func() (err error) {
+		result, err = e.Run(r.Context(), actor, input)
+		return err
+	})
+	return result, err
+}
+
+func readInput(r *http.Request, api bool) (url.Values, error) {
+	if !api {
+		return readForm(r)
+	}
+
+	var fields map[string]string
+	err := readJSON(r, &fields)
+
+	input := url.Values{}
+	for name, value := range fields { // order: irrelevant to a map
+		input.Set(name, value)
+	}
+	return input, err
+}
