@@ -1,5 +1,5 @@
-// Command bench compares retryproof with hand-written SQL, River, Watermill and DBOS, and writes a
-// table and a chart. Start it with run.sh; README.md describes the workloads.
+// Command bench measures the payment service end to end, compares the library with hand-written SQL,
+// River, Watermill and DBOS, and writes a table and a chart. Start it with run.sh; see README.md.
 package main
 
 import (
@@ -21,12 +21,13 @@ type options struct {
 	postgres, nats, kafka   string
 	binary, only, out, note string
 	rounds, events, backlog int
+	rate                    int
 	duration, latency       time.Duration
 }
 
 func (o options) command() string {
-	return fmt.Sprintf("bench/run.sh -only '%s' -rounds %d -events %d -backlog %d -duration %v -latency %v",
-		o.only, o.rounds, o.events, o.backlog, o.duration, o.latency)
+	return fmt.Sprintf("bench/run.sh -only '%s' -rounds %d -events %d -backlog %d -rate %d -duration %v -latency %v",
+		o.only, o.rounds, o.events, o.backlog, o.rate, o.duration, o.latency)
 }
 
 func (o options) conditions() string {
@@ -58,13 +59,14 @@ func main() {
 		nats:     os.Getenv("RETRYPROOF_TEST_NATS"),
 		kafka:    os.Getenv("RETRYPROOF_TEST_KAFKA"),
 	}
-	flag.StringVar(&o.binary, "retryproof", "retryproof", "path of the retryproof binary")
+	flag.StringVar(&o.binary, "binary", "retryproof-payments", "path of the retryproof-payments binary")
 	flag.StringVar(&o.only, "only", "", "run only the scenarios whose name matches this regular expression")
 	flag.StringVar(&o.out, "out", "results", "path of the report files to update, without the extensions .md, .svg and .json")
 	flag.StringVar(&o.note, "note", "", "description of the machine and its load, to include in the report")
 	flag.IntVar(&o.rounds, "rounds", 3, "number of measurements of each implementation in a scenario")
 	flag.IntVar(&o.events, "events", 4000, "number of events to publish in each throughput measurement")
 	flag.IntVar(&o.backlog, "backlog", 1_000_000, "number of unsent outbox events in the backlog scenario")
+	flag.IntVar(&o.rate, "rate", 0, "payments to send per second (default: as fast as the service responds)")
 	flag.DurationVar(&o.duration, "duration", 4*time.Second, "how long each time-limited measurement runs")
 	flag.DurationVar(&o.latency, "latency", 0, "delay added to each database and broker round trip, such as 1ms")
 	flag.Parse()

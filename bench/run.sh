@@ -7,8 +7,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
-go -C cmd/retryproof-payments build -o "$dir/retryproof" .
+go -C cmd/retryproof-payments build -o "$dir/retryproof-payments" .
 GOWORK=off go -C bench build -o "$dir/bench" .
 
 scripts/services.sh run --only postgres,nats,kafka -- \
-  "$dir/bench" -retryproof "$dir/retryproof" -out bench/results "$@"
+  "$dir/bench" -binary "$dir/retryproof-payments" -out bench/results "$@"

@@ -3,6 +3,7 @@ package main
 import (
 	"slices"
 	"strings"
+	"time"
 )
 
 func scenarios() []scenario {
@@ -30,14 +31,21 @@ func scenarios() []scenario {
 		)
 	}
 
+	busyMerchant := e2e{merchants: 1, pushLatency: 50 * time.Millisecond}
 	return slices.Concat(all, []scenario{
 		{"relays", "Backlog with a 20 ms receiver", []string{eventRate}, []*contender{
 			{name: "8 relays", run: slowReceiver(8)},
 			{name: "1 relay", run: slowReceiver(1)},
 		}},
-		{"serve", "Request to notification", []string{"payments/s", "CPU per payment ÷ CPU per one-row commit"}, []*contender{
-			{name: "1 merchant, 50 ms push", run: serveLoad("1", "50ms")},
-			{name: "1,000 merchants, 0 ms", run: serveLoad("1000", "0s")},
+		{"serve", "Request to notification", e2eUnits[:2], []*contender{
+			{name: "1 merchant, 50 ms push", run: busyMerchant.compare},
+			{name: "1,000 merchants, 0 ms", run: e2e{merchants: 1000}.compare},
+		}},
+		{"e2e-postgresql", "Request to notification on PostgreSQL", e2eUnits, []*contender{
+			{name: "1 merchant, 50 ms push", run: busyMerchant.onPostgres},
+		}},
+		{"e2e-sqlite", "Request to notification on SQLite", e2eUnits, []*contender{
+			{name: "1 merchant, 50 ms push", run: busyMerchant.onSQLite},
 		}},
 		{"idle", "Idle payment service", []string{"database round trips/s", "% of a core"}, []*contender{
 			{name: "retryproof", run: serveIdle},

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"os"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -40,6 +41,9 @@ type trial struct {
 	name string
 	pool *pgxpool.Pool
 
+	// direct is the URL of the database without a delay proxy.
+	direct string
+
 	// polls is set if the benchmarked implementation discovers new events only by polling.
 	polls bool
 
@@ -49,7 +53,7 @@ type trial struct {
 
 func runTrial(ctx context.Context, o options, run workload) ([]float64, error) {
 	debug.FreeOSMemory()
-	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, trialTimeout+4*o.duration)
 	defer cancel()
 
 	t := &trial{options: o, name: "bench_" + strings.ToLower(rand.Text()[:12])}
@@ -79,7 +83,7 @@ func (t *trial) open() error {
 	t.cleanup(func() { _, _ = admin.Exec(context.Background(), "DROP DATABASE "+t.name+" WITH (FORCE)") })
 
 	address.Path = "/" + t.name
-	t.postgres = address.String()
+	t.postgres, t.direct = address.String(), address.String()
 	for _, target := range []*string{&t.postgres, &t.nats, &t.kafka} {
 		if t.latency > 0 && *target != "" {
 			if _, err := t.interpose(target, t.latency); err != nil {
@@ -121,6 +125,13 @@ func (t *trial) repeat(step func() error) {
 }
 
 func (t *trial) cleanup(f func()) { t.cleanups = append(t.cleanups, f) }
+
+// tempDir returns a directory that is removed when the trial ends.
+func (t *trial) tempDir() (string, error) {
+	dir, err := os.MkdirTemp("", t.name)
+	t.cleanup(func() { _ = os.RemoveAll(dir) })
+	return dir, err
+}
 
 func (t *trial) close() {
 	t.fail(nil)

@@ -35,24 +35,36 @@ func requests(setUp func(*trial) (requestFunc, error)) workload {
 		var next atomic.Int64
 		var rate float64
 		for _, d := range []time.Duration{t.duration / 8, t.duration} { // the first pass is a warm-up
-			var group errgroup.Group
-			before, began := next.Load(), time.Now()
-			for range clients {
-				group.Go(func() (err error) {
-					for err == nil && time.Since(began) < d {
-						id := next.Add(1)
-						err = do(strconv.FormatUint(rand.Uint64(), 36), id)
-					}
-					return err
-				})
-			}
-			if err := group.Wait(); err != nil {
+			began := time.Now()
+			calls, err := hammer(clients, d, func() error {
+				return do(strconv.FormatUint(rand.Uint64(), 36), next.Add(1))
+			})
+			if err != nil {
 				return nil, err
 			}
-			rate = float64(next.Load()-before) / time.Since(began).Seconds()
+			rate = float64(calls) / time.Since(began).Seconds()
 		}
 		return []float64{rate}, t.awaitApplied(next.Load())
 	}
+}
+
+// hammer calls f from concurrent clients for duration d, and returns the number of calls.
+func hammer(clients int, d time.Duration, f func() error) (int64, error) {
+	var group errgroup.Group
+	var calls atomic.Int64
+	began := time.Now()
+	for range clients {
+		group.Go(func() (err error) {
+			for err == nil && time.Since(began) < d {
+				calls.Add(1)
+				err = f()
+			}
+			return err
+		})
+	}
+
+	err := group.Wait()
+	return calls.Load(), err
 }
 
 type event struct {

@@ -5,8 +5,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
-
-	"github.com/retryproof/retryproof/clock"
 )
 
 // Scheduler runs one task at a time in virtual time.
@@ -186,23 +184,4 @@ func (s *Scheduler) Close() {
 	for _, p := range s.processes {
 		p.Kill()
 	}
-}
-
-// MeasureSwitches benchmarks the scheduler: it makes n switches between two tasks and returns the
-// number of switches per wall-clock second.
-func MeasureSwitches(n int) float64 {
-	s := NewScheduler(1)
-	p := s.NewProcess("a")
-	for range 2 {
-		s.Go(p, 0, func() {
-			for range n / 2 {
-				s.sleep(time.Microsecond)
-			}
-		})
-	}
-	real := clock.System()
-	began := real.Now()
-	s.Run(time.Hour)
-	s.Close()
-	return float64(s.steps) / max(real.Now().Sub(began).Seconds(), 1e-9)
 }

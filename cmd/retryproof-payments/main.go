@@ -12,7 +12,6 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
-	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/bench"
 	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/explore"
 	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/operator"
 	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/regions"
@@ -22,7 +21,6 @@ import (
 type commands struct {
 	Serve    serve.Command      `cmd:"" help:"Run the payment service. Without flags it starts a demo with an embedded database, queue and provider emulators."`
 	Migrate  migrateCommand     `cmd:"" help:"Create, drop or inspect database tables."`
-	Bench    bench.Command      `cmd:"" help:"Measure throughput and CPU cost on this machine."`
 	Audit    auditCommand       `cmd:"" help:"Check that payments, ledger entries and notifications are consistent."`
 	Explore  explore.Command    `cmd:"" help:"Simulate crashes, lost responses and other random faults, and check that nothing is lost or takes effect twice."`
 	Story    storyCommand       `cmd:"" help:"Simulate scripted failure scenarios, to show which designs prevent duplicates and which do not."`

@@ -82,8 +82,6 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 		{[]string{"explore", "--exhaustive", "--twice"}, "--twice"},
 		{[]string{"explore", "--exhaustive", "--store", "sqlite"}, "--store"},
 		{[]string{"audit", "--store", "oracle://u:hunter2@db/x"}, "sqlite:PATH"},
-		{[]string{"bench", "everything"}, "payments"},
-		{[]string{"bench", "payments", "--clients", "0"}, "must be positive"},
 		{[]string{"migrate", "sideways", "--store", "sqlite:x"}, "up"},
 		{[]string{"migrate", "sql", "--store", "dynamodb://eu-central-1/payments"}, "migrate sql"},
 		{[]string{"migrate", "up", "--store", "memory"}, "migrate up"},
@@ -135,7 +133,7 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 
 func TestHelp_ExitsZero(t *testing.T) {
 	t.Parallel()
-	for _, args := range [][]string{{"--help"}, {"serve", "--help"}, {"bench", "--help"}} {
+	for _, args := range [][]string{{"--help"}, {"serve", "--help"}} {
 		code, stdout, stderr := runHere(t, args...)
 		if code != cli.ExitOK || !strings.Contains(stdout, "Usage:") || stderr != "" {
 			t.Errorf("%v: got %d, %q, %q, want the help and 0", args, code, stdout, stderr)
@@ -178,50 +176,6 @@ func TestVersion_PrintsBuildInfo(t *testing.T) {
 		if code != cli.ExitOK || stderr != "" || !strings.HasPrefix(stdout, "retryproof-payments ") ||
 			!strings.Contains(stdout, runtime.Version()) {
 			t.Errorf("%s: got %d, %q, %q", arg, code, stdout, stderr)
-		}
-	}
-}
-
-func TestBench_RunsEveryBenchmark(t *testing.T) {
-	t.Parallel()
-	for _, what := range []string{
-		"payments", "once", "operations", "duplicates", "replays", "relay", "inbox", "dedup",
-		"workers",
-	} {
-		for _, store := range []string{"memory", ""} {
-			t.Run(what+"/"+store, func(t *testing.T) {
-				t.Parallel()
-				args, beside := []string{
-					"bench", what, "--clients", "4", "--duration", "100ms",
-				}, "one-row commits: "
-				if store != "" {
-					args, beside = append(args, "--store", store), "no commit baseline"
-				}
-
-				code, stdout, stderr := runHere(t, args...)
-				if code != cli.ExitOK || !strings.HasPrefix(stdout, what+" on ") ||
-					!strings.Contains(stdout, beside) {
-					t.Errorf("got %d, %q, %q", code, stdout, stderr)
-				}
-			})
-		}
-	}
-
-	code, stdout, stderr := runHere(t, "bench", "operations", "--store", "memory",
-		"--duration", "50ms", "--format", "json")
-	if code != cli.ExitOK || !strings.Contains(stdout, `"raw_commits_per_second":`) {
-		t.Errorf("json: got %d, %q, %q", code, stdout, stderr)
-	}
-}
-
-// A run may be shorter than one tick of the CPU clock.
-func TestBench_MinimalDurationHasResult(t *testing.T) {
-	t.Parallel()
-	for _, what := range []string{"dedup", "sim"} {
-		code, stdout, stderr := runHere(t, "bench", what, "--clients", "1", "--duration",
-			"1ns", "--format", "json")
-		if code != cli.ExitOK || !strings.Contains(stdout, `"per_second":`) {
-			t.Errorf("%s: got %d, %q, %q", what, code, stdout, stderr)
 		}
 	}
 }

@@ -151,7 +151,7 @@ func (c *Command) explore(ctx context.Context, out cli.Output, mutants []sim.Mut
 	all, running := errgroup.WithContext(ctx)
 	for range workers {
 		all.Go(func() error {
-			w, err := OpenWorlds(ctx, c.Store)
+			w, err := openWorlds(ctx, c.Store)
 			if err != nil {
 				return err
 			}
@@ -187,7 +187,7 @@ func (c *Command) explore(ctx context.Context, out cli.Output, mutants []sim.Mut
 
 // runSeed runs the simulation for one random seed. With --twice, it runs it again and returns an
 // error if the two event traces differ.
-func (c *Command) runSeed(ctx context.Context, w Worlds, seed uint64, mutants []sim.Mutant) (sim.Result, error) {
+func (c *Command) runSeed(ctx context.Context, w worlds, seed uint64, mutants []sim.Mutant) (sim.Result, error) {
 	r, err := w.runPlan(ctx, c.plan(seed, mutants))
 	if err != nil || !c.Twice {
 		return r, err

@@ -15,8 +15,8 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// Worlds runs simulations in sequence, each on an empty database.
-type Worlds struct {
+// worlds runs simulations in sequence, each on an empty database.
+type worlds struct {
 	// db is emptied after each simulation and reused, because opening a database takes as long as a
 	// small simulation. It is nil for the in-memory store.
 	db interface {
@@ -25,9 +25,9 @@ type Worlds struct {
 	}
 }
 
-// OpenWorlds opens the database at url (--store) for running simulations. A simulation must not
+// openWorlds opens the database at url (--store) for running simulations. A simulation must not
 // block, so the driver is configured to return a conflict error instead of waiting for a lock.
-func OpenWorlds(ctx context.Context, url string) (w Worlds, err error) {
+func openWorlds(ctx context.Context, url string) (w worlds, err error) {
 	switch {
 	case url == "memory":
 		return w, nil
@@ -69,13 +69,13 @@ func OpenWorlds(ctx context.Context, url string) (w Worlds, err error) {
 
 // Run runs the simulation for one random seed, with the safeguards in mutants disabled, and empties
 // the database afterwards.
-func (w Worlds) Run(ctx context.Context, seed uint64, mutants []sim.Mutant) (sim.Result, error) {
+func (w worlds) Run(ctx context.Context, seed uint64, mutants []sim.Mutant) (sim.Result, error) {
 	p := sim.PlanOf(seed)
 	p.Mutants = mutants
 	return w.runPlan(ctx, p)
 }
 
-func (w Worlds) runPlan(ctx context.Context, p sim.Plan) (sim.Result, error) {
+func (w worlds) runPlan(ctx context.Context, p sim.Plan) (sim.Result, error) {
 	if w.db == nil {
 		return sim.Run(p)
 	}
@@ -85,7 +85,7 @@ func (w Worlds) runPlan(ctx context.Context, p sim.Plan) (sim.Result, error) {
 }
 
 // Close closes the database that the simulations run on, if there is one.
-func (w Worlds) Close() {
+func (w worlds) Close() {
 	if w.db != nil {
 		_ = w.db.Close() // the database is empty, so nothing can be lost
 	}

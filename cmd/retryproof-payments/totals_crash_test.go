@@ -1,6 +1,8 @@
-package bench
+package main
 
 import (
+	"context"
+	"strconv"
 	"testing"
 	"time"
 
@@ -8,7 +10,9 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/open"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/ledger"
 )
 
 func TestTotals_CorrectAfterCrashes(t *testing.T) {
@@ -41,8 +45,8 @@ func countWithRestarts(t *testing.T, url string, events, steps int) {
 	}
 	defer func() { _ = opened.Close() }()
 
+	program := payments.TotalsProgram(func(string) *time.Location { return time.UTC })
 	count := func() (n int) {
-		program := payments.TotalsProgram(func(string) *time.Location { return time.UTC })
 		err := program.Tables.Each(t.Context(), opened.DB, "test", nil, nil, func(r payments.Total) bool {
 			n += int(r.Count)
 			return r.Total == 3000*r.Count
@@ -61,7 +65,14 @@ func countWithRestarts(t *testing.T, url string, events, steps int) {
 	}
 
 	for restart := 0; restart < 100 && count() != events; restart++ {
-		job, err := totalsJob(opened.DB, source, "test", 2*time.Hour, 100*time.Millisecond)
+		job, err := stream.New(opened.DB, source, program, stream.Config{
+			Job:             "test",
+			Horizon:         2 * time.Hour,
+			SingleProcess:   true,
+			Batch:           4000,
+			CheckpointEvery: 100 * time.Millisecond,
+			Lease:           200 * time.Millisecond,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -77,3 +88,40 @@ func countWithRestarts(t *testing.T, url string, events, steps int) {
 		t.Errorf("got %d events in the totals, want %d", got, events)
 	}
 }
+
+// syntheticSource generates payment events, up to limit.
+type syntheticSource struct {
+	n, limit, merchants int
+	start               time.Time
+	// interval is the time between the timestamps of consecutive generated events.
+	interval time.Duration
+}
+
+func (f *syntheticSource) Seek(_ context.Context, at stream.Position) error {
+	f.n, _ = strconv.Atoi(string(at))
+	return nil
+}
+
+func (f *syntheticSource) Read(_ context.Context, limit int) ([]stream.Event[payments.Movement], stream.Position, error) {
+	limit = max(0, min(limit, f.limit-f.n))
+
+	out := make([]stream.Event[payments.Movement], limit)
+	for i := range out {
+		at := f.start.Add(time.Duration(f.n) * f.interval)
+		ref := "pay_" + strconv.Itoa(f.n) + ":SUCCEEDED"
+		account := payments.MerchantAccount(strconv.Itoa(f.n % f.merchants))
+		out[i] = stream.Event[payments.Movement]{
+			ID: ref,
+			At: at,
+			Data: payments.Movement{
+				Posting: ledger.Posting{Account: account, Currency: "USD", Amount: 3000, Ref: ref},
+				At:      at,
+			},
+		}
+		f.n++
+	}
+
+	return out, stream.Position(strconv.Itoa(f.n)), nil
+}
+
+func (*syntheticSource) Confirm(context.Context, stream.Position) error { return nil }

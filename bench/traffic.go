@@ -1,4 +1,4 @@
-package bench
+package main
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest" //nolint:depguard // the benchmark plays the provider and the client
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,18 +21,19 @@ import (
 )
 
 const (
-	e2eBuyers = 1000
+	e2eBuyers  = 1000
+	e2eClients = 64
 
-	// e2ePatience is how long the e2e benchmark retries a request, and how long it waits for the
-	// next outstanding notification, before it fails.
+	// e2ePatience limits the retries of a request, and the wait for the next notification.
 	e2ePatience = 2 * time.Minute
 )
 
-// traffic generates the load of the e2e benchmark, and stubs the card processor and push provider.
-// Unlike the emulators, the stubs write nothing to disk, which leaves the CPU and the disk to the
-// service being measured.
+// traffic generates the load of the end-to-end benchmark, and stubs the card processor and push
+// provider. Unlike the emulators, the stubs write nothing to disk, which leaves the CPU and the disk
+// to the service being measured.
 type traffic struct {
-	e2eFlags
+	e2e
+	rate      int // payments per second, or 0 for as fast as the service responds
 	service   string
 	secret    string
 	providers *httptest.Server
@@ -46,9 +47,10 @@ type traffic struct {
 	unexpected int
 }
 
-func newTraffic(flags e2eFlags) *traffic {
+func newTraffic(e e2e, rate int) *traffic {
 	t := &traffic{
-		e2eFlags: flags,
+		e2e:      e,
+		rate:     rate,
 		secret:   "whsec_" + rand.Text(),
 		client:   &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1024}},
 		webhooks: make(chan string, 1<<16),
@@ -80,8 +82,8 @@ func (t *traffic) run(ctx context.Context, clients int, d time.Duration) ([]time
 		buyers.Go(func() error {
 			for {
 				i, due := int(next.Add(1)-1), time.Now()
-				if t.Rate > 0 { // time from when the payment was due, so that stalls count as latency
-					due = began.Add(time.Duration(i) * time.Second / time.Duration(t.Rate))
+				if t.rate > 0 { // time from when the payment was due, so that stalls count as latency
+					due = began.Add(time.Duration(i) * time.Second / time.Duration(t.rate))
 				}
 				if i > 0 && due.Sub(began) >= d {
 					return nil
@@ -140,7 +142,7 @@ func (t *traffic) pay(ctx context.Context, i int, due time.Time) error {
 	t.mu.Unlock()
 
 	body := fmt.Sprintf(`{"order_id":%q,"amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m%d"}`,
-		order, i%t.Merchants)
+		order, i%t.merchants)
 	header := http.Header{"Authorization": {"Bearer " + t.token(i)}, "Idempotency-Key": {order}}
 	if err := t.post(ctx, "/payments", header, body); err != nil {
 		return err
@@ -246,6 +248,6 @@ func (t *traffic) push(w http.ResponseWriter, r *http.Request) {
 	}
 	t.mu.Unlock()
 
-	_ = sleep(r.Context(), t.PushLatency)
+	_ = sleep(r.Context(), t.pushLatency)
 	w.WriteHeader(http.StatusNoContent)
 }

@@ -1,0 +1,181 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/retryproof/retryproof/store/sqlite"
+)
+
+// e2e measures the payment service as a black box, from HTTP request to notification.
+type e2e struct {
+	merchants   int
+	pushLatency time.Duration
+}
+
+var e2eUnits = []string{
+	"payments/s",
+	"CPU per payment ÷ CPU per one-row commit",
+	"ms of CPU per payment",
+	"ms until notified, p50",
+	"ms until notified, p99",
+	"responses with 429 or 503",
+}
+
+// e2eStore is a database for the end-to-end benchmark.
+type e2eStore struct {
+	url       string
+	servers   []int         // processes whose CPU time counts besides the service's
+	commitCPU time.Duration // the baseline: the cost of a transaction that inserts one row
+}
+
+// compare runs for twice -duration, because a short round is mostly warm-up.
+func (e e2e) compare(t *trial) ([]float64, error) {
+	t.duration *= 2
+	return e.onPostgres(t)
+}
+
+func (e e2e) onPostgres(t *trial) ([]float64, error) {
+	postmaster, err := t.postmaster()
+	if err != nil {
+		return nil, err
+	}
+	config, err := pgxpool.ParseConfig(t.direct) // the delay proxy's CPU time would count
+	if err != nil {
+		return nil, err
+	}
+	config.MaxConns = e2eClients
+	pool, err := pgxpool.NewWithConfig(t.ctx, config)
+	if err != nil {
+		return nil, err
+	}
+
+	store := e2eStore{url: t.postgres, servers: []int{postmaster}}
+	err = store.measureCommit(t, "bigint GENERATED ALWAYS AS IDENTITY", func(sql string, args ...any) error {
+		_, err := pool.Exec(t.ctx, sql, args...)
+		return err
+	})
+	pool.Close()
+	if err != nil {
+		return nil, err
+	}
+	return e.run(t, store)
+}
+
+func (e e2e) onSQLite(t *trial) ([]float64, error) {
+	dir, err := t.tempDir()
+	if err != nil {
+		return nil, err
+	}
+	db, err := sql.Open("sqlite", sqlite.Config{Path: filepath.Join(dir, "baseline.db")}.DSN())
+	if err != nil {
+		return nil, err
+	}
+	db.SetMaxOpenConns(1) // SQLite has one writer, so more would only sleep on the lock
+
+	store := e2eStore{url: "sqlite:" + filepath.Join(dir, "payments.db")}
+	err = store.measureCommit(t, "INTEGER", func(sql string, args ...any) error {
+		_, err := db.ExecContext(t.ctx, sql, args...)
+		return err
+	})
+	if err := errors.Join(err, db.Close()); err != nil {
+		return nil, err
+	}
+	return e.run(t, store)
+}
+
+// measureCommit sets s.commitCPU.
+func (s *e2eStore) measureCommit(t *trial, idType string, exec func(sql string, args ...any) error) error {
+	if err := exec("CREATE TABLE baseline (id " + idType + " PRIMARY KEY, v text NOT NULL)"); err != nil {
+		return err
+	}
+
+	processes := append([]int{os.Getpid()}, s.servers...)
+	for _, d := range []time.Duration{time.Second, 3 * time.Second} { // the first pass is a warm-up
+		before := cpuTime(processes...)
+		commits, err := hammer(e2eClients, d, func() error { return exec("INSERT INTO baseline (v) VALUES ($1)", "x") })
+		if err != nil {
+			return err
+		}
+		s.commitCPU = (cpuTime(processes...) - before) / time.Duration(commits)
+	}
+	return nil
+}
+
+// run sends payments for -duration and returns the metrics of e2eUnits. The measured time includes
+// the wait for the last notifications.
+func (e e2e) run(t *trial, store e2eStore) ([]float64, error) {
+	load := newTraffic(e, t.rate)
+	t.cleanup(load.providers.Close)
+	s, err := load.startService(t, store.url)
+	if err != nil {
+		return nil, err
+	}
+
+	load.service = s.url
+	if _, err := load.run(t.ctx, 1, 0); err != nil { // one payment as a warm-up
+		return nil, err
+	}
+
+	t.running.Go(func() { load.logProgress(t.ctx, t.duration, s.pid) })
+	processes := append([]int{s.pid}, store.servers...)
+	used, began := cpuTime(processes...), time.Now()
+	latencies, err := load.run(t.ctx, e2eClients, t.duration)
+	elapsed, used := time.Since(began), cpuTime(processes...)-used
+	if err != nil {
+		return nil, err
+	}
+
+	slices.Sort(latencies)
+	n := len(latencies)
+	paymentCPU := used.Seconds() / float64(n)
+	return []float64{
+		float64(n) / elapsed.Seconds(),
+		paymentCPU / store.commitCPU.Seconds(),
+		1000 * paymentCPU,
+		1000 * latencies[n/2].Seconds(),
+		1000 * latencies[n*99/100].Seconds(),
+		float64(load.rejected.Load()),
+	}, nil
+}
+
+// startService starts a payment service that calls the stubs. It uses its embedded NATS server, so
+// that the CPU time includes the broker. With -latency it uses the external one, behind the proxy.
+func (t *traffic) startService(in *trial, store string) (service, error) {
+	dir, err := in.tempDir()
+	if err != nil {
+		return service{}, err
+	}
+	buyers := map[string]string{}
+	for i := range e2eBuyers {
+		buyers[t.token(i)] = fmt.Sprint("u", i)
+	}
+	data, _ := json.Marshal(buyers) // strings always encode
+	tokens := filepath.Join(dir, "tokens.json")
+	if err := os.WriteFile(tokens, data, 0o600); err != nil {
+		return service{}, err
+	}
+
+	env := []string{"STRIPE_API_KEY=sk_test_bench", "STRIPE_WEBHOOK_SECRET=" + t.secret}
+	if in.latency > 0 {
+		env = append(env, "RETRYPROOF_QUEUE="+in.nats)
+	}
+	return in.startService(env, "--store", store, "--tokens", tokens, "--psp", t.providers.URL, "--push", t.providers.URL)
+}
+
+// logProgress shows after each quarter of a run whether the backlog or the memory keeps growing.
+func (t *traffic) logProgress(ctx context.Context, duration time.Duration, pid int) {
+	for quarter := 1; quarter <= 4 && sleep(ctx, duration/4) == nil; quarter++ {
+		fmt.Fprintf(os.Stderr, "  %d/4: %d payments await their notification, and serve uses %d MB\n",
+			quarter, t.backlog(), residentMB(pid))
+	}
+}
