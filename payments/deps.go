@@ -89,7 +89,7 @@ type Deps struct {
 	Regions *region.Config
 	// Queue carries events from the outbox to the workers. Required.
 	Queue queue.Queue
-	// PSP is the card processor. Required.
+	// PSP is the card processor. Required. Check its account with [BindAccount] first.
 	PSP PSP
 	// Push sends notifications to authenticated buyers. If it also implements [Devices], buyers can
 	// register their devices' push addresses through the API. Optional.

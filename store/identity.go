@@ -42,12 +42,18 @@ func LoadID(ctx context.Context, db DB, instance *Instance, r rand.Source) error
 	return err
 }
 
+// Identity returns the value that [Identify] stored under name, or "" if there is none.
+func Identity(ctx context.Context, db DB, name string) (string, error) {
+	known, err := identities.Find(ctx, db, S(name))
+	return known.text(), err
+}
+
 // Identify stores value under name permanently, unless the name already has a value. It returns
 // the stored value, so the first caller wins.
 func Identify(ctx context.Context, db DB, name, value string) (string, error) {
 	// Read first, because the database may be read-only.
-	if known, err := identities.Find(ctx, db, S(name)); err != nil || known != nil {
-		return known.text(), err
+	if known, err := Identity(ctx, db, name); err != nil || known != "" {
+		return known, err
 	}
 
 	return UpdateResult(ctx, db, time.Time{}, func(tx *Tx) (string, error) {

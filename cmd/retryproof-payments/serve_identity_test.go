@@ -71,3 +71,30 @@ func TestServe_MemoryStoreRequiresMemoryQueue(t *testing.T) {
 		"--queue", "nats://127.0.0.1:1")
 	wantStartError(t, "--store memory too", "--data", t.TempDir(), "--queue", "memory")
 }
+
+func TestServe_IsBoundToItsProcessorAccountAndMode(t *testing.T) {
+	t.Setenv("STRIPE_API_KEY", "sk_test_first")
+	t.Setenv("STRIPE_WEBHOOK_SECRET", "whsec_1")
+	processor := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
+	other := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
+
+	data := t.TempDir()
+	s := startServe(t, data, "--psp", processor.url)
+	if got := s.pay("key-1", 3000); got.status != http.StatusCreated {
+		t.Fatalf("got %+v, want 201", got)
+	}
+	s.stop()
+
+	wantStartError(t, "the database belongs to acct_", "--data", data, "--psp", other.url)
+	wantStartError(t, "the database belongs to acct_", "--data", data, "--psp", "emulator")
+
+	processor.stop()
+	startServe(t, data, "--psp", processor.url).stop() // an outage does not block a restart
+
+	t.Setenv("STRIPE_API_KEY", "sk_live_second")
+	merchants := filepath.Join(t.TempDir(), "merchants.json")
+	if err := os.WriteFile(merchants, []byte(`{"0123456789abcdef":"m1"}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	wantStartError(t, "(live mode)", "--data", data, "--merchants", merchants, "--psp", "https://127.0.0.1:1")
+}

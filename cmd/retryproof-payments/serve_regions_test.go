@@ -131,7 +131,7 @@ func TestRegions_OtherProcessorAccountFailsStart(t *testing.T) {
 	}
 
 	args := append([]string{"serve", "--data", t.TempDir(), "--psp", otherAccount.url}, i.flags("R2", i.path)...)
-	i.want(cli.ExitMisuse, "the same processor account", args...)
+	i.want(cli.ExitMisuse, "the database belongs to acct_", args...)
 
 	r2 := startServe(t, t.TempDir(), append(i.flags("R2", i.path), "--psp", i.r1.url)...)
 	if got := r2.pay("tap", 3000); !got.replayed {

@@ -10,6 +10,16 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
+// Account identifies the PSP account that a client's credentials belong to.
+type Account struct {
+	// ID is the PSP's ID of the account, such as "acct_1", or empty if the PSP does not disclose it.
+	ID string
+	// Mode is "live" if charges move real money, and otherwise "test".
+	Mode string
+	// Credential is a hash of the API key and the PSP's address. Optional.
+	Credential string
+}
+
 // State is the status of a charge or refund at the PSP.
 type State string
 

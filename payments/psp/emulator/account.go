@@ -3,6 +3,7 @@ package emulator
 import (
 	"context"
 	"errors"
+	"time"
 )
 
 // accountRecord stores the emulator's account ID.
@@ -17,6 +18,10 @@ func (c *Core) Account() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.account
+}
+
+func readAccount(c *Core, _ *call, _ time.Time) ([]byte, *failure) {
+	return encode(map[string]string{"id": "acct_emulator_" + c.account, "object": "account"}), nil
 }
 
 // OpenAccount permanently sets the account ID, which the caller must make unique. It returns an

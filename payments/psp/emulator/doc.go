@@ -1,7 +1,7 @@
 // Package emulator implements a fake card processor for tests and demos. It serves the subset of
 // Stripe's HTTP API that card payments need, and works with an unmodified Stripe client: creating,
 // confirming, canceling, retrieving, listing and searching PaymentIntents, refunds, listing
-// disputes, and signed webhooks.
+// disputes, retrieving the account, and signed webhooks.
 // It follows Stripe's documentation and has not been compared with the live API.
 //
 // # Guarantees

@@ -76,41 +76,43 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	form, fail := readForm(w, r)
-	if fail != nil {
-		writeJSON(w, fail.status, fail.body())
-		return
-	}
-
-	key := r.Header.Get("Idempotency-Key")
 	// A real processor finishes the request even if the client disconnects.
-	ctx := context.WithoutCancel(r.Context())
-	resp, err := h.core.Do(ctx, Request{Method: r.Method, Path: r.URL.EscapedPath(), Key: key, Form: form})
+	resp, err := h.core.serveAPI(context.WithoutCancel(r.Context()), r, w.Header())
 	if err != nil {
 		panic(http.ErrAbortHandler)
 	}
-	writeResponse(w, r, key, resp)
+	writeJSON(w, resp.Status, resp.Body)
 }
 
-func writeResponse(w http.ResponseWriter, r *http.Request, key string, resp Response) {
-	w.Header().Set("Request-Id", resp.ID)
+// serveAPI passes an HTTP request to [Core.Do], and sets the response's headers in header.
+func (c *Core) serveAPI(ctx context.Context, r *http.Request, header http.Header) (Response, error) {
+	form, fail := readForm(r)
+	if fail != nil {
+		return Response{Status: fail.status, Body: fail.body()}, nil
+	}
+
+	// In process, no server has canonicalized the header's name.
+	key := cmp.Or(r.Header.Get("Idempotency-Key"), strings.Join(r.Header["idempotency-key"], ",")) //nolint:staticcheck // see above
+	resp, err := c.Do(ctx, Request{Method: r.Method, Path: r.URL.EscapedPath(), Key: key, Form: form})
+
+	header.Set("Request-Id", resp.ID)
 	if v := r.Header.Get("Stripe-Version"); v != "" {
-		w.Header().Set("Stripe-Version", v)
+		header.Set("Stripe-Version", v)
 	}
 	if key != "" && r.Method == http.MethodPost {
-		w.Header().Set("Idempotency-Key", key)
+		header.Set("Idempotency-Key", key)
 	}
 
 	switch {
 	case resp.Replayed:
-		w.Header().Set("Idempotent-Replayed", "true")
-		w.Header().Set("Stripe-Should-Retry", "false")
+		header.Set("Idempotent-Replayed", "true")
+		header.Set("Stripe-Should-Retry", "false")
 	case resp.Status == http.StatusConflict:
-		w.Header().Set("Stripe-Should-Retry", "true")
+		header.Set("Stripe-Should-Retry", "true")
 	case resp.Status == http.StatusTooManyRequests:
-		w.Header().Set("Retry-After", "1")
+		header.Set("Retry-After", "1")
 	}
-	writeJSON(w, resp.Status, resp.Body)
+	return resp, err
 }
 
 // authorized checks the API key. Comparing digests avoids leaking its length through timing.
@@ -128,7 +130,7 @@ func (h *Handler) authorized(r *http.Request) bool {
 }
 
 // readForm parses parameters from the body of a POST, or from the query string otherwise.
-func readForm(w http.ResponseWriter, r *http.Request) (url.Values, *failure) {
+func readForm(r *http.Request) (url.Values, *failure) {
 	if r.Method != http.MethodPost {
 		form, err := url.ParseQuery(r.URL.RawQuery)
 		if err != nil {
@@ -140,7 +142,7 @@ func readForm(w http.ResponseWriter, r *http.Request) (url.Values, *failure) {
 		return nil, invalid("", "", "Send the parameters of a POST in its body.")
 	}
 
-	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
+	b, err := io.ReadAll(http.MaxBytesReader(nil, cmp.Or[io.ReadCloser](r.Body, http.NoBody), maxBody))
 	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
 		return nil, &failure{413, errorJSON{Type: "invalid_request_error", Message: "The body is larger than 1 MiB."}}
 	}

@@ -73,6 +73,11 @@ var routes = []struct {
 		parse:     parseCancel,
 		execute:   executeCancel,
 	}},
+	{http.MethodGet, "account", route{
+		operation: OperationRetrieve,
+		parse:     parseOnly(nil),
+		read:      readAccount,
+	}},
 	{http.MethodGet, "disputes", route{
 		operation: OperationRetrieve,
 		parse:     parseOnly(listParams),

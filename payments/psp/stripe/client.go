@@ -101,6 +101,9 @@ func (c Config) LogValue() slog.Value { return slog.StringValue(c.String()) }
 // Client charges cards. It is safe for concurrent use and keeps no state.
 type Client struct {
 	api       *stripesdk.Client
+	http      *http.Client
+	host      string
+	key       string
 	secret    string
 	account   string
 	live      bool
@@ -129,15 +132,19 @@ func New(cfg Config) (*Client, error) {
 	// Give stripe-go only the host and add the prefix in the transport: stripe-go rechecks the
 	// request path when it handles the response and fails unless the path starts with /v1.
 	host := &url.URL{Scheme: base.Scheme, Host: base.Host}
+	httpClient := noRetryClient(cfg.HTTPClient, prefixOf(base))
 	backends := stripesdk.NewBackendsWithConfig(&stripesdk.BackendConfig{
 		EnableTelemetry:   new(false),
-		HTTPClient:        noRetryClient(cfg.HTTPClient, prefixOf(base)),
+		HTTPClient:        httpClient,
 		LeveledLogger:     &stripesdk.LeveledLogger{Level: stripesdk.LevelNull},
 		MaxNetworkRetries: stripesdk.Int64(0),
 		URL:               new(host.String()),
 	})
 	return &Client{
 		api:       stripesdk.NewClient(cfg.APIKey, stripesdk.WithBackends(backends)),
+		http:      httpClient,
+		host:      host.String(),
+		key:       cfg.APIKey,
 		secret:    cfg.WebhookSecret,
 		tolerance: cfg.Tolerance,
 		account:   cfg.Account,

@@ -33,6 +33,7 @@ func TestStripeMock_AcceptsEveryCall(t *testing.T) {
 	refund := psp.RefundRequest{Key: "k", Reference: "ref_1", Payment: "pay_7", ChargeID: "pi_1", Amount: 1, Currency: "USD"}
 
 	for name, err := range map[string]error{
+		"Account":            errOf(c.Account(ctx)),
 		"Charge":             errOf(c.Charge(ctx, full)),
 		"Charge unconfirmed": errOf(c.Charge(ctx, unconfirmed)),
 		"Retrieve":           errOf(c.Retrieve(ctx, "pi_1")),

@@ -43,10 +43,6 @@ type Node struct {
 	directory region.Directory
 	transport http.RoundTripper
 
-	// checkAccount returns an error if this process uses a different card processor account than
-	// the one that made the installation's recent charges.
-	checkAccount func(context.Context) error
-
 	members       atomic.Pointer[[]region.Member]
 	heartbeat     atomic.Pointer[heartbeat]
 	serving       atomic.Bool
@@ -63,7 +59,7 @@ type heartbeat struct{ value, at time.Time }
 // on restarts). It writes nothing, so it can run at startup before the schema migrations.
 func Admit(ctx context.Context, url string, c Config) error {
 	return withDirectory(ctx, url, func(d region.Directory) error {
-		n, err := NewNode(ctx, d.DB, c, func(context.Context) error { return nil })
+		n, err := NewNode(ctx, d.DB, c)
 		if err != nil {
 			return err
 		}
@@ -90,14 +86,12 @@ func RequireNone(ctx context.Context, db store.DB) error {
 }
 
 // NewNode returns the Node for this server process, or an error if the Region (deployment) c.Name
-// is not registered in db. checkAccount must return an error only on evidence that this process
-// uses a different card processor account than the other servers that share db.
-func NewNode(ctx context.Context, db store.DB, c Config, checkAccount func(context.Context) error) (*Node, error) {
+// is not registered in db.
+func NewNode(ctx context.Context, db store.DB, c Config) (*Node, error) {
 	n := &Node{
-		config:       c,
-		directory:    region.Directory{DB: db},
-		transport:    NewTransport(),
-		checkAccount: checkAccount,
+		config:    c,
+		directory: region.Directory{DB: db},
+		transport: NewTransport(),
 	}
 
 	members, err := n.reload(ctx)
@@ -125,7 +119,7 @@ func (n *Node) reload(ctx context.Context) ([]region.Member, error) {
 func (n *Node) Address(name string) string { return find(*n.members.Load(), name).URL }
 
 // Disagreements returns the number of configuration mismatches found by the latest periodic check:
-// other Regions with a different database or settings, or a wrong card processor account.
+// other Regions with a different database or settings.
 func (n *Node) Disagreements() int64 { return n.disagreements.Load() }
 
 // ServeHTTP responds with the name, installation (database) ID, settings and latest heartbeat of
@@ -205,7 +199,7 @@ func (n *Node) recheck(ctx context.Context) (int, error) {
 }
 
 // disagreement is a configuration mismatch: another Region (deployment) has a different database or
-// settings, or this server uses the wrong card processor account.
+// settings.
 type disagreement struct {
 	error
 	// foreign is true if the server at a Region's listed URL turned out to be a different Region,
@@ -214,7 +208,7 @@ type disagreement struct {
 }
 
 // check compares this server's database and settings with those of every Region (deployment) that
-// responds, checks that it uses the right card processor account, and returns the mismatches. A
+// responds, and returns the mismatches. A
 // Region that is down is skipped; it makes the same comparison when it starts.
 func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 	before := *n.members.Load()
@@ -232,9 +226,6 @@ func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 				n.config.Logger.Debug("cannot fetch a Region's settings; skipping the configuration check against it", "region", m.Name, "error", err)
 			}
 		})
-	}
-	if err := n.checkAccount(ctx); err != nil {
-		found = append(found, disagreement{error: err})
 	}
 	fetches.Wait()
 

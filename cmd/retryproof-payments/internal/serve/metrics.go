@@ -29,7 +29,7 @@ var metricHelp = map[string]string{
 	"retryproof_reconciliation_age_seconds":      "Time since the start of the oldest day not yet reconciled with the provider's records. It normally peaks at 25 hours.",
 	"retryproof_consumer_lag_seconds":            "Longest time that a message received in the last 30 seconds waited in the queue.",
 	"retryproof_overload_checks_total":           "Backlog checks (about one per second) that found the service overloaded and rejecting new payments.",
-	"retryproof_region_disagreements":            "Configuration mismatches at the latest check: other Regions with a different database or settings, or a wrong card processor account.",
+	"retryproof_region_disagreements":            "Configuration mismatches at the latest check: other Regions with a different database or settings.",
 	"retryproof_duplicate_orders_total":          "Orders paid twice with different idempotency keys. Each needs operator review.",
 	"retryproof_payments_total":                  "Steps in processing payments, by result, such as first attempt, replayed response, takeover of an expired attempt or unknown outcome.",
 	"retryproof_inbox_messages_total":            "Queue messages handled by consumers, by result, such as applied, duplicate or failed.",

@@ -9,18 +9,19 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/payments"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/psp/stripe"
-	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
 // openProcessor connects to the payment provider: the Stripe-compatible API at the URL in --psp or,
-// without a URL, a built-in emulator that it starts.
+// without a URL, a built-in emulator that it starts. It rejects another account than the database's.
 func (s *service) openProcessor(ctx context.Context) error {
 	config := stripe.Config{
 		BaseURL:       s.flags.PSP,
@@ -46,7 +47,10 @@ func (s *service) openProcessor(ctx context.Context) error {
 	}
 
 	s.deps.PSP, s.deps.Lister = client, client
-	return nil
+	if s.emulators.core != nil {
+		return s.awaitEmulators(ctx)
+	}
+	return s.bindAccount(ctx, client)
 }
 
 // emulateProcessor starts the payment emulator and points the Stripe client at it.
@@ -76,7 +80,7 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 		if err != nil {
 			return nil, fmt.Errorf("load the payment emulator's state from psp.db: %w", err)
 		}
-		return core, checkEmulatorAccount(ctx, s.store.DB, core, s.flags.Data)
+		return core, s.bindEmulator(ctx, core)
 	})
 
 	s.closers = append(s.closers, journal.Close, o.core.stop)
@@ -129,27 +133,31 @@ func (s *service) deliverWebhooks(ctx context.Context) error {
 	return nil
 }
 
-// checkEmulatorAccount returns an error if the payments in db were charged by a different instance
-// of the emulated payment provider. An emulator that lost its state file (psp.db) has no
-// idempotency keys, so retried charges would run again. The check compares a random account ID,
-// which is stored in psp.db so that it is lost along with the keys.
-func checkEmulatorAccount(ctx context.Context, db store.DB, core *pspemulator.Core, dir string) error {
+// bindEmulator binds the database to the built-in emulator. Its random account ID is stored in
+// psp.db, so it is lost along with the idempotency keys that keep retries from being charged again.
+func (s *service) bindEmulator(ctx context.Context, core *pspemulator.Core) error {
 	if core.Account() == "" {
 		if err := core.OpenAccount(ctx, entropy.Token(entropy.System())); err != nil {
 			return fmt.Errorf("save the payment emulator's account ID in psp.db: %w", err)
 		}
 	}
 
-	known, err := store.Identify(ctx, db, "card processor", core.Account())
+	// The service's own client cannot reach the emulator until this check has passed.
+	client, err := stripe.New(stripe.Config{APIKey: pspemulator.DefaultAPIKey, HTTPClient: &http.Client{Transport: core}})
+	if err == nil {
+		err = s.bindAccount(ctx, client)
+	}
 	if err != nil {
-		return fmt.Errorf("--store: %w", err)
+		return fmt.Errorf("%w; if the emulator's state file psp.db was lost from --data %s, restore it; "+
+			"if another server runs the emulator, set --psp http://HOST:PORT", err, s.flags.Data)
 	}
-	if known != core.Account() {
-		return cli.Misusef("this database was used with a different payment emulator than the one in --data %s: "+
-			"use the original directory; if its state file psp.db was lost, restore it to avoid duplicate charges; "+
-			"if another server runs the emulator, set --psp http://HOST:PORT",
-			dir)
-	}
-
 	return nil
+}
+
+func (s *service) bindAccount(ctx context.Context, client *stripe.Client) error {
+	err := payments.BindAccount(ctx, s.store.DB, client)
+	if retryproof.CodeOf(err) == retryproof.CodeInvalid {
+		return cli.Misusef("--psp: %w", err)
+	}
+	return err
 }

@@ -2,19 +2,14 @@ package serve
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"os"
 	"strings"
-	"time"
 
-	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/regions"
 	"github.com/retryproof/retryproof/patterns/region"
-	"github.com/retryproof/retryproof/payments"
 )
 
 // regionFlags configure this server as one of several Regions: deployments that share a database.
@@ -72,17 +67,14 @@ func (s *service) requireRegion(ctx context.Context) error {
 
 // openRegion sets up this server as part of the deployment named by --region: its heartbeats, its
 // configuration checks against other deployments, and the routing of requests to them. It must run
-// after openStore and openProcessor.
+// after openStore.
 func (s *service) openRegion(ctx context.Context) (err error) {
 	c := s.flags
 	if c.Region == "" {
 		return nil
 	}
 
-	if err := s.checkAccount(ctx); err != nil {
-		return cli.Misusef("--region %s cannot start: %w", c.Region, err)
-	}
-	if s.region, err = regions.NewNode(ctx, s.store.DB, c.regionConfig(s.log), s.checkAccount); err != nil {
+	if s.region, err = regions.NewNode(ctx, s.store.DB, c.regionConfig(s.log)); err != nil {
 		return err
 	}
 
@@ -100,36 +92,6 @@ func (s *service) openRegion(ctx context.Context) (err error) {
 		func(context.Context) (int64, error) { return s.region.Disagreements(), nil },
 		func(n int64) float64 { return float64(n) })
 	return nil
-}
-
-// checkAccount detects a wrong card processor account: it returns an error if the processor finds
-// none of a sample of the charges that the database recorded in the last 24 hours. Idempotency keys
-// are scoped to an account, so a retry on a server with another account would be charged again. If
-// the processor is unreachable, it returns nil.
-func (s *service) checkAccount(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
-
-	since := clock.System().Now().Add(-24 * time.Hour)
-	recent, _ := payments.NewReader(s.store.DB).Payments(ctx, payments.Query{From: since, Limit: 20})
-
-	// An operator may have typed in the ID of one charge, so any charge that is found is enough.
-	var missing string
-	for _, p := range recent {
-		if p.State != retryproof.StateSucceeded || p.ChargeID == "" {
-			continue
-		}
-		if _, err := s.deps.PSP.Retrieve(ctx, p.ChargeID); retryproof.CodeOf(err) != retryproof.CodeNotFound {
-			return nil
-		}
-		missing = p.ChargeID
-	}
-	if missing == "" {
-		return nil
-	}
-
-	return fmt.Errorf("the card processor cannot find charge %s, which this database records: "+
-		"set --psp and STRIPE_API_KEY to the same processor account on all servers that share the database", missing)
 }
 
 // inRegion wraps next to add the name of this server's Region (deployment) to every response as a

@@ -92,7 +92,7 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 	}
 
 	for _, part := range []func(context.Context) error{
-		s.openStore, s.requireRegion, s.openWindow, s.openKeys, s.openQueue, s.openPush, s.openProcessor,
+		s.openStore, s.requireRegion, s.openProcessor, s.openWindow, s.openKeys, s.openQueue, s.openPush,
 		s.awaitEmulators, s.openWebhooks, s.openRegion, s.openArrivals, s.openTraces, s.openTotals,
 	} {
 		if err := part(ctx); err != nil {

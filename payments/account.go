@@ -1,0 +1,161 @@
+package payments
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/store"
+)
+
+// The names in [store.Identities] that bind a database to its processor.
+const (
+	identityMode       = "processor mode"
+	identityAccount    = "processor account"
+	identityCredential = "processor credential " // followed by a psp.Account.Credential that was verified
+)
+
+// accountTimeout limits each step of [BindAccount] that calls the processor.
+const accountTimeout = 5 * time.Second
+
+// AccountPSP is a [PSP] that can identify its account.
+type AccountPSP interface {
+	PSP
+	// Account returns the account that the credentials belong to. If the processor does not respond,
+	// it returns an error and the fields other than ID.
+	Account(ctx context.Context) (psp.Account, error)
+}
+
+// BindAccount ties db permanently to the processor's account and mode, or verifies that tie. Call it
+// before a process serves requests or runs background work. Idempotency keys and charges belong to
+// one account and mode, so with another a retry would charge again and test money would count as real.
+//
+// If the database or the processor has no account ID to compare, the processor must instead know a
+// charge that the database records. While the processor is unreachable, only credentials that an
+// earlier call has verified are accepted.
+//
+// Another account or mode returns CodeInvalid and changes nothing. Credentials that cannot be
+// verified now return CodeUnavailable.
+func BindAccount(ctx context.Context, db store.DB, processor AccountPSP) error {
+	callCtx, cancel := context.WithTimeout(ctx, accountTimeout) //nolint:forbidigo // start-up is not simulated
+	defer cancel()
+	given, unreachable := processor.Account(callCtx)
+
+	bound, err := readBinding(ctx, db, given.Credential)
+	if err != nil {
+		return err
+	}
+	if err := bound.check(given); err != nil {
+		return err
+	}
+
+	sameID := given.ID != "" && given.ID == bound.id
+	switch {
+	case sameID || bound.verified:
+	case unreachable != nil:
+		return unverified(unreachable)
+	default:
+		if err := bound.checkCharges(ctx, db, processor, given); err != nil {
+			return err
+		}
+	}
+	return bind(ctx, db, given)
+}
+
+// binding is what a database knows about its processor. mode and id are empty until they are known.
+type binding struct {
+	mode, id string
+	verified bool // the credentials in question have been verified before
+}
+
+func readBinding(ctx context.Context, db store.DB, credential string) (binding, error) {
+	mode, modeErr := store.Identity(ctx, db, identityMode)
+	id, idErr := store.Identity(ctx, db, identityAccount)
+	verified, err := store.Identity(ctx, db, identityCredential+credential)
+	return binding{mode, id, verified != ""}, cmp.Or(modeErr, idErr, err)
+}
+
+// check returns an error if the mode or the account ID is known on both sides and differs.
+func (b binding) check(given psp.Account) error {
+	if b.mode != "" && b.mode != given.Mode || b.id != "" && given.ID != "" && b.id != given.ID {
+		return b.mismatch(given, "")
+	}
+	return nil
+}
+
+func (b binding) mismatch(given psp.Account, evidence string) error {
+	describe := func(id, mode string) string {
+		return fmt.Sprintf("%s (%s mode)", cmp.Or(id, "an unidentified account"), cmp.Or(mode, "unknown"))
+	}
+	return &retryproof.Error{
+		Outcome: retryproof.NotDone,
+		Code:    retryproof.CodeInvalid,
+		Message: "the database belongs to " + describe(b.id, b.mode) +
+			", but the processor's API key is for " + describe(given.ID, given.Mode) + evidence,
+		Hint: "use a key of the same processor account and mode, or a new database",
+	}
+}
+
+func unverified(cause error) error {
+	return retryproof.Reject(retryproof.CodeUnavailable, "cannot verify the account of a new processor API key", cause)
+}
+
+// checkCharges requires the processor to know one of the database's first charges. Any one is
+// enough, because an operator may have mistyped the ID of another. Without any charge, it accepts
+// the account unless the database is bound to an account ID.
+func (b binding) checkCharges(ctx context.Context, db store.DB, processor PSP, given psp.Account) error {
+	first, err := NewReader(db).Payments(ctx, Query{Limit: pageOfRecords})
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, accountTimeout) //nolint:forbidigo // start-up is not simulated
+	defer cancel()
+
+	const sample = 5
+	var missing []string
+	for _, p := range first {
+		if p.ChargeID == "" || len(missing) == sample {
+			continue
+		}
+		switch _, err := (escapingPSP{processor}).Retrieve(ctx, p.ChargeID); {
+		case err == nil:
+			return nil
+		case !isNotFound(err):
+			return unverified(err)
+		}
+		missing = append(missing, p.ChargeID)
+	}
+
+	switch {
+	case len(missing) > 0:
+		return b.mismatch(given, ", which has no charge "+missing[0])
+	case b.id != "":
+		return b.mismatch(given, "")
+	}
+	return nil
+}
+
+// bind stores whatever the database does not know yet. Of two processes that start together with
+// different accounts, the first writer wins and the other gets an error.
+func bind(ctx context.Context, db store.DB, given psp.Account) (err error) {
+	var stored binding
+	if stored.mode, err = store.Identify(ctx, db, identityMode, given.Mode); err != nil {
+		return err
+	}
+	if stored.mode == given.Mode && given.ID != "" {
+		if stored.id, err = store.Identify(ctx, db, identityAccount, given.ID); err != nil {
+			return err
+		}
+	}
+	if err := stored.check(given); err != nil || given.Credential == "" {
+		return err
+	}
+
+	// A read-only database must not stop the start. Without this row, the next one verifies again.
+	_, _ = store.Identify(ctx, db, identityCredential+given.Credential, "verified")
+	return nil
+}
