@@ -18,15 +18,18 @@ func TestServe_OperatorTokensWorkOnlyOnAdminListener(t *testing.T) {
 	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--admin-listen", address)
 	payment := "/payments/" + regexp.MustCompile(`pay_\w+`).FindString(s.pay("k1", 3000).body)
 
-	for _, c := range []struct{ method, path string }{
-		{http.MethodGet, payment},
-		{http.MethodGet, "/merchants/m1/balance"},
-		{http.MethodPost, payment + "/cancel"},
+	for _, c := range []struct {
+		method, path string
+		status       int
+	}{
+		{http.MethodGet, payment, http.StatusOK},
+		{http.MethodGet, "/merchants/m1/balance", http.StatusOK},
+		{http.MethodPost, payment + "/cancel", http.StatusConflict},
 	} {
 		if got := s.do(c.method, c.path, "demo-operator", "", ""); got.status != http.StatusUnauthorized {
 			t.Errorf("%s on --listen: got %+v, want 401", c.path, got)
 		}
-		if status, body := callJSON(t, c.method, "http://"+address+c.path, "demo-operator", ""); status/100 != 2 {
+		if status, body := callJSON(t, c.method, "http://"+address+c.path, "demo-operator", ""); status != c.status {
 			t.Errorf("%s on --admin-listen: got %d %s", c.path, status, body)
 		}
 	}
