@@ -79,7 +79,7 @@ func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
 // transitioned audits a write to an operation's row. If the write makes the state final, it notes
 // whether the service must also store an audit trail row that records how the outcome was
 // determined.
-func (a *auditor) transitioned(by *Process, row *store.Access) {
+func (a *auditor) transitioned(by *Process, row *Access) {
 	t := a.transfer(row.Key.At[0].Text)
 	if t.state.Final() && t.settledAs == "" && row.Old != nil {
 		byCaller := Column(operationsTable, row.New, "changed_by") == Column(operationsTable, row.Old, "ran_by")

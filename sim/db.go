@@ -40,7 +40,14 @@ type StoreCall struct {
 	// Name is the name of the store.Op or transaction, or "read " followed by a table name.
 	Name string
 	// Rows lists the rows that were read or written.
-	Rows []store.Access
+	Rows []Access
+}
+
+// Access describes a row that a transaction has read or written; see [store.Tx.EachRow].
+type Access struct {
+	Key           store.Key
+	Old, New      store.Row
+	Read, Written bool
 }
 
 // Column returns the named column of a row, or NULL if the row is nil. It panics if the table has
@@ -95,9 +102,9 @@ func (d *DB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	return d.query(ctx, name, subjectOf(keys), func() ([]store.Row, error) {
 		rows, err := d.db.Read(background, keys...)
 		if observe := d.w.options.Observe; observe != nil && err == nil {
-			read := make([]store.Access, len(rows))
+			read := make([]Access, len(rows))
 			for i, row := range rows {
-				read[i] = store.Access{Key: keys[i], Old: row, New: row, Read: true}
+				read[i] = Access{Key: keys[i], Old: row, New: row, Read: true}
 			}
 			observe(StoreCall{d.p, name, read})
 		}
@@ -189,8 +196,8 @@ func (d *DB) commit(op store.Op) error {
 // execute runs op on the driver and returns the rows that it accessed. It fails with a conflict if
 // a delayed commit holds a lock on one of them. If abort is not nil, it rolls back and returns that
 // error. The rows are valid until the next update.
-func (d *DB) execute(op store.Op, abort error) (rows []store.Access, err error) {
-	blocked := func(row store.Access) bool { return needsLock(op, row) && d.locked(row) }
+func (d *DB) execute(op store.Op, abort error) (rows []Access, err error) {
+	blocked := func(row Access) bool { return needsLock(op, row) && d.locked(row) }
 
 	decide := op.Decide
 	op.Decide = func(tx *store.Tx) error {
@@ -198,7 +205,10 @@ func (d *DB) execute(op store.Op, abort error) (rows []store.Access, err error) 
 			return err
 		}
 
-		rows = tx.AppendAccesses(d.w.accessed[:0])
+		rows = d.w.accessed[:0]
+		tx.EachRow(func(key store.Key, before, after store.Row, read, written bool) {
+			rows = append(rows, Access{Key: key, Old: before, New: after, Read: read, Written: written})
+		})
 		d.w.accessed = rows
 		if len(d.w.locks) > 0 && slices.ContainsFunc(rows, blocked) {
 			return store.Conflict(nil)
@@ -236,11 +246,11 @@ type rowLock struct {
 // needsLock reports whether op needs a lock on row, which is so if it writes the row or lists it in
 // op.Reads. Other reads are exempt: they may come from a speculative run of op.Decide that was
 // discarded, and those runs differ between drivers.
-func needsLock(op store.Op, row store.Access) bool {
+func needsLock(op store.Op, row Access) bool {
 	return row.Written || slices.Contains(op.Reads, row.Key)
 }
 
-func (d *DB) locked(row store.Access) bool { return slices.Contains(d.w.locks, rowLock{d.db, row.Key}) }
+func (d *DB) locked(row Access) bool { return slices.Contains(d.w.locks, rowLock{d.db, row.Key}) }
 
 var errPostponed = errors.New("sim: commit postponed")
 
@@ -274,7 +284,7 @@ func (d *DB) commitLate(op store.Op, f callFaults) {
 
 // applyIfUnchanged returns an update function that applies the writes recorded in rows. It fails
 // with a conflict if a row that was read has changed since.
-func applyIfUnchanged(rows []store.Access) func(*store.Tx) error {
+func applyIfUnchanged(rows []Access) func(*store.Tx) error {
 	var once sync.Once // a new key on every rerun would be a read miss every time
 	return func(tx *store.Tx) error {
 		once.Do(func() { rows = renumber(tx, rows) })
@@ -296,7 +306,7 @@ func applyIfUnchanged(rows []store.Access) func(*store.Tx) error {
 // renumber reassigns the auto-generated sequence numbers of inserted rows when their transaction
 // commits. PostgreSQL would number them at that point, and doing the same keeps their order
 // identical on every driver.
-func renumber(tx *store.Tx, rows []store.Access) []store.Access {
+func renumber(tx *store.Tx, rows []Access) []Access {
 	rows = slices.Clone(rows)
 	for i, row := range rows {
 		if table := row.Key.Table; table.Sequence != "" && row.Read && row.Old == nil && row.New != nil {
@@ -320,12 +330,12 @@ func (d *DB) Transact(ctx context.Context, opts store.TxOptions, f func(context.
 	return buffered.Transact(d, &d.instance, run, func(read map[store.Key]store.Row, writes []store.Write) error {
 		keys := slices.SortedFunc(maps.Keys(read), store.CompareKeys)
 
-		var rows []store.Access
+		var rows []Access
 		for _, key := range keys {
-			rows = append(rows, store.Access{Key: key, Old: read[key], Read: true})
+			rows = append(rows, Access{Key: key, Old: read[key], Read: true})
 		}
 		for _, write := range writes {
-			rows = append(rows, store.Access{Key: write.Key, New: write.Row, Written: true})
+			rows = append(rows, Access{Key: write.Key, New: write.Row, Written: true})
 		}
 
 		return d.Update(ctx, store.Op{

@@ -107,8 +107,8 @@ type World struct {
 	hasOperator bool
 
 	// The simulated databases and queues.
-	home       store.DB       // the current primary database, without fault injection
-	accessed   []store.Access // reusable buffer for the rows that an update reads or writes
+	home       store.DB // the current primary database, without fault injection
+	accessed   []Access // reusable buffer for the rows that an update reads or writes
 	homeFailed bool
 	sites      []*site // each Region's database and queue
 	replicas   *replicas.Database

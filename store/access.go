@@ -5,35 +5,30 @@ import "slices"
 // This file gives untyped access to a row transaction, for code that wraps a [DB] and works with
 // every table: change capture, replication and fault injection.
 
-// Access describes a row that a transaction has read or written.
-type Access struct {
-	Key Key
-	// Old is the row as it was read. It is nil if the row was absent or was not read.
-	Old Row
-	// New is the row after the transaction, or nil if it is absent. For a counter row changed with
-	// [Table.Add], it holds the increments instead.
-	New Row
-	// Read reports whether the transaction depends on Old, and Written whether it changes the row.
-	Read, Written bool
-}
-
-// AppendAccesses appends the rows that the transaction has read or written so far, in key order.
-func (tx *Tx) AppendAccesses(accesses []Access) []Access {
+// EachRow calls f, in key order, for each row that the transaction has read or written so far.
+//
+// before is the row as it was read, or nil if it was absent or not read. after is the row after the
+// transaction, or nil if it is absent; for a counter row changed with [Table.Add], it holds the
+// increments. read reports whether the transaction depends on before.
+func (tx *Tx) EachRow(f func(key Key, before, after Row, read, written bool)) {
 	slices.SortFunc(tx.cells, compareCells)
 
 	for _, c := range tx.cells {
-		access := Access{Key: c.key, New: c.current, Written: c.dirty}
-		if blindDelete := c.stored != nil && len(c.stored) == 0; c.known && !blindDelete {
-			access.Old, access.Read = c.stored, true
+		var before Row
+		blindDelete := c.stored != nil && len(c.stored) == 0
+		read := c.known && !blindDelete
+		if read {
+			before = c.stored
 		}
+
+		after := c.current
 		if c.add != nil {
-			access.New = c.add
+			after = c.add
 		}
-		if access.Read || access.Written {
-			accesses = append(accesses, access)
+		if read || c.dirty {
+			f(c.key, before, after, read, c.dirty)
 		}
 	}
-	return accesses
 }
 
 // Row returns the row with the given key, or nil if it does not exist. It is the untyped form of

@@ -234,6 +234,8 @@ func TestPublisher_DeadLettersAndRedrivesWithSameID(t *testing.T) {
 		inVirtualTime(t, func(t *testing.T, f *fixture) {
 			f.respond = func(*http.Request) (int, http.Header) { return status, nil }
 			app, client := f.process(f.db)
+			seen := counts{}
+			app.AddObserver(seen)
 			f.publish(client, "a", 1)
 			for range 110 {
 				f.relayAndDeliver(app)
@@ -252,9 +254,19 @@ func TestPublisher_DeadLettersAndRedrivesWithSameID(t *testing.T) {
 				t.Errorf("got %+v after the redrive, want %+v", last, first)
 			}
 			f.wantBacklog(0)
+
+			if seen["webhook failed"] != attempts-1 || seen["webhook dead_lettered"] != 1 ||
+				seen["webhook delivered"] != 1 || seen["outbox sent"] != 0 {
+				t.Errorf("the application's observer got %v, want only the attempts", seen)
+			}
 		})
 	}
 }
+
+// counts counts observations by component and event.
+type counts map[string]int
+
+func (c counts) Observe(o retryproof.Observation) { c[o.Component+" "+o.Event]++ }
 
 // dyingDB fails the update that would record an attempt.
 type dyingDB struct{ store.DB }
