@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/checkconfig"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/checkurl"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/yamlfile"
 	"github.com/retryproof/retryproof/patterns/check"
 )
 
@@ -29,14 +29,14 @@ type checkConfigCommand struct {
 // Run checks the configuration file against every safety rule and prints the results. It returns an
 // error if any setting is unsafe.
 func (c *checkConfigCommand) Run(out cli.Output) error {
-	file, err := c.read(os.Stdin)
+	file, err := yamlfile.Read(c.File)
 	if err != nil {
 		return cli.Misusef("%w (check config takes a YAML or JSON file, or - for standard input)", err)
 	}
 
-	config, err := checkconfig.Parse(file)
+	config, err := checkconfig.Parse(c.File, file)
 	if err != nil {
-		return cli.Misusef("%s: %w", c.File, err)
+		return err
 	}
 
 	report := config.Report()
@@ -62,20 +62,6 @@ func (c *checkConfigCommand) Run(out cli.Output) error {
 
 	return errors.Join(err,
 		fmt.Errorf("check: %s: %d failed: %s", c.File, len(failed), strings.Join(codes, ", ")))
-}
-
-// read returns the contents of FILE, or of from if FILE is "-". It reads up to one byte more than
-// checkconfig.MaxFile, so that checkconfig.Parse can detect an oversized file.
-func (c *checkConfigCommand) read(from io.Reader) ([]byte, error) {
-	if c.File != "-" {
-		f, err := os.Open(c.File)
-		if err != nil {
-			return nil, err
-		}
-		defer func() { _ = f.Close() }() // read-only
-		from = f
-	}
-	return io.ReadAll(io.LimitReader(from, checkconfig.MaxFile+1))
 }
 
 func printReport(w io.Writer, file string, r check.Report) {

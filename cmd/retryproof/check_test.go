@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -103,12 +104,11 @@ func TestCheckConfig_UsageErrorIsOneLine(t *testing.T) {
 		"a folder": {[]string{t.TempDir()}, "or - for standard input"},
 		"one prefix": {
 			[]string{settings(t, `{"server":{"dedline":"5s"},"client":{"timeout":5}}`)},
-			"path.json: line 1, column 12: server.dedline is an unknown setting; " +
-				"did you mean the setting server.deadline?; line 1, column",
+			"path.json:1:12: server.dedline: unknown setting; did you mean deadline?; ",
 		},
 		"a typo": {
 			[]string{settings(t, `{"server":{"dedline":"5s"},"client":{"timeout":5}}`)},
-			"did you mean the setting server.deadline?",
+			"path.json:1:38: client.timeout: ",
 		},
 		"no argument": {nil, "FILE"},
 		"no format":   {[]string{checkExample, "--format", "yaml"}, "json"},
@@ -123,9 +123,12 @@ func TestCheckConfig_UsageErrorIsOneLine(t *testing.T) {
 
 func TestCheckConfig_ReadsStdin(t *testing.T) {
 	t.Parallel()
-	got, err := (&checkConfigCommand{File: "-"}).read(strings.NewReader(unsafeSettings))
-	if err != nil || string(got) != unsafeSettings {
-		t.Errorf("got %q, %v, want what was piped in", got, err)
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "check", "config", "-")
+	cmd.Env = append(os.Environ(), asCommand+"=1")
+	cmd.Stdin = strings.NewReader(unsafeSettings)
+
+	if output, _ := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != cli.ExitFailure {
+		t.Errorf("got %v and %s, want the findings and exit code 1", cmd.ProcessState, output)
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 )
 
 func hardest() []lineartest.Case {
-	parse := func(text string) { _, _ = Parse([]byte(text)) }
+	parse := func(text string) { _, _ = Parse("f", []byte(text)) }
 	return []lineartest.Case{
 		{Name: "unknown members", Parse: parse, Input: lineartest.Count("{", "\"%d\":1,\n", `"x":1}`)},
 		{Name: "nested", Parse: parse, Input: lineartest.Repeat(`{"client":{"x":[`, "[{}],", "0]}}")},

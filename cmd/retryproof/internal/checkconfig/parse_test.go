@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/yamlfile"
 	"github.com/retryproof/retryproof/patterns/check"
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
@@ -22,7 +23,7 @@ func TestParse_DurationsInJSONAndYAML(t *testing.T) {
 		for _, file := range []string{
 			`{"client":{"timeout":"` + text + `"}}`, "# comment\nclient:\n  timeout: " + text,
 		} {
-			if got, err := Parse([]byte(file)); err != nil || got.Client.Timeout != want {
+			if got, err := Parse("f", []byte(file)); err != nil || got.Client.Timeout != want {
 				t.Errorf("%q: got %v, %v, want %v", file, got.Client.Timeout, err, want)
 			}
 		}
@@ -34,51 +35,51 @@ func TestParse_ErrorsNameFieldAndPosition(t *testing.T) {
 	for _, c := range []struct{ file, want string }{
 		{
 			`{"server":{"dedline":"5s"}}`,
-			"line 1, column 12: server.dedline is an unknown setting; did you mean the setting server.deadline?",
+			"f:1:12: server.dedline: unknown setting; did you mean deadline?",
 		},
 		{
 			"{\n  \"server\": {\n    \"Deadline\": \"5s\"}}",
-			"line 3, column 5: server.Deadline is an unknown setting; did you mean the setting server.deadline?",
+			"f:3:5: server.Deadline: unknown setting; did you mean deadline?",
 		},
-		{`{"server":{"retry_horizon":"5s"}}`, "did you mean the setting client.retry_horizon?"},
-		{`{"client":{"patience":"5s"}}`, "allowed here: timeout, retry_horizon"},
-		{`{"clients":{"timeout":"5s"}}`, "did you mean the setting client?"},
-		{`{"é":1,"x":1}`, "line 1, column 8: x is an unknown setting"},
-		{`{"client":{"timeout":"5s","timeout":"6s"}}`, "line 1, column 27: client.timeout is set twice"},
-		{`{"inbox":{},"inbox":{}}`, "inbox is set twice"},
-		{`{"client":{"timeout":5}}`, `line 1, column 22: client.timeout must be a duration`},
-		{`{"client":{"timeout":null}}`, "client.timeout must be a duration"},
-		{`{"client":{"timeout":{"a":[1,{}]}}}`, "client.timeout must be a duration"},
-		{`{"client":{"timeout":"5"}}`, `client.timeout must be a duration such as`},
-		{`{"client":{"timeout":"0s"}}`, "must be positive"},
-		{`{"client":{"timeout":"-1s"}}`, "must be positive"},
-		{`{"client":{"timeout":"999999d"}}`, "must be a duration such as"},
-		{`{"client":{"timeout":"1.5d"}}`, "must be a duration such as"},
-		{`{"client":{"timeout":""}}`, "must be a duration such as"},
-		{`{"psp":{"rate":"25"}}`, "psp.rate must be a number above 0"},
-		{`{"psp":{"rate":0}}`, "psp.rate must be a number above 0"},
-		{`{"psp":{"rate":1e999}}`, "psp.rate must be a number above 0"},
-		{`{"server":{"guard":"row"}}`, "server.guard must be one of durable, window, none"},
-		{`{"server":{"guard":""}}`, "server.guard must be one of"},
-		{`{"psp":null}`, "psp must be an object"},
-		{`{"client":[]}`, "client must be an object"},
-		{`[]`, "line 1, column 1: must be an object"},
-		{`"x"`, "must be an object"},
-		{`{} {}`, "after the first YAML or JSON document"},
-		{"{}\n---\n{}", "after the first YAML or JSON document"},
+		{`{"server":{"retry_horizon":"5s"}}`, "server.retry_horizon: unknown setting"},
+		{`{"client":{"patience":"5s"}}`, "expected one of timeout, retry_horizon"},
+		{`{"clients":{"timeout":"5s"}}`, "did you mean client?"},
+		{`{"é":1,"x":1}`, "f:1:8: x: unknown setting"},
+		{`{"client":{"timeout":"5s","timeout":"6s"}}`, "f:1:27: client.timeout: is set twice"},
+		{`{"inbox":{},"inbox":{}}`, "inbox: is set twice"},
+		{`{"client":{"timeout":5}}`, `f:1:12: client.timeout: expected a positive duration`},
+		{`{"client":{"timeout":null}}`, "client.timeout: has no value"},
+		{`{"client":{"timeout":{"a":[1,{}]}}}`, "client.timeout: expected a single value"},
+		{`{"client":{"timeout":"5"}}`, `client.timeout: expected a positive duration`},
+		{`{"client":{"timeout":"0s"}}`, "positive duration"},
+		{`{"client":{"timeout":"-1s"}}`, "positive duration"},
+		{`{"client":{"timeout":"999999d"}}`, "duration such as"},
+		{`{"client":{"timeout":"1.5d"}}`, "duration such as"},
+		{`{"client":{"timeout":""}}`, "duration such as"},
+		{`{"psp":{"rate":"fast"}}`, "psp.rate: expected a number above 0"},
+		{`{"psp":{"rate":0}}`, "psp.rate: expected a number above 0"},
+		{`{"psp":{"rate":1e999}}`, "psp.rate: expected a number above 0"},
+		{`{"server":{"guard":"row"}}`, "server.guard: expected one of durable, window, none"},
+		{`{"server":{"guard":""}}`, "server.guard: expected one of"},
+		{`{"psp":null}`, "psp: has no value"},
+		{`{"client":[]}`, "client: expected a mapping"},
+		{`[]`, "f:1:1: expected a mapping"},
+		{`"x"`, "expected a mapping"},
+		{`{} {}`, "one document"},
+		{"{}\n---\n{}", "one document"},
 		{``, "empty"},
 		{`{"client":{`, "yaml:"},
 		{`{"client":{"timeout"`, "yaml:"},
 		{"{\n\"client\":{,}}", "yaml: line"},
 		{`{"client" {}}`, "yaml:"},
-		{`{"client":{}} // fine`, "after the first YAML or JSON document"},
+		{`{"client":{}} // fine`, "one document"},
 		{"psp: {rate: .nan}", "psp.rate"},
 		{"psp: {rate: .inf}", "psp.rate"},
 		{"client: &loop {timeout: *loop}", "client.timeout"},
 		{"{\"client\xff\":{}}", "UTF-8"},
-		{strings.Repeat(" ", MaxFile+1), "1048576 bytes"},
+		{strings.Repeat(" ", yamlfile.MaxSize+1), "1048576 bytes"},
 	} {
-		got, err := Parse([]byte(c.file))
+		got, err := Parse("f", []byte(c.file))
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%.60s: got %v, want %q", c.file, err, c.want)
 		}
@@ -90,7 +91,7 @@ func TestParse_ErrorsNameFieldAndPosition(t *testing.T) {
 
 func TestParse_ReportsAllErrors(t *testing.T) {
 	t.Parallel()
-	_, err := Parse([]byte(`{"client":{"timeout":5,"x":1,"retry_horizon":"soon"},"server":{"guard":"row"},"relay":{"lease":true}}`))
+	_, err := Parse("f", []byte(`{"client":{"timeout":5,"x":1,"retry_horizon":"soon"},"server":{"guard":"row"},"relay":{"lease":true}}`))
 	for _, want := range []string{
 		"client.timeout", "client.x", "client.retry_horizon", "server.guard", "relay.lease",
 	} {
@@ -104,7 +105,7 @@ func FuzzParse(f *testing.F) {
 	f.Add([]byte(`{"client":{"timeout":"10s","retry_horizon":"forever"},"psp":{"rate":2.5},"dedup_cache":{"holds":"responses"}}`))
 	f.Add([]byte(`{"server":{"x":[{"a":{}}],"guard":"none"}} x`))
 	f.Fuzz(func(t *testing.T, file []byte) {
-		c, err := Parse(file)
+		c, err := Parse("f", file)
 		if err != nil {
 			if c != (check.Config{}) {
 				t.Errorf("%q: got %+v beside %v", file, c, err)

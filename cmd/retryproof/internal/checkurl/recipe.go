@@ -2,15 +2,22 @@ package checkurl
 
 import (
 	"cmp"
+	"embed"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
+	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/theory/jsonpath"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/yamlfile"
+	"github.com/retryproof/retryproof/internal/spelling"
 )
 
 // Placeholders that the user can put in the request. {unique} is replaced with a new value for each
@@ -23,29 +30,41 @@ const (
 // recipe describes the request, how to interpret responses, how to count side effects and how to
 // inject faults. docs/reference/recipes.md documents each field.
 type recipe struct {
-	URL, Method, Body string
-	Headers           map[string]string
-	Form              []string
+	URL     string            `yaml:"url"`
+	Method  string            `yaml:"method"`
+	Body    string            `yaml:"body"`
+	Headers map[string]string `yaml:"headers"`
+	Form    []string          `yaml:"form"`
 	// KeyHeader is the name of the request header that carries the idempotency key. After
 	// validation, it is empty if the key is sent in the URL or body, and the tests that alter the
 	// key header are then skipped.
-	KeyHeader string
+	KeyHeader string `yaml:"key_header"`
 
-	Count, Select, CountBy string
+	Count   string `yaml:"count"`
+	Select  string `yaml:"select"`
+	CountBy string `yaml:"count_command"`
 
-	ID                            string
-	Success, InProgress, Rejected []string
-	IgnoreFields                  []string
-	Wait                          time.Duration
+	ID           string        `yaml:"id"`
+	Success      []string      `yaml:"success"`
+	InProgress   []string      `yaml:"in_progress"`
+	Rejected     []string      `yaml:"rejected"`
+	IgnoreFields []string      `yaml:"ignore_fields"`
+	Wait         time.Duration `yaml:"wait"`
 
-	OtherBody, OtherURL     string
-	OtherCaller, SameCaller map[string]string
-	Outage, Repair, Restart string
-	Lifetime                time.Duration
-	Only, Skip              []string
+	OtherBody   string            `yaml:"other_body"`
+	OtherURL    string            `yaml:"other_url"`
+	OtherCaller map[string]string `yaml:"other_caller"`
+	SameCaller  map[string]string `yaml:"same_caller"`
+	Outage      string            `yaml:"outage"`
+	Repair      string            `yaml:"repair"`
+	Restart     string            `yaml:"restart"`
+	Lifetime    time.Duration     `yaml:"lifetime"`
+	Only        []string          `yaml:"only"`
+	Skip        []string          `yaml:"skip"`
 
-	// sources records where each setting was given, keyed by its name in a recipe file.
-	sources map[string]source
+	// source records whether each setting came from a flag or from the recipe file, which is in dir.
+	source *yamlfile.File
+	dir    string
 
 	// target and the fields below it are the parsed forms of the settings URL, ID, Success,
 	// InProgress and Rejected. They are set by validate.
@@ -54,34 +73,59 @@ type recipe struct {
 	success, inProgress, rejected rules
 }
 
-// source records where the user gave a setting, in a flag or at a line of a YAML recipe file, so
-// that error messages can point to it.
-type source struct {
-	// label prefixes errors about the setting: a flag name, or FILE:LINE:COLUMN and the field name.
-	label string
-	// items is set if the setting is a list in a YAML recipe file. It holds each item's position in
-	// the file, to prefix errors about that item.
-	items []string
-	dir   string // the directory against which relative file names are resolved
-}
-
 func (r *recipe) errorf(field, format string, args ...any) error {
-	return fmt.Errorf("%s: %w", r.sources[field].label, fmt.Errorf(format, args...))
+	return r.source.Wrap(field, fmt.Errorf(format, args...))
 }
 
-// itemError prefixes err with the flag or file position from which item i of a list setting came.
-// field is the setting's name.
-func (r *recipe) itemError(field string, i int, err error) error {
-	if items := r.sources[field].items; i < len(items) {
-		return fmt.Errorf("%s: %w", items[i], err)
+// dirOf returns the directory against which relative file names in a setting are resolved.
+func (r *recipe) dirOf(field string) string {
+	if r.source.Flag(field) != "" {
+		return ""
 	}
-	return r.errorf(field, "%w", err)
+	return r.dir
+}
+
+//go:embed recipes/*.yaml
+var recipes embed.FS
+
+// load fills r from the built-in recipe called name or, if there is none, from the file at that path.
+func (r *recipe) load(name string) error {
+	text, err := recipes.ReadFile("recipes/" + name + ".yaml")
+	if err != nil {
+		if text, err = yamlfile.Read(name); err != nil {
+			return fmt.Errorf("--recipe: %w (built-in recipes: retryproof, stripe, plain)", err)
+		}
+	}
+	return r.parse(text)
+}
+
+func (r *recipe) parse(text []byte) error {
+	if err := r.source.Decode(text, r); err != nil {
+		return err
+	}
+
+	r.Headers = r.canonical("headers", r.Headers)
+	r.OtherCaller = r.canonical("other_caller", r.OtherCaller)
+	r.SameCaller = r.canonical("same_caller", r.SameCaller)
+	return r.source.Err()
+}
+
+// canonical validates the headers in a field of the recipe file, and returns them by canonical name.
+func (r *recipe) canonical(field string, headers map[string]string) map[string]string {
+	result := map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(headers)) {
+		r.source.Check(field+"."+name, checkHeader(name, headers[name]))
+		result[http.CanonicalHeaderKey(name)] = headers[name]
+	}
+
+	r.source.Require(len(result) == len(headers), field, "a header is set twice")
+	return result
 }
 
 // read loads the settings from --recipe, if given, overrides them with the other flags and
 // validates the result.
 func (c *Command) read() (*recipe, error) {
-	r := &recipe{sources: map[string]source{}}
+	r := &recipe{source: yamlfile.New(c.Recipe), dir: filepath.Dir(c.Recipe)}
 	if c.Recipe != "" {
 		if err := r.load(c.Recipe); err != nil {
 			return nil, err
@@ -119,43 +163,42 @@ func (c *Command) override(r *recipe) error {
 		r.CountBy = ""
 	}
 
-	settings := r.settings()
 	for _, f := range []struct {
-		field, flag string
-		value       any
+		field, flag   string
+		target, value any
 	}{
-		{"url", "URL", cmp.Or(c.URL, c.Target)},
-		{"method", "--request", c.Method},
-		{"headers", "--header", append(c.headers(), c.Headers...)},
-		{"body", "--data", body},
-		{"form", "--form", c.Form},
-		{"key_header", "--key-header", c.KeyHeader},
-		{"count", "--count", c.Count},
-		{"select", "--select", c.Select},
-		{"count_command", "--count-command", c.CountBy},
-		{"id", "--id", c.ID},
-		{"success", "--success", c.Success},
-		{"in_progress", "--in-progress", c.InProgress},
-		{"rejected", "--rejected", c.Rejected},
-		{"ignore_fields", "--ignore-field", c.IgnoreFields},
-		{"wait", "--wait", c.Wait},
-		{"other_body", "--other-body", c.OtherBody},
-		{"other_url", "--other-url", c.OtherURL},
-		{"other_caller", "--other-caller", c.OtherCaller},
-		{"same_caller", "--same-caller", c.SameCaller},
-		{"outage", "--outage", c.Outage},
-		{"repair", "--repair", c.Repair},
-		{"restart", "--restart", c.Restart},
-		{"lifetime", "--lifetime", c.Lifetime},
-		{"only", "--only", c.Only},
-		{"skip", "--skip", c.Skip},
+		{"url", "URL", &r.URL, cmp.Or(c.URL, c.Target)},
+		{"method", "--request", &r.Method, c.Method},
+		{"headers", "--header", &r.Headers, append(c.headers(), c.Headers...)},
+		{"body", "--data", &r.Body, body},
+		{"form", "--form", &r.Form, c.Form},
+		{"key_header", "--key-header", &r.KeyHeader, c.KeyHeader},
+		{"count", "--count", &r.Count, c.Count},
+		{"select", "--select", &r.Select, c.Select},
+		{"count_command", "--count-command", &r.CountBy, c.CountBy},
+		{"id", "--id", &r.ID, c.ID},
+		{"success", "--success", &r.Success, c.Success},
+		{"in_progress", "--in-progress", &r.InProgress, c.InProgress},
+		{"rejected", "--rejected", &r.Rejected, c.Rejected},
+		{"ignore_fields", "--ignore-field", &r.IgnoreFields, c.IgnoreFields},
+		{"wait", "--wait", &r.Wait, c.Wait},
+		{"other_body", "--other-body", &r.OtherBody, c.OtherBody},
+		{"other_url", "--other-url", &r.OtherURL, c.OtherURL},
+		{"other_caller", "--other-caller", &r.OtherCaller, c.OtherCaller},
+		{"same_caller", "--same-caller", &r.SameCaller, c.SameCaller},
+		{"outage", "--outage", &r.Outage, c.Outage},
+		{"repair", "--repair", &r.Repair, c.Repair},
+		{"restart", "--restart", &r.Restart, c.Restart},
+		{"lifetime", "--lifetime", &r.Lifetime, c.Lifetime},
+		{"only", "--only", &r.Only, c.Only},
+		{"skip", "--skip", &r.Skip, c.Skip},
 	} {
-		given, err := assign(settings[f.field], f.value)
+		given, err := assign(f.target, f.value)
 		if err != nil {
 			return fmt.Errorf("%s: %w", f.flag, err)
 		}
-		if given || r.sources[f.field].label == "" {
-			r.sources[f.field] = source{label: f.flag}
+		if given || !r.source.Has(f.field) {
+			r.source.SetFlag(f.field, f.flag)
 		}
 	}
 
@@ -216,7 +259,7 @@ var placeholder = regexp.MustCompile(`\{+[A-Za-z]{3,8}\}`)
 func checkPlaceholders(text string) error {
 	for _, found := range placeholder.FindAllString(text, -1) {
 		lower := strings.ToLower(found)
-		similar := editDistance(lower, uniqueMark) <= 2 || editDistance(lower, keyMark) <= 1
+		similar := spelling.Distance(lower, uniqueMark) <= 2 || spelling.Distance(lower, keyMark) <= 1
 		if similar && found != uniqueMark && found != keyMark {
 			return fmt.Errorf("unknown placeholder %s (use %s or %s)", found, uniqueMark, keyMark)
 		}

@@ -4,11 +4,13 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/yamlfile"
 )
 
 var discard = cli.Output{Stdout: io.Discard, Stderr: io.Discard}
@@ -25,38 +27,39 @@ func writeFile(t *testing.T, name, text string) string {
 func TestRecipe_ErrorIsOneLineWithPosition(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ text, want string }{
-		{"bodey: tea", `2:1: unknown field "bodey" (did you mean the body field?)`},
-		{"url: http://127.0.0.1:2/", "2:1: field url is set twice"},
-		{"body: 'tea\ncount: /orders", "2: invalid YAML"},
-		{`body: {"item": 1}`, "2:7: body: expected a string"},
-		{"body:", "2:6: body: the field is empty"},
-		{`body: '{"item":{unique}}'`, "2:7: body: invalid JSON at byte 10"},
-		{"body: item={uniqe}", "2:7: body: unknown placeholder {uniqe}"},
-		{"body: '@nothing.json'", "2:7: body: open "},
-		{"body: a=1\nform: [b=2]", "3:7: form: cannot be combined"},
-		{"form: [b]", `2:7: form: multipart field "b"`},
-		{"method: PO ST", "2:9: method: "},
-		{"headers: [a]", "2:10: headers: expected"},
-		{"headers:\n  A: b\n  Bad Name: c", `4:3: headers: "Bad Name" is not a valid header name`},
-		{"headers:\n  X-Key: {key}", "3:10: headers: expected a string"},
-		{"key_header: 'X Key'", "2:13: key_header: "},
-		{"count: /orders\nselect: orders[", "3:9: select: "},
-		{"select: $.total", "2:9: select: requires --count"},
-		{"count: ftp://host/", "2:8: count: "},
-		{"count: /orders?item={unique}", "2:8: count: uses {unique}, but the request does not"},
-		{"count: /orders?key={key}", "2:8: count: filtering by {key} can hide duplicates"},
-		{"count: /orders\ncount_command: wc -l", "3:16: count_command: cannot be combined"},
-		{"id: id", "2:5: id: "},
-		{"success:\n  - 201\n  - 2000", `4:5: success: invalid rule "2000"`},
-		{"in_progress: 409 $.code = 1", "2:14: in_progress: invalid rule"},
-		{"success: 409\nrejected: [422, 409]", `3:17: rejected: "409" is also listed under success`},
-		{"wait: 30", `2:7: wait: "30" is not a duration`},
-		{"body: a=1\nother_body: a=1", "3:13: other_body: must differ"},
-		{"other_url: http://example.com/", "2:12: other_url: expected a different path"},
-		{"headers: {A: b}\nother_caller: {A: b}", "3:15: other_caller: must differ"},
-		{"outage: 'true'", "2:9: outage: --outage and --repair"},
-		{"restart: kill $(cat pid", "2:10: restart: invalid shell command"},
-		{"skip: [same-key, magic]", `2:18: skip: unknown experiment "magic"`},
+		{"bodey: tea", `2:1: bodey: unknown setting; did you mean body?`},
+		{"url: http://127.0.0.1:2/", "2:1: url: is set twice"},
+		{"body: 'tea\ncount: /orders", " invalid yaml: line 2"},
+		{`body: {"item": 1}`, "2:1: body: expected a single value"},
+		{"body:", "2:1: body: has no value"},
+		{`body: '{"item":{unique}}'`, "2:1: body: invalid JSON at byte 10"},
+		{"body: item={uniqe}", "2:1: body: unknown placeholder {uniqe}"},
+		{"body: '@nothing.json'", "2:1: body: open "},
+		{"body: a=1\nform: [b=2]", "3:1: form: cannot be combined"},
+		{"form: [b]", `2:1: form: multipart field "b"`},
+		{"method: PO ST", "2:1: method: "},
+		{"headers: {a: b, A: c}", "2:1: headers: a header is set twice"},
+		{"headers: [a]", "2:1: headers: expected"},
+		{"headers:\n  A: b\n  Bad Name: c", `4:3: headers.Bad Name: "Bad Name" is not a valid header name`},
+		{"headers:\n  X-Key: {key}", "3:3: headers.X-Key: expected a single value"},
+		{"key_header: 'X Key'", "2:1: key_header: "},
+		{"count: /orders\nselect: orders[", "3:1: select: "},
+		{"select: $.total", "2:1: select: requires --count"},
+		{"count: ftp://host/", "2:1: count: "},
+		{"count: /orders?item={unique}", "2:1: count: uses {unique}, but the request does not"},
+		{"count: /orders?key={key}", "2:1: count: filtering by {key} can hide duplicates"},
+		{"count: /orders\ncount_command: wc -l", "3:1: count_command: cannot be combined"},
+		{"id: id", "2:1: id: "},
+		{"success:\n  - 201\n  - 2000", `4:5: success[1]: invalid rule "2000"`},
+		{"in_progress: 409 $.code = 1", "2:14: in_progress[0]: invalid rule"},
+		{"success: 409\nrejected: [422, 409]", `3:17: rejected[1]: "409" is also listed under success`},
+		{"wait: 30", `2:1: wait: expected a duration`},
+		{"body: a=1\nother_body: a=1", "3:1: other_body: must differ"},
+		{"other_url: http://example.com/", "2:1: other_url: expected a different path"},
+		{"headers: {A: b}\nother_caller: {A: b}", "3:1: other_caller: must differ"},
+		{"outage: 'true'", "2:1: outage: --outage and --repair"},
+		{"restart: kill $(cat pid", "2:1: restart: invalid shell command"},
+		{"skip: [same-key, magic]", `2:18: skip[1]: unknown experiment "magic"`},
 	} {
 		path := writeFile(t, "r.yaml", "url: http://127.0.0.1:1/\n"+c.text+"\n")
 		_, err := (&Command{Recipe: path, MaxRequests: 1}).prober(discard)
@@ -90,8 +93,8 @@ func TestRecipe_ReferenceIsCompleteAndValid(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for name := range new(recipe).settings() {
-		if !strings.Contains(string(page), "| `"+name+"` |") {
+	for field := range reflect.TypeFor[recipe]().Fields() {
+		if name := field.Tag.Get("yaml"); name != "" && !strings.Contains(string(page), "| `"+name+"` |") {
 			t.Errorf("the field %s is not documented", name)
 		}
 	}
@@ -112,8 +115,8 @@ func FuzzRecipe(f *testing.F) {
 	f.Add("url: a\nheaders: &h {A: b}\nother_caller: *h\nsuccess: [201, 409 $.id]\nwait: 1s")
 	f.Add("- a")
 	f.Fuzz(func(t *testing.T, text string) {
-		r := &recipe{sources: map[string]source{}}
-		if err := r.parse("r.yaml", []byte(text)); err != nil && !strings.HasPrefix(err.Error(), "r.yaml:") {
+		r := &recipe{source: yamlfile.New("r.yaml")}
+		if err := r.parse([]byte(text)); err != nil && !strings.HasPrefix(err.Error(), "r.yaml:") {
 			t.Errorf("got %v, want a position", err)
 		}
 		_ = r.validateResponses()

@@ -15,6 +15,7 @@ import (
 	"github.com/theory/jsonpath"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/yamlfile"
 )
 
 // validate checks the description of the request to test and the checker's other settings, and
@@ -75,7 +76,7 @@ func (r *recipe) validateBody(literalFields []string) (err error) {
 		if r.Body != "" {
 			return r.errorf("form", "cannot be combined with a request body (--data); use one of them")
 		}
-		if r.Body, err = multipartBody(r.Form, literalFields, r.sources["form"].dir); err != nil {
+		if r.Body, err = multipartBody(r.Form, literalFields, r.dirOf("form")); err != nil {
 			return r.errorf("form", "%w", err)
 		}
 		r.Headers["Content-Type"] = "multipart/form-data; boundary=" + boundary
@@ -85,7 +86,7 @@ func (r *recipe) validateBody(literalFields []string) (err error) {
 		field string
 		text  *string
 	}{{"body", &r.Body}, {"other_body", &r.OtherBody}} {
-		if *b.text, err = fileOr(*b.text, r.sources[b.field].dir); err != nil {
+		if *b.text, err = fileOr(*b.text, r.dirOf(b.field)); err != nil {
 			return r.errorf(b.field, "%w", err)
 		}
 		if err := checkBody(*b.text, r.Headers["Content-Type"]); err != nil {
@@ -257,7 +258,7 @@ func (r *recipe) validateResponses() (err error) {
 					"so add a condition on the response body to one of the two rules", text, other)
 			}
 			if err != nil {
-				return r.itemError(list.field, i, err)
+				return r.source.Wrap(yamlfile.Index(list.field, i), err)
 			}
 
 			definedIn[text] = list.field
@@ -320,7 +321,7 @@ func (r *recipe) repeatsHeaders(headers map[string]string) bool {
 func (r *recipe) checkCodes(field string, codes []string) error {
 	for i, code := range codes {
 		if !slices.ContainsFunc(experiments, func(e experiment) bool { return e.Code == code }) {
-			return r.itemError(field, i,
+			return r.source.Wrap(yamlfile.Index(field, i),
 				fmt.Errorf("unknown experiment %q (--list shows the available idempotency tests)", code))
 		}
 	}

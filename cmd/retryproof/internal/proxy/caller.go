@@ -123,7 +123,7 @@ func (p *Proxy) digest(values []string) string {
 // the endpoint identifies no user, that is an error only for a request with an Authorization
 // header; any other, such as one with an expired cookie, counts as having no credentials.
 func (p *Proxy) byForwardAuth(s forwardAuthSettings) identifier {
-	find := p.config.source.jsonPath("caller.forward_auth.select", s.Select)
+	find := p.config.source.JSONPath("caller.forward_auth.select", s.Select)
 
 	return func(r *http.Request) (string, error) {
 		check, err := p.newSubrequest(r.Context(), r, s.URL)
@@ -192,7 +192,7 @@ func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
 		methods = []string{"RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"}
 		var err error
 		if key, err = p.newKeySet(ctx, s.JWKSURL); err != nil {
-			return nil, p.config.source.wrap("caller.jwt.jwks_url", err)
+			return nil, p.config.source.Wrap("caller.jwt.jwks_url", err)
 		}
 	}
 

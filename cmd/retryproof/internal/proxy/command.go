@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -20,6 +19,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/open"
 	"github.com/retryproof/retryproof/cmd/internal/server"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/yamlfile"
 )
 
 // Command holds the flags of "retryproof proxy", which runs a reverse proxy that deduplicates
@@ -50,7 +50,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 		return err
 	}
 	operators, err := server.LoadTokens(server.TokenFile{
-		Setting: config.source.locate("admin.operators_file"),
+		Setting: config.source.Locate("admin.operators_file"),
 		Path:    config.Admin.OperatorsFile,
 		Role:    server.Operator,
 		Names:   "name",
@@ -80,7 +80,7 @@ func (c *Command) load() (config *Config, err error) {
 	case c.Upstream != "" || len(c.Route) > 0 || c.Caller != "" || c.Anonymous:
 		err = cli.Misusef("--config cannot be combined with --upstream, --route, --caller or --anonymous")
 	default:
-		text, readErr := os.ReadFile(c.Config)
+		text, readErr := yamlfile.Read(c.Config)
 		if readErr != nil {
 			return nil, cli.Misusef("--config: %w", readErr)
 		}
@@ -96,15 +96,17 @@ func (c *Command) load() (config *Config, err error) {
 
 	s := config.source
 	if c.Listen != "" {
-		config.Listen, s.places["listen"] = c.Listen, "--listen"
-		s.check("listen", server.CheckAddress(c.Listen))
+		config.Listen = c.Listen
+		s.SetFlag("listen", "--listen")
+		s.Check("listen", server.CheckAddress(c.Listen))
 	}
 	if c.Store != "" {
-		config.Store, s.places["store"] = c.Store, "--store"
+		config.Store = c.Store
+		s.SetFlag("store", "--store")
 	}
-	s.require(storeSyntax.MatchString(config.Store), "store",
+	s.Require(storeSyntax.MatchString(config.Store), "store",
 		"expected postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory")
-	return config, s.err
+	return config, s.Err()
 }
 
 var (
@@ -121,8 +123,10 @@ func (c *Command) fromFlags() (*Config, error) {
 			"if the routes have no users, set --anonymous")
 	}
 
-	config := &Config{settings: defaultSettings(), source: newSource("proxy")}
-	config.source.places = map[string]string{"upstream": "--upstream", "caller": "--caller", "trusted_proxies": "--caller"}
+	config := &Config{settings: defaultSettings(), source: yamlfile.New("proxy")}
+	config.source.SetFlag("upstream", "--upstream")
+	config.source.SetFlag("caller", "--caller")
+	config.source.SetFlag("trusted_proxies", "--caller")
 	config.Store = "sqlite:retryproof-proxy.db"
 	config.Upstream.URL = c.Upstream
 	if u := parseWebURL(c.Upstream); u != nil {
@@ -143,11 +147,11 @@ func (c *Command) fromFlags() (*Config, error) {
 
 	for i, text := range c.Route {
 		config.Routes = append(config.Routes, routeSettings{Match: text, Anonymous: c.Anonymous})
-		config.source.places[index("routes", i)] = fmt.Sprintf("--route %q", text)
+		config.source.SetFlag(yamlfile.Index("routes", i), fmt.Sprintf("--route %q", text))
 	}
 
 	config.validate()
-	return config, config.source.err
+	return config, config.source.Err()
 }
 
 func (c *Config) newLogger(w io.Writer) *slog.Logger {
@@ -173,7 +177,7 @@ func (c *Config) NewServer(log *slog.Logger) (*server.Server, error) {
 		Log:            log,
 	})
 	if err != nil {
-		return nil, c.source.wrap("tls", err)
+		return nil, c.source.Wrap("tls", err)
 	}
 	return front, nil
 }
@@ -248,7 +252,7 @@ func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 func (s *service) listen(setting, address string) (net.Listener, error) {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w (if the port is in use, choose another port)", s.config.source.locate(setting), err)
+		return nil, fmt.Errorf("%s: %w (if the port is in use, choose another port)", s.config.source.Locate(setting), err)
 	}
 	return listener, nil
 }

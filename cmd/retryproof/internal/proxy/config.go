@@ -2,8 +2,10 @@ package proxy
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 	"net/url"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/server"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/yamlfile"
 	"github.com/retryproof/retryproof/idempotency"
 )
 
@@ -18,7 +21,7 @@ import (
 type Config struct {
 	settings
 
-	source   *source
+	source   *yamlfile.File
 	upstream *url.URL
 	trusted  []netip.Prefix
 	routes   []*route
@@ -143,15 +146,30 @@ func defaultSettings() settings {
 	return s
 }
 
-// ParseConfig parses and validates a YAML file. The error is the first problem, in the form
+// ParseConfig parses and validates a YAML file. Errors have the form
 // "NAME:LINE:COLUMN: setting: problem". It reads the environment, but no files.
 func ParseConfig(name string, text []byte) (*Config, error) {
-	c := &Config{settings: defaultSettings(), source: newSource(name)}
-	c.source.decode(text, &c.settings)
-	if c.source.err == nil {
+	c := &Config{settings: defaultSettings(), source: yamlfile.New(name)}
+	c.source.Parse = parseWithVariables
+	if c.source.Decode(text, &c.settings) == nil {
 		c.validate()
 	}
-	return c, c.source.err
+	return c, c.source.Err()
+}
+
+var variable = regexp.MustCompile(`\$\{\w+\}`)
+
+// parseWithVariables replaces each ${NAME} with the environment variable NAME, which must not be empty.
+func parseWithVariables(text string, target any) (err error) {
+	text = variable.ReplaceAllStringFunc(text, func(reference string) string {
+		name := strings.Trim(reference, "${}")
+		value := os.Getenv(name)
+		if value == "" {
+			err = fmt.Errorf("the environment variable %s is not set", name)
+		}
+		return value
+	})
+	return cmp.Or(err, yamlfile.ParseValue(text, target))
 }
 
 var (
@@ -160,21 +178,21 @@ var (
 	secretName  = regexp.MustCompile(`(?i)^authorization$|cookie|token|api-?key|secret|jwt`)
 )
 
-// validate checks all settings and builds the routes. It records the first problem in c.source.err.
+// validate checks all settings and builds the routes. It records the first problem in c.source.
 func (c *Config) validate() {
 	c.validateUpstream()
 	c.validateServer()
 	c.validateLimits()
 	c.validateCaller()
 
-	c.source.require(len(c.Routes) > 0, "routes", "at least one is required, such as `- match: POST /orders`")
+	c.source.Require(len(c.Routes) > 0, "routes", "at least one is required, such as `- match: POST /orders`")
 	for i, s := range c.Routes {
-		c.addRoute(index("routes", i), s)
+		c.addRoute(yamlfile.Index("routes", i), s)
 	}
 }
 
 func (c *Config) validateUpstream() {
-	u, require := c.Upstream, c.source.require
+	u, require := c.Upstream, c.source.Require
 
 	c.upstream = parseWebURL(u.URL)
 	if c.upstream == nil {
@@ -202,10 +220,10 @@ func parseWebURL(text string) *url.URL {
 }
 
 func (c *Config) validateServer() {
-	require := c.source.require
+	require := c.source.Require
 
-	c.source.check("listen", server.CheckAddress(c.Listen))
-	c.source.check("admin.listen", server.CheckAddress(cmp.Or(c.Admin.Listen, c.Listen)))
+	c.source.Check("listen", server.CheckAddress(c.Listen))
+	c.source.Check("admin.listen", server.CheckAddress(cmp.Or(c.Admin.Listen, c.Listen)))
 	require(c.Admin.OperatorsFile == "" || c.Admin.Listen != "", "admin.operators_file", "requires admin.listen")
 	require((c.TLS.CertFile == "") == (c.TLS.KeyFile == ""), "tls", "requires both cert_file and key_file")
 
@@ -215,13 +233,13 @@ func (c *Config) validateServer() {
 
 	for i, text := range c.TrustedProxies {
 		prefix, err := server.ParseNetwork(text)
-		c.source.check(index("trusted_proxies", i), err)
+		c.source.Check(yamlfile.Index("trusted_proxies", i), err)
 		c.trusted = append(c.trusted, prefix)
 	}
 }
 
 func (c *Config) validateLimits() {
-	l, require := c.Limits, c.source.require
+	l, require := c.Limits, c.source.Require
 
 	require(c.ClockSkew >= 100*time.Millisecond, "clock_skew", "must be at least 100ms")
 	require(c.Retention >= c.lease()+c.ClockSkew, "retention",
@@ -268,7 +286,7 @@ func (c *Config) callerMethods() int {
 }
 
 func (c *Config) validateCaller() {
-	s, require := c.Caller, c.source.require
+	s, require := c.Caller, c.source.Require
 	name := func(path, value string) {
 		require(value == "" || headerName.MatchString(value), path, "%q is not a valid header or cookie name", value)
 	}
@@ -281,7 +299,7 @@ func (c *Config) validateCaller() {
 		name("caller.header", s.Header)
 		require(!secretName.MatchString(s.Header), "caller.header",
 			"%s holds a credential, not a user ID; use jwt, forward_auth, cookie or api_key", s.Header)
-		require(c.source.has("trusted_proxies") && len(c.TrustedProxies) > 0, "caller.header",
+		require(c.source.Has("trusted_proxies") && len(c.TrustedProxies) > 0, "caller.header",
 			"requires trusted_proxies, the addresses of the reverse proxy that sets the %s header", s.Header)
 	}
 
@@ -302,7 +320,7 @@ func (c *Config) validateCaller() {
 			"expected a path on the upstream, such as /me, or an http or https URL")
 		require((f.Header == "") != (f.Select == ""), "caller.forward_auth",
 			"set either header or select (a JSONPath), to locate the user ID in the authentication response")
-		c.source.jsonPath("caller.forward_auth.select", f.Select)
+		c.source.JSONPath("caller.forward_auth.select", f.Select)
 	}
 }
 

@@ -26,12 +26,12 @@ func TestParseConfig_ReportsOneLineWithItsPosition(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ old, new, want string }{
 		{validConfig, "", "p.yaml: the file is empty"},
-		{"  url:", "\turl:", "invalid YAML"},
+		{"  url:", "\turl:", "p.yaml: invalid yaml: line"},
 		{"  name: shop\n", "", "p.yaml:1:1: upstream.name: "},
 		{"name:", "title:", "p.yaml:2:3: upstream.title: unknown setting; expected one of name, url"},
 		{"shop", "shop\n  name: two", "p.yaml:3:3: upstream.name: is set twice"},
 		{"shop", "${NO_SUCH_VARIABLE}", "p.yaml:2:3: upstream.name: the environment variable NO_SUCH_VARIABLE"},
-		{"shop", "shop\n  deadline: 30", `p.yaml:3:3: upstream.deadline: "30" is not a duration`},
+		{"shop", "shop\n  deadline: 30", `p.yaml:3:3: upstream.deadline: expected a duration`},
 		{"http://", "http://u:hunter2@", "p.yaml:3:3: upstream.url: "},
 		{":3000", ":3000/api", "p.yaml:3:3: upstream.url: must have no path"},
 		{"caller:\n  cookie: sid\n", "", "p.yaml:5:5: routes[0]: no caller is configured"},
@@ -57,7 +57,7 @@ func TestParseConfig_ReportsOneLineWithItsPosition(t *testing.T) {
 		{"[0]\n", "[0]\ntrusted_proxies: [nginx]", "p.yaml:11:19: trusted_proxies[0]: "},
 		{"[0]\n", "[0]\nretention: 5s", "p.yaml:11:1: retention: must be at least"},
 		{"[0]\n", "[0]\ntls: {cert_file: a}", "p.yaml:11:1: tls: requires both"},
-		{"[0]\n", "[0]\n---\nlisten: x", "p.yaml: the file must have one YAML document"},
+		{"[0]\n", "[0]\n---\nlisten: x", "p.yaml: the file must have one document"},
 	} {
 		_, err := ParseConfig("p.yaml", []byte(strings.Replace(validConfig, c.old, c.new, 1)))
 		if !errors.As(err, new(cli.MisuseError)) || !strings.Contains(err.Error(), c.want) || matches(`\n|hunter2`, err.Error()) {

@@ -50,7 +50,7 @@ type lookup struct {
 var placeholder = regexp.MustCompile(`\{[^{}]*\}`)
 
 func (c *Config) newLookup(at string, p pattern, s lookupSettings) *lookup {
-	require := c.source.require
+	require := c.source.Require
 
 	plain := placeholder.ReplaceAllString(s.Path, "x")
 	require(isTarget(plain) && !strings.ContainsAny(plain, "{}"), at+".path",
@@ -74,7 +74,7 @@ func (c *Config) newLookup(at string, p pattern, s lookupSettings) *lookup {
 	return &lookup{
 		lookupSettings: s,
 		id:             hex.EncodeToString(id[:16]),
-		find:           c.source.jsonPath(at+".select", s.Select),
+		find:           c.source.JSONPath(at+".select", s.Select),
 	}
 }
 

@@ -56,10 +56,10 @@ type rule struct {
 
 func (c *Config) newRule(at string, s ruleSettings) rule {
 	r := rule{status: s.Status, location: s.Location, outcome: outcome(s.Outcome)}
-	r.find = c.source.jsonPath(at+".select", s.Select)
+	r.find = c.source.JSONPath(at+".select", s.Select)
 
 	_, valid := reports[r.outcome]
-	require := c.source.require
+	require := c.source.Require
 	require(valid, at+".outcome", "expected succeeded, failed, rejected or unknown")
 	require(s.Status >= 200 && s.Status <= 599, at+".status", "expected an HTTP status from 200 to 599")
 	require(s.Location == "" || s.Location[0] == '/', at+".location",

@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/yamlfile"
 )
 
 // route is a method and path pattern whose requests the proxy deduplicates, with its settings.
@@ -23,10 +25,10 @@ type route struct {
 }
 
 func (c *Config) addRoute(at string, s routeSettings) {
-	require := c.source.require
+	require := c.source.Require
 
 	p, err := parsePattern(s.Match)
-	if c.source.check(at+".match", err); err != nil {
+	if c.source.Check(at+".match", err); err != nil {
 		return
 	}
 	for _, earlier := range c.routes {
@@ -44,7 +46,7 @@ func (c *Config) addRoute(at string, s routeSettings) {
 		r.lookup = c.newLookup(at+".lookup", p, *s.Lookup)
 	}
 	for i, rule := range s.Outcomes {
-		r.rules = append(r.rules, c.newRule(index(at+".outcomes", i), rule))
+		r.rules = append(r.rules, c.newRule(yamlfile.Index(at+".outcomes", i), rule))
 	}
 	c.routes = append(c.routes, r)
 }

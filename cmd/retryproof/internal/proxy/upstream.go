@@ -30,12 +30,12 @@ func (c *Config) newTransport() (*http.Transport, error) {
 	if c.Upstream.CAFile != "" {
 		text, err := os.ReadFile(c.Upstream.CAFile)
 		if err != nil {
-			return nil, c.source.wrap("upstream.ca_file", err)
+			return nil, c.source.Wrap("upstream.ca_file", err)
 		}
 
 		secure.RootCAs = x509.NewCertPool()
 		if !secure.RootCAs.AppendCertsFromPEM(text) {
-			return nil, c.source.wrap("upstream.ca_file", errors.New("the file has no PEM certificate"))
+			return nil, c.source.Wrap("upstream.ca_file", errors.New("the file has no PEM certificate"))
 		}
 	}
 
