@@ -4,7 +4,7 @@
 #   curl -i http://127.0.0.1:8080/payments -H 'Authorization: Bearer ann-has-this-token' -H 'Idempotency-Key: order-42' \
 #     -d '{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}'
 #
-# Sign in to the operator console, http://127.0.0.1:8080/ops, with olga-has-this-token.
+# Sign in to the operator console, http://127.0.0.1:8080/admin/, with the password olga-has-this-token.
 # Tokens are defined in deploy/tokens. No real card is charged.
 services:
   postgres:

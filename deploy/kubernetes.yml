@@ -6,7 +6,7 @@
 #
 # The files store and queue contain one URL each. Set the image below to your registry.
 # Expose port 8080 through a TLS ingress. Keep port 9090 (console and metrics) internal:
-# kubectl port-forward deploy/retryproof 9090, then open http://127.0.0.1:9090/ops.
+# kubectl port-forward deploy/retryproof 9090, then open http://127.0.0.1:9090/admin/.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -40,8 +40,8 @@ pay() { payments=$((payments + 1)); curl -sS -o /dev/null "$url/payments" -H 'Au
   -d "{\"order_id\":\"${1:-$payments}\",\"amount\":3000,\"currency\":\"USD\",\"payment_method\":\"pm_1\",\"merchant_id\":\"m1\"}"; }
 fault() { curl -sS -o /dev/null "$url/outside/$1/_emulator/faults" -d "$2"; }
 export RETRYPROOF_OPERATOR_TOKEN=demo-operator
-operator() { "$dir/retryproof-payments" operator --api "$url" "$@"; }
-recheck() { operator recheck "$stuck" >/dev/null; }
+admin() { "$dir/retryproof" admin --api "$url/admin" "$@"; }
+retry() { admin retry "$stuck" --reason drill >/dev/null; }
 # alert firing|resolved NAME [CMD...]: repeats CMD until the alert has that state.
 alert() {
   local want=$1 name=$2 is alerts; shift 2
@@ -74,10 +74,10 @@ alert firing RetryproofDeadLetters true
 sleep 7; check_panels stat # healthy panels must show 0 rather than no data
 
 fault psp '[{"operation":"refund","do":"lose_request"}]' # gives the refund recovery panel data
-operator dead-letters | awk '$1 == "conflict" { print $2 }' | while read -r duplicate; do
+admin conflicts | awk 'NR > 1 { print $1 }' | while read -r duplicate; do
   curl -sS -o /dev/null "$url/payments/$duplicate/refunds" -H 'Authorization: Bearer demo-operator' \
     -H 'Idempotency-Key: duplicate' -d '{"amount":3000}'
-  operator redrive conflict "$duplicate" >/dev/null
+  admin dismiss "$duplicate" --reason refunded >/dev/null
 done
 alert resolved RetryproofDeadLetters true
 
@@ -92,8 +92,8 @@ curl -sS -o /dev/null -X DELETE "$url/outside/psp/_emulator/faults"
 fault psp '[{"operation":"charge","do":"error_500"}]'
 stuck=$(curl -sS "$url/payments" -H 'Authorization: Bearer demo-u1' -H 'Idempotency-Key: stuck' \
   -d '{"order_id":"stuck","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}' | grep -o 'pay_[a-z0-9]*' | head -1)
-alert firing RetryproofOutcomeUnknown recheck
-i=0; until operator resolve "$stuck" --state VOID --reason 'the processor has no charge' >/dev/null; do ((i++ < 20)); sleep 1; done # rejected while a lookup is in flight
+alert firing RetryproofOutcomeUnknown retry
+i=0; until admin resolve "$stuck" --state VOID --reason 'the processor has no charge' >/dev/null; do ((i++ < 20)); sleep 1; done # rejected while a lookup is in flight
 
 sqlite3 "$dir/data/ledger.db" 'alter table retryproof_inbox rename to away'
 alert firing RetryproofConsumerStalled pay

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -14,7 +15,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/internal/adminapi"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	"github.com/retryproof/retryproof/cmd/internal/open"
@@ -26,6 +29,7 @@ import (
 type libraryUser struct {
 	t       *testing.T
 	url     string
+	api     string // if set, commands use it instead of url
 	client  *retryproof.Client[*store.Tx]
 	pay     func() (string, error)
 	fixed   atomic.Bool
@@ -81,7 +85,11 @@ func newLibraryUser(t *testing.T, url string) *libraryUser {
 // admin runs a subcommand and returns the first word after the table's header.
 func (u *libraryUser) admin(wantCode int, wantText, args string) string {
 	u.t.Helper()
-	code, out, errs := runHere(u.t, append([]string{"admin", "--store", u.url}, strings.Fields(args)...)...)
+	mode := []string{"admin", "--store", u.url}
+	if u.api != "" {
+		mode = []string{"admin", "--api", u.api}
+	}
+	code, out, errs := runHere(u.t, append(mode, strings.Fields(args)...)...)
 	if code != wantCode || !strings.Contains(out+errs, wantText) || strings.Contains(out, "\x1b") {
 		u.t.Fatalf("admin %s: got exit code %d, want %d and %q:\n%s%s", args, code, wantCode, wantText, out, errs)
 	}
@@ -121,6 +129,43 @@ func TestAdmin_NeedsOnlyTheStore(t *testing.T) {
 			u.admin(0, "resolve SUCCEEDED", "log --contains done")
 		})
 	}
+}
+
+func TestAdmin_UsesTheAPIWithTheSameOutput(t *testing.T) {
+	t.Setenv(adminapi.TokenVariable, "secret")
+	u := newLibraryUser(t, "sqlite:"+filepath.Join(t.TempDir(), "shop.db"))
+	console, err := admin.New(u.client).Handler(admin.Config{Authorize: func(r *http.Request) (string, error) {
+		return map[string]string{"Bearer secret": "olga"}[r.Header.Get("Authorization")], nil
+	}})
+	u.must(err)
+	server := httptest.NewServer(console)
+	t.Cleanup(server.Close)
+	u.api = server.URL + "/admin/"
+
+	id, letter := u.admin(0, "UNKNOWN", "unknown"), u.admin(0, "billing", "dead-letters")
+	_, err = u.client.RecordConflict(t.Context(), retryproof.ID(id), "test", "paid twice")
+	u.must(err)
+	u.admin(2, "target", "redrive --reason r "+id)
+	u.admin(2, "--reply", "resolve --state SUCCEEDED --reply ch_1 --reason r "+id)
+	u.admin(2, "--service", "status --service shop")
+	u.admin(2, "--store", "console")
+	u.admin(1, "failed", "redrive --reason r "+letter)
+
+	for _, args := range []string{"status", "unknown", "conflicts", "dead-letters", "log", "find k1", "show " + id} {
+		code, remote, _ := runHere(t, strings.Fields("admin --api "+u.api+" "+args)...)
+		_, local, _ := runHere(t, append([]string{"admin", "--store", u.url}, strings.Fields(args)...)...)
+		if code != 0 || remote != local || strings.Count(remote, "\n") < 2 {
+			t.Errorf("%s: got %d and\n%s\nwant\n%s", args, code, remote, local)
+		}
+	}
+
+	u.fixed.Store(true)
+	u.admin(0, "olga", "redrive --by eve --reason r "+letter)
+	u.admin(0, "done", `resolve --state SUCCEEDED --reply "ch_1" --reason r `+id)
+	u.admin(0, "done", "dismiss --reason r "+id)
+
+	t.Setenv(adminapi.TokenVariable, "guess")
+	u.admin(1, adminapi.TokenVariable, "status")
 }
 
 func statusWithPassword(t *testing.T, url, password string) int {

@@ -155,7 +155,7 @@ func (p *tab) docsScreenshot(name string, width, height int64, take chromedp.Act
 		p.t.Fatal(err)
 	}
 
-	folder := filepath.Join("..", "..", "..", "docs", "img")
+	folder := filepath.Join("..", "..", "docs", "img")
 	if err := os.MkdirAll(folder, 0o755); err != nil {
 		p.t.Fatal(err)
 	}

@@ -3,8 +3,10 @@ package admin
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"time"
 
 	"github.com/alecthomas/kong"
@@ -12,6 +14,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/internal/adminapi"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 )
 
@@ -20,7 +23,6 @@ import (
 type actionCommand struct {
 	Targets []string      `arg:"" name:"target" sep:"none" help:"IDs to act on, from the first column of 'admin unknown', 'admin conflicts' or 'admin dead-letters'. 'admin erase' instead takes the IDs of the users or tenants whose data to delete."`
 	Reason  string        `required:"" help:"Why you are doing this, for the audit log."`
-	By      string        `required:"" env:"USER" help:"Your name, for the audit log."`
 	Wait    time.Duration `default:"30s" help:"How long to wait for the running service to carry out this command. A timeout does not cancel it."`
 }
 
@@ -35,33 +37,42 @@ type resolveCommand struct {
 }
 
 func (x *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	if x.Reply != "" && !json.Valid([]byte(x.Reply)) {
+		return cli.Misusef(`--reply is not JSON; write a plain ID as '"ch_42"'`)
+	}
 	return x.submit(ctx, c, out, admin.Command{Kind: admin.Resolve, Outcome: retryproof.State(x.State), Reply: []byte(x.Reply)})
 }
 
 // submit submits command as one action per target, waits up to --wait for the results and prints
 // them. It returns an error if any action failed, is unconfirmed or is still queued.
 func (x *actionCommand) submit(ctx context.Context, c *Command, out cli.Output, command admin.Command) error {
-	command.Targets, command.Actor, command.Reason = x.Targets, x.By, x.Reason
+	command.Targets, command.Reason = x.Targets, x.Reason
+	if err := retryproof.CheckText("a target", x.Targets...); err != nil {
+		return cli.Misuse(err) // JSON would change it into another target
+	}
+	if c.API == "" && c.Store != "" && c.By == "" {
+		return cli.Misusef("--by is required: give your name for the audit log")
+	}
 
-	return c.with(ctx, func(a *admin.Admin) error {
-		list, err := a.Submit(ctx, command)
-		if len(list) == 0 {
+	return c.with(ctx, func(api *adminapi.Client) error {
+		var page admin.Page[admin.Action]
+		if err := api.Post(ctx, "actions", command, &page); err != nil {
 			return err
 		}
 
-		x.await(ctx, a, list)
-		return cmp.Or(err, actions.print(c, out, admin.Page[admin.Action]{Items: list}), unfinished(list))
+		x.await(ctx, api, page.Items)
+		return cmp.Or(actions.print(c, out, page), unfinished(page.Items))
 	})
 }
 
-// await polls the database and updates each action in list, until none is queued or --wait has
-// passed.
-func (x *actionCommand) await(ctx context.Context, a *admin.Admin, list []admin.Action) {
+// await updates each action in list, until none is queued or --wait has passed.
+func (x *actionCommand) await(ctx context.Context, api *adminapi.Client, list []admin.Action) {
 	ctx, cancel := context.WithTimeout(ctx, x.Wait)
 	defer cancel()
 
 	for i := 0; i < len(list) && ctx.Err() == nil; {
-		if current, err := a.Action(ctx, list[i].ID); err == nil {
+		var current admin.Action
+		if api.Get(ctx, "action", url.Values{"id": {list[i].ID}}, &current) == nil {
 			list[i] = current
 		}
 		if list[i].Status == admin.Queued {

@@ -1,15 +1,18 @@
 // Package admin implements "retryproof admin", which inspects and repairs any service that uses the
-// library or the proxy by connecting directly to the service's database.
+// library or the proxy through the API of its console. Given only a database, it serves that API
+// in process.
 package admin
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
+	"net/http"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/cmd/internal/adminapi"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/open"
 	"github.com/retryproof/retryproof/internal/clip"
@@ -17,9 +20,10 @@ import (
 
 // Command holds the subcommands of "retryproof admin" and the flags that they share.
 type Command struct {
-	Store   string `type:"address" env:"RETRYPROOF_STORE" required:"" placeholder:"URL" help:"The service's database, such as postgres://… or sqlite:PATH. Use file:PATH to read the URL from a file."`
-	Service string `help:"Name of the service, as set in its retryproof.Config.Service. Required if several services share the database."`
-	cli.FormatFlag
+	Store   string `type:"address" env:"RETRYPROOF_STORE" placeholder:"URL" help:"The service's database, such as postgres://… or sqlite:PATH, used unless --api is given. Use file:PATH to read the URL from a file."`
+	Service string `help:"Name of the service, as set in its retryproof.Config.Service. Required with --store if several services share the database."`
+	By      string `env:"USER" help:"Your name for the audit log, with --store. With --api, the token determines it."`
+	adminapi.Flags
 
 	Status      statusCommand      `cmd:"" help:"Count what may need attention: external calls whose outcome is unknown or contradicts the provider's records, dead letters and unsent events."`
 	Unknown     unknownCommand     `cmd:"" help:"List operations (calls to external services) that may or may not have taken effect."`
@@ -37,9 +41,26 @@ type Command struct {
 	Console     consoleCommand     `cmd:"" help:"Serve the admin web console on a loopback address."`
 }
 
-// with opens the --store database, calls fn with an Admin for --service, and closes the database.
-// It never creates or migrates a database.
-func (c *Command) with(ctx context.Context, fn func(*admin.Admin) error) error {
+// with calls fn with a client of the service's API.
+func (c *Command) with(ctx context.Context, fn func(*adminapi.Client) error) error {
+	if c.API == "" && c.Store != "" {
+		local := admin.Config{Authorize: func(*http.Request) (string, error) { return cmp.Or(c.By, "reader"), nil }}
+		return c.serve(ctx, local, func(console http.Handler) error { return fn(adminapi.InProcess(console)) })
+	}
+
+	if c.Service != "" {
+		return cli.Misusef("--service requires --store; with --api, the URL selects the service")
+	}
+	api, err := c.Client()
+	if err != nil {
+		return err
+	}
+	return fn(api)
+}
+
+// serve opens the --store database, calls fn with the console of --service, and closes the
+// database. It never creates or migrates a database.
+func (c *Command) serve(ctx context.Context, config admin.Config, fn func(http.Handler) error) error {
 	if err := open.CheckSQLiteFile(c.Store); err != nil {
 		return err
 	}
@@ -53,23 +74,15 @@ func (c *Command) with(ctx context.Context, fn func(*admin.Admin) error) error {
 	if retryproof.CodeOf(err) == retryproof.CodeInvalid {
 		return cli.Misusef("--service: %w", err)
 	}
-	if err == nil {
-		err = fn(a)
+	if err != nil {
+		return err
 	}
-	if retryproof.CodeOf(err) == retryproof.CodeInvalid {
-		return cli.Misuse(err)
-	}
-	return err
-}
 
-// printJSON prints v as indented JSON. It escapes terminal control characters, which stored text
-// may contain.
-func printJSON(out cli.Output, v any) error {
-	text, err := json.MarshalIndent(v, "", "  ")
-	if err == nil {
-		_, err = fmt.Fprintf(out.Stdout, "%s\n", clip.JSON(text))
+	console, err := a.Handler(config)
+	if err != nil {
+		return err
 	}
-	return err
+	return fn(console)
 }
 
 // table describes how to print a list of T as text: the column headers and the cells of each row.
@@ -80,7 +93,7 @@ type table[T any] struct {
 
 func (t table[T]) print(c *Command, out cli.Output, page admin.Page[T]) error {
 	if c.Format == "json" {
-		return printJSON(out, page)
+		return adminapi.PrintJSON(out, page)
 	}
 
 	w := cli.NewTable(out.Stdout)

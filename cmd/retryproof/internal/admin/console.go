@@ -22,6 +22,9 @@ type consoleCommand struct {
 // password is needed because other local users, and websites through DNS rebinding, can reach a
 // loopback port.
 func (x *consoleCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	if c.Store == "" || c.API != "" {
+		return cli.Misusef("console requires --store; the URL in --api is a console already")
+	}
 	if host, _, _ := net.SplitHostPort(x.Listen); !cli.Loopback(host) {
 		return cli.Misusef("--listen %s: use a loopback address such as 127.0.0.1:8089, because the console has no TLS", x.Listen)
 	}
@@ -35,11 +38,8 @@ func (x *consoleCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 		return name, nil
 	}
 
-	return c.with(ctx, func(a *admin.Admin) error {
-		handler, err := a.Handler(admin.Config{Authorize: authorize, Challenge: `Basic realm="retryproof"`})
-		if err != nil {
-			return err
-		}
+	config := admin.Config{Authorize: authorize, Challenge: `Basic realm="retryproof"`}
+	return c.serve(ctx, config, func(handler http.Handler) error {
 		listener, err := cli.Listen("listen", x.Listen)
 		if err != nil {
 			return err

@@ -3,10 +3,11 @@ package admin
 import (
 	"cmp"
 	"context"
+	"net/url"
 	"strconv"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/cmd/internal/adminapi"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 )
 
@@ -43,16 +44,25 @@ type filterFlags struct {
 	Limit    int    `help:"Items per page, at most 500." default:"50"`
 }
 
-type lister[T any] func(*admin.Admin, context.Context, admin.Filter) (admin.Page[T], error)
-
-func (t table[T]) list(ctx context.Context, c *Command, out cli.Output, f admin.Filter, list lister[T]) error {
-	return c.with(ctx, func(a *admin.Admin) error {
-		page, err := list(a, ctx, f)
-		if err != nil {
-			return err
+// list prints the first page of a list that has a match. One request examines a limited number of
+// rows, so list continues until there is a match or no rows are left; empty output means none match.
+func (t table[T]) list(ctx context.Context, c *Command, out cli.Output, name string, query url.Values) error {
+	return c.with(ctx, func(api *adminapi.Client) error {
+		for {
+			var page admin.Page[T]
+			if err := api.Get(ctx, name, query, &page); err != nil {
+				return err
+			}
+			if len(page.Items) > 0 || page.Next == "" {
+				return t.print(c, out, page)
+			}
+			query.Set("after", page.Next)
 		}
-		return t.print(c, out, page)
 	})
+}
+
+func (f filterFlags) query() url.Values {
+	return url.Values{"name": {f.Name}, "contains": {f.Contains}, "after": {f.After}, "limit": {strconv.Itoa(f.Limit)}}
 }
 
 type (
@@ -63,19 +73,19 @@ type (
 )
 
 func (f *unknownCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	return requests.list(ctx, c, out, admin.Filter(*f), (*admin.Admin).Unknown)
+	return requests.list(ctx, c, out, "unknown", filterFlags(*f).query())
 }
 
 func (f *conflictsCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	return conflicts.list(ctx, c, out, admin.Filter(*f), (*admin.Admin).Conflicts)
+	return conflicts.list(ctx, c, out, "conflicts", filterFlags(*f).query())
 }
 
 func (f *deadLettersCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	return deadLetters.list(ctx, c, out, admin.Filter(*f), (*admin.Admin).DeadLetters)
+	return deadLetters.list(ctx, c, out, "dead-letters", filterFlags(*f).query())
 }
 
 func (f *logCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	return actions.list(ctx, c, out, admin.Filter(*f), (*admin.Admin).Actions)
+	return actions.list(ctx, c, out, "actions", filterFlags(*f).query())
 }
 
 type findCommand struct {
@@ -85,20 +95,9 @@ type findCommand struct {
 	After    string `help:"Fetch the next page: pass the cursor that was printed after the previous page."`
 }
 
-// Run prints the first page of matching requests. One search call scans a limited number of rows,
-// so Run repeats it until there is a match or no rows are left; empty output means that none match.
 func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	return c.with(ctx, func(a *admin.Admin) error {
-		for search := admin.Search(*f); ; {
-			page, err := a.Find(ctx, search)
-			if err != nil {
-				return err
-			}
-			if search.After = page.Next; len(page.Items) > 0 || page.Next == "" {
-				return requests.print(c, out, page)
-			}
-		}
-	})
+	query := url.Values{"key": {f.Key}, "caller": {f.Caller}, "endpoint": {f.Endpoint}, "after": {f.After}}
+	return requests.list(ctx, c, out, "find", query)
 }
 
 type showCommand struct {
@@ -106,25 +105,22 @@ type showCommand struct {
 }
 
 func (s *showCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	return c.with(ctx, func(a *admin.Admin) error {
-		request, err := a.Request(ctx, retryproof.ID(s.ID))
-		if err != nil {
-			return err
-		}
-		return printJSON(out, request)
+	return c.with(ctx, func(api *adminapi.Client) error {
+		return api.Print(ctx, out, "request", url.Values{"id": {s.ID}})
 	})
 }
 
 type statusCommand struct{}
 
 func (*statusCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	return c.with(ctx, func(a *admin.Admin) error {
-		s, err := a.Status(ctx)
-		if err != nil {
+	return c.with(ctx, func(api *adminapi.Client) error {
+		var overview struct{ Status admin.Status }
+		if err := api.Get(ctx, "overview", nil, &overview); err != nil {
 			return err
 		}
+		s := overview.Status
 		if c.Format == "json" {
-			return printJSON(out, s)
+			return adminapi.PrintJSON(out, s)
 		}
 
 		unknown := strconv.FormatInt(s.Unknown, 10)

@@ -1,0 +1,116 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/retryproof/retryproof/cmd/internal/adminapi"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/patterns/reconcile"
+	"github.com/retryproof/retryproof/payments"
+)
+
+// periodFlags select payments and refunds by creation time. The server validates them.
+type periodFlags struct {
+	Day    string `help:"A calendar day in UTC." placeholder:"YYYY-MM-DD"`
+	From   string `help:"Start of the period, instead of --day." placeholder:"RFC3339"`
+	To     string `help:"End of the period, exclusive and at most 31 days after --from." placeholder:"RFC3339"`
+	Reason string `required:"" help:"Why you are doing this, for the audit log."`
+	adminapi.Flags
+}
+
+// post sends the flags, added to fields, to a page of the console.
+func (p *periodFlags) post(ctx context.Context, page string, fields map[string]string, result any) error {
+	api, err := p.Client()
+	if err != nil {
+		return err
+	}
+	fields["day"], fields["from"], fields["to"], fields["reason"] = p.Day, p.From, p.To, p.Reason
+	return api.Post(ctx, page, fields, result)
+}
+
+// ReconcileCommand compares the payments and refunds of a period with the provider's records.
+type ReconcileCommand struct {
+	periodFlags
+	Settle bool `help:"Also resolve unknown outcomes, rebuild lost payments and refunds, and book missing adjustments."`
+}
+
+// Run prints the differences. It fails if any remains unresolved.
+func (r *ReconcileCommand) Run(ctx context.Context, out cli.Output) error {
+	var report payments.Reconciliation
+	err := r.post(ctx, "reconcile", map[string]string{"settle": strconv.FormatBool(r.Settle)}, &report)
+	if err != nil {
+		return err
+	}
+
+	if r.Format == "json" {
+		err = adminapi.PrintJSON(out, report)
+	} else {
+		err = errors.Join(writeReconciled(out.Stdout, "payments", report.Payments),
+			writeReconciled(out.Stdout, "refunds", report.Refunds),
+			writeAdjustments(out.Stdout, report.Adjustments))
+	}
+
+	if err == nil && (report.Payments.Open() || report.Refunds.Open() || report.Adjustments.Missing > 0) {
+		err = errors.New("reconcile: differences remain between the database and the provider's records; see the report")
+	}
+	return err
+}
+
+// ReplayCommand applies the events of a period that the queue has lost.
+type ReplayCommand struct{ periodFlags }
+
+// Run prints how many events were checked and applied.
+func (r *ReplayCommand) Run(ctx context.Context, out cli.Output) error {
+	var replayed payments.Replayed
+	if err := r.post(ctx, "replay", map[string]string{}, &replayed); err != nil {
+		return err
+	}
+
+	if r.Format == "json" {
+		return adminapi.PrintJSON(out, replayed)
+	}
+	_, err := fmt.Fprintf(out.Stdout, "checked %d events; applied %d that were missing\n", replayed.Events, replayed.Applied)
+	return err
+}
+
+// ones matches "1 local records" and "1 differences" in a reconciliation summary, so that they can
+// be changed to the singular.
+var ones = regexp.MustCompile(`(: |, )1 (local record|difference)s`)
+
+// writeReconciled writes r, the result of comparing payments or refunds with the provider's
+// records: a line of counts labelled with what, then a table of the differences.
+func writeReconciled(w io.Writer, what string, r reconcile.Report) error {
+	var text bytes.Buffer
+	if err := r.WriteText(&text); err != nil {
+		return err
+	}
+	counts, table, _ := strings.Cut(text.String(), "\n")
+	_, err := fmt.Fprintf(w, "%s, %s\n%s", what, ones.ReplaceAllString(counts, "${1}1 $2"), table)
+	return err
+}
+
+// writeAdjustments writes the part of a reconciliation report that covers adjustments, such as
+// disputes and refunds made at the provider: the counts, then each one missing from the database.
+// It writes nothing if the period has no adjustments.
+func writeAdjustments(w io.Writer, r payments.AdjustmentReport) error {
+	if r.Matched+r.Booked+r.Missing == 0 {
+		return nil
+	}
+
+	var text bytes.Buffer
+	fmt.Fprintf(&text, "adjustments: %d matched, %d booked, %d missing\n", r.Matched, r.Booked, r.Missing)
+	for _, a := range r.Differences {
+		line := fmt.Sprintf("%s  %s  %s  %+d %s (minor units)", a.PaymentID, a.Type, a.Ref, a.Amount, a.Currency)
+		fmt.Fprintln(&text, " ", clip.Line(line))
+	}
+	_, err := text.WriteTo(w)
+	return err
+}

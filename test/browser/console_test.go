@@ -1,0 +1,145 @@
+package browser
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+)
+
+// post sends an authenticated POST and returns the status code.
+func (s *server) post(path, token, key, body string) int {
+	s.t.Helper()
+	r, err := http.NewRequestWithContext(s.t.Context(), http.MethodPost, s.URL+path, strings.NewReader(body))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+
+	r.Header.Set("Authorization", "Bearer "+token)
+	if key != "" {
+		r.Header.Set("Idempotency-Key", key)
+	}
+
+	response, err := http.DefaultClient.Do(r)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	_ = response.Body.Close()
+	return response.StatusCode
+}
+
+func orderOf(id string) string {
+	return fmt.Sprintf(`{"order_id":%q,"amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`, id)
+}
+
+// hostile is an order ID containing markup and a bidirectional override.
+const hostile = "<img src=x onerror=alert(1)>\u202e"
+
+// signIn opens a page of the console, with the token of the demo's operator as the password.
+func (s *server) signIn(page string, actions ...action) *tab {
+	s.t.Helper()
+	p := openTab(s.t, strings.Replace(s.URL, "://", "://me:demo-operator@", 1)+"/admin/find", actions...)
+	p.do(chromedp.Navigate(s.URL + "/admin/" + page))
+	p.await(`document.querySelector('.actor').textContent === 'Signed in as operator demo'`)
+	return p
+}
+
+// follow clicks a link or button in one step, because a page may refresh itself.
+func (p *tab) follow(selector string) {
+	p.t.Helper()
+	p.await(fmt.Sprintf(`(document.querySelector(%q).click(), true)`, selector))
+}
+
+// An operator finds an unknown payment, resolves it, dismisses a conflict and reconciles the day.
+func TestConsole_ResolvesPaymentAndDismissesConflict(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	s.post("/outside/psp/_emulator/faults", "", "", `[{"operation":"charge","do":"error_500"}]`)
+	if got := s.post("/payments", "demo-u1", "tap-1", orderOf(hostile)); got != http.StatusAccepted {
+		t.Fatalf("got %d, want 202", got)
+	}
+	for _, key := range []string{"tap-2", "tap-3", "tap-3"} {
+		if got := s.post("/payments", "demo-u2", key, orderOf("42")); got != http.StatusCreated {
+			t.Fatalf("%s: got %d, want 201", key, got)
+		}
+	}
+
+	p := s.signIn("payments")
+	p.do(chromedp.SendKeys(chromedp.CSS("#q"), "tap-1"+kb.Enter))
+	p.await(`document.querySelectorAll('#found li').length === 1`)
+	p.inspect("payments")
+	if got := p.text("found"); !strings.Contains(got, "<img src=x onerror=alert(1)>") || strings.Contains(got, "\u202e") {
+		t.Errorf("the buyer's text: got %q, want escaped markup and no bidirectional override", got)
+	}
+
+	p.follow("#found a")
+	p.inspect("payment")
+	p.await(`state.textContent === 'UNKNOWN' && document.querySelectorAll('#hops tbody tr').length === 10`)
+	for resolved := false; !resolved; { // a resolution fails while recovery is calling the processor
+		p.follow("a[href^='request?id=']")
+		p.inspect("request")
+		p.follow("[value=VOID]")
+		p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "the processor has no charge, ticket 4711"+kb.Enter))
+		p.inspect("actions")
+		resolved, _ = evaluate[bool](p, `document.querySelector('.badge').textContent === 'done'`)
+	}
+	p.follow("a[href^='request?id=']")
+	p.inspect("request")
+	p.follow("a[href^='payment?id=']")
+	p.await(`document.getElementById('state')?.textContent === 'VOID' && !document.getElementById('decide')`)
+	p.await(`document.getElementById('history').textContent.includes('ticket 4711')`)
+
+	p.follow("nav [href=overview]")
+	p.await(`document.querySelector('#conflicts b')?.textContent === '1'`) // the order that was paid twice
+	p.follow("#conflicts")
+	p.inspect("conflicts")
+	p.click("all")
+	p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "refunded"+kb.Enter))
+	p.await(`/done\s+dismiss/.test(document.querySelector('main li')?.textContent)`)
+
+	for _, page := range []string{"reconcile", "replay"} {
+		p.follow("nav [href=" + page + "]")
+		p.inspect(page)
+		p.await(`day.value = new Date().toISOString().slice(0, 10)`)
+		p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "daily check"+kb.Enter))
+		p.await(`!!document.getElementById('report')`)
+		p.inspect(page)
+	}
+	p.follow("nav [href=jobs]")
+	p.inspect("jobs")
+}
+
+func TestConsole_ShowsRefundAndDispute(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	for range 2 {
+		s.post("/payments", "demo-u1", "tap-1", orderOf("42"))
+	}
+
+	type found struct{ Payments []struct{ ID string } }
+	id := get[found](t.Context(), t, s, "/payments").Payments[0].ID
+	s.post("/payments/"+id+"/refunds", "demo-m1", "back-1", `{"amount":500}`)
+	s.post("/outside/psp/_emulator/disputes", "", "", fmt.Sprintf(`{"payment":%q,"amount":1000}`, id))
+
+	p := s.signIn("payment?id=" + id)
+	p.await(`/Refund of USD 5\.00[^]*USD -10\.00\s*payment\.disputed/.test(document.getElementById('history')?.textContent)`)
+	p.await(`/Disputed\s*USD 10\.00/.test(document.getElementById('facts').textContent)`)
+	p.inspect("payment")
+	p.docsScreenshot("console", 1280, 900, chromedp.CaptureScreenshot())
+}
+
+func TestConsole_FitsNarrowDarkScreen(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	s.post("/outside/psp/_emulator/faults", "", "", `[{"operation":"charge","do":"error_500"}]`)
+	s.post("/payments", "demo-u1", "tap-1", orderOf("41"))
+
+	p := s.signIn("payments?q=tap-1", dark(), chromedp.EmulateViewport(390, 844, chromedp.EmulateMobile))
+	p.follow("#found a")
+	p.await(`document.readyState === 'complete' && !!document.getElementById('decide')`)
+	p.assertNoHorizontalScroll()
+	p.docsScreenshot("console-phone", 390, 844, chromedp.CaptureScreenshot())
+}
