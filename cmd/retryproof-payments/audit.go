@@ -13,7 +13,7 @@ import (
 
 // auditCommand checks that payments, ledger entries and notifications are consistent.
 type auditCommand struct {
-	Store string `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file." required:"" placeholder:"URL"`
+	Store string `type:"address" env:"RETRYPROOF_STORE" required:"" placeholder:"URL" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file."`
 	cli.FormatFlag
 }
 

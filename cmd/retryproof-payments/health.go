@@ -11,7 +11,7 @@ import (
 
 // healthCommand is a readiness probe for container images that have no shell or curl.
 type healthCommand struct {
-	API string `name:"api" help:"Base URL of the payment service (retryproof-payments serve) to check." default:"http://127.0.0.1:8080"`
+	API string `name:"api" default:"http://127.0.0.1:8080" help:"Base URL of the payment service."`
 }
 
 // Run fails unless the server is ready to accept payments.

@@ -9,8 +9,6 @@ import (
 	"context"
 	"io"
 
-	"github.com/alecthomas/kong"
-
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/console"
 	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/explore"
@@ -19,21 +17,20 @@ import (
 )
 
 type commands struct {
-	Serve     serve.Command            `cmd:"" help:"Run the payment service. Without flags it starts a demo with an embedded database, queue and provider emulators."`
-	Migrate   migrateCommand           `cmd:"" help:"Create, drop or inspect database tables."`
-	Audit     auditCommand             `cmd:"" help:"Check that payments, ledger entries and notifications are consistent."`
-	Explore   explore.Command          `cmd:"" help:"Simulate crashes, lost responses and other random faults, and check that nothing is lost or takes effect twice."`
-	Story     storyCommand             `cmd:"" help:"Simulate scripted failure scenarios, to show which designs prevent duplicates and which do not."`
-	Find      console.FindCommand      `cmd:"" help:"Find payments by ID, order, key, charge or buyer."`
-	Show      console.ShowCommand      `cmd:"" help:"Print a payment with its refunds, history and hops."`
-	Reconcile console.ReconcileCommand `cmd:"" help:"Compare a period with the provider's records. Exits 1 if differences remain."`
-	Replay    console.ReplayCommand    `cmd:"" help:"Apply the events of a period that the queue has lost."`
-	Jobs      console.JobsCommand      `cmd:"" help:"Print the queue delay and the progress of the daily totals."`
-	Regions   regions.Command          `cmd:"" help:"List, add and remove Regions (deployments of the payment service that share one database), and move merchants between them."`
-	Health    healthCommand            `cmd:"" help:"Check whether a running server is ready to accept payments."`
-	Version   cli.VersionCommand       `cmd:"" help:"Print the version, revision and Go version."`
+	Serve   serve.Command  `group:"Run:" cmd:"" help:"Run the payment service. Without flags it starts a demo with an embedded database, queue and provider emulators."`
+	Migrate migrateCommand `group:"Run:" cmd:"" help:"Create, drop or inspect database tables."`
+	Health  healthCommand  `group:"Run:" cmd:"" help:"Check whether a running server is ready to accept payments."`
 
-	ShowVersion kong.VersionFlag `name:"version" help:"Print version information."`
+	Find      console.FindCommand      `group:"Operate:" cmd:"" help:"Find payments by ID, order, key, charge or buyer."`
+	Show      console.ShowCommand      `group:"Operate:" cmd:"" help:"Print a payment with its refunds, history and hops."`
+	Reconcile console.ReconcileCommand `group:"Operate:" cmd:"" help:"Compare a period with the provider's records. Exits 1 if differences remain."`
+	Replay    console.ReplayCommand    `group:"Operate:" cmd:"" help:"Apply the events of a period that the queue has lost."`
+	Jobs      console.JobsCommand      `group:"Operate:" cmd:"" help:"Print the queue delay and the progress of the daily totals."`
+	Audit     auditCommand             `group:"Operate:" cmd:"" help:"Check that payments, ledger entries and notifications are consistent."`
+	Regions   regions.Command          `group:"Operate:" cmd:"" help:"Manage Regions and move merchants between them. A Region is one of several deployments that share a database."`
+
+	Story   storyCommand    `group:"Simulate:" cmd:"" help:"Show which designs prevent duplicates in scripted failure scenarios."`
+	Explore explore.Command `group:"Simulate:" cmd:"" help:"Inject random faults and check that nothing is lost or takes effect twice."`
 }
 
 func main() { cli.Main(run) }

@@ -6,10 +6,12 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/clitest"
 )
 
 // asCommand is the environment variable that makes the test binary run main, so tests can kill it.
@@ -56,7 +58,7 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 		{[]string{"pay"}, "--help lists the commands"},
 		{[]string{"serve", "--listen"}, "--listen: a value is required"},
 		{
-			serve("--workers", "0", "--relays", "-3", "--response-ttl", "1s"),
+			serve("--workers", "0", "--relays=-3", "--response-ttl", "1s"),
 			"; --workers 0 must be 1 to 1000; --relays -3",
 		},
 		{serve("--workers", "100000000"), "--workers 100000000 must be 1 to 1000"},
@@ -76,7 +78,7 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 			[]string{"migrate", "status", "--store", "sqlite:" + filepath.Join(dir, "nothing.db")},
 			"does not exist",
 		},
-		{[]string{"explore", "--seeds", "-5"}, "--seeds -5"},
+		{[]string{"explore", "--seeds=-5"}, "--seeds -5"},
 		{[]string{"explore", "--workers", "0"}, "--workers 0"},
 		{[]string{"explore", "--exhaustive", "--seeds", "5"}, "--seeds"},
 		{[]string{"explore", "--exhaustive", "--twice"}, "--twice"},
@@ -93,7 +95,7 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 		{serve("--push", "nonsense"), `--push "nonsense" is not an http or https URL`},
 		{serve("--push", "ftp://u:hunter2@x"), "http"},
 		{serve("--deadline=-1s"), "--deadline"},
-		{serve("--deadline", "-1s"), "--deadline -1s must be positive"},
+		{serve("--deadline", "-1s"), `--deadline="-1s"`},
 		{serve("--response-ttl", "3y"), "24h or 30d"},
 		{serve("--response-ttl=1s"), "--response-ttl"},
 		{[]string{"serve", "--listen", "0.0.0.0:0"}, "--tokens FILE"},
@@ -131,12 +133,17 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 	}
 }
 
-func TestHelp_ExitsZero(t *testing.T) {
+func TestHelp_FitsScreenAtEveryLevel(t *testing.T) { //nolint:paralleltest // it sets the environment
+	if commands := clitest.CheckHelp(t, runHere); !slices.Contains(commands, "regions move") {
+		t.Errorf("checked only %q", commands)
+	}
+}
+
+func TestHelpAll_ShowsAdvancedFlags(t *testing.T) {
 	t.Parallel()
-	for _, args := range [][]string{{"--help"}, {"serve", "--help"}} {
-		code, stdout, stderr := runHere(t, args...)
-		if code != cli.ExitOK || !strings.Contains(stdout, "Usage:") || stderr != "" {
-			t.Errorf("%v: got %d, %q, %q, want the help and 0", args, code, stdout, stderr)
+	for flag, want := range map[string]bool{"--help": false, "--help-all": true} {
+		if _, help, _ := runHere(t, "serve", flag); strings.Contains(help, "--max-voids") != want {
+			t.Errorf("%s: got %s", flag, help)
 		}
 	}
 }

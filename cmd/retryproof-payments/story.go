@@ -12,8 +12,8 @@ import (
 
 // storyCommand simulates scripted failure scenarios, which are called branches, in virtual time.
 type storyCommand struct {
-	List storyListCommand `cmd:"" help:"List the failure scenarios (branches) and the simulation parameters."`
-	Run  storyRunCommand  `cmd:"" help:"Simulate one failure scenario from 'story list', or all of them. Exits 1 if a simulation does not produce the scenario's expected result."`
+	List storyListCommand `cmd:"" help:"List the scenarios (branches) and the simulation parameters."`
+	Run  storyRunCommand  `cmd:"" help:"Simulate one scenario, or all. Exits 1 on an unexpected result."`
 }
 
 // storyListCommand lists the failure scenarios (branches) that "story run" can simulate, and the
@@ -49,8 +49,8 @@ func (c *storyListCommand) Run(out cli.Output) error {
 // storyRunCommand simulates one failure scenario (branch), or all of them.
 type storyRunCommand struct {
 	Branch string   `arg:"" name:"ID" help:"Scenario to simulate: an ID printed by 'story list', or 'all'."`
-	Set    []string `help:"Override a simulation parameter; 'story list' prints their names and defaults. Repeatable." placeholder:"NAME=VALUE" sep:"none"`
-	Brief  bool     `help:"Print only the summary table, without the details of each scenario."`
+	Set    []string `placeholder:"NAME=VALUE" sep:"none" help:"Override a parameter from 'story list'; repeatable."`
+	Brief  bool     `help:"Print only the summary table."`
 	cli.FormatFlag
 }
 

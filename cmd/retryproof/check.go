@@ -15,14 +15,14 @@ import (
 
 // checkCommand groups the configuration checker and the API checker.
 type checkCommand struct {
-	Config checkConfigCommand `cmd:"" help:"Check that a system's timeouts, leases and retention periods are safe in combination. Exits 1 on an unsafe setting."`
-	URL    checkurl.Command   `cmd:"" name:"url" help:"Test a running API with duplicate, concurrent, interrupted and modified requests. Exits 1 if it is not idempotent, and 3 if the result is inconclusive."`
+	Config checkConfigCommand `cmd:"" help:"Check that timeouts, leases and retention periods are safe together. Exits 1 on an unsafe setting."`
+	URL    checkurl.Command   `cmd:"" name:"url" help:"Test a running API with duplicate, concurrent and interrupted requests. Exits 1 if it is not idempotent, and 3 if the result is inconclusive."`
 }
 
 // checkConfigCommand checks that the timeouts, leases and retention periods in a configuration file
 // are safe in combination.
 type checkConfigCommand struct {
-	File string `arg:"" name:"FILE" help:"YAML or JSON file with the system's timeouts, leases and retention periods, or - for standard input. For an example, see examples/check/payments.json."`
+	File string `arg:"" name:"FILE" help:"YAML or JSON file like examples/check/payments.json, or - for standard input."`
 	cli.FormatFlag
 }
 

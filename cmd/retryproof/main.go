@@ -8,8 +8,6 @@ import (
 	"context"
 	"io"
 
-	"github.com/alecthomas/kong"
-
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/migrate"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/admin"
@@ -18,13 +16,10 @@ import (
 )
 
 type commands struct {
-	Check   checkCommand       `cmd:"" help:"Check whether retries can take effect twice, by analyzing a configuration or testing a running API."`
-	Proxy   proxy.Command      `cmd:"" help:"Run a reverse proxy that adds idempotency keys to an existing HTTP service."`
-	Admin   admin.Command      `cmd:"" help:"Inspect and repair any service that uses the library or the proxy, through its database."`
-	Migrate migrateCommand     `cmd:"" help:"Create, drop or inspect the tables of the library and the proxy."`
-	Version cli.VersionCommand `cmd:"" help:"Print the version, revision and Go version."`
-
-	ShowVersion kong.VersionFlag `name:"version" help:"Print version information."`
+	Check   checkCommand   `group:"Test and protect:" cmd:"" help:"Check a configuration or a running API for unsafe retries."`
+	Proxy   proxy.Command  `group:"Test and protect:" cmd:"" help:"Run a reverse proxy that adds idempotency keys to an existing HTTP service."`
+	Admin   admin.Command  `group:"Operate:" cmd:"" help:"Inspect and repair any service that uses the library or the proxy."`
+	Migrate migrateCommand `group:"Operate:" cmd:"" help:"Create, drop or inspect the tables of the library and the proxy."`
 }
 
 func main() { cli.Main(run) }

@@ -7,10 +7,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/clitest"
 )
 
 // asCommand is the environment variable that makes the test binary run main, so tests can kill it.
@@ -58,6 +60,21 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 		last := strings.TrimSpace(stderr[strings.LastIndex(strings.TrimSpace(stderr), "\n")+1:])
 		if code != cli.ExitMisuse || stdout != "" || !strings.HasPrefix(last, "retryproof: ") || !strings.Contains(last, c.hint) {
 			t.Errorf("%v: got %d, %q, %q, want %d and one line with %q", c.args, code, stdout, stderr, cli.ExitMisuse, c.hint)
+		}
+	}
+}
+
+func TestHelp_FitsScreenAtEveryLevel(t *testing.T) { //nolint:paralleltest // it sets the environment
+	if commands := clitest.CheckHelp(t, runHere); !slices.Contains(commands, "check url") {
+		t.Errorf("checked only %q", commands)
+	}
+}
+
+func TestHelpAll_ShowsAdvancedFlags(t *testing.T) {
+	t.Parallel()
+	for flag, want := range map[string]bool{"--help": false, "--help-all": true} {
+		if _, help, _ := runHere(t, "check", "url", flag); strings.Contains(help, "--cacert") != want {
+			t.Errorf("%s: got %s", flag, help)
 		}
 	}
 }

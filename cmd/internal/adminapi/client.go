@@ -32,7 +32,7 @@ const (
 
 // Flags are the flags of every command that uses the API.
 type Flags struct {
-	API string `name:"api" placeholder:"URL" help:"The running service's console. The token is read from RETRYPROOF_OPERATOR_TOKEN. Default: http://127.0.0.1:8080/admin."`
+	API string `name:"api" placeholder:"URL" help:"The running service's console, with the token in RETRYPROOF_OPERATOR_TOKEN. Default: http://127.0.0.1:8080/admin."`
 	cli.FormatFlag
 }
 

@@ -4,16 +4,12 @@ package cli
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"math"
 	"net"
 	"net/http"
 	"net/url"
-	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -65,31 +61,6 @@ type InconclusiveError struct{ error }
 // Inconclusivef returns an [InconclusiveError] with a message formatted as by fmt.Errorf.
 func Inconclusivef(format string, args ...any) error {
 	return InconclusiveError{fmt.Errorf(format, args...)}
-}
-
-// flagOf maps configuration fields to the flags that set them.
-var flagOf = map[string]string{
-	"ResponseTTL":    "--response-ttl",
-	"Deadline":       "--deadline",
-	"Retention":      "--response-ttl",
-	"Timeout":        "--deadline",
-	"ClockSkew":      "--margin",
-	"Margin":         "--margin",
-	"MaxWait":        "--max-wait",
-	"TrustedProxies": "--trusted-proxies",
-	"Headers":        "--arrival-header",
-}
-
-var (
-	fieldNames = regexp.MustCompile(`\b(` + strings.Join(slices.Sorted(maps.Keys(flagOf)), "|") + `)\b`)
-	packages   = regexp.MustCompile(`\b(payments|retryproof|deadline): |\b(Gate)?Config\.`)
-)
-
-// InFlags rewrites a configuration error for command-line users: it replaces Go field names with
-// their flags, such as Deadline with --deadline, and removes package prefixes.
-func InFlags(err error) error {
-	text := packages.ReplaceAllString(err.Error(), "")
-	return errors.New(fieldNames.ReplaceAllStringFunc(text, func(field string) string { return flagOf[field] }))
 }
 
 // WebURL parses a flag value as an HTTP or HTTPS base URL.

@@ -3,30 +3,11 @@ package cli
 import (
 	"os"
 	"reflect"
-	"regexp"
 	"strings"
 	"time"
 
 	"github.com/alecthomas/kong"
 )
-
-// negative matches an argument that starts with a negative number.
-var negative = regexp.MustCompile(`^-\.?[0-9]`)
-
-// joinNegatives rewrites "--seeds -5" as "--seeds=-5". Otherwise the parser reports an unknown
-// short flag instead of an out-of-range value.
-func joinNegatives(args []string) []string {
-	var out []string
-	for _, arg := range args {
-		if n := len(out); n > 0 && negative.MatchString(arg) && strings.HasPrefix(out[n-1], "--") &&
-			len(out[n-1]) > 2 && !strings.Contains(out[n-1], "=") {
-			out[n-1] += "=" + arg
-			continue
-		}
-		out = append(out, arg)
-	}
-	return out
-}
 
 // durations parses duration flags with support for days ("30d").
 var durations = kong.TypeMapper(reflect.TypeFor[time.Duration](), kong.MapperFunc(func(ctx *kong.DecodeContext, target reflect.Value) error {

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"regexp"
 	"runtime/debug"
 	"strings"
 	"syscall"
@@ -56,7 +55,9 @@ func (p Program) Run(ctx context.Context, args []string, out Output) int {
 		kong.Description(p.Description),
 		kong.Writers(out.Stdout, out.Stderr),
 		kong.Exit(func(int) { finished = true }),
-		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
+		kong.Embed(&common{}),
+		kong.Help(printShortHelp),
+		helpOptions,
 		kong.Vars{"version": p.Name + " " + versionText(debug.ReadBuildInfo())},
 		durations,
 		addresses,
@@ -68,12 +69,15 @@ func (p Program) Run(ctx context.Context, args []string, out Output) int {
 		return fail(ExitMisuse, "a command is required ("+p.Name+" --help lists the commands)")
 	}
 
-	parsed, err := parser.Parse(joinNegatives(args))
+	parsed, err := parser.Parse(args)
 	if finished {
 		return ExitOK
 	}
 	if err != nil {
-		problem := noValue.ReplaceAllString(err.Error(), "a value is required")
+		problem := err.Error()
+		if strings.Contains(problem, "<EOL>") { // the parser's name for the end of the arguments
+			problem = args[len(args)-1] + ": a value is required"
+		}
 		return fail(ExitMisuse, problem+" ("+p.Name+" --help lists the commands; COMMAND --help lists flags)")
 	}
 
@@ -89,6 +93,3 @@ func (p Program) Run(ctx context.Context, args []string, out Output) int {
 		return fail(ExitFailure, err.Error())
 	}
 }
-
-// noValue matches the parser's error for a final flag that lacks its value.
-var noValue = regexp.MustCompile(`expected \S+ value but got "EOL"[^;\n]*`)

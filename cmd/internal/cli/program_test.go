@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"reflect"
 	"runtime/debug"
 	"strings"
 	"testing"
@@ -18,17 +17,6 @@ func TestVersionText_NamesRevision(t *testing.T) {
 		},
 	}
 	if got, want := versionText(info, true), "v1.2.3, revision abc of 2026-03-01T00:00:00Z, with changes, go"; !strings.HasPrefix(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
-func TestJoinNegatives_BindsValueToFlag(t *testing.T) {
-	t.Parallel()
-	got := joinNegatives([]string{
-		"explore", "--seeds", "-5", "--from=1", "-6", "--", "-7", "--twice", "-h", "x", "-8",
-	})
-	want := []string{"explore", "--seeds=-5", "--from=1", "-6", "--", "-7", "--twice", "-h", "x", "-8"}
-	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

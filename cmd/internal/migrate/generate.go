@@ -14,11 +14,11 @@ import (
 // generateFlags holds the flags of "migrate generate", which writes SQL migrations for
 // goose or golang-migrate.
 type generateFlags struct {
-	Dialect   string          `help:"SQL dialect: postgres, mysql or sqlite. Required." placeholder:"NAME"`
+	Dialect   string          `help:"SQL dialect: postgres, mysql or sqlite (required)." placeholder:"NAME"`
 	Format    string          `help:"Migration tool: goose (default) or golang-migrate." placeholder:"TOOL"`
-	Features  []store.Feature `help:"Library features to create tables for: keys (idempotency keys), operations (external calls), outbox (publishing events, or subscribing without a broker), inbox (subscribing). Default: all." placeholder:"NAME"`
-	Namespace string          `help:"PostgreSQL schema, or table name prefix for MySQL and SQLite. Set it if your store's configuration overrides the default." placeholder:"NAME"`
-	Dir       string          `help:"Your migration directory. If its migrations lack part of the required schema, a migration with the next number is added. Default: print the initial migration to standard output." placeholder:"DIR"`
+	Features  []store.Feature `placeholder:"NAME" help:"keys, operations, outbox or inbox (default: all). Subscribing needs inbox, and also outbox if there is no broker."`
+	Namespace string          `placeholder:"NAME" help:"PostgreSQL schema, or table prefix for MySQL and SQLite. Set it if your store overrides the default."`
+	Dir       string          `placeholder:"DIR" help:"Migration directory to add to (default: print to stdout). A migration with the next number is added if the existing ones lack part of the schema."`
 }
 
 func (g generateFlags) run(out cli.Output, tables []*store.Schema) error {

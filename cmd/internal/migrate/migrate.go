@@ -27,10 +27,10 @@ type Schema struct {
 
 // Flags holds the command's flags and arguments.
 type Flags struct {
-	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file." placeholder:"URL"`
+	Store  string `type:"address" env:"RETRYPROOF_STORE" placeholder:"URL" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file."`
 	Action string `arg:"" enum:"up,down,status,sql,generate" help:"up creates missing tables, columns and indexes; sql prints those statements without running them; status lists which are applied or missing; down drops retryproof's tables and their data; generate writes a migration file for goose or golang-migrate and needs no database."`
 
-	Generate generateFlags `embed:"" group:"Flags for migrate generate"`
+	Generate generateFlags `embed:"" group:"Flags for migrate generate:"`
 }
 
 // migratable is a store that manages its schema.

@@ -23,15 +23,15 @@ import (
 
 // Command holds the flags of the explore command.
 type Command struct {
-	Workload   string   `help:"Service to simulate: payments (the payment service) or orders (a sample order service built on the library). orders cannot be combined with --exhaustive, --without or --store." enum:"payments,orders" default:"payments"`
-	Seeds      *int     `help:"Number of simulations to run (default 1000)." placeholder:"1000"`
-	From       uint64   `help:"Random seed of the first simulation. Each further simulation uses the next number, and a seed always gives the same result." default:"1"`
-	KeepGoing  bool     `name:"keep-going" help:"Run the remaining simulations after one violates a guarantee, instead of stopping."`
-	Store      string   `type:"address" help:"Database for the simulations: memory, sqlite, or the postgres:// URL of an empty database." default:"memory"`
-	Without    []string `help:"Disable a safeguard of the payment service or its clients, such as inbox (deduplication of messages), to see the failure that it prevents. An unknown name prints the list of valid ones. Repeatable." placeholder:"SAFEGUARD"`
-	Exhaustive bool     `help:"Instead of random faults, inject one fault per run, at each I/O call of fixed payment, refund and failover scenarios in turn. Cannot be combined with --seeds, --twice or --store."`
-	Twice      bool     `help:"Run every simulation twice and fail if its events differ, to check that simulations are deterministic."`
-	Workers    int      `help:"Number of concurrent simulations. Always 1 on PostgreSQL." default:"2"`
+	Workload   string   `group:"Simulation:" enum:"payments,orders" default:"payments" help:"payments, or orders (a sample service on the library). orders excludes --exhaustive, --without and --store."`
+	Seeds      *int     `group:"Simulation:" placeholder:"1000" help:"Number of simulations."`
+	From       uint64   `group:"Simulation:" default:"1" help:"First seed. Each further simulation uses the next one, and a seed always gives the same result."`
+	KeepGoing  bool     `group:"Execution:" name:"keep-going" help:"Continue after a violation."`
+	Store      string   `group:"Execution:" type:"address" default:"memory" help:"memory, sqlite, or the postgres:// URL of an empty database."`
+	Without    []string `group:"Simulation:" placeholder:"SAFEGUARD" help:"Safeguards to disable, such as inbox. An unknown name prints the valid ones."`
+	Exhaustive bool     `group:"Simulation:" help:"Inject one fault at each I/O call of fixed scenarios. Excludes --seeds, --twice and --store."`
+	Twice      bool     `group:"Execution:" help:"Run every simulation twice, to check determinism."`
+	Workers    int      `group:"Execution:" default:"2" help:"Concurrent simulations; always 1 on PostgreSQL."`
 	cli.FormatFlag
 }
 

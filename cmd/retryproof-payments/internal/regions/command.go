@@ -22,11 +22,11 @@ import (
 
 // Command holds the subcommands of "retryproof-payments regions" and their shared --store flag.
 type Command struct {
-	Store string `type:"address" env:"RETRYPROOF_STORE" required:"" placeholder:"URL" help:"The database that all Regions share, such as postgres://…. Use file:PATH to read the URL from a file."`
+	Store string `type:"address" env:"RETRYPROOF_STORE" required:"" placeholder:"URL" help:"URL of the database that all Regions share. Use file:PATH to read the URL from a file."`
 
-	List   listCommand   `cmd:"" help:"List the Regions (deployments of the payment service), whether each is running, and the number of merchants assigned to each."`
-	Add    addCommand    `cmd:"" help:"Add a Region (a deployment of the payment service), or change its URL. Existing merchants stay in their current Regions."`
-	Move   moveCommand   `cmd:"" help:"Make another Region handle the payments of the selected merchants. The command is safe to interrupt and to repeat."`
+	List   listCommand   `cmd:"" help:"List the Regions, their status and their number of merchants."`
+	Add    addCommand    `cmd:"" help:"Add a Region, or change its URL. Existing merchants stay where they are."`
+	Move   moveCommand   `cmd:"" help:"Move merchants to another Region. Safe to interrupt and to repeat."`
 	Remove removeCommand `cmd:"" help:"Remove a Region. Stop it first and, unless it is the last one, move its merchants to other Regions."`
 }
 
@@ -68,7 +68,7 @@ const stoppedAfter = 15 * time.Second
 func running(m region.Member) bool { return clock.System().Now().Sub(m.SeenAt) < stoppedAfter }
 
 type listCommand struct {
-	Merchants bool `help:"Instead of the Regions, list each merchant and its home, the Region that handles its payments."`
+	Merchants bool `help:"List each merchant and its home Region instead."`
 	cli.FormatFlag
 }
 
@@ -172,10 +172,10 @@ func (c *removeCommand) Run(ctx context.Context, parent *Command, out cli.Output
 }
 
 type moveCommand struct {
-	Merchant []string `xor:"who" required:"" placeholder:"ID" sep:"none" help:"ID of a merchant to move to the --to Region, even one that has no payments yet. Repeatable."`
-	From     string   `xor:"who" required:"" placeholder:"REGION" help:"Move every merchant from this Region to the --to Region. This works even if the --from Region is down."`
-	To       string   `required:"" placeholder:"REGION" help:"The Region that will handle the merchants' payments (their new home)."`
-	Force    bool     `help:"Move the merchants even if the --to Region is not running. Their payments get 503 until it starts."`
+	Merchant []string `xor:"who" required:"" placeholder:"ID" sep:"none" help:"Merchant to move, even one without payments; repeatable."`
+	From     string   `xor:"who" required:"" placeholder:"REGION" help:"Move every merchant of this Region, even if it is down."`
+	To       string   `required:"" placeholder:"REGION" help:"The merchants' new home Region."`
+	Force    bool     `help:"Move even if --to is down; payments get 503 until it starts."`
 }
 
 func (c *moveCommand) Run(ctx context.Context, parent *Command, out cli.Output) error {

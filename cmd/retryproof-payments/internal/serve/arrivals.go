@@ -15,9 +15,9 @@ import (
 // when it received a request, so that time spent waiting there counts toward the request's
 // deadline.
 type arrivalFlags struct {
-	TrustedProxies []string      `name:"trusted-proxies" help:"Addresses of load balancers, such as 10.0.0.0/8, that are trusted to report in --arrival-header when they received a request. The request's --deadline then counts from that time, instead of from when this server accepts it." placeholder:"CIDR"`
-	ArrivalHeader  string        `name:"arrival-header" help:"Header in which a trusted load balancer reports when it received the request: X-Amzn-Trace-Id (AWS), X-Request-Start (nginx: t=$${msec}), or another in the format of X-Request-Start." placeholder:"NAME"`
-	MaxWait        time.Duration `name:"max-wait" help:"Reject requests that have waited longer than this since a load balancer received them, according to --arrival-header. With 0, only --deadline applies." default:"0"`
+	TrustedProxies []string      `group:"Load balancer:" advanced:"" name:"trusted-proxies" placeholder:"CIDR" help:"Addresses whose --arrival-header is trusted, such as 10.0.0.0/8. --deadline then counts from the time in that header."`
+	ArrivalHeader  string        `group:"Load balancer:" advanced:"" name:"arrival-header" placeholder:"NAME" help:"Header with the time at which the load balancer received the request: X-Amzn-Trace-Id (AWS), X-Request-Start (nginx: t=$${msec}), or another in that format."`
+	MaxWait        time.Duration `group:"Load balancer:" advanced:"" name:"max-wait" default:"0" help:"Reject requests that have waited longer than this since --arrival-header. With 0, only --deadline applies."`
 }
 
 // openArrivals makes each request's time limit (--deadline) count from when a load balancer
@@ -48,7 +48,7 @@ func (s *service) openArrivals(context.Context) error {
 
 	a, err := deadline.New(c)
 	if err != nil {
-		return cli.Misuse(cli.InFlags(err))
+		return cli.Misusef("--trusted-proxies and --arrival-header: %w", err)
 	}
 
 	s.arrivals, s.deps.Arrived = a, a.Arrived
@@ -72,7 +72,7 @@ func (s *service) shed(next http.Handler) (http.Handler, error) {
 			Observe: s.countArrival,
 		})
 		if err != nil {
-			return nil, cli.Misuse(cli.InFlags(err))
+			return nil, cli.Misusef("--max-wait: %w", err)
 		}
 		next = g.Handler(next)
 	}

@@ -14,8 +14,8 @@ import (
 
 // regionFlags configure this server as one of several Regions: deployments that share a database.
 type regionFlags struct {
-	Region  string `help:"Name of the Region (one of several deployments of the service) that this server belongs to, as added with 'regions add'. All Regions must use the same --store." placeholder:"NAME"`
-	Routing string `help:"What to do with a payment or refund whose merchant is assigned to another Region (deployment of this service): forward it there, redirect (307), reject (409 with that Region's URL), or local (merchants are not assigned; any Region serves them)." enum:"forward,redirect,reject,local" name:"cross-region" default:"forward"`
+	Region  string `group:"Regions:" advanced:"" placeholder:"NAME" help:"This server's Region, as added with 'regions add'. All Regions must use the same --store."`
+	Routing string `group:"Regions:" advanced:"" enum:"forward,redirect,reject,local" name:"cross-region" default:"forward" help:"What to do with a request for another Region's merchant: forward, redirect (307), reject (409 with that Region's URL) or local (any Region serves any merchant)."`
 }
 
 // routings maps each --cross-region value to what a server does with a request whose merchant is

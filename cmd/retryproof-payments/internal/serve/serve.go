@@ -27,45 +27,45 @@ import (
 // Command runs the payment service.
 type Command struct {
 	Listen       string            `help:"Address to listen on, host:port." default:"127.0.0.1:8080"`
-	Data         string            `help:"Directory for the embedded database, the embedded queue and the saved state of the provider emulators." default:".retryproof" type:"path"`
-	Store        string            `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Default: embedded SQLite." placeholder:"URL"`
-	Queue        string            `type:"address" env:"RETRYPROOF_QUEUE" help:"Queue URL: nats://…, kafka://HOST:PORT/TOPIC, amqp://… (RabbitMQ), sns://REGION/TOPIC, sqs://REGION/QUEUE or memory. Use file:PATH to read the URL from a file. Default: embedded NATS JetStream." placeholder:"URL"`
-	Stream       string            `help:"Name of the JetStream stream, RabbitMQ exchange, Kafka or SNS topic, or SQS queue. A topic or queue in the --queue URL overrides it. Default: derived from the database's random installation ID." placeholder:"NAME"`
-	Window       string            `type:"address" env:"RETRYPROOF_WINDOW" help:"Valkey or Redis URL (valkey://…, redis://…) that remembers paid orders for 10 minutes, so that a buyer's second payment for one is declined even with a new idempotency key. Applies only to buyers in --tokens or the demo. Use file:PATH to read the URL from a file. Default: disabled." placeholder:"URL"`
-	Keys         string            `type:"address" env:"RETRYPROOF_KEYS" help:"Separate store for idempotency keys and responses. Valkey or Redis (valkey://…, redis://…) is only a cache, and --store still detects duplicates. etcd (etcd://HOST:PORT,…) detects duplicates itself, and payments fail while it is down. Use file:PATH to read the URL from a file. Default: --store." placeholder:"URL"`
-	PSP          string            `name:"psp" help:"Payment provider: https://api.stripe.com, a compatible URL, or emulator (charges no cards; the demo default). Credentials are read from STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET." placeholder:"URL"`
-	Push         []string          `help:"Notification providers: apns, fcm, webpush, smtp, gateway (your own email or SMS service), emulator (sends nothing), none, or the URL of a demo server's push emulator (/outside/push). Credentials are read from the environment. Required with --tokens. Default: emulator when serve runs its demo, otherwise none." placeholder:"NAME,…"`
-	PushPolicy   map[string]string `name:"push-policy" help:"What to do when it is unknown whether a notification was sent: at-least-once (send again), at-most-once (do not) or lookup (query the provider first; gateway only). Set it per provider or per event type, as in apns=at-most-once,smtp/refund.succeeded=at-most-once. Default: at-least-once, except that your own email or SMS service (--push gateway) uses lookup." mapsep:"," placeholder:"PROVIDER[/TYPE]=POLICY"`
-	TLSCert      string            `name:"tls-cert" help:"PEM certificate chain. With it, --listen serves HTTPS, and so does --admin-listen unless it is on loopback. Reloaded on change." placeholder:"FILE"`
-	TLSKey       string            `name:"tls-key" help:"PEM private key for --tls-cert." placeholder:"FILE"`
-	AdminListen  string            `name:"admin-listen" help:"Private address for /metrics and the operator API and console, which --listen then no longer serves. Both addresses serve health checks. Default: the --listen address." placeholder:"HOST:PORT"`
-	Tokens       string            `help:"JSON file that maps bearer tokens to buyer names; reloaded on change. Needed only if buyers' apps call this service directly, rather than through a merchant's backend." placeholder:"FILE"`
-	Merchants    string            `help:"JSON file that maps bearer tokens to merchant IDs; reloaded on change. Without it or --tokens, serve runs the loopback-only demo with the tokens demo-m1, demo-m2, demo-u1 and demo-u2." placeholder:"FILE"`
-	Webhooks     string            `help:"JSON file that maps merchant IDs to webhook endpoints, each with a url and a list of secrets; reloaded on change." placeholder:"FILE"`
-	Operators    string            `help:"JSON file that maps bearer tokens to operator names; reloaded on change. Requires --merchants or --tokens; the demo uses the token demo-operator." placeholder:"FILE"`
-	BuyerRefunds time.Duration     `name:"buyer-refunds" help:"Period after a payment during which the buyer can refund it without the merchant's involvement. Default: disabled (24h in the demo)." placeholder:"TIME"`
+	Data         string            `default:".retryproof" type:"path" help:"Directory for the embedded database, queue and emulators."`
+	Store        string            `group:"Storage:" type:"address" env:"RETRYPROOF_STORE" placeholder:"URL" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory (default: embedded SQLite). Use file:PATH to read the URL from a file."`
+	Queue        string            `group:"Storage:" type:"address" env:"RETRYPROOF_QUEUE" placeholder:"URL" help:"Queue URL: nats://…, kafka://HOST:PORT/TOPIC, amqp://…, sns://REGION/TOPIC, sqs://REGION/QUEUE or memory (default: embedded NATS). Use file:PATH to read the URL from a file."`
+	Stream       string            `group:"Storage:" advanced:"" placeholder:"NAME" help:"Name of the stream, exchange, topic or queue. A name in --queue overrides it. Default: derived from the installation ID."`
+	Window       string            `group:"Storage:" advanced:"" type:"address" env:"RETRYPROOF_WINDOW" placeholder:"URL" help:"Valkey or Redis URL that remembers paid orders for 10 minutes, to decline a buyer's second payment even with a new key. Applies only to buyers in --tokens or the demo. Use file:PATH to read the URL from a file."`
+	Keys         string            `group:"Storage:" advanced:"" type:"address" env:"RETRYPROOF_KEYS" placeholder:"URL" help:"Separate store for idempotency keys and responses. valkey://… and redis://… are only a cache in front of --store. etcd://HOST:PORT,… detects duplicates itself, and payments fail while it is down. Use file:PATH to read the URL from a file."`
+	PSP          string            `group:"Providers:" name:"psp" placeholder:"URL" help:"https://api.stripe.com, a compatible URL, or emulator. The demo defaults to the emulator. Credentials are read from STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET."`
+	Push         []string          `group:"Providers:" placeholder:"NAME" help:"apns, fcm, webpush, smtp, gateway, emulator or none. gateway is your own email or SMS service. The URL of a demo server's /outside/push also works. Credentials are read from the environment. Required with --tokens. Default: emulator in the demo, otherwise none."`
+	PushPolicy   map[string]string `group:"Providers:" advanced:"" name:"push-policy" mapsep:"," placeholder:"PROVIDER[/TYPE]=POLICY" help:"What to do if a notification's outcome is unknown: at-least-once, at-most-once or lookup (gateway only), as in apns=at-most-once,smtp/refund.succeeded=at-most-once. Default: lookup for gateway, otherwise at-least-once."`
+	TLSCert      string            `group:"Access:" name:"tls-cert" placeholder:"FILE" help:"PEM certificate chain; enables HTTPS. Also applies to --admin-listen unless it is on loopback. Reloaded on change."`
+	TLSKey       string            `group:"Access:" name:"tls-key" placeholder:"FILE" help:"PEM private key for --tls-cert."`
+	AdminListen  string            `group:"Access:" name:"admin-listen" placeholder:"HOST:PORT" help:"Private address for /metrics and the operator API and console. --listen then stops serving them. Both serve health checks."`
+	Tokens       string            `group:"Access:" placeholder:"FILE" help:"JSON file that maps bearer tokens to buyer names. Needed only if buyers' apps call this service directly. Reloaded on change."`
+	Merchants    string            `group:"Access:" placeholder:"FILE" help:"JSON file that maps bearer tokens to merchant IDs. Reloaded on change. Without it or --tokens, serve runs the loopback-only demo with the tokens demo-m1, demo-m2, demo-u1 and demo-u2."`
+	Webhooks     string            `group:"Providers:" placeholder:"FILE" help:"JSON file that maps merchant IDs to webhook endpoints. Each has a url and a list of secrets. Reloaded on change."`
+	Operators    string            `group:"Access:" placeholder:"FILE" help:"JSON file that maps bearer tokens to operator names. Reloaded on change. Requires --merchants or --tokens; the demo's token is demo-operator."`
+	BuyerRefunds time.Duration     `group:"Access:" advanced:"" name:"buyer-refunds" placeholder:"TIME" help:"How long after a payment the buyer may refund it. Default: disabled (24h in the demo)."`
 	limitFlags
 	totalsFlags
 	arrivalFlags
 	regionFlags
-	Deadline       time.Duration `help:"Time limit for processing a payment or refund request. All durations accept ms, s, m, h or d." default:"5s"`
-	Margin         time.Duration `help:"Maximum clock skew between servers. A server waits this much longer before it takes over work that another server did not finish in time." default:"1s"`
-	ResponseTTL    time.Duration `name:"response-ttl" help:"How long a response is stored so that retries receive it again, such as 30d. Later retries get a response rebuilt from the payment record." default:"24h"`
-	Workers        int           `help:"Maximum number of batches of queue messages processed concurrently." default:"16"`
-	Relays         int           `help:"Number of concurrent outbox relays, the background tasks that send committed events from the database to the queue." default:"2"`
-	MaxBacklog     int           `name:"max-backlog" help:"Reject new payments with 503 while the unsent outbox events and the unprocessed queue messages total at least this many." default:"100000"`
-	MaxLag         time.Duration `name:"max-lag" help:"Reject a merchant's new payments with 429 while its messages keep waiting longer than this in the queue, and all new payments with 503 if all messages do." default:"30s"`
-	MaxConnections int           `name:"max-connections" help:"Maximum open connections on --listen. Unauthenticated clients may use 25% of them. At the limit, the server makes room by closing a connection of the caller with the most connections." default:"2000"`
-	AccessLog      bool          `name:"access-log" help:"Log every request on --listen at level info, with its idempotency key but not its query or body."`
+	Deadline       time.Duration `group:"Timing:" default:"5s" help:"Time limit for a payment or refund request. All durations accept ms, s, m, h or d."`
+	Margin         time.Duration `group:"Timing:" default:"1s" help:"Maximum clock skew between servers. A server waits this much longer before it takes over another's work."`
+	ResponseTTL    time.Duration `group:"Timing:" name:"response-ttl" default:"24h" help:"How long responses are stored for replay. Later retries get a response rebuilt from the payment."`
+	Workers        int           `group:"Limits:" advanced:"" default:"16" help:"Batches of queue messages processed concurrently."`
+	Relays         int           `group:"Limits:" advanced:"" default:"2" help:"Concurrent outbox relays."`
+	MaxBacklog     int           `group:"Limits:" advanced:"" name:"max-backlog" default:"100000" help:"Unsent and unprocessed events at which new payments get 503."`
+	MaxLag         time.Duration `group:"Limits:" advanced:"" name:"max-lag" default:"30s" help:"Queue wait above which a merchant's new payments get 429, or all get 503 if every message waits that long."`
+	MaxConnections int           `group:"Limits:" advanced:"" name:"max-connections" default:"2000" help:"Open connections on --listen. Unauthenticated clients may use 25%. At the limit, the caller with the most connections loses one."`
+	AccessLog      bool          `name:"access-log" help:"Log every request on --listen. Includes its idempotency key, but not its query or body."`
 	LogLevel       string        `name:"log-level" help:"Log level: debug, info, warn or error." enum:"debug,info,warn,error" default:"info"`
 }
 
 // limitFlags limit how many declined payments each caller may have in 10 minutes, and how many
 // unused idempotency keys it may void (block from ever running).
 type limitFlags struct {
-	MaxDeclines         int `name:"max-declines" help:"Number of declined payments after which a buyer's new payments get 429. Counted per server; the allowance refills over 10 minutes. 0 means no limit." default:"10"`
-	MaxMerchantDeclines int `name:"max-merchant-declines" help:"Number of declined payments after which every new payment that a merchant creates gets 429. Declines after 3-D Secure are not counted, and each success offsets one. Counted per server; the allowance refills over 10 minutes. 0 means no limit." default:"50"`
-	MaxVoids            int `name:"max-voids" help:"Number of unused idempotency keys that a client may void (block forever) by checking their status. Counted per server; the allowance refills over 10 minutes. 0 means no limit." default:"100"`
+	MaxDeclines         int `group:"Limits:" advanced:"" name:"max-declines" default:"10" help:"Declines per buyer and server in 10 minutes, after which its payments get 429. 0 means no limit."`
+	MaxMerchantDeclines int `group:"Limits:" advanced:"" name:"max-merchant-declines" default:"50" help:"The same for payments that a merchant creates. Each success offsets one, and declines after 3-D Secure do not count."`
+	MaxVoids            int `group:"Limits:" advanced:"" name:"max-voids" default:"100" help:"Unused idempotency keys that a client may void per server in 10 minutes. 0 means no limit."`
 }
 
 func (f limitFlags) apply(config *payments.Config) {
@@ -181,22 +181,13 @@ func (c *Command) check() error {
 		name  string
 		value time.Duration
 	}{{"deadline", c.Deadline}, {"margin", c.Margin}, {"response-ttl", c.ResponseTTL}} {
-		switch {
-		case f.value <= 0:
-			errs = append(errs, fmt.Errorf("--%s %v must be positive", f.name, f.value))
-		case f.value < minDuration:
+		if f.value < minDuration {
 			errs = append(errs, fmt.Errorf("--%s must be at least %v, got %v", f.name, minDuration, f.value))
 		}
 	}
 
-	if len(errs) == 0 {
-		if err := (payments.Config{
-			Deadline:    c.Deadline,
-			Margin:      c.Margin,
-			ResponseTTL: c.ResponseTTL,
-		}).Validate(); err != nil {
-			errs = append(errs, cli.InFlags(err))
-		}
+	if least := c.Deadline + c.Margin; c.ResponseTTL < least {
+		errs = append(errs, fmt.Errorf("--response-ttl must be at least --deadline + --margin (%v)", least))
 	}
 
 	for _, n := range []struct {

@@ -101,7 +101,7 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 	}
 
 	if s.system, err = payments.New(s.deps, s.config); err != nil {
-		return cli.Misuse(cli.InFlags(err))
+		return cli.Misuse(err)
 	}
 
 	for _, m := range s.config.Merchants {

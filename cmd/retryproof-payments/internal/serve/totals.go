@@ -15,9 +15,9 @@ import (
 
 // totalsFlags configure how each merchant's daily payment totals are computed.
 type totalsFlags struct {
-	Totals      string            `help:"How each merchant's daily payment totals are computed: serve (poll the database), decoding (PostgreSQL logical decoding; requires wal_level = logical and a REPLICATION role) or external (a separate job, such as Apache Flink)." enum:"serve,decoding,external" default:"serve"`
-	DecodingURL string            `name:"decoding-url" type:"address" env:"RETRYPROOF_DECODING_URL" help:"PostgreSQL URL for logical decoding when --totals=decoding. Set it to use another role or bypass a connection pooler. Must be the same database as --store. Use file:PATH to read the URL from a file. Default: --store." placeholder:"URL"`
-	TimeZones   map[string]string `name:"time-zones" help:"Time zones in which payments are grouped into daily totals, as MERCHANT=ZONE pairs separated by semicolons; *=ZONE covers all other merchants. Default: UTC." placeholder:"m1=Europe/Berlin;*=UTC"`
+	Totals      string            `group:"Daily totals:" advanced:"" enum:"serve,decoding,external" default:"serve" help:"Source of merchants' daily totals: serve (polls the database), decoding (PostgreSQL logical decoding; needs wal_level = logical and a REPLICATION role) or external (such as Apache Flink)."`
+	DecodingURL string            `group:"Daily totals:" advanced:"" name:"decoding-url" type:"address" env:"RETRYPROOF_DECODING_URL" placeholder:"URL" help:"URL of the --store database for logical decoding, to use another role or bypass a pooler. Use file:PATH to read the URL from a file."`
+	TimeZones   map[string]string `group:"Daily totals:" advanced:"" name:"time-zones" placeholder:"m1=Europe/Berlin;*=UTC" help:"Time zone by merchant; * covers all others. Default: UTC."`
 }
 
 // allMerchants is the --time-zones key that applies to every merchant without its own entry.

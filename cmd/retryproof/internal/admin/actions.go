@@ -21,7 +21,7 @@ import (
 // actionCommand implements the subcommands that submit an operator action: retry, dismiss, redrive,
 // discard and erase. The subcommand's name is used as the action's admin.Kind.
 type actionCommand struct {
-	Targets []string      `arg:"" name:"target" sep:"none" help:"IDs to act on, from the first column of 'admin unknown', 'admin conflicts' or 'admin dead-letters'. 'admin erase' instead takes the IDs of the users or tenants whose data to delete."`
+	Targets []string      `arg:"" name:"target" sep:"none" help:"IDs from the first column of a list, or callers for 'admin erase'."`
 	Reason  string        `required:"" help:"Why you are doing this, for the audit log."`
 	Wait    time.Duration `default:"30s" help:"How long to wait for the running service to carry out this command. A timeout does not cancel it."`
 }
@@ -33,7 +33,7 @@ func (x *actionCommand) Run(ctx context.Context, c *Command, parsed *kong.Contex
 type resolveCommand struct {
 	actionCommand
 	State string `required:"" enum:"SUCCEEDED,FAILED,VOID" help:"Outcome to record: SUCCEEDED, FAILED, or VOID if the call never reached the provider and never will."`
-	Reply string `placeholder:"JSON" help:"The provider's result as JSON, in the form that the service's Operation.Call function returns. Required with --state SUCCEEDED."`
+	Reply string `placeholder:"JSON" help:"The result that Operation.Call would return; required for SUCCEEDED."`
 }
 
 func (x *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) error {

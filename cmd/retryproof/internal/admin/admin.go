@@ -25,20 +25,20 @@ type Command struct {
 	By      string `env:"USER" help:"Your name for the audit log, with --store. With --api, the token determines it."`
 	adminapi.Flags
 
-	Status      statusCommand      `cmd:"" help:"Count what may need attention: external calls whose outcome is unknown or contradicts the provider's records, dead letters and unsent events."`
-	Unknown     unknownCommand     `cmd:"" help:"List operations (calls to external services) that may or may not have taken effect."`
-	Conflicts   conflictsCommand   `cmd:"" help:"List conflicts: operations whose stored record contradicts what the provider reported."`
-	DeadLetters deadLettersCommand `cmd:"" help:"List dead letters: messages that could not be sent or handled and are no longer retried."`
-	Log         logCommand         `cmd:"" help:"List operator actions and their results, newest first."`
-	Find        findCommand        `cmd:"" help:"Find stored requests by idempotency key, request ID or caller."`
-	Show        showCommand        `cmd:"" help:"Print a stored request as JSON: its result and, for an external call, its input, last error and history."`
-	Retry       actionCommand      `cmd:"" help:"Make the service try now, instead of at its next scheduled attempt, to resolve operations listed by 'admin unknown' (external calls with an unknown outcome)."`
-	Resolve     resolveCommand     `cmd:"" help:"Manually record the outcome of operations listed by 'admin unknown', after checking with the provider."`
-	Dismiss     actionCommand      `cmd:"" help:"Close conflicts listed by 'admin conflicts', after you have corrected the mismatch with the provider's records."`
-	Redrive     actionCommand      `cmd:"" help:"Retry dead letters (messages that could not be sent or handled) after fixing their cause."`
-	Discard     actionCommand      `cmd:"" help:"Permanently delete dead letters (messages that could not be sent or handled)."`
-	Erase       actionCommand      `cmd:"" help:"Delete the stored inputs and responses of the given callers (users or tenants), except for operations that are unresolved or set Operation.KeepForever. Retries are still deduplicated."`
-	Console     consoleCommand     `cmd:"" help:"Serve the admin web console on a loopback address."`
+	Status      statusCommand      `group:"Inspect:" cmd:"" help:"Count unknown outcomes, conflicts, dead letters and unsent events."`
+	Unknown     unknownCommand     `group:"Inspect:" cmd:"" help:"List operations with an unknown outcome."`
+	Conflicts   conflictsCommand   `group:"Inspect:" cmd:"" help:"List operations whose record contradicts the provider."`
+	DeadLetters deadLettersCommand `group:"Inspect:" cmd:"" help:"List messages that are no longer retried."`
+	Log         logCommand         `group:"Inspect:" cmd:"" help:"List operator actions and their results, newest first."`
+	Find        findCommand        `group:"Inspect:" cmd:"" help:"Find stored requests by idempotency key, request ID or caller."`
+	Show        showCommand        `group:"Inspect:" cmd:"" help:"Print a stored request and its history as JSON."`
+	Retry       actionCommand      `group:"Repair:" cmd:"" help:"Try to resolve unknown outcomes now, instead of at the next attempt."`
+	Resolve     resolveCommand     `group:"Repair:" cmd:"" help:"Record an unknown outcome manually, after checking with the provider."`
+	Dismiss     actionCommand      `group:"Repair:" cmd:"" help:"Close conflicts that you have corrected."`
+	Redrive     actionCommand      `group:"Repair:" cmd:"" help:"Retry dead letters after fixing their cause."`
+	Discard     actionCommand      `group:"Repair:" cmd:"" help:"Delete dead letters permanently."`
+	Erase       actionCommand      `group:"Repair:" cmd:"" help:"Delete the stored inputs and responses of callers. Operations that are unresolved or set KeepForever are kept, and retries are still deduplicated."`
+	Console     consoleCommand     `group:"Inspect:" cmd:"" help:"Serve the admin web console on a loopback address."`
 }
 
 // with calls fn with a client of the service's API.

@@ -38,7 +38,7 @@ var (
 )
 
 type filterFlags struct {
-	Name     string `help:"List only items of the operation (external call) or event subscription with this name."`
+	Name     string `help:"List only items of this operation or subscription."`
 	Contains string `help:"List only items with this text in a field such as the ID or error, ignoring case."`
 	After    string `help:"Fetch the next page: pass the cursor that was printed after the previous page."`
 	Limit    int    `help:"Items per page, at most 500." default:"50"`
@@ -89,7 +89,7 @@ func (f *logCommand) Run(ctx context.Context, c *Command, out cli.Output) error 
 }
 
 type findCommand struct {
-	Key      string `arg:"" optional:"" help:"Idempotency key, or the ID that retryproof gave the request. A request that made no external call is stored under a hash, so to find it by key also give its user or tenant (--caller) and its endpoint (--endpoint)."`
+	Key      string `arg:"" optional:"" help:"Idempotency key or request ID; a key without an operation also needs --caller and --endpoint."`
 	Caller   string `help:"Find requests made by this authenticated user or tenant."`
 	Endpoint string `help:"Narrow a search by key or --caller to this endpoint, such as 'POST /orders'. Without a key, only requests that made an external call match."`
 	After    string `help:"Fetch the next page: pass the cursor that was printed after the previous page."`

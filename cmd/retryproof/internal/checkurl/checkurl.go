@@ -25,42 +25,42 @@ import (
 // Command sends duplicate, concurrent and interrupted requests and counts their side effects. The
 // request flags match curl's, so a curl command can be pasted after "check url".
 type Command struct {
-	URL     string   `arg:"" optional:"" help:"Endpoint to test. You can instead paste a curl command, unquoted, after 'check url'."`
-	Method  string   `name:"request" short:"X" help:"HTTP method. Default: POST."`
-	Headers []string `name:"header" short:"H" sep:"none" help:"Request header, as 'Name: value'. Repeatable."`
-	Body    []string `name:"data" short:"d" sep:"none" aliases:"body,data-raw,data-binary,json" help:"Request body, or @FILE. Here and in the URL and headers, {unique} is replaced with a new value for each distinct request (retries keep it), and {key} with the idempotency key."`
-	Form    []string `short:"F" sep:"none" help:"Multipart field, as name=value or name=@FILE. Repeatable."`
-	Recipe  string   `help:"YAML file with this command's settings, or the name of a built-in preset: retryproof, stripe or plain. Flags override its values."`
+	URL     string   `arg:"" optional:"" help:"Endpoint to test, or a whole curl command, unquoted."`
+	Method  string   `group:"Request:" name:"request" short:"X" placeholder:"METHOD" help:"HTTP method (default: POST)."`
+	Headers []string `group:"Request:" name:"header" short:"H" sep:"none" help:"Header as 'Name: value'; repeatable."`
+	Body    []string `group:"Request:" name:"data" short:"d" sep:"none" aliases:"body,data-raw,data-binary,json" help:"Body or @FILE; {unique} and {key} are filled in. {unique} is new for each distinct request, and {key} is its idempotency key. Both also work in the URL and headers."`
+	Form    []string `group:"Request:" short:"F" sep:"none" help:"Multipart field as name=value or name=@FILE; repeatable."`
+	Recipe  string   `placeholder:"FILE" help:"YAML file of settings, or a preset: retryproof, stripe, plain. Flags override it."`
 
-	Count   string `help:"Path or URL that lists or counts the created records, such as /orders. Without this or --count-command, only responses are compared, which can miss duplicates."`
-	Select  string `help:"JSONPath of what to count in the response of the --count URL: a list of records ($.orders[*]) or their total ($.total)."`
-	CountBy string `name:"count-command" help:"Shell command that prints the number of created records, such as a psql query."`
+	Count   string `group:"Counting side effects:" placeholder:"URL" help:"Path or URL that lists or counts the created records. Without this or --count-command, only responses are compared, which can miss duplicates."`
+	Select  string `group:"Counting side effects:" placeholder:"JSONPATH" help:"What to count at that URL, such as $.orders[*] or $.total."`
+	CountBy string `group:"Counting side effects:" name:"count-command" placeholder:"COMMAND" help:"Shell command that prints the number of created records."`
 
-	KeyHeader    string        `help:"Name of the idempotency key header. Default: Idempotency-Key, unless the request already has {key} or a header, field or parameter named like idempotency_key."`
-	ID           string        `name:"id" help:"JSONPath of the created record's ID in a response, such as $.order.id. Default: detected from the first responses."`
-	Success      []string      `sep:"none" placeholder:"RULE" help:"Responses to treat as success, by status and an optional body condition, such as '200,201' or '200 $.ok == true'. If a rule covers a 2xx status, other 2xx responses no longer count as success. Repeatable."`
-	InProgress   []string      `sep:"none" placeholder:"RULE" help:"Additional responses to treat as 'still running, retry later'. The defaults include 409, 423, 425 and 429. Same syntax as --success. Repeatable."`
-	Rejected     []string      `sep:"none" placeholder:"RULE" help:"Responses to treat as final rejections without a side effect, in addition to most 4xx statuses and 2xx responses whose JSON reports an error. Same syntax as --success. Repeatable."`
-	IgnoreFields []string      `name:"ignore-field" placeholder:"NAME" help:"Request or response field that may differ between a request and its retry, such as a timestamp. The checker does not test changes to it or compare it between responses. Repeatable."`
-	Wait         time.Duration `help:"How long to keep retrying a request that is still in progress, and to wait for its record to appear. Default: 5s to 30s, or 2m for retries after --restart or --outage."`
+	KeyHeader    string        `group:"Request:" placeholder:"NAME" help:"Idempotency key header (default: Idempotency-Key). There is no default if the request has {key}, or a header, field or parameter named like idempotency_key."`
+	ID           string        `group:"Responses:" advanced:"" name:"id" placeholder:"JSONPATH" help:"Location of the created record's ID, such as $.order.id. Default: detected."`
+	Success      []string      `group:"Responses:" advanced:"" sep:"none" placeholder:"RULE" help:"Responses that mean success, such as '200,201' or '200 $.ok == true'. If a rule covers a 2xx status, other 2xx responses are not a success. Repeatable."`
+	InProgress   []string      `group:"Responses:" advanced:"" sep:"none" placeholder:"RULE" help:"More responses that mean 'retry later'. The defaults include 409, 423, 425 and 429. Repeatable."`
+	Rejected     []string      `group:"Responses:" advanced:"" sep:"none" placeholder:"RULE" help:"Responses that mean a final rejection, besides most 4xx and 2xx with a JSON error. Repeatable."`
+	IgnoreFields []string      `group:"Responses:" advanced:"" name:"ignore-field" placeholder:"NAME" help:"Request or response field that may differ in a retry, such as a timestamp. Repeatable."`
+	Wait         time.Duration `group:"Responses:" advanced:"" help:"How long to retry a request in progress and wait for its record. Default: 5s to 30s, or 2m after --restart or --outage."`
 
-	OtherBody   string        `help:"Body of a different valid request. It is sent with an already used idempotency key, in addition to the automatic tests that change one field at a time."`
-	OtherURL    string        `name:"other-url" help:"Path, starting with /, of another resource that accepts the same body. Enables the other-url experiment, which tests that a key reused there does not replay the first response."`
-	OtherCaller []string      `sep:"none" help:"Header that authenticates a second caller, such as 'Authorization: Bearer …'. Enables the other-caller experiment, which tests that callers cannot get each other's responses by reusing a key."`
-	SameCaller  []string      `sep:"none" help:"Header with another credential for the same user as in -H, such as a refreshed bearer token. Enables the same-caller experiment, which tests that a retry with this credential is still deduplicated."`
-	Outage      string        `help:"Shell command that makes the server return 5xx, for example by stopping its database. Enables the server-error experiment, which retries requests that failed during the outage. Requires --repair."`
-	Repair      string        `help:"Shell command that ends the failure caused by --outage, for example by starting the database again."`
-	Restart     string        `help:"Shell command that kills the server, restarts it in the background and exits. Enables the server-killed experiment, which runs it several times to interrupt requests, then retries them."`
-	Lifetime    time.Duration `help:"How long the server stores responses for replay. The check then waits that long and tests that a very late retry, such as one from a phone that was offline, does not create a second record."`
+	OtherBody   string        `group:"More tests:" advanced:"" placeholder:"BODY" help:"Body of a different valid request, to send with a used key."`
+	OtherURL    string        `group:"More tests:" advanced:"" name:"other-url" placeholder:"PATH" help:"Path of another resource that accepts the same body, to test that a key reused there does not replay the first response."`
+	OtherCaller []string      `group:"More tests:" sep:"none" placeholder:"HEADER" help:"Header of a second user, to test that keys are per user."`
+	SameCaller  []string      `group:"More tests:" advanced:"" sep:"none" placeholder:"HEADER" help:"Header with another credential of the same user, to test that a retry with it is deduplicated."`
+	Outage      string        `group:"More tests:" advanced:"" placeholder:"COMMAND" help:"Shell command that makes the server return 5xx, to test retries after errors. Requires --repair."`
+	Repair      string        `group:"More tests:" advanced:"" placeholder:"COMMAND" help:"Shell command that ends the --outage."`
+	Restart     string        `group:"More tests:" placeholder:"COMMAND" help:"Shell command that kills and restarts the server. It runs several times, and must leave the server in the background."`
+	Lifetime    time.Duration `group:"More tests:" advanced:"" help:"How long the server stores responses. The check waits that long, then tests a late retry."`
 
-	Only        []string `help:"Run only the experiments (idempotency tests) with these names; see --list."`
-	Skip        []string `help:"Do not run the experiments (idempotency tests) with these names; see --list."`
-	Strict      bool     `help:"Exit with status 1 for warnings as well as errors."`
-	List        bool     `help:"List the experiments (idempotency tests) and the requests that each sends, then exit."`
-	DryRun      bool     `help:"Validate the settings, and print the request and the experiments (idempotency tests) without sending anything."`
-	IOwnThis    string   `name:"i-own-this" help:"Origin of a remote target, such as https://api.example.com. Confirms that you own it. Required to send requests to any host but localhost or a loopback address, because they have real side effects." placeholder:"URL"`
-	MaxRequests int      `help:"Maximum number of test requests to send. Requests to the --count URL are not included." default:"1000"`
-	Format      string   `help:"Output format: text, json or junit." enum:"text,json,junit" default:"text"`
+	Only        []string `group:"Running:" placeholder:"NAME" help:"Tests to run; see --list."`
+	Skip        []string `group:"Running:" placeholder:"NAME" help:"Tests to skip; see --list."`
+	Strict      bool     `group:"Running:" help:"Exit 1 on warnings too."`
+	List        bool     `group:"Running:" help:"List the tests and exit."`
+	DryRun      bool     `group:"Running:" help:"Print the request and the tests without sending anything."`
+	IOwnThis    string   `group:"Running:" name:"i-own-this" placeholder:"URL" help:"Origin of a remote target, to confirm that you own it. Required for any host but loopback, because the requests have real side effects."`
+	MaxRequests int      `group:"Running:" advanced:"" default:"1000" help:"Limit on test requests, not including those to --count."`
+	Format      string   `group:"Running:" enum:"text,json,junit" default:"text" help:"Output format: text, json or junit."`
 
 	curlFlags
 }

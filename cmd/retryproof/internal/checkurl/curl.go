@@ -17,10 +17,10 @@ import (
 
 // curlFlags accepts options common in pasted curl commands.
 type curlFlags struct {
-	CACert     string   `name:"cacert" placeholder:"FILE" help:"PEM file with the certificate authorities to trust instead of the system's."`
-	Cert       string   `short:"E" placeholder:"FILE" help:"PEM file with a client certificate."`
-	CertKey    string   `name:"key" placeholder:"FILE" help:"PEM file with the private key of the client certificate in --cert."`
-	Insecure   bool     `short:"k" help:"Do not verify the server's certificate."`
+	CACert     string   `group:"TLS:" advanced:"" name:"cacert" placeholder:"FILE" help:"PEM file with the certificate authorities to trust instead of the system's."`
+	Cert       string   `group:"TLS:" advanced:"" short:"E" placeholder:"FILE" help:"PEM file with a client certificate."`
+	CertKey    string   `group:"TLS:" advanced:"" name:"key" placeholder:"FILE" help:"PEM file with the private key of --cert."`
+	Insecure   bool     `group:"TLS:" advanced:"" short:"k" help:"Do not verify the server's certificate."`
 	Target     string   `name:"url" hidden:""`
 	User       string   `short:"u" hidden:""`
 	Bearer     string   `name:"oauth2-bearer" hidden:""`

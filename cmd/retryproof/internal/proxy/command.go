@@ -26,14 +26,14 @@ import (
 // requests by idempotency key.
 type Command struct {
 	Config string `help:"YAML configuration file; see docs/reference/proxy.md." placeholder:"FILE"`
-	Check  bool   `help:"Validate the configuration and exit, without connecting to the database or listening on a port."`
-	Listen string `help:"Address to listen on. Overrides the --config file. Default: 127.0.0.1:8088." placeholder:"HOST:PORT"`
-	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database for idempotency keys and responses, shared by all instances: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Overrides the --config file. Default without --config: sqlite:retryproof-proxy.db." placeholder:"URL"`
+	Check  bool   `help:"Validate the configuration and exit. Neither connects nor listens."`
+	Listen string `placeholder:"HOST:PORT" help:"Address to listen on (default: 127.0.0.1:8088). Overrides --config."`
+	Store  string `type:"address" env:"RETRYPROOF_STORE" placeholder:"URL" help:"Database that all instances share: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Overrides --config. Default without --config: sqlite:retryproof-proxy.db."`
 
-	Upstream  string   `group:"To try it without --config" help:"URL of the service to forward requests to, such as http://127.0.0.1:3000." placeholder:"URL"`
-	Route     []string `group:"To try it without --config" sep:"none" help:"Method and path to deduplicate, such as 'POST /orders/{id}/pay'. Repeatable." placeholder:"ROUTE"`
-	Caller    string   `group:"To try it without --config" help:"How to tell users apart, so that each has separate idempotency keys: cookie:NAME (a session cookie), api-key:HEADER, or header:NAME (a user ID set by an authenticating reverse proxy on this host)." placeholder:"KIND:NAME"`
-	Anonymous bool     `group:"To try it without --config" help:"Also deduplicate requests without credentials, instead of rejecting them with 401. Such clients share one set of idempotency keys."`
+	Upstream  string   `group:"To try it without --config:" placeholder:"URL" help:"Service to forward to, such as http://127.0.0.1:3000."`
+	Route     []string `group:"To try it without --config:" sep:"none" placeholder:"ROUTE" help:"Route to deduplicate, such as 'POST /orders/{id}/pay'; repeatable."`
+	Caller    string   `group:"To try it without --config:" placeholder:"KIND:NAME" help:"What identifies a user: cookie:NAME, api-key:HEADER or header:NAME. The last is a user ID set by an authenticating reverse proxy on this host."`
+	Anonymous bool     `group:"To try it without --config:" help:"Accept requests without credentials; they share one set of keys. Otherwise they get 401."`
 }
 
 // Run runs the proxy until ctx is cancelled, then waits up to 20 seconds for in-flight requests to
