@@ -3,7 +3,6 @@ package checkurl
 import (
 	"cmp"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -13,6 +12,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 )
 
 // curlFlags accepts options common in pasted curl commands.
@@ -76,14 +77,9 @@ func (f curlFlags) headers() []string {
 func (f curlFlags) tlsConfig() (*tls.Config, error) {
 	config := &tls.Config{InsecureSkipVerify: f.Insecure} //nolint:gosec // curl's -k
 	if f.CACert != "" {
-		pem, err := os.ReadFile(f.CACert)
-		if err != nil {
+		var err error
+		if config.RootCAs, err = cli.CertPool(f.CACert); err != nil {
 			return nil, fmt.Errorf("--cacert: %w", err)
-		}
-
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("--cacert: %s contains no PEM certificate", f.CACert)
 		}
 	}
 

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -13,13 +11,13 @@ import (
 	"net/http/httputil"
 	"net/netip"
 	"net/url"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/idempotency"
 )
 
@@ -28,14 +26,9 @@ import (
 func (c *Config) newTransport() (*http.Transport, error) {
 	secure := &tls.Config{MinVersion: tls.VersionTLS12, ClientSessionCache: tls.NewLRUClientSessionCache(0)}
 	if c.Upstream.CAFile != "" {
-		text, err := os.ReadFile(c.Upstream.CAFile)
-		if err != nil {
+		var err error
+		if secure.RootCAs, err = cli.CertPool(c.Upstream.CAFile); err != nil {
 			return nil, c.source.Wrap("upstream.ca_file", err)
-		}
-
-		secure.RootCAs = x509.NewCertPool()
-		if !secure.RootCAs.AppendCertsFromPEM(text) {
-			return nil, c.source.Wrap("upstream.ca_file", errors.New("the file has no PEM certificate"))
 		}
 	}
 
