@@ -66,7 +66,7 @@ func TestConsole_CommandsFindShowReconcileAndReplay(t *testing.T) {
 		{"show " + id, cli.ExitOK, `"state": "SUCCEEDED"`},
 		{"show pay_missing", cli.ExitFailure, "not-found"},
 		{"jobs", cli.ExitOK, "{"},
-		{"reconcile --reason r --settle --from 2026-01-01T00:00:00Z --to 2026-01-31T00:00:00Z", cli.ExitOK, "0 differences"},
+		{"reconcile --reason r --settle --from 2026-01-01T00:00:00Z --to 2026-01-31T00:00:00Z", cli.ExitOK, "0 different"},
 		{"reconcile --reason r --day yesterday", cli.ExitMisuse, "day"},
 		{"reconcile --reason r", cli.ExitMisuse, "day"},
 		{"reconcile --day " + today, cli.ExitMisuse, "--reason"},

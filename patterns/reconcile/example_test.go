@@ -37,7 +37,7 @@ func ExampleRun() {
 	}
 
 	// Output:
-	// 2026-03-01T12:00:00Z to 2026-03-02T12:00:00Z: 3 local records, 3 remote, 3 differences, 1 resolved
+	// 2026-03-01T12:00:00Z to 2026-03-02T12:00:00Z: 3 local, 3 remote, 3 different, 1 resolved
 	// kind           reference  remote              local             detail
 	// missing-local             SUCCEEDED 3000 USD  –                 operation ch_4 for 3000 USD succeeded at the provider but has no local record
 	// resolved       pay_2      SUCCEEDED 3000 USD  UNKNOWN 3000 USD  the operation is UNKNOWN locally but SUCCEEDED at the provider

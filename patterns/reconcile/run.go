@@ -198,7 +198,7 @@ func (r Report) WriteText(w io.Writer) error {
 	}
 	if _, err := fmt.Fprintf(
 		w,
-		"%s to %s: %d local records, %d remote, %d differences, %d resolved%s\n",
+		"%s to %s: %d local, %d remote, %d different, %d resolved%s\n",
 		r.From.UTC().
 			Format(time.RFC3339),
 		r.To.UTC().Format(time.RFC3339),

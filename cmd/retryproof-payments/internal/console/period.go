@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"strconv"
-	"strings"
 
 	"github.com/retryproof/retryproof/cmd/internal/adminapi"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
@@ -81,20 +79,11 @@ func (r *ReplayCommand) Run(ctx context.Context, out cli.Output) error {
 	return err
 }
 
-// ones matches "1 local records" and "1 differences" in a reconciliation summary, so that they can
-// be changed to the singular.
-var ones = regexp.MustCompile(`(: |, )1 (local record|difference)s`)
-
 // writeReconciled writes r, the result of comparing payments or refunds with the provider's
 // records: a line of counts labelled with what, then a table of the differences.
 func writeReconciled(w io.Writer, what string, r reconcile.Report) error {
-	var text bytes.Buffer
-	if err := r.WriteText(&text); err != nil {
-		return err
-	}
-	counts, table, _ := strings.Cut(text.String(), "\n")
-	_, err := fmt.Fprintf(w, "%s, %s\n%s", what, ones.ReplaceAllString(counts, "${1}1 $2"), table)
-	return err
+	fmt.Fprintf(w, "%s, ", what)
+	return r.WriteText(w)
 }
 
 // writeAdjustments writes the part of a reconciliation report that covers adjustments, such as
