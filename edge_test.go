@@ -173,7 +173,6 @@ func TestClient_WritesFailInTransactionAndOutage(t *testing.T) {
 			errOf(u.RecordConflict(ctx, u.id, "ann", "paid twice")),
 			u.op.Resolve(ctx, u.id, retryproof.Resolution[string]{State: retryproof.StateVoid, Actor: "ann", Reason: "checked"}),
 			u.op.RetryNow(ctx, u.id, "ann"),
-			u.op.Annotate(ctx, u.id, "ann", "called the bank"),
 		}
 	}
 

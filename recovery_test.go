@@ -259,12 +259,10 @@ func TestRetryNow_SkipsBackoffAndIsAudited(t *testing.T) {
 	u, ctx := newUnknown(t, neverRepeat), t.Context()
 	u.recoverAfter(0, 0)
 	u.lookupErr = nil
-	u.must(u.op.RetryNow(ctx, u.id, "olga"))
-	u.must(u.op.Annotate(ctx, u.id, strings.Repeat("a", 200), "two\nlines"))
-	u.wantError(u.op.Annotate(ctx, "missing", "olga", "note"), retryproof.NotDone, retryproof.CodeNotFound)
+	u.must(u.op.RetryNow(ctx, u.id, strings.Repeat("a", 200)))
 
 	u.recoverAfter(200*time.Millisecond, 1)
-	u.wantEvidence("action action resolution")
+	u.wantEvidence("action resolution")
 	equal(t, "input", u.record().Input, 10)
 	u.wantError(u.op.RetryNow(ctx, u.id, "olga"), retryproof.NotDone, retryproof.CodeStateChanged)
 }

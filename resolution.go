@@ -221,24 +221,6 @@ func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id ID, actor 
 	return r.resolver.RetryNow(ctx, id, actor)
 }
 
-// Annotate adds an operator's action to the audit trail of an operation, or returns [CodeNotFound].
-func (r *Runner[Tx, In, Reply, Out]) Annotate(ctx context.Context, id ID, actor, detail string) error {
-	if err := cmp.Or(CheckExternalCall(ctx), control.CheckAudit(actor, detail)); err != nil {
-		return err
-	}
-
-	action := engine.NewAction(actor, detail, r.client.config.Clock.Now())
-	out, err := r.engine.Transition(ctx, engine.TransitionParams{
-		ID:   id,
-		Now:  action.At,
-		Note: func(*engine.Guard) *engine.Evidence { return action },
-	})
-	if err == nil && out.Guard == nil {
-		err = engine.ErrNotFound
-	}
-	return err
-}
-
 func checkLimit(limit int) error {
 	return require(limit > 0, "the limit on the number of results must be positive")
 }
