@@ -76,6 +76,28 @@ linters:
               desc: &payments the payment service must not depend on the programs that run it
             - {pkg: github.com/retryproof/retryproof/cmd, desc: *payments}
             - {pkg: github.com/retryproof/retryproof/examples, desc: *payments}
+        payments-core:
+          files:
+            - "${config-path}/payments/*.go"
+            - "${config-path}/payments/internal/**"
+            - "${config-path}/payments/ledger/**"
+            - "${config-path}/payments/psp/**"
+            - "!$test"
+          deny:
+            - pkg: github.com/retryproof/retryproof/payments/httpapi
+              desc: &payments-core the core must not depend on the packages that are built on it
+            - {pkg: github.com/retryproof/retryproof/payments/app, desc: *payments-core}
+            - {pkg: github.com/retryproof/retryproof/payments/repair, desc: *payments-core}
+            - {pkg: github.com/retryproof/retryproof/payments/totals, desc: *payments-core}
+        payments-jobs:
+          files:
+            - "${config-path}/payments/repair/**"
+            - "${config-path}/payments/totals/**"
+            - "!$test"
+          deny:
+            - pkg: github.com/retryproof/retryproof/payments/httpapi
+              desc: &payments-jobs background jobs must not depend on the HTTP API or the wiring
+            - {pkg: github.com/retryproof/retryproof/payments/app, desc: *payments-jobs}
         public-api:
           files:
             - "${config-path}/payments/**"
@@ -205,7 +227,7 @@ linters:
     warn-unused: false
     rules:
       # Simulated code. internal/tidy uses the same pattern.
-      - path-except: ^((idempotency|sim)/.*|internal/(backoff|buffered|clip|codec|core|engine|inbox|outbox|rowsort|worker)/|payments/(ledger/|psp/|psp/emulator/)?|patterns/\w+/(delivery/|emulator/)?|(queue|store)/(memory/)?)?\w+\.go$
+      - path-except: ^((idempotency|sim)/.*|internal/(backoff|buffered|clip|codec|core|engine|inbox|outbox|rowsort|worker)/|payments/((app|httpapi|internal/\w+|ledger|psp|psp/emulator|repair|totals)/)?|patterns/\w+/(delivery/|emulator/)?|(queue|store)/(memory/)?)?\w+\.go$
         linters: [forbidigo]
       # The simulator replaces the worker loops and does not use group commit.
       - path: ^(internal/worker/|store/group\.go)

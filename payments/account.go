@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/store"
 )
@@ -107,7 +108,7 @@ func unverified(cause error) error {
 // enough, because an operator may have mistyped the ID of another. Without any charge, it accepts
 // the account unless the database is bound to an account ID.
 func (b binding) checkCharges(ctx context.Context, db store.DB, processor PSP, given psp.Account) error {
-	first, err := NewReader(db).Payments(ctx, Query{Limit: pageOfRecords})
+	first, err := NewReader(db).Payments(ctx, Query{Limit: 500})
 	if err != nil {
 		return err
 	}
@@ -124,7 +125,7 @@ func (b binding) checkCharges(ctx context.Context, db store.DB, processor PSP, g
 		switch _, err := (escapingPSP{processor}).Retrieve(ctx, p.ChargeID); {
 		case err == nil:
 			return nil
-		case !isNotFound(err):
+		case !errs.IsNotFound(err):
 			return unverified(err)
 		}
 		missing = append(missing, p.ChargeID)

@@ -5,12 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/store"
@@ -42,7 +43,8 @@ type Adjustment struct {
 	CreatedAt time.Time `json:"created_at,omitzero"`
 }
 
-var adjustments = store.NewTable("adjustments", func(a *Adjustment, c *store.Columns) {
+// AdjustmentsTable is the adjustments table. Use it to decode raw rows, and [Reader] for queries.
+var AdjustmentsTable = store.NewTable("adjustments", func(a *Adjustment, c *store.Columns) {
 	store.Text(c, "payment_id", &a.PaymentID)
 	store.Text(c, "id", &a.ID)
 	c.Key()
@@ -56,46 +58,39 @@ var adjustments = store.NewTable("adjustments", func(a *Adjustment, c *store.Col
 	c.Time("created_at", &a.CreatedAt)
 })
 
-// refAdjustment is the prefix of the ID of an [Adjustment], and so of its ledger entry's Ref.
-const refAdjustment = "adj"
+// RefAdjustment is the prefix of the ID of an [Adjustment], and so of its ledger entry's Ref.
+const RefAdjustment = "adj"
 
 // Adjustments returns up to 10,000 adjustments of a payment, ordered by CreatedAt and Amount.
 func (r Reader) Adjustments(ctx context.Context, paymentID retryproof.ID) ([]Adjustment, error) {
-	rows, err := adjustments.Rows(ctx, r.db, store.List{Prefix: []store.Value{store.S(paymentID)}, Limit: 10_000})
+	rows, err := AdjustmentsTable.Rows(ctx, r.db, store.List{Prefix: []store.Value{store.S(paymentID)}, Limit: 10_000})
 	slices.SortStableFunc(rows, func(a, b *Adjustment) int {
 		return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.Amount, b.Amount))
 	})
-	return each(rows, func(a *Adjustment) Adjustment { return *a }), err
+	return conv.Each(rows, func(a *Adjustment) Adjustment { return *a }), err
 }
 
-// showAdjustments serves GET /payments/{id}/adjustments.
-func (s *System) showAdjustments(r *http.Request) (any, error) {
-	p, who, err := s.authorizedPayment(r)
-	if err != nil {
-		return nil, err
-	}
-
-	list, err := s.reader.Adjustments(r.Context(), p.ID)
-	for i := 0; i < len(list) && who.operator == ""; i++ {
-		list[i].Source = "" // it can name an operator
-	}
-	return map[string]any{"payment_id": p.ID, "adjustments": list}, err
-}
-
-// movement is the state of one dispute or refund at the processor, expressed as the [Adjustment]
+// Movement is the state of one dispute or refund at the processor, expressed as the [Adjustment]
 // values that it implies. If it was reversed, both the withdrawal and the reversal are listed, so
-// each movement is complete in itself and can be recorded in any order and any number of times.
-type movement struct {
-	chargeID    string
-	adjustments []Adjustment
+// each Movement is complete in itself and can be booked in any order and any number of times.
+type Movement struct {
+	// PaymentID is the payment that the adjustments belong to. It is empty if there is nothing to
+	// book, or if this installation did not make the charge.
+	PaymentID   retryproof.ID
+	Adjustments []Adjustment
+	// Foreign reports that another installation, with its own database, made the charge.
+	Foreign bool
+
+	chargeID string // empty for the reversal of a refund that this service made
+	charge   Record
 }
 
-func (m *movement) add(eventType, ref string, amount int64, currency, reason string) {
+func (m *Movement) add(eventType, ref string, amount int64, currency, reason string) {
 	if amount <= 0 {
 		return
 	}
-	m.adjustments = append(m.adjustments, Adjustment{
-		ID:       retryproof.Derive(refAdjustment, ref, eventType),
+	m.Adjustments = append(m.Adjustments, Adjustment{
+		ID:       retryproof.Derive(RefAdjustment, ref, eventType),
 		Type:     eventType,
 		Ref:      ref,
 		Amount:   eventSigns[eventType] * amount,
@@ -104,11 +99,13 @@ func (m *movement) add(eventType, ref string, amount int64, currency, reason str
 	})
 }
 
-func disputeMovement(d psp.Dispute) movement {
-	m := movement{chargeID: d.ChargeID}
+// DisputeMovement returns the adjustments that a dispute implies. It fetches the charge from the
+// processor and changes nothing.
+func (s *System) DisputeMovement(ctx context.Context, d psp.Dispute) (Movement, error) {
+	m := Movement{chargeID: d.ChargeID}
 	m.add(EventDisputed, d.ID, d.Withdrawn, d.Currency, d.Reason)
 	m.add(EventDisputeReversed, d.ID, d.Reinstated, d.Currency, d.Reason)
-	return m
+	return s.withPayment(ctx, m)
 }
 
 // isExternal reports whether a refund was made outside this service, for example in the processor's
@@ -118,129 +115,138 @@ func isExternal(r psp.Refund) bool {
 	return r.ID != "" && !ours
 }
 
-// externalMovement returns the adjustments for a refund that was made outside this service. A
-// pending refund is treated as complete, because its amount is no longer available for other
-// refunds.
-func externalMovement(r psp.Refund) movement {
-	m := movement{chargeID: r.ChargeID}
+// RefundMovement returns the adjustments that a refund implies: the refund itself if it was made
+// outside this service, and its reversal if the bank has returned it. A pending refund is treated
+// as complete, because its amount is no longer available for other refunds. It changes nothing.
+func (s *System) RefundMovement(ctx context.Context, r psp.Refund) (Movement, error) {
+	if !isExternal(r) {
+		return s.reversalOf(ctx, r)
+	}
+
+	m := Movement{chargeID: r.ChargeID}
 	m.add(EventRefundedExternally, r.ID, r.Amount, r.Currency, "")
 	if r.State == psp.Failed {
 		m.add(EventRefundReversed, r.ID, r.Amount, r.Currency, r.FailureCode)
 	}
-	return m
+	m, err := s.withPayment(ctx, m)
+	if m.PaymentID == "" {
+		return m, err
+	}
+	return s.withoutOwnRefund(ctx, m)
 }
 
 // withoutOwnRefund returns m without the adjustment for an external refund if this service actually
 // made that refund, so that it is not recorded twice. A reversal is kept if the refund had
 // succeeded. This service's refunds look external once their metadata is edited in the processor's
 // dashboard.
-func (s *System) withoutOwnRefund(ctx context.Context, id retryproof.ID, m movement) (movement, error) {
-	if m.adjustments[0].Type != EventRefundedExternally {
-		return m, nil
-	}
-	refunds, err := s.reader.Refunds(ctx, id)
-	own := slices.IndexFunc(refunds, func(r Refund) bool { return r.RefundID == m.adjustments[0].Ref })
+func (s *System) withoutOwnRefund(ctx context.Context, m Movement) (Movement, error) {
+	refunds, err := s.reader.Refunds(ctx, m.PaymentID)
+	own := slices.IndexFunc(refunds, func(r Refund) bool { return r.RefundID == m.Adjustments[0].Ref })
 
 	switch {
 	case own < 0:
-	case len(m.adjustments) > 1 && refunds[own].State == retryproof.StateSucceeded:
-		reversal := m.adjustments[1]
+	case len(m.Adjustments) > 1 && refunds[own].State == retryproof.StateSucceeded:
+		reversal := m.Adjustments[1]
 		reversal.RefundID, reversal.Reason = refunds[own].ID, cmp.Or(reversal.Reason, "unknown")
-		m.adjustments = []Adjustment{reversal}
+		m.Adjustments = []Adjustment{reversal}
 	default:
-		m.adjustments = nil
+		m.Adjustments = nil
 	}
 	return m, err
 }
 
-// reversalOf returns the payment ID and the reversing adjustment for a refund that this service
+// reversalOf returns the reversing adjustment for a refund that this service
 // recorded as successful and that the processor now reports as failed. For any other refund it
 // returns no adjustment.
-func (s *System) reversalOf(ctx context.Context, r psp.Refund) (retryproof.ID, []Adjustment, error) {
+func (s *System) reversalOf(ctx context.Context, r psp.Refund) (Movement, error) {
 	installation, id, _ := retryproof.CutInstallation(r.Reference)
 	if r.State != psp.Failed || installation != s.deps.DB.ID() || id == "" {
-		return "", nil, nil
+		return Movement{}, nil
 	}
 	row, err := RefundsTable.Find(ctx, s.deps.DB, store.S(id))
 	if row == nil || row.State != retryproof.StateSucceeded || row.RefundID != r.ID {
-		return "", nil, err
+		return Movement{}, err
 	}
 
-	var m movement
+	m := Movement{PaymentID: row.PaymentID}
 	m.add(EventRefundReversed, r.ID, row.Amount, row.Currency, cmp.Or(r.FailureCode, "unknown"))
-	m.adjustments[0].RefundID = row.ID
-	return row.PaymentID, m.adjustments, nil
+	m.Adjustments[0].RefundID = row.ID
+	return m, nil
 }
 
-// chargeOf fetches from the processor the charge that m disputes or refunds, and returns it with
-// the payment ID in its metadata. The ID is empty if the charge was not made by this deployment of
-// the service.
-func (s *System) chargeOf(ctx context.Context, m movement) (retryproof.ID, record, error) {
-	if m.chargeID == "" {
-		return "", record{}, nil
+// withPayment fetches from the processor the charge that m disputes or refunds, and returns m with
+// the payment ID in that charge's metadata.
+func (s *System) withPayment(ctx context.Context, m Movement) (Movement, error) {
+	if m.chargeID == "" || len(m.Adjustments) == 0 {
+		return m, nil
 	}
 	charge, err := s.deps.PSP.Retrieve(ctx, m.chargeID)
-	if err != nil && !isNotFound(err) {
+	if err != nil && !errs.IsNotFound(err) {
 		s.logProcessorError(ctx, retryproof.ID(m.chargeID), err)
-		return "", record{}, processorUnavailable(err)
+		return m, processorUnavailable(err)
 	}
 
-	installation, id, _ := retryproof.CutInstallation(charge.Reference)
-	if installation != s.deps.DB.ID() {
-		id = ""
+	installation, id, ok := retryproof.CutInstallation(charge.Reference)
+	if installation == s.deps.DB.ID() {
+		m.PaymentID, m.charge = retryproof.ID(id), ChargeRecord(charge)
 	}
-	return retryproof.ID(id), chargeRecord(charge), nil
+	m.Foreign = ok && m.PaymentID == ""
+	return m, nil
 }
 
 func processorUnavailable(cause error) error {
 	return &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the card processor is unavailable", Err: cause}
 }
 
-// errNotAdjustable means that a dispute or refund cannot be recorded on a payment, because the
+// ErrNotAdjustable means that a dispute or refund cannot be recorded on a payment, because the
 // payment has not succeeded or has a different charge or currency.
-var errNotAdjustable = retryproof.Reject(retryproof.CodeStateChanged,
+var ErrNotAdjustable = retryproof.Reject(retryproof.CodeStateChanged,
 	"payments: cannot record the dispute or refund: the payment has not succeeded, or has a different charge or currency", nil)
 
-// adjustCharge updates the payment with the given id to match the card processor's record of its
-// charge, and then records the dispute or refund m on that payment. It returns the number of new
-// adjustments, or CodeNotFound if there is no such payment. If m does not match the payment, it
-// flags the payment for an operator's review and returns errNotAdjustable.
-func (s *System) adjustCharge(ctx context.Context, id retryproof.ID, charge record, m movement, source string) (int, error) {
+// Book records those of m's adjustments that its payment does not have yet, and returns how many
+// it recorded. It returns CodeNotFound if there is no such payment. If m does not match the payment,
+// it flags the payment for an operator's review and returns [ErrNotAdjustable].
+func (s *System) Book(ctx context.Context, m Movement, source string) (int, error) {
+	if m.chargeID == "" {
+		return s.book(ctx, m, source)
+	}
+
 	// If the payment is unresolved or lost, the charge resolves or rebuilds it.
-	if err := s.charges.apply(ctx, charge, "lookup"); err != nil {
+	if err := s.Charges.Apply(ctx, m.charge, "lookup"); err != nil {
 		return 0, err
 	}
 
-	booked, err := s.book(ctx, id, m, source)
-	if errors.Is(err, errNotAdjustable) {
+	booked, err := s.book(ctx, m, source)
+	if errors.Is(err, ErrNotAdjustable) {
 		detail := fmt.Sprintf("dispute or refund %s was not recorded, because its charge %s is not this payment's "+
 			"successful charge; check the charge at the processor",
-			m.adjustments[0].Ref, m.chargeID)
-		_, conflictErr := s.client.RecordConflict(ctx, id, source, detail)
+			m.Adjustments[0].Ref, m.chargeID)
+		_, conflictErr := s.client.RecordConflict(ctx, m.PaymentID, source, detail)
 		err = cmp.Or(conflictErr, err)
 	}
 	return booked, err
 }
 
-// book records those disputes, refunds and reversals in m that the payment with the given id does
+// book records those disputes, refunds and reversals in m that its payment does
 // not have yet, with their ledger postings and outbox events, and returns how many it recorded. The
 // money has already moved, so it records them even if they exceed the payment's amount, and then
 // flags the payment for an operator's review.
-func (s *System) book(ctx context.Context, id retryproof.ID, m movement, source string) (int, error) {
+func (s *System) book(ctx context.Context, m Movement, source string) (int, error) {
+	id := m.PaymentID
 	var booked []Adjustment
 	var exceeds bool
 	err := s.client.Transact(ctx, func(ctx context.Context, tx *store.Tx) error {
 		p := PaymentsTable.Get(tx, store.S(id))
 		if p == nil {
-			return errPaymentNotFound
+			return ErrPaymentNotFound
 		}
 		if p.State != retryproof.StateSucceeded || m.chargeID != "" && p.ChargeID != m.chargeID {
-			return errNotAdjustable
+			return ErrNotAdjustable
 		}
 
 		booked = nil
-		for _, a := range m.adjustments {
-			if adjustments.Get(tx, store.S(id), store.S(a.ID)) != nil {
+		for _, a := range m.Adjustments {
+			if AdjustmentsTable.Get(tx, store.S(id), store.S(a.ID)) != nil {
 				continue
 			}
 			a.PaymentID, a.Source, a.CreatedAt = id, retryproof.EscapeID(source), s.deps.Clock.Now()
@@ -262,7 +268,7 @@ func (s *System) book(ctx context.Context, id retryproof.ID, m movement, source 
 			"amount", a.Amount, "currency", a.Currency, "reason", a.Reason)
 	}
 	if exceeds {
-		detail := "after dispute or refund " + m.adjustments[0].Ref + ", refunds and disputes exceed the payment's amount"
+		detail := "after dispute or refund " + m.Adjustments[0].Ref + ", refunds and disputes exceed the payment's amount"
 		_, err = s.client.RecordConflict(ctx, id, source, detail)
 	}
 	return len(booked), err
@@ -273,9 +279,9 @@ func (s *System) book(ctx context.Context, id retryproof.ID, m movement, source 
 // depend on the delivery of an outbox event.
 func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, a Adjustment) error {
 	if a.Currency != p.Currency {
-		return errNotAdjustable
+		return ErrNotAdjustable
 	}
-	if a.isDispute() {
+	if a.IsDispute() {
 		p.Disputed -= a.Amount
 	} else {
 		p.Refunded -= a.Amount
@@ -284,12 +290,12 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, 
 		}
 	}
 	PaymentsTable.Put(tx, p)
-	adjustments.Put(tx, &a)
+	AdjustmentsTable.Put(tx, &a)
 
 	if a.RefundID != "" {
 		refund := RefundsTable.Get(tx, store.S(a.RefundID))
 		if refund == nil || refund.State != retryproof.StateSucceeded {
-			return errNotReadable // the database has failed over since reversalOf
+			return ErrNotReadable // the database has failed over since reversalOf
 		}
 		refund.FailureCode, refund.UpdatedAt = a.Reason, a.CreatedAt
 		RefundsTable.Put(tx, refund)
@@ -307,7 +313,7 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, 
 }
 
 // notifyReversal records a push notification that the bank has returned a refund. On the buyer's
-// device it replaces the refund's own notification. [System.NotifyOnce] sends it.
+// device it replaces the refund's own notification. The notifier sends it.
 func (s *System) notifyReversal(tx *store.Tx, p *Payment, a Adjustment) {
 	n := notify.Record{
 		Key:       notificationKey(string(a.ID)),
@@ -315,7 +321,7 @@ func (s *System) notifyReversal(tx *store.Tx, p *Payment, a Adjustment) {
 		ReplaceID: string(a.RefundID),
 		To:        p.Caller,
 		Title:     "Refund returned by your bank",
-		Body:      s.deps.Currencies.Format(a.Amount, a.Currency) + " for order " + printable(p.OrderID),
+		Body:      s.deps.Currencies.Format(a.Amount, a.Currency) + " for order " + conv.Printable(p.OrderID),
 		State:     notify.Pending,
 		Retention: s.config.HistoryRetention,
 		CreatedAt: a.CreatedAt,
@@ -325,6 +331,7 @@ func (s *System) notifyReversal(tx *store.Tx, p *Payment, a Adjustment) {
 	}
 }
 
-func (a Adjustment) isDispute() bool {
+// IsDispute reports whether a is a dispute or the reversal of one.
+func (a Adjustment) IsDispute() bool {
 	return a.Type == EventDisputed || a.Type == EventDisputeReversed
 }

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/store"
 )
@@ -14,35 +14,17 @@ import (
 // A cancellation only stops a payment. If the charge wins the race, the payment stays paid and the
 // merchant keeps the money: nothing here refunds, so payment.succeeded is always safe to fulfill.
 
-var errAlreadyPaid = &retryproof.Error{
-	Outcome: retryproof.NotDone,
-	Code:    retryproof.CodeStateChanged,
-	Message: "the payment has succeeded and cannot be canceled",
-	Hint:    "fulfill the order, or refund it with POST /payments/{id}/refunds",
-}
-
-// cancelPayment serves POST /payments/{id}/cancel. It responds with 200 once the payment has ended
-// without a charge, 409 once it is paid, and 202 while it can still end either way.
-func (s *System) cancelPayment(r *http.Request) (any, error) {
-	p, _, err := s.authorizedPayment(r)
+// Cancel tries to stop the payment p and returns its current state. If that is not final, the
+// payment can still end either way. A payment that has succeeded stays paid.
+func (s *System) Cancel(ctx context.Context, p Payment) (Payment, error) {
+	if p.State.Final() {
+		return p, nil
+	}
+	p, err := s.recordCancellation(ctx, p.ID)
 	if err != nil {
-		return nil, err
+		return p, err
 	}
-
-	if !p.State.Final() {
-		if p, err = s.recordCancellation(r.Context(), p.ID); err != nil {
-			return nil, err
-		}
-		p = s.checkChallenge(r.Context(), p)
-	}
-
-	switch {
-	case p.State == retryproof.StateSucceeded:
-		return nil, errAlreadyPaid
-	case p.State.Final():
-		return bodyOf(p), nil
-	}
-	return accepted{"/payments/" + string(p.ID), bodyOf(p)}, nil
+	return s.CheckChallenge(ctx, p), nil
 }
 
 // recordCancellation sets CancelRequested, unless the payment is final by now, and returns the payment.
@@ -54,7 +36,7 @@ func (s *System) recordCancellation(ctx context.Context, id retryproof.ID) (Paym
 	p, err := store.UpdateResult(ctx, db, now, func(tx *store.Tx) (Payment, error) {
 		p := PaymentsTable.Get(tx, store.S(id))
 		if p == nil {
-			return Payment{}, errPaymentNotFound
+			return Payment{}, ErrPaymentNotFound
 		}
 		if !p.State.Final() && !p.CancelRequested {
 			p.CancelRequested, p.UpdatedAt = true, now
@@ -62,7 +44,7 @@ func (s *System) recordCancellation(ctx context.Context, id retryproof.ID) (Paym
 		}
 		return *p, nil
 	})
-	if err != nil && !isNotFound(err) { // Unknown, because an earlier request may have recorded it
+	if err != nil && !errs.IsNotFound(err) { // Unknown, because an earlier request may have recorded it
 		return p, &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the database is unavailable", Err: err}
 	}
 	return p, err

@@ -3,11 +3,8 @@ package payments
 import (
 	"context"
 	"errors"
-	"net/http"
-	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/store"
 )
@@ -35,8 +32,8 @@ var errChallengeOpen = &retryproof.Error{
 // charge at the processor if it was declined but could still be confirmed, if its payment was
 // canceled, or if its 3-D Secure challenge has expired. While the challenge is open, it returns a
 // *retryproof.WaitError.
-func (s charging) advance(ctx context.Context, t transfer, r record) (record, error) {
-	if r.state == retryproof.StateSucceeded || r.ref == "" {
+func (s charging) advance(ctx context.Context, t Transfer, r Record) (Record, error) {
+	if r.State == retryproof.StateSucceeded || r.Ref == "" {
 		return r, nil
 	}
 
@@ -44,7 +41,7 @@ func (s charging) advance(ctx context.Context, t transfer, r record) (record, er
 	declined := r.confirmable && r.rejection == nil
 
 	var reason psp.CancelReason
-	if !r.state.Final() {
+	if !r.State.Final() {
 		var err error
 		if reason, err = s.reasonToCancel(ctx, t, r); reason == "" {
 			return r, err
@@ -52,27 +49,27 @@ func (s charging) advance(ctx context.Context, t transfer, r record) (record, er
 	}
 
 	if reason != "" || r.confirmable {
-		charge, err := s.deps.PSP.Cancel(ctx, r.ref, reason)
+		charge, err := s.deps.PSP.Cancel(ctx, r.Ref, reason)
 		if err != nil {
 			s.logProcessorError(ctx, t.PaymentID, err)
 			return r, err
 		}
-		after := chargeRecord(charge)
+		after := ChargeRecord(charge)
 		if after.confirmable {
 			return r, errors.New("the card processor did not cancel the charge: it can still be completed")
 		}
-		if after.state != retryproof.StateFailed {
+		if after.State != retryproof.StateFailed {
 			return after, nil // the buyer completed the charge before it could be canceled
 		}
 		if r.confirmable {
-			after.code = r.code // the decline is more useful than "canceled"
+			after.Code = r.Code // the decline is more useful than "canceled"
 		}
 		r = after
 	}
 
-	closed, err := s.setChallenge(ctx, t.PaymentID, r.ref, "")
+	closed, err := s.setChallenge(ctx, t.PaymentID, r.Ref, "")
 	if closed != nil && declined { // countDecline ran before this decline was known
-		s.limits.declines.use(closed.refundOf("", 0).declineKey(), s.deps.Clock.Now(), 1)
+		s.limits.declines.use(declineKey(closed.Caller, closed.Buyer), s.deps.Clock.Now(), 1)
 	}
 	return r, err
 }
@@ -80,7 +77,7 @@ func (s charging) advance(ctx context.Context, t transfer, r record) (record, er
 // reasonToCancel returns why an unfinished charge must be canceled: its payment was canceled, or
 // its 3-D Secure challenge has expired. Otherwise it returns "". If the challenge is still open, it
 // also stores the client secret on the payment and returns a *retryproof.WaitError.
-func (s charging) reasonToCancel(ctx context.Context, t transfer, r record) (psp.CancelReason, error) {
+func (s charging) reasonToCancel(ctx context.Context, t Transfer, r Record) (psp.CancelReason, error) {
 	p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(t.PaymentID))
 	switch {
 	case p != nil && p.CancelRequested:
@@ -88,7 +85,7 @@ func (s charging) reasonToCancel(ctx context.Context, t transfer, r record) (psp
 	case err != nil || r.secret == "":
 		return "", err
 	case p == nil:
-		return "", errNotReadable
+		return "", ErrNotReadable
 	}
 
 	expiry := p.CreatedAt.Add(s.config.ChallengeTimeout)
@@ -97,23 +94,23 @@ func (s charging) reasonToCancel(ctx context.Context, t transfer, r record) (psp
 	}
 
 	if p.ChargeID == "" {
-		if _, err := s.setChallenge(ctx, p.ID, r.ref, r.secret); err != nil {
+		if _, err := s.setChallenge(ctx, p.ID, r.Ref, r.secret); err != nil {
 			return "", err
 		}
 	}
 	return "", &retryproof.WaitError{For: "the buyer to complete 3-D Secure", Until: expiry}
 }
 
-// closeCharge cancels a declined charge at the processor, where the buyer could otherwise still
+// CloseCharge cancels a declined charge at the processor, where the buyer could otherwise still
 // complete it with another card. It reports whether the payment can now safely be recorded as
 // FAILED.
-func (s *System) closeCharge(ctx context.Context, id retryproof.ID, chargeID string) (bool, error) {
-	ctx, cancel := s.deps.Clock.WithTimeout(ctx, recoveryTimeout)
+func (s *System) CloseCharge(ctx context.Context, id retryproof.ID, chargeID string) (bool, error) {
+	ctx, cancel := s.deps.Clock.WithTimeout(ctx, RecoveryTimeout)
 	defer cancel()
 
-	declined := record{outcome: outcome{state: retryproof.StateFailed, ref: chargeID}, confirmable: true}
-	r, err := s.charges.advance(ctx, transfer{PaymentID: id}, declined)
-	return err == nil && r.state == retryproof.StateFailed, err
+	declined := Record{Outcome: Outcome{State: retryproof.StateFailed, Ref: chargeID}, confirmable: true}
+	r, err := s.Charges.advance(ctx, Transfer{PaymentID: id}, declined)
+	return err == nil && r.State == retryproof.StateFailed, err
 }
 
 // setChallenge opens the 3-D Secure challenge of an unresolved payment by storing its charge ID and
@@ -136,10 +133,10 @@ func (s *System) setChallenge(ctx context.Context, id retryproof.ID, chargeID, s
 	})
 }
 
-// checkChallenge updates a payment that has an open 3-D Secure challenge from its charge at the
+// CheckChallenge updates a payment that has an open 3-D Secure challenge from its charge at the
 // processor, so that a client need not wait for the webhook. If there is no challenge or the lookup
 // fails, it returns p unchanged; recovery finishes the payment later.
-func (s *System) checkChallenge(ctx context.Context, p Payment) Payment {
+func (s *System) CheckChallenge(ctx context.Context, p Payment) Payment {
 	if p.ClientSecret == "" {
 		return p
 	}
@@ -148,7 +145,7 @@ func (s *System) checkChallenge(ctx context.Context, p Payment) Payment {
 
 	charge, err := s.deps.PSP.Retrieve(ctx, p.ChargeID)
 	if err == nil {
-		_, err = s.charges.report(ctx, p.ID, retryproof.Report[string]{Source: "lookup"}, chargeRecord(charge))
+		_, err = s.Charges.Report(ctx, p.ID, retryproof.Report[string]{Source: "lookup"}, ChargeRecord(charge))
 	}
 	if err != nil {
 		s.deps.Logger.Info("could not check the result of a 3-D Secure challenge; recovery will retry", "payment", p.ID, "error", err)
@@ -159,23 +156,4 @@ func (s *System) checkChallenge(ctx context.Context, p Payment) Payment {
 		return *current
 	}
 	return p
-}
-
-// challengeReadTimeout limits the database read that adds an open 3-D Secure challenge to a 202
-// response. If the read times out, the response is sent without the challenge.
-const challengeReadTimeout = time.Second
-
-// pendingResponse returns the 202 response for a payment or refund whose outcome is not yet known.
-// It includes the client secret if a 3-D Secure challenge is open.
-func (s *System) pendingResponse(t transfer, _ retryproof.ID) idempotency.Response {
-	body := t.responseBody(outcome{state: retryproof.StateUnknown})
-	if t.RefundID == "" {
-		ctx, cancel := s.deps.Clock.WithTimeout(context.Background(), challengeReadTimeout)
-		defer cancel()
-
-		if p, _ := PaymentsTable.Find(ctx, s.deps.DB, store.S(t.PaymentID)); p != nil && p.ClientSecret != "" {
-			body = append(jsonOf(currentOf(*p)), '\n')
-		}
-	}
-	return t.response(http.StatusAccepted, body)
 }

@@ -3,80 +3,51 @@ package payments
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"strings"
-	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/store"
 )
 
-// endpointPayments is the endpoint name that, with the caller, scopes a payment's idempotency key.
-const endpointPayments = "payments"
-
 func (s *System) defineCharge() error {
-	s.charges = operation{
+	s.Charges = &Operation{
 		direction:    charging{s},
-		table:        PaymentsTable.Schema,
-		kind:         "payment",
+		Kind:         "payment",
 		from:         accountPSP,
 		to:           accountTransit,
 		eventType:    EventSucceeded,
 		failedType:   EventFailed,
-		rejectedCode: failureRejected,
+		rejectedCode: FailureRejected,
 	}
-	return s.define(operationCharge, &s.charges)
+	return s.define(OperationCharge, s.Charges)
 }
 
-// decodePayment validates a POST /payments request before its idempotency key is claimed.
-func (s *System) decodePayment(r *http.Request, scope retryproof.Scope, body []byte) (transfer, error) {
-	if r.URL.RawQuery != "" {
-		// Query parameters are not fingerprinted, so a retry could change them unnoticed.
-		return transfer{}, invalid("POST /payments does not accept query parameters")
-	}
-	merchant, byMerchant := strings.CutPrefix(scope.Caller, asMerchant)
-	if !byMerchant {
-		merchant = ""
-	}
-	order, err := parseOrder(body, merchant, s.config.Merchants, s.deps.Currencies)
-	if err != nil {
-		return transfer{}, err
-	}
-	device, err := readDevice(r.Header)
-	if err != nil {
-		return transfer{}, err
-	}
-	if byMerchant && device.device != "" {
-		return transfer{}, invalid(HeaderDevice + " requires a buyer's bearer token")
-	}
-
-	// Record the action before the claim. Otherwise recovery could charge a payment that is not
-	// the device's last action. An action without a payment is harmless.
-	id := s.charges.id(scope)
-	if err := s.recordAction(r.Context(), device, id, scope.Caller); err != nil {
-		return transfer{}, err
-	}
-
-	return transfer{
-		PaymentID:    id,
+// PreparePayment returns the input with which Charges.Runner pays a valid order, under the
+// idempotency key in scope. Call it for every request, including retries.
+func (s *System) PreparePayment(ctx context.Context, scope retryproof.Scope, order Order) (Transfer, error) {
+	t := Transfer{
+		PaymentID:    s.Charges.id(scope),
 		Buyer:        cmp.Or(order.Buyer, scope.Caller),
 		OrderID:      order.OrderID,
 		MerchantID:   order.MerchantID,
 		Amount:       order.Amount,
 		Currency:     order.Currency,
 		Method:       order.Method,
-		Trace:        s.deps.Tracer.Parent(r.Context()),
-		ByMerchant:   byMerchant,
+		Trace:        s.deps.Tracer.Parent(ctx),
+		ByMerchant:   strings.HasPrefix(scope.Caller, MerchantPrefix),
 		Customer:     order.Customer,
 		Description:  order.Description,
 		ReceiptEmail: order.ReceiptEmail,
-	}, nil
+	}
+	return t, s.Charges.Restorer.BeforeClaim(ctx, scope, t)
 }
 
 // payment returns the payments row for t with outcome o, without its idempotency key and
 // timestamps.
-func (t transfer) payment(o outcome) Payment {
+func (t Transfer) payment(o Outcome) Payment {
 	return Payment{
 		ID:          t.PaymentID,
 		Caller:      t.caller(),
@@ -86,9 +57,9 @@ func (t transfer) payment(o outcome) Payment {
 		Amount:      t.Amount,
 		Currency:    t.Currency,
 		Method:      t.Method,
-		State:       o.state,
-		ChargeID:    o.ref,
-		DeclineCode: o.code,
+		State:       o.State,
+		ChargeID:    o.Ref,
+		DeclineCode: o.Code,
 		Trace:       t.Trace,
 	}
 }
@@ -101,18 +72,18 @@ func (charging) id(scope retryproof.Scope) retryproof.ID {
 	return retryproof.DeriveScoped("pay", scope)
 }
 
-func (s charging) save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcome) error {
-	if err := holdOrder(tx, t, o.state); err != nil {
+func (s charging) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome) error {
+	if err := holdOrder(tx, t, o.State); err != nil {
 		return err
 	}
-	if o.state == "" {
+	if o.State == "" {
 		return freeKey(tx, a.ID)
 	}
 
 	row := t.payment(o)
 	row.IdempotencyKey, row.CreatedAt, row.UpdatedAt = a.Scope.Key, a.CreatedAt, s.deps.Clock.Now()
-	if old := currentRow(tx, PaymentsTable, a.ID, o.state); old != nil {
-		if old.ClientSecret != "" && o.state != retryproof.StateSucceeded {
+	if old := currentRow(tx, PaymentsTable, a.ID, o.State); old != nil {
+		if old.ClientSecret != "" && o.State != retryproof.StateSucceeded {
 			return errChallengeOpen
 		}
 		row.Refunded, row.Disputed, row.CancelRequested = old.Refunded, old.Disputed, old.CancelRequested
@@ -121,16 +92,16 @@ func (s charging) save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcome
 	return nil
 }
 
-func (s charging) send(ctx context.Context, key string, t transfer) (record, error) {
-	backup, err := s.backupOf(ctx, t)
+func (s charging) send(ctx context.Context, key string, t Transfer) (Record, error) {
+	backup, err := s.Charges.Restorer.Backup(ctx, t)
 	if err != nil {
-		return record{}, err
+		return Record{}, err
 	}
 
-	s.countHop(t.PaymentID, hopPSP, "calls")
+	s.hops.Count(t.PaymentID, hops.PSP, "calls")
 	charge, err := s.chargeUnlessCanceled(ctx, t.PaymentID, psp.ChargeRequest{
 		Key:          key,
-		Reference:    s.reference(t.PaymentID),
+		Reference:    s.Reference(t.PaymentID),
 		Amount:       t.Amount,
 		Currency:     t.Currency,
 		Method:       t.Method,
@@ -140,26 +111,15 @@ func (s charging) send(ctx context.Context, key string, t transfer) (record, err
 		Backup:       backup,
 	})
 	s.countDecline(t, charge)
-	return chargeRecord(charge), err
+	return ChargeRecord(charge), err
 }
 
-func (s charging) refresh(ctx context.Context, _ transfer, r record) (record, error) {
-	charge, err := s.deps.PSP.Retrieve(ctx, r.ref)
-	return chargeRecord(charge), err
+func (s charging) refresh(ctx context.Context, _ Transfer, r Record) (Record, error) {
+	charge, err := s.deps.PSP.Retrieve(ctx, r.Ref)
+	return ChargeRecord(charge), err
 }
 
-func (s charging) find(ctx context.Context, t transfer) ([]record, error) {
-	found, err := s.deps.PSP.Find(ctx, s.reference(t.PaymentID))
-	return each(found, chargeRecord), err
-}
-
-func (s charging) listRemote(ctx context.Context, from, to time.Time, after string) ([]record, string, error) {
-	page, next, err := s.deps.Lister.List(ctx, from, to, after, 0)
-	return each(page, chargeRecord), next, err
-}
-
-func (s charging) listLocal(ctx context.Context, from, to time.Time, after record) ([]record, error) {
-	last := Payment{ID: retryproof.ID(after.reference), CreatedAt: after.createdAt}
-	page, err := s.reader.Payments(ctx, Query{From: from, To: to, After: last, Limit: pageOfRecords})
-	return each(page, Payment.record), err
+func (s charging) find(ctx context.Context, t Transfer) ([]Record, error) {
+	found, err := s.deps.PSP.Find(ctx, s.Reference(t.PaymentID))
+	return conv.Each(found, ChargeRecord), err
 }

@@ -18,16 +18,9 @@ type Config struct {
 	// ResponseTTL is how long the response to a request is cached under its idempotency key. Later
 	// retries are served from the permanent record of the payment or refund. Defaults to 24 hours.
 	ResponseTTL time.Duration
-	// MaxBody is the maximum size of a request body in bytes. Defaults to 64 KiB.
-	MaxBody int64
-	// Merchants lists the merchants that can be paid. Defaults to any merchant.
-	Merchants []string
 	// OrderWindow is how long a buyer's second payment for the same order is declined, if
 	// Deps.Window is set. Defaults to 10 minutes.
 	OrderWindow time.Duration
-	// BuyerRefunds is how long after a payment its buyer can refund it, fully or in part.
-	// Defaults to 0: only the merchant and operators can.
-	BuyerRefunds time.Duration
 	// ChallengeTimeout is how long after the request a buyer can complete 3-D Secure. The charge is
 	// then canceled and the payment fails. Defaults to 30 minutes.
 	ChallengeTimeout time.Duration
@@ -65,9 +58,6 @@ type Config struct {
 	// PSPRate is the processor's rate limit per endpoint, in requests per second. It must exceed
 	// three times ResolveRate. Defaults to 25, as at Stripe (docs.stripe.com/rate-limits).
 	PSPRate float64
-	// HopsQueryPSP makes GET /payments/{id}/hops count a payment's charges at the processor rather
-	// than in the database. Each request then costs one search at the processor.
-	HopsQueryPSP bool
 
 	// ResolveEvery is the interval at which recovery polls for unknown outcomes. Defaults to 2 s.
 	ResolveEvery time.Duration
@@ -98,30 +88,12 @@ type Config struct {
 	// HistoryRetention is how long finished notifications and the diagnostic counters of GET
 	// /payments/{id}/hops are stored. Defaults to 90 days.
 	HistoryRetention time.Duration
-
-	// TimeZone returns the time zone of a merchant's daily totals. If the zone's name changes, the
-	// totals of all days are recomputed, one day per minute, starting at the next daily check
-	// against the ledger. Until that finishes, a payment can be counted on two days or on none.
-	// Defaults to UTC.
-	TimeZone func(merchantID string) *time.Location
-	// TotalsEvery is how often the job that sums the merchants' daily totals polls for new postings.
-	// Defaults to 1 second.
-	TotalsEvery time.Duration
-	// ExternalTotals indicates that another program, such as an Apache Flink job, writes the
-	// merchants' daily totals. The service compares them with the ledger, and serves its own sum
-	// where they differ.
-	ExternalTotals bool
-	// Alone indicates that no other process can open the database. After a crash, the job that sums
-	// the merchants' daily totals then resumes without waiting for the previous process's lease to
-	// expire.
-	Alone bool
 }
 
 func (c Config) withDefaults() Config {
 	c.Deadline = cmp.Or(c.Deadline, 5*time.Second)
 	c.Margin = cmp.Or(c.Margin, time.Second)
 	c.ResponseTTL = cmp.Or(c.ResponseTTL, 24*time.Hour)
-	c.MaxBody = cmp.Or(c.MaxBody, 64<<10)
 	c.OrderWindow = cmp.Or(c.OrderWindow, 10*time.Minute)
 	c.ChallengeTimeout = cmp.Or(c.ChallengeTimeout, 30*time.Minute)
 	c.MaxBacklog = cmp.Or(c.MaxBacklog, 100_000)
@@ -144,11 +116,6 @@ func (c Config) withDefaults() Config {
 	c.Workers = cmp.Or(c.Workers, 16)
 	c.InboxRetention = cmp.Or(c.InboxRetention, 30*24*time.Hour)
 	c.HistoryRetention = cmp.Or(c.HistoryRetention, 90*24*time.Hour)
-
-	c.TotalsEvery = cmp.Or(c.TotalsEvery, time.Second)
-	if c.TimeZone == nil {
-		c.TimeZone = func(string) *time.Location { return time.UTC }
-	}
 	return c
 }
 
@@ -173,7 +140,6 @@ func (c Config) Validate() error {
 		{"ChallengeTimeout", c.ChallengeTimeout < 0},
 		{"MaxBacklog", c.MaxBacklog < 0},
 		{"MaxLag", c.MaxLag < 0},
-		{"MaxBody", c.MaxBody < 0},
 		{"PSPWindowMargin", c.PSPWindowMargin < 0},
 		{"ResolveRate", c.ResolveRate < 0},
 		{"AlertAfter", c.AlertAfter < 0},

@@ -6,18 +6,18 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
-	"unicode"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
 
 const (
 	subscriptionCredit = "merchant-credit"
-	channelPush        = "push"
+	ChannelPush        = "push"
 
 	// creditBatch is the maximum number of merchant credits that share a database transaction.
 	creditBatch = 32
@@ -42,7 +42,7 @@ func (s *System) aroundCredit(
 	ctx, endSpan := s.deps.Tracer.Start(ctx, "process "+m.Type, m.Trace)
 	defer func() { endSpan(err) }()
 	now := s.deps.Clock.Now()
-	s.lastMessage.Store(&lastMessage{At: now, DelaySeconds: max(0, now.Sub(m.SentAt).Seconds())})
+	s.lastMessage.Store(&LastMessage{At: now, DelaySeconds: max(0, now.Sub(m.SentAt).Seconds())})
 
 	if informational(m.Type) && (m.Source == "" || m.Source == string(s.deps.DB.ID())) {
 		return apply(ctx)
@@ -128,7 +128,7 @@ func (s *System) credit(tx *store.Tx, e eventBody) error {
 		ReplaceID: string(cmp.Or(e.RefundID, e.PaymentID)),
 		To:        e.Caller,
 		Title:     title,
-		Body:      s.deps.Currencies.Format(e.Amount, e.Currency) + " for order " + printable(e.OrderID),
+		Body:      s.deps.Currencies.Format(e.Amount, e.Currency) + " for order " + conv.Printable(e.OrderID),
 		State:     notify.Pending,
 		CreatedAt: now,
 		Retention: s.config.HistoryRetention,
@@ -146,32 +146,18 @@ func (s *System) credit(tx *store.Tx, e eventBody) error {
 
 // notifies reports whether the creator of a payment gets push notifications. Only buyers do, and
 // only if Deps.Push is set; a merchant informs its own customers.
-func (s *System) notifies(caller string) bool { return s.deps.Push != nil && isBuyerName(caller) }
-
-// printable reduces untrusted text to one line without control and format characters, which could
-// reorder the text around it on the screen.
-func printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		switch {
-		case unicode.IsSpace(r):
-			return ' '
-		case unicode.In(r, unicode.Cc, unicode.Cf):
-			return -1
-		}
-		return r
-	}, text)
-}
+func (s *System) notifies(caller string) bool { return s.deps.Push != nil && IsBuyer(caller) }
 
 // notificationKey returns the key under which an event's push notification is stored. The key omits
 // the event's source, because the service handles only events published from its own database.
 func notificationKey(eventID string) notify.Key {
-	return notify.Key{EventID: eventID, Channel: channelPush}
+	return notify.Key{EventID: eventID, Channel: ChannelPush}
 }
 
-// notification returns the push notification stored for an event, or nil if there is none, as when
+// Notification returns the push notification stored for an event, or nil if there is none, as when
 // the event has not been processed yet.
-func (s *System) notification(ctx context.Context, eventID string) (*notify.Record, error) {
-	return notify.In(s.deps.DB).Get(ctx, notificationKey(eventID))
+func (r Reader) Notification(ctx context.Context, eventID string) (*notify.Record, error) {
+	return notify.In(r.db).Get(ctx, notificationKey(eventID))
 }
 
 // outdated reports whether n announces a payment that has since been fully refunded, in which case
@@ -195,4 +181,64 @@ func (s *System) outdated(ctx context.Context, n notify.Record) bool {
 		}
 	}
 	return err == nil && returned == p.Amount
+}
+
+// ReplayEvent credits or debits the merchant for a successful payment or refund without the queue,
+// unless the ledger already has that entry, and reports whether it did. Before that write, it calls
+// missed with the event's time. It also sends the push notification if that is still pending.
+func (o *Operation) ReplayEvent(
+	ctx context.Context,
+	id retryproof.ID,
+	missed func(context.Context, time.Time) error,
+) (applied bool, err error) {
+	eventID := id.Sub("SUCCEEDED")
+	posted, err := ledger.Posted(ctx, o.s.deps.DB, eventID)
+	if err == nil && !posted {
+		err = o.s.applyLostEvent(ctx, o, id, missed)
+	}
+	if err != nil {
+		return false, err
+	}
+	return !posted, o.s.finishNotification(ctx, eventID)
+}
+
+func (s *System) finishNotification(ctx context.Context, eventID string) error {
+	if s.deps.Push == nil {
+		return nil
+	}
+	notification, err := s.reader.Notification(ctx, eventID)
+	if err != nil || notification == nil || notification.State != notify.Pending {
+		return err
+	}
+	return s.notifier.Finish(ctx, notificationKey(eventID))
+}
+
+func (s *System) applyLostEvent(
+	ctx context.Context,
+	op *Operation,
+	id retryproof.ID,
+	missed func(context.Context, time.Time) error,
+) error {
+	stored, err := op.Runner.Get(ctx, id)
+	if err != nil {
+		return err
+	}
+
+	event := stored.Input.succeededAt(stored.UpdatedAt)
+	event.DuplicateOf, err = store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"), s.deps.Clock.Now(),
+		func(tx *store.Tx) (retryproof.ID, error) { return duplicateOf(tx, stored.Input) })
+	if err != nil {
+		return err
+	}
+	if err := s.flagDuplicateOrder(ctx, event); err != nil {
+		return err
+	}
+	if err := missed(ctx, event.At); err != nil {
+		return err
+	}
+	return s.deps.DB.Update(ctx, store.Op{
+		Name:   "payments.replay",
+		Now:    s.deps.Clock.Now(),
+		Decide: func(tx *store.Tx) error { return s.credit(tx, event) },
+	})
 }

@@ -12,8 +12,6 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/patterns/region"
-	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/queue"
@@ -81,18 +79,15 @@ type Deps struct {
 	// while it is down; see [retryproof.Config]. Optional.
 	KeyStore     store.DB
 	StrongClaims bool
-	// Regions gives each merchant a home Region, the only one that accepts its payments and refunds.
-	// The home is the Region of its first payment, until [region.Directory.Move] changes it. Every
-	// Region must use the same DB. In the region.Config, set Here, either Regions or Address, and
-	// optionally Routing and Transport; the service sets the other fields. If nil, this process serves
-	// every merchant.
-	Regions *region.Config
+	// Region is the name of this process's Region, if there are several that share DB. The process
+	// then writes only the payments and refunds of the merchants whose home it is. Optional.
+	Region string
 	// Queue carries events from the outbox to the workers. Required.
 	Queue queue.Queue
 	// PSP is the card processor. Required. Check its account with [BindAccount] first.
 	PSP PSP
-	// Push sends notifications to authenticated buyers. If it also implements [Devices], buyers can
-	// register their devices' push addresses through the API. Optional.
+	// Push sends notifications to authenticated buyers. If it also implements httpapi.Devices,
+	// buyers can register their devices' push addresses through the API. Optional.
 	Push notify.Sender
 
 	// Webhook returns the endpoint that receives a merchant's events, or false if it has none. It must
@@ -102,24 +97,12 @@ type Deps struct {
 	// public IP addresses.
 	WebhookTransport http.RoundTripper
 
-	// Authenticate maps a bearer token to a buyer, or returns false. Names that start with
-	// "merchant " or "operator " are reserved and rejected. This or Merchant is required.
-	Authenticate func(token string) (caller string, ok bool)
-	// Merchant maps a bearer token to a merchant, which can create, view and refund its payments and
-	// view its balance. Defaults to rejecting every token.
-	Merchant func(token string) (merchant string, ok bool)
-	// IsMerchant reports whether a merchant accepts new payments. Unlike Config.Merchants, it may
-	// change over time and does not affect retries. It must not block. Defaults to true for all.
+	// IsMerchant reports whether a merchant accepts new payments. It may change over time and
+	// does not affect retries. It must not block. Defaults to true for all.
 	IsMerchant func(merchant string) bool
-	// Operator maps a bearer token to an operator, who can view and refund every payment. Defaults to
-	// rejecting every token. [System.Console] has its own authorization.
-	Operator func(token string) (name string, ok bool)
-	// Arrived returns a request's arrival time as recorded by a trusted proxy; see
-	// deadline.Arrivals. Defaults to the time at which the handler starts.
-	Arrived func(*http.Request) time.Time
 
 	// Lister lists the processor's records. Set it in production: without it, payments that a
-	// restore or failover has lost are not rebuilt, and [System.Reconcile] returns an error.
+	// restore or failover has lost are not rebuilt, and reconciliation returns an error.
 	Lister Lister
 	// Currencies defines the currencies that the processor accepts and their minor units. Amounts
 	// are passed to the processor unchanged. Defaults to psp.CommonCurrencies().
@@ -130,11 +113,6 @@ type Deps struct {
 	// Without it, both payments succeed and the second is flagged for an operator. It applies only
 	// to buyers' payments: a merchant's second payment for an order is rejected with or without it.
 	Window store.DB
-	// Movements supplies the credits and debits that are summed into the merchants' daily totals.
-	// Defaults to reading a [ledger.Feed]. A custom source must call [ledger.Feed.Confirm] once the
-	// totals are saved, because the daily check of totals against the accounting journal skips any
-	// total that has unconfirmed postings.
-	Movements stream.Source[Movement]
 
 	// Clock provides the time. Defaults to clock.System().
 	Clock clock.Clock
@@ -149,18 +127,8 @@ type Deps struct {
 }
 
 func (d Deps) withDefaults() Deps {
-	rejectAll := func(string) (string, bool) { return "", false }
-	if d.Authenticate == nil {
-		d.Authenticate = rejectAll
-	}
 	if d.IsMerchant == nil {
 		d.IsMerchant = func(string) bool { return true }
-	}
-	if d.Merchant == nil {
-		d.Merchant = rejectAll
-	}
-	if d.Operator == nil {
-		d.Operator = rejectAll
 	}
 	if d.Currencies == nil {
 		d.Currencies = psp.CommonCurrencies()
@@ -185,10 +153,8 @@ func (d Deps) validate() error {
 	}
 
 	need("DB", d.DB == nil)
-	need("Regions.Here", d.Regions != nil && d.Regions.Here == "")
 	need("Queue", d.Queue == nil)
 	need("PSP", d.PSP == nil)
-	need("Merchant or Deps.Authenticate", d.Merchant == nil && d.Authenticate == nil)
 	return errors.Join(errs...)
 }
 

@@ -1,5 +1,8 @@
-// Package payments is a payment service built on the public API of package retryproof. The same
-// code runs in production and in the simulator; only [Deps] differs.
+// Package payments is the core of a payment service built on the public API of package retryproof:
+// its state, the operations that move money, and their events. The same code runs in production and
+// in the simulator; only [Deps] differs.
+//
+// Packages httpapi, repair and totals are built on this one, and package app assembles the four.
 //
 // A payment takes these steps:
 //

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/window"
+	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -21,7 +21,7 @@ const duplicateTransaction = "duplicate_transaction"
 
 // checkOrderWindow declines a buyer's payment, with a *retryproof.Failure, if another payment has
 // paid or is paying the same order within Config.OrderWindow.
-func (s *System) checkOrderWindow(ctx context.Context, t transfer) error {
+func (s *System) checkOrderWindow(ctx context.Context, t Transfer) error {
 	if s.deps.Window == nil || t.ByMerchant {
 		return nil
 	}
@@ -35,7 +35,7 @@ func (s *System) checkOrderWindow(ctx context.Context, t transfer) error {
 // payment has already reserved it. It releases that reservation instead if the other payment has
 // failed, is fully refunded or is not in the database (a payment in flight always is). On an error
 // it reports false.
-func (s *System) orderIsTaken(ctx context.Context, t transfer) bool {
+func (s *System) orderIsTaken(ctx context.Context, t Transfer) bool {
 	orders := window.Window{DB: s.deps.Window, Clock: s.deps.Clock, Observe: s.observeWindow}
 	slot := window.Entry{
 		Key:     string(retryproof.Derive("order", string(s.deps.DB.ID()), t.Buyer, t.MerchantID, t.OrderID)),
@@ -80,7 +80,7 @@ const maxOrderSlots = 4
 
 // markOrderPaid records that t has paid its order, and returns the payment that paid the order
 // before t did, or "" if there is none.
-func markOrderPaid(tx *store.Tx, t transfer) (retryproof.ID, error) {
+func markOrderPaid(tx *store.Tx, t Transfer) (retryproof.ID, error) {
 	if t.RefundID != "" {
 		return "", nil
 	}
@@ -125,8 +125,8 @@ func fullyRefunded(tx *store.Tx, id retryproof.ID) bool {
 // duplicateOf records that t has paid its order and returns an earlier payment of the same order,
 // or "" if there is none. It also returns "" if t was rebuilt from the processor's records after a
 // database restore, because the earlier payment may have a refund that is yet to be rebuilt;
-// flagRebuiltDuplicates checks t later.
-func duplicateOf(tx *store.Tx, t transfer) (retryproof.ID, error) {
+// [System.FlagIfDuplicate] checks t later.
+func duplicateOf(tx *store.Tx, t Transfer) (retryproof.ID, error) {
 	first, err := markOrderPaid(tx, t)
 	if t.rebuilt() {
 		return "", err
@@ -134,25 +134,23 @@ func duplicateOf(tx *store.Tx, t transfer) (retryproof.ID, error) {
 	return first, err
 }
 
-// flagRebuiltDuplicates flags, for an operator to review, each payment created in [from, to) that
-// was rebuilt after a database restore and whose order was already paid.
-func (s *System) flagRebuiltDuplicates(ctx context.Context, from, to time.Time) error {
-	return s.charges.eachSuccess(ctx, from, to, func(id retryproof.ID) error {
-		stored, err := s.charges.runner.Get(ctx, id)
-		if isNotFound(err) {
-			return nil
-		}
-		if err != nil || !stored.Input.rebuilt() {
-			return err
-		}
+// FlagIfDuplicate flags a successful payment for an operator to review if it was rebuilt after a
+// database restore and its order was already paid. Call it once the lost refunds are rebuilt too.
+func (s *System) FlagIfDuplicate(ctx context.Context, id retryproof.ID) error {
+	stored, err := s.Charges.Runner.Get(ctx, id)
+	if errs.IsNotFound(err) {
+		return nil
+	}
+	if err != nil || !stored.Input.rebuilt() {
+		return err
+	}
 
-		first, err := store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"), s.deps.Clock.Now(),
-			func(tx *store.Tx) (retryproof.ID, error) { return markOrderPaid(tx, stored.Input) })
-		if err != nil {
-			return err
-		}
-		return s.flagDuplicateOrder(ctx, eventBody{PaymentID: id, DuplicateOf: first})
-	})
+	first, err := store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"), s.deps.Clock.Now(),
+		func(tx *store.Tx) (retryproof.ID, error) { return markOrderPaid(tx, stored.Input) })
+	if err != nil {
+		return err
+	}
+	return s.flagDuplicateOrder(ctx, eventBody{PaymentID: id, DuplicateOf: first})
 }
 
 // flagDuplicateOrder flags the event's payment for an operator to review if another payment had

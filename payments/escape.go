@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
@@ -51,7 +53,7 @@ func unescapeChargeID(chargeID string) (string, error) {
 	if id, ok := retryproof.UnescapeID(chargeID); ok {
 		return id, nil
 	}
-	return "", invalid("the processor's charge ID was too long to store; " +
+	return "", errs.Invalid("the processor's charge ID was too long to store; " +
 		"search the processor for the charge by its payment_id metadata")
 }
 
@@ -80,7 +82,7 @@ func (h escapingPSP) Cancel(ctx context.Context, id string, reason psp.CancelRea
 
 func (h escapingPSP) Find(ctx context.Context, reference string) ([]psp.Charge, error) {
 	found, err := h.PSP.Find(ctx, reference)
-	return each(found, escapeCharge), err
+	return conv.Each(found, escapeCharge), err
 }
 
 func (h escapingPSP) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
@@ -98,7 +100,7 @@ func (h escapingPSP) FindRefunds(ctx context.Context, reference, chargeID string
 		return nil, err
 	}
 	found, err := h.PSP.FindRefunds(ctx, reference, chargeID)
-	return each(found, escapeRefund), err
+	return conv.Each(found, escapeRefund), err
 }
 
 func (h escapingPSP) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
@@ -119,7 +121,7 @@ func (h escapingLister) List(
 	limit int,
 ) ([]psp.Charge, string, error) {
 	page, next, err := h.Lister.List(ctx, from, to, after, limit)
-	return each(page, escapeCharge), next, err
+	return conv.Each(page, escapeCharge), next, err
 }
 
 func (h escapingLister) ListRefunds(
@@ -129,7 +131,7 @@ func (h escapingLister) ListRefunds(
 	limit int,
 ) ([]psp.Refund, string, error) {
 	page, next, err := h.Lister.ListRefunds(ctx, from, to, after, limit)
-	return each(page, escapeRefund), next, err
+	return conv.Each(page, escapeRefund), next, err
 }
 
 func (h escapingLister) ListDisputes(
@@ -139,13 +141,5 @@ func (h escapingLister) ListDisputes(
 	limit int,
 ) ([]psp.Dispute, string, error) {
 	page, next, err := h.Lister.ListDisputes(ctx, from, to, after, limit)
-	return each(page, escapeDispute), next, err
-}
-
-func each[T, U any](all []T, change func(T) U) []U {
-	out := make([]U, len(all))
-	for i, one := range all {
-		out[i] = change(one)
-	}
-	return out
+	return conv.Each(page, escapeDispute), next, err
 }

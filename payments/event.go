@@ -2,8 +2,10 @@ package payments
 
 import (
 	"context"
+	"strings"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -60,8 +62,18 @@ func (s *System) publish(ctx context.Context, tx *store.Tx, eventType string, e 
 		ID:    id,
 		Type:  eventType,
 		Group: e.MerchantID,
-		Body:  jsonOf(e),
+		Body:  conv.JSON(e),
 		At:    e.At,
 		Trace: e.trace,
 	})
+}
+
+// paymentOf extracts the payment ID from the ID of a payment.succeeded event, which has the form
+// "pay_…:SUCCEEDED". It returns "" for other events.
+func paymentOf(eventID string) retryproof.ID {
+	id, what, _ := strings.Cut(eventID, ":")
+	if what != "SUCCEEDED" || !strings.HasPrefix(id, "pay_") {
+		return ""
+	}
+	return retryproof.ID(id)
 }

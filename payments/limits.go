@@ -95,18 +95,18 @@ func (a *allowance) useLocked(caller string, now time.Time, n int) {
 	a.fullAt[caller] = now.Add(min(used, 2*limitWindow))
 }
 
-// declineKey returns the rate-limit key under which the declines of t's buyer are counted. A
-// newline is a safe separator, because names contain no control characters.
-func (t transfer) declineKey() string { return t.caller() + "\n" + t.namedBuyer() }
+// declineKey returns the rate-limit key under which a buyer's declines are counted. A newline is a
+// safe separator, because names contain no control characters.
+func declineKey(caller, buyer string) string { return caller + "\n" + buyer }
 
-// checkDeclines rejects a new payment of a buyer or merchant with too many recent declines, which
-// can mean that an attacker is testing stolen cards.
-func (s *System) checkDeclines(t transfer) error {
+// CheckDeclines rejects a new payment of a buyer or merchant with too many recent declines, which
+// can mean that an attacker is testing stolen cards. caller and buyer are as in [Payment].
+func (s *System) CheckDeclines(caller, buyer string) error {
 	now := s.deps.Clock.Now()
-	if wait := s.limits.declines.wait(t.declineKey(), now); wait > 0 {
+	if wait := s.limits.declines.wait(declineKey(caller, buyer), now); wait > 0 {
 		return s.limited("declines", "too many of this buyer's recent payments were declined", wait)
 	}
-	if wait := s.limits.merchantDeclines.wait(t.caller(), now); wait > 0 {
+	if wait := s.limits.merchantDeclines.wait(caller, now); wait > 0 {
 		return s.limited("merchant_declines", "too many of this merchant's recent payments were declined", wait)
 	}
 	return nil
@@ -116,12 +116,12 @@ func (s *System) checkDeclines(t transfer) error {
 // decline counts against the buyer, and also against the merchant if the merchant created the
 // payment. A successful merchant-created charge subtracts one from the merchant's count, so that a
 // busy shop with a normal decline rate is not blocked.
-func (s *System) countDecline(t transfer, charge psp.Charge) {
+func (s *System) countDecline(t Transfer, charge psp.Charge) {
 	now := s.deps.Clock.Now()
 	switch {
 	case charge.Replayed:
 	case charge.State == psp.Declined:
-		s.limits.declines.use(t.declineKey(), now, 1)
+		s.limits.declines.use(declineKey(t.caller(), t.namedBuyer()), now, 1)
 		if t.ByMerchant {
 			s.limits.merchantDeclines.use(t.caller(), now, 1)
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -58,25 +59,25 @@ func holdersOf(row *liveOrder) (holders orderHolders, _ error) {
 	return holders, nil
 }
 
-func (t transfer) orderKey() []store.Value {
+func (t Transfer) orderKey() []store.Value {
 	return []store.Value{store.S(t.MerchantID), store.S(t.OrderID)}
 }
 
 // putHolders stores the payments that keep t's order from being paid again. It drops the fully
 // refunded ones, and deletes the row if none remains.
-func putHolders(tx *store.Tx, t transfer, holders orderHolders) {
+func putHolders(tx *store.Tx, t Transfer, holders orderHolders) {
 	holders = slices.DeleteFunc(holders, func(h orderHolder) bool { return h.Unrefunded == 0 })
 	if len(holders) == 0 {
 		liveOrders.Delete(tx, t.orderKey()...)
 		return
 	}
-	liveOrders.Put(tx, &liveOrder{t.MerchantID, t.OrderID, jsonOf(holders)})
+	liveOrders.Put(tx, &liveOrder{t.MerchantID, t.OrderID, conv.JSON(holders)})
 }
 
 // holdOrder reserves a merchant's order for a payment that is pending or has succeeded, and
 // releases it if the payment has failed or is being deleted (an empty state). It rejects a new
 // payment if another one holds the order.
-func holdOrder(tx *store.Tx, t transfer, state retryproof.State) error {
+func holdOrder(tx *store.Tx, t Transfer, state retryproof.State) error {
 	if !t.ByMerchant {
 		return nil
 	}
@@ -121,8 +122,8 @@ func orderTaken(by retryproof.ID) error {
 
 // otherLivePayment returns an earlier successful payment of the same order as the merchant-created
 // payment t, or "" if there is none or either payment is fully refunded. It writes nothing, because
-// [System.Replay] may call it after t has been refunded.
-func otherLivePayment(tx *store.Tx, t transfer) (retryproof.ID, error) {
+// [Operation.ReplayEvent] may call it after t has been refunded.
+func otherLivePayment(tx *store.Tx, t Transfer) (retryproof.ID, error) {
 	holders, err := holdersOf(liveOrders.Get(tx, t.orderKey()...))
 	for _, earlier := range holders[:max(0, holders.index(t.PaymentID))] {
 		p := PaymentsTable.Get(tx, store.S(earlier.Payment))
@@ -136,7 +137,7 @@ func otherLivePayment(tx *store.Tx, t transfer) (retryproof.ID, error) {
 // refundOrder subtracts a successful refund from the amount paid for a merchant's order. Once that
 // is zero, the order can be paid again. A negative amount reverses a refund and blocks further
 // payments of the order again. Refunds and reversals may be recorded in any sequence.
-func refundOrder(tx *store.Tx, refund transfer) error {
+func refundOrder(tx *store.Tx, refund Transfer) error {
 	if !refund.ByMerchant {
 		return nil
 	}

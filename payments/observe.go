@@ -1,6 +1,11 @@
 package payments
 
-import "github.com/retryproof/retryproof"
+import (
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/internal/hops"
+)
 
 // observer turns each [retryproof.Observation], such as a replayed request or a sent event, into
 // metrics and into the per-payment counters of GET /payments/{id}/hops.
@@ -13,18 +18,20 @@ func (s observer) Observe(o retryproof.Observation) {
 	case "operation":
 		s.observeOperation(o)
 	case "outbox":
-		s.readiness.observeSend(o.Event)
+		if o.Event == "sent" || o.Event == "failed" {
+			s.sendFailed.Store(o.Event == "failed")
+		}
 		s.deps.Metrics.Add("retryproof_outbox_events_total", 1, "result", o.Event)
-		s.countHop(paymentOf(o.ID), hopRelay, sendCounters[o.Event])
+		s.hops.Count(paymentOf(o.ID), hops.Relay, sendCounters[o.Event])
 	case "inbox":
 		s.deps.Metrics.Add("retryproof_inbox_messages_total", 1, "result", o.Event)
 		if o.Event != "late" { // a late delivery has already been counted
-			s.countHop(paymentOf(o.ID), hopQueue, "deliveries")
-			s.countHop(paymentOf(o.ID), hopWorker, workerCounters[o.Event])
+			s.hops.Count(paymentOf(o.ID), hops.Queue, "deliveries")
+			s.hops.Count(paymentOf(o.ID), hops.Worker, workerCounters[o.Event])
 		}
 	case "notify":
 		s.deps.Metrics.Add("retryproof_notifications_total", 1, "result", o.Event)
-		s.countHop(paymentOf(o.ID), hopPush, sendCounters[o.Event])
+		s.hops.Count(paymentOf(o.ID), hops.Push, sendCounters[o.Event])
 	case "webhook":
 		s.deps.Metrics.Add("retryproof_shop_webhooks_total", 1, "result", o.Event)
 	}
@@ -34,14 +41,14 @@ func (s observer) Observe(o retryproof.Observation) {
 // into the names of the per-payment counters shown by GET /payments/{id}/hops.
 var (
 	requestCounters = map[string]struct{ hop, counter string }{
-		"first":       {hopAPI, "first requests"},
-		"replay":      {hopAPI, "retries served"},
-		"pending":     {hopAPI, "retries served"},
-		"in_progress": {hopAPI, "retries served"},
-		"mismatch":    {hopAPI, "mismatches rejected"},
-		"takeover":    {hopAPI, "takeovers"},
-		"fenced":      {hopLedger, "late writes fenced"},
-		"unknown":     {hopPSP, "unknown outcomes"},
+		"first":       {hops.API, "first requests"},
+		"replay":      {hops.API, "retries served"},
+		"pending":     {hops.API, "retries served"},
+		"in_progress": {hops.API, "retries served"},
+		"mismatch":    {hops.API, "mismatches rejected"},
+		"takeover":    {hops.API, "takeovers"},
+		"fenced":      {hops.Ledger, "late writes fenced"},
+		"unknown":     {hops.PSP, "unknown outcomes"},
 	}
 	sendCounters = map[string]string{
 		"sent":     "sends",
@@ -58,7 +65,7 @@ var (
 func (s *System) observeOperation(o retryproof.Observation) {
 	payment := retryproof.ID(o.ID)
 	requests, recoveries := "retryproof_payments_total", "retryproof_payment_recovery_total"
-	if o.Name == operationRefund {
+	if o.Name == OperationRefund {
 		payment = "" // refunds have no hop table
 		requests, recoveries = "retryproof_refunds_total", "retryproof_refund_recovery_total"
 	}
@@ -70,14 +77,26 @@ func (s *System) observeOperation(o retryproof.Observation) {
 		s.deps.Metrics.Add("retryproof_unknown_alerts_total", 1)
 	case "recovery_attempt", "recovered", "still_unknown", "superseded", "resolved":
 		s.deps.Metrics.Add(recoveries, 1, "result", o.Event)
-		s.countHop(payment, hopRecovery, o.Event)
+		s.hops.Count(payment, hops.Recovery, o.Event)
 	default:
 		s.deps.Metrics.Add(requests, 1, "result", o.Event)
 		c := requestCounters[o.Event]
-		s.countHop(payment, c.hop, c.counter)
+		s.hops.Count(payment, c.hop, c.counter)
 	}
 }
 
 func (s *System) observeWindow(event string, _ error) {
 	s.deps.Metrics.Add("retryproof_order_window_total", 1, "result", event)
 }
+
+// SendFailed reports whether this process's latest attempt to send an event to the queue failed.
+func (s *System) SendFailed() bool { return s.sendFailed.Load() }
+
+// LastMessage describes the latest queue message that this process received.
+type LastMessage struct {
+	At           time.Time `json:"at"`
+	DelaySeconds float64   `json:"delay_seconds"` // how long it had waited in the queue
+}
+
+// LastMessage returns nil if this process has received no queue message yet.
+func (s *System) LastMessage() *LastMessage { return s.lastMessage.Load() }

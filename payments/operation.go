@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
@@ -16,29 +17,29 @@ import (
 // The names of the two operations that call the card processor. The idempotency keys sent to it are
 // derived from these names, so they must never change.
 const (
-	operationCharge = "charge"
-	operationRefund = "refund"
+	OperationCharge = "charge"
+	OperationRefund = "refund"
 )
 
-// operation is the workflow that charges and refunds share: it moves money through the card
+// Operation is the workflow that charges and refunds share: it moves money through the card
 // processor and records the outcome.
 //
 // Package retryproof provides the guarantees. The processor is called only with the idempotency key
 // derived from the request, and only while the attempt holds its lease and the processor still
 // retains that key. The payment or refund row, its postings and its event commit together. A crash
 // before the commit leaves the operation PENDING for a retry or for recovery.
-type operation struct {
+type Operation struct {
+	// Kind is "payment" or "refund".
+	Kind string
+	// Runner runs the operation once per idempotency key. Its reply is the processor's ID of the
+	// charge or refund, and its result is the payment or refund as JSON.
+	Runner *retryproof.Runner[*store.Tx, Transfer, string, []byte]
+	// Restorer may be replaced before the first request. By default, lost requests stay lost.
+	Restorer Restorer
+
 	direction
 	s *System
 
-	// runner runs the operation once per idempotency key. Its reply type is the processor's ID of the
-	// charge or refund, and its result type is the HTTP response body.
-	runner *retryproof.Runner[*store.Tx, transfer, string, []byte]
-
-	table   *store.Schema // the payments or the refunds table, keyed by ID
-	compare compareState
-
-	kind         string // "payment" or "refund"
 	from, to     string // the ledger accounts between which a successful call moves the money
 	eventType    string
 	failedType   string // the type of the event published when a payment or refund fails
@@ -52,34 +53,26 @@ type direction interface {
 	id(retryproof.Scope) retryproof.ID
 	// save writes the payment's or refund's row with the given outcome, or deletes the row if the
 	// outcome's state is empty.
-	save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcome) error
-	// describeOutcome returns text that describes how a payment or refund ended, for a client that has
-	// reused its idempotency key. It returns "" if the payment or refund cannot be read.
-	describeOutcome(ctx context.Context, id retryproof.ID) string
+	save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome) error
 
 	// send calls the processor to move the money.
-	send(ctx context.Context, key string, t transfer) (record, error)
+	send(ctx context.Context, key string, t Transfer) (Record, error)
 	// refresh fetches from the processor the current state of a charge or refund that was not final.
-	refresh(ctx context.Context, t transfer, r record) (record, error)
+	refresh(ctx context.Context, t Transfer, r Record) (Record, error)
 	// advance takes any step that a charge needs before it can be recorded as failed or left waiting,
 	// such as canceling it or opening its 3-D Secure challenge. Refunds need none.
-	advance(ctx context.Context, t transfer, r record) (record, error)
+	advance(ctx context.Context, t Transfer, r Record) (Record, error)
 	// find searches the processor for the charges or refunds that carry t's ID as their reference.
-	find(ctx context.Context, t transfer) ([]record, error)
-
-	// listRemote returns one page of the processor's charges or refunds created in [from, to), and
-	// listLocal one page of the database's.
-	listRemote(ctx context.Context, from, to time.Time, after string) (page []record, next string, err error)
-	listLocal(ctx context.Context, from, to time.Time, after record) ([]record, error)
+	find(ctx context.Context, t Transfer) ([]Record, error)
 }
 
-// recoveryTimeout limits one recovery attempt and is the length of its lease. It also limits other
+// RecoveryTimeout limits one recovery attempt and is the length of its lease. It also limits other
 // work that may call the processor, such as handling a webhook.
-const recoveryTimeout = 15 * time.Second
+const RecoveryTimeout = 15 * time.Second
 
-func (s *System) define(name string, o *operation) (err error) {
-	o.s = s
-	o.runner, err = retryproof.Define(s.client, name, retryproof.Operation[*store.Tx, transfer, string, []byte]{
+func (s *System) define(name string, o *Operation) (err error) {
+	o.s, o.Restorer = s, noRestorer{}
+	o.Runner, err = retryproof.Define(s.client, name, retryproof.Operation[*store.Tx, Transfer, string, []byte]{
 		ID:        o.id,
 		Prepare:   o.prepare,
 		Call:      o.call,
@@ -93,7 +86,7 @@ func (s *System) define(name string, o *operation) (err error) {
 		Recovery: retryproof.RecoveryConfig{
 			Interval:    s.config.ResolveEvery,
 			Rate:        s.config.ResolveRate,
-			Timeout:     recoveryTimeout,
+			Timeout:     RecoveryTimeout,
 			AlertAfter:  s.config.AlertAfter,
 			SkipPending: s.config.ResolveUnknownOnly,
 		},
@@ -101,7 +94,14 @@ func (s *System) define(name string, o *operation) (err error) {
 	return err
 }
 
-func (o *operation) prepare(ctx context.Context, tx *store.Tx, t transfer) error {
+// ID returns the ID of the payment or refund that is made under the idempotency key in scope.
+func (o *Operation) ID(scope retryproof.Scope) retryproof.ID { return o.id(scope) }
+
+// Find searches the processor for the charges or refunds that carry t's ID as their reference. An
+// empty result does not prove that there is none, because the search index may lag.
+func (o *Operation) Find(ctx context.Context, t Transfer) ([]Record, error) { return o.find(ctx, t) }
+
+func (o *Operation) prepare(ctx context.Context, tx *store.Tx, t Transfer) error {
 	if t.RefundID == "" && !t.rebuilt() {
 		if err := o.s.admit(t); err != nil {
 			return err
@@ -109,10 +109,10 @@ func (o *operation) prepare(ctx context.Context, tx *store.Tx, t transfer) error
 	}
 
 	attempt, _ := retryproof.AttemptFromContext(ctx)
-	return o.save(tx, attempt, t, outcome{state: retryproof.StatePending})
+	return o.save(tx, attempt, t, Outcome{State: retryproof.StatePending})
 }
 
-func (o *operation) call(ctx context.Context, key string, t transfer) (string, error) {
+func (o *Operation) call(ctx context.Context, key string, t Transfer) (string, error) {
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	if !attempt.Repeat && t.RefundID == "" { // after an earlier attempt the card may be charged
 		if err := o.s.checkOrderWindow(ctx, t); err != nil {
@@ -120,12 +120,12 @@ func (o *operation) call(ctx context.Context, key string, t transfer) (string, e
 		}
 	}
 
-	spanCtx, endSpan := o.s.deps.Tracer.Start(ctx, "processor "+o.kind, t.Trace)
+	spanCtx, endSpan := o.s.deps.Tracer.Start(ctx, "processor "+o.Kind, t.Trace)
 	r, err := o.send(spanCtx, key, t)
 	endSpan(err)
-	o.afterCall(ctx, attempt, r)
-	if err == nil && r.state.Final() {
-		o.s.logProcessorError(ctx, t.id(), r.rejection)
+	o.Restorer.AfterCall(ctx, r.replayed && !attempt.Repeat)
+	if err == nil && r.State.Final() {
+		o.s.logProcessorError(ctx, t.ID(), r.rejection)
 		return o.verify(t, r)
 	}
 	if err == nil && attempt.Repeat {
@@ -133,7 +133,7 @@ func (o *operation) call(ctx context.Context, key string, t transfer) (string, e
 		r, err = o.refresh(ctx, t, r)
 	}
 
-	o.s.logProcessorError(ctx, t.id(), err)
+	o.s.logProcessorError(ctx, t.ID(), err)
 	switch {
 	case err == nil:
 		return o.decide(ctx, t, r)
@@ -146,9 +146,9 @@ func (o *operation) call(ctx context.Context, key string, t transfer) (string, e
 // firstCallError converts the error of the first processor call for a payment or refund. An invalid
 // request becomes a final failure. Any other call that certainly had no effect becomes a retryable
 // error that leaves the idempotency key unused. An unknown outcome is returned unchanged.
-func (o *operation) firstCallError(t transfer, err error) error {
+func (o *Operation) firstCallError(t Transfer, err error) error {
 	if retryproof.OutcomeOf(err) != retryproof.NotDone {
-		o.s.deps.Logger.Info("card processor call has an unknown outcome", o.kind, t.id(), "error", err)
+		o.s.deps.Logger.Info("card processor call has an unknown outcome", o.Kind, t.ID(), "error", err)
 		return err
 	}
 
@@ -156,7 +156,7 @@ func (o *operation) firstCallError(t transfer, err error) error {
 		return &retryproof.Failure{Code: o.rejectedCode}
 	}
 
-	o.s.deps.Logger.Warn("card processor did not accept the request", o.kind, t.id(), "error", err)
+	o.s.deps.Logger.Warn("card processor did not accept the request", o.Kind, t.ID(), "error", err)
 
 	// NotDone frees the key. Otherwise recovery could charge a buyer who has given up.
 	retryAfter := time.Second
@@ -176,20 +176,20 @@ func (o *operation) firstCallError(t transfer, err error) error {
 // lookup searches the processor for the outcome of t. The search is conclusive only if it finds
 // exactly one successful record, or exactly one record in all. If it finds several successful
 // records, it returns a *retryproof.MismatchError.
-func (o *operation) lookup(ctx context.Context, _ string, t transfer) (string, error) {
+func (o *Operation) lookup(ctx context.Context, _ string, t Transfer) (string, error) {
 	found, err := o.find(ctx, t)
 	if err != nil {
-		o.s.logProcessorError(ctx, t.id(), err)
+		o.s.logProcessorError(ctx, t.ID(), err)
 		return "", err
 	}
-	succeeded := slices.DeleteFunc(slices.Clone(found), func(r record) bool {
-		return r.state != retryproof.StateSucceeded
+	succeeded := slices.DeleteFunc(slices.Clone(found), func(r Record) bool {
+		return r.State != retryproof.StateSucceeded
 	})
 
 	switch {
 	case len(succeeded) > 1:
-		refs := strings.Join(each(succeeded, func(r record) string { return r.ref }), ", ")
-		detail := fmt.Sprintf("the %s succeeded %d times at the processor: %s", o.kind, len(succeeded), refs)
+		refs := strings.Join(conv.Each(succeeded, func(r Record) string { return r.Ref }), ", ")
+		detail := fmt.Sprintf("the %s succeeded %d times at the processor: %s", o.Kind, len(succeeded), refs)
 		return "", &retryproof.MismatchError{Detail: detail}
 	case len(succeeded) == 1:
 		return o.verify(t, succeeded[0])
@@ -203,7 +203,7 @@ func (o *operation) lookup(ctx context.Context, _ string, t transfer) (string, e
 // decide returns the outcome that the processor's record r shows for the unresolved payment or
 // refund t, after canceling the charge or opening its 3-D Secure challenge if needed. Its errors
 // never release the idempotency key for reuse, because the processor has received the request.
-func (o *operation) decide(ctx context.Context, t transfer, r record) (string, error) {
+func (o *Operation) decide(ctx context.Context, t Transfer, r Record) (string, error) {
 	if _, err := o.verify(t, r); isMismatch(err) {
 		return "", err
 	}
@@ -226,43 +226,43 @@ func isMismatch(err error) bool {
 // verify returns the outcome in the processor's record r, or a *retryproof.MismatchError if its
 // payment or refund ID, amount or currency differs from t's. It is applied to every record, whether
 // from a response, a search or a webhook.
-func (o *operation) verify(t transfer, r record) (string, error) {
+func (o *Operation) verify(t Transfer, r Record) (string, error) {
 	var detail string
 	switch format := o.s.deps.Currencies.Format; {
-	case r.reference != o.s.reference(t.id()):
-		detail = fmt.Sprintf("the processor's record has the reference %q, which does not match this %s", r.reference, o.kind)
-	case r.amount != t.Amount || r.currency != t.Currency:
+	case r.Reference != o.s.Reference(t.ID()):
+		detail = fmt.Sprintf("the processor's record has the reference %q, which does not match this %s", r.Reference, o.Kind)
+	case r.Amount != t.Amount || r.Currency != t.Currency:
 		detail = fmt.Sprintf("the amounts differ: the processor's record (state %s) is for %s, but the %s is for %s",
-			r.state, format(r.amount, r.currency), o.kind, format(t.Amount, t.Currency))
+			r.State, format(r.Amount, r.Currency), o.Kind, format(t.Amount, t.Currency))
 	default:
 		return r.reply()
 	}
-	return "", &retryproof.MismatchError{Reference: r.ref, Detail: detail}
+	return "", &retryproof.MismatchError{Reference: r.Ref, Detail: detail}
 }
 
 // reply converts an outcome to the return values of retryproof.Operation.Call: the processor's ID
 // for a success, a *retryproof.Failure for a failure, and another error while it is pending.
-func (o outcome) reply() (string, error) {
-	switch o.state {
+func (o Outcome) reply() (string, error) {
+	switch o.State {
 	case retryproof.StateSucceeded:
-		return o.ref, nil
+		return o.Ref, nil
 	case retryproof.StateFailed:
-		return "", &retryproof.Failure{Code: o.code, Reference: o.ref}
+		return "", &retryproof.Failure{Code: o.Code, Reference: o.Ref}
 	}
-	return "", fmt.Errorf("charge or refund %s is still pending at the processor", o.ref)
+	return "", fmt.Errorf("charge or refund %s is still pending at the processor", o.Ref)
 }
 
 // commit records a successful payment or refund, posts its ledger entry, publishes its event, and
 // returns the HTTP response body.
-func (o *operation) commit(ctx context.Context, tx *store.Tx, t transfer, ref string) ([]byte, error) {
+func (o *Operation) commit(ctx context.Context, tx *store.Tx, t Transfer, ref string) ([]byte, error) {
 	attempt, _ := retryproof.AttemptFromContext(ctx)
-	success := outcome{state: retryproof.StateSucceeded, ref: ref}
+	success := Outcome{State: retryproof.StateSucceeded, Ref: ref}
 	if err := o.save(tx, attempt, t, success); err != nil {
 		return nil, err
 	}
 
 	now := o.s.deps.Clock.Now()
-	if err := ledger.Post(tx, entry(string(t.id()), o.from, o.to, t.Amount, t.Currency), now); err != nil {
+	if err := ledger.Post(tx, entry(string(t.ID()), o.from, o.to, t.Amount, t.Currency), now); err != nil {
 		return nil, err
 	}
 
@@ -273,31 +273,31 @@ func (o *operation) commit(ctx context.Context, tx *store.Tx, t transfer, ref st
 
 	event := t.succeededAt(now)
 	event.DuplicateOf = first
-	return t.responseBody(success), o.s.publish(ctx, tx, o.eventType, event)
+	return t.Result(success), o.s.publish(ctx, tx, o.eventType, event)
 }
 
 // abort records that a payment or refund has failed or that an operator has voided it, and
 // publishes a failure event. If the request had no effect and its idempotency key is being released
 // for reuse, it deletes the payment's or refund's row instead.
-func (o *operation) abort(ctx context.Context, tx *store.Tx, t transfer, failure *retryproof.Failure) error {
+func (o *Operation) abort(ctx context.Context, tx *store.Tx, t Transfer, failure *retryproof.Failure) error {
 	attempt, _ := retryproof.AttemptFromContext(ctx)
-	result := outcome{state: attempt.State}
+	result := Outcome{State: attempt.State}
 	if failure != nil {
-		result.ref, result.code = failure.Reference, failure.Code
+		result.Ref, result.Code = failure.Reference, failure.Code
 	}
-	if err := o.save(tx, attempt, t, result); err != nil || !result.state.Final() {
+	if err := o.save(tx, attempt, t, result); err != nil || !result.State.Final() {
 		return err
 	}
 
 	event := t.succeededAt(o.s.deps.Clock.Now())
-	event.Reason = result.code
+	event.Reason = result.Code
 	return o.s.publish(ctx, tx, o.failedType, event)
 }
 
-// resolve records the outcome of an unresolved payment or refund, as determined by an operator or
+// Resolve records the outcome of an unresolved payment or refund, as determined by an operator or
 // by reconciliation with the processor's records.
-func (o *operation) resolve(ctx context.Context, id retryproof.ID, result outcome, actor, reason string) error {
-	if result.state != retryproof.StateSucceeded {
+func (o *Operation) Resolve(ctx context.Context, id retryproof.ID, result Outcome, actor, reason string) error {
+	if result.State != retryproof.StateSucceeded {
 		// save enforces this, but its error would be reported as a failed transaction.
 		if p, _ := PaymentsTable.Find(ctx, o.s.deps.DB, store.S(id)); p != nil && p.ClientSecret != "" {
 			return errChallengeOpen
@@ -305,22 +305,22 @@ func (o *operation) resolve(ctx context.Context, id retryproof.ID, result outcom
 	}
 
 	resolution := retryproof.Resolution[string]{
-		State:  result.state,
+		State:  result.State,
 		Actor:  actor,
 		Reason: reason,
 	}
-	switch result.state {
+	switch result.State {
 	case retryproof.StateSucceeded:
-		resolution.Reply = result.ref
+		resolution.Reply = result.Ref
 	case retryproof.StateFailed:
-		resolution.Failure = &retryproof.Failure{Code: result.code, Reference: result.ref}
+		resolution.Failure = &retryproof.Failure{Code: result.Code, Reference: result.Ref}
 	}
-	return o.runner.Resolve(ctx, id, resolution)
+	return o.Runner.Resolve(ctx, id, resolution)
 }
 
-// reference returns the identifier that is stored with a payment or refund at the processor: id,
+// Reference returns the identifier that is stored with a payment or refund at the processor: id,
 // prefixed with this database's ID so that several databases can share one processor account.
-func (s *System) reference(id retryproof.ID) string { return s.deps.DB.ID().Name(string(id)) }
+func (s *System) Reference(id retryproof.ID) string { return s.deps.DB.ID().Name(string(id)) }
 
 // currentRow returns a payment's or refund's row before it is saved with the state next. If next is
 // PENDING, the row is expected to be new, so the read is skipped and the insert that follows

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
@@ -16,26 +16,23 @@ import (
 type Reader struct {
 	db     store.DB
 	client *retryproof.Client[*store.Tx]
-	admin  *admin.Admin
 }
 
 // NewReader returns a Reader for a database with the service's [Tables].
 func NewReader(db store.DB) Reader {
-	client, err := retryproof.New(store.Portable(db), retryproof.Config{Service: serviceName})
+	client, err := retryproof.New(store.Portable(db), retryproof.Config{Service: ServiceName})
 	if err != nil {
 		panic(err) // unreachable: the configuration is constant
 	}
-	return Reader{db, client, admin.New(client)}
+	return Reader{db, client}
 }
 
 // AnyCaller is the caller to pass to [Reader.Payment] to get a payment regardless of who created
 // it.
 const AnyCaller = ""
 
-var (
-	errPaymentNotFound = notFound("payment not found")
-	errRefundNotFound  = notFound("refund not found")
-)
+// ErrPaymentNotFound is the error for a payment that does not exist or that the caller may not see.
+var ErrPaymentNotFound = errs.NotFound("payment not found")
 
 // Payment returns a payment that caller created, or CodeNotFound. Another caller's payment takes
 // the same reads as a missing one, so that timing does not reveal that it exists. For an
@@ -58,13 +55,13 @@ func (r Reader) Payment(ctx context.Context, id retryproof.ID, caller string) (P
 // arrived. Such a key has an operation record but no payments row. Any other ID is not found.
 func (r Reader) voidedPayment(ctx context.Context, id retryproof.ID, caller string) (Payment, error) {
 	op, err := r.client.Record(ctx, id)
-	if err != nil && !isNotFound(err) {
+	if err != nil && !errs.IsNotFound(err) {
 		return Payment{}, err
 	}
 
 	visible := caller == AnyCaller || op.Scope.Caller == caller
-	if !visible || op.Name != operationCharge || op.State != retryproof.StateVoid {
-		return Payment{}, errPaymentNotFound
+	if !visible || op.Name != OperationCharge || op.State != retryproof.StateVoid {
+		return Payment{}, ErrPaymentNotFound
 	}
 	return Payment{
 		ID:             id,
@@ -87,7 +84,7 @@ func (r Reader) currentState(ctx context.Context, id retryproof.ID, stored retry
 	}
 
 	op, err := r.client.Record(ctx, id)
-	if err != nil && !isNotFound(err) {
+	if err != nil && !errs.IsNotFound(err) {
 		return stored, err
 	}
 	if op.State == retryproof.StateUnknown {
@@ -126,13 +123,13 @@ func (r Reader) Payments(ctx context.Context, q Query) ([]Payment, error) {
 // appears as PENDING. It therefore needs only one query.
 func (r Reader) paymentRows(ctx context.Context, q Query) ([]Payment, error) {
 	if q.Limit <= 0 {
-		return nil, invalid("payments: Query.Limit must be positive")
+		return nil, errs.Invalid("payments: Query.Limit must be positive")
 	}
 	if q.MerchantID != "" && q.OrderID == "" {
-		return nil, invalid("payments: Query.MerchantID requires Query.OrderID")
+		return nil, errs.Invalid("payments: Query.MerchantID requires Query.OrderID")
 	}
 	if q.Key != "" && (q.Caller != "" || q.OrderID != "") {
-		return nil, invalid("payments: Query.Key cannot be combined with Caller or OrderID")
+		return nil, errs.Invalid("payments: Query.Key cannot be combined with Caller or OrderID")
 	}
 
 	list := store.List{Index: "created", Limit: q.Limit}
@@ -175,11 +172,11 @@ func position(prefix []store.Value, from, afterTime time.Time, afterID retryproo
 	return nil
 }
 
-// refund returns the stored row of a refund, or CodeNotFound.
-func (r Reader) refund(ctx context.Context, id retryproof.ID) (Refund, error) {
+// Refund returns the stored row of a refund, or CodeNotFound.
+func (r Reader) Refund(ctx context.Context, id retryproof.ID) (Refund, error) {
 	row, err := RefundsTable.Find(ctx, r.db, store.S(id))
 	if row == nil {
-		return Refund{}, cmp.Or(err, errRefundNotFound)
+		return Refund{}, cmp.Or(err, errs.NotFound("refund not found"))
 	}
 	return *row, nil
 }
@@ -194,7 +191,7 @@ func (r Reader) Refunds(ctx context.Context, paymentID retryproof.ID) ([]Refund,
 // after is the last refund of the previous page, or zero for the first page.
 func (r Reader) RefundsBetween(ctx context.Context, from, to time.Time, after Refund, limit int) ([]Refund, error) {
 	if limit <= 0 {
-		return nil, invalid("payments: RefundsBetween: limit must be positive")
+		return nil, errs.Invalid("payments: RefundsBetween: limit must be positive")
 	}
 	list := store.List{Index: "created", After: position(nil, from, after.CreatedAt, after.ID), Limit: limit}
 	return r.listRefunds(ctx, list, to)

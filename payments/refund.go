@@ -3,12 +3,11 @@ package payments
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"slices"
-	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/store"
 )
@@ -18,66 +17,36 @@ import (
 // sent to the processor is derived from the refund's ID, not from the total refunded so far, so
 // other refunds cannot change it.
 func (s *System) defineRefund() error {
-	s.refunds = operation{
+	s.Refunds = &Operation{
 		direction:    refunding{s},
-		table:        RefundsTable.Schema,
-		kind:         "refund",
+		Kind:         "refund",
 		from:         accountRefunds,
 		to:           accountPSP,
 		eventType:    EventRefunded,
 		failedType:   EventRefundFailed,
 		rejectedCode: "rejected",
 	}
-	return s.define(operationRefund, &s.refunds)
+	return s.define(OperationRefund, s.Refunds)
 }
 
-// refunder authenticates a refund request and returns who sent it: a buyer, merchant or operator.
-func (s *System) refunder(r *http.Request) (string, error) {
-	who, err := s.authenticate(r)
-	return who.String(), err
-}
-
-// refundEndpoint returns the endpoint name that scopes a refund's idempotency key.
-func refundEndpoint(r *http.Request) string { return "payments/" + r.PathValue("id") + "/refunds" }
-
-// decodeRefund authorizes and validates a refund before its key is claimed.
-func (s *System) decodeRefund(r *http.Request, scope retryproof.Scope, body []byte) (transfer, error) {
-	if r.URL.RawQuery != "" {
-		// Query parameters are not fingerprinted, so a retry could change them unnoticed.
-		return transfer{}, invalid("a refund does not accept query parameters")
-	}
-
-	id := s.refunds.id(scope)
-	p, who, err := s.authorizedPayment(r)
-	if err == nil {
-		err = s.mayRefund(r.Context(), who, p, id)
-	}
-	if code := retryproof.CodeOf(err); err != nil && (code == "" || code == retryproof.CodeUnknown) {
-		// A failed read must not be reported as an invalid request.
-		err = retryproof.Reject(retryproof.CodeUnavailable, "the database is unavailable", err)
-	}
-	if err != nil {
-		return transfer{}, err
-	}
-
-	amount, err := parseRefund(body, s.deps.Currencies, p.Currency)
-	if err != nil {
-		return transfer{}, err
-	}
+// PrepareRefund returns the input with which Refunds.Runner refunds amount from p, under the
+// idempotency key in scope. Call it for every request, including retries. It returns
+// CodeStateChanged unless p has succeeded.
+func (s *System) PrepareRefund(ctx context.Context, scope retryproof.Scope, p Payment, amount int64) (Transfer, error) {
 	if p.State != retryproof.StateSucceeded {
-		message := "the payment is " + publicState(p.State) + "; only a SUCCEEDED payment can be refunded"
-		return transfer{}, retryproof.Reject(retryproof.CodeStateChanged, message, nil)
+		message := "the payment is " + PublicState(p.State) + "; only a SUCCEEDED payment can be refunded"
+		return Transfer{}, retryproof.Reject(retryproof.CodeStateChanged, message, nil)
 	}
 
-	refund := p.refundOf(id, amount)
-	refund.Trace = s.deps.Tracer.Parent(r.Context())
-	return refund, nil
+	refund := p.refundOf(s.Refunds.id(scope), amount)
+	refund.Trace = s.deps.Tracer.Parent(ctx)
+	return refund, s.Refunds.Restorer.BeforeClaim(ctx, scope, refund)
 }
 
 // refundOf returns the input of the operation that refunds amount from the payment, under the
 // refund ID id.
-func (p Payment) refundOf(id retryproof.ID, amount int64) transfer {
-	return transfer{
+func (p Payment) refundOf(id retryproof.ID, amount int64) Transfer {
+	return Transfer{
 		RefundID:   id,
 		PaymentID:  p.ID,
 		Buyer:      cmp.Or(p.Buyer, p.Caller),
@@ -90,30 +59,17 @@ func (p Payment) refundOf(id retryproof.ID, amount int64) transfer {
 	}
 }
 
-// parseRefund parses a body such as {"amount": 1000}, in minor units of the payment's currency.
-func parseRefund(body []byte, currencies psp.Currencies, currency string) (int64, error) {
-	members, err := idempotency.ObjectMembers(body)
-	if err != nil {
-		return 0, err
-	}
-	amount, err := readAmount(members)
-	if err != nil {
-		return 0, err
-	}
-	return amount, currencies.CheckRefund(amount, currency)
-}
-
 // refund returns the refunds table row for t with outcome o, leaving Caller and the timestamps
 // unset.
-func (t transfer) refund(o outcome) Refund {
+func (t Transfer) refund(o Outcome) Refund {
 	return Refund{
 		ID:          t.RefundID,
 		PaymentID:   t.PaymentID,
 		Amount:      t.Amount,
 		Currency:    t.Currency,
-		State:       o.state,
-		RefundID:    o.ref,
-		FailureCode: o.code,
+		State:       o.State,
+		RefundID:    o.Ref,
+		FailureCode: o.Code,
 		Trace:       t.Trace,
 	}
 }
@@ -126,29 +82,29 @@ func (refunding) id(scope retryproof.Scope) retryproof.ID {
 	return retryproof.DeriveScoped("ref", scope)
 }
 
-func (s refunding) save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcome) error {
-	old := currentRow(tx, RefundsTable, a.ID, o.state)
-	if o.state == "" {
+func (s refunding) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome) error {
+	old := currentRow(tx, RefundsTable, a.ID, o.State)
+	if o.State == "" {
 		RefundsTable.Delete(tx, store.S(a.ID))
-		return reserve(tx, t, -old.reserved())
+		return reserve(tx, t, -old.Reserved())
 	}
 
 	row := t.refund(o)
 	row.Caller, row.CreatedAt, row.UpdatedAt = a.Scope.Caller, a.CreatedAt, s.deps.Clock.Now()
 	RefundsTable.Put(tx, &row)
-	if o.state == retryproof.StateSucceeded {
+	if o.State == retryproof.StateSucceeded {
 		if err := refundOrder(tx, t); err != nil {
 			return err
 		}
 	}
-	return reserve(tx, t, row.reserved()-old.reserved())
+	return reserve(tx, t, row.Reserved()-old.Reserved())
 }
 
 // reserve adds delta to the Refunded amount of t's payment. An increase requires a SUCCEEDED
 // payment in the same currency with enough left to refund. A refund that is rebuilt after a
 // database restore has already been made, so it is accepted even if a later dispute has left too
 // little.
-func reserve(tx *store.Tx, t transfer, delta int64) error {
+func reserve(tx *store.Tx, t Transfer, delta int64) error {
 	if delta == 0 {
 		return nil
 	}
@@ -173,47 +129,36 @@ var errExceeds = &retryproof.Error{
 	Hint:    "refund at most the amount not yet refunded",
 }
 
-func (s refunding) send(ctx context.Context, key string, t transfer) (record, error) {
-	backup, err := s.backupOf(ctx, t)
+func (s refunding) send(ctx context.Context, key string, t Transfer) (Record, error) {
+	backup, err := s.Refunds.Restorer.Backup(ctx, t)
 	if err != nil {
-		return record{}, err
+		return Record{}, err
 	}
 
-	s.countHop(t.PaymentID, hopPSP, "refund calls")
+	s.hops.Count(t.PaymentID, hops.PSP, "refund calls")
 	refund, err := s.deps.PSP.Refund(ctx, psp.RefundRequest{
 		Key:       key,
-		Reference: s.reference(t.RefundID),
+		Reference: s.Reference(t.RefundID),
 		ChargeID:  t.ChargeID,
-		Payment:   s.reference(t.PaymentID),
+		Payment:   s.Reference(t.PaymentID),
 		Amount:    t.Amount,
 		Currency:  t.Currency,
 		Backup:    backup,
 	})
-	return refundRecord(refund), err
+	return RefundRecord(refund), err
 }
 
-func (s refunding) refresh(ctx context.Context, t transfer, r record) (record, error) {
+func (s refunding) refresh(ctx context.Context, t Transfer, r Record) (Record, error) {
 	found, err := s.find(ctx, t)
-	if i := slices.IndexFunc(found, func(current record) bool { return current.ref == r.ref }); i >= 0 {
+	if i := slices.IndexFunc(found, func(current Record) bool { return current.Ref == r.Ref }); i >= 0 {
 		r = found[i]
 	}
 	return r, err
 }
 
-func (refunding) advance(_ context.Context, _ transfer, r record) (record, error) { return r, nil }
+func (refunding) advance(_ context.Context, _ Transfer, r Record) (Record, error) { return r, nil }
 
-func (s refunding) find(ctx context.Context, t transfer) ([]record, error) {
-	found, err := s.deps.PSP.FindRefunds(ctx, s.reference(t.RefundID), t.ChargeID)
-	return each(found, refundRecord), err
-}
-
-func (s refunding) listRemote(ctx context.Context, from, to time.Time, after string) ([]record, string, error) {
-	page, next, err := s.deps.Lister.ListRefunds(ctx, from, to, after, 0)
-	return each(page, refundRecord), next, err
-}
-
-func (s refunding) listLocal(ctx context.Context, from, to time.Time, after record) ([]record, error) {
-	last := Refund{ID: retryproof.ID(after.reference), CreatedAt: after.createdAt}
-	page, err := s.reader.RefundsBetween(ctx, from, to, last, pageOfRecords)
-	return each(page, Refund.record), err
+func (s refunding) find(ctx context.Context, t Transfer) ([]Record, error) {
+	found, err := s.deps.PSP.FindRefunds(ctx, s.Reference(t.RefundID), t.ChargeID)
+	return conv.Each(found, RefundRecord), err
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/webhook"
+	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -71,7 +72,7 @@ func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType str
 		ID:    id,
 		Type:  eventType,
 		Group: e.MerchantID,
-		Body:  jsonOf(data),
+		Body:  conv.JSON(data),
 		At:    e.At,
 		Trace: e.trace,
 	})
@@ -80,12 +81,3 @@ func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType str
 // WebhookClient returns the retryproof client whose outbox holds the webhooks to merchants, or nil
 // without Deps.Webhook.
 func (s *System) WebhookClient() *retryproof.Client[*store.Tx] { return s.shops }
-
-// WebhooksOnce moves one batch of merchant webhooks from the outbox to the delivery queue, and
-// tries to deliver those that are due. It returns the number of delivery attempts.
-func (s *System) WebhooksOnce(ctx context.Context) (int, error) {
-	if _, err := s.runTasks(ctx, "webhooks:relay"); err != nil {
-		return 0, err
-	}
-	return s.runTasks(ctx, "webhooks:deliver")
-}

@@ -3,52 +3,39 @@ package payments
 import (
 	"context"
 	"errors"
-	"net/http"
-	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/patterns/region"
-	"github.com/retryproof/retryproof/patterns/stream"
+	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
 
-// serviceName identifies this service to the retryproof library. It is part of the database keys of
+// ServiceName identifies this service to the retryproof library. It is part of the database keys of
 // the library's rows, so it must never change.
-const serviceName = "payments"
+const ServiceName = "payments"
 
-// System is one process of the payment service. Any number of processes may share a database and a
-// queue. Serve [System.Handler] and call [System.Run] in each.
+// System is the core of one process of the payment service. Any number of processes may share a
+// database and a queue. Package app adds the HTTP API, the repairs and the daily totals.
 type System struct {
+	// Charges and Refunds are the two operations that move money through the card processor.
+	Charges, Refunds *Operation
+
 	deps     Deps
 	config   Config
 	client   *retryproof.Client[*store.Tx]
 	reader   Reader
-	charges  operation
-	refunds  operation
 	notifier *notify.Notifier              // nil without Deps.Push
 	shops    *retryproof.Client[*store.Tx] // publishes webhooks to merchants; nil without Deps.Webhook
-	totals   *stream.Job[Total, Movement]
-	router   *region.Router      // routes requests to their merchant's home region; nil without Deps.Regions
-	handler  func() http.Handler // returns the HTTP API, which is built on first use
-	tasks    []retryproof.Task
 
-	readiness      readiness
-	pressure       pressure
-	limits         limits
-	hopBuffer      hopBuffer
-	external       externalJob
-	cachedKey      atomic.Pointer[backupKey]
-	lastMessage    atomic.Pointer[lastMessage]
-	recountedAt    time.Time    // when this process last looked for daily totals to verify
-	unauthorizedAt atomic.Int64 // when an authentication failure was last logged, in Unix nanoseconds
-	largeWebhooks  atomic.Int32 // how many large webhook bodies (over smallWebhookBytes) are being read now
-	replayedUntil  atomic.Int64 // how far ReplayOnce has checked for lost events, in Unix microseconds
+	pressure    pressure
+	limits      limits
+	hops        hops.Recorder
+	sendFailed  atomic.Bool
+	lastMessage atomic.Pointer[LastMessage]
 }
 
 // New returns a System. It performs no I/O. The error lists every missing dependency and invalid
@@ -59,6 +46,7 @@ func New(deps Deps, config Config) (*System, error) {
 	}
 
 	s := &System{deps: deps.withDefaults(), config: config.withDefaults()}
+	s.hops.DB, s.hops.Clock = s.deps.DB, s.deps.Clock
 	s.pressure.late = map[string]latePeriod{}
 	s.limits.declines.size = s.config.MaxDeclines
 	s.limits.merchantDeclines.size = s.config.MaxMerchantDeclines
@@ -69,21 +57,16 @@ func New(deps Deps, config Config) (*System, error) {
 	if err := errors.Join(s.initNotifier(), s.initShopWebhooks()); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(s.defineCharge(), s.defineRefund(), s.subscribe(), s.initTotals(), s.addTasks()); err != nil {
-		return nil, err
-	}
-	if err := s.initRouter(); err != nil {
+	if err := errors.Join(s.defineCharge(), s.defineRefund(), s.subscribe(), s.addTasks()); err != nil {
 		return nil, err
 	}
 
-	s.tasks = s.client.Tasks()
-	s.handler = sync.OnceValue(s.routes)
 	return s, nil
 }
 
 func (s *System) initClient() (err error) {
 	s.client, err = retryproof.New(store.Portable(s.fencedDB()), retryproof.Config{
-		Service:        serviceName,
+		Service:        ServiceName,
 		Queue:          tracedQueue{s.deps.Queue, s.deps.Tracer},
 		Retention:      s.config.ResponseTTL,
 		InboxRetention: s.config.InboxRetention,
@@ -104,14 +87,14 @@ func (s *System) initClient() (err error) {
 		Rand:     s.deps.Rand,
 	})
 	if err == nil {
-		s.reader = Reader{s.deps.DB, s.client, admin.New(s.client)}
+		s.reader = Reader{s.deps.DB, s.client}
 	}
 	return err
 }
 
 func (s *System) initNotifier() (err error) {
 	if s.deps.Push != nil {
-		s.notifier, err = notify.New(s.client, channelPush, s.sender(), notify.Config{Outdated: s.outdated})
+		s.notifier, err = notify.New(s.client, ChannelPush, s.sender(), notify.Config{Outdated: s.outdated})
 	}
 	return err
 }
@@ -127,111 +110,52 @@ func (s *System) subscribe() error {
 func (s *System) addTasks() error {
 	tasks := []retryproof.Task{
 		{Name: "backpressure", RunOnce: s.checkPressure, Interval: time.Second},
-		{Name: "totals", RunOnce: s.pacedTotals, Interval: s.config.TotalsEvery},
-		{Name: "hops", RunOnce: s.flushHops, Interval: 500 * time.Millisecond},
-		{Name: "replay", RunOnce: s.ReplayOnce, Interval: time.Minute},
+		{Name: "hops", RunOnce: s.hops.Flush, Interval: 500 * time.Millisecond},
 		{Name: "prune:payments", RunOnce: s.prune, Interval: time.Minute},
-		{Name: "backfill", RunOnce: s.backfills().RunOnce, Interval: time.Minute},
-		{Name: "compare", RunOnce: s.pacedCompare, Interval: 5 * time.Second},
-		{Name: "reconcile", RunOnce: s.ReconcileOnce, Interval: 10 * time.Minute, Timeout: dailyTimeout},
 	}
-	return errors.Join(each(tasks, s.client.AddTask)...)
+	return errors.Join(conv.Each(tasks, s.client.AddTask)...)
 }
-
-// pacedTotals updates the merchants' daily totals with [System.TotalsOnce]. It returns 0 if there
-// were fewer than ten new ledger postings, so that the background task sleeps before polling again.
-// Otherwise steady traffic would make it poll without pause and read one posting per query.
-func (s *System) pacedTotals(ctx context.Context) (int, error) {
-	const smallBatch = 10
-
-	n, err := s.TotalsOnce(ctx)
-	if n < smallBatch {
-		return 0, err
-	}
-	return n, err
-}
-
-// Handler returns the HTTP API, which is described in openapi.yaml.
-func (s *System) Handler() http.Handler { return s.handler() }
 
 // Client returns the library client that the service runs on, for adding tasks and reading statistics.
 func (s *System) Client() *retryproof.Client[*store.Tx] { return s.client }
 
-// flushTimeout limits the writes that [System.Run] makes at shutdown.
+// Deps returns the system's dependencies, with the defaults filled in.
+func (s *System) Deps() Deps { return s.deps }
+
+// Config returns the system's configuration, with the defaults filled in.
+func (s *System) Config() Config { return s.config }
+
+// Reader returns a Reader for the system's database.
+func (s *System) Reader() Reader { return s.reader }
+
+// flushTimeout limits the write that [System.Run] makes at shutdown.
 const flushTimeout = 5 * time.Second
 
 // Run performs all background work until ctx is canceled; see [retryproof.Client.Run]. It then
-// saves the buffered per-payment diagnostic counters and the merchants' daily totals. A failure of
-// those two writes loses no money and is only logged.
+// saves the buffered per-payment diagnostic counters. A failure of that write is only logged.
 func (s *System) Run(ctx context.Context) error {
-	err := s.client.Run(ctx)
-	if err != nil {
+	if err := s.client.Run(ctx); err != nil {
 		return err
 	}
 
 	ctx, cancel := s.deps.Clock.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 	defer cancel()
 
-	_, err = s.flushHops(ctx)
-	if err = errors.Join(err, s.totals.Close(ctx)); err != nil {
-		s.deps.Logger.Warn("could not save per-payment diagnostic counters or merchants' daily totals at shutdown; "+
-			"payments are unaffected", "error", err)
+	if _, err := s.hops.Flush(ctx); err != nil {
+		s.deps.Logger.Warn("could not save diagnostic counters at shutdown; payments are unaffected", "error", err)
 	}
 	return nil
-}
-
-// RelayOnce sends one batch of outbox events to the queue and returns how many it sent or
-// dead-lettered. relay selects one of the Config.Relays relays, numbered from 0. Like the other
-// Once methods, it is a single step of [System.Run] for callers that do their own scheduling.
-func (s *System) RelayOnce(ctx context.Context, relay int) (int, error) {
-	for _, task := range s.tasks {
-		if task.Name != "relay" {
-			continue
-		}
-		if relay == 0 {
-			return task.RunOnce(ctx)
-		}
-		relay--
-	}
-	return 0, invalid("payments: the outbox relay index must be from 0 to Config.Relays-1")
-}
-
-// WorkOnce receives one batch of events, such as successful payments or refunds, from the queue and
-// credits or debits the merchants accordingly.
-func (s *System) WorkOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "consume:") }
-
-// ResolveOnce tries to finish one batch each of the payments and refunds that were
-// interrupted or have an unknown outcome. It returns how many it finished.
-func (s *System) ResolveOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "recover:") }
-
-// PruneOnce deletes one batch of expired rows from each table.
-func (s *System) PruneOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "prune") }
-
-// NotifyOnce sends one batch of due push notifications: retries, and those that were recorded but
-// never sent because their queue message was lost.
-func (s *System) NotifyOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "notify:") }
-
-// runTasks runs one step of each background task whose name starts with prefix, and returns the
-// total number of items that they processed.
-func (s *System) runTasks(ctx context.Context, prefix string) (total int, err error) {
-	for _, task := range s.tasks {
-		if strings.HasPrefix(task.Name, prefix) {
-			n, taskErr := task.RunOnce(ctx)
-			total, err = total+n, errors.Join(err, taskErr)
-		}
-	}
-	return total, err
 }
 
 // prune deletes one batch of expired rows from the payment service's own tables. The retryproof
 // library prunes its tables separately.
 func (s *System) prune(ctx context.Context) (int, error) {
-	keep := map[string]time.Duration{hopCounts.Name: s.config.HistoryRetention}
+	keep := map[string]time.Duration{hops.Table.Name: s.config.HistoryRetention}
 	return store.Prune(ctx, s.deps.DB, s.deps.Clock.Now(), serviceTables(), keep)
 }
 
-// refOpening is the prefix of [ledger.Posting].Ref in the entry for a merchant's opening balance.
-const refOpening = "opening:"
+// RefOpening is the prefix of [ledger.Posting].Ref in the entry for a merchant's opening balance.
+const RefOpening = "opening:"
 
 // OpenMerchant posts a merchant's opening balance, in minor units. Repeating the call has no effect,
 // and a different nonzero balance returns CodeInvalid.
@@ -241,7 +165,7 @@ func (s *System) OpenMerchant(ctx context.Context, merchantID, currency string, 
 	}
 
 	now := s.deps.Clock.Now()
-	postings := entry(refOpening+merchantID, accountOpening, MerchantAccount(merchantID), balance, currency)
+	postings := entry(RefOpening+merchantID, accountOpening, MerchantAccount(merchantID), balance, currency)
 	return s.deps.DB.Update(ctx, store.Op{
 		Name:   "payments.open",
 		Now:    now,

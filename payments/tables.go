@@ -5,12 +5,12 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/patterns/backfill"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/notify/delivery"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/patterns/sequence"
 	"github.com/retryproof/retryproof/patterns/webhook"
+	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
@@ -69,10 +69,6 @@ func (p Payment) Key(parts ...string) string { return p.Installation.Name(p.ID.S
 // remaining returns the amount that can still be refunded.
 func (p Payment) remaining() int64 { return p.Amount - p.Refunded - p.Disputed }
 
-// neverBegan reports whether p is only a placeholder for an idempotency key that was voided
-// (blocked from use) before any payment request with that key arrived.
-func (p Payment) neverBegan() bool { return p.State == retryproof.StateVoid && p.Amount == 0 }
-
 // Refund is a row of the refunds table. Fields without a comment mean the same for the refund as
 // the fields of [Payment] do for a payment.
 type Refund struct {
@@ -103,9 +99,9 @@ func (r Refund) Key(parts ...string) string { return r.Installation.Name(r.ID.Su
 // SUCCEEDED, and an [Adjustment] restores the merchant's balance.
 func (r Refund) Reversed() bool { return r.State == retryproof.StateSucceeded && r.FailureCode != "" }
 
-// reserved returns the amount that r contributes to Payment.Refunded: r.Amount, or 0 if r is nil,
+// Reserved returns the amount that r contributes to Payment.Refunded: r.Amount, or 0 if r is nil,
 // failed, voided or reversed.
-func (r *Refund) reserved() int64 {
+func (r *Refund) Reserved() int64 {
 	if r == nil || r.State == retryproof.StateFailed || r.State == retryproof.StateVoid || r.Reversed() {
 		return 0
 	}
@@ -171,23 +167,20 @@ func refundColumns(r *Refund, c *store.Columns) {
 	c.Time("updated_at", &r.UpdatedAt)
 }
 
-// Tables returns the schemas of every table that the service uses, including the library's.
+// Tables returns the schemas of the tables that a [System] uses, including the library's. The
+// whole service needs those of app.Tables.
 func Tables() []*store.Schema { return slices.Concat(serviceTables(), retryproof.Tables()) }
 
 func serviceTables() []*store.Schema {
 	return slices.Concat(
-		[]*store.Schema{PaymentsTable.Schema, RefundsTable.Schema, hopCounts.Schema, recounts.Schema, zones.Schema},
+		[]*store.Schema{PaymentsTable.Schema, RefundsTable.Schema, hops.Table.Schema},
 		[]*store.Schema{paidOrders.Schema, liveOrders.Schema},
-		[]*store.Schema{comparisons.Schema, missingRecords.Schema, dailyRuns.Schema},
-		[]*store.Schema{adjustments.Schema},
+		[]*store.Schema{AdjustmentsTable.Schema},
 		ledger.Tables(),
 		notify.Tables(),
 		delivery.Tables(),
 		sequence.Tables(),
 		webhook.Tables(),
 		region.Tables(),
-		totals.Schemas(),
-		[]*store.Schema{staleDays.Schema, corrections.Schema},
-		backfill.Tables(),
 	)
 }

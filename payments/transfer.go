@@ -2,17 +2,19 @@ package payments
 
 import (
 	"cmp"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// transfer is the stored input of a charge or a refund. It holds everything needed to call the card
+// Transfer is the stored input of a charge or a refund. It holds everything needed to call the card
 // processor and record the result, so that recovery can finish without the HTTP request. Later
 // releases must be able to decode it.
-type transfer struct {
+type Transfer struct {
 	RefundID   retryproof.ID `json:"refund_id,omitempty"` // the ID of the refund, or empty for a charge
 	PaymentID  retryproof.ID `json:"payment_id"`
 	Buyer      string        `json:"buyer"`
@@ -40,33 +42,33 @@ type transfer struct {
 }
 
 // caller returns who created the payment: a buyer's name, or a name such as "merchant m1".
-func (t transfer) caller() string {
+func (t Transfer) caller() string {
 	if t.ByMerchant {
-		return asMerchant + t.MerchantID
+		return MerchantPrefix + t.MerchantID
 	}
 	return t.Buyer
 }
 
 // namedBuyer returns the customer ID that a merchant supplied when it created the payment. It
 // returns "" if a buyer created the payment.
-func (t transfer) namedBuyer() string {
+func (t Transfer) namedBuyer() string {
 	if t.ByMerchant {
 		return t.Buyer
 	}
 	return ""
 }
 
-// id returns the ID of the refund, or of the payment if t is a charge. The retryproof operation
+// ID returns the ID of the refund, or of the payment if t is a charge. The retryproof operation
 // that executes t has the same ID.
-func (t transfer) id() retryproof.ID { return cmp.Or(t.RefundID, t.PaymentID) }
+func (t Transfer) ID() retryproof.ID { return cmp.Or(t.RefundID, t.PaymentID) }
 
 // rebuilt reports whether t was recreated from the card processor's record after the database lost
 // it. The processor has already run such a charge or refund, so the service must not reject it.
-func (t transfer) rebuilt() bool { return !t.RebuiltFrom.IsZero() }
+func (t Transfer) rebuilt() bool { return !t.RebuiltFrom.IsZero() }
 
 // Fingerprint implements [retryproof.Fingerprinter]: it hashes the fields that a retry must repeat.
 // It leaves out Trace, which differs on retries.
-func (t transfer) Fingerprint() retryproof.Fingerprint {
+func (t Transfer) Fingerprint() retryproof.Fingerprint {
 	if t.RefundID != "" {
 		return retryproof.FingerprintOf(
 			retryproof.Text("payment_id", string(t.PaymentID)),
@@ -86,28 +88,28 @@ func (t transfer) Fingerprint() retryproof.Fingerprint {
 	}.Fingerprint()
 }
 
-// outcome is the state of a charge or a refund, with its ID at the card processor and its failure
+// Outcome is the state of a charge or a refund, with its ID at the card processor and its failure
 // code.
-type outcome struct {
-	state retryproof.State
-	ref   string // the processor's ID of the charge or refund, if known
-	code  string // the decline or failure code, such as "insufficient_funds"
+type Outcome struct {
+	State retryproof.State
+	Ref   string // the processor's ID of the charge or refund, if known
+	Code  string // the decline or failure code, such as "insufficient_funds"
 }
 
-// record is a charge or a refund in a form common to the card processor and the local database, so
-// that the two can be compared.
-type record struct {
-	outcome
-	// reference is this service's ID of the payment or refund. In a record from the card processor, it
-	// is prefixed with the ID of the database that created it (the installation ID).
-	reference string
-	amount    int64
-	currency  string
-	createdAt time.Time
+// Record is a charge or a refund as the card processor reports it.
+type Record struct {
+	Outcome
+	// Reference is this service's ID of the payment or refund. It is prefixed with the ID of
+	// the database that created it; see [System.Reference].
+	Reference string
+	Amount    int64
+	Currency  string
+	CreatedAt time.Time
 
-	// backup is an encrypted copy of the charge or refund request. The card processor stores it so
-	// that a lost request can be rebuilt. It is empty in a record from the database.
-	backup string
+	// Backup is an encrypted copy of the charge or refund request. The card processor stores it so
+	// that a lost request can be rebuilt.
+	Backup string
+
 	// replayed reports that the card processor had already seen the request's idempotency key and
 	// returned its stored response.
 	replayed bool
@@ -117,21 +119,22 @@ type record struct {
 	rejection   error  // set if the card processor rejected the charge or refund request itself
 }
 
-// localID returns the payment or refund ID in r.reference, without the prefix that identifies this
+// LocalID returns the payment or refund ID in r.Reference, without the prefix that identifies this
 // database to the card processor.
-func (r record) localID() retryproof.ID {
-	_, id, _ := retryproof.CutInstallation(r.reference)
+func (r Record) LocalID() retryproof.ID {
+	_, id, _ := retryproof.CutInstallation(r.Reference)
 	return retryproof.ID(id)
 }
 
-func chargeRecord(c psp.Charge) record {
-	r := record{
-		outcome:   outcome{state: stateOf(c.State), ref: c.ID, code: c.DeclineCode},
-		reference: c.Reference,
-		amount:    c.Amount,
-		currency:  c.Currency,
-		createdAt: c.Created,
-		backup:    c.Backup,
+// ChargeRecord returns the Record of a charge.
+func ChargeRecord(c psp.Charge) Record {
+	r := Record{
+		Outcome:   Outcome{State: stateOf(c.State), Ref: c.ID, Code: c.DeclineCode},
+		Reference: c.Reference,
+		Amount:    c.Amount,
+		Currency:  c.Currency,
+		CreatedAt: c.Created,
+		Backup:    c.Backup,
 		replayed:  c.Replayed,
 
 		secret:      c.ClientSecret,
@@ -140,48 +143,29 @@ func chargeRecord(c psp.Charge) record {
 	switch {
 	case c.State != psp.Failed:
 	case c.Confirmable:
-		r.code, r.rejection = failureRejected, invalid("the card processor rejected charge "+c.ID+
+		r.Code, r.rejection = FailureRejected, errs.Invalid("the card processor rejected charge "+c.ID+
 			" with error code "+c.DeclineCode)
 	default:
-		r.code, r.rejection = failureRejected, replayedRejection(c.DeclineCode, c.RequestID)
+		r.Code, r.rejection = FailureRejected, replayedRejection(c.DeclineCode, c.RequestID)
 	}
 	return r
 }
 
-func refundRecord(r psp.Refund) record {
-	out := record{
-		outcome:   outcome{state: stateOf(r.State), ref: r.ID, code: r.FailureCode},
-		reference: r.Reference,
-		amount:    r.Amount,
-		currency:  r.Currency,
-		createdAt: r.Created,
-		backup:    r.Backup,
+// RefundRecord returns the Record of a refund.
+func RefundRecord(r psp.Refund) Record {
+	out := Record{
+		Outcome:   Outcome{State: stateOf(r.State), Ref: r.ID, Code: r.FailureCode},
+		Reference: r.Reference,
+		Amount:    r.Amount,
+		Currency:  r.Currency,
+		CreatedAt: r.Created,
+		Backup:    r.Backup,
 		replayed:  r.Replayed,
 	}
 	if r.State == psp.Failed && r.ID == "" {
 		out.rejection = replayedRejection(r.FailureCode, r.RequestID)
 	}
 	return out
-}
-
-func (p Payment) record() record {
-	return record{
-		outcome:   outcome{state: p.State, ref: p.ChargeID, code: p.DeclineCode},
-		reference: string(p.ID),
-		amount:    p.Amount,
-		currency:  p.Currency,
-		createdAt: p.CreatedAt,
-	}
-}
-
-func (r Refund) record() record {
-	return record{
-		outcome:   outcome{state: r.State, ref: r.RefundID, code: r.FailureCode},
-		reference: string(r.ID),
-		amount:    r.Amount,
-		currency:  r.Currency,
-		createdAt: r.CreatedAt,
-	}
 }
 
 func stateOf(s psp.State) retryproof.State {
@@ -210,6 +194,11 @@ const (
 
 // MerchantAccount returns the name of a merchant's account in the ledger.
 func MerchantAccount(merchantID string) string { return accountMerchant + merchantID }
+
+// MerchantOf returns the merchant that owns a ledger account, or false if it is not a merchant's.
+func MerchantOf(account string) (merchantID string, ok bool) {
+	return strings.CutPrefix(account, accountMerchant)
+}
 
 // entry returns the two ledger postings that move an amount from one account to another.
 func entry(ref, from, to string, amount int64, currency string) []ledger.Posting {
@@ -255,7 +244,7 @@ func (e eventBody) subject() retryproof.ID { return cmp.Or(e.RefundID, e.Payment
 // id returns the ID of the event that reports the success of the payment or refund.
 func (e eventBody) id() string { return e.subject().Sub("SUCCEEDED") }
 
-func (t transfer) succeededAt(at time.Time) eventBody {
+func (t Transfer) succeededAt(at time.Time) eventBody {
 	if t.rebuilt() {
 		at = t.RebuiltFrom
 	}

@@ -37,6 +37,9 @@ done
 imports ok cmd/retryproof/internal/proxy cmd/retryproof/internal
 imports depguard patterns/saga payments
 imports depguard payments sim
+for above in app httpapi repair totals; do imports depguard payments "payments/$above"; done
+for job in repair totals; do imports depguard "payments/$job" payments/httpapi; done
+imports ok payments/httpapi payments/repair
 imports ok sim payments
 imports depguard store/postgres store/sqlite
 imports depguard payments queue/kafka
@@ -46,6 +49,7 @@ imports ok queue/queuetest clock/clocktest
 
 code forbidigo . 'import "time"\n\nvar _ = time.Now'
 code forbidigo payments 'import "math/rand/v2"\n\nvar _ = rand.IntN(2)'
+code forbidigo payments/repair 'import "time"\n\nvar _ = time.Now'
 code forbidigo sim 'import "crypto/rand"\n\nvar _ = rand.Reader'
 code forbidigo sim/story 'import "sync"\n\nvar _ sync.WaitGroup'
 code forbidigo patterns/saga 'import c "context"\n\nvar _ = c.WithTimeout'

@@ -6,6 +6,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/repair"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -85,7 +86,7 @@ func (a *auditor) checkFinal() {
 }
 
 func (a *auditor) checkLedger() {
-	audit, err := payments.NewReader(a.w.home).Audit(background)
+	audit, err := repair.Audit(background, a.w.home)
 	switch {
 	case err != nil:
 		a.violate(ViolationStuck, "auditing the ledger: %v", err)

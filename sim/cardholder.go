@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -169,12 +170,12 @@ func (w *World) reconcile(after time.Duration) (done *bool) {
 		p.region = w.nodes[at].region
 		in := w.incarnate(p)
 		in.Lister = faultyLister{faultyPSP{x: in.link}, emulator.Direct{Core: w.core}}
-		system, err := payments.New(*in.Deps, w.options.Config)
+		system, err := app.New(*in.Deps, app.Config{Config: w.options.Config, API: in.API})
 		must(err)
 
 		w.Go(p, 0, func() {
 			from, to := Epoch.Add(-time.Hour), p.clockNow().Add(time.Hour)
-			report, _ := system.Reconcile(background, "reconciler", from, to, reconcile.Config{Settle: true})
+			report, _ := system.Repair.Reconcile(background, "reconciler", from, to, reconcile.Config{Settle: true})
 			w.counts.Reconciled += report.Adjustments.Booked
 			*done = true
 		})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/httpapi"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/queue"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
@@ -46,6 +47,8 @@ type Mutant struct {
 type Incarnation struct {
 	*payments.Deps
 	*link
+	// API configures the HTTP API.
+	API httpapi.Config
 
 	conn       *DB
 	middleware func(http.Handler) http.Handler
@@ -167,7 +170,7 @@ var mutants = []Mutant{
 		Name:        "deadline",
 		Description: "a request's deadline ignores the time that it spent queued before reaching the handler",
 		Violations:  []string{ViolationDoubleCharge, ViolationLostEffect},
-		Deps:        func(in *Incarnation) { in.Arrived = nil },
+		Deps:        func(in *Incarnation) { in.API.Arrived = nil },
 		Plan: func(p *Plan) {
 			p.trustDeadline()
 			p.Chaos.Queue, p.Chaos.MaxQueue = max(p.Chaos.Queue, 0.2), 20*time.Second
@@ -337,7 +340,7 @@ var mutants = []Mutant{
 			"to a single primary",
 		Violations: []string{ViolationDoubleCredit, ViolationUnbalanced, ViolationContradictory, ViolationStacked},
 		Deps: func(in *Incarnation) {
-			in.Regions = nil
+			in.API.Regions = nil
 			if in.p.region > 0 {
 				in.conn.db = in.w.Database(in.p.region)
 			}

@@ -11,7 +11,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/engine"
-	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
@@ -44,7 +44,7 @@ func (w *World) startOperator() {
 }
 
 // withConsole adds the operator console to the API of a payment service.
-func withConsole(s *payments.System) http.Handler {
+func withConsole(s *app.App) http.Handler {
 	authorize := func(r *http.Request) (string, error) {
 		if bearer(r.Header) != operatorToken {
 			return "", nil

@@ -204,7 +204,7 @@ func (n *Node) Step() func(context.Context) (int, error) {
 	case "notifier":
 		return s.NotifyOnce
 	case "totals":
-		return s.TotalsOnce
+		return s.Totals.RunOnce
 	}
 	return nil
 }

@@ -134,7 +134,7 @@ func (w *World) watchCredits() {
 		if slices.ContainsFunc(w.audit.transfers, missing) && !n.p.dead {
 			w.Go(n.p, 0, func() {
 				// After an error, the next check replays again.
-				_, _ = n.System.Replay(background, Epoch.Add(-time.Minute), n.p.clockNow().Add(time.Minute))
+				_, _ = n.System.Repair.Replay(background, Epoch.Add(-time.Minute), n.p.clockNow().Add(time.Minute))
 			})
 		}
 	})

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -36,7 +36,7 @@ const (
 )
 
 func tableNamed(name string) *store.Schema {
-	tables := payments.Tables()
+	tables := app.Tables()
 	i := slices.IndexFunc(tables, func(t *store.Schema) bool { return t.Name == name })
 	if i < 0 {
 		panic("sim: the payment service has no table " + name)

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
+	"github.com/retryproof/retryproof/payments/totals"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -37,13 +39,13 @@ func (p *Plan) drawTotals(r *rand.Rand) {
 }
 
 // configureTotals applies Options.Totals to a new process of the totals job.
-func (w *World) configureTotals(n *Node, deps *payments.Deps, config *payments.Config) {
+func (w *World) configureTotals(n *Node, deps *payments.Deps, config *app.Config) {
 	if w.options.Totals.Redeliver {
 		deps.DB = &redeliveringDB{DB: deps.DB, w: w}
 	}
 	if w.options.Totals.Zones {
 		zone := zones[n.starts%2]
-		config.TimeZone = func(string) *time.Location { return zone }
+		config.Totals.TimeZone = func(string) *time.Location { return zone }
 	}
 	w.wakeTotals()
 }
@@ -80,7 +82,7 @@ func (w *World) wakeTotals() {
 	w.wakeRole("totals")
 }
 
-var totalsTables = payments.TotalsProgram(func(string) *time.Location { return time.UTC }).Tables
+var totalsTables = totals.Program(func(string) *time.Location { return time.UTC }).Tables
 
 // lateOrder is how long each buyer with several orders waits before its last one if
 // Totals.LateOrders is set.
@@ -100,7 +102,7 @@ func (w *World) restartTotals(left *int) {
 // wrongTotal returns the first merchant whose daily totals do not sum to its balance, or "".
 func (w *World) wrongTotal() (merchant string, got, want int64) {
 	sums := map[string]int64{}
-	err := totalsTables.Each(background, w.home, payments.TotalsJob, nil, nil, func(t payments.Total) bool {
+	err := totalsTables.Each(background, w.home, totals.JobName, nil, nil, func(t totals.Total) bool {
 		sums[t.MerchantID] += t.Total
 		return true
 	})

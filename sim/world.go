@@ -11,8 +11,11 @@ import (
 
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
+	"github.com/retryproof/retryproof/payments/httpapi"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/payments/repair"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/sim/replicas"
 	"github.com/retryproof/retryproof/sim/topic"
@@ -136,7 +139,7 @@ type Node struct {
 	Role string
 	Name string
 	// System is the payment service instance in the node's current process.
-	System *payments.System
+	System *app.App
 	// Handler serves the payment API. It is nil unless Role is "api". Callers may replace it, for
 	// example to add middleware; a restart resets it.
 	Handler http.Handler
@@ -190,7 +193,7 @@ func NewWorld(o Options) (*World, error) {
 
 	// A database keeps its backup key between runs, so creating it must not be part of the trace.
 	if o.ListRecords && o.Regions == nil {
-		if err := payments.Initialize(background, w.home, Epoch); err != nil {
+		if err := repair.Initialize(background, w.home, Epoch); err != nil {
 			return nil, err
 		}
 	}
@@ -227,17 +230,15 @@ func (w *World) incarnate(p *Process) *Incarnation {
 
 	x := &conn.link
 	deps := &payments.Deps{
-		DB:           conn,
-		Queue:        w.queueOf(x),
-		PSP:          faultyPSP{x, emulator.Direct{Core: w.core}},
-		Push:         faultyPush{x, w.phones},
-		Authenticate: func(token string) (string, bool) { return token, token != "" },
-		Operator:     operatorOf,
-		Clock:        scriptedClock{p.Clock(), x},
-		Rand:         w.rand,
-		Currencies:   currencies,
-		Logger:       silent,
-		Metrics:      &metrics{w},
+		DB:         conn,
+		Queue:      w.queueOf(x),
+		PSP:        faultyPSP{x, emulator.Direct{Core: w.core}},
+		Push:       faultyPush{x, w.phones},
+		Clock:      scriptedClock{p.Clock(), x},
+		Rand:       w.rand,
+		Currencies: currencies,
+		Logger:     silent,
+		Metrics:    &metrics{w},
 	}
 	if w.options.ListRecords {
 		deps.Lister = faultyLister{faultyPSP{x: x}, emulator.Direct{Core: w.core}}
@@ -245,7 +246,12 @@ func (w *World) incarnate(p *Process) *Incarnation {
 	for _, filter := range w.filters {
 		deps.DB = filter.Wrap(deps.DB)
 	}
-	return &Incarnation{Deps: deps, link: x, conn: conn}
+	api := httpapi.Config{
+		Authenticate: func(token string) (string, bool) { return token, token != "" },
+		Operator:     operatorOf,
+		BuyerRefunds: 365 * 24 * time.Hour, // simulated buyers request their own refunds
+	}
+	return &Incarnation{Deps: deps, API: api, link: x, conn: conn}
 }
 
 // roleOf derives a node's role from its name.
@@ -293,15 +299,14 @@ func (w *World) startProcess(n *Node) (err error) {
 	w.skew(n.p)
 
 	in := w.incarnate(n.p)
-	config := w.options.Config
-	config.BuyerRefunds = 365 * 24 * time.Hour // simulated buyers request their own refunds
+	config := app.Config{Config: w.options.Config}
 	switch n.Role {
 	case "api":
-		if in.Arrived, err = w.Arrivals(n.p); err != nil {
+		if in.API.Arrived, err = w.Arrivals(n.p); err != nil {
 			return err
 		}
 		if r := w.options.Regions; r != nil && r.Route {
-			in.Regions = w.routing(n)
+			in.API.Regions = w.routing(n)
 		}
 	case "totals":
 		w.configureTotals(n, in.Deps, &config)
@@ -312,10 +317,11 @@ func (w *World) startProcess(n *Node) (err error) {
 			m.Deps(in)
 		}
 		if m.Config != nil {
-			m.Config(&config)
+			m.Config(&config.Config)
 		}
 	}
-	if n.System, err = payments.New(*in.Deps, config); err != nil {
+	config.API = in.API
+	if n.System, err = app.New(*in.Deps, config); err != nil {
 		return err
 	}
 	w.record(n.Name, OpBoot, OutcomeOK, "")

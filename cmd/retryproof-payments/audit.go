@@ -8,7 +8,8 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/open"
-	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
+	"github.com/retryproof/retryproof/payments/repair"
 )
 
 // auditCommand checks that payments, ledger entries and notifications are consistent.
@@ -63,13 +64,13 @@ func (c *auditCommand) Run(ctx context.Context, out cli.Output) error {
 		return err
 	}
 
-	store, err := open.Store(ctx, c.Store, payments.Tables(), open.RequireSchema)
+	store, err := open.Store(ctx, c.Store, app.Tables(), open.RequireSchema)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = store.Close() }()
 
-	a, err := payments.NewReader(store.DB).Audit(ctx)
+	a, err := repair.Audit(ctx, store.DB)
 	if err != nil {
 		return fmt.Errorf("audit: %w", err)
 	}
@@ -87,7 +88,7 @@ func (c *auditCommand) Run(ctx context.Context, out cli.Output) error {
 	return err
 }
 
-func report(a payments.Audit) auditReport {
+func report(a repair.AuditReport) auditReport {
 	r := auditReport{
 		SucceededSum:          a.SucceededSum,
 		Credits:               a.Credits,

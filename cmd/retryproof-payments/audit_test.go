@@ -7,12 +7,12 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
-	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/repair"
 )
 
 func TestAudit_ReportsOutstandingCreditsAndDebits(t *testing.T) {
 	t.Parallel()
-	for want, a := range map[string]payments.Audit{
+	for want, a := range map[string]repair.AuditReport{
 		"1 credit outstanding (not in the ledger): its event is in the queue, or was lost\n": {ByState: map[retryproof.State]int64{retryproof.StateSucceeded: 1}},
 		"2 debits outstanding (not in the ledger): their events are in the outbox, dead-lettered by the outbox relay, in the queue, or were lost\n": {
 			RefundsByState:    map[retryproof.State]int64{retryproof.StateSucceeded: 2},
@@ -29,7 +29,7 @@ func TestAudit_ReportsOutstandingCreditsAndDebits(t *testing.T) {
 		}
 	}
 
-	if r := report(payments.Audit{
+	if r := report(repair.AuditReport{
 		ByState:               map[retryproof.State]int64{retryproof.StateSucceeded: 3},
 		Credits:               3,
 		NotificationsSent:     1,
@@ -39,7 +39,7 @@ func TestAudit_ReportsOutstandingCreditsAndDebits(t *testing.T) {
 		t.Errorf("one notification of each kind: got %+v", r)
 	}
 
-	if r := report(payments.Audit{Credits: 1, NotificationsSent: 1}); r.Outstanding.Credits != 0 ||
+	if r := report(repair.AuditReport{Credits: 1, NotificationsSent: 1}); r.Outstanding.Credits != 0 ||
 		len(r.Disagreements) == 0 {
 		t.Errorf("a credit without a payment: got %+v", r)
 	}

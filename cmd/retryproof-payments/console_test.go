@@ -19,7 +19,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/adminapi"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/open"
-	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/store"
@@ -176,7 +176,7 @@ func seedDeadLetters(t *testing.T, dir string) {
 		}
 	}
 
-	db, err := open.Store(t.Context(), "sqlite:"+filepath.Join(dir, "ledger.db"), payments.Tables(), open.MigrateSchema)
+	db, err := open.Store(t.Context(), "sqlite:"+filepath.Join(dir, "ledger.db"), app.Tables(), open.MigrateSchema)
 	must(err)
 	q, err := memory.New(clock.System(), memory.Config{})
 	must(err)

@@ -21,6 +21,8 @@ import (
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
+	"github.com/retryproof/retryproof/payments/httpapi"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/queue"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
@@ -40,7 +42,7 @@ func everyStore(f *testing.F) map[string]store.DB {
 	f.Helper()
 	s, err := sqlite.Open(f.Context(), sqlite.Config{
 		Path:    ":memory:",
-		Tables:  payments.Tables(),
+		Tables:  app.Tables(),
 		Migrate: true,
 	})
 	if err != nil {
@@ -55,7 +57,7 @@ func everyStore(f *testing.F) map[string]store.DB {
 
 	p, err := postgres.Open(f.Context(), postgres.Config{
 		URL:      clitest.FreshDatabase(f),
-		Tables:   payments.Tables(),
+		Tables:   app.Tables(),
 		Migrate:  true,
 		MaxConns: 4,
 	})
@@ -124,7 +126,7 @@ func (p *scriptedProvider) Send(context.Context, push.Notification) error {
 type inputRig struct {
 	clock  *clocktest.Clock
 	queue  *queuememory.Queue
-	system *payments.System
+	system *app.App
 }
 
 func newInputRig(t *testing.T, db store.DB, p *scriptedProvider) *inputRig {
@@ -135,15 +137,16 @@ func newInputRig(t *testing.T, db store.DB, p *scriptedProvider) *inputRig {
 		t.Fatal(err)
 	}
 
-	r.system, err = payments.New(payments.Deps{
-		DB:           db,
-		Queue:        r.queue,
-		PSP:          p,
-		Push:         p,
-		Clock:        r.clock,
-		Logger:       slog.New(slog.DiscardHandler),
+	r.system, err = app.New(payments.Deps{
+		DB:     db,
+		Queue:  r.queue,
+		PSP:    p,
+		Push:   p,
+		Clock:  r.clock,
+		Logger: slog.New(slog.DiscardHandler),
+	}, app.Config{API: httpapi.Config{
 		Authenticate: func(token string) (string, bool) { return token, token != "" },
-	}, payments.Config{})
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}

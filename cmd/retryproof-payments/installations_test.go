@@ -18,6 +18,8 @@ import (
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
+	"github.com/retryproof/retryproof/payments/httpapi"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/store"
@@ -63,7 +65,7 @@ func newSharedProviders(t *testing.T) *sharedProviders {
 // shop is one installation of the payment service.
 type shop struct {
 	*sharedProviders
-	system *payments.System
+	system *app.App
 	logs   strings.Builder
 }
 
@@ -71,17 +73,19 @@ func (m *sharedProviders) shop(db store.DB) *shop {
 	m.t.Helper()
 	s := &shop{sharedProviders: m}
 	var err error
-	s.system, err = payments.New(payments.Deps{
-		DB:           db,
-		Queue:        m.queue,
-		PSP:          pspemulator.Direct{Core: m.core},
-		Lister:       pspemulator.Direct{Core: m.core},
-		Push:         m.phones,
-		Clock:        m.clock,
-		Logger:       slog.New(slog.NewTextHandler(&s.logs, nil)),
+	s.system, err = app.New(payments.Deps{
+		DB:     db,
+		Queue:  m.queue,
+		PSP:    pspemulator.Direct{Core: m.core},
+		Lister: pspemulator.Direct{Core: m.core},
+		Push:   m.phones,
+		Clock:  m.clock,
+		Logger: slog.New(slog.NewTextHandler(&s.logs, nil)),
+	}, app.Config{API: httpapi.Config{
 		Authenticate: func(token string) (string, bool) { return token, true },
 		Operator:     func(token string) (string, bool) { return token, token == "olga" },
-	}, payments.Config{BuyerRefunds: time.Hour})
+		BuyerRefunds: time.Hour,
+	}})
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -158,7 +162,7 @@ func onEveryStore(t *testing.T, f func(t *testing.T, ledger func(r entropy.Sourc
 		"sqlite": func(t *testing.T, r entropy.Source) (store.DB, func() error, error) {
 			s, err := sqlite.Open(t.Context(), sqlite.Config{
 				Path:    filepath.Join(t.TempDir(), "ledger.db"),
-				Tables:  payments.Tables(),
+				Tables:  app.Tables(),
 				Migrate: true,
 				Rand:    r,
 			})
@@ -170,7 +174,7 @@ func onEveryStore(t *testing.T, f func(t *testing.T, ledger func(r entropy.Sourc
 		"postgres": func(t *testing.T, r entropy.Source) (store.DB, func() error, error) {
 			s, err := postgres.Open(t.Context(), postgres.Config{
 				URL:     clitest.FreshDatabase(t),
-				Tables:  payments.Tables(),
+				Tables:  app.Tables(),
 				Migrate: true,
 				Rand:    r,
 			})
@@ -237,7 +241,7 @@ func TestInstallations_ShareProviderAndQueue(t *testing.T) {
 			t.Errorf("got %s and %d refunds, want one refund, of the other", body, len(m.core.Refunds()))
 		}
 
-		r, err := b.system.Reconcile(t.Context(), "operator", m.clock.Now().Add(-time.Hour),
+		r, err := b.system.Repair.Reconcile(t.Context(), "operator", m.clock.Now().Add(-time.Hour),
 			m.clock.Now().Add(time.Hour), reconcile.Config{})
 		if err != nil || r.Payments.Open() || r.Refunds.Open() || r.OtherInstallations != 2 {
 			t.Errorf("got %+v, %v, want no difference, and the other's charge and refund left out", r, err)
@@ -258,7 +262,7 @@ func TestInstallations_RestoreFromBackupIsDetected(t *testing.T) {
 		}
 
 		for range 2 {
-			if _, err := back.system.CompareOnce(t.Context()); err != nil {
+			if _, err := back.system.Repair.CompareOnce(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -280,7 +284,7 @@ func TestInstallations_RestoreFromBackupIsDetected(t *testing.T) {
 			t.Errorf("got %+v, %v, want it dismissed", got, err)
 		}
 
-		if _, err := back.system.CompareOnce(t.Context()); err != nil {
+		if _, err := back.system.Repair.CompareOnce(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 

@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	"github.com/retryproof/retryproof/cmd/internal/open"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
@@ -18,7 +19,7 @@ import (
 func TestDecoding_SurvivesModeChangesAndLostSlot(t *testing.T) {
 	t.Parallel()
 	data, database := t.TempDir(), clitest.FreshDatabase(t)
-	db, err := open.Store(t.Context(), database, payments.Tables(), open.MigrateSchema)
+	db, err := open.Store(t.Context(), database, app.Tables(), open.MigrateSchema)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,7 +121,7 @@ func TestDecoding_StartupNamesMissingPrerequisites(t *testing.T) {
 func TestDecoding_RejectsOtherDatabase(t *testing.T) {
 	t.Parallel()
 	data, ours, other := t.TempDir(), clitest.FreshDatabase(t), clitest.FreshDatabase(t)
-	db, err := open.Store(t.Context(), ours, payments.Tables(), open.MigrateSchema)
+	db, err := open.Store(t.Context(), ours, app.Tables(), open.MigrateSchema)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,9 @@ import (
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/payments/totals"
 )
 
 func TestTotals_CorrectAfterCrashes(t *testing.T) {
@@ -39,15 +41,15 @@ func TestTotals_CorrectAfterCrashesOnDynamoDB(t *testing.T) { //nolint:parallelt
 // countWithRestarts processes the events with a series of jobs, each abandoned after a few steps.
 func countWithRestarts(t *testing.T, url string, events, steps int) {
 	t.Helper()
-	opened, err := open.Store(t.Context(), url, payments.Tables(), open.MigrateSchema)
+	opened, err := open.Store(t.Context(), url, app.Tables(), open.MigrateSchema)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = opened.Close() }()
 
-	program := payments.TotalsProgram(func(string) *time.Location { return time.UTC })
+	program := totals.Program(func(string) *time.Location { return time.UTC })
 	count := func() (n int) {
-		err := program.Tables.Each(t.Context(), opened.DB, "test", nil, nil, func(r payments.Total) bool {
+		err := program.Tables.Each(t.Context(), opened.DB, "test", nil, nil, func(r totals.Total) bool {
 			n += int(r.Count)
 			return r.Total == 3000*r.Count
 		})
@@ -102,18 +104,18 @@ func (f *syntheticSource) Seek(_ context.Context, at stream.Position) error {
 	return nil
 }
 
-func (f *syntheticSource) Read(_ context.Context, limit int) ([]stream.Event[payments.Movement], stream.Position, error) {
+func (f *syntheticSource) Read(_ context.Context, limit int) ([]stream.Event[ledger.Change], stream.Position, error) {
 	limit = max(0, min(limit, f.limit-f.n))
 
-	out := make([]stream.Event[payments.Movement], limit)
+	out := make([]stream.Event[ledger.Change], limit)
 	for i := range out {
 		at := f.start.Add(time.Duration(f.n) * f.interval)
 		ref := "pay_" + strconv.Itoa(f.n) + ":SUCCEEDED"
 		account := payments.MerchantAccount(strconv.Itoa(f.n % f.merchants))
-		out[i] = stream.Event[payments.Movement]{
+		out[i] = stream.Event[ledger.Change]{
 			ID: ref,
 			At: at,
-			Data: payments.Movement{
+			Data: ledger.Change{
 				Posting: ledger.Posting{Account: account, Currency: "USD", Amount: 3000, Ref: ref},
 				At:      at,
 			},

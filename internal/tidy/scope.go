@@ -10,7 +10,7 @@ import (
 // .golangci.yml uses the same pattern to select the files for the forbidigo linter.
 var simulatedPath = regexp.MustCompile(`^((idempotency|sim)/.*` +
 	`|internal/(backoff|buffered|clip|codec|core|engine|inbox|outbox|rowsort|worker)/` +
-	`|payments/(ledger/|psp/|psp/emulator/)?` +
+	`|payments/((app|httpapi|internal/\w+|ledger|psp|psp/emulator|repair|totals)/)?` +
 	`|patterns/\w+/(delivery/|emulator/)?` +
 	`|(queue|store)/(memory/)?)?\w+\.go$`)
 

@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/sim"
 )
@@ -78,14 +79,15 @@ func (st *stage) reconcile(ctx context.Context, n *sim.Node) (int, error) {
 
 	// Only this step has a Lister. With one, requests would also prepare for a restore, and those
 	// database calls are not part of the story's timing.
-	deps := *st.deps[n.Name]
+	in := st.deps[n.Name]
+	deps := *in.Deps
 	deps.Lister = emulator.Direct{Core: st.w.Processor()}
-	system, err := payments.New(deps, payments.Config{})
+	system, err := app.New(deps, app.Config{API: in.API})
 	if err != nil {
 		return 0, err
 	}
 
-	got, err := system.Reconcile(ctx, "reconciliation", sim.Epoch, sim.Epoch.Add(st.w.Now()),
+	got, err := system.Repair.Reconcile(ctx, "reconciliation", sim.Epoch, sim.Epoch.Add(st.w.Now()),
 		reconcile.Config{Settle: true})
 	st.setFinal("unknown refunds that the reconciliation settled", fmt.Sprint(got.Refunds.Settled))
 	st.setFinal("unknown payments that the reconciliation settled", fmt.Sprint(got.Payments.Settled))

@@ -1,6 +1,6 @@
 // Package story runs the acceptance scenarios behind "retryproof-payments story": one payment that is
 // retried at every hop, and variations of it called branches. The payment branches run the
-// production service, [payments.New], in several processes on the virtual clock of package
+// production service, [app.New], in several processes on the virtual clock of package
 // sim.
 //
 // A scenario is data: a list of timed steps, the faults to inject and any parameter

@@ -19,14 +19,14 @@ func (st *stage) instrument(l *sim.Incarnation) {
 	p := l.Process()
 	l.Queue = recordedQueue{l.Queue, st, p}
 	l.Push = recordedPush{l.Push, st, p}
-	st.deps[p.Name] = l.Deps
+	st.deps[p.Name] = l
 
 	if st.keyStore != nil {
 		l.KeyStore = st.w.Connect(p, st.keyStore)
 		l.StrongClaims = st.env.multiWriter
 	}
 	if st.env.unstamped {
-		l.Arrived = nil
+		l.API.Arrived = nil
 	}
 }
 

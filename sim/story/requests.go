@@ -11,7 +11,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/deadline"
-	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/httpapi"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/sim"
 )
@@ -57,8 +57,8 @@ func (st *stage) message(s step) (sim.Message, string) {
 		n, err := st.nextSequence()
 		st.recordErr(err)
 		m.Header = http.Header{
-			payments.HeaderDevice:       {device},
-			payments.HeaderDeviceAction: {strconv.FormatInt(n, 10)},
+			httpapi.HeaderDevice:       {device},
+			httpapi.HeaderDeviceAction: {strconv.FormatInt(n, 10)},
 		}
 		what += fmt.Sprintf(", action %d of %s", n, device)
 	}
@@ -162,7 +162,7 @@ func (st *stage) handleResponse(s step, where string, m sim.Message, r sim.Reply
 		a.BodyState = body.Payment.State
 	}
 
-	if o, err := payments.ParseOrder(m.Body, nil, psp.CommonCurrencies()); err == nil {
+	if o, err := httpapi.ParseOrder(m.Body, "", nil, psp.CommonCurrencies()); err == nil {
 		a.Fingerprint = st.names.fingerprint(string(o.Fingerprint()))
 	}
 

@@ -8,6 +8,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/repair"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -43,7 +44,7 @@ func (st *stage) snapshot(shown time.Duration) *Snapshot {
 		}
 	}
 
-	a, err := st.reader().Audit(background)
+	a, err := repair.Audit(background, st.database())
 	st.recordErr(err)
 	out.OutboxRows = a.OutboxWaiting
 	return out

@@ -9,7 +9,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/sequence"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
@@ -58,7 +57,7 @@ type stage struct {
 	lines    []Line
 	// deps maps a process name to the database, queue and other dependencies that it last started
 	// with.
-	deps map[string]*payments.Deps
+	deps map[string]*sim.Incarnation
 	// tags maps a process name to the label of the step that it is executing.
 	tags        map[string]string
 	tasks       map[any]string    // label of the scenario step that each simulated task belongs to
@@ -99,7 +98,7 @@ func (s scenario) run(p Params) (Result, error) {
 		s:            s,
 		store:        memory.NewFrom(sim.FixedRand{}),
 		names:        &names{},
-		deps:         map[string]*payments.Deps{},
+		deps:         map[string]*sim.Incarnation{},
 		tags:         map[string]string{},
 		tasks:        map[any]string{},
 		owners:       map[string]string{},

@@ -16,7 +16,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/locator"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/saga"
-	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/dynamodb"
 	"github.com/retryproof/retryproof/store/mysql"
@@ -62,7 +62,7 @@ func TestTables_MessageKeysHoldTheWholeIdentity(t *testing.T) {
 
 func TestTables_HoldExtremeValuesOnEveryDriver(t *testing.T) {
 	t.Parallel()
-	tables := slices.Concat(retryproof.Tables(), payments.Tables(), saga.Tables(), locator.Tables())
+	tables := slices.Concat(retryproof.Tables(), app.Tables(), saga.Tables(), locator.Tables())
 
 	type database interface {
 		store.DB

@@ -20,7 +20,10 @@ import (
 	retryclient "github.com/retryproof/retryproof/idempotency/client"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
+	"github.com/retryproof/retryproof/payments/httpapi"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/payments/repair"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -55,16 +58,17 @@ func newShop(t *testing.T, keys *valkey.DB) *shop {
 		t.Fatal(err)
 	}
 
-	system, err := payments.New(payments.Deps{
-		DB:           s.db,
-		KeyStore:     keys,
-		Window:       keys,
-		Queue:        queue,
-		PSP:          pspemulator.Direct{Core: s.core},
-		Push:         s.push,
-		Logger:       slog.New(slog.DiscardHandler),
+	system, err := app.New(payments.Deps{
+		DB:       s.db,
+		KeyStore: keys,
+		Window:   keys,
+		Queue:    queue,
+		PSP:      pspemulator.Direct{Core: s.core},
+		Push:     s.push,
+		Logger:   slog.New(slog.DiscardHandler),
+	}, app.Config{API: httpapi.Config{
 		Authenticate: func(token string) (string, bool) { return token, true },
-	}, payments.Config{})
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -221,7 +225,7 @@ func (s *shop) settled(orders int) {
 	ctx, cancel := context.WithTimeout(s.Context(), 20*time.Second)
 	defer cancel()
 	for {
-		a, err := payments.NewReader(s.db).Audit(s.Context())
+		a, err := repair.Audit(s.Context(), s.db)
 		if err != nil {
 			s.Fatal(err)
 		}

@@ -13,13 +13,13 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/patterns/stream/postgres"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/payments/totals"
 	database "github.com/retryproof/retryproof/store/postgres"
 )
 
 // movement decodes a row of the ledger's postings table.
-func movement(r postgres.Row) (m payments.Movement, err error) {
+func movement(r postgres.Row) (m ledger.Change, err error) {
 	if r.Table != "postings" {
 		return m, stream.ErrIgnored
 	}
@@ -37,19 +37,19 @@ func movement(r postgres.Row) (m payments.Movement, err error) {
 	return m, errors.Join(err, timeErr)
 }
 
-// totals adapts the daily merchant totals program to replicated rows.
-func totals() stream.Program[payments.Total, postgres.Row] {
-	p := payments.TotalsProgram(func(string) *time.Location { return time.UTC })
-	return stream.Program[payments.Total, postgres.Row]{
+// program adapts the daily merchant totals program to replicated rows.
+func program() stream.Program[totals.Total, postgres.Row] {
+	p := totals.Program(func(string) *time.Location { return time.UTC })
+	return stream.Program[totals.Total, postgres.Row]{
 		Tables: p.Tables,
-		Row: func(r postgres.Row) (payments.Total, error) {
+		Row: func(r postgres.Row) (totals.Total, error) {
 			m, err := movement(r)
 			if err != nil {
-				return payments.Total{}, err
+				return totals.Total{}, err
 			}
 			return p.Row(m)
 		},
-		Step: func(t payments.Total, r postgres.Row) payments.Total {
+		Step: func(t totals.Total, r postgres.Row) totals.Total {
 			m, _ := movement(r)
 			return p.Step(t, m)
 		},
@@ -69,13 +69,13 @@ func ExampleSource() {
 
 	db, err := database.Open(context.Background(), database.Config{
 		URL:    config.URL,
-		Tables: totals().Tables.Schemas(),
+		Tables: program().Tables.Schemas(),
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
 
-	job, err := stream.New(db, source, totals(), stream.Config{Job: payments.TotalsJob})
+	job, err := stream.New(db, source, program(), stream.Config{Job: totals.JobName})
 	if err != nil {
 		log.Fatal(err)
 	}

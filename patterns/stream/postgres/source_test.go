@@ -18,7 +18,9 @@ import (
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/patterns/stream/postgres"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/payments/totals"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 	database "github.com/retryproof/retryproof/store/postgres"
@@ -338,7 +340,7 @@ func TestSource_ComputesTotalsFromPostings(t *testing.T) {
 	db, err := database.Open(t.Context(), database.Config{
 		URL:     w.config.URL,
 		Schema:  w.config.Slot,
-		Tables:  payments.Tables(),
+		Tables:  app.Tables(),
 		Migrate: true,
 	})
 	if err != nil {
@@ -351,7 +353,7 @@ func TestSource_ComputesTotalsFromPostings(t *testing.T) {
 	source := w.source()
 	defer source.Close()
 
-	job, err := stream.New(db, source, totals(), stream.Config{SingleProcess: true, WriteEvery: time.Nanosecond})
+	job, err := stream.New(db, source, program(), stream.Config{SingleProcess: true, WriteEvery: time.Nanosecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -374,7 +376,7 @@ func TestSource_ComputesTotalsFromPostings(t *testing.T) {
 			t.Fatal(err)
 		}
 		got = ""
-		if err := totals().Tables.Each(t.Context(), db, "main", nil, nil, func(r payments.Total) bool { got += fmt.Sprint(r); return true }); err != nil {
+		if err := program().Tables.Each(t.Context(), db, "main", nil, nil, func(r totals.Total) bool { got += fmt.Sprint(r); return true }); err != nil {
 			t.Fatal(err)
 		}
 	}

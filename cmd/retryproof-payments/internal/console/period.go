@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/patterns/reconcile"
-	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/repair"
 )
 
 // periodFlags select payments and refunds by creation time. The server validates them.
@@ -42,7 +42,7 @@ type ReconcileCommand struct {
 
 // Run prints the differences. It fails if any remains unresolved.
 func (r *ReconcileCommand) Run(ctx context.Context, out cli.Output) error {
-	var report payments.Reconciliation
+	var report repair.Reconciliation
 	err := r.post(ctx, "reconcile", map[string]string{"settle": strconv.FormatBool(r.Settle)}, &report)
 	if err != nil {
 		return err
@@ -67,7 +67,7 @@ type ReplayCommand struct{ periodFlags }
 
 // Run prints how many events were checked and applied.
 func (r *ReplayCommand) Run(ctx context.Context, out cli.Output) error {
-	var replayed payments.Replayed
+	var replayed repair.Replayed
 	if err := r.post(ctx, "replay", map[string]string{}, &replayed); err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func writeReconciled(w io.Writer, what string, r reconcile.Report) error {
 // writeAdjustments writes the part of a reconciliation report that covers adjustments, such as
 // disputes and refunds made at the provider: the counts, then each one missing from the database.
 // It writes nothing if the period has no adjustments.
-func writeAdjustments(w io.Writer, r payments.AdjustmentReport) error {
+func writeAdjustments(w io.Writer, r repair.AdjustmentReport) error {
 	if r.Matched+r.Booked+r.Missing == 0 {
 		return nil
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/open"
-	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/postgres"
@@ -34,7 +34,7 @@ func openWorlds(ctx context.Context, url string) (w worlds, err error) {
 	case url == "sqlite":
 		w.db, err = sqlite.Open(ctx, sqlite.Config{
 			Path:        ":memory:",
-			Tables:      payments.Tables(),
+			Tables:      app.Tables(),
 			Migrate:     true,
 			BusyTimeout: -1,
 			Readers:     1,
@@ -42,7 +42,7 @@ func openWorlds(ctx context.Context, url string) (w worlds, err error) {
 	case open.IsPostgres(url):
 		w.db, err = postgres.Open(ctx, postgres.Config{
 			URL:         url,
-			Tables:      payments.Tables(),
+			Tables:      app.Tables(),
 			Migrate:     true,
 			LockTimeout: time.Millisecond,
 			MaxGroup:    1,
@@ -55,7 +55,7 @@ func openWorlds(ctx context.Context, url string) (w worlds, err error) {
 	}
 
 	// Check every table: a database used by the proxy or the library has rows but no payments.
-	for _, t := range payments.Tables() {
+	for _, t := range app.Tables() {
 		rows, err := w.db.List(ctx, store.List{Table: t, Limit: 1})
 		if len(rows) > 0 {
 			err = cli.Misusef("--store must be an empty database: explore deletes all rows after each seed")
@@ -81,7 +81,7 @@ func (w worlds) runPlan(ctx context.Context, p sim.Plan) (sim.Result, error) {
 	}
 	p.DB = w.db
 	r, err := sim.Run(p)
-	return r, errors.Join(err, store.Empty(context.WithoutCancel(ctx), w.db, payments.Tables()))
+	return r, errors.Join(err, store.Empty(context.WithoutCancel(ctx), w.db, app.Tables()))
 }
 
 // Close closes the database that the simulations run on, if there is one.

@@ -51,7 +51,7 @@ func (s *service) openArrivals(context.Context) error {
 		return cli.Misusef("--trusted-proxies and --arrival-header: %w", err)
 	}
 
-	s.arrivals, s.deps.Arrived = a, a.Arrived
+	s.arrivals, s.config.API.Arrived = a, a.Arrived
 	return nil
 }
 

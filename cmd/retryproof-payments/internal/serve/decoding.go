@@ -11,7 +11,6 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/patterns/stream"
 	pglog "github.com/retryproof/retryproof/patterns/stream/postgres"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
@@ -44,7 +43,7 @@ func (s *service) openDecoding(ctx context.Context) error {
 	}
 
 	s.closers = append(s.closers, func() error { source.Close(); return nil })
-	s.deps.Movements = &walSource{
+	s.config.Totals.Source = &walSource{
 		source: source,
 		list:   ledger.NewFeed(s.store.DB),
 		log:    s.log,
@@ -141,12 +140,12 @@ func (d *walSource) rescan() {
 // Read implements stream.Source: it returns up to limit ledger postings to add to the merchants'
 // daily totals. They come from the table of postings not yet in those totals while a scan of it is
 // in progress, and otherwise from PostgreSQL's write-ahead log.
-func (d *walSource) Read(ctx context.Context, limit int) (out []stream.Event[payments.Movement], _ stream.Position, _ error) {
+func (d *walSource) Read(ctx context.Context, limit int) (out []stream.Event[ledger.Change], _ stream.Position, _ error) {
 	add := func(c *ledger.Change) {
-		out = append(out, stream.Event[payments.Movement]{
+		out = append(out, stream.Event[ledger.Change]{
 			ID:   c.Ref,
 			At:   c.At,
-			Data: payments.Movement{Posting: c.Posting, At: c.At},
+			Data: *c,
 		})
 	}
 	if d.listing {
@@ -162,13 +161,13 @@ func (d *walSource) Read(ctx context.Context, limit int) (out []stream.Event[pay
 	d.at = at
 	for _, row := range rows {
 		if row.Data.Schema != ledgerSchema || row.Data.Table != ledger.ChangesTable {
-			out = append(out, stream.Event[payments.Movement]{At: row.At}) // only advances event time
+			out = append(out, stream.Event[ledger.Change]{At: row.At}) // only advances event time
 			continue
 		}
 		c, err := d.list.Take(row.Data.Columns)
 		if err != nil || d.clock.Now().Sub(row.At) > staleAfter {
 			d.rescan()
-			out = append(out, stream.Event[payments.Movement]{}) // makes the job checkpoint the position
+			out = append(out, stream.Event[ledger.Change]{}) // makes the job checkpoint the position
 			continue
 		}
 		add(c)

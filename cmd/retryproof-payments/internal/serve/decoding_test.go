@@ -32,23 +32,23 @@ func TestDecoding_StaleRecordsUseChangesTable(t *testing.T) {
 
 	must(s.openStore(t.Context()))
 	must(s.openDecoding(t.Context()))
-	d := s.deps.Movements.(*walSource)
+	d := s.config.Totals.Source.(*walSource)
 	times := clocktest.New(time.Now())
 	d.clock = times
 	at := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
-	post := func(ref string) payments.Movement {
+	post := func(ref string) ledger.Change {
 		list := []ledger.Posting{
 			{Account: payments.MerchantAccount("m 1"), Currency: "USD", Amount: -5, Ref: ref},
 			{Account: "transit", Currency: "USD", Amount: 5, Ref: ref},
 		}
 		must(s.store.DB.Update(t.Context(),
 			store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, list, at) }}))
-		return payments.Movement{Posting: list[0], At: at}
+		return ledger.Change{Posting: list[0], At: at}
 	}
 
-	comesNext := func(want payments.Movement) {
+	comesNext := func(want ledger.Change) {
 		t.Helper()
-		var got []payments.Movement
+		var got []ledger.Change
 		for n := 0; n < 600 && got == nil; n++ {
 			events, _, err := d.Read(t.Context(), 10)
 			must(err)

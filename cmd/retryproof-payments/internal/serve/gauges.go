@@ -9,8 +9,10 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/server"
 	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/broker"
 	"github.com/retryproof/retryproof/patterns/stream"
-	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/payments/repair"
+	"github.com/retryproof/retryproof/payments/totals"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -39,14 +41,14 @@ func watchStore(m *promMetrics, client *retryproof.Client[*store.Tx], db store.D
 	}
 
 	gauge(m, "retryproof_totals_lag_seconds", ledger.NewFeed(db).Waiting, age)
-	checkpoint := func(ctx context.Context) (stream.Checkpoint, error) { return stream.Last(ctx, db, payments.TotalsJob) }
+	checkpoint := func(ctx context.Context) (stream.Checkpoint, error) { return stream.Last(ctx, db, totals.JobName) }
 	gauge(m, "retryproof_totals_checkpoint_age_seconds", checkpoint,
 		func(c stream.Checkpoint) float64 { return age(c.SavedAt) })
 
-	checked := payments.NewReader(db).Checked
-	gauge(m, "retryproof_comparison_age_seconds", checked, func(c payments.Checked) float64 { return age(c.Compared) })
+	checked := func(ctx context.Context) (repair.Checked, error) { return repair.Progress(ctx, db) }
+	gauge(m, "retryproof_comparison_age_seconds", checked, func(c repair.Checked) float64 { return age(c.Compared) })
 	gauge(m, "retryproof_reconciliation_age_seconds", checked,
-		func(c payments.Checked) float64 { return age(c.Reconciled) })
+		func(c repair.Checked) float64 { return age(c.Reconciled) })
 
 	return server.Instrument(m, client)
 }
@@ -62,7 +64,7 @@ func watchQueue(m *promMetrics, q broker.Queue) {
 
 // watchConsumer registers the gauge for how long messages wait in the queue before the payment
 // service receives them.
-func watchConsumer(m *promMetrics, system *payments.System) {
+func watchConsumer(m *promMetrics, system *app.App) {
 	lag := func(context.Context) (time.Duration, error) { return system.ConsumerLag(), nil }
 	gauge(m, "retryproof_consumer_lag_seconds", lag, time.Duration.Seconds)
 }

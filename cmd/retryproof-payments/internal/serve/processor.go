@@ -96,7 +96,7 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 	o.pspControl = serving(pspemulator.HandlerConfig{APIKey: client.APIKey, ControlWithoutKey: true})
 
 	client.BaseURL, client.HTTPClient = inProcessURL, s.serveInProcess(o.pspAPI)
-	s.config.HopsQueryPSP = true
+	s.config.API.HopsQueryPSP = true
 	return nil
 }
 

@@ -79,7 +79,7 @@ func (s *service) openRegion(ctx context.Context) (err error) {
 	}
 
 	if routing, homes := routings[c.Routing]; homes {
-		s.deps.Regions = &region.Config{
+		s.config.API.Regions = &region.Config{
 			Here:      c.Region,
 			Address:   s.region.Address,
 			Routing:   routing,

@@ -23,7 +23,10 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/regions"
 	"github.com/retryproof/retryproof/patterns/deadline"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/app"
+	"github.com/retryproof/retryproof/payments/httpapi"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/payments/repair"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/etcd"
 	"github.com/retryproof/retryproof/store/valkey"
@@ -43,11 +46,11 @@ type service struct {
 	arrivals  *deadline.Arrivals
 	store     open.OpenedStore
 	emulators emulators
-	// deps and config are the arguments of payments.New. openStore, openQueue and the other open
+	// deps and config are the arguments of app.New. openStore, openQueue and the other open
 	// methods fill them in.
 	deps    payments.Deps
-	config  payments.Config
-	system  *payments.System
+	config  app.Config
+	system  *app.App
 	console http.Handler
 	tasks   []retryproof.Task // extra background tasks for the payment system's retryproof.Client
 	closers []func() error
@@ -59,25 +62,27 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 	c := s.flags
 	s.emulators.webhooks = address + "/webhooks/psp"
 	s.deps = payments.Deps{
+		Logger:     s.log,
+		Metrics:    s.metrics,
+		Currencies: psp.StripeCurrencies(), // every --psp is Stripe-compatible
+	}
+
+	s.config.API = httpapi.Config{
 		Authenticate: s.tokens.As(server.Buyer),
 		Merchant:     s.tokens.As(server.Merchant),
 		Operator:     s.tokens.As(server.Operator),
-		Logger:       s.log,
-		Metrics:      s.metrics,
-		Currencies:   psp.StripeCurrencies(), // every --psp is Stripe-compatible
-	}
-
-	s.config = payments.Config{
-		Deadline:     c.Deadline,
-		Margin:       c.Margin,
-		ResponseTTL:  c.ResponseTTL,
-		Workers:      c.Workers,
-		Relays:       c.Relays,
-		MaxBacklog:   c.MaxBacklog,
-		MaxLag:       c.MaxLag,
 		BuyerRefunds: c.BuyerRefunds,
 	}
-	c.limitFlags.apply(&s.config)
+	s.config.Config = payments.Config{
+		Deadline:    c.Deadline,
+		Margin:      c.Margin,
+		ResponseTTL: c.ResponseTTL,
+		Workers:     c.Workers,
+		Relays:      c.Relays,
+		MaxBacklog:  c.MaxBacklog,
+		MaxLag:      c.MaxLag,
+	}
+	c.limitFlags.apply(&s.config.Config)
 	if s.config.FingerprintSecrets, err = cli.FingerprintSecrets(); err != nil {
 		return err
 	}
@@ -87,8 +92,8 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		s.log.Warn("buyers can pay any merchant_id: set --merchants to accept only known merchants")
 	}
 	if s.tokens.demo {
-		s.config.Merchants = slices.Sorted(maps.Keys(demoOpening))
-		s.config.BuyerRefunds = cmp.Or(c.BuyerRefunds, 24*time.Hour)
+		s.config.API.Merchants = slices.Sorted(maps.Keys(demoOpening))
+		s.config.API.BuyerRefunds = cmp.Or(c.BuyerRefunds, 24*time.Hour)
 	}
 
 	for _, part := range []func(context.Context) error{
@@ -100,11 +105,11 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		}
 	}
 
-	if s.system, err = payments.New(s.deps, s.config); err != nil {
+	if s.system, err = app.New(s.deps, s.config); err != nil {
 		return cli.Misuse(err)
 	}
 
-	for _, m := range s.config.Merchants {
+	for _, m := range s.config.API.Merchants {
 		if err := s.system.OpenMerchant(ctx, m, "USD", demoOpening[m]); err != nil {
 			return fmt.Errorf("opening balances: %w", err)
 		}
@@ -132,18 +137,18 @@ func (s *service) openStore(ctx context.Context) (err error) {
 	}
 
 	url := cmp.Or(s.flags.Store, "sqlite:"+filepath.Join(s.flags.Data, "ledger.db"))
-	if s.store, err = open.Store(ctx, url, payments.Tables(), open.MigrateSchema); err != nil {
+	if s.store, err = open.Store(ctx, url, app.Tables(), open.MigrateSchema); err != nil {
 		return err
 	}
 
 	s.closers = append(s.closers, s.store.Close)
 	s.deps.DB = s.store.DB
-	s.config.Alone = s.flags.Store == "" || s.store.Kind == "memory" // the data directory is locked
+	s.config.Totals.SingleProcess = s.flags.Store == "" || s.store.Kind == "memory" // the data directory is locked
 	if s.store.Kind == "dynamodb" {
-		s.config.TotalsEvery = 2 * time.Second // each poll is billed
+		s.config.Totals.Interval = 2 * time.Second // each poll is billed
 	}
 
-	if err := payments.Initialize(ctx, s.store.DB, time.Now()); err != nil {
+	if err := repair.Initialize(ctx, s.store.DB, time.Now()); err != nil {
 		return fmt.Errorf("--store: %w", err)
 	}
 	return markStarted(s.flags.Data, s.flags.Store)

@@ -44,10 +44,10 @@ func readZones(names map[string]string) (func(merchant string) *time.Location, e
 // openTotals configures the merchants' daily payment totals: how they are computed (--totals), and
 // each merchant's time zone (--time-zones).
 func (s *service) openTotals(ctx context.Context) (err error) {
-	if s.config.TimeZone, err = readZones(s.flags.TimeZones); err != nil {
+	if s.config.Totals.TimeZone, err = readZones(s.flags.TimeZones); err != nil {
 		return cli.Misuse(err)
 	}
-	s.config.ExternalTotals = s.flags.Totals == "external"
+	s.config.Totals.External = s.flags.Totals == "external"
 	if s.flags.Totals == "decoding" {
 		return s.openDecoding(ctx)
 	}

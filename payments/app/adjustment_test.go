@@ -1,0 +1,247 @@
+package app_test
+
+import (
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/reconcile"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/payments/repair"
+)
+
+func listing(w *world) { w.deps.Lister = w.psp.Direct }
+
+func (w *world) dispute(amount int64) string {
+	w.t.Helper()
+	id, err := w.core.OpenDispute(w.t.Context(), refOf("u1", keyK1), amount)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return id
+}
+
+func (w *world) closeDispute(id string, won bool) {
+	w.t.Helper()
+	if err := w.core.CloseDispute(w.t.Context(), id, won); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *world) dashboardRefund(amount int64) {
+	w.t.Helper()
+	if _, err := w.core.DashboardRefund(w.t.Context(), refOf("u1", keyK1), amount); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *world) failNextRefundLater() {
+	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRefund, Do: pspemulator.FailLater, By: time.Second})
+}
+
+func refundK1(key, amount string) request {
+	return request{path: pathK1 + "/refunds", key: key, body: `{"amount":` + amount + `}`}
+}
+
+// wantProcessorBalance checks the processor's balance, and that the ledger agrees with it.
+func (w *world) wantProcessorBalance(want int64) {
+	w.t.Helper()
+	w.deliver()
+	if got := w.core.Balance()["USD"]; got != want {
+		w.t.Errorf("the processor's balance: got %d, want %d", got, want)
+	}
+
+	w.wantBalance(12_000 + want)
+	a := w.audit()
+	if a.WrongRefunded+a.Unbalanced+a.WrongBalance+a.InboxDeadLetters > 0 || a.AdjustedSum != a.AdjustmentSum {
+		w.t.Errorf("audit: got %+v", a)
+	}
+}
+
+func (w *world) reconcileAll(settle bool) repair.Reconciliation {
+	w.t.Helper()
+	w.clock.Advance(time.Hour)
+	got, err := w.system.Repair.Reconcile(w.t.Context(), "olga", start, w.clock.Now(), reconcile.Config{Settle: settle})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return got
+}
+
+// adjustEverything causes every type of adjustment on a payment of 3000, which leaves 2300.
+func (w *world) adjustEverything() {
+	w.t.Helper()
+	w.failNextRefundLater()
+	want(w.t, w.send(refundK1("a", "400")), http.StatusCreated, "")
+	want(w.t, w.send(refundK1("b", "200")), http.StatusCreated, "")
+	w.failNextRefundLater()
+	w.dashboardRefund(100)
+	w.dashboardRefund(500)
+	w.clock.Advance(time.Minute)
+	w.closeDispute(w.dispute(1000), true)
+}
+
+func TestAdjustments_AreBookedOnceInAnyOrder(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(20) {
+		events := &eventLog{}
+		w := newWorld(t, listing, events.attach)
+		w.send(request{key: keyK1})
+		w.adjustEverything()
+
+		sent := w.webhooks()
+		sent = append(sent, sent...)
+		random := rand.New(rand.NewPCG(seed, 0))
+		random.Shuffle(len(sent), func(i, j int) { sent[i], sent[j] = sent[j], sent[i] })
+		reconcileAt := random.IntN(2 * len(sent))
+		for i, payload := range sent {
+			if i == reconcileAt {
+				w.reconcileAll(true)
+			}
+			if got := w.post(payload); got.status/100 != 2 {
+				t.Errorf("seed %d: got %d %s", seed, got.status, got.body)
+			}
+		}
+
+		w.wantProcessorBalance(2300)
+		w.wantConflicts(0)
+		wantFields(t, w.get(pathK1), http.StatusOK, map[string]any{"refunded": 700.0, "disputed": nil})
+		slices.Sort(events.types)
+		const published = "payment.dispute_reversed payment.disputed payment.succeeded refund.external refund.external " +
+			"refund.reversed refund.reversed refund.succeeded refund.succeeded"
+		if got := strings.Join(events.types, " "); got != published {
+			t.Errorf("seed %d: got events %s", seed, got)
+		}
+	}
+}
+
+func TestAdjustments_AreFoundAndBookedByReconciliation(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, listing)
+	w.send(request{key: keyK1})
+	w.adjustEverything()
+
+	if got := w.reconcileAll(false).Adjustments; got.Missing != 6 || len(got.Differences) != 6 || got.Booked != 0 {
+		t.Errorf("without settling: got %+v, want 6 missing", got)
+	}
+	if got := w.reconcileAll(true); got.Adjustments.Booked != 6 || len(got.Refunds.Differences) != 0 {
+		t.Errorf("settling: got %+v, want 6 booked", got)
+	}
+	if got := w.reconcileAll(false); got.Adjustments.Matched != 6 || len(got.Refunds.Differences) != 0 {
+		t.Errorf("afterwards: got %+v, want 6 matched", got)
+	}
+	w.wantProcessorBalance(2300)
+}
+
+func TestAdjustments_LimitLaterRefunds(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.send(request{key: keyK1})
+	w.dashboardRefund(1000)
+	w.postWebhooks()
+	want(t, w.send(refundK1("a", "2001")), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
+
+	id := w.dispute(0)
+	w.postWebhooks()
+	wantFields(t, w.get(pathK1), http.StatusOK, map[string]any{"refunded": 1000.0, "disputed": 2000.0})
+	want(t, w.send(refundK1("a", "1")), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
+	w.wantProcessorBalance(0)
+
+	w.closeDispute(id, true)
+	w.postWebhooks()
+	want(t, w.send(refundK1("a", "2000")), http.StatusCreated, "")
+	w.wantProcessorBalance(0)
+	if got := w.get(pathK1 + "/adjustments").body; strings.Count(got, `"processor_id"`) != 3 {
+		t.Errorf("got %s, want 3 adjustments", got)
+	}
+}
+
+func TestAdjustments_ReversedRefundCanBeMadeAgain(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.send(payWith("pm_card_refundFail"))
+	want(t, w.send(refundK1("a", "3000")), http.StatusCreated, "")
+	w.wantProcessorBalance(0)
+
+	w.clock.Advance(time.Minute)
+	w.postWebhooks()
+	w.wantProcessorBalance(3000)
+	w.wantMetric("retryproof_adjustments_total type=refund.reversed", 1)
+	if got := w.get(pathK1 + "/refunds").body; !strings.Contains(got, `"state":"REVERSED"`) {
+		t.Errorf("got %s, want a reversed refund", got)
+	}
+
+	w.clock.Advance(10 * time.Minute)
+	if n, err := w.system.NotifyOnce(t.Context()); n != 1 || err != nil {
+		t.Errorf("notified the buyer %d times (%v), want once", n, err)
+	}
+
+	want(t, w.send(refundK1("b", "3000")), http.StatusCreated, "")
+	w.wantProcessorBalance(0)
+}
+
+func TestAdjustments_FailureBeforeTheSuccessOfAnUnknownRefundBooksNothing(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.send(request{key: keyK1})
+	w.failNextRefundLater()
+	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRefund, Do: pspemulator.LoseReply})
+	want(t, w.send(refundK1("a", "3000")), http.StatusAccepted, "")
+
+	w.clock.Advance(time.Minute)
+	for _, payload := range slices.Backward(w.webhooks()) {
+		w.post(payload)
+	}
+	w.wantProcessorBalance(3000)
+	w.wantConflicts(0)
+}
+
+func TestAdjustments_ExceedingThePaymentAreBookedAndReported(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.send(request{key: keyK1})
+	w.send(refundK1("a", "1000"))
+	w.closeDispute(w.dispute(3000), false)
+
+	w.postWebhooks()
+	w.wantProcessorBalance(-1000)
+	w.wantConflicts(1)
+}
+
+func TestAdjustments_DisputeBeforeTheOutcomeResolvesThePayment(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
+	want(t, w.send(payWith("pm_card_createDispute")), http.StatusAccepted, "")
+	withdrawn := w.webhooks()[2]
+
+	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.Error500})
+	want(t, w.post(withdrawn), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	wantWebhook(t, w.post(withdrawn), "applied")
+	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantProcessorBalance(0)
+}
+
+func TestAdjustments_InquiryMovesNoMoney(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.send(payWith("pm_card_createDisputeInquiry"))
+	w.postWebhooks()
+	w.wantProcessorBalance(3000)
+}
+
+func TestAdjustments_PartialRefundKeepsTheOrder(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.send(sale("a", "7", "pm_1"))
+	if _, err := w.core.DashboardRefund(t.Context(), refOf("merchant m1", "a"), 1500); err != nil {
+		t.Fatal(err)
+	}
+
+	w.postWebhooks()
+	want(t, w.send(sale("b", "7", "pm_1")), http.StatusConflict, retryproof.CodeStateChanged)
+}

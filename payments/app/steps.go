@@ -1,0 +1,61 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/retryproof/retryproof/payments/internal/errs"
+)
+
+// RelayOnce sends one batch of outbox events to the queue and returns how many it sent or
+// dead-lettered. relay selects one of the Config.Relays relays, numbered from 0. Like the other
+// Once methods, it is a single step of [App.Run] for callers that do their own scheduling.
+func (a *App) RelayOnce(ctx context.Context, relay int) (int, error) {
+	for _, task := range a.tasks {
+		if task.Name != "relay" {
+			continue
+		}
+		if relay == 0 {
+			return task.RunOnce(ctx)
+		}
+		relay--
+	}
+	return 0, errs.Invalid("payments: the outbox relay index must be from 0 to Config.Relays-1")
+}
+
+// WorkOnce receives one batch of events, such as successful payments or refunds, from the queue and
+// credits or debits the merchants accordingly.
+func (a *App) WorkOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "consume:") }
+
+// ResolveOnce tries to finish one batch each of the payments and refunds that were
+// interrupted or have an unknown outcome. It returns how many it finished.
+func (a *App) ResolveOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "recover:") }
+
+// PruneOnce deletes one batch of expired rows from each table.
+func (a *App) PruneOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "prune") }
+
+// runTasks runs one step of each background task whose name starts with prefix, and returns the
+// total number of items that they processed.
+func (a *App) runTasks(ctx context.Context, prefix string) (total int, err error) {
+	for _, task := range a.tasks {
+		if strings.HasPrefix(task.Name, prefix) {
+			n, taskErr := task.RunOnce(ctx)
+			total, err = total+n, errors.Join(err, taskErr)
+		}
+	}
+	return total, err
+}
+
+// NotifyOnce sends one batch of due push notifications: retries, and those that were recorded but
+// never sent because their queue message was lost.
+func (a *App) NotifyOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "notify:") }
+
+// WebhooksOnce moves one batch of merchant webhooks from the outbox to the delivery queue, and
+// tries to deliver those that are due. It returns the number of delivery attempts.
+func (a *App) WebhooksOnce(ctx context.Context) (int, error) {
+	if _, err := a.runTasks(ctx, "webhooks:relay"); err != nil {
+		return 0, err
+	}
+	return a.runTasks(ctx, "webhooks:deliver")
+}

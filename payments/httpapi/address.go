@@ -1,0 +1,57 @@
+package httpapi
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+
+	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/payments/internal/errs"
+)
+
+// Devices stores the push addresses of buyers' devices. [delivery.Sender] implements it.
+type Devices interface {
+	// Register adds or replaces a device's address. An invalid one returns CodeInvalid.
+	Register(ctx context.Context, d delivery.Device) error
+	// Unregister stops notifications to a device.
+	Unregister(ctx context.Context, recipient, device string) error
+	// Sends returns the delivery status of a notification for each device.
+	Sends(ctx context.Context, message string) ([]delivery.Send, error)
+}
+
+// deviceOf authenticates the buyer, and returns the device named in the URL path and the store of
+// push addresses. It returns CodeNotFound if the configured push provider, Deps.Push, does not
+// store addresses.
+func (s *Server) deviceOf(r *http.Request) (d delivery.Device, devices Devices, err error) {
+	devices, ok := s.deps.Push.(Devices)
+	if d.Recipient, d.ID, err = s.ownDevice(r); err == nil && !ok {
+		err = errs.NotFound("the configured push provider does not support device addresses")
+	}
+	return d, devices, err
+}
+
+// registerDevice serves PUT /devices/{device}/address.
+func (s *Server) registerDevice(r *http.Request) (any, error) {
+	d, devices, err := s.deviceOf(r)
+	if err != nil {
+		return nil, err
+	}
+
+	var body struct{ Provider, Address string }
+	decoder := json.NewDecoder(http.MaxBytesReader(nil, r.Body, 16<<10))
+	if decoder.Decode(&body) != nil || decoder.More() {
+		return nil, errs.Invalid(`to register a device for push notifications, send one JSON object of at most 16 KiB: ` +
+			`{"provider":"<push provider name>","address":"<device token or push subscription>"}`)
+	}
+
+	d.Provider, d.Address = body.Provider, body.Address
+	return noContent{}, devices.Register(r.Context(), d)
+}
+
+func (s *Server) unregisterDevice(r *http.Request) (any, error) {
+	d, devices, err := s.deviceOf(r)
+	if err != nil {
+		return nil, err
+	}
+	return noContent{}, devices.Unregister(r.Context(), d.Recipient, d.ID)
+}

@@ -1,0 +1,88 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"strings"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/internal/errs"
+)
+
+// endpointPayments is the endpoint name that, with the caller, scopes a payment's idempotency key.
+const endpointPayments = "payments"
+
+// decodePayment validates a POST /payments request before its idempotency key is claimed.
+func (s *Server) decodePayment(r *http.Request, scope retryproof.Scope, body []byte) (payments.Transfer, error) {
+	if r.URL.RawQuery != "" {
+		// Query parameters are not fingerprinted, so a retry could change them unnoticed.
+		return payments.Transfer{}, errs.Invalid("POST /payments does not accept query parameters")
+	}
+	merchant, byMerchant := strings.CutPrefix(scope.Caller, payments.MerchantPrefix)
+	if !byMerchant {
+		merchant = ""
+	}
+	order, err := ParseOrder(body, merchant, s.config.Merchants, s.deps.Currencies)
+	if err != nil {
+		return payments.Transfer{}, err
+	}
+	device, err := readDevice(r.Header)
+	if err != nil {
+		return payments.Transfer{}, err
+	}
+	if byMerchant && device.device != "" {
+		return payments.Transfer{}, errs.Invalid(HeaderDevice + " requires a buyer's bearer token")
+	}
+
+	// Record the action before the claim. Otherwise recovery could charge a payment that is not
+	// the device's last action. An action without a payment is harmless.
+	id := s.system.Charges.ID(scope)
+	if err := s.recordAction(r.Context(), device, id, scope.Caller); err != nil {
+		return payments.Transfer{}, err
+	}
+
+	return s.system.PreparePayment(r.Context(), scope, order)
+}
+
+func (s *Server) describePayment(ctx context.Context, id retryproof.ID) string {
+	switch p, _ := s.reader.Payment(ctx, id, payments.AnyCaller); p.State {
+	case retryproof.StateSucceeded:
+		return "the payment first sent with this idempotency key succeeded"
+	case retryproof.StateFailed:
+		if p.DeclineCode == payments.FailureRejected {
+			return "the card processor rejected the first request with this idempotency key, and nothing was charged"
+		}
+		return "the payment first sent with this idempotency key was declined (" +
+			cmp.Or(p.DeclineCode, "no reason given") + "), and nothing was charged"
+	}
+	return ""
+}
+
+var errAlreadyPaid = &retryproof.Error{
+	Outcome: retryproof.NotDone,
+	Code:    retryproof.CodeStateChanged,
+	Message: "the payment has succeeded and cannot be canceled",
+	Hint:    "fulfill the order, or refund it with POST /payments/{id}/refunds",
+}
+
+// cancelPayment serves POST /payments/{id}/cancel. It responds with 200 once the payment has ended
+// without a charge, 409 once it is paid, and 202 while it can still end either way.
+func (s *Server) cancelPayment(r *http.Request) (any, error) {
+	p, _, err := s.authorizedPayment(r)
+	if err != nil {
+		return nil, err
+	}
+
+	switch p, err := s.system.Cancel(r.Context(), p); {
+	case err != nil:
+		return nil, err
+	case p.State == retryproof.StateSucceeded:
+		return nil, errAlreadyPaid
+	case p.State.Final():
+		return p.View(), nil
+	default:
+		return accepted{"/payments/" + string(p.ID), p.View()}, nil
+	}
+}

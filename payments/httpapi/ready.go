@@ -1,0 +1,104 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/payments/internal/hops"
+	"github.com/retryproof/retryproof/store"
+)
+
+// readyEvery is how long the result of GET /readyz is cached. The endpoint is unauthenticated, so
+// it must not cause a write per request.
+const readyEvery = time.Second
+
+// stalledAfter is how long sending or receiving events must keep failing before GET /readyz reports
+// it.
+const stalledAfter = 15 * time.Second
+
+type probeResult struct {
+	at                       time.Time
+	database, claims, events error
+}
+
+// ready serves GET /readyz, which reports whether a payment could be recorded and credited now.
+// Payments are accepted while the message broker is down, so a load balancer should skip the broker
+// check with ?exclude=events.
+func (s *Server) ready(r *http.Request) (any, error) {
+	exclude := r.URL.Query().Get("exclude")
+	if exclude != "" && exclude != "events" {
+		return nil, errs.Invalid(`the exclude query parameter must be "events" or absent`)
+	}
+
+	now, last := s.deps.Clock.Now(), s.lastProbe.Load()
+	if last == nil || now.Sub(last.at) >= readyEvery || now.Before(last.at) {
+		last = s.probe(r.Context(), now)
+		s.lastProbe.Store(last)
+	}
+
+	switch {
+	case last.database != nil:
+		return nil, retryproof.Reject(retryproof.CodeUnavailable, "the database is not writable", last.database)
+	case last.claims != nil:
+		return nil, retryproof.Reject(retryproof.CodeUnavailable,
+			"the idempotency key store is unavailable or has no quorum", last.claims)
+	case last.events != nil && exclude == "":
+		return nil, last.events
+	}
+	return map[string]string{"status": "ready"}, nil
+}
+
+func (s *Server) probe(ctx context.Context, now time.Time) *probeResult {
+	// The result is shared, so one client's disconnect must not cancel the probe.
+	ctx, cancel := s.deps.Clock.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
+	defer cancel()
+
+	// Probe with a write, because a read-only database cannot take payments.
+	return &probeResult{
+		at:       now,
+		database: hops.Probe(ctx, s.deps.DB, now),
+		events:   s.checkEvents(ctx, now),
+		claims:   s.checkClaims(ctx),
+	}
+}
+
+// checkClaims returns an error if idempotency keys must be claimed in a strongly consistent store
+// (Deps.StrongClaims) and that store cannot be read, because no payment can run then. It reads a
+// row that does not exist, since even that read needs a quorum.
+func (s *Server) checkClaims(ctx context.Context) error {
+	if !s.deps.StrongClaims {
+		return nil
+	}
+	_, err := payments.PaymentsTable.Find(ctx, s.deps.KeyStore, store.S("readyz"))
+	return err
+}
+
+// checkEvents returns an error if this process keeps failing to send events to the queue or to
+// receive them from it.
+func (s *Server) checkEvents(ctx context.Context, now time.Time) error {
+	const impact = "payments are accepted, but crediting them to merchants is delayed: "
+	for _, task := range s.client.FailingTasks(stalledAfter) {
+		if task == "relay" || strings.HasPrefix(task, "consume:") {
+			return retryproof.Reject(retryproof.CodeUnavailable, impact+"background task "+task+" keeps failing", nil)
+		}
+	}
+	if !s.system.SendFailed() {
+		return nil
+	}
+
+	// Another process may have sent the events since.
+	stats, err := s.client.Stats(ctx)
+	if err != nil || stats.OutboxEvents > 0 && now.Sub(stats.OldestEventAt) >= stalledAfter {
+		return retryproof.Reject(retryproof.CodeUnavailable, impact+"events cannot be sent to the queue", err)
+	}
+	return nil
+}
+
+func (s *Server) healthy(_ *http.Request) (any, error) {
+	return map[string]string{"status": "ok"}, nil
+}

@@ -1,0 +1,80 @@
+package httpapi
+
+import (
+	"cmp"
+	"net/http"
+
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/internal/conv"
+)
+
+// currentPayment is the JSON form of a payment, including the fields that can change later, such as
+// the refunded amount. The response stored for retries of POST /payments omits those fields.
+type currentPayment struct {
+	payments.PaymentView
+	Refunded     int64  `json:"refunded,omitempty"`
+	Disputed     int64  `json:"disputed,omitempty"`
+	ClientSecret string `json:"client_secret,omitempty"`
+}
+
+func currentOf(p payments.Payment) currentPayment {
+	return currentPayment{p.View(), p.Refunded, p.Disputed, p.ClientSecret}
+}
+
+// jsonType and noStore are the Content-Type and Cache-Control header values. All responses share
+// them, so they must not be modified.
+var jsonType, noStore = []string{"application/json"}, []string{"no-store"}
+
+// showPayment serves GET /payments/{id}.
+func (s *Server) showPayment(r *http.Request) (any, error) {
+	p, who, err := s.authorizedPayment(r)
+	body := currentOf(p)
+	if who.String() != p.Caller {
+		body.ClientSecret = "" // only the payer may complete the challenge
+	}
+	return body, err
+}
+
+// showRefunds serves GET /payments/{id}/refunds.
+func (s *Server) showRefunds(r *http.Request) (any, error) {
+	p, _, err := s.authorizedPayment(r)
+	if err != nil {
+		return nil, err
+	}
+
+	refunds, err := s.reader.Refunds(r.Context(), p.ID)
+	return map[string]any{"payment_id": p.ID, "refunded": p.Refunded, "refunds": conv.Each(refunds, payments.Refund.View)}, err
+}
+
+// showBalance serves GET /merchants/{id}/balance.
+func (s *Server) showBalance(r *http.Request) (any, error) {
+	merchant, currency := r.PathValue("id"), cmp.Or(r.URL.Query().Get("currency"), "USD")
+	if err := s.forMerchant(r, merchant); err != nil {
+		return nil, err
+	}
+	if _, supported := s.deps.Currencies[currency]; !supported {
+		return nil, s.deps.Currencies.CheckCharge(0, currency)
+	}
+
+	balance, err := s.reader.Balance(r.Context(), payments.MerchantAccount(merchant), currency)
+	return map[string]any{"merchant_id": merchant, "currency": currency, "balance": balance}, err
+}
+
+// showCurrencies serves GET /currencies, so that clients need no currency table of their own.
+func (s *Server) showCurrencies(*http.Request) (any, error) {
+	return map[string]any{"currencies": s.deps.Currencies}, nil
+}
+
+// showAdjustments serves GET /payments/{id}/adjustments.
+func (s *Server) showAdjustments(r *http.Request) (any, error) {
+	p, who, err := s.authorizedPayment(r)
+	if err != nil {
+		return nil, err
+	}
+
+	list, err := s.reader.Adjustments(r.Context(), p.ID)
+	for i := 0; i < len(list) && who.operator == ""; i++ {
+		list[i].Source = "" // it can name an operator
+	}
+	return map[string]any{"payment_id": p.ID, "adjustments": list}, err
+}

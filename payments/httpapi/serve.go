@@ -1,0 +1,102 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/store"
+)
+
+// route holds the steps in which the endpoints that create payments and refunds differ.
+type route struct {
+	// endpoint and caller scope the request's idempotency key.
+	endpoint func(*http.Request) string
+	caller   func(*http.Request) (string, error)
+	decode   func(*http.Request, retryproof.Scope, []byte) (payments.Transfer, error)
+	// describe tells a client that has reused a key how the first request ended, or returns "".
+	describe func(context.Context, retryproof.ID) string
+}
+
+// serve returns a handler that runs the operation once per idempotency key. It responds with 201 for
+// a success, 402 for a decline, 424 if the processor rejected the request, and 202 while the
+// outcome is unknown.
+func (s *Server) serve(op *payments.Operation, route route) http.Handler {
+	keys := idempotency.New(s.client, idempotency.Config{
+		Caller:  route.caller,
+		Arrived: s.config.Arrived,
+		MaxBody: s.config.MaxBody,
+	})
+
+	return idempotency.Serve(keys, op.Runner, idempotency.Route[payments.Transfer, []byte]{
+		Decode: route.decode,
+		Render: func(t payments.Transfer, body []byte) idempotency.Response {
+			return response(t, http.StatusCreated, body)
+		},
+		Failed:   failedResponse,
+		Pending:  s.pendingResponse,
+		Describe: route.describe,
+	}, idempotency.WithEndpoint(route.endpoint))
+}
+
+// response returns a response about t, with the URL at which a client can poll it.
+func response(t payments.Transfer, status int, body []byte) idempotency.Response {
+	location := "/payments/" + string(t.PaymentID)
+	if t.RefundID != "" {
+		location += "/refunds"
+	}
+	return idempotency.Response{
+		Status: status,
+		Header: http.Header{"Content-Type": jsonType, "Location": {location}, "Cache-Control": noStore},
+		Body:   body,
+	}
+}
+
+// CodeProcessorRejected is the error code in the response to a payment that the processor rejected
+// as invalid. It is not a decline: the card was never tried.
+const CodeProcessorRejected retryproof.Code = "processor-rejected"
+
+// failedResponse returns the response for a failed payment or refund: 424 if the processor rejected
+// a charge request as invalid, and otherwise 402.
+func failedResponse(t payments.Transfer, failure *retryproof.Failure) idempotency.Response {
+	if failure.Code != payments.FailureRejected {
+		body := t.Result(payments.Outcome{State: retryproof.StateFailed, Code: failure.Code})
+		return response(t, http.StatusPaymentRequired, body)
+	}
+
+	rejected := response(t, http.StatusFailedDependency, conv.JSON(idempotency.Problem{
+		Type:   idempotency.ProblemBase + string(CodeProcessorRejected),
+		Title:  "The card processor rejected the request",
+		Status: http.StatusFailedDependency,
+		Detail: "the card was neither charged nor declined " +
+			"(check the payment method and customer IDs, then use a new idempotency key; " +
+			"the server's log has the reason)",
+		Code:      CodeProcessorRejected,
+		Operation: t.ID(),
+	}))
+	rejected.Header.Set("Content-Type", idempotency.ProblemType)
+	return rejected
+}
+
+// challengeReadTimeout limits the database read that adds an open 3-D Secure challenge to a 202
+// response. If the read times out, the response is sent without the challenge.
+const challengeReadTimeout = time.Second
+
+// pendingResponse returns the 202 response for a payment or refund whose outcome is not yet known.
+// It includes the client secret if a 3-D Secure challenge is open.
+func (s *Server) pendingResponse(t payments.Transfer, _ retryproof.ID) idempotency.Response {
+	body := t.Result(payments.Outcome{State: retryproof.StateUnknown})
+	if t.RefundID == "" {
+		ctx, cancel := s.deps.Clock.WithTimeout(context.Background(), challengeReadTimeout)
+		defer cancel()
+
+		if p, _ := payments.PaymentsTable.Find(ctx, s.deps.DB, store.S(t.PaymentID)); p != nil && p.ClientSecret != "" {
+			body = append(conv.JSON(currentOf(*p)), '\n')
+		}
+	}
+	return response(t, http.StatusAccepted, body)
+}

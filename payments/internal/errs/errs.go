@@ -1,0 +1,13 @@
+// Package errs has shorthands for the error codes that the payment service uses most.
+package errs
+
+import "github.com/retryproof/retryproof"
+
+// Invalid returns an error with CodeInvalid, for a request that had no effect.
+func Invalid(message string) error { return retryproof.Reject(retryproof.CodeInvalid, message, nil) }
+
+// NotFound returns an error with CodeNotFound, for a request that had no effect.
+func NotFound(message string) error { return retryproof.Reject(retryproof.CodeNotFound, message, nil) }
+
+// IsNotFound reports whether err has CodeNotFound.
+func IsNotFound(err error) bool { return retryproof.CodeOf(err) == retryproof.CodeNotFound }

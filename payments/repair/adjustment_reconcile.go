@@ -1,0 +1,117 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/store"
+)
+
+// AdjustmentReport is the part of a [Reconciliation] that covers money that moved without a request
+// from this service, such as disputes; see [payments.Adjustment]. It includes the disputes and refunds
+// created in the reconciled period, in their current state.
+type AdjustmentReport struct {
+	// Matched counts the adjustments, such as disputes, that were already in the database, and Booked
+	// those that this reconciliation added.
+	Matched int `json:"matched"`
+	Booked  int `json:"booked"`
+	// Missing counts the adjustments, such as disputes, that the processor reports and the database
+	// still lacks. Differences lists the first 1,000 of them.
+	Missing     int                   `json:"missing"`
+	Differences []payments.Adjustment `json:"differences,omitempty"`
+}
+
+const maxAdjustmentDifferences = 1000
+
+// adjustmentRun holds the state of one comparison of the processor's disputes and refunds with the
+// [payments.Adjustment] rows that record them in the database.
+type adjustmentRun struct {
+	*Service
+	actor  string
+	settle bool
+	report *AdjustmentReport
+
+	// explained marks, by the processor's ID, the refunds that must not be reported as differences:
+	// those that are stored as an [payments.Adjustment], and those of charges that belong to another database
+	// that shares the processor account.
+	explained map[string]bool
+}
+
+// reconcile compares the processor's disputes and refunds created in [from, to) with the stored
+// adjustments. If r.settle is set, it records the missing ones.
+func (r adjustmentRun) reconcile(ctx context.Context, from, to time.Time) error {
+	if err := compareListed(ctx, r, from, to, r.deps.Lister.ListDisputes, r.system.DisputeMovement); err != nil {
+		return err
+	}
+	return compareListed(ctx, r, from, to, r.deps.Lister.ListRefunds, r.system.RefundMovement)
+}
+
+func (r adjustmentRun) compare(ctx context.Context, m payments.Movement) error {
+	if len(m.Adjustments) == 0 {
+		return nil
+	}
+	id, ref := m.PaymentID, m.Adjustments[0].Ref
+	if id == "" {
+		r.explained[ref] = m.Foreign
+		return nil
+	}
+
+	var missing []payments.Adjustment
+	for _, a := range m.Adjustments {
+		row, err := payments.AdjustmentsTable.Find(ctx, r.deps.DB, store.S(id), store.S(a.ID))
+		if err != nil {
+			return err
+		}
+		if a.PaymentID = id; row == nil {
+			missing = append(missing, a)
+		}
+	}
+	r.report.Matched += len(m.Adjustments) - len(missing)
+
+	if len(missing) > 0 && r.settle {
+		switch _, err := r.system.Book(ctx, m, r.actor); {
+		case err == nil:
+			r.report.Booked += len(missing)
+			missing = nil
+		case !errs.IsNotFound(err) && !errors.Is(err, payments.ErrNotAdjustable):
+			return err
+		}
+	}
+
+	r.explained[ref] = len(missing) == 0
+	r.report.Missing += len(missing)
+	if len(r.report.Differences)+len(missing) <= maxAdjustmentDifferences {
+		r.report.Differences = append(r.report.Differences, missing...)
+	}
+	return nil
+}
+
+// compareListed compares every dispute or refund created in [from, to) that list returns from the
+// processor, page by page, until the first error.
+func compareListed[T any](
+	ctx context.Context,
+	r adjustmentRun,
+	from, to time.Time,
+	list func(ctx context.Context, from, to time.Time, after string, limit int) ([]T, string, error),
+	movementOf func(context.Context, T) (payments.Movement, error),
+) error {
+	for after := ""; ; {
+		page, next, err := list(ctx, from, to, after, 0)
+		for i := 0; i < len(page) && err == nil; i++ {
+			var m payments.Movement
+			if m, err = movementOf(ctx, page[i]); err == nil {
+				err = r.compare(ctx, m)
+			}
+		}
+		if err != nil || next == "" {
+			return err
+		}
+		if next == after {
+			return errors.New("payments: cannot page through the card processor's records: it returned the same cursor twice")
+		}
+		after = next
+	}
+}

@@ -1,0 +1,221 @@
+package repair
+
+import (
+	"context"
+	"strings"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/store"
+)
+
+// AuditReport holds database-wide counts and sums for checking the service's accounting. For example,
+// CreditSum must equal SucceededSum when no work is in flight. Sums are in minor units, across all
+// currencies.
+type AuditReport struct {
+	// ByState counts payments by state. An idempotency key that was voided (permanently blocked)
+	// before its payment request arrived counts as a VOID payment.
+	ByState map[retryproof.State]int64
+	// Credits and CreditSum are the number and sum of merchant credits for payments. Debits and
+	// DebitSum are the same for refunds, as positive numbers.
+	Credits, CreditSum, Debits, DebitSum int64
+	// SucceededSum is the sum of the SUCCEEDED payments.
+	SucceededSum int64
+	// RefundsByState counts refunds by state, and RefundedSum is the sum of the SUCCEEDED ones.
+	RefundsByState map[retryproof.State]int64
+	RefundedSum    int64
+
+	// AdjustmentSum is the signed sum of all [payments.Adjustment] amounts (disputes, external refunds and
+	// their reversals), and AdjustedSum is the sum of their postings to merchant accounts. The two
+	// must be equal.
+	AdjustmentSum, AdjustedSum int64
+
+	// WrongRefunded counts the payments whose Refunded or Disputed field differs from the sum of their
+	// refunds and [payments.Adjustment] rows (such as disputes), or on which this service refunded more than
+	// was paid.
+	WrongRefunded int64
+	// Unbalanced counts ledger entries that do not sum to zero in each currency.
+	Unbalanced int64
+	// WrongBalance counts accounts whose running balance differs from the sum of their postings.
+	WrongBalance int64
+
+	// OutboxWaiting counts unsent events, and OutboxDeadLetters those that could not be sent.
+	OutboxWaiting, OutboxDeadLetters int64
+	// InboxDeadLetters counts the queue messages that could not be processed, plus the charges and
+	// refunds that the processor reported and the database does not have.
+	InboxDeadLetters int64
+	// NotificationsPending, NotificationsSent and NotificationsRejected count the push notifications
+	// to buyers in each state.
+	NotificationsPending, NotificationsSent, NotificationsRejected int64
+	// ClaimsInProgress counts the claims on idempotency keys that have not been completed.
+	ClaimsInProgress int64
+}
+
+type auditor struct {
+	db     store.DB
+	client *retryproof.Client[*store.Tx]
+	admin  *admin.Admin
+}
+
+// Audit scans the whole database and returns the counts and sums with which to check the service's
+// accounting. It is meant for operators and tests.
+func Audit(ctx context.Context, db store.DB) (AuditReport, error) {
+	client, err := retryproof.New(store.Portable(db), retryproof.Config{Service: payments.ServiceName})
+	if err != nil {
+		return AuditReport{}, err
+	}
+
+	r := auditor{db, client, admin.New(client)}
+	a := AuditReport{ByState: map[retryproof.State]int64{}, RefundsByState: map[retryproof.State]int64{}}
+	for _, step := range []func(context.Context, *AuditReport) error{
+		r.auditStates, r.auditAmounts, r.auditJournal, r.auditBacklog, r.auditMissingRecords,
+	} {
+		if err := step(ctx, &a); err != nil {
+			return AuditReport{}, err
+		}
+	}
+	return a, nil
+}
+
+// auditStates counts payments and refunds by state. It reads package retryproof's record of each
+// request, because the payments and refunds tables show neither UNKNOWN outcomes nor idempotency
+// keys that were voided before use.
+func (r auditor) auditStates(ctx context.Context, a *AuditReport) error {
+	return r.admin.EachOperation(ctx, func(op admin.Request) bool {
+		switch op.Operation {
+		case payments.OperationCharge:
+			a.ByState[op.State]++
+		case payments.OperationRefund:
+			a.RefundsByState[op.State]++
+		}
+		return true
+	})
+}
+
+// auditAmounts sums the payments, refunds and adjustments (such as disputes), and checks each
+// payment's Refunded and Disputed fields against its refunds and adjustments.
+func (r auditor) auditAmounts(ctx context.Context, a *AuditReport) error {
+	reserved := map[retryproof.ID]int64{}
+	err := payments.RefundsTable.Each(ctx, r.db, store.List{}, func(refund *payments.Refund) bool {
+		reserved[refund.PaymentID] += refund.Reserved()
+		if refund.State == retryproof.StateSucceeded {
+			a.RefundedSum += refund.Amount
+		}
+		return true
+	})
+	if err != nil {
+		return err
+	}
+
+	external, disputed := map[retryproof.ID]int64{}, map[retryproof.ID]int64{}
+	err = payments.AdjustmentsTable.Each(ctx, r.db, store.List{}, func(adjustment *payments.Adjustment) bool {
+		a.AdjustmentSum += adjustment.Amount
+		if adjustment.IsDispute() {
+			disputed[adjustment.PaymentID] -= adjustment.Amount
+		} else if adjustment.RefundID == "" {
+			external[adjustment.PaymentID] -= adjustment.Amount
+		}
+		return true
+	})
+	if err != nil {
+		return err
+	}
+
+	return payments.PaymentsTable.Each(ctx, r.db, store.List{}, func(p *payments.Payment) bool {
+		if p.State == retryproof.StateSucceeded {
+			a.SucceededSum += p.Amount
+		}
+		if p.Refunded != reserved[p.ID]+external[p.ID] || p.Disputed != disputed[p.ID] || reserved[p.ID] > p.Amount {
+			a.WrongRefunded++
+		}
+		return true
+	})
+}
+
+// auditJournal totals the merchants' credits and debits in a, and counts the accounting journal's
+// entries that do not sum to zero and the merchant balances that differ from their postings.
+func (r auditor) auditJournal(ctx context.Context, a *AuditReport) error {
+	type account struct{ name, currency string }
+	balances := map[account]int64{}
+
+	ref, entrySums := "", map[string]int64{}
+	endEntry := func() {
+		for _, sum := range entrySums { // order: any nonzero sum is enough
+			if sum != 0 {
+				a.Unbalanced++
+				break
+			}
+		}
+		clear(entrySums)
+	}
+
+	err := ledger.Each(ctx, r.db, func(p ledger.Posting) {
+		if p.Ref != ref {
+			endEntry()
+			ref = p.Ref
+		}
+		entrySums[p.Currency] += p.Amount
+		if _, ok := payments.MerchantOf(p.Account); !ok {
+			return
+		}
+
+		balances[account{p.Account, p.Currency}] += p.Amount
+		switch {
+		case strings.HasPrefix(p.Ref, payments.RefAdjustment+"_"):
+			a.AdjustedSum += p.Amount
+		case p.Amount < 0:
+			a.Debits++
+			a.DebitSum -= p.Amount
+		case strings.HasPrefix(p.Ref, "pay_"):
+			a.Credits++
+			a.CreditSum += p.Amount
+		}
+	})
+	if err != nil {
+		return err
+	}
+	endEntry()
+
+	return ledger.EachBalance(ctx, r.db, func(p ledger.Posting) {
+		if balances[account{p.Account, p.Currency}] != p.Amount {
+			a.WrongBalance++
+		}
+	})
+}
+
+func (r auditor) auditBacklog(ctx context.Context, a *AuditReport) error {
+	stats, err := r.client.Stats(ctx)
+	if err != nil {
+		return err
+	}
+	a.OutboxWaiting = stats.OutboxEvents
+	a.OutboxDeadLetters = stats.OutboxDeadLetters
+	a.InboxDeadLetters += stats.InboxDeadLetters
+
+	if a.ClaimsInProgress, err = r.admin.CountClaims(ctx); err != nil {
+		return err
+	}
+
+	counts, err := notify.In(r.db).Count(ctx, payments.ChannelPush)
+	a.NotificationsPending = counts[notify.Pending]
+	a.NotificationsSent = counts[notify.Sent]
+	a.NotificationsRejected = counts[notify.Rejected]
+	return err
+}
+
+func (r auditor) auditMissingRecords(ctx context.Context, a *AuditReport) error {
+	for after := ""; ; {
+		page, err := r.admin.Conflicts(ctx, admin.Filter{After: after})
+		for _, conflict := range page.Items {
+			if conflict.Operation == "" { // the database has no such payment or refund
+				a.InboxDeadLetters++
+			}
+		}
+		if after = page.Next; err != nil || after == "" {
+			return err
+		}
+	}
+}

@@ -1,0 +1,216 @@
+package repair
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/reconcile"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/payments/internal/errs"
+)
+
+// Reconciliation is the result of [Service.Reconcile].
+type Reconciliation struct {
+	Payments    reconcile.Report `json:"payments"`
+	Refunds     reconcile.Report `json:"refunds"`
+	Adjustments AdjustmentReport `json:"adjustments"`
+	// OtherInstallations counts the charges and refunds at the processor that were skipped because
+	// another installation of this service, with its own database, created them.
+	OtherInstallations int `json:"other_installations"`
+}
+
+// Reconcile compares the processor's charges, refunds and disputes created in [from, to) with the
+// database. If c.Settle is set, it also repairs differences: it rebuilds lost payments and refunds,
+// records any missing [payments.Adjustment] such as a dispute, and resolves unknown outcomes, naming actor
+// in their audit trail. It requires Deps.Lister.
+func (s *Service) Reconcile(
+	ctx context.Context,
+	actor string,
+	from, to time.Time,
+	c reconcile.Config,
+) (out Reconciliation, err error) {
+	if s.deps.Lister == nil {
+		return out, errs.Invalid("payments: reconciliation requires Deps.Lister")
+	}
+
+	adjusted := adjustmentRun{s, actor, c.Settle, &out.Adjustments, map[string]bool{}}
+	compare := func(op *operation) (reconcile.Report, error) {
+		remote := remoteBook{op, &out.OtherInstallations, map[string]payments.Record{}, adjusted.explained}
+		report, err := reconcile.Run(ctx, localBook{op, actor}, remote, from, to, c)
+		if err == nil && c.Settle {
+			remote.rebuildMissing(ctx, &report)
+		}
+		return report, err
+	}
+	if out.Payments, err = compare(s.charges); err != nil {
+		return out, err
+	}
+	if err = adjusted.reconcile(ctx, from, to); err != nil {
+		return out, err
+	}
+	out.Refunds, err = compare(s.refunds)
+	return out, err
+}
+
+// entry completes one side's entry for a payment or refund.
+func (s *Service) entry(e reconcile.Entry) reconcile.Entry {
+	e.Formatted = s.deps.Currencies.Format(e.Amount, e.Currency)
+	return e
+}
+
+// remoteBook is the processor's side of a reconciliation. It lists the processor's charges or
+// refunds, except those of other installations.
+type remoteBook struct {
+	*operation
+	skipped *int
+	ours    map[string]payments.Record // this installation's records listed so far, by the processor's ID
+
+	// adjusted holds the processor's IDs of the refunds that must not be reported as differences:
+	// those recorded as an [payments.Adjustment], and those made on another installation's charges.
+	adjusted map[string]bool
+}
+
+// rebuildMissing rebuilds the charges or refunds that report shows as missing from the database,
+// and adds the results to report.
+func (b remoteBook) rebuildMissing(ctx context.Context, report *reconcile.Report) {
+	for i := range report.Differences {
+		d := &report.Differences[i]
+		if d.Kind != reconcile.MissingLocal || d.Remote.Reference == "" {
+			continue
+		}
+
+		rebuilt, err := b.Rebuild(ctx, b.ours[d.Remote.Ref], "reconciliation")
+		switch {
+		case err != nil:
+			d.Error = err.Error()
+			report.Failed++
+		case rebuilt:
+			d.Settled = true
+			report.Settled++
+		}
+	}
+}
+
+// List implements [reconcile.Remote]: it returns one page of the processor's charges or refunds. It
+// omits other installations' records, and refunds made outside this service that are already
+// recorded as an [payments.Adjustment].
+func (b remoteBook) List(ctx context.Context, from, to time.Time, after string) ([]reconcile.Entry, string, error) {
+	page, next, err := b.listRemote(ctx, from, to, after)
+
+	var entries []reconcile.Entry
+	for _, r := range page {
+		installation, id, ok := retryproof.CutInstallation(r.Reference)
+		if ok && installation != b.s.deps.DB.ID() {
+			*b.skipped++
+			continue
+		}
+		if ok {
+			b.ours[r.Ref] = r
+		}
+		if b.adjusted[r.Ref] {
+			if !ok {
+				continue
+			}
+			r.State = retryproof.StateSucceeded // matches the row; the reversal is a separate adjustment
+		}
+		entries = append(entries, b.s.entry(reconcile.Entry{
+			Reference: id, // empty for a record created outside the service, such as in the dashboard
+			Ref:       r.Ref,
+			Amount:    r.Amount,
+			Currency:  r.Currency,
+			State:     r.State,
+			At:        r.CreatedAt,
+		}))
+	}
+	return entries, next, err
+}
+
+// localBook is the database's side of a reconciliation. It lists the payments or the refunds, and
+// resolves their unknown outcomes.
+type localBook struct {
+	*operation
+	actor string
+}
+
+// List implements [reconcile.Ledger]: it returns one page of the database's payments or refunds
+// created in [from, to).
+func (b localBook) List(
+	ctx context.Context,
+	from, to time.Time,
+	after string,
+) (_ []reconcile.Entry, next string, err error) {
+	id, at, err := fromCursor(after)
+	if err != nil {
+		return nil, "", err
+	}
+
+	page, err := b.listLocal(ctx, from, to, id, at)
+	if len(page) == pageOfRecords {
+		last := page[pageOfRecords-1]
+		next = cursor(retryproof.ID(last.Reference), last.At)
+	}
+	return conv.Each(page, b.s.entry), next, err
+}
+
+// Get implements [reconcile.Ledger]: it returns the payment or refund whose ID is reference. It
+// reads the retryproof library's record of the request, so it also finds voided idempotency keys,
+// which have no row in the payments or refunds table.
+func (b localBook) Get(ctx context.Context, reference string) (reconcile.Entry, bool, error) {
+	stored, err := b.Runner.Get(ctx, retryproof.ID(reference))
+	if errs.IsNotFound(err) {
+		return reconcile.Entry{}, false, nil
+	}
+
+	ref, _ := retryproof.UnescapeID(stored.Reference) // the library escapes it a second time
+	return b.s.entry(reconcile.Entry{
+		State:     stored.State,
+		Ref:       ref,
+		Reference: reference,
+		Amount:    stored.Input.Amount,
+		Currency:  stored.Input.Currency,
+		At:        stored.CreatedAt,
+	}), err == nil, err
+}
+
+// Settle implements [reconcile.Ledger]: it resolves an unknown outcome to the state that the
+// processor lists in remote, and reports whether this call resolved it.
+func (b localBook) Settle(ctx context.Context, reference string, remote reconcile.Entry) (bool, error) {
+	if b.operation == b.s.charges && remote.State == retryproof.StateFailed {
+		if closed, err := b.s.system.CloseCharge(ctx, retryproof.ID(reference), remote.Ref); !closed {
+			return false, err
+		}
+	}
+
+	result := payments.Outcome{State: remote.State, Ref: remote.Ref, Code: "reconciliation"}
+	reason := fmt.Sprintf("the processor lists %s with state %s and amount %s, created %s",
+		remote.Ref, remote.State, remote.Formatted, remote.At.UTC().Format(time.RFC3339))
+
+	err := b.Resolve(ctx, retryproof.ID(reference), result, b.actor, conv.Printable(reason))
+	switch retryproof.CodeOf(err) {
+	case retryproof.CodeStateChanged, retryproof.CodeInProgress, retryproof.CodeNotFound:
+		return false, nil // a request or recovery is handling it, or already has
+	}
+	return err == nil, err
+}
+
+// cursor encodes a position in a list of payments or refunds.
+func cursor(id retryproof.ID, created time.Time) string {
+	return strconv.FormatInt(created.UnixMicro(), 10) + ":" + string(id)
+}
+
+func fromCursor(s string) (retryproof.ID, time.Time, error) {
+	if s == "" {
+		return "", time.Time{}, nil
+	}
+	micros, id, _ := strings.Cut(s, ":")
+	at, err := strconv.ParseInt(micros, 10, 64)
+	if err != nil || id == "" {
+		return "", time.Time{}, errs.Invalid("malformed list cursor")
+	}
+	return retryproof.ID(id), time.UnixMicro(at).UTC(), nil
+}

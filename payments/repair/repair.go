@@ -1,0 +1,141 @@
+// Package repair finds and fixes the differences between the payment service's database, the card
+// processor and the queue that normal processing cannot prevent.
+//
+//   - A restore or a failover loses commits. [Service.CompareOnce] lists the processor's new charges
+//     and refunds, and rebuilds those that the database lacks from a copy of each request.
+//   - A queue loses events. [Service.Replay] applies them from the database.
+//   - A webhook never arrives. [Service.Reconcile] compares amounts and outcomes with the processor.
+//
+// Every repair is a conditional write, so any of them can be repeated. [Audit] checks the
+// accounting and changes nothing.
+package repair
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/reconcile"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/payments/internal/seal"
+	"github.com/retryproof/retryproof/payments/totals"
+	"github.com/retryproof/retryproof/store"
+)
+
+// pageOfRecords is the page size for scans of the database.
+const pageOfRecords = 500
+
+// Service repairs the data of a [payments.System].
+type Service struct {
+	system  *payments.System
+	deps    payments.Deps
+	config  payments.Config
+	totals  *totals.Job
+	keyring seal.Keyring
+
+	charges, refunds *operation
+	replayedUntil    atomic.Int64 // how far ReplayOnce has checked for lost events, in Unix microseconds
+}
+
+// New returns a Service, makes it the [payments.Restorer] of the system's operations, and adds its
+// background tasks to the system. It performs no I/O. job is told which days to recount.
+func New(system *payments.System, job *totals.Job) (*Service, error) {
+	s := &Service{system: system, deps: system.Deps(), config: system.Config(), totals: job}
+	s.keyring.DB = s.deps.DB
+
+	s.charges = &operation{
+		Operation:  system.Charges,
+		s:          s,
+		table:      payments.PaymentsTable.Schema,
+		listRemote: s.remoteCharges,
+		listLocal:  s.localPayments,
+	}
+	s.refunds = &operation{
+		Operation:  system.Refunds,
+		s:          s,
+		table:      payments.RefundsTable.Schema,
+		listRemote: s.remoteRefunds,
+		listLocal:  s.localRefunds,
+	}
+	system.Charges.Restorer, system.Refunds.Restorer = s.charges, s.refunds
+
+	tasks := []retryproof.Task{
+		{Name: "replay", RunOnce: s.ReplayOnce, Interval: time.Minute},
+		{Name: "compare", RunOnce: s.pacedCompare, Interval: 5 * time.Second},
+		{Name: "reconcile", RunOnce: s.ReconcileOnce, Interval: 10 * time.Minute, Timeout: dailyTimeout},
+	}
+	return s, errors.Join(conv.Each(tasks, system.Client().AddTask)...)
+}
+
+// Tables returns the schemas of the package's tables.
+func Tables() []*store.Schema {
+	return []*store.Schema{comparisons.Schema, missingRecords.Schema, dailyRuns.Schema}
+}
+
+// operation repairs either the payments or the refunds.
+type operation struct {
+	*payments.Operation
+	s     *Service
+	table *store.Schema // the payments or the refunds table, keyed by ID
+
+	// listRemote returns one page of the processor's records created in [from, to), and listLocal
+	// one page of the database's, after the one with the given ID and creation time.
+	listRemote func(ctx context.Context, from, to time.Time, after string) (_ []payments.Record, next string, _ error)
+	listLocal  func(ctx context.Context, from, to time.Time, id retryproof.ID, at time.Time) ([]reconcile.Entry, error)
+
+	calledAt atomic.Int64 // when the latest call to the processor ended, in Unix microseconds
+	cached   atomic.Pointer[cachedRow]
+	started  atomic.Bool // this process has completed a comparison
+}
+
+func (s *Service) remoteCharges(ctx context.Context, from, to time.Time, after string) ([]payments.Record, string, error) {
+	page, next, err := s.deps.Lister.List(ctx, from, to, after, 0)
+	return conv.Each(page, payments.ChargeRecord), next, err
+}
+
+func (s *Service) remoteRefunds(ctx context.Context, from, to time.Time, after string) ([]payments.Record, string, error) {
+	page, next, err := s.deps.Lister.ListRefunds(ctx, from, to, after, 0)
+	return conv.Each(page, payments.RefundRecord), next, err
+}
+
+func (s *Service) localPayments(
+	ctx context.Context,
+	from, to time.Time,
+	id retryproof.ID,
+	at time.Time,
+) ([]reconcile.Entry, error) {
+	after := payments.Payment{ID: id, CreatedAt: at}
+	page, err := s.system.Reader().Payments(ctx, payments.Query{From: from, To: to, After: after, Limit: pageOfRecords})
+	return conv.Each(page, func(p payments.Payment) reconcile.Entry {
+		return reconcile.Entry{
+			Reference: string(p.ID),
+			Ref:       p.ChargeID,
+			Amount:    p.Amount,
+			Currency:  p.Currency,
+			State:     p.State,
+			At:        p.CreatedAt,
+		}
+	}), err
+}
+
+func (s *Service) localRefunds(
+	ctx context.Context,
+	from, to time.Time,
+	id retryproof.ID,
+	at time.Time,
+) ([]reconcile.Entry, error) {
+	page, err := s.system.Reader().RefundsBetween(ctx, from, to, payments.Refund{ID: id, CreatedAt: at}, pageOfRecords)
+	return conv.Each(page, func(r payments.Refund) reconcile.Entry {
+		return reconcile.Entry{
+			Reference: string(r.ID),
+			Ref:       r.RefundID,
+			Amount:    r.Amount,
+			Currency:  r.Currency,
+			State:     r.State,
+			At:        r.CreatedAt,
+		}
+	}), err
+}

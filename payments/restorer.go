@@ -1,0 +1,46 @@
+package payments
+
+import (
+	"context"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/internal/errs"
+)
+
+// Restorer protects an [Operation] against a database that has lost commits, as after a restore or
+// an asynchronous failover. A key without a record may then have been charged. Package repair
+// implements it.
+type Restorer interface {
+	// BeforeClaim runs before the key of the request t is claimed. It restores an earlier request
+	// with that key if the database has lost one. An error rejects the request.
+	BeforeClaim(ctx context.Context, scope retryproof.Scope, t Transfer) error
+	// BeforeVoid runs before the key of the request id is voided as unused. An error prevents that.
+	BeforeVoid(ctx context.Context, id retryproof.ID) error
+	// Backup returns a copy of the request t for the processor to store, or "". It must return the
+	// same copy for every attempt.
+	Backup(ctx context.Context, t Transfer) (string, error)
+	// AfterCall runs after each call that may move money. lost reports that the processor replayed
+	// a stored response to what should have been the first attempt.
+	AfterCall(ctx context.Context, lost bool)
+	// Rebuild recreates the payment or refund of r, which is not in the database, and reports whether
+	// it could. source names what reported r.
+	Rebuild(ctx context.Context, r Record, source string) (bool, error)
+}
+
+type noRestorer struct{}
+
+func (noRestorer) BeforeClaim(context.Context, retryproof.Scope, Transfer) error { return nil }
+func (noRestorer) BeforeVoid(context.Context, retryproof.ID) error               { return nil }
+func (noRestorer) Backup(context.Context, Transfer) (string, error)              { return "", nil }
+func (noRestorer) AfterCall(context.Context, bool)                               {}
+func (noRestorer) Rebuild(context.Context, Record, string) (bool, error)         { return false, nil }
+
+// Apply copies the outcome of r, a charge or refund at the processor, to the matching payment or
+// refund in the database. If the database has lost that payment or refund, it is rebuilt.
+func (o *Operation) Apply(ctx context.Context, r Record, source string) error {
+	_, err := o.Report(ctx, r.LocalID(), retryproof.Report[string]{Source: source}, r)
+	if errs.IsNotFound(err) {
+		_, err = o.Restorer.Rebuild(ctx, r, source)
+	}
+	return err
+}

@@ -1,0 +1,48 @@
+package payments
+
+import (
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/internal/errs"
+)
+
+// Void checks the status of the idempotency key in scope. If the key was never used, it voids the
+// key, so that a delayed request with it can never run. It returns the ID and state of the key's
+// payment or refund, or CodeInProgress. See also Config.MaxVoids.
+func (o *Operation) Void(ctx context.Context, scope retryproof.Scope) (retryproof.Info, error) {
+	voids := &o.s.limits.voids
+	wait := voids.take(scope.Caller, o.s.deps.Clock.Now())
+	if wait > 0 { // a key that has a record is not voided, so it can always be checked
+		if _, err := o.s.client.Record(ctx, o.id(scope)); errs.IsNotFound(err) {
+			return retryproof.Info{}, o.s.limited("voids", "this caller has voided too many unused idempotency keys", wait)
+		} else if err != nil {
+			return retryproof.Info{}, err
+		}
+	}
+
+	var info retryproof.Info
+	err := o.Restorer.BeforeVoid(ctx, o.id(scope))
+	if err == nil {
+		_, info, err = o.Runner.Void(ctx, scope)
+	}
+	if wait == 0 && info.State != retryproof.StateVoid {
+		voids.use(scope.Caller, o.s.deps.Clock.Now(), -1)
+	}
+	if info.State != "" && retryproof.CodeOf(err) != retryproof.CodeInProgress {
+		err = nil // the error only describes the state, such as a decline
+	}
+	return info, err
+}
+
+// ErrNotReadable means that a request was recorded under an idempotency key, but its payment or
+// refund row cannot be read: the read failed, or the row was just deleted to release the key for
+// reuse or has not been replicated to this region's database. It is returned instead of a 404,
+// which would wrongly suggest that nothing was charged.
+var ErrNotReadable = &retryproof.Error{
+	Code:       retryproof.CodeUnknown,
+	Message:    "the payment or refund for this idempotency key is temporarily unavailable, so its outcome is unknown",
+	Hint:       "retry with the same key",
+	RetryAfter: time.Second,
+}
