@@ -63,7 +63,7 @@ func Once[Tx, In, Out any](
 		err = call.check(row)
 	}
 	if err != nil {
-		return zero, err
+		return zero, asInner(err)
 	}
 	return decodeResult[Out](row.Result)
 }

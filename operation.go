@@ -24,15 +24,13 @@ type Operation[Tx, In, Reply, Out any] struct {
 	//
 	//	nil             it succeeded; Commit runs
 	//	*Failure        it failed permanently; the failure is stored and replayed
-	//	Reject(...)     the provider did nothing; on a first attempt the key is freed
+	//	NoEffect(err)   the provider did nothing; on a first attempt the key is freed
 	//	*MismatchError  the provider's record differs from the input; a conflict is recorded
 	//	*WaitError      the provider needs time; recovery checks again without alerting
 	//	anything else   the outcome is unknown; recovery takes over
 	//
-	// Except for a Failure, every error with the outcome [NotDone] counts as Reject, including one
-	// from a store or another Operation, and so states that the provider did nothing. If the
-	// provider has already been called, remove that outcome by returning fmt.Errorf("%v", err).
-	// [Client.Transact] does so itself for [CodeUnavailable], [CodeConflict] and [CodeReadOnly].
+	// These errors may be wrapped with %w. They count only if Call created them: an error from
+	// another Operation, [Once] or a store always leaves the outcome unknown.
 	Call func(ctx context.Context, key string, in In) (Reply, error)
 
 	// RetryFor is how long after the first attempt Call may be repeated. Set it somewhat below the
@@ -161,6 +159,29 @@ func (o *Operation[Tx, In, Reply, Out]) rerun() engine.Rerun {
 		return engine.RerunAlways
 	}
 	return engine.RerunPending
+}
+
+// NoEffect returns the error with which Operation.Call states that the provider did nothing, as
+// after a refused connection or a 429. On a first attempt it frees the idempotency key, and
+// [Runner.Do] returns it. On a later one the outcome stays unknown.
+//
+// The error's outcome is [NotDone]. If cause is an [Error] with that outcome, clients see its code
+// and message; otherwise the code is [CodeUnavailable]. cause may be nil.
+func NoEffect(cause error) error {
+	if _, library := core.Stated[*Error](cause); !library || OutcomeOf(cause) != NotDone || CodeOf(cause) == CodeFailed {
+		cause = Reject(CodeUnavailable, "the provider did not accept the request", cause)
+	}
+	return &core.NoEffect{Err: cause}
+}
+
+// asInner marks err, which a library function is about to return, so that an enclosing
+// Operation.Call cannot pass it off as the outcome of its own call. Other errors keep their identity.
+func asInner(err error) error {
+	if core.IsStated[*Failure](err) || core.IsStated[*core.NoEffect](err) ||
+		core.IsStated[*WaitError](err) || core.IsStated[*MismatchError](err) {
+		return &core.Inner{Err: err}
+	}
+	return err
 }
 
 // Failure is a provider's final rejection, such as a declined card. It is stored, and every retry

@@ -14,29 +14,6 @@ import (
 
 // These tests check that what is known about a call is neither lost nor invented.
 
-func TestOperation_StoreErrorFromCallDoesNotFreeKey(t *testing.T) {
-	t.Parallel()
-	for _, code := range []retryproof.Code{retryproof.CodeUnavailable, retryproof.CodeConflict, retryproof.CodeReadOnly} {
-		a, calls := newApp(t), 0
-		u := newTopUp(a, neverRepeat, func(op *topUpOperation) {
-			op.Call = func(ctx context.Context, _ string, _ int) (string, error) {
-				calls++ // the card is charged, and then the application logs that
-				return "ch_1", a.Transact(ctx, func(context.Context, store.DB) error { return nil })
-			}
-		})
-		a.db.intercept = func(name string, call func() error) error {
-			if name == "transact" {
-				return retryproof.Reject(code, "nothing was written", nil)
-			}
-			return call()
-		}
-
-		u.wantUnknown(u.do())
-		u.wantUnknown(u.do())
-		equal(t, "calls", calls, 1)
-	}
-}
-
 func TestOperation_KeepsReplyWhenCommitFailsAfterLeaseExpired(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)

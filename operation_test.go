@@ -155,7 +155,7 @@ func TestDo_RejectedFirstCallFreesKey(t *testing.T) {
 	eachKeyStore(t, func(a *app) {
 		u := newTopUp(a, neverRepeat)
 		rejected := retryproof.Reject(retryproof.CodeRateLimited, "slow down", nil)
-		equal(u, "error", u.doWith(rejected), rejected)
+		u.wantError(u.doWith(retryproof.NoEffect(rejected)), retryproof.NotDone, retryproof.CodeRateLimited)
 		u.wantBalance("reserved", 0)
 		u.recoverAfter(time.Minute, 0)
 
@@ -169,7 +169,7 @@ func TestDo_RejectedRepeatStaysUnknown(t *testing.T) {
 	eachKeyStore(t, func(a *app) {
 		u := newTopUp(a, func(op *topUpOperation) { op.Recovery.RetryInline = true })
 		u.wantUnknown(u.doWith(errBoom))
-		u.wantUnknown(u.doWith(retryproof.Reject(retryproof.CodeUnavailable, "down", nil)))
+		u.wantUnknown(u.doWith(retryproof.NoEffect(errBoom)))
 		u.recoverAfter(time.Minute, 0)
 
 		u.must(u.do())

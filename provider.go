@@ -11,6 +11,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 )
 
@@ -75,7 +76,7 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 		if err == nil {
 			return f, nil
 		}
-		if _, waiting := errors.AsType[*WaitError](err); waiting {
+		if core.IsStated[*WaitError](err) {
 			return f, err // a lookup would add nothing
 		}
 		callErr = err
@@ -104,13 +105,12 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 // leaves the outcome unknown and is returned unchanged.
 func (r *Runner[Tx, In, Reply, Out]) finding(source string, input *storedInput[In], reply Reply, err error) (engine.Finding, error) {
 	f := engine.Finding{Source: source, State: engine.Unknown}
-	if mismatch, ok := errors.AsType[*MismatchError](err); ok {
+	if mismatch, ok := core.Stated[*MismatchError](err); ok {
 		f.Reference, f.Mismatch = EscapeID(mismatch.Reference), mismatch.Error()
 		return f, nil
 	}
 
-	// A Failure that is joined with an error of unknown outcome is not final, so check the outcome.
-	if failure, ok := errors.AsType[*Failure](err); ok && OutcomeOf(err) == NotDone {
+	if failure, ok := core.Stated[*Failure](err); ok {
 		f.State, f.Reference = engine.Failed, EscapeID(failure.Reference)
 		f.Result = mustJSON(failure)
 		f.Commit = withResult(r.abortHook(input, engine.Failed, failure), f.Result)

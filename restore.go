@@ -50,7 +50,7 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope Scope, i
 	// The key store is bypassed, because it may still hold the lost request's claim.
 	guard, err := r.records.RecordGuard(ctx, begin)
 	if hook, ok := errors.AsType[*engine.HookError](err); ok {
-		return false, hook.Err
+		return false, asInner(hook.Err)
 	}
 	return err == nil && guard.Owner == begin.Owner, err
 }

@@ -112,7 +112,7 @@ func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
 // inside a transaction. Once the input is stored, canceling ctx no longer stops the external call.
 //
 // The error is nil only if the result is committed. Otherwise it is an argument or encoding error,
-// the error of Operation.Prepare, a rejection from Operation.Call, or has one of these codes:
+// the error of Operation.Prepare, the [NoEffect] error of Operation.Call, or has one of these codes:
 //   - [CodeFailed]: the error is a [*Failure].
 //   - [CodeInProgress], [CodeUnknown], [CodeUnavailable], [CodeTooLate]: the operation may still
 //     succeed. Retry with the same key.
@@ -155,10 +155,10 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In,
 		return r.call(ctx, g, input, repeat)
 	})
 	if hook, ok := errors.AsType[*engine.HookError](err); ok && !d.Ran && OutcomeOf(err) == NotDone {
-		return zero, hook.Err
+		return zero, asInner(hook.Err)
 	}
 	if err != nil {
-		return zero, err
+		return zero, asInner(err)
 	}
 	return r.result(ctx, d, options.info)
 }
@@ -250,7 +250,7 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 		}
 	}
 	if info.State == StateFailed {
-		return zero, decodeFailure(stored)
+		return zero, asInner(decodeFailure(stored))
 	}
 	return decodeResult[Out](stored)
 }

@@ -184,7 +184,7 @@ func TestDo_CancellationStopsOnlyNewRequests(t *testing.T) {
 
 func TestDo_WaitingDuplicateReplaysOrTakesFreedKey(t *testing.T) {
 	t.Parallel()
-	for i, reply := range []error{nil, errDown} {
+	for i, reply := range []error{nil, retryproof.NoEffect(nil)} {
 		synctest.Test(t, func(t *testing.T) {
 			u := newTopUp(newApp(t, systemClock))
 			u.call = func() error {

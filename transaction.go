@@ -16,23 +16,10 @@ import (
 //
 // If ctx already carries a transaction of this client, fn joins it. An error from fn then makes
 // the whole transaction roll back, even if the caller ignores the error.
-//
-// Inside Operation.Call or Lookup, Transact reports a database failure with the outcome Unknown
-// instead of NotDone. If Call returned a NotDone error, that would wrongly state that the provider
-// did nothing.
 func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, tx Tx) error) error {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
-	err := c.transactWithRetry(ctx, store.TxOptions{Name: "transact"}, fn)
-
-	_, inCall := AttemptFromContext(ctx)
-	if _, joined := c.Tx(ctx); !inCall || joined || OutcomeOf(err) != NotDone {
-		return err
-	}
-	if code := CodeOf(err); code == CodeUnavailable || code == CodeConflict || code == CodeReadOnly {
-		return &Error{Code: code, Message: "a transaction failed inside the operation's Call or Lookup function", Err: err}
-	}
-	return err
+	return asInner(c.transactWithRetry(ctx, store.TxOptions{Name: "transact"}, fn))
 }
 
 // Tx returns the transaction that ctx carries, for handlers that do not receive it as an argument.

@@ -2,11 +2,11 @@ package idempotency
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"sync/atomic"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Attempt is one run of an HTTP handler that an idempotency [Middleware] wraps. A retried request
@@ -59,7 +59,7 @@ func (a *Attempt) DerivedKey() string {
 //
 //	nil                     it succeeded; the response is stored
 //	*retryproof.Failure     it failed permanently; the response is stored
-//	retryproof.Reject(...)  nothing happened; the key is released, unless this is a rerun
+//	retryproof.NoEffect(e)  nothing happened; the key is released, unless this is a rerun
 //	anything else           the outcome is unknown
 //
 // If the handler writes no response, a rejection results in 503 and a failure in 422.
@@ -70,14 +70,13 @@ func (a *Attempt) Report(err error) {
 	}
 
 	var result outcome
-	switch retryproof.OutcomeOf(err) {
-	case retryproof.Done:
+	switch {
+	case err == nil:
 		result = outcomeSucceeded
-	case retryproof.NotDone:
+	case core.IsStated[*retryproof.Failure](err):
+		result = outcomeFailed
+	case core.IsStated[*core.NoEffect](err):
 		result = outcomeNotDone
-		if errors.As(err, new(*retryproof.Failure)) {
-			result = outcomeFailed
-		}
 	}
 	a.reported.Store(&result)
 }

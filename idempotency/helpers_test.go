@@ -146,7 +146,7 @@ func withStatus(status int) http.HandlerFunc {
 
 var (
 	errUnknown  = errors.New("connection lost")
-	errNotDone  = retryproof.Reject(retryproof.CodeUnavailable, "not sent", nil)
+	errNotDone  = retryproof.NoEffect(nil)
 	errDeclined = &retryproof.Failure{Code: "declined"}
 )
 

@@ -76,6 +76,7 @@ func TestReport_OverridesStatus(t *testing.T) {
 		{nil, 500, 500, 500, succeeded},
 		{nil, 303, 303, 303, succeeded},
 		{errDeclined, 400, 400, 400, failed},
+		{retryproof.Reject(retryproof.CodeUnavailable, "a store error", nil), 502, 502, 503, retryproof.StateUnknown},
 		{errNotDone, 502, 502, 502, released},
 		{errNotDone, 302, 302, 302, released},
 		{errNotDone, 422, 422, 422, released},

@@ -138,6 +138,6 @@ func TestServe_PrepareFailureIsNotRenderedAsFinal(t *testing.T) {
 
 func TestServe_RejectionIsNeverSuccess(t *testing.T) {
 	t.Parallel()
-	w, _ := newCharges(t, chargeRoute{}, retryproof.Reject(retryproof.CodeResultExpired, "the quote expired", nil))
+	w, _ := newCharges(t, chargeRoute{}, retryproof.NoEffect(retryproof.Reject(retryproof.CodeResultExpired, "the quote expired", nil)))
 	wantResponse(t, w.send(req{key: "K1"}), 410, retryproof.CodeResultExpired)
 }

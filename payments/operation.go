@@ -163,14 +163,14 @@ func (o *Operation) firstCallError(t Transfer, err error) error {
 	if e, ok := errors.AsType[*retryproof.Error](err); ok && e.RetryAfter > 0 {
 		retryAfter = e.RetryAfter
 	}
-	return &retryproof.Error{
+	return retryproof.NoEffect(&retryproof.Error{
 		Outcome:    retryproof.NotDone,
 		Code:       retryproof.CodeUnavailable,
 		Message:    "the card processor is unavailable",
 		Hint:       "no money was moved; retry with the same idempotency key",
 		RetryAfter: retryAfter,
 		Err:        err,
-	}
+	})
 }
 
 // lookup searches the processor for the outcome of t. The search is conclusive only if it finds

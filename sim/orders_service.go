@@ -117,7 +117,11 @@ func (s *orderService) external(
 	name string, call func(key, intent string) error,
 ) func(context.Context, string, string) (string, error) {
 	return func(ctx context.Context, key, intent string) (string, error) {
-		return "charged", s.env.External(ctx, name, func() error { return call(key, intent) })
+		err := s.env.External(ctx, name, func() error { return call(key, intent) })
+		if retryproof.OutcomeOf(err) == retryproof.NotDone { // the connection was refused
+			err = retryproof.NoEffect(err)
+		}
+		return "charged", err
 	}
 }
 

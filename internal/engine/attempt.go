@@ -33,7 +33,7 @@ type Call func(ctx context.Context, g Guard, repeat bool) (Finding, error)
 // Do runs a request. If the request becomes the operation's owner, Do makes the external call and
 // records its outcome. Otherwise it returns a [Decision] on how to respond to the duplicate.
 //
-// If the first call fails with NotDone, the idempotency key is released and that error is returned.
+// If the first call fails with core.NoEffect, the idempotency key is released and that error is returned.
 // Any other error, or a panic, leaves the operation UNKNOWN; the error is then Decision.Cause.
 func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error) {
 	d, a, err := e.begin(ctx, r)
@@ -79,7 +79,7 @@ var errLeaseExpired = errors.New("the operation's lease expired before the exter
 // fail ends an attempt whose external call returned an error. It releases the idempotency key if no
 // attempt can have taken effect, and otherwise marks the operation UNKNOWN.
 func (e *Engine) fail(ctx context.Context, a *attempt, cause error) (Decision, error) {
-	if core.OutcomeOf(cause) == core.NotDone && !a.inherited {
+	if core.IsStated[*core.NoEffect](cause) && !a.inherited {
 		gone, err := e.release(ctx, a)
 		if _, kept := errors.AsType[*HookError](err); err != nil && !kept || gone && a.unconfirmed {
 			return Decision{}, perhapsRecorded(err)

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
@@ -146,7 +145,7 @@ func (g *Guard) Waiting(now time.Time) bool { return now.Before(g.WaitUntil.Add(
 // noteWait stores in g.WaitUntil when the operation's outcome is expected, if cause is a
 // core.WaitError.
 func (g *Guard) noteWait(cause error) {
-	if wait, ok := errors.AsType[*core.WaitError](cause); ok {
+	if wait, ok := core.Stated[*core.WaitError](cause); ok {
 		g.WaitUntil = micro(wait.Until)
 	}
 }

@@ -38,7 +38,7 @@ const (
 var reports = map[outcome]error{
 	succeeded: nil,
 	failed:    &retryproof.Failure{},
-	rejected:  retryproof.Reject(retryproof.CodeUnavailable, "the upstream did not execute the request", nil),
+	rejected:  retryproof.NoEffect(errors.New("the upstream did not execute the request")),
 	unknown:   errors.New("the upstream's response is inconclusive: the request may have taken effect"),
 }
 

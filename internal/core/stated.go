@@ -1,0 +1,46 @@
+package core
+
+// NoEffect is the error that retryproof.NoEffect returns.
+type NoEffect struct{ Err error }
+
+func (e *NoEffect) Error() string { return e.Err.Error() }
+func (e *NoEffect) Unwrap() error { return e.Err }
+
+// Inner wraps an error that leaves a library function, to hide it from [Stated].
+type Inner struct{ Err error }
+
+func (e *Inner) Error() string { return e.Err.Error() }
+func (e *Inner) Unwrap() error { return e.Err }
+
+// Stated finds an error of type T that the author of an external call returned about that call. It
+// is like errors.AsType, but looks neither inside an error of the library, which is about another
+// request, nor inside joined errors, since one step's outcome is not that of the others.
+func Stated[T error](err error) (T, bool) {
+	for err != nil {
+		if found, ok := err.(T); ok { //nolint:errorlint // each wrapped error is examined separately
+			return found, true
+		}
+
+		switch e := err.(type) { //nolint:errorlint // as above
+		case *Error, *Inner:
+			err = nil
+		case interface{ Unwrap() error }:
+			err = e.Unwrap()
+		case interface{ Unwrap() []error }:
+			if err = nil; len(e.Unwrap()) == 1 {
+				err = e.Unwrap()[0]
+			}
+		default:
+			err = nil
+		}
+	}
+
+	var none T
+	return none, false
+}
+
+// IsStated reports whether [Stated] finds an error of type T.
+func IsStated[T error](err error) bool {
+	_, ok := Stated[T](err)
+	return ok
+}
