@@ -31,6 +31,10 @@
 // the field is tagged `json:"-"`, because it would be lost on replay. A number in a field of type
 // any is decoded as a json.Number. JSON replaces invalid UTF-8, so keep binary data in a []byte.
 //
+// A process never acts on a stored value that its type cannot hold completely. It reports the field
+// and leaves the record to a release that can read it. Dropping a zero value is no loss. To retire a
+// field that stored values still use, change its type to json.RawMessage and tag it omitempty.
+//
 // An input is fingerprinted by its encoding, unless it implements [Fingerprinter]. Tag a new field
 // `json:",omitzero"` so that retries across a deployment keep their fingerprint.
 package retryproof

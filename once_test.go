@@ -283,5 +283,5 @@ func TestOnce_ResultEncodingErrors(t *testing.T) {
 	a.wantInvalid(onceReturning[int, any](a, 1, func() {}), "result")
 	a.wantError(onceReturning(a, 1, make([]byte, 16<<20+1)), retryproof.NotDone, retryproof.CodeTooLarge)
 	a.must(onceReturning(a, 1, make([]byte, 16<<20)))
-	a.wantError(onceReturning(a, 1, 0), retryproof.Done, retryproof.CodePermanent)
+	a.wantError(onceReturning(a, 1, 0), retryproof.Done, retryproof.CodeUnavailable)
 }

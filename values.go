@@ -71,9 +71,9 @@ func decodeResult[Out any](data []byte) (out Out, err error) {
 	if out, err = codec.Decode[Out](data); err != nil {
 		return out, &Error{
 			Outcome: Done,
-			Code:    CodePermanent,
-			Message: "the request succeeded, but its stored result cannot be decoded",
-			Hint:    "keep the result type compatible with earlier releases",
+			Code:    CodeUnavailable, // during a deploy, another replica may be able to read it
+			Message: "the request succeeded, but this release cannot decode its stored result",
+			Hint:    "retry with the same key",
 			Err:     err,
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"reflect"
 	"sync"
+	"time"
 )
 
 // Check returns an error if encoding a value of type T would silently drop a field, or if the
@@ -51,6 +52,7 @@ func checkValue(v reflect.Value) (err error) {
 type shape struct {
 	err     error
 	untyped bool // the type contains an empty interface, so each value needs its own check
+	custom  bool // the type contains a marshaler, which may not round-trip
 }
 
 var shapes sync.Map //nolint:forbidigo // reflect.Type to shape; never iterated
@@ -76,11 +78,13 @@ func implements[I any](t reflect.Type) bool {
 
 func (s *shape) checkJSON(t reflect.Type, visited map[reflect.Type]bool) error {
 	switch {
-	case visited[t]:
+	case visited[t], t == reflect.TypeFor[time.Time]():
 		return nil
 	case implements[json.Marshaler](t):
+		s.custom = true
 		return checkEmbedded(t, json.Marshaler.MarshalJSON)
 	case implements[encoding.TextMarshaler](t):
+		s.custom = true
 		return checkEmbedded(t, encoding.TextMarshaler.MarshalText)
 	}
 	visited[t] = true

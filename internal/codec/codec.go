@@ -27,6 +27,9 @@ func Encode[T any](v T) (data []byte, err error) {
 		data = bytes.Clone(*p)
 	default:
 		data, err = json.Marshal(p)
+		if err == nil && shapeOf(reflect.TypeFor[T]()).custom {
+			_, err = Decode[T](data) // reject now what could never be read back
+		}
 	}
 	if err == nil && data == nil {
 		data = []byte{}
@@ -34,7 +37,8 @@ func Encode[T any](v T) (data []byte, err error) {
 	return data, err
 }
 
-// Decode reverses [Encode].
+// Decode reverses [Encode]. Stored data outlives the type that wrote it, so Decode fails if T cannot
+// hold all of it, other than zero values.
 func Decode[T any](data []byte) (v T, err error) {
 	switch p := any(&v).(type) {
 	case binary:
@@ -42,7 +46,9 @@ func Decode[T any](data []byte) (v T, err error) {
 	case *[]byte:
 		*p = bytes.Clone(data)
 	default:
-		err = unmarshal(data, p, shapeOf(reflect.TypeFor[T]()).untyped)
+		if err = unmarshal(data, p, shapeOf(reflect.TypeFor[T]()).untyped); err == nil {
+			err = checkLossless(data, p)
+		}
 	}
 	return v, err
 }

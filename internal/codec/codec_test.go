@@ -61,3 +61,65 @@ func TestCheck_RejectsLossyTypes(t *testing.T) {
 		}
 	}
 }
+
+func decodeErr[T any](stored string) error {
+	_, err := codec.Decode[T]([]byte(stored))
+	return err
+}
+
+// currency maps every code that it does not know to USD.
+type currency bool
+
+func (c currency) MarshalText() ([]byte, error) {
+	return []byte(map[currency]string{false: "USD", true: "EUR"}[c]), nil
+}
+
+func (c *currency) UnmarshalText(text []byte) error {
+	*c = string(text) == "EUR"
+	return nil
+}
+
+func TestDecode_RejectsOnlyLoss(t *testing.T) {
+	t.Parallel()
+	type line struct{ Quantity int }
+	type order struct {
+		Lines    []line
+		Currency currency
+	}
+
+	for name, err := range map[string]error{
+		"unknown field":    decodeErr[order](`{"Coupon":"x"}`),
+		"nested field":     decodeErr[order](`{"Lines":[{"Quantity":1},{"Count":2}]}`),
+		"unknown constant": decodeErr[order](`{"Currency":"JPY"}`),
+		"shorter array":    decodeErr[[1]int](`[1,0]`),
+		"rounded number":   decodeErr[float64](`9007199254740993`),
+	} {
+		if err == nil {
+			t.Errorf("%s was accepted", name)
+		}
+	}
+
+	for _, stored := range []string{
+		`{}`,
+		`{"lines":[{"quantity":1}],"Currency":"EUR"}`,
+		`{"A":0,"B":"","C":null,"D":false,"E":[],"F":{"G":0},"H":"0001-01-01T00:00:00Z"}`,
+	} {
+		if err := decodeErr[order](stored); err != nil {
+			t.Errorf("%s: %v", stored, err)
+		}
+	}
+}
+
+func FuzzDecode_AcceptsItsOwnEncoding(f *testing.F) {
+	f.Add([]byte(`{"a":[1,2.50,{"A":null,"a":"\u003c"}]}`))
+	f.Fuzz(func(t *testing.T, stored []byte) {
+		v, err := codec.Decode[any](stored)
+		if err != nil {
+			return
+		}
+		data, err := codec.Encode(v)
+		if err = errors.Join(err, decodeErr[any](string(data))); err != nil {
+			t.Errorf("%s: %v", stored, err)
+		}
+	})
+}
