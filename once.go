@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
@@ -128,21 +129,20 @@ type onceFunc[Tx any] func(context.Context, Tx) ([]byte, error)
 
 var errInProgress = engine.Decision{Action: engine.Busy, RetryAfter: time.Second}.Err()
 
-const oncePollInterval = 50 * time.Millisecond
+func (o *onceCall[Tx]) runOrWait(ctx context.Context, fn onceFunc[Tx]) (row *engine.OnceKey, err error) {
+	busy := false
+	backoff.Await(ctx, o.client.config.Clock, func() time.Duration {
+		row, err = o.run(ctx, fn)
+		if busy = !o.fnFailed.Load() && errors.Is(err, errInProgress); busy {
+			return o.wait
+		}
+		return 0
+	})
 
-func (o *onceCall[Tx]) runOrWait(ctx context.Context, fn onceFunc[Tx]) (*engine.OnceKey, error) {
-	c := o.client.config.Clock
-	waitUntil := c.Now().Add(o.wait)
-	for {
-		row, err := o.run(ctx, fn)
-		if o.fnFailed.Load() || !errors.Is(err, errInProgress) {
-			return row, err
-		}
-		if !c.Now().Before(waitUntil) || c.Sleep(ctx, oncePollInterval) != nil {
-			o.observe(engine.ObservedBusy)
-			return nil, err
-		}
+	if busy {
+		o.observe(engine.ObservedBusy)
 	}
+	return row, err
 }
 
 // run returns the committed row of the idempotency key. If there is none, it runs fn in a

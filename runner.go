@@ -141,7 +141,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In,
 	if request.Input, err = encode("input", in); err != nil {
 		return zero, err
 	}
-	request.Arrived, request.Wait = options.arrived, options.wait
+	request.Arrived = options.arrived
 
 	// Every function receives the stored form of the input, exactly as it would after a crash.
 	input := &storedInput[In]{data: request.Input}
@@ -151,8 +151,14 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In,
 	}
 	request.Prepare, request.Abort = r.prepareHook(input), r.abortHook(input, "", nil)
 
-	d, err := r.engine.Do(ctx, request, func(ctx context.Context, g engine.Guard, repeat bool) (engine.Finding, error) {
+	call := func(ctx context.Context, g engine.Guard, repeat bool) (engine.Finding, error) {
 		return r.call(ctx, g, input, repeat)
+	}
+
+	var d engine.Decision
+	backoff.Await(ctx, r.client.config.Clock, func() time.Duration {
+		d, err = r.engine.Do(ctx, request, call)
+		return r.engine.MaxWait(d, options.wait)
 	})
 	if hook, ok := errors.AsType[*engine.HookError](err); ok && !d.Ran && OutcomeOf(err) == NotDone {
 		return zero, asInner(hook.Err)

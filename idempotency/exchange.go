@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/httpx"
 )
@@ -163,13 +164,6 @@ func (x *exchange) request(ctx context.Context) *http.Request {
 	return r
 }
 
-// These bound the polling interval of a duplicate request that waits for the first one to finish.
-// The interval grows with the time already waited.
-const (
-	minPollInterval = 25 * time.Millisecond
-	maxPollInterval = 500 * time.Millisecond
-)
-
 // run calls attempt, which executes or replays the request. If another request with the same
 // idempotency key is in progress, it repeats attempt for as long as the client's "Prefer: wait"
 // header and Config.MaxWait allow.
@@ -183,32 +177,31 @@ func (x *exchange) run(attempt func(context.Context) error) error {
 
 	detached := context.WithoutCancel(x.r.Context())
 	detached = core.WithTrace(detached, x.r.Header.Get("Traceparent"), x.r.Header.Get("Tracestate"))
-	err := attempt(detached)
-	if retryproof.CodeOf(err) != retryproof.CodeInProgress {
-		return err
-	}
-
-	wait, _ := httpx.PreferWait(x.r.Header.Values("Prefer"))
-	if wait = min(wait, x.config.MaxWait).Truncate(time.Second); wait == 0 {
-		return err
-	}
-	x.w.Header().Set("Preference-Applied", fmt.Sprintf("wait=%d", wait/time.Second))
-
-	c := x.runtime.Clock
-	for began := c.Now(); retryproof.CodeOf(err) == retryproof.CodeInProgress; {
-		waited := c.Now().Sub(began)
-		pause := min(max(waited/4, minPollInterval), maxPollInterval, wait-waited)
-		if pause <= 0 || c.Sleep(x.r.Context(), pause) != nil {
-			break
+	var err error
+	backoff.Await(x.r.Context(), x.runtime.Clock, func() time.Duration {
+		if err != nil { // access may have been revoked during the wait
+			if err = x.reauthenticate(); err != nil {
+				return 0
+			}
+		}
+		if err = attempt(detached); retryproof.CodeOf(err) != retryproof.CodeInProgress {
+			return 0
 		}
 
-		// This check is why retryproof.WithWait is not used: access may be revoked during the wait.
-		if caller, err := x.authenticate(x.request(x.r.Context())); caller != x.scope.Caller {
-			return withCode(err, retryproof.CodeUnauthorized, "the authenticated caller changed while the request was waiting for an earlier one with the same key")
+		wait, _ := httpx.PreferWait(x.r.Header.Values("Prefer"))
+		if wait = min(wait, x.config.MaxWait).Truncate(time.Second); wait > 0 {
+			x.w.Header().Set("Preference-Applied", fmt.Sprintf("wait=%d", wait/time.Second))
 		}
-		err = attempt(detached)
-	}
+		return wait
+	})
 	return err
+}
+
+func (x *exchange) reauthenticate() error {
+	if caller, err := x.authenticate(x.request(x.r.Context())); caller != x.scope.Caller {
+		return withCode(err, retryproof.CodeUnauthorized, "the caller changed while the request was waiting")
+	}
+	return nil
 }
 
 // withCode wraps an error from an application's callback in a rejection with the given code and

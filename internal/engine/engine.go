@@ -43,9 +43,6 @@ type Request struct {
 	// Arrived is when the request was received, which is when its lease on the operation starts. A
 	// zero or future time is replaced with the current time.
 	Arrived time.Time
-
-	// Wait is how long to wait for a running request with the same key before reporting [Busy].
-	Wait time.Duration
 }
 
 // begin tries to make the request the operation's owner. It returns an attempt only if the request
@@ -75,25 +72,19 @@ func (e *Engine) begin(ctx context.Context, r Request) (Decision, *attempt, erro
 	return d, a, nil
 }
 
-const (
-	minPollInterval = 50 * time.Millisecond
-
-	// maxSteps limits how many writes, such as takeovers of an expired lease, [Engine.decide] tries
-	// for one request. A request that loses a race for the lease stops writing, so only an
-	// inconsistent store reaches this limit.
-	maxSteps = 12
-)
+// maxSteps limits how many writes, such as takeovers of an expired lease, [Engine.decide] tries for
+// one request. A request that loses a race for the lease stops writing, so only an inconsistent store
+// reaches this limit.
+const maxSteps = 12
 
 // decide repeatedly calls [Next] and performs the action that it returns, such as taking over an
 // expired lease, until the request may make the external call or has a response.
 func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Decision, error) {
-	began := e.config.Clock.Now()
 	start := ObservedFirst
 
-	for step := 0; step < maxSteps; {
+	for range maxSteps {
 		now := e.config.Clock.Now()
 		d := Next(snapshot, a.owner, a.request.Fingerprint, now, e.policy)
-		waitUntil := began.Add(e.maxWait(a, d))
 		wouldRun := d.Action == Run || d.Action == Takeover || d.Guard == nil && d.Key == nil
 
 		var err error
@@ -104,19 +95,11 @@ func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Dec
 			e.observe(start, a.request.GuardID)
 			return d, nil
 		case d.Action == Takeover:
-			step++
 			start = ObservedTakeover
 			err = e.takeOver(ctx, a, d, &snapshot)
 		case d.Action == Abandon:
-			step++
 			err = e.abandon(ctx, a, d, &snapshot)
-		case waitUntil.After(began) && now.Before(waitUntil):
-			pause := min(max(d.RetryAfter/8, minPollInterval), waitUntil.Sub(now))
-			if e.config.Clock.Sleep(ctx, pause) != nil || e.read(ctx, a, &snapshot) != nil {
-				return e.respond(ctx, a, d), nil //nolint:nilerr // "in progress" is still the latest information
-			}
 		case d.Action == Broken && snapshot.Key == nil: // both records were deleted meanwhile
-			step++
 			err = e.claim(ctx, a, &snapshot)
 		case d.Action == Broken:
 			err = errors.New("the idempotency key refers to an operation whose record is missing from the database")
@@ -136,14 +119,15 @@ func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Dec
 // should not fail merely because the two overlap.
 const recoveryWait = 2 * time.Second
 
-// maxWait returns how long a request waits for another request or a [Resolver] to release its lease
-// on the operation.
-func (e *Engine) maxWait(a *attempt, d Decision) time.Duration {
+// MaxWait returns how long a request that got d should wait for another request or a [Resolver] to
+// release its lease. requested is the wait that the caller asked for.
+func (e *Engine) MaxWait(d Decision, requested time.Duration) time.Duration {
 	switch {
+	case d.Ran:
 	case d.Action == Busy:
-		return a.request.Wait
+		return requested
 	case d.Action == NotFinal && e.policy.Rerun == RerunAlways && d.Guard.Owner != d.Guard.RanBy:
-		return max(a.request.Wait, recoveryWait)
+		return max(requested, recoveryWait)
 	}
 	return 0
 }
