@@ -1,7 +1,5 @@
 package retryproof
 
-// This file connects a client to package admin without exporting anything.
-
 import (
 	"context"
 	"encoding/json"
@@ -13,13 +11,8 @@ import (
 	"github.com/retryproof/retryproof/internal/worker"
 )
 
-func init() {
-	control.Of = func(client any) *control.Service {
-		return client.(interface{ controls() *control.Service }).controls()
-	}
-}
-
-func (c *Client[Tx]) controls() *control.Service { return c.control }
+// Control is for package admin. Its result is not part of the public API.
+func (c *Client[Tx]) Control() *control.Service { return c.control }
 
 func (c *Client[Tx]) initControl() {
 	c.control = &control.Service{

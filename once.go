@@ -57,7 +57,9 @@ func Once[Tx, In, Out any](
 		if err != nil {
 			return nil, err
 		}
-		call.redacted = codec.Redact(out)
+		if response, ok := any(out).(codec.Response); ok {
+			call.redacted, call.failed = response.Redacted()
+		}
 		return encode("result", out)
 	})
 	if err == nil {
@@ -106,6 +108,7 @@ type onceCall[Tx any] struct {
 	caller      string
 	fingerprint Fingerprint
 	redacted    []byte // redacted copy of the result, kept if the caller's data is erased
+	failed      bool   // the result reports a final failure
 	duplicate   bool   // the idempotency key's row was read from storage, as in a replay
 
 	// fnFailed is set when the function passed to Once itself returned a CodeInProgress or
@@ -204,7 +207,10 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*engine.O
 			o.fnFailed.Store(CodeOf(err) == CodeInProgress || CodeOf(err) == CodeUnknown)
 			return err
 		}
-		row.Redacted = o.redacted
+		row.State, row.Redacted = engine.Succeeded, o.redacted
+		if o.failed {
+			row.State = engine.Failed
+		}
 		return insertKey(ctx, db, row)
 	}
 
@@ -301,7 +307,7 @@ func (o *onceCall[Tx]) newRow(state State) *engine.OnceKey {
 }
 
 // check reports whether this call may return the result stored in row. It returns an error unless
-// the stored request succeeded and has this call's fingerprint. Either way, it records the row's
+// the stored request finished and has this call's fingerprint. Either way, it records the row's
 // state in o.info.
 func (o *onceCall[Tx]) check(row *engine.OnceKey) error {
 	o.info.State, o.info.Fingerprint, o.info.ExpiresAt = State(row.State), row.Fingerprint, row.ExpiresAt
@@ -314,7 +320,7 @@ func (o *onceCall[Tx]) check(row *engine.OnceKey) error {
 		action, event = engine.Incomparable, engine.ObservedIncomparable
 	case !row.Fingerprint.Same(o.fingerprint):
 		action, event = engine.Mismatch, engine.ObservedMismatch
-	case row.State != engine.Succeeded:
+	case !row.State.Final():
 		action, event = engine.NotFinal, engine.ObservedNotFinal
 	case o.duplicate:
 		o.info.Replayed, event = true, engine.ObservedReplay

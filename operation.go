@@ -98,7 +98,7 @@ type RecoveryConfig struct {
 	// longer than Interval, the next one starts alongside it, up to this limit. Defaults to 8.
 	Concurrency int
 
-	// Timeout limits one recovery attempt. Operation.Call may use just under half of it, which
+	// Timeout limits one recovery attempt. Operation.Call may use half of it, which
 	// leaves time for Operation.Lookup. Defaults to three times Operation.Timeout.
 	Timeout time.Duration
 

@@ -69,7 +69,7 @@ func (r *Runner[Tx, In, Reply, Out]) call(ctx context.Context, g engine.Guard, i
 func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) (engine.Finding, error) {
 	callErr := errNoRepeat
 	if !r.op.Recovery.RetryInline || g.SavedReply != nil {
-		callCtx, cancel := r.client.config.Clock.WithTimeout(ctx, r.op.Recovery.Timeout/15*7)
+		callCtx, cancel := r.client.config.Clock.WithTimeout(ctx, r.op.Recovery.Timeout/2)
 		defer cancel()
 
 		f, err := r.call(callCtx, g, nil, true)

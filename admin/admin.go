@@ -49,9 +49,9 @@ type client interface {
 // outboxes are further clients that the service only publishes with, for example to send webhooks.
 // Their dead letters are handled like those of a subscription named after their Config.Service.
 func New[Tx any](c *retryproof.Client[Tx], outboxes ...*retryproof.Client[Tx]) *Admin {
-	a := &Admin{client: c, service: control.Of(c), outboxes: map[string]client{}}
+	a := &Admin{client: c, service: c.Control(), outboxes: map[string]client{}}
 	for _, outbox := range outboxes {
-		service := control.Of(outbox)
+		service := outbox.Control()
 		a.service.AddOutbox(service)
 		a.outboxes[service.Name] = outbox
 	}

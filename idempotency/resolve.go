@@ -67,9 +67,6 @@ func parentEndpoint(r *http.Request) string {
 // retryproof.Config.Retention of the first attempt, because an expired key looks unused.
 func (k *Keys[Tx]) Void(ctx context.Context, scope retryproof.Scope) (Response, retryproof.Info, error) {
 	stored, info, err := retryproof.VoidOnce[storedResponse](ctx, k.client, scope)
-	if err == nil {
-		info.State = stored.state()
-	}
 	return stored.Response, info, err
 }
 

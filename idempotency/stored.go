@@ -1,53 +1,22 @@
 package idempotency
 
 import (
-	"bytes"
-	"encoding/binary"
+	"encoding/json"
 	"errors"
-	"maps"
 	"net/http"
-	"slices"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 // storedResponse is a handler's response as it is stored for replay.
-//
-// There is one per key, so the encoding is compact. All numbers are uvarints:
-//
-//	response = version flags status count *header body
-//	header   = string count *string
-//	string   = index into commonStrings | (len(commonStrings) + length) bytes
 type storedResponse struct {
 	Response
+
 	bodyDropped bool // the body was too large or incomplete, and was not stored
 	failed      bool // the response reports a final failure
 }
-
-const (
-	storedVersion = 1
-
-	flagBodyDropped = 1 << 0
-	flagFailed      = 1 << 1
-)
-
-// commonStrings lists frequent header names and values, which a stored response encodes as a
-// one-byte index. Any change to the list needs a new storedVersion.
-var commonStrings = [...]string{
-	"Cache-Control",
-	"Content-Type",
-	"Location",
-	"X-Content-Type-Options",
-	"application/json",
-	"application/json; charset=utf-8",
-	"application/problem+json",
-	"no-store",
-	"nosniff",
-	"text/html; charset=utf-8",
-	"text/plain; charset=utf-8",
-}
-
-var errCorruptResponse = errors.New("idempotency: stored response is corrupt or from a newer release")
 
 func (s storedResponse) state() retryproof.State {
 	if s.failed {
@@ -56,107 +25,55 @@ func (s storedResponse) state() retryproof.State {
 	return retryproof.StateSucceeded
 }
 
-// MarshalBinary encodes the response in the compact storage format described at [storedResponse].
+func (s storedResponse) encode() []byte {
+	return httpx.Stored{Status: s.Status, Header: s.Header, Body: s.Body, BodyDropped: s.bodyDropped, Failed: s.failed}.Encode()
+}
+
+// MarshalBinary encodes the response in the format of [httpx.Stored].
 func (s storedResponse) MarshalBinary() ([]byte, error) { return s.encode(), nil }
 
-func (s storedResponse) encode() []byte {
-	var flags byte
-	if s.bodyDropped {
-		flags |= flagBodyDropped
-	}
-	if s.failed {
-		flags |= flagFailed
-	}
-
-	out := make([]byte, 0, 64+len(s.Body))
-	out = append(out, storedVersion, flags)
-	out = appendNumber(out, s.Status)
-	out = appendNumber(out, len(s.Header))
-
-	for _, name := range slices.Sorted(maps.Keys(s.Header)) {
-		out = appendString(out, name)
-		out = appendNumber(out, len(s.Header[name]))
-		for _, value := range s.Header[name] {
-			out = appendString(out, value)
-		}
-	}
-	return append(out, s.Body...)
-}
-
-func appendNumber(out []byte, n int) []byte {
-	return binary.AppendUvarint(out, uint64(n))
-}
-
-func appendString(out []byte, s string) []byte {
-	if i := slices.Index(commonStrings[:], s); i >= 0 {
-		return appendNumber(out, i)
-	}
-	return append(appendNumber(out, len(commonStrings)+len(s)), s...)
-}
-
-// UnmarshalBinary decodes the output of MarshalBinary. It fails if data is corrupt or has an
-// unknown format version.
+// UnmarshalBinary reverses MarshalBinary.
 func (s *storedResponse) UnmarshalBinary(data []byte) error {
-	if len(data) < 2 || data[0] != storedVersion {
-		return errCorruptResponse
-	}
-	flags := data[1]
-	d := decoder{rest: data[2:]}
+	stored, err := httpx.DecodeStored(data)
+	*s = storedResponse{Response{stored.Status, stored.Header, stored.Body}, stored.BodyDropped, stored.Failed}
+	return err
+}
 
-	status := d.number(999)
-	header := http.Header{}
-	for range d.number(len(d.rest)) {
-		name := d.string()
+// Redacted implements [codec.Response]. Only the status remains, so that an erased 4xx is still
+// replayed as a failure.
+func (s storedResponse) Redacted() (data []byte, failed bool) {
+	return httpx.Stored{Status: s.Status, BodyDropped: true, Failed: s.failed}.Encode(), s.failed
+}
 
-		var values []string
-		for range d.number(len(d.rest)) {
-			values = append(values, d.string())
-		}
-		header[name] = values
+// manualResponse is the JSON form of the HTTP response that an operator supplies when manually
+// resolving a request of a [Middleware] as SUCCEEDED.
+type manualResponse struct {
+	Status      int    `json:"status"`
+	ContentType string `json:"content_type"`
+	Body        string `json:"body"`
+}
+
+// MarshalJSON encodes the status, content type and body in the form that an operator fills in for a
+// manual resolution.
+func (s storedResponse) MarshalJSON() ([]byte, error) {
+	return json.Marshal(manualResponse{s.orStatus(http.StatusOK).Status, s.Header.Get("Content-Type"), string(s.Body)})
+}
+
+// UnmarshalJSON decodes the response that an operator supplies to resolve a request as SUCCEEDED.
+// It rejects a status outside 200 to 399.
+func (s *storedResponse) UnmarshalJSON(data []byte) error {
+	manual := manualResponse{Status: http.StatusOK}
+	if err := codec.DecodeStrict(data, &manual); err != nil {
+		return err
 	}
-	if d.corrupt || status < 100 {
-		return errCorruptResponse
+	if manual.Status < http.StatusOK || manual.Status >= http.StatusBadRequest {
+		return errors.New("a request that an operator resolves as SUCCEEDED needs a response status of 200 to 399")
 	}
 
-	*s = storedResponse{
-		Response:    Response{Status: status, Header: header, Body: bytes.Clone(d.rest)},
-		bodyDropped: flags&flagBodyDropped != 0,
-		failed:      flags&flagFailed != 0,
+	response := Response{Status: manual.Status, Header: http.Header{}, Body: []byte(manual.Body)}
+	if manual.ContentType != "" {
+		response.Header.Set("Content-Type", manual.ContentType)
 	}
+	*s = storedResponse{Response: response, bodyDropped: manual.Body == ""}
 	return nil
-}
-
-// decoder reads the numbers and strings of an encoded storedResponse. Malformed input sets corrupt,
-// after which the values read are meaningless.
-type decoder struct {
-	rest    []byte
-	corrupt bool
-}
-
-func (d *decoder) number(limit int) int {
-	n, size := binary.Uvarint(d.rest)
-	if size <= 0 || n > uint64(limit) {
-		*d = decoder{corrupt: true}
-		return 0
-	}
-
-	d.rest = d.rest[size:]
-	return int(n)
-}
-
-func (d *decoder) string() string {
-	n := d.number(len(commonStrings) + len(d.rest))
-	if n < len(commonStrings) {
-		return commonStrings[n]
-	}
-
-	length := n - len(commonStrings)
-	if length > len(d.rest) {
-		*d = decoder{corrupt: true}
-		return ""
-	}
-
-	s := string(d.rest[:length])
-	d.rest = d.rest[length:]
-	return s
 }

@@ -154,12 +154,6 @@ func (t *txRequest[Tx]) transact(ctx context.Context) (err error) {
 
 	t.stored, err = retryproof.Once(ctx, client, t.runScope(), t.input, t.attempt,
 		retryproof.WithInfo(&t.info), retryproof.WithIsolation(t.options.isolation))
-	switch {
-	case err == nil:
-		t.info.State = t.stored.state()
-	case retryproof.CodeOf(err) == retryproof.CodeKeyReused:
-		t.info.State = t.firstState(ctx)
-	}
 	return err
 }
 
@@ -216,19 +210,6 @@ func rollback(cause error) error {
 		code = retryproof.CodeConflict
 	}
 	return retryproof.Reject(code, "rolled back", cause)
-}
-
-// firstState returns the state of the request that first used the idempotency key. retryproof.Once
-// records even a stored 4xx as SUCCEEDED, so the state has to come from the response itself, which
-// firstState loads by calling Once with the original fingerprint.
-func (t *txRequest[Tx]) firstState(ctx context.Context) retryproof.State {
-	neverRun := func(context.Context, Tx) (storedResponse, error) { return storedResponse{}, errRollback }
-
-	first, err := retryproof.Once(ctx, t.route.keys.client, t.scope, handlerInput(t.info.Fingerprint), neverRun)
-	if err != nil {
-		return retryproof.StateUnknown
-	}
-	return first.state()
 }
 
 func (t *txRequest[Tx]) respond(err error) {

@@ -63,3 +63,9 @@ func unmarshal(data []byte, v any, untyped bool) error {
 	d.UseNumber()
 	return d.Decode(v)
 }
+
+// Response is implemented by the stored HTTP response, a result that can be a final failure.
+type Response interface {
+	// Redacted returns what remains after the caller's data is erased, and whether it is a failure.
+	Redacted() (data []byte, failed bool)
+}

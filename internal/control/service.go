@@ -21,10 +21,6 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Of returns the [Service] that executes operator actions for client, a *retryproof.Client. Package
-// retryproof assigns this function, since package control cannot import it.
-var Of func(client any) *Service
-
 // Service executes operator actions for one retryproof.Client, with that client's database,
 // operations and subscriptions.
 type Service struct {
