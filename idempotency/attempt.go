@@ -9,21 +9,12 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Attempt is one run of an HTTP handler that an idempotency [Middleware] wraps. A retried request
-// can have several. Its methods are safe for concurrent use.
-type Attempt struct {
-	// ID identifies the request, and is the same for all its attempts. It is empty if the request
-	// has no idempotency key (see [OptionalKey]). Such a request is not recorded.
-	ID retryproof.ID
-
-	// Rerun reports that the handler is running again for this key, so an earlier attempt may have
-	// taken effect. That happens only if [External].RetryFor allows a retry after an unknown
-	// outcome.
-	Rerun bool
-
+// attempt is one run of a handler that a [Middleware] wraps.
+type attempt struct {
+	rerun   bool // an earlier attempt may have taken effect
 	key     string
 	request *middlewareRequest
-	outer   *Attempt // the attempt of another Middleware that wraps this one, if any
+	outer   *attempt // the attempt of another Middleware that wraps this one, if any
 
 	// keyUsed reports that the handler has called DerivedKey to get an idempotency key for an
 	// external service, and so may have called that service. It and the following fields are atomic
@@ -36,20 +27,21 @@ type Attempt struct {
 
 type attemptKey struct{}
 
-// AttemptFrom returns the [Attempt] that a [Middleware] has stored in a request's context. It
-// returns nil outside a Middleware, and for GET, HEAD, OPTIONS and TRACE.
-func AttemptFrom(ctx context.Context) *Attempt {
-	a, _ := ctx.Value(attemptKey{}).(*Attempt)
+func attemptFrom(ctx context.Context) *attempt {
+	a, _ := ctx.Value(attemptKey{}).(*attempt)
 	return a
 }
 
 // DerivedKey returns the idempotency key to send to an external service. It is the same for every
-// attempt of the request. For several calls, append a different suffix for each.
+// attempt of the request. For several calls, append a different suffix for each. It panics unless
+// ctx belongs to a request that a [Middleware] handles; GET, HEAD, OPTIONS and TRACE bypass it.
 //
 // Once DerivedKey has been called, the middleware assumes that an external call was made. A
 // response such as 400 then leaves the outcome unknown instead of freeing the client's idempotency
 // key for reuse, unless [External].TrustRejections is set.
-func (a *Attempt) DerivedKey() string {
+func DerivedKey(ctx context.Context) string {
+	a := attemptFrom(ctx)
+	require(a != nil, "DerivedKey requires the context of a request that a Middleware handles")
 	a.keyUsed.Store(true)
 	return a.key
 }
@@ -63,8 +55,9 @@ func (a *Attempt) DerivedKey() string {
 //	anything else           the outcome is unknown
 //
 // If the handler writes no response, a rejection results in 503 and a failure in 422.
-// The last call before the handler returns applies. On a nil Attempt, Report does nothing.
-func (a *Attempt) Report(err error) {
+// The last call before the handler returns applies. Outside a Middleware, Report does nothing.
+func Report(ctx context.Context, err error) {
+	a := attemptFrom(ctx)
 	if a == nil {
 		return
 	}
@@ -84,23 +77,23 @@ func (a *Attempt) Report(err error) {
 // outcome determines whether the request took effect, once its handler has returned. It uses the
 // first available of: the outcome that the handler passed to Report, the outcome of a nested
 // idempotent handler, and the response in rec.
-func (a *Attempt) outcome(rec *recorder, trustRejections bool) outcome {
+func (a *attempt) outcome(rec *recorder, trustRejections bool) outcome {
 	if reported := a.reported.Load(); reported != nil {
 		return *reported
 	}
 
-	sideEffect := a.Rerun || a.keyUsed.Load()
+	sideEffect := a.rerun || a.keyUsed.Load()
 	if nested := a.nested.Load(); nested != nil {
 		return unknownIf(sideEffect && !nested.final(), *nested)
 	}
 
-	trusted := trustRejections && !a.Rerun && rec.status >= http.StatusTemporaryRedirect
+	trusted := trustRejections && !a.rerun && rec.status >= http.StatusTemporaryRedirect
 	return classify(rec, sideEffect && !trusted)
 }
 
 // defaultStatus returns the HTTP status for a handler that returns without writing a response: 503
 // if it reported that nothing happened, 422 if it reported a failure, and otherwise 200.
-func (a *Attempt) defaultStatus() int {
+func (a *attempt) defaultStatus() int {
 	switch reported := a.reported.Load(); {
 	case reported == nil:
 	case *reported == outcomeNotDone:

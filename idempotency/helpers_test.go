@@ -150,9 +150,9 @@ var (
 	errDeclined = &retryproof.Failure{Code: "declined"}
 )
 
-func report(r *http.Request, err error) { idempotency.AttemptFrom(r.Context()).Report(err) }
+func report(r *http.Request, err error) { idempotency.Report(r.Context(), err) }
 
-func derivedKey(r *http.Request) string { return idempotency.AttemptFrom(r.Context()).DerivedKey() }
+func derivedKey(r *http.Request) string { return idempotency.DerivedKey(r.Context()) }
 
 type zeros struct{}
 

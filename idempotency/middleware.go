@@ -19,11 +19,11 @@ import (
 type External struct {
 	// RetryFor lets a client's retry run the handler again after a crash or an unknown outcome, for
 	// this long after the first attempt. Set it only if every side effect of the handler, including
-	// its database writes, is deduplicated by [Attempt.DerivedKey] for at least as long.
+	// its database writes, is deduplicated by [DerivedKey] for at least as long.
 	RetryFor time.Duration
 
 	// Lookup finds the outcome of an earlier attempt without side effects. [retryproof.Client.Run]
-	// calls it with the request's [Attempt.DerivedKey] and endpoint. It returns the response to
+	// calls it with the request's [DerivedKey] and endpoint. It returns the response to
 	// replay to retries; a 4xx status records a final failure. The status defaults to 200.
 	//
 	// If it finds nothing, it must return nil, because the call may still be in flight. After nil, a
@@ -37,7 +37,7 @@ type External struct {
 
 	// TrustRejections lets 400, 401, 429 and similar statuses release the idempotency key for another
 	// attempt, even after the handler has obtained the key for its external call from
-	// [Attempt.DerivedKey]. It does not apply to a rerun. Set it if the handler only forwards the
+	// [DerivedKey]. It does not apply to a rerun. Set it if the handler only forwards the
 	// request to a service that rejects requests before doing any work.
 	TrustRejections bool
 }
@@ -46,7 +46,7 @@ type External struct {
 // the key before the handler runs and the response afterwards. A crash or panic in between leaves the
 // outcome unknown; see [External]. It is safe for concurrent use.
 //
-// Unless the handler calls [Attempt.Report], the outcome is inferred from its status:
+// Unless the handler calls [Report], the outcome is inferred from its status:
 //
 //	status                                 outcome          after DerivedKey, or on a rerun
 //	2xx 304                                succeeded        succeeded
@@ -63,6 +63,8 @@ type External struct {
 //
 // For an unknown outcome, the first client gets the handler's 5xx or 300 to 303. Any other response
 // is replaced, because a 2xx would claim success and a 4xx would make the client abandon its key.
+//
+// The handler can read its ID, and whether it is a rerun, with [retryproof.AttemptFromContext].
 //
 // The handler may stream, by flushing or by exceeding Config.MaxResponse. Its response then reaches
 // the client before it is stored.
@@ -131,7 +133,7 @@ type middlewareRequest struct {
 	// rec holds the handler's response. It and the following fields are set only if the handler has
 	// run for this request.
 	rec      *recorder
-	inferred bool           // the handler did not call Attempt.Report, so its outcome was inferred
+	inferred bool           // the handler did not call Report, so its outcome was inferred
 	own      storedResponse // the handler's response in stored form, if its outcome is final
 }
 
@@ -157,7 +159,7 @@ func (x *middlewareRequest) serve() {
 		x.next.ServeHTTP(x.w, x.request(ctx))
 
 	case x.keyless():
-		attempt := &Attempt{key: string(x.randomKey()), request: x, outer: AttemptFrom(ctx)}
+		attempt := &attempt{key: string(x.randomKey()), request: x, outer: attemptFrom(ctx)}
 		attempt.finished.Store(true) // without a key, there is nothing to claim
 		x.next.ServeHTTP(x.w, x.request(context.WithValue(ctx, attemptKey{}, attempt)))
 
@@ -186,7 +188,7 @@ func (x *middlewareRequest) serve() {
 // chain and already holds its key. Claiming the key a second time would always fail as
 // "in-progress".
 func (x *middlewareRequest) alreadyClaimed() bool {
-	for a := AttemptFrom(x.r.Context()); a != nil; a = a.outer {
+	for a := attemptFrom(x.r.Context()); a != nil; a = a.outer {
 		if a.request.middleware == x.middleware && a.request.scope == x.scope && !a.finished.Load() {
 			return true
 		}
@@ -204,7 +206,7 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 	}
 
 	current, _ := retryproof.AttemptFromContext(ctx)
-	attempt := &Attempt{ID: current.ID, Rerun: current.Repeat, key: key, request: x, outer: AttemptFrom(ctx)}
+	attempt := &attempt{rerun: current.Repeat, key: key, request: x, outer: attemptFrom(ctx)}
 	defer attempt.finished.Store(true)
 	ctx = context.WithValue(ctx, attemptKey{}, attempt)
 

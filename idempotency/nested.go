@@ -36,7 +36,7 @@ func (x *exchange) reject(err error) {
 }
 
 func (x *exchange) setOuter(result outcome) {
-	outer := AttemptFrom(x.r.Context())
+	outer := attemptFrom(x.r.Context())
 	if outer != nil && fingerprint.Endpoint(outer.request.r) == fingerprint.Endpoint(x.r) {
 		outer.nested.Store(&result)
 	}

@@ -116,7 +116,7 @@ func TestNesting_InnerRedirectIsFinal(t *testing.T) {
 func TestNesting_InnerFailureIsFinalForOuterKey(t *testing.T) {
 	t.Parallel()
 	w := modeMiddleware.fixture(t, idempotency.Config{}, func(rw http.ResponseWriter, r *http.Request) {
-		idempotency.AttemptFrom(r.Context()).Report(&retryproof.Failure{Code: "declined"})
+		idempotency.Report(r.Context(), &retryproof.Failure{Code: "declined"})
 		rw.WriteHeader(http.StatusBadRequest)
 	})
 	w.next = modeMiddleware.wrap(w, "outer", w.next)

@@ -136,10 +136,11 @@ func TestKeyReused_ReportsFirstState(t *testing.T) {
 
 func TestExternal_RerunKeepsKeyAndEndsWithWindow(t *testing.T) {
 	t.Parallel()
-	var attempts []*idempotency.Attempt
+	var attempts []retryproof.Attempt
 	external := idempotency.External{RetryFor: time.Hour, TrustRejections: true}
 	w := newExternal(t, external, func(rw http.ResponseWriter, r *http.Request) {
-		attempts = append(attempts, idempotency.AttemptFrom(r.Context()))
+		attempt, _ := retryproof.AttemptFromContext(r.Context())
+		attempts = append(attempts, attempt)
 		rw.WriteHeader([]int{500, 400, 424}[len(attempts)-1])
 	})
 
@@ -153,8 +154,8 @@ func TestExternal_RerunKeepsKeyAndEndsWithWindow(t *testing.T) {
 	w.wantRuns(3)
 
 	for i, a := range attempts {
-		if a.Rerun != (i > 0) || a.ID != w.id() || a.DerivedKey() != attempts[0].DerivedKey() {
-			t.Errorf("attempt %d: got ID %s, key %s, Rerun %v", i, a.ID, a.DerivedKey(), a.Rerun)
+		if a.Repeat != (i > 0) || a.ID != w.id() || a.DerivedKey() != attempts[0].DerivedKey() {
+			t.Errorf("attempt %d: got ID %s, key %s, Rerun %v", i, a.ID, a.DerivedKey(), a.Repeat)
 		}
 	}
 }

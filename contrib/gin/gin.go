@@ -83,7 +83,7 @@ func Middleware(m *idempotency.Middleware) gin.HandlerFunc {
 	route := m.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		run, _ := runHandlers(w, r) // the status reflects the error
 
-		// Without an explicit status, package idempotency chooses one that agrees with Attempt.Report.
+		// Without an explicit status, package idempotency chooses one that agrees with idempotency.Report.
 		if run.Writer.Status() != http.StatusOK {
 			run.Writer.WriteHeaderNow()
 		}

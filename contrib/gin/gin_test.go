@@ -159,7 +159,7 @@ func TestMiddleware_ReportIsNeverIgnored(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		router.POST("/:user", retrygin.Middleware(m), func(c *gin.Context) { idempotency.AttemptFrom(c).Report(retryproof.NoEffect(nil)) })
+		router.POST("/:user", retrygin.Middleware(m), func(c *gin.Context) { idempotency.Report(c, retryproof.NoEffect(nil)) })
 		f.postTwice(router, want, 0)
 	}
 }

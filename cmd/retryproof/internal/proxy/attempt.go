@@ -29,7 +29,8 @@ import (
 // when the key was stored; a later attempt stores a new value in the database (markBusyUntil).
 type attempt struct {
 	*exchange
-	claim  *idempotency.Attempt
+	claim  retryproof.Attempt
+	report func(outcome)
 	search search
 
 	busyUntil time.Time
@@ -49,11 +50,12 @@ func serveAttempt(w http.ResponseWriter, r *http.Request) {
 	x := exchangeOf(r)
 	current, _ := retryproof.AttemptFromContext(r.Context())
 
-	a := &attempt{exchange: x, claim: idempotency.AttemptFrom(r.Context())}
-	a.search = search{proxy: x.proxy, match: x.match, from: x.request, key: a.claim.DerivedKey()}
+	a := &attempt{exchange: x, claim: current}
+	a.report = func(o outcome) { idempotency.Report(r.Context(), reports[o]) }
+	a.search = search{proxy: x.proxy, match: x.match, from: x.request, key: idempotency.DerivedKey(r.Context())}
 	a.busyUntil = current.CreatedAt.Add(max(current.FirstTimeout, x.proxy.config.lease()))
 
-	if !a.claim.Rerun || a.recover(w, r) {
+	if !a.claim.Repeat || a.recover(w, r) {
 		a.send(w, r)
 	}
 }
@@ -202,7 +204,7 @@ func (a *attempt) inspect(resp *http.Response) error {
 	// A resent request cannot release its idempotency key for another try, so a 400 is stored as a
 	// final failure. That is safe because the lookup has shown that the earlier attempts had no
 	// effect.
-	if result == byStatus && a.claim.Rerun && a.lookup != nil && resp.StatusCode == http.StatusBadRequest {
+	if result == byStatus && a.claim.Repeat && a.lookup != nil && resp.StatusCode == http.StatusBadRequest {
 		result = failed
 	}
 
@@ -224,7 +226,7 @@ func (a *attempt) inspect(resp *http.Response) error {
 	}
 
 	if result != byStatus {
-		a.claim.Report(reports[result])
+		a.report(result)
 	}
 	a.relay(resp)
 	return nil
@@ -263,12 +265,12 @@ func (a *attempt) handleError(w http.ResponseWriter, r *http.Request, cause erro
 
 	if !a.connected.Load() {
 		p.warn("cannot reach the upstream", "route", a.text, "error", cause)
-		if a.claim.Rerun {
+		if a.claim.Repeat {
 			a.writeUnknown(w, "unreachable", cause)
 			return
 		}
 
-		a.claim.Report(reports[rejected])
+		a.report(rejected)
 		const message = "the upstream is unreachable; the request was not sent"
 		idempotency.ProblemOf(retryproof.Reject(retryproof.CodeUnavailable, message, nil)).Write(w)
 		return
@@ -310,7 +312,7 @@ func (a *attempt) await(ctx context.Context) *idempotency.Response {
 
 func (a *attempt) writeFound(w http.ResponseWriter, found *idempotency.Response) {
 	a.proxy.count(metricRecoveries, "route", a.text, "result", "found")
-	a.claim.Report(reports[succeeded])
+	a.report(succeeded)
 	a.search.verifyLater(a.busyUntil)
 
 	maps.Copy(w.Header(), found.Header)
@@ -324,7 +326,7 @@ func (a *attempt) writeFound(w http.ResponseWriter, found *idempotency.Response)
 func (a *attempt) writeUnknown(w http.ResponseWriter, reason string, cause error) {
 	a.proxy.count(metricRecoveries, "route", a.text, "result", reason)
 	a.proxy.warn("outcome of a request is unknown: the upstream may have executed it; responding with 503", "id", a.claim.ID, "reason", reason, "error", cause)
-	a.claim.Report(reports[unknown])
+	a.report(unknown)
 
 	// Clients have few retries, so the delay grows with the time that remains.
 	problem := idempotency.ProblemOf(&retryproof.Error{

@@ -34,7 +34,7 @@ const (
 )
 
 // reports maps each outcome to the error value that signals it to the idempotency middleware,
-// through idempotency.Attempt.Report.
+// through idempotency.Report.
 var reports = map[outcome]error{
 	succeeded: nil,
 	failed:    &retryproof.Failure{},
