@@ -137,10 +137,11 @@ func TestKeyReused_ReportsFirstState(t *testing.T) {
 func TestExternal_RerunKeepsKeyAndEndsWithWindow(t *testing.T) {
 	t.Parallel()
 	var attempts []retryproof.Attempt
+	var keys []string
 	external := idempotency.External{RetryFor: time.Hour, TrustRejections: true}
 	w := newExternal(t, external, func(rw http.ResponseWriter, r *http.Request) {
 		attempt, _ := retryproof.AttemptFromContext(r.Context())
-		attempts = append(attempts, attempt)
+		attempts, keys = append(attempts, attempt), append(keys, derivedKey(r))
 		rw.WriteHeader([]int{500, 400, 424}[len(attempts)-1])
 	})
 
@@ -154,8 +155,8 @@ func TestExternal_RerunKeepsKeyAndEndsWithWindow(t *testing.T) {
 	w.wantRuns(3)
 
 	for i, a := range attempts {
-		if a.Repeat != (i > 0) || a.ID != w.id() || a.DerivedKey() != attempts[0].DerivedKey() {
-			t.Errorf("attempt %d: got ID %s, key %s, Rerun %v", i, a.ID, a.DerivedKey(), a.Repeat)
+		if a.Repeat != (i > 0) || a.ID != w.id() || keys[i] != keys[0] {
+			t.Errorf("attempt %d: got ID %s, key %s, Rerun %v", i, a.ID, keys[i], a.Repeat)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -95,7 +96,7 @@ func NewParticipant[Tx any](client *retryproof.Client[Tx]) *Participant {
 
 // Do calls run to execute the action identified by c.OriginalKey, and stores its result. If the
 // action is already DONE, Do returns the stored result instead. If it was already compensated
-// (CANCELLED), run is not called and the error has CodeVoid and the outcome NotDone.
+// (CANCELLED), run is not called and the error is a [*retryproof.Failure] with the code "void".
 func (p *Participant) Do(
 	ctx context.Context,
 	c Call,
@@ -107,19 +108,18 @@ func (p *Participant) Do(
 		CreatedAt: p.clock.Now(),
 	})
 	if err != nil {
-		return nil, err // no external call was made yet
+		return nil, retryproof.NoEffect(err) // no external call was made yet
 	}
 
 	switch m.State {
 	case BarrierDone:
 		return m.Result, nil
 	case BarrierCancelled:
-		return nil, retryproof.Reject(retryproof.CodeVoid,
-			"saga: the step will not run, because its compensation arrived first", nil)
+		return nil, voided("saga: the step will not run, because its compensation arrived first")
 	}
 
 	result, err := run(ctx)
-	if retryproof.OutcomeOf(err) != retryproof.Done {
+	if err != nil {
 		return nil, err
 	}
 
@@ -134,7 +134,7 @@ func (p *Participant) Do(
 }
 
 // settled is called when another attempt or a compensation changed an action's [Barrier] while the
-// action ran. It returns the stored result, or an error with CodeVoid if the action was
+// action ran. It returns the stored result, or a failure if the action was
 // compensated.
 func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
 	m, err := barriers.Find(ctx, p.barriers.db, store.S(key))
@@ -146,16 +146,15 @@ func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
 	}
 	// The compensation resolved the outcome and undid it. This attempt used the same key, so it
 	// had no additional effect.
-	return nil, retryproof.Reject(retryproof.CodeVoid,
-		"saga: the step was undone by its compensation while it was running", nil)
+	return nil, voided("saga: the step was undone by its compensation while it was running")
 }
 
 // Cancel compensates the action identified by c.OriginalKey: it calls undo if the action ran, and
 // permanently blocks further attempts of the action.
 //
 // If an attempt has no recorded outcome, Cancel calls settle, which must retry the action with its
-// key or look it up. settle returns nil, or an error with the outcome Done, if the action happened.
-// It returns a [Permanent] error only if the action did not happen and a delayed request can no
+// key or look it up. settle returns nil if the action happened.
+// It returns a [*retryproof.Failure] only if the action did not happen and a delayed request can no
 // longer take effect. After any other error, the compensation must be retried.
 func (p *Participant) Cancel(
 	ctx context.Context,
@@ -178,18 +177,18 @@ func (p *Participant) Cancel(
 	if from == BarrierStarted {
 		result, err := settle(ctx)
 		switch {
-		case retryproof.OutcomeOf(err) == retryproof.Done:
+		case err == nil:
 			if _, err := p.move(ctx, m.Key, BarrierStarted, BarrierDone, result); err != nil {
 				return unknownOutcome(err)
 			}
 			from, m.Result = BarrierDone, result
-		case !Permanent(err):
+		case !core.IsStated[*retryproof.Failure](err):
 			return err
 		}
 	}
 
 	if from == BarrierDone {
-		if _, err := undo(ctx); retryproof.OutcomeOf(err) != retryproof.Done {
+		if _, err := undo(ctx); err != nil {
 			return err
 		}
 	}
@@ -236,4 +235,8 @@ func unknownOutcome(err error) error {
 		Message: "saga: cannot read or record the step's state after its external call, which may have taken effect",
 		Err:     err,
 	}
+}
+
+func voided(message string) error {
+	return &retryproof.Failure{Code: string(retryproof.CodeVoid), Message: message}
 }

@@ -37,8 +37,12 @@ func TestParticipant_EarlyCancelBlocksAction(t *testing.T) {
 	}
 
 	_, err := p.Do(t.Context(), c, never)
-	check(t, "the original", retryproof.CodeOf(err), retryproof.CodeVoid)
-	check(t, "the error is permanent", saga.Permanent(err), true)
+	check(t, "the original is void", isVoid(err), true)
+}
+
+func isVoid(err error) bool {
+	failure, ok := errors.AsType[*retryproof.Failure](err)
+	return ok && failure.Code == "void"
 }
 
 func TestParticipant_CancelRequiresEvidence(t *testing.T) {
@@ -49,7 +53,7 @@ func TestParticipant_CancelRequiresEvidence(t *testing.T) {
 	}
 
 	never := func(context.Context) ([]byte, error) {
-		return nil, retryproof.Reject("never-charged", "there is no such charge, and the key is void", nil)
+		return nil, &retryproof.Failure{Code: "never-charged", Message: "there is no such charge, and the key is void"}
 	}
 
 	fine := func(context.Context) ([]byte, error) { return []byte("r"), nil }
@@ -77,7 +81,7 @@ func TestParticipant_CancelRequiresEvidence(t *testing.T) {
 			err := p.Cancel(t.Context(), c, test.settle, test.undo)
 			check(t, "done", err == nil, test.done)
 			_, err = p.Do(t.Context(), c, fine)
-			check(t, "the action is rejected", retryproof.CodeOf(err) == retryproof.CodeVoid, test.done)
+			check(t, "the action is rejected", isVoid(err), test.done)
 			if err := p.Cancel(t.Context(), c, fine, fine); err != nil {
 				t.Errorf("retry without faults: got %v, want nil", err)
 			}

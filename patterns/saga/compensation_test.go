@@ -22,13 +22,13 @@ func TestCompensation_RetriesAcrossRestarts(t *testing.T) {
 			CancelName: "refund",
 			Action: func(_ context.Context, c saga.Call) ([]byte, error) {
 				psp.do(c.Key, "charged", 3000)
-				return nil, retryproof.Reject(retryproof.CodeInvalid, "the order could not be stored", nil)
+				return nil, &retryproof.Failure{Message: "the order could not be stored"}
 			},
 			Cancel: func(_ context.Context, c saga.Call) ([]byte, error) {
 				refunds = append(refunds, stripInstallation(c.Key))
 				switch {
 				case down && c.Attempt == 2: // a rejection does not prove the refund
-					return nil, retryproof.Reject(retryproof.CodePermanent, "no such charge", nil)
+					return nil, &retryproof.Failure{Message: "no such charge"}
 				case down:
 					return nil, unknown("")
 				case ends: // crash after the refund, before recording it

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/store"
 )
@@ -290,7 +289,7 @@ func TestParticipant_RejectsDelayedAction(t *testing.T) {
 
 			l.start(r, "order", "o_1")
 			l.once(r)
-			check(t, "the action's error code", retryproof.CodeOf(late), retryproof.CodeVoid)
+			check(t, "the action is void", isVoid(late), true)
 			check(t, "charged", psp.net["charged"], 0)
 			check(t, "the state", l.read("o_1").State, saga.Compensated)
 		})

@@ -22,17 +22,14 @@ const MaxNameBytes = 64
 // Func is a step's action or compensation. It must pass the idempotency key c.Key to the service
 // that it calls, because the Func may run again, even concurrently in another process.
 //
-// Its error is classified by [retryproof.OutcomeOf]:
-//   - nil or Done: the call succeeded, and its result is stored for later steps.
-//   - NotDone (no effect) with a [Permanent] error: the call is rejected. A rejected action starts
-//     compensation. A rejected compensation is retried, because a rejection does not prove that the
-//     action was undone.
-//   - Any other NotDone: the call is retried.
-//   - Anything else: the outcome is UNKNOWN, and the call is retried with the same key. A panic is
-//     recovered, treated the same way and reported as a [*Panic] in Alarm.Cause.
-//
-// An error returned after calling an external service must have the outcome Unknown, even if a
-// local transaction rolled back.
+// Its error follows the convention of [retryproof.Operation].Call:
+//   - nil: the call succeeded, and its result is stored for later steps.
+//   - [*retryproof.Failure]: the call is rejected. A rejected action starts compensation. A rejected
+//     compensation is retried, because a rejection does not prove that the action was undone.
+//   - [retryproof.NoEffect]: the call had no effect, and is retried.
+//   - Anything else, including every error that the library returned: the outcome is UNKNOWN, and
+//     the call is retried with the same key. A panic is recovered, treated the same way and reported
+//     as a [*Panic] in Alarm.Cause.
 type Func func(ctx context.Context, c Call) (result []byte, err error)
 
 // Call holds the arguments passed to a step's action or compensation (a [Func]).

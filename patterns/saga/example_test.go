@@ -22,7 +22,7 @@ type airline struct {
 
 func (a *airline) hold(_ context.Context, c saga.Call) ([]byte, error) {
 	if a.seat != "FREE" && a.heldBy != c.Key {
-		return nil, retryproof.Reject("seat-taken", "the seat is taken", nil)
+		return nil, &retryproof.Failure{Code: "seat-taken", Message: "the seat is taken"}
 	}
 	a.seat, a.heldBy = "HELD", c.Key
 	fmt.Println("  seat", a.seat)
@@ -56,7 +56,7 @@ type bank struct {
 func (b *bank) charge(_ context.Context, c saga.Call) ([]byte, error) {
 	if b.decline {
 		fmt.Println("  charge declined")
-		return nil, retryproof.Reject("card-declined", "the card was declined", nil)
+		return nil, &retryproof.Failure{Code: "card-declined", Message: "the card was declined"}
 	}
 
 	b.calls++

@@ -1,11 +1,13 @@
 package saga
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Command is the next thing that a [Runner] must do for a saga.
@@ -166,20 +168,21 @@ func conclude(r Record, i int, result []byte, err error, now time.Time) (after R
 		e.Message = clip.Text(err.Error(), clip.Reason)
 	}
 
-	switch retryproof.OutcomeOf(err) {
-	case retryproof.Done:
+	failure, failed := core.Stated[*retryproof.Failure](err)
+	switch {
+	case err == nil:
 		e.State = Done
 		if e.ResultDropped = len(result) > MaxResultBytes; !e.ResultDropped {
 			e.Result = slices.Clone(result)
 		}
 		return r, true
 
-	case retryproof.NotDone:
+	case failed && !e.Cancel:
+		e.State, e.Code = Rejected, retryproof.Code(clip.Text(cmp.Or(failure.Code, string(e.Code)), clip.Reason))
+		return r, true
+
+	case failed, core.IsStated[*core.NoEffect](err):
 		e.State = NotDone
-		if !e.Cancel && Permanent(err) {
-			e.State = Rejected
-			return r, true
-		}
 
 	default:
 		e.State = Unknown
@@ -193,26 +196,4 @@ func conclude(r Record, i int, result []byte, err error, now time.Time) (after R
 func alertDue(e Entry, after int) bool {
 	return e.State != Done && e.State != Rejected && e.Attempts >= after &&
 		(e.Alerted == 0 || e.Attempts/2 >= e.Alerted)
-}
-
-// transientCodes are the error codes for which an action that had no effect (outcome NotDone) is
-// retried. A compensation is retried whatever its code.
-var transientCodes = []retryproof.Code{
-	"",
-	retryproof.CodeConflict,
-	retryproof.CodeInProgress,
-	retryproof.CodeReadOnly,
-	retryproof.CodeTooLate,
-	retryproof.CodeRateLimited,
-	retryproof.CodeUnavailable,
-	retryproof.CodeUnknown,
-}
-
-// Permanent reports whether retrying an action or compensation that failed with err cannot succeed:
-// err has the outcome NotDone (no effect) and a non-empty code other than conflict, in-progress,
-// read-only, too-late, rate-limited, unavailable or unknown. Application codes such as
-// "card-declined" are permanent.
-func Permanent(err error) bool {
-	return retryproof.OutcomeOf(err) == retryproof.NotDone &&
-		!slices.Contains(transientCodes, retryproof.CodeOf(err))
 }

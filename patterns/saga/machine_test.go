@@ -1,11 +1,9 @@
 package saga_test
 
 import (
-	"errors"
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/saga"
 )
 
@@ -172,28 +170,4 @@ func TestState_Final(t *testing.T) {
 	for _, from := range []saga.State{saga.Running, saga.Compensating, saga.Completed, saga.Compensated} {
 		check(t, string(from)+" is final", from.Final(), from == saga.Completed || from == saga.Compensated)
 	}
-}
-
-func TestPermanent_RequiresNotDoneAndFinalCode(t *testing.T) {
-	t.Parallel()
-	for code, want := range map[retryproof.Code]bool{
-		"":                         false,
-		retryproof.CodeUnavailable: false,
-		retryproof.CodeConflict:    false,
-		retryproof.CodeRateLimited: false,
-		retryproof.CodeTooLate:     false,
-		retryproof.CodeReadOnly:    false,
-		retryproof.CodeInProgress:  false,
-		retryproof.CodeUnknown:     false,
-		retryproof.CodePermanent:   true,
-		retryproof.CodeInvalid:     true,
-		retryproof.CodeVoid:        true,
-		"card-declined":            true,
-	} {
-		check(t, "NotDone "+string(code), saga.Permanent(retryproof.Reject(code, "", nil)), want)
-		check(t, "Unknown "+string(code), saga.Permanent(&retryproof.Error{Code: code}), false)
-	}
-
-	check(t, "no error", saga.Permanent(nil), false)
-	check(t, "an unclassified error", saga.Permanent(errors.New("?")), false)
 }

@@ -20,7 +20,7 @@ func TestRunner_PanicIsUnknownOutcome(t *testing.T) {
 	for name, value := range map[string]any{ // order: independent
 		"a string":        "the map is nil",
 		"an error":        errBroken,
-		"a NotDone error": retryproof.Reject("card-declined", "the map is nil", nil),
+		"a NotDone error": &retryproof.Failure{Code: "card-declined", Message: "the map is nil"},
 		"a Done error":    &retryproof.Error{Outcome: retryproof.Done, Message: "the map is nil"},
 	} {
 		for _, cancel := range []bool{false, true} {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -75,7 +76,9 @@ func (s *shop) definition() saga.Definition {
 
 func unknown(string) error { return errors.New("timeout") }
 
-func declined() error { return retryproof.Reject("card-declined", "the card was declined", nil) }
+func declined() error {
+	return &retryproof.Failure{Code: "card-declined", Message: "the card was declined"}
+}
 
 func TestRunner_CompletesSuccessfulSaga(t *testing.T) {
 	t.Parallel()
@@ -446,4 +449,21 @@ func TestAlert_SurvivesCrashAndRecurs(t *testing.T) {
 	if !slices.Equal(at, []int{3, 6, 12}) {
 		t.Errorf("alerted at attempts %v, want 3, 6 and 12", at)
 	}
+}
+
+// A step that is taken as rejected is not compensated, although its call succeeded.
+func TestRunner_InnerErrorIsNotARejection(t *testing.T) {
+	t.Parallel()
+	l := newFixture(t)
+	r := l.runner(saga.Definition{Name: "order", Steps: []saga.Step{{
+		Name: "charge",
+		Action: func(context.Context, saga.Call) ([]byte, error) {
+			return nil, fmt.Errorf("record the charge: %w", retryproof.CheckText("note", "\x00"))
+		},
+	}}})
+
+	l.start(r, "order", "o_1")
+	l.once(r)
+	entry, _ := l.read("o_1").Entry("charge", false)
+	check(t, "state", entry.State, saga.Unknown)
 }

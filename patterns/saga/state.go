@@ -35,7 +35,7 @@ const (
 	// NotDone is the [EntryState] of an attempt that had no effect. It is retried, unless it was
 	// the last that Step.MaxAttempts allows an action.
 	NotDone EntryState = "NOT_DONE"
-	// Rejected is the state of a step whose action had no effect and failed with a [Permanent]
+	// Rejected is the state of a step whose action had no effect and failed with a permanent
 	// error. The action is not retried, and the saga is compensated.
 	Rejected EntryState = "REJECTED"
 	// Done is the state of a step's action or compensation that has succeeded.

@@ -156,7 +156,7 @@ func (f *flight) setSeat(tag, seat string) error {
 func (f *flight) sell(tag string) error {
 	if f.cancelled {
 		f.st.addLine("airline", tag, "seat", "the flight is cancelled: no ticket")
-		return retryproof.Reject("flight-cancelled", "the flight is cancelled", nil)
+		return &retryproof.Failure{Code: "flight-cancelled", Message: "the flight is cancelled"}
 	}
 	return f.setSeat(tag, "SOLD")
 }
@@ -217,7 +217,7 @@ func (f *flight) charge(ctx context.Context, d payments.Deps, c saga.Call) ([]by
 	case err != nil:
 		return nil, err
 	case got.State == psp.Declined:
-		return nil, retryproof.Reject("card-declined", "the card was declined", nil)
+		return nil, &retryproof.Failure{Code: "card-declined", Message: "the card was declined"}
 	}
 
 	return []byte(got.ID), nil

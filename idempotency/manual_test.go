@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/retryproof/retryproof/internal/codec"
 )
 
 func TestManualResponse_AcceptsOnlySuccessStatuses(t *testing.T) {
@@ -31,7 +33,7 @@ func TestManualResponse_IsStoredAndDisplayed(t *testing.T) {
 	if s.Status != http.StatusOK || s.Header.Get("Content-Type") != "text/plain" {
 		t.Errorf("got %+v, want status 200 and the content type", s)
 	}
-	if text := string(displayResponse(s.encode())); !strings.HasSuffix(text, "order 7") {
+	if text := string(codec.Display(s.encode())); !strings.HasSuffix(text, "order 7") {
 		t.Errorf("displayed %q, want the body", text)
 	}
 }
