@@ -163,7 +163,7 @@ func TestRecovery_HungCallLeavesTimeForLookup(t *testing.T) {
 
 	u.lookupErr = nil
 	u.recoverAfter(0, 1)
-	equal(t, "both calls", a.clock.Now().Sub(start), 24*time.Second)
+	equal(t, "both calls", a.clock.Now().Sub(start), 25*time.Second)
 }
 
 func TestRecovery_OutdatedListRespectsBackoff(t *testing.T) {

@@ -191,7 +191,7 @@ func TestDo_WaitingDuplicateReplaysOrTakesFreedKey(t *testing.T) {
 				time.Sleep(2 * time.Second)
 				return reply
 			}
-			go func() { equal(t, "first error", u.do(), reply) }()
+			go func() { equal(t, "first error", errors.Is(u.do(), reply), true) }()
 			synctest.Wait()
 
 			_, err := u.op.Do(t.Context(), scope, 10, retryproof.WithWait(time.Second))

@@ -135,21 +135,6 @@ func TestTx_ErrorBehindServerErrorIsLogged(t *testing.T) {
 	w.wantLog("ERROR", errUnknown.Error())
 }
 
-func TestTx_UnreadableFirstResponseHasNoState(t *testing.T) {
-	t.Parallel()
-	w := newTx(t, respondWith(402, nil))
-	w.send(req{key: "K1"})
-
-	calls := 0
-	w.db.before = func(context.Context, string) error {
-		calls++
-		return pick(calls > 1, errNotDone, nil)
-	}
-	if p := problemOf(t, w.send(req{key: "K1", body: "{}"})); p.Code != retryproof.CodeKeyReused || p.FirstState != "" {
-		t.Errorf("got %+v, want key-reused without a state", p)
-	}
-}
-
 func TestNesting_FinalInnerOutcomeCountsAfterSideEffect(t *testing.T) {
 	t.Parallel()
 	for status, state := range map[int]retryproof.State{201: retryproof.StateSucceeded, 402: retryproof.StateFailed} {

@@ -3,6 +3,7 @@ package story
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -176,7 +177,10 @@ func (f *flight) hold(
 			_, err := saga.NewParticipant(f.st.sagaClient(f.st.store, there)).Do(background, c, hold)
 			what := "done"
 			if err != nil {
-				what = "rejected, " + string(retryproof.CodeOf(err))
+				what = err.Error()
+				if failure, ok := errors.AsType[*retryproof.Failure](err); ok {
+					what = "rejected, " + failure.Code
+				}
 				f.st.addLine("airline", "late", "mark",
 					"the barrier is CANCELLED: "+what+", seat 12A stays "+f.seat)
 			}
