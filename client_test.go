@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -88,7 +89,7 @@ func TestTransact_RecoveredNestedPanicRollsBack(t *testing.T) {
 		defer func() { _ = recover() }()
 		return errOf(a.deposit(ctx, scope, 10, func(context.Context) error { panic(errBoom) }))
 	})
-	equal(t, "outcome", retryproof.OutcomeOf(err), retryproof.NotDone)
+	equal(t, "outcome", retrytype.OutcomeOf(err), retrytype.NotDone)
 	a.wantBalance("ann", 0)
 }
 
@@ -99,6 +100,6 @@ func TestTransact_BacksOffBetweenConflicts(t *testing.T) {
 		a.must(errOf(a.deposit(ctx, scope, 10, nil, retryproof.WithIsolation(retryproof.ReadCommitted))))
 		return store.Conflict(nil)
 	})
-	a.wantError(err, retryproof.NotDone, retryproof.CodeConflict)
+	a.wantError(err, retrytype.NotDone, retrytype.CodeConflict)
 	equal(t, "waited over a second", a.clock.Now().Sub(start) > time.Second, true)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -72,7 +73,7 @@ type Config struct {
 	// New records use the first secret, and a retry is compared under the secret that its record
 	// used. To rotate, add the new secret last on every replica, and then move it to the front. To
 	// introduce the first secret gradually, start with {"", secret}: the empty string stands for
-	// plain hashes. A retry whose secret has been removed gets [CodeUnavailable] and does not run.
+	// plain hashes. A retry whose secret has been removed gets [retrytype.CodeUnavailable] and does not run.
 	FingerprintSecrets []string
 
 	// Outbox tunes how published events are sent from the outbox table to Config.Queue or, if that
@@ -211,5 +212,5 @@ func require(ok bool, message string) error {
 }
 
 func invalid(format string, args ...any) error {
-	return Reject(CodeInvalid, "retryproof: "+fmt.Sprintf(format, args...), nil)
+	return retrytype.Reject(retrytype.CodeInvalid, "retryproof: "+fmt.Sprintf(format, args...), nil)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Control is for package admin. Its result is not part of the public API.
@@ -47,7 +48,7 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 var typedReference = regexp.MustCompile(`^[ -~]{1,200}$`)
 
 func (r *Runner[Tx, In, Reply, Out]) resolveAction(ctx context.Context, a *control.Action) error {
-	resolution := Resolution[Reply]{State: State(a.Outcome), Actor: a.Actor, Reason: a.Reason}
+	resolution := Resolution[Reply]{State: retrytype.State(a.Outcome), Actor: a.Actor, Reason: a.Reason}
 	reference := ""
 	if len(a.Reply) > 0 {
 		if err := codec.DecodeStrict(a.Reply, &resolution.Reply); err != nil {
@@ -61,12 +62,12 @@ func (r *Runner[Tx, In, Reply, Out]) resolveAction(ctx context.Context, a *contr
 		}
 	}
 
-	if resolution.State == StateFailed {
+	if resolution.State == retrytype.StateFailed {
 		resolution.Failure = &Failure{
 			Code:      "operator",
 			Message:   "an operator recorded the operation as failed",
 			Reference: reference,
 		}
 	}
-	return r.Resolve(ctx, ID(a.Target), resolution)
+	return r.Resolve(ctx, retrytype.ID(a.Target), resolution)
 }

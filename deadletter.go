@@ -7,6 +7,7 @@ import (
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // DeadLetter is an event that could not be sent, or a message that a subscription could not handle.
@@ -64,7 +65,7 @@ func (c *Client[Tx]) deadEvents(ctx context.Context, after *DeadLetter, limit in
 	return page, err
 }
 
-var errNoDeadLetter = Reject(CodeNotFound, "dead letter not found", nil)
+var errNoDeadLetter = retrytype.Reject(retrytype.CodeNotFound, "dead letter not found", nil)
 
 // RedriveOption is an option of [Client.Redrive].
 type RedriveOption func(*redriveOptions)
@@ -79,7 +80,7 @@ func WithBody(body []byte) RedriveOption {
 
 // Redrive retries a dead letter. If subscription is empty, the dead letter is an unsent event, and
 // returns to the outbox. Otherwise the subscription's handler runs immediately, and the message
-// remains a dead letter if the handler fails. Redrive returns [CodeNotFound] if there is no such
+// remains a dead letter if the handler fails. Redrive returns [retrytype.CodeNotFound] if there is no such
 // dead letter, or this client has no such subscription. It must not be called in a transaction.
 //
 // A message without an ID cannot be deduplicated and is handled as new, so check first that it is
@@ -109,13 +110,13 @@ func (c *Client[Tx]) Redrive(ctx context.Context, subscription, id string, opts 
 
 	consumer := c.consumer(subscription)
 	if consumer == nil {
-		return Reject(CodeNotFound, "subscription not found; call Subscribe before Redrive", nil)
+		return retrytype.Reject(retrytype.CodeNotFound, "subscription not found; call Subscribe before Redrive", nil)
 	}
 	return consumer.Redrive(ctx, id, options.body)
 }
 
 // Discard permanently deletes a dead letter of a subscription, or of the outbox if subscription is
-// empty. It returns [CodeNotFound] if there is none.
+// empty. It returns [retrytype.CodeNotFound] if there is none.
 func (c *Client[Tx]) Discard(ctx context.Context, subscription, id string) error {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()

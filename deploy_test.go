@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -65,7 +66,7 @@ func TestRecovery_NeverActsOnLossyInput(t *testing.T) {
 	t.Parallel()
 	a, in := newApp(t), withCurrency{3000, "JPY"}
 	writer := deploy[withCurrency](a)
-	a.wantError(errOf(writer.op.Do(t.Context(), scope, in)), retryproof.Unknown, retryproof.CodeUnknown)
+	a.wantError(errOf(writer.op.Do(t.Context(), scope, in)), retrytype.Unknown, retrytype.CodeUnknown)
 
 	older := deploy[amountOnly](a)
 	equal(t, "bookings without the currency", older.recover(), 0)
@@ -93,6 +94,6 @@ func TestOnce_DoesNotReplayLossyResult(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
 	a.must(onceReturning(a, 1, amountOnly{3000}))
-	a.wantError(onceReturning(a, 1, renamedAmount{}), retryproof.Done, retryproof.CodeUnavailable)
+	a.wantError(onceReturning(a, 1, renamedAmount{}), retrytype.Done, retrytype.CodeUnavailable)
 	a.must(onceReturning(a, 1, withCurrency{}))
 }

@@ -21,7 +21,8 @@
 // its outcome is unknown until there is evidence: a repeated call with the same key, a lookup, a
 // webhook or an operator's decision.
 //
-// Every error has an [Outcome]. If [OutcomeOf] returns [Unknown], retry with the same key.
+// Package [retrytype] declares the errors, keys and IDs. Every error has a [retrytype.Outcome].
+// If [retrytype.OutcomeOf] returns [retrytype.Unknown], retry with the same key.
 //
 // # Stored values
 //

@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -81,7 +82,7 @@ func TestOnce_ExpiredResultIsNeverReplayed(t *testing.T) {
 
 	for _, name := range []string{"once", "once.expire"} {
 		a.db.on(name, func(func() error) error { return store.Unconfirmed(errBoom) })
-		a.wantError(creditOnce(t.Context(), a.Client), retryproof.Unknown, retryproof.CodeUnknown)
+		a.wantError(creditOnce(t.Context(), a.Client), retrytype.Unknown, retrytype.CodeUnknown)
 	}
 
 	a.must(a.Transact(t.Context(), func(ctx context.Context, _ store.DB) error {
@@ -107,21 +108,21 @@ func TestOnce_ResultThatWasReadBackIsReplay(t *testing.T) {
 
 func TestOnce_CancellationEndsWaitsAndRetries(t *testing.T) {
 	t.Parallel()
-	for _, code := range []retryproof.Code{retryproof.CodeInProgress, retryproof.CodeConflict} {
+	for _, code := range []retrytype.Code{retrytype.CodeInProgress, retrytype.CodeConflict} {
 		a := newApp(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 
-		a.db.on("once", func(func() error) error { return retryproof.Reject(code, "busy", nil) })
-		equal(a, "code", retryproof.CodeOf(creditOnce(ctx, a.Client, retryproof.WithWait(time.Hour))), code)
+		a.db.on("once", func(func() error) error { return retrytype.Reject(code, "busy", nil) })
+		equal(a, "code", retrytype.CodeOf(creditOnce(ctx, a.Client, retryproof.WithWait(time.Hour))), code)
 	}
 }
 
 func TestTransact_UnknownConflictIsNotRetried(t *testing.T) {
 	t.Parallel()
 	a := newApp(t, func(c *retryproof.Config) { c.Clock = nil })
-	a.db.on("transact", func(func() error) error { return &retryproof.Error{Code: retryproof.CodeConflict} })
-	a.wantError(a.Transact(t.Context(), doNothing), retryproof.Unknown, retryproof.CodeConflict)
+	a.db.on("transact", func(func() error) error { return &retrytype.Error{Code: retrytype.CodeConflict} })
+	a.wantError(a.Transact(t.Context(), doNothing), retrytype.Unknown, retrytype.CodeConflict)
 }
 
 func doNothing(context.Context, store.DB) error { return nil }
@@ -171,21 +172,21 @@ func TestClient_WritesFailInTransactionAndOutage(t *testing.T) {
 			void,
 			errOf(u.op.Report(ctx, u.id, retryproof.Report[string]{Source: "webhook"})),
 			errOf(u.RecordConflict(ctx, u.id, "ann", "paid twice")),
-			u.op.Resolve(ctx, u.id, retryproof.Resolution[string]{State: retryproof.StateVoid, Actor: "ann", Reason: "checked"}),
+			u.op.Resolve(ctx, u.id, retryproof.Resolution[string]{State: retrytype.StateVoid, Actor: "ann", Reason: "checked"}),
 			u.op.RetryNow(ctx, u.id, "ann"),
 		}
 	}
 
 	u.must(u.Transact(t.Context(), func(ctx context.Context, _ store.DB) error {
 		for _, err := range writes(ctx) {
-			u.wantError(err, retryproof.NotDone, retryproof.CodePermanent)
+			u.wantError(err, retrytype.NotDone, retrytype.CodePermanent)
 		}
 		return nil
 	}))
 
 	u.db.fail()
 	for i, err := range append(writes(t.Context()), u.Discard(t.Context(), "billing", "m1")) {
-		if code := retryproof.CodeOf(err); code != retryproof.CodeUnavailable && code != retryproof.CodeUnknown {
+		if code := retrytype.CodeOf(err); code != retrytype.CodeUnavailable && code != retrytype.CodeUnknown {
 			t.Errorf("write %d during an outage: got %v", i, err)
 		}
 	}
@@ -199,7 +200,7 @@ func TestAudit_RejectsIncompleteEntries(t *testing.T) {
 		a.wantInvalid(errOf(admin.New(a.Client).Submit(t.Context(), dismiss)))
 	}
 	for _, args := range [][3]string{{"", "ann", "twice"}, {"op_1", "", "twice"}, {"op_1", "ann", ""}} {
-		a.wantInvalid(errOf(a.RecordConflict(t.Context(), retryproof.ID(args[0]), args[1], args[2])))
+		a.wantInvalid(errOf(a.RecordConflict(t.Context(), retrytype.ID(args[0]), args[1], args[2])))
 	}
 }
 
@@ -225,7 +226,7 @@ func TestDo_FailedAbortLeavesOutcomeUnknown(t *testing.T) {
 func TestDo_FailureWithoutAbortIsStored(t *testing.T) {
 	t.Parallel()
 	u := newTopUp(newApp(t), func(op *topUpOperation) { op.Abort = nil })
-	u.wantError(u.doWith(&retryproof.Failure{}), retryproof.NotDone, retryproof.CodeFailed)
+	u.wantError(u.doWith(&retryproof.Failure{}), retrytype.NotDone, retrytype.CodeFailed)
 }
 
 func TestDo_UnstorableInputCallsNothing(t *testing.T) {
@@ -238,7 +239,7 @@ func TestDo_UnstorableInputCallsNothing(t *testing.T) {
 
 	a.wantInvalid(errOf(op.Do(t.Context(), scope, math.NaN())))
 	a.wantInvalid(errOf(op.Do(t.Context(), scope, account{})))
-	equal(a, "ID", op.ID(retryproof.Scope{Key: "k"}), op.ID(retryproof.Scope{Endpoint: "send", Key: "k"}))
+	equal(a, "ID", op.ID(retrytype.Scope{Key: "k"}), op.ID(retrytype.Scope{Endpoint: "send", Key: "k"}))
 }
 
 // A release has changed the input's type. No function may run with the zero value instead.
@@ -310,7 +311,7 @@ func TestDo_UnreadableResultIsNotReportedAsDone(t *testing.T) {
 		u.wantUnknown(u.do())
 
 		u.db.fail()
-		equal(u, "outcome", retryproof.OutcomeOf(u.do()), retryproof.Unknown)
+		equal(u, "outcome", retrytype.OutcomeOf(u.do()), retrytype.Unknown)
 	})
 }
 
@@ -319,11 +320,11 @@ func TestVoid_ReportsStateAndRecord(t *testing.T) {
 	eachKeyStore(t, func(a *app) {
 		u := newTopUp(a)
 		_, info, _ := u.op.Void(u.Context(), scope)
-		equal(u, "state", info.State, retryproof.StateVoid)
+		equal(u, "state", info.State, retrytype.StateVoid)
 
 		_, err := u.op.Do(u.Context(), scope, 10, retryproof.WithInfo(&info))
-		u.wantError(err, retryproof.NotDone, retryproof.CodeVoid)
-		equal(u, "state of a late request", info.State, retryproof.StateVoid)
+		u.wantError(err, retrytype.NotDone, retrytype.CodeVoid)
+		equal(u, "state of a late request", info.State, retrytype.StateVoid)
 		u.must(errOf(u.op.Get(u.Context(), u.id)))
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -33,7 +34,7 @@ func TestRun_RelayBatchesAgainAfterOutage(t *testing.T) {
 			disk := make(chan struct{}, 1)
 			oneSyncPerCall := sendFunc(func(ctx context.Context, messages ...queue.Message) error {
 				if down.Load() {
-					return retryproof.Reject(retryproof.CodeUnavailable, "down", nil)
+					return retrytype.Reject(retrytype.CodeUnavailable, "down", nil)
 				}
 				disk <- struct{}{}
 				defer func() { <-disk }()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -96,7 +97,7 @@ func TestPublish_ServicesOwnTheirRows(t *testing.T) {
 	other.wantStep("relay", 0)
 	other.wantDeadLetters("")
 	other.wantDeadLetters("billing")
-	other.wantError(other.Redrive(t.Context(), "", "big"), retryproof.NotDone, retryproof.CodeNotFound)
+	other.wantError(other.Redrive(t.Context(), "", "big"), retrytype.NotDone, retrytype.CodeNotFound)
 	equal(t, "stats", other.stats(), retryproof.Stats{})
 
 	s.wantStep("relay", 40)

@@ -10,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -33,9 +34,9 @@ func ExampleOnce() {
 	ctx := context.Background()
 	client := newClient(retryproof.Config{Service: "billing"})
 
-	key, err := retryproof.PeriodKey("subscription 17", "2026-03")
+	key, err := retrytype.PeriodKey("subscription 17", "2026-03")
 	check(err)
-	scope := retryproof.Scope{Endpoint: "monthly-invoice", Key: key}
+	scope := retrytype.Scope{Endpoint: "monthly-invoice", Key: key}
 
 	createInvoice := func(context.Context, store.DB) (string, error) {
 		fmt.Println("creating the invoice")
@@ -67,9 +68,9 @@ func ExampleDefine() {
 	})
 	check(err)
 
-	scope := retryproof.Scope{Caller: "ann", Key: "k1"}
+	scope := retrytype.Scope{Caller: "ann", Key: "k1"}
 	_, err = topUp.Do(ctx, scope, 3000)
-	fmt.Println(retryproof.OutcomeOf(err))
+	fmt.Println(retrytype.OutcomeOf(err))
 
 	for _, task := range client.Tasks() { // a server calls client.Run instead
 		_, err := task.RunOnce(ctx)
@@ -127,7 +128,7 @@ func ExampleClient_Subscribe() {
 }
 
 func ExampleParseKey() {
-	_, err := retryproof.ParseKey("ann@example.com")
-	fmt.Println(retryproof.CodeOf(err), retryproof.OutcomeOf(err))
+	_, err := retrytype.ParseKey("ann@example.com")
+	fmt.Println(retrytype.CodeOf(err), retrytype.OutcomeOf(err))
 	// Output: key-malformed not done
 }

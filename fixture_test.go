@@ -13,13 +13,14 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
 var (
 	start = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	scope = retryproof.Scope{Endpoint: "top-up", Caller: "ann", Key: "k1"}
+	scope = retrytype.Scope{Endpoint: "top-up", Caller: "ann", Key: "k1"}
 
 	errBoom = errors.New("boom")
 )
@@ -178,10 +179,10 @@ func (a *app) wantBalance(name string, want int) {
 	equal(a, "balance of "+name, row.balance, want)
 }
 
-func (a *app) wantError(err error, outcome retryproof.Outcome, code retryproof.Code) {
+func (a *app) wantError(err error, outcome retrytype.Outcome, code retrytype.Code) {
 	a.Helper()
-	if retryproof.OutcomeOf(err) != outcome || retryproof.CodeOf(err) != code {
-		a.Errorf("got %v, %q (%v); want %v, %q", retryproof.OutcomeOf(err), retryproof.CodeOf(err), err, outcome, code)
+	if retrytype.OutcomeOf(err) != outcome || retrytype.CodeOf(err) != code {
+		a.Errorf("got %v, %q (%v); want %v, %q", retrytype.OutcomeOf(err), retrytype.CodeOf(err), err, outcome, code)
 	}
 }
 
@@ -215,7 +216,7 @@ func (f *faultyDB) on(name string, replace func(call func() error) error) {
 // wantInvalid checks that err is a validation error that names the fields.
 func (a *app) wantInvalid(err error, fields ...string) {
 	a.Helper()
-	a.wantError(err, retryproof.NotDone, retryproof.CodeInvalid)
+	a.wantError(err, retrytype.NotDone, retrytype.CodeInvalid)
 	for _, field := range fields {
 		equal(a, "error names "+field, err != nil && strings.Contains(err.Error(), field), true)
 	}

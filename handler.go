@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -25,9 +26,9 @@ type batchCall[Tx any] struct {
 }
 
 var (
-	errNoID = &Error{
-		Outcome: NotDone,
-		Code:    CodePermanent,
+	errNoID = &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodePermanent,
 		Message: "the message has no ID, so its duplicates cannot be detected",
 		Hint:    "send the CloudEvents id as a header, or subscribe with WithMessageID",
 	}
@@ -46,7 +47,7 @@ func (b *batchCall[Tx]) run(ctx context.Context) error {
 		if b.identify != nil {
 			id, err := b.identify(m)
 			if err != nil {
-				return Reject(CodePermanent, "cannot extract the message's ID with the WithMessageID function", err)
+				return retrytype.Reject(retrytype.CodePermanent, "cannot extract the message's ID with the WithMessageID function", err)
 			}
 			m.ID = id
 		}
@@ -54,8 +55,8 @@ func (b *batchCall[Tx]) run(ctx context.Context) error {
 			return errNoID
 		}
 
-		m.Source, m.Service = EscapeID(m.Source), EscapeID(m.Service)
-		m.ID, m.Type, m.Group = EscapeID(m.ID), EscapeID(m.Type), EscapeID(m.Group)
+		m.Source, m.Service = retrytype.EscapeID(m.Source), retrytype.EscapeID(m.Service)
+		m.ID, m.Type, m.Group = retrytype.EscapeID(m.ID), retrytype.EscapeID(m.Type), retrytype.EscapeID(m.Group)
 		b.messages[i] = m
 	}
 	return b.enter(ctx, 0)
@@ -111,7 +112,7 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 			ExpiresAt: opts.Now.Add(c.config.InboxRetention),
 		}
 		if m.Service != "" {
-			keys[i].Source = EscapeID(m.Source + "/" + m.Service)
+			keys[i].Source = retrytype.EscapeID(m.Source + "/" + m.Service)
 		}
 		opts.Reads = append(opts.Reads, inbox.RowKey(keys[i]))
 	}
@@ -141,9 +142,9 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 		return nil
 	case b.batch.Current.Load() != nil:
 		return err
-	case CodeOf(err) == CodeUnknown && !errors.Is(err, store.ErrEnded):
+	case retrytype.CodeOf(err) == retrytype.CodeUnknown && !errors.Is(err, store.ErrEnded):
 		// No handler failed, so this is an outage and must not dead-letter the message.
-		return &Error{Code: CodeUnavailable, Message: "the database did not confirm the commit of the " +
+		return &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database did not confirm the commit of the " +
 			"message handler's transaction", Err: err}
 	}
 	return &inbox.TransactionError{Err: err}

@@ -6,12 +6,13 @@ import (
 
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
-// Record returns the stored state of the operation with the given ID, or [CodeNotFound]. Unlike
+// Record returns the stored state of the operation with the given ID, or [retrytype.CodeNotFound]. Unlike
 // [Runner.Get], it works for any operation of the service, even one that this process has not
 // defined, and returns the input in its stored encoding.
-func (c *Client[Tx]) Record(ctx context.Context, id ID) (Record[[]byte], error) {
+func (c *Client[Tx]) Record(ctx context.Context, id retrytype.ID) (Record[[]byte], error) {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
@@ -34,11 +35,11 @@ const conflictRetries = 4
 // The operation need not exist: after a restore from backup, a provider may report one that the
 // database has lost. For such an operation, nothing is recorded while it has an open conflict, and
 // a dismissed conflict can be opened again.
-func (c *Client[Tx]) RecordConflict(ctx context.Context, id ID, actor, detail string) (bool, error) {
+func (c *Client[Tx]) RecordConflict(ctx context.Context, id retrytype.ID, actor, detail string) (bool, error) {
 	err := cmp.Or(
 		CheckExternalCall(ctx),
 		require(id != "" && actor != "" && detail != "", "RecordConflict requires non-empty id, actor and detail arguments"),
-		CheckIDs("the operation's ID", string(id)),
+		retrytype.CheckIDs("the operation's ID", string(id)),
 	)
 	if err != nil {
 		return false, err

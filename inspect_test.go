@@ -5,6 +5,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func asOtherService(c *retryproof.Config) { c.Service = "other" }
@@ -17,20 +18,20 @@ func TestRecord_NeedsNoDefinitionAndIsPerService(t *testing.T) {
 	record, err := u.replica().Record(t.Context(), u.id)
 	u.must(err)
 	equal(t, "name", record.Name, "top-up")
-	equal(t, "state", record.State, retryproof.StateUnknown)
+	equal(t, "state", record.State, retrytype.StateUnknown)
 	equal(t, "input", string(record.Input), "10")
 	equal(t, "next attempt", record.NextAttemptAt, start)
 
 	_, err = u.replica(asOtherService).Record(t.Context(), u.id)
-	u.wantError(err, retryproof.NotDone, retryproof.CodeNotFound)
+	u.wantError(err, retrytype.NotDone, retrytype.CodeNotFound)
 }
 
 func TestEachOperation_VisitsOwnService(t *testing.T) {
 	t.Parallel()
 	u := newTopUp(newApp(t))
 	u.must(newTopUp(u.replica(asOtherService)).do())
-	for _, key := range []retryproof.Key{"a", "b", "c"} {
-		u.must(errOf(u.op.Do(t.Context(), retryproof.Scope{Caller: "ann", Key: key}, 10)))
+	for _, key := range []retrytype.Key{"a", "b", "c"} {
+		u.must(errOf(u.op.Do(t.Context(), retrytype.Scope{Caller: "ann", Key: key}, 10)))
 	}
 
 	seen := 0
@@ -100,7 +101,7 @@ func TestRecordConflict_PreventsRelease(t *testing.T) {
 	u := newTopUp(newApp(t))
 	u.call = func() error {
 		u.must(errOf(u.RecordConflict(t.Context(), u.id, "audit", "the provider has a charge")))
-		return retryproof.Reject(retryproof.CodeUnavailable, "down", nil)
+		return retrytype.Reject(retrytype.CodeUnavailable, "down", nil)
 	}
 	u.wantUnknown(u.do())
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -75,7 +76,7 @@ func TestCall_InnerErrorLeavesOutcomeUnknown(t *testing.T) {
 			})
 
 			for range 2 {
-				a.wantError(errOf(op.Do(t.Context(), scope, 10)), retryproof.Unknown, retryproof.CodeUnknown)
+				a.wantError(errOf(op.Do(t.Context(), scope, 10)), retrytype.Unknown, retrytype.CodeUnknown)
 			}
 			equal(t, "charges", charges, 1)
 

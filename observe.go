@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"strings"
+
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // SpanObserver is an [Observer] that is also called at the start and end of each request, provider
@@ -72,7 +74,7 @@ func nestSpan(ctx context.Context, o SpanObserver, work Observation, endOuter fu
 	}
 }
 
-func (r *Runner[Tx, In, Reply, Out]) startSpan(ctx context.Context, event string, id ID) (context.Context, func(error)) {
+func (r *Runner[Tx, In, Reply, Out]) startSpan(ctx context.Context, event string, id retrytype.ID) (context.Context, func(error)) {
 	return r.client.startSpan(ctx, Observation{Component: "operation", Name: r.name, Event: event, ID: string(id)})
 }
 

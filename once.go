@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -28,12 +29,12 @@ import (
 // a transaction, Once joins it as [Client.Transact] does.
 //
 // The codes of other errors include:
-//   - [CodeInProgress]: another attempt is running. Retry later.
-//   - [CodeKeyReused]: the key was used with a different input.
-//   - [CodeVoid]: the key was voided with [VoidOnce].
-//   - [CodeUnknown]: the transaction may have committed. Retry with the same key.
+//   - [retrytype.CodeInProgress]: another attempt is running. Retry later.
+//   - [retrytype.CodeKeyReused]: the key was used with a different input.
+//   - [retrytype.CodeVoid]: the key was voided with [VoidOnce].
+//   - [retrytype.CodeUnknown]: the transaction may have committed. Retry with the same key.
 func Once[Tx, In, Out any](
-	ctx context.Context, c *Client[Tx], scope Scope, in In,
+	ctx context.Context, c *Client[Tx], scope retrytype.Scope, in In,
 	fn func(ctx context.Context, tx Tx) (Out, error), opts ...OnceOption,
 ) (_ Out, err error) {
 	var zero Out
@@ -72,19 +73,19 @@ func Once[Tx, In, Out any](
 }
 
 // VoidOnce returns the stored result of a [Once] call. If there is none, it voids the key and
-// returns [CodeVoid]: a delayed request with that key can then never run, so the client may safely
+// returns [retrytype.CodeVoid]: a delayed request with that key can then never run, so the client may safely
 // start over. Use it only within Config.Retention of the first attempt, because an expired key
 // looks unused.
-func VoidOnce[Out, Tx any](ctx context.Context, c *Client[Tx], scope Scope) (Out, Info, error) {
+func VoidOnce[Out, Tx any](ctx context.Context, c *Client[Tx], scope retrytype.Scope) (Out, Info, error) {
 	var out Out
 	call := c.newOnceCall(scope)
 	if err := cmp.Or(scope.Valid(), CheckExternalCall(ctx)); err != nil {
 		return out, *call.info, err
 	}
 
-	row, err := call.block(ctx, StateVoid)
+	row, err := call.block(ctx, retrytype.StateVoid)
 	if err != nil {
-		return out, *call.info, &Error{Code: CodeUnknown, Message: "the idempotency key's status could not be determined", Hint: "retry", Err: err}
+		return out, *call.info, &retrytype.Error{Code: retrytype.CodeUnknown, Message: "the idempotency key's status could not be determined", Hint: "retry", Err: err}
 	}
 
 	call.fingerprint, call.duplicate = row.Fingerprint, true
@@ -104,9 +105,9 @@ func (*keyExists) Error() string { return "retryproof: the idempotency key is al
 type onceCall[Tx any] struct {
 	callOptions
 	client      *Client[Tx]
-	id          ID
+	id          retrytype.ID
 	caller      string
-	fingerprint Fingerprint
+	fingerprint retrytype.Fingerprint
 	redacted    []byte // redacted copy of the result, kept if the caller's data is erased
 	failed      bool   // the result reports a final failure
 	duplicate   bool   // the idempotency key's row was read from storage, as in a replay
@@ -117,7 +118,7 @@ type onceCall[Tx any] struct {
 	fnFailed atomic.Bool
 }
 
-func (c *Client[Tx]) newOnceCall(s Scope) *onceCall[Tx] {
+func (c *Client[Tx]) newOnceCall(s retrytype.Scope) *onceCall[Tx] {
 	id := engine.OnceID(c.config.Service, s)
 	return &onceCall[Tx]{
 		callOptions: callOptions{info: &Info{ID: id}},
@@ -166,15 +167,15 @@ func (o *onceCall[Tx]) run(ctx context.Context, fn onceFunc[Tx]) (*engine.OnceKe
 	switch {
 	case errors.Is(err, store.ErrEnded):
 		// fn ended the transaction itself, so its writes may have committed without the key.
-		if _, blockErr := o.block(ctx, StateUnknown); blockErr != nil {
+		if _, blockErr := o.block(ctx, retrytype.StateUnknown); blockErr != nil {
 			o.client.config.Logger.Error("cannot record an unknown outcome after a Once function ended its own transaction; a retry may run twice", "id", o.id, "error", blockErr)
 		}
 	case o.fnFailed.Load():
 		return nil, err
-	case CodeOf(err) == CodeInProgress:
+	case retrytype.CodeOf(err) == retrytype.CodeInProgress:
 		// The key's lock may be held by another duplicate while the first request has already committed.
 		return o.readBack(ctx, errInProgress)
-	case CodeOf(err) == CodeUnknown:
+	case retrytype.CodeOf(err) == retrytype.CodeUnknown:
 		o.observe(engine.ObservedLostCommit)
 		return o.readBack(ctx, err)
 	}
@@ -189,7 +190,7 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*engine.O
 		Isolation: o.isolation,
 		Reads:     []store.Key{engine.OnceKeys.At(store.S(o.id))},
 	}
-	row := o.newRow(StateSucceeded)
+	row := o.newRow(retrytype.StateSucceeded)
 	row.ExpiresAt = now.Add(c.config.Retention)
 
 	attempt := func(ctx context.Context, tx Tx) error {
@@ -204,7 +205,7 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*engine.O
 		}
 
 		if row.Result, err = fn(ctx, tx); err != nil {
-			o.fnFailed.Store(CodeOf(err) == CodeInProgress || CodeOf(err) == CodeUnknown)
+			o.fnFailed.Store(retrytype.CodeOf(err) == retrytype.CodeInProgress || retrytype.CodeOf(err) == retrytype.CodeUnknown)
 			return err
 		}
 		row.State, row.Redacted = engine.Succeeded, o.redacted
@@ -275,7 +276,7 @@ func (o *onceCall[Tx]) readBack(ctx context.Context, cause error) (*engine.OnceK
 
 // block stores the idempotency key as VOID or UNKNOWN, so that no request with it can run. If the
 // key already has a row, block leaves it unchanged. It returns the new or existing row.
-func (o *onceCall[Tx]) block(ctx context.Context, state State) (*engine.OnceKey, error) {
+func (o *onceCall[Tx]) block(ctx context.Context, state retrytype.State) (*engine.OnceKey, error) {
 	ctx, cancel := o.client.bound(context.WithoutCancel(ctx))
 	defer cancel()
 
@@ -296,13 +297,13 @@ func (o *onceCall[Tx]) block(ctx context.Context, state State) (*engine.OnceKey,
 	return row, nil
 }
 
-func (o *onceCall[Tx]) newRow(state State) *engine.OnceKey {
+func (o *onceCall[Tx]) newRow(state retrytype.State) *engine.OnceKey {
 	return &engine.OnceKey{
 		ID:          o.id,
 		Service:     o.client.config.Service,
 		Caller:      o.caller,
 		Fingerprint: core.StoredForm(o.fingerprint),
-		State:       engine.State(state),
+		State:       state,
 	}
 }
 
@@ -310,7 +311,7 @@ func (o *onceCall[Tx]) newRow(state State) *engine.OnceKey {
 // the stored request finished and has this call's fingerprint. Either way, it records the row's
 // state in o.info.
 func (o *onceCall[Tx]) check(row *engine.OnceKey) error {
-	o.info.State, o.info.Fingerprint, o.info.ExpiresAt = State(row.State), row.Fingerprint, row.ExpiresAt
+	o.info.State, o.info.Fingerprint, o.info.ExpiresAt = row.State, row.Fingerprint, row.ExpiresAt
 
 	action, event := engine.Run, engine.ObservedFirst
 	switch {

@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
 // deposit credits ann once per scope. during runs inside the transaction and may be nil.
-func (a *app) deposit(ctx context.Context, s retryproof.Scope, amount int, during func(context.Context) error, opts ...retryproof.OnceOption) (int, error) {
+func (a *app) deposit(ctx context.Context, s retrytype.Scope, amount int, during func(context.Context) error, opts ...retryproof.OnceOption) (int, error) {
 	return retryproof.Once(ctx, a.Client, s, amount, func(ctx context.Context, tx store.DB) (int, error) {
 		err := credit(ctx, tx, "ann", amount)
 		if err == nil && during != nil {
@@ -33,18 +34,18 @@ func TestOnce_DuplicateReturnsStoredResult(t *testing.T) {
 		a.must(err)
 		equal(t, "result", got, 10)
 		equal(t, "replayed", info.Replayed, i > 0)
-		equal(t, "state", info.State, retryproof.StateSucceeded)
+		equal(t, "state", info.State, retrytype.StateSucceeded)
 		equal(t, "expiry", info.ExpiresAt, start.Add(month))
 	}
 
-	a.wantError(errOf(a.deposit(t.Context(), scope, 11, nil)), retryproof.NotDone, retryproof.CodeKeyReused)
+	a.wantError(errOf(a.deposit(t.Context(), scope, 11, nil)), retrytype.NotDone, retrytype.CodeKeyReused)
 	a.wantBalance("ann", 10)
 }
 
 func TestOnce_ScopeAndServiceSeparateKeys(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
-	for _, s := range []retryproof.Scope{
+	for _, s := range []retrytype.Scope{
 		scope,
 		{Endpoint: "other", Caller: "ann", Key: "k1"},
 		{Endpoint: "top-up", Caller: "bob", Key: "k1"},
@@ -95,7 +96,7 @@ func TestOnce_ConcurrentDuplicateCommitsOnce(t *testing.T) {
 	var info retryproof.Info
 	_, err := a.deposit(t.Context(), scope, 10, func(context.Context) error {
 		_, err := a.deposit(t.Context(), scope, 10, nil, retryproof.WithWait(time.Second))
-		a.wantError(err, retryproof.Unknown, retryproof.CodeInProgress)
+		a.wantError(err, retrytype.Unknown, retrytype.CodeInProgress)
 		equal(t, "waited", a.clock.Now().Sub(start), time.Second)
 
 		// This store has no advisory locks, so another process overtakes the first.
@@ -114,7 +115,7 @@ func TestOnce_UnacknowledgedCommit(t *testing.T) {
 		a.db.loseAck("once", outage)
 
 		if err := a.deposit10(); outage {
-			a.wantError(err, retryproof.Unknown, retryproof.CodeUnknown)
+			a.wantError(err, retrytype.Unknown, retrytype.CodeUnknown)
 		} else {
 			a.must(err)
 		}
@@ -130,7 +131,7 @@ func TestOnce_MissingRowDoesNotResolveUnknown(t *testing.T) {
 		a.db.intercept = nil
 		return store.Unconfirmed(errBoom)
 	}
-	a.wantError(a.deposit10(), retryproof.Unknown, retryproof.CodeUnknown)
+	a.wantError(a.deposit10(), retrytype.Unknown, retrytype.CodeUnknown)
 }
 
 func TestOnce_FunctionThatEndsTransactionNeverRunsAgain(t *testing.T) {
@@ -138,11 +139,11 @@ func TestOnce_FunctionThatEndsTransactionNeverRunsAgain(t *testing.T) {
 	a := newApp(t)
 
 	_, err := a.deposit(t.Context(), scope, 10, func(context.Context) error { return store.ErrEnded })
-	equal(t, "outcome", retryproof.OutcomeOf(err), retryproof.Unknown)
+	equal(t, "outcome", retrytype.OutcomeOf(err), retrytype.Unknown)
 	equal(t, "log", a.log.String(), "")
 
 	a.clock.Advance(2 * month)
-	a.wantError(a.deposit10(), retryproof.Unknown, retryproof.CodeUnknown)
+	a.wantError(a.deposit10(), retrytype.Unknown, retrytype.CodeUnknown)
 }
 
 func TestOnce_ConflictRetriesAreBounded(t *testing.T) {
@@ -155,7 +156,7 @@ func TestOnce_ConflictRetriesAreBounded(t *testing.T) {
 		return store.Conflict(errBoom)
 	}, retryproof.WithIsolation(retryproof.Serializable))
 
-	a.wantError(err, retryproof.NotDone, retryproof.CodeConflict)
+	a.wantError(err, retrytype.NotDone, retrytype.CodeConflict)
 	equal(t, "runs", runs, 16)
 	equal(t, "isolation", a.db.lastTx.Load().Isolation, retryproof.Serializable)
 }
@@ -183,14 +184,14 @@ func TestOnce_IgnoredNestedErrorRollsBack(t *testing.T) {
 	err := a.Transact(t.Context(), func(ctx context.Context, _ store.DB) error {
 		stale = context.WithoutCancel(ctx)
 		_, err := a.deposit(ctx, scope, 10, nil, retryproof.WithIsolation(retryproof.RepeatableRead))
-		a.wantError(err, retryproof.NotDone, retryproof.CodeInvalid)
+		a.wantError(err, retrytype.NotDone, retrytype.CodeInvalid)
 
 		_, _ = a.deposit(ctx, scope, 10, func(context.Context) error { return errBoom })
 		return nil
 	})
 
 	equal(t, "cause", errors.Is(err, errBoom), true)
-	a.wantError(errOf(a.deposit(stale, scope, 10, nil)), retryproof.NotDone, retryproof.CodeInvalid)
+	a.wantError(errOf(a.deposit(stale, scope, 10, nil)), retrytype.NotDone, retrytype.CodeInvalid)
 	a.wantBalance("ann", 0)
 }
 
@@ -199,19 +200,19 @@ func TestOnce_RejectsValuesThatWouldLoseFields(t *testing.T) {
 	a := newApp(t)
 
 	_, err := retryproof.Once(t.Context(), a.Client, scope, account{}, func(context.Context, store.DB) (int, error) { return 0, nil })
-	a.wantError(err, retryproof.NotDone, retryproof.CodeInvalid)
+	a.wantError(err, retrytype.NotDone, retrytype.CodeInvalid)
 
 	_, err = retryproof.Once(t.Context(), a.Client, scope, 1, func(context.Context, store.DB) ([]*account, error) { return nil, nil })
-	a.wantError(err, retryproof.NotDone, retryproof.CodeInvalid)
+	a.wantError(err, retrytype.NotDone, retrytype.CodeInvalid)
 }
 
 func TestVoidOnce_BlocksLateRequestOrReturnsResult(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
 	_, _, err := retryproof.VoidOnce[int](t.Context(), a.Client, scope)
-	a.wantError(err, retryproof.NotDone, retryproof.CodeVoid)
+	a.wantError(err, retrytype.NotDone, retrytype.CodeVoid)
 	a.clock.Advance(2 * month)
-	a.wantError(a.deposit10(), retryproof.NotDone, retryproof.CodeVoid)
+	a.wantError(a.deposit10(), retrytype.NotDone, retrytype.CodeVoid)
 
 	b := newApp(t)
 	b.must(b.deposit10())
@@ -221,14 +222,14 @@ func TestVoidOnce_BlocksLateRequestOrReturnsResult(t *testing.T) {
 
 	b.db.fail()
 	_, _, err = retryproof.VoidOnce[int](t.Context(), b.Client, scope)
-	b.wantError(err, retryproof.Unknown, retryproof.CodeUnknown)
+	b.wantError(err, retrytype.Unknown, retrytype.CodeUnknown)
 }
 
 func TestOnce_FunctionErrorIsNotMistakenForKeyState(t *testing.T) {
 	t.Parallel()
-	for _, code := range []retryproof.Code{retryproof.CodeInProgress, retryproof.CodeUnknown} {
+	for _, code := range []retrytype.Code{retrytype.CodeInProgress, retrytype.CodeUnknown} {
 		a := newApp(t)
-		var want error = &retryproof.Error{Code: code}
+		var want error = &retrytype.Error{Code: code}
 		_, err := a.deposit(t.Context(), scope, 10, func(context.Context) error { return want }, retryproof.WithWait(time.Second))
 		equal(t, "error", err, want)
 		equal(t, "observations", len(a.events), 0)
@@ -238,9 +239,9 @@ func TestOnce_FunctionErrorIsNotMistakenForKeyState(t *testing.T) {
 func TestOnce_LockedKeyIsBusyOrReplayed(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
-	locked := func(func() error) error { return retryproof.Reject(retryproof.CodeInProgress, "locked", nil) }
+	locked := func(func() error) error { return retrytype.Reject(retrytype.CodeInProgress, "locked", nil) }
 	a.db.on("once", locked)
-	a.wantError(a.deposit10(), retryproof.Unknown, retryproof.CodeInProgress)
+	a.wantError(a.deposit10(), retrytype.Unknown, retrytype.CodeInProgress)
 
 	a.db.on("once", locked)
 	a.must(errOf(a.deposit(t.Context(), scope, 10, nil, retryproof.WithWait(time.Second))))
@@ -255,11 +256,11 @@ type order struct {
 	Note   string
 }
 
-func (o *order) Fingerprint() retryproof.Fingerprint {
+func (o *order) Fingerprint() retrytype.Fingerprint {
 	if o.Amount == 0 {
 		return ""
 	}
-	return retryproof.FingerprintOf(retryproof.Int("amount", o.Amount))
+	return retrytype.FingerprintOf(retrytype.Int("amount", o.Amount))
 }
 
 func onceReturning[In, Out any](a *app, in In, out Out) error {
@@ -274,14 +275,14 @@ func TestOnce_CustomFingerprint(t *testing.T) {
 	a.wantInvalid(onceReturning(a, order{}, 1), "Fingerprint")
 	a.must(onceReturning(a, order{10, "first"}, 1))
 	a.must(onceReturning(a, &order{10, "retry"}, 1))
-	a.wantError(onceReturning(a, order{11, "first"}, 1), retryproof.NotDone, retryproof.CodeKeyReused)
+	a.wantError(onceReturning(a, order{11, "first"}, 1), retrytype.NotDone, retrytype.CodeKeyReused)
 }
 
 func TestOnce_ResultEncodingErrors(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
 	a.wantInvalid(onceReturning[int, any](a, 1, func() {}), "result")
-	a.wantError(onceReturning(a, 1, make([]byte, 16<<20+1)), retryproof.NotDone, retryproof.CodeTooLarge)
+	a.wantError(onceReturning(a, 1, make([]byte, 16<<20+1)), retrytype.NotDone, retrytype.CodeTooLarge)
 	a.must(onceReturning(a, 1, make([]byte, 16<<20)))
-	a.wantError(onceReturning(a, 1, 0), retryproof.Done, retryproof.CodeUnavailable)
+	a.wantError(onceReturning(a, 1, 0), retrytype.Done, retrytype.CodeUnavailable)
 }

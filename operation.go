@@ -8,6 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Operation describes one call to an external service and the transaction that records its result.
@@ -63,10 +64,10 @@ type Operation[Tx, In, Reply, Out any] struct {
 	// review.
 	Reference func(Reply) string
 
-	// ID derives the ID of a request from its [Scope] (endpoint, caller and idempotency key). The
+	// ID derives the ID of a request from its [retrytype.Scope] (endpoint, caller and idempotency key). The
 	// result must be deterministic and unique in the database, and must not change between releases.
 	// The default is a hash of the service name, the operation's name and the scope.
-	ID func(Scope) ID
+	ID func(retrytype.Scope) retrytype.ID
 
 	// Timeout limits Call in [Runner.Do]; background recovery uses Recovery.Timeout instead. It is
 	// also the length of that attempt's lease, after which another attempt may take the operation
@@ -165,11 +166,11 @@ func (o *Operation[Tx, In, Reply, Out]) rerun() engine.Rerun {
 // after a refused connection or a 429. On a first attempt it frees the idempotency key, and
 // [Runner.Do] returns it. On a later one the outcome stays unknown.
 //
-// The error's outcome is [NotDone]. If cause is an [Error] with that outcome, clients see its code
-// and message; otherwise the code is [CodeUnavailable]. cause may be nil.
+// The error's outcome is [retrytype.NotDone]. If cause is an [retrytype.Error] with that outcome, clients see its code
+// and message; otherwise the code is [retrytype.CodeUnavailable]. cause may be nil.
 func NoEffect(cause error) error {
-	if _, library := core.Stated[*Error](cause); !library || OutcomeOf(cause) != NotDone || CodeOf(cause) == CodeFailed {
-		cause = Reject(CodeUnavailable, "the provider did not accept the request", cause)
+	if _, library := core.Stated[*retrytype.Error](cause); !library || retrytype.OutcomeOf(cause) != retrytype.NotDone || retrytype.CodeOf(cause) == retrytype.CodeFailed {
+		cause = retrytype.Reject(retrytype.CodeUnavailable, "the provider did not accept the request", cause)
 	}
 	return &core.NoEffect{Err: cause}
 }
@@ -185,8 +186,8 @@ func asInner(err error) error {
 }
 
 // Failure is a provider's final rejection, such as a declined card. It is stored, and every retry
-// with the same idempotency key returns it. [OutcomeOf] reports it as [NotDone] (nothing took
-// effect), and [CodeOf] as [CodeFailed].
+// with the same idempotency key returns it. [retrytype.OutcomeOf] reports it as [retrytype.NotDone] (nothing took
+// effect), and [retrytype.CodeOf] as [retrytype.CodeFailed].
 type Failure struct {
 	Code      string `json:"code,omitempty"`      // the provider's reason, such as "insufficient_funds"
 	Message   string `json:"message,omitempty"`   // a description that is safe to show to the client
@@ -197,9 +198,9 @@ type Failure struct {
 // Error returns f.Message, or else f.Code, or else a generic message.
 func (f *Failure) Error() string { return cmp.Or(f.Message, f.Code, "the operation failed") }
 
-// Unwrap returns an [Error] with the outcome [NotDone] and the code [CodeFailed], so that
-// [OutcomeOf] and [CodeOf] work on a Failure.
-func (f *Failure) Unwrap() error { return Reject(CodeFailed, f.Error(), nil) }
+// Unwrap returns an [retrytype.Error] with the outcome [retrytype.NotDone] and the code [retrytype.CodeFailed], so that
+// [retrytype.OutcomeOf] and [retrytype.CodeOf] work on a Failure.
+func (f *Failure) Unwrap() error { return retrytype.Reject(retrytype.CodeFailed, f.Error(), nil) }
 
 // MismatchError reports that the provider's record disagrees with the operation's input: for
 // example, it has another amount, or there are two records. A conflict is recorded for an operator
@@ -216,20 +217,23 @@ func (e *MismatchError) Error() string {
 }
 
 // WaitError reports that the provider has accepted the call and is waiting for something, such as a
-// cardholder's authentication. Its fields are:
-//
-//	For   string    // what it is waiting for, such as "3-D Secure"
-//	Until time.Time // when the wait should be over
+// cardholder's authentication.
 //
 // The operation's state becomes UNKNOWN, and recovery checks it as usual and once more at or
 // shortly after Until. It raises no alert and is not listed for operators until five minutes after
 // Until.
-type WaitError = core.WaitError
+type WaitError struct {
+	For   string    // what it is waiting for, such as "3-D Secure"
+	Until time.Time // when the wait should be over
+}
+
+// Error describes what the operation is waiting for.
+func (e *WaitError) Error() string { return "waiting for " + e.For }
 
 // Attempt describes the request for which a function of an [Operation] is running.
 type Attempt struct {
-	ID        ID
-	Scope     Scope
+	ID        retrytype.ID
+	Scope     retrytype.Scope
 	CreatedAt time.Time // when the operation's input was first stored
 
 	// FirstTimeout is the Operation.Timeout that applied to the first attempt. It can differ from
@@ -243,7 +247,7 @@ type Attempt struct {
 	// State is the operation's current state when read in Operation.Call or Lookup. In Prepare,
 	// Commit and Abort it is the new state that their transaction stores, or empty if Abort runs
 	// because the idempotency key is being freed for reuse.
-	State State
+	State retrytype.State
 }
 
 type attemptKey struct{}
@@ -255,13 +259,13 @@ func AttemptFromContext(ctx context.Context) (Attempt, bool) {
 	return a, ok
 }
 
-func withAttempt(ctx context.Context, g engine.Guard, state engine.State, repeat bool) context.Context {
+func withAttempt(ctx context.Context, g engine.Guard, state retrytype.State, repeat bool) context.Context {
 	return context.WithValue(ctx, attemptKey{}, Attempt{
 		ID:           g.ID,
 		Scope:        g.Scope,
 		CreatedAt:    g.CreatedAt,
 		FirstTimeout: g.Timeout,
 		Repeat:       repeat,
-		State:        State(state),
+		State:        state,
 	})
 }

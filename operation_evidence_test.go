@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -32,7 +33,7 @@ func TestOperation_KeepsReplyWhenCommitFailsAfterLeaseExpired(t *testing.T) {
 	a.wantBalance("ann", 10)
 }
 
-func (u *topUp) resolveAs(state retryproof.State) error {
+func (u *topUp) resolveAs(state retrytype.State) error {
 	return u.op.Resolve(u.Context(), u.id, retryproof.Resolution[string]{State: state, Actor: "olga", Reason: "checked"})
 }
 
@@ -42,7 +43,7 @@ func TestOperation_SavedSuccessOutweighsVoidAndReportedFailure(t *testing.T) {
 	u.commitErr = errBoom
 	u.wantUnknown(u.do())
 
-	u.wantError(u.resolveAs(retryproof.StateVoid), retryproof.NotDone, retryproof.CodeStateChanged)
+	u.wantError(u.resolveAs(retrytype.StateVoid), retrytype.NotDone, retrytype.CodeStateChanged)
 	result, err := u.op.Report(t.Context(), u.id, retryproof.Report[string]{Source: "webhook", Err: &retryproof.Failure{}})
 	u.must(err)
 	equal(t, "result of the report", result, retryproof.ReportConflict)
@@ -59,16 +60,16 @@ func TestResolve_FailingSavedSuccessOpensConflict(t *testing.T) {
 	u.commitErr = errBoom
 	u.wantUnknown(u.do())
 
-	u.must(u.resolveAs(retryproof.StateFailed))
+	u.must(u.resolveAs(retrytype.StateFailed))
 	equal(t, "conflicts", u.stats().Conflicts, 1)
 }
 
 func TestResolve_AcceptsPendingOperationAfterCrash(t *testing.T) {
 	t.Parallel()
-	for _, state := range []retryproof.State{retryproof.StateSucceeded, retryproof.StateVoid} {
+	for _, state := range []retrytype.State{retrytype.StateSucceeded, retrytype.StateVoid} {
 		u := newTopUp(newApp(t), func(op *topUpOperation) { op.Recovery.SkipPending = true })
 		u.must(errOf(u.op.Restore(t.Context(), scope, 10, start)))
-		u.wantError(u.resolveAs(state), retryproof.NotDone, retryproof.CodeStateChanged)
+		u.wantError(u.resolveAs(state), retrytype.NotDone, retrytype.CodeStateChanged)
 
 		u.clock.Advance(time.Hour)
 		u.must(u.resolveAs(state))

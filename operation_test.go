@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -19,7 +20,7 @@ type topUpOperation = retryproof.Operation[store.DB, int, string, string]
 type topUp struct {
 	*app
 	op *retryproof.Runner[store.DB, int, string, string]
-	id retryproof.ID
+	id retrytype.ID
 
 	keys      []string     // one per call
 	call      func() error // decides the next call only
@@ -89,7 +90,7 @@ func (u *topUp) doWith(err error) error {
 
 func (u *topUp) wantUnknown(err error) {
 	u.Helper()
-	u.wantError(err, retryproof.Unknown, retryproof.CodeUnknown)
+	u.wantError(err, retrytype.Unknown, retrytype.CodeUnknown)
 }
 
 func (u *topUp) recoverAfter(d time.Duration, want int) {
@@ -128,7 +129,7 @@ func TestDo_NeverRunsAgainEvenAfterRetention(t *testing.T) {
 		u := newTopUp(a)
 		u.must(u.do())
 		for range 2 {
-			u.wantError(errOf(u.op.Do(u.Context(), scope, 11)), retryproof.NotDone, retryproof.CodeKeyReused)
+			u.wantError(errOf(u.op.Do(u.Context(), scope, 11)), retrytype.NotDone, retrytype.CodeKeyReused)
 			u.wantSucceeded(1)
 			u.clock.Advance(2 * month)
 			u.must(errOf(u.step("prune")))
@@ -141,7 +142,7 @@ func TestDo_FailureIsStoredAndReplayed(t *testing.T) {
 	eachKeyStore(t, func(a *app) {
 		u := newTopUp(a)
 		for _, err := range []error{u.doWith(&retryproof.Failure{Code: "declined"}), u.do()} {
-			u.wantError(err, retryproof.NotDone, retryproof.CodeFailed)
+			u.wantError(err, retrytype.NotDone, retrytype.CodeFailed)
 			failure, ok := errors.AsType[*retryproof.Failure](err)
 			equal(u, "is the decline", ok && failure.Code == "declined", true)
 		}
@@ -154,8 +155,8 @@ func TestDo_RejectedFirstCallFreesKey(t *testing.T) {
 	t.Parallel()
 	eachKeyStore(t, func(a *app) {
 		u := newTopUp(a, neverRepeat)
-		rejected := retryproof.Reject(retryproof.CodeRateLimited, "slow down", nil)
-		u.wantError(u.doWith(retryproof.NoEffect(rejected)), retryproof.NotDone, retryproof.CodeRateLimited)
+		rejected := retrytype.Reject(retrytype.CodeRateLimited, "slow down", nil)
+		u.wantError(u.doWith(retryproof.NoEffect(rejected)), retrytype.NotDone, retrytype.CodeRateLimited)
 		u.wantBalance("reserved", 0)
 		u.recoverAfter(time.Minute, 0)
 
@@ -185,7 +186,7 @@ func TestDo_PrepareErrorStoresNothing(t *testing.T) {
 		})
 		equal(u, "error", u.do(), errBoom)
 		equal(u, "error of the retry", u.do(), errBoom)
-		u.wantError(errOf(u.op.Get(u.Context(), u.id)), retryproof.NotDone, retryproof.CodeNotFound)
+		u.wantError(errOf(u.op.Get(u.Context(), u.id)), retrytype.NotDone, retrytype.CodeNotFound)
 	})
 }
 
@@ -217,7 +218,7 @@ func TestDo_SlowOwnerIsTakenOverAndFenced(t *testing.T) {
 		u := newTopUp(a)
 		u.call = func() error {
 			u.clock.Advance(11 * time.Second) // the default timeout and clock skew
-			u.wantError(u.do(), retryproof.Unknown, retryproof.CodeInProgress)
+			u.wantError(u.do(), retrytype.Unknown, retrytype.CodeInProgress)
 			u.clock.Advance(time.Microsecond)
 			return u.do()
 		}
@@ -238,7 +239,7 @@ func TestDo_LateSuccessAfterFailureIsAConflict(t *testing.T) {
 			return nil
 		}
 
-		u.wantError(u.do(), retryproof.NotDone, retryproof.CodeFailed)
+		u.wantError(u.do(), retrytype.NotDone, retrytype.CodeFailed)
 		u.wantBalance("ann", 0)
 		u.wantConflicts(1)
 		equal(u, "logged", strings.Contains(u.log.String(), "level=ERROR"), true)
@@ -252,7 +253,7 @@ func TestDo_InsideTransactionIsRejected(t *testing.T) {
 	t.Parallel()
 	u := newTopUp(newApp(t))
 	err := u.Transact(t.Context(), func(ctx context.Context, _ store.DB) error { return errOf(u.op.Do(ctx, scope, 10)) })
-	u.wantError(err, retryproof.NotDone, retryproof.CodePermanent)
+	u.wantError(err, retrytype.NotDone, retrytype.CodePermanent)
 	equal(t, "calls", len(u.keys), 0)
 }
 
@@ -281,8 +282,8 @@ func TestRecovery_RetriesFailedCommitWithoutProvider(t *testing.T) {
 	t.Parallel()
 	eachKeyStore(t, func(a *app) {
 		u := newTopUp(a, neverRepeat)
-		u.commitErr = retryproof.Reject(retryproof.CodeInvalid, "constraint violated", nil)
-		equal(u, "outcome", retryproof.OutcomeOf(u.do()), retryproof.Unknown)
+		u.commitErr = retrytype.Reject(retrytype.CodeInvalid, "constraint violated", nil)
+		equal(u, "outcome", retrytype.OutcomeOf(u.do()), retrytype.Unknown)
 		u.wantBalance("ann", 0)
 
 		u.commitErr = nil
@@ -298,7 +299,7 @@ func TestRecovery_IgnoresOtherServices(t *testing.T) {
 
 	other := newTopUp(u.replica(func(c *retryproof.Config) { c.Service = "billing" }))
 	other.recoverAfter(time.Minute, 0)
-	u.wantError(errOf(other.op.Get(t.Context(), u.id)), retryproof.NotDone, retryproof.CodeNotFound)
+	u.wantError(errOf(other.op.Get(t.Context(), u.id)), retrytype.NotDone, retrytype.CodeNotFound)
 	u.must(other.do())
 }
 
@@ -331,10 +332,10 @@ func TestReport_AppliesOnceAndRecordsConflicts(t *testing.T) {
 
 func TestResolve_FinishesUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	for state, code := range map[retryproof.State]retryproof.Code{
-		retryproof.StateSucceeded: "",
-		retryproof.StateFailed:    retryproof.CodeFailed,
-		retryproof.StateVoid:      retryproof.CodeVoid,
+	for state, code := range map[retrytype.State]retrytype.Code{
+		retrytype.StateSucceeded: "",
+		retrytype.StateFailed:    retrytype.CodeFailed,
+		retrytype.StateVoid:      retrytype.CodeVoid,
 	} {
 		u := newTopUp(newApp(t))
 		u.wantUnknown(u.doWith(errBoom))
@@ -342,11 +343,11 @@ func TestResolve_FinishesUnknownOutcome(t *testing.T) {
 		resolution := retryproof.Resolution[string]{State: state, Actor: "olga", Reason: "checked"}
 		u.must(u.op.Resolve(t.Context(), u.id, resolution))
 		u.must(u.op.Resolve(t.Context(), u.id, resolution))
-		equal(t, "code of a retry", retryproof.CodeOf(u.do()), code)
+		equal(t, "code of a retry", retrytype.CodeOf(u.do()), code)
 		u.wantBalance("reserved", 0)
 
 		resolution.Actor = "otto"
-		u.wantError(u.op.Resolve(t.Context(), u.id, resolution), retryproof.NotDone, retryproof.CodeStateChanged)
+		u.wantError(u.op.Resolve(t.Context(), u.id, resolution), retrytype.NotDone, retrytype.CodeStateChanged)
 	}
 }
 
@@ -359,7 +360,7 @@ func TestVoid_BlocksLateRequest(t *testing.T) {
 		u.wantUnknown(err)
 
 		u.db.intercept = nil
-		u.wantError(u.do(), retryproof.NotDone, retryproof.CodeVoid)
+		u.wantError(u.do(), retrytype.NotDone, retrytype.CodeVoid)
 		equal(u, "calls", len(u.keys), 0)
 	})
 }

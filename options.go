@@ -3,35 +3,20 @@ package retryproof
 import (
 	"time"
 
-	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
-
-// State is the stored status of an idempotent request, such as [StatePending] or [StateSucceeded].
-type State string
-
-// The states of a request. SUCCEEDED, FAILED and VOID are final; PENDING can become UNKNOWN.
-const (
-	StatePending   State = "PENDING"   // the request is recorded; its external call may be in progress
-	StateUnknown   State = "UNKNOWN"   // the external call may or may not have taken effect
-	StateSucceeded State = "SUCCEEDED" // the request took effect and its result is committed
-	StateFailed    State = "FAILED"    // the provider rejected the request, or an operator marked it failed
-	StateVoid      State = "VOID"      // the request never ran and never will
-)
-
-// Final reports whether the state can no longer change.
-func (s State) Final() bool { return engine.State(s).Final() }
 
 // Info describes how [Once] or [Runner.Do] handled a request, such as whether the result was a
 // replay. Obtain it with [WithInfo].
 type Info struct {
 	// ID identifies the request in logs and operator tools.
-	ID ID
+	ID retrytype.ID
 
 	// State and Fingerprint describe the first request that used the idempotency key, even if the
-	// current request fails with [CodeKeyReused]. After other errors they may be empty.
-	State       State
-	Fingerprint Fingerprint
+	// current request fails with [retrytype.CodeKeyReused]. After other errors they may be empty.
+	State       retrytype.State
+	Fingerprint retrytype.Fingerprint
 
 	// Replayed reports that the result was read from storage rather than produced by this call.
 	Replayed bool
@@ -89,14 +74,14 @@ func WithInfo(info *Info) Option {
 }
 
 // WithWait makes a duplicate request wait up to d for the attempt that is already running with its
-// idempotency key, instead of failing immediately with [CodeInProgress].
+// idempotency key, instead of failing immediately with [retrytype.CodeInProgress].
 func WithWait(d time.Duration) Option {
 	return option(func(o *callOptions) { o.wait = d })
 }
 
 // WithArrival counts the operation's timeout from t, the time at which a trusted load balancer
 // received the request. A request that was queued for longer than the timeout fails with
-// [CodeTooLate].
+// [retrytype.CodeTooLate].
 func WithArrival(t time.Time) DoOption {
 	return option(func(o *callOptions) { o.arrived = t })
 }

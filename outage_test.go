@@ -8,6 +8,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -63,11 +64,11 @@ func TestSubscribe_MessageThatCannotBeDeduplicatedIsNotHandled(t *testing.T) {
 	for _, test := range []struct {
 		id    string
 		idErr error
-		code  retryproof.Code
+		code  retrytype.Code
 	}{
-		{"1", nil, retryproof.CodeUnavailable},
-		{"1", errBoom, retryproof.CodePermanent},
-		{"", nil, retryproof.CodePermanent},
+		{"1", nil, retrytype.CodeUnavailable},
+		{"1", errBoom, retrytype.CodePermanent},
+		{"", nil, retrytype.CodePermanent},
 	} {
 		a := newApp(t)
 		q, err := queuememory.New(a.clock, queuememory.Config{})
@@ -86,6 +87,6 @@ func TestSubscribe_MessageThatCannotBeDeduplicatedIsNotHandled(t *testing.T) {
 		}, retryproof.WithMessageID(extract)))
 
 		a.must(q.Send(t.Context(), queue.Message{ID: "1", Group: "g"}))
-		a.wantError(errOf(a.step("consume:billing")), retryproof.NotDone, test.code)
+		a.wantError(errOf(a.step("consume:billing")), retrytype.NotDone, test.code)
 	}
 }

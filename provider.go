@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // storedInput caches an operation's input, both encoded and decoded, during a Runner.Do call, to
@@ -106,16 +107,19 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 func (r *Runner[Tx, In, Reply, Out]) finding(source string, input *storedInput[In], reply Reply, err error) (engine.Finding, error) {
 	f := engine.Finding{Source: source, State: engine.Unknown}
 	if mismatch, ok := core.Stated[*MismatchError](err); ok {
-		f.Reference, f.Mismatch = EscapeID(mismatch.Reference), mismatch.Error()
+		f.Reference, f.Mismatch = retrytype.EscapeID(mismatch.Reference), mismatch.Error()
 		return f, nil
 	}
 
 	if failure, ok := core.Stated[*Failure](err); ok {
-		f.State, f.Reference = engine.Failed, EscapeID(failure.Reference)
+		f.State, f.Reference = engine.Failed, retrytype.EscapeID(failure.Reference)
 		f.Result = mustJSON(failure)
 		f.Commit = withResult(r.abortHook(input, engine.Failed, failure), f.Result)
 		f.Save = func() []byte { return mustJSON(savedReply{Failure: failure}) }
 		return f, nil
+	}
+	if wait, ok := core.Stated[*WaitError](err); ok {
+		f.WaitUntil = wait.Until
 	}
 	if err != nil {
 		return f, err
@@ -123,11 +127,11 @@ func (r *Runner[Tx, In, Reply, Out]) finding(source string, input *storedInput[I
 
 	f.State = engine.Succeeded
 	if r.op.Reference != nil {
-		f.Reference = EscapeID(r.op.Reference(reply))
+		f.Reference = retrytype.EscapeID(r.op.Reference(reply))
 	}
 	if r.op.Commit == nil {
 		if f.Result, err = encode("result", reply); err != nil {
-			return engine.Finding{}, &Error{Code: CodeUnknown, Message: "the external call succeeded, but its reply cannot be stored", Err: err}
+			return engine.Finding{}, &retrytype.Error{Code: retrytype.CodeUnknown, Message: "the external call succeeded, but its reply cannot be stored", Err: err}
 		}
 		return f, nil
 	}
@@ -159,7 +163,7 @@ func (r *Runner[Tx, In, Reply, Out]) prepareHook(input *storedInput[In]) engine.
 	return r.hook(input, engine.Pending, r.op.Prepare)
 }
 
-func (r *Runner[Tx, In, Reply, Out]) abortHook(input *storedInput[In], state engine.State, failure *Failure) engine.Hook {
+func (r *Runner[Tx, In, Reply, Out]) abortHook(input *storedInput[In], state retrytype.State, failure *Failure) engine.Hook {
 	if r.op.Abort == nil {
 		return nil
 	}
@@ -170,7 +174,7 @@ func (r *Runner[Tx, In, Reply, Out]) abortHook(input *storedInput[In], state eng
 
 // hook adapts fn, an operation's Prepare, Commit or Abort, to an engine.Hook. fn receives the
 // current transaction, the stored input and a context that carries the [Attempt].
-func (r *Runner[Tx, In, Reply, Out]) hook(input *storedInput[In], state engine.State, fn func(context.Context, Tx, In) error) engine.Hook {
+func (r *Runner[Tx, In, Reply, Out]) hook(input *storedInput[In], state retrytype.State, fn func(context.Context, Tx, In) error) engine.Hook {
 	return func(ctx context.Context, g engine.Guard) error {
 		in, err := input.of(g)
 		if err != nil {

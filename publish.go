@@ -27,18 +27,17 @@ type Sender interface {
 	Send(ctx context.Context, messages ...queue.Message) error
 }
 
-// Event is a message for the transactional outbox. All fields are optional:
-//
-//	ID      string            // subscribers deduplicate by ID and Type; defaults to a random ID
-//	Type    string            // what happened, such as "order.placed"
-//	Group   string            // events of one group are delivered in order; defaults to no ordering
-//	Body    []byte            // delivered byte for byte
-//	Headers map[string]string // at most 8 KiB; see [queue.CheckHeaders]
-//	At      time.Time         // when it happened, sent as the header "ce-time"; defaults to now
-//	Trace   string            // W3C traceparent; defaults to the context's, see [Propagator]
-//
-// The strings are UTF-8 of at most [MaxIDBytes].
-type Event = core.Event
+// Event is a message for the transactional outbox. All fields are optional, and the strings are
+// UTF-8 of at most [retrytype.MaxIDBytes].
+type Event struct {
+	ID      string            // subscribers deduplicate by ID and Type; defaults to a random ID
+	Type    string            // what happened, such as "order.placed"
+	Group   string            // events of one group are delivered in order; defaults to no ordering
+	Body    []byte            // delivered byte for byte
+	Headers map[string]string // at most 8 KiB; see [queue.CheckHeaders]
+	At      time.Time         // when it happened, sent as the header "ce-time"; defaults to now
+	Trace   string            // W3C traceparent; defaults to the context's, see [Propagator]
+}
 
 // Publish adds events to the outbox in tx. If tx commits, [Client.Run] delivers them at least once.
 // If it rolls back, they are never sent. tx may be any transaction on the client's database.
@@ -47,7 +46,7 @@ type Event = core.Event
 // locks a common row, such as that of the purchase that the events are about.
 func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error {
 	now := c.config.Clock.Now()
-	complete := make([]Event, len(events))
+	complete := make([]core.Event, len(events))
 	for i, e := range events {
 		if e.ID == "" {
 			e.ID = entropy.Token(c.config.Rand)
@@ -57,7 +56,7 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 		}
 		e.Group = cmp.Or(e.Group, e.ID)
 		e.Headers = c.headersOf(ctx, e)
-		complete[i] = e
+		complete[i] = core.Event(e)
 	}
 
 	ctx, cancel := c.bound(ctx)
@@ -144,7 +143,7 @@ type OutboxConfig struct {
 
 	// MaxAttempts is the number of failed sends after which an event is dead-lettered, provided
 	// that the broker has accepted other events since this one first failed, which rules out an
-	// outage. Otherwise it is retried for at least 24 hours. Failures with [CodeUnavailable] are
+	// outage. Otherwise it is retried for at least 24 hours. Failures with [retrytype.CodeUnavailable] are
 	// not counted. Defaults to 20.
 	MaxAttempts int
 }
@@ -197,7 +196,7 @@ func (c *Client[Tx]) addRelays(to Sender) error {
 	return nil
 }
 
-func (c *Client[Tx]) observeEvent(event string, e Event) {
+func (c *Client[Tx]) observeEvent(event string, e core.Event) {
 	if event == outbox.ObservedDeadLettered {
 		c.config.Logger.Error("event dead-lettered; fix the cause and redrive it", "id", e.ID, "type", e.Type)
 	}

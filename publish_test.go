@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -100,7 +101,7 @@ func TestRedrive_ResendsEvent(t *testing.T) {
 
 	broker.err = nil
 	a.must(a.Redrive(t.Context(), "", "e1", retryproof.WithBody([]byte("fixed"))))
-	a.wantError(a.Redrive(t.Context(), "", "e1"), retryproof.NotDone, retryproof.CodeNotFound)
+	a.wantError(a.Redrive(t.Context(), "", "e1"), retrytype.NotDone, retrytype.CodeNotFound)
 	a.wantStep("relay", 1)
 	equal(t, "body", string(broker.sent[0].Body), "fixed")
 	equal(t, "stats", a.stats(), retryproof.Stats{OutboxDeadLetters: 1})

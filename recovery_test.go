@@ -11,6 +11,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -21,7 +22,7 @@ func (u *topUp) record() retryproof.Record[int] {
 	return record
 }
 
-func (u *topUp) resolve(state retryproof.State) error {
+func (u *topUp) resolve(state retrytype.State) error {
 	return u.op.Resolve(u.Context(), u.id, retryproof.Resolution[string]{State: state, Reply: "ch_1", Actor: "olga", Reason: "checked"})
 }
 
@@ -45,10 +46,10 @@ func newUnknown(t *testing.T, configure ...func(*topUpOperation)) *topUp {
 	return u
 }
 
-func (u *topUp) addUnknown(key retryproof.Key, amount int) {
+func (u *topUp) addUnknown(key retrytype.Key, amount int) {
 	u.Helper()
 	u.call = func() error { return errBoom }
-	u.wantUnknown(errOf(u.op.Do(u.Context(), retryproof.Scope{Key: key}, amount)))
+	u.wantUnknown(errOf(u.op.Do(u.Context(), retrytype.Scope{Key: key}, amount)))
 }
 
 func TestRecovery_SurvivesPanicInCommitAndAbort(t *testing.T) {
@@ -182,8 +183,8 @@ func TestRecovery_LeaseExcludesOthersUntilItExpires(t *testing.T) {
 	u := newUnknown(t)
 	u.db.loseAck("operation.takeover", false)
 	u.call = func() error {
-		u.wantError(u.resolve(retryproof.StateFailed), retryproof.NotDone, retryproof.CodeInProgress)
-		u.wantError(u.op.RetryNow(t.Context(), u.id, "olga"), retryproof.NotDone, retryproof.CodeInProgress)
+		u.wantError(u.resolve(retrytype.StateFailed), retrytype.NotDone, retrytype.CodeInProgress)
+		u.wantError(u.op.RetryNow(t.Context(), u.id, "olga"), retrytype.NotDone, retrytype.CodeInProgress)
 		u.recoverAfter(30*time.Second, 0)
 		u.recoverAfter(2*time.Second, 1)
 		return nil
@@ -199,7 +200,7 @@ func TestRecovery_PausedPastLeaseDoesNotCall(t *testing.T) {
 	u.db.on("operation.takeover", func(call func() error) error {
 		u.must(call())
 		u.clock.Advance(time.Minute)
-		return u.resolve(retryproof.StateVoid)
+		return u.resolve(retrytype.StateVoid)
 	})
 	u.recoverAfter(0, 0)
 	equal(t, "calls", len(u.keys), 1)
@@ -232,7 +233,7 @@ func TestResolve_SuccessDuringRecoveryRecordsContradiction(t *testing.T) {
 	u := newUnknown(t)
 	u.call = func() error {
 		u.db.loseAck("operation.transition", false)
-		u.must(u.resolve(retryproof.StateSucceeded))
+		u.must(u.resolve(retrytype.StateSucceeded))
 		return &retryproof.Failure{}
 	}
 	u.recoverAfter(0, 0)
@@ -243,12 +244,12 @@ func TestResolve_SuccessDuringRecoveryRecordsContradiction(t *testing.T) {
 func TestResolve_RejectsBadInput(t *testing.T) {
 	t.Parallel()
 	u := newTopUp(newApp(t))
-	bad := retryproof.Resolution[string]{State: retryproof.StateUnknown, Failure: &retryproof.Failure{}, Actor: "a\x1b"}
+	bad := retryproof.Resolution[string]{State: retrytype.StateUnknown, Failure: &retryproof.Failure{}, Actor: "a\x1b"}
 	u.wantInvalid(u.op.Resolve(t.Context(), u.id, bad), "State", "Failure", "actor", "reason")
-	u.wantError(u.resolve(retryproof.StateVoid), retryproof.NotDone, retryproof.CodeNotFound)
+	u.wantError(u.resolve(retrytype.StateVoid), retrytype.NotDone, retrytype.CodeNotFound)
 
 	u.call = func() error {
-		u.wantError(u.resolve(retryproof.StateFailed), retryproof.NotDone, retryproof.CodeStateChanged)
+		u.wantError(u.resolve(retrytype.StateFailed), retrytype.NotDone, retrytype.CodeStateChanged)
 		return nil
 	}
 	u.must(u.do())
@@ -264,5 +265,5 @@ func TestRetryNow_SkipsBackoffAndIsAudited(t *testing.T) {
 	u.recoverAfter(200*time.Millisecond, 1)
 	u.wantEvidence("action resolution")
 	equal(t, "input", u.record().Input, 10)
-	u.wantError(u.op.RetryNow(ctx, u.id, "olga"), retryproof.NotDone, retryproof.CodeStateChanged)
+	u.wantError(u.op.RetryNow(ctx, u.id, "olga"), retrytype.NotDone, retrytype.CodeStateChanged)
 }

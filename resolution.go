@@ -9,14 +9,15 @@ import (
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Record is the stored state of one request of an [Operation].
 type Record[In any] struct {
-	ID    ID
+	ID    retrytype.ID
 	Name  string // the operation's name, as passed to [Define]
-	Scope Scope
-	State State
+	Scope retrytype.Scope
+	State retrytype.State
 
 	// Input is the request's input. It is the zero value if it has expired or was erased, or if the
 	// idempotency key was voided before any request used it.
@@ -41,7 +42,7 @@ func newRecord[In any](g *engine.Guard) (record Record[In], err error) {
 		ID:            g.ID,
 		Name:          g.Name,
 		Scope:         g.Scope,
-		State:         State(g.State),
+		State:         g.State,
 		Reference:     g.Reference,
 		Attempts:      g.Tries,
 		CreatedAt:     g.CreatedAt,
@@ -55,9 +56,9 @@ func newRecord[In any](g *engine.Guard) (record Record[In], err error) {
 	return record, err
 }
 
-// Get returns the record with the given ID, or [CodeNotFound]. A missing record does not prove that
+// Get returns the record with the given ID, or [retrytype.CodeNotFound]. A missing record does not prove that
 // the request will not arrive later; use [Runner.Void] to ensure that it can never run.
-func (r *Runner[Tx, In, Reply, Out]) Get(ctx context.Context, id ID) (Record[In], error) {
+func (r *Runner[Tx, In, Reply, Out]) Get(ctx context.Context, id retrytype.ID) (Record[In], error) {
 	g, err := r.find(ctx, id)
 	if g == nil {
 		return Record[In]{}, cmp.Or(err, engine.ErrNotFound)
@@ -124,8 +125,8 @@ const (
 
 // Report finishes a PENDING or UNKNOWN operation with an outcome that the provider announced, in a
 // webhook for example. It runs Operation.Commit for a success and Operation.Abort for a failure. It
-// returns [CodeNotFound], and records nothing, if there is no such operation.
-func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id ID, report Report[Reply]) (ReportResult, error) {
+// returns [retrytype.CodeNotFound], and records nothing, if there is no such operation.
+func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id retrytype.ID, report Report[Reply]) (ReportResult, error) {
 	if err := cmp.Or(CheckExternalCall(ctx), checkName("Report.Source", report.Source)); err != nil {
 		return "", err
 	}
@@ -141,7 +142,7 @@ func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id ID, report R
 		message = &core.InboxEntry{
 			Consumer:  string(id),
 			Source:    report.Source,
-			EventID:   EscapeID(report.EventID),
+			EventID:   retrytype.EscapeID(report.EventID),
 			ExpiresAt: config.Clock.Now().Add(config.InboxRetention),
 		}
 		actor += "-" + message.EventID
@@ -165,7 +166,7 @@ func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id ID, report R
 type Resolution[Reply any] struct {
 	// State is the outcome that the operator decided on: StateSucceeded, StateFailed, or, if the call
 	// never reached the provider, StateVoid.
-	State State
+	State retrytype.State
 
 	Reply   Reply    // the provider's reply, passed to Operation.Commit if State is StateSucceeded
 	Failure *Failure // the error that retries get if State is StateFailed; optional
@@ -181,15 +182,15 @@ type Resolution[Reply any] struct {
 // provider reported success, resolving it as VOID is rejected, and resolving it as FAILED records a
 // conflict.
 //
-// It returns [CodeNotFound] if there is no such operation, [CodeStateChanged] if the operation has
-// otherwise finished or its request is still running, or [CodeInProgress] if the resolution is
+// It returns [retrytype.CodeNotFound] if there is no such operation, [retrytype.CodeStateChanged] if the operation has
+// otherwise finished or its request is still running, or [retrytype.CodeInProgress] if the resolution is
 // FAILED or VOID and recovery is calling the provider at that moment. A PENDING operation whose
 // process has crashed counts as UNKNOWN.
-func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id ID, resolution Resolution[Reply]) error {
+func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id retrytype.ID, resolution Resolution[Reply]) error {
 	err := errors.Join(
 		CheckExternalCall(ctx),
 		require(resolution.State.Final(), "Resolution.State must be SUCCEEDED, FAILED or VOID"),
-		require(resolution.Failure == nil || resolution.State == StateFailed, "Resolution.Failure requires the state FAILED"),
+		require(resolution.Failure == nil || resolution.State == retrytype.StateFailed, "Resolution.Failure requires the state FAILED"),
 		control.CheckAudit(resolution.Actor, resolution.Reason),
 	)
 	if err != nil {
@@ -198,9 +199,9 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id ID, resolut
 
 	var f engine.Finding
 	switch resolution.State {
-	case StateSucceeded:
+	case retrytype.StateSucceeded:
 		f, err = r.finding("operator", nil, resolution.Reply, nil)
-	case StateFailed:
+	case retrytype.StateFailed:
 		f, err = r.finding("operator", nil, resolution.Reply, cmp.Or(resolution.Failure, &Failure{}))
 	default:
 		f = engine.Finding{State: engine.Void, Commit: withResult(r.abortHook(nil, engine.Void, nil), nil)}
@@ -212,9 +213,9 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id ID, resolut
 }
 
 // RetryNow makes the next recovery attempt of an UNKNOWN operation due immediately, skipping its
-// backoff, and records actor in the audit trail. It returns [CodeInProgress] if a recovery attempt
-// is running, and [CodeNotFound] or [CodeStateChanged] as [Runner.Resolve] does.
-func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id ID, actor string) error {
+// backoff, and records actor in the audit trail. It returns [retrytype.CodeInProgress] if a recovery attempt
+// is running, and [retrytype.CodeNotFound] or [retrytype.CodeStateChanged] as [Runner.Resolve] does.
+func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id retrytype.ID, actor string) error {
 	if err := cmp.Or(CheckExternalCall(ctx), control.CheckActor(actor)); err != nil {
 		return err
 	}

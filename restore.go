@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Restore recreates a request that reached the provider but is missing from the database, as after
@@ -20,7 +21,7 @@ import (
 // idempotency key.
 //
 // It reports false, and changes nothing, if the request has a record. It is safe to repeat.
-func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope Scope, in In, createdAt time.Time) (bool, error) {
+func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytype.Scope, in In, createdAt time.Time) (bool, error) {
 	request, err := r.newRequest(ctx, scope)
 	if err != nil {
 		return false, err

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -47,9 +48,9 @@ func TestRestore_ErrorLeavesNoRecord(t *testing.T) {
 		op.Prepare = func(context.Context, store.DB, int) error { return errBoom }
 	})
 
-	err := errOf(u.op.Restore(u.Context(), retryproof.Scope{}, 10, start))
-	u.wantError(err, retryproof.NotDone, retryproof.CodeKeyMissing)
+	err := errOf(u.op.Restore(u.Context(), retrytype.Scope{}, 10, start))
+	u.wantError(err, retrytype.NotDone, retrytype.CodeKeyMissing)
 	u.wantInvalid(errOf(u.op.Restore(u.Context(), scope, 10, time.Time{})))
 	equal(t, "error", errOf(u.op.Restore(u.Context(), scope, 10, start)), errBoom)
-	u.wantError(errOf(u.op.Get(u.Context(), u.id)), retryproof.NotDone, retryproof.CodeNotFound)
+	u.wantError(errOf(u.op.Get(u.Context(), u.id)), retrytype.NotDone, retrytype.CodeNotFound)
 }

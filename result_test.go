@@ -8,6 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -16,9 +17,9 @@ import (
 // Until that step commits, retries must follow the main database.
 func TestStrongClaims_UncommittedOutcomeFollowsMainDatabase(t *testing.T) {
 	t.Parallel()
-	for state, code := range map[retryproof.State]retryproof.Code{
-		retryproof.StateSucceeded: "",
-		retryproof.StateFailed:    retryproof.CodeFailed,
+	for state, code := range map[retrytype.State]retrytype.Code{
+		retrytype.StateSucceeded: "",
+		retrytype.StateFailed:    retrytype.CodeFailed,
 	} {
 		u := newTopUp(newApp(t, func(c *retryproof.Config) { c.KeyStore, c.StrongClaims = memory.New(), true }))
 		u.commitErr = errBoom
@@ -34,7 +35,7 @@ func TestStrongClaims_UncommittedOutcomeFollowsMainDatabase(t *testing.T) {
 
 		var info retryproof.Info
 		_, err := u.op.Do(t.Context(), scope, 10, retryproof.WithInfo(&info))
-		equal(t, "code", retryproof.CodeOf(err), code)
+		equal(t, "code", retrytype.CodeOf(err), code)
 		equal(t, "state", info.State, state)
 		equal(t, "calls", len(u.keys), 1)
 	}
@@ -51,8 +52,8 @@ func TestStrongClaims_VoidOverridesUncommittedSuccess(t *testing.T) {
 
 	u.db.intercept = nil
 	u.clock.Advance(time.Minute)
-	u.must(u.resolveAs(retryproof.StateVoid))
-	equal(t, "code", retryproof.CodeOf(u.do()), retryproof.CodeVoid)
+	u.must(u.resolveAs(retrytype.StateVoid))
+	equal(t, "code", retrytype.CodeOf(u.do()), retrytype.CodeVoid)
 }
 
 func TestRecovery_SlowClockDoesNotRepeatCallWithoutRetryFor(t *testing.T) {
@@ -80,7 +81,7 @@ func TestRecovery_SavedFailureStaysAFailure(t *testing.T) {
 
 	abortErr = nil
 	u.recoverAfter(time.Minute, 1)
-	u.wantError(u.do(), retryproof.NotDone, retryproof.CodeFailed)
+	u.wantError(u.do(), retrytype.NotDone, retrytype.CodeFailed)
 	u.wantBalance("ann", 0)
 }
 
@@ -98,7 +99,7 @@ func TestOperationRetention_DeletesInputButKeepsKey(t *testing.T) {
 			u.must(err)
 			equal(t, "input is stored", record.Input == 10, wantInput)
 		}
-		equal(t, "outcome of a retry", retryproof.OutcomeOf(u.do()), retryproof.Done)
+		equal(t, "outcome of a retry", retrytype.OutcomeOf(u.do()), retrytype.Done)
 		equal(t, "calls", len(u.keys), 1)
 	}
 }
@@ -114,9 +115,9 @@ func TestOperationRetention_MustCoverRetention(t *testing.T) {
 func TestDo_EmptyCustomIDIsRejected(t *testing.T) {
 	t.Parallel()
 	u := newTopUp(newApp(t), func(op *topUpOperation) {
-		op.ID = func(retryproof.Scope) retryproof.ID { return "" }
+		op.ID = func(retrytype.Scope) retrytype.ID { return "" }
 	})
-	u.wantError(u.do(), retryproof.NotDone, retryproof.CodeInvalid)
+	u.wantError(u.do(), retrytype.NotDone, retrytype.CodeInvalid)
 }
 
 func TestDo_InlineRetryWaitsForRecoveryLease(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -54,7 +55,7 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 		Clock:        c.config.Clock,
 		Rand:         c.config.Rand,
 		Logger:       c.config.Logger.With("operation", name),
-		Observe:      func(event string, id ID) { c.observe("operation", name, event, string(id)) },
+		Observe:      func(event string, id retrytype.ID) { c.observe("operation", name, event, string(id)) },
 	})
 	r.resolver = &engine.Resolver{
 		Engine:      r.engine,
@@ -113,13 +114,13 @@ func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
 //
 // The error is nil only if the result is committed. Otherwise it is an argument or encoding error,
 // the error of Operation.Prepare, the [NoEffect] error of Operation.Call, or has one of these codes:
-//   - [CodeFailed]: the error is a [*Failure].
-//   - [CodeInProgress], [CodeUnknown], [CodeUnavailable], [CodeTooLate]: the operation may still
+//   - [retrytype.CodeFailed]: the error is a [*Failure].
+//   - [retrytype.CodeInProgress], [retrytype.CodeUnknown], [retrytype.CodeUnavailable], [retrytype.CodeTooLate]: the operation may still
 //     succeed. Retry with the same key.
-//   - [CodeKeyReused]: the key was used with a different input.
-//   - [CodeVoid]: the key was voided.
-//   - [CodeResultExpired]: it succeeded, but the result has expired or was erased.
-func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In, opts ...DoOption) (_ Out, err error) {
+//   - [retrytype.CodeKeyReused]: the key was used with a different input.
+//   - [retrytype.CodeVoid]: the key was voided.
+//   - [retrytype.CodeResultExpired]: it succeeded, but the result has expired or was erased.
+func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Scope, in In, opts ...DoOption) (_ Out, err error) {
 	var zero Out
 	options := callOptions{info: new(Info)}
 	for _, opt := range opts {
@@ -146,7 +147,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In,
 	// Every function receives the stored form of the input, exactly as it would after a crash.
 	input := &storedInput[In]{data: request.Input}
 	if input.value, err = decodeInput[In](request.Input); err != nil {
-		return zero, Reject(CodeInvalid, "retryproof: the operation's input was encoded but cannot be decoded again; "+
+		return zero, retrytype.Reject(retrytype.CodeInvalid, "retryproof: the operation's input was encoded but cannot be decoded again; "+
 			"check its marshal and unmarshal methods", err)
 	}
 	request.Prepare, request.Abort = r.prepareHook(input), r.abortHook(input, "", nil)
@@ -160,7 +161,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In,
 		d, err = r.engine.Do(ctx, request, call)
 		return r.engine.MaxWait(d, options.wait)
 	})
-	if hook, ok := errors.AsType[*engine.HookError](err); ok && !d.Ran && OutcomeOf(err) == NotDone {
+	if hook, ok := errors.AsType[*engine.HookError](err); ok && !d.Ran && retrytype.OutcomeOf(err) == retrytype.NotDone {
 		return zero, asInner(hook.Err)
 	}
 	if err != nil {
@@ -170,10 +171,10 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In,
 }
 
 // Void makes sure that a request that has not begun never runs. If the idempotency key in scope has
-// no record, Void blocks the key and returns [CodeVoid], so the client may safely start over with a
+// no record, Void blocks the key and returns [retrytype.CodeVoid], so the client may safely start over with a
 // new key. Otherwise it returns the request's outcome, as [Runner.Do] would for a retry. Void never
 // cancels an operation that has begun.
-func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope Scope) (out Out, info Info, err error) {
+func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope retrytype.Scope) (out Out, info Info, err error) {
 	request, err := r.newRequest(ctx, scope)
 	info.ID = request.GuardID
 	if err != nil {
@@ -189,31 +190,31 @@ func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope Scope) (out
 
 // ID computes the operation ID for the endpoint, caller and idempotency key in scope, whether or
 // not that request has run yet.
-func (r *Runner[Tx, In, Reply, Out]) ID(scope Scope) ID {
+func (r *Runner[Tx, In, Reply, Out]) ID(scope retrytype.Scope) retrytype.ID {
 	scope.Endpoint = cmp.Or(scope.Endpoint, r.name)
 	if r.op.ID != nil {
 		return r.op.ID(scope)
 	}
-	return Derive("op", r.client.config.Service, r.name, scope.Endpoint, scope.Caller, string(scope.Key))
+	return retrytype.Derive("op", r.client.config.Service, r.name, scope.Endpoint, scope.Caller, string(scope.Key))
 }
 
-func (r *Runner[Tx, In, Reply, Out]) fingerprintOf(in In) (Fingerprint, error) {
+func (r *Runner[Tx, In, Reply, Out]) fingerprintOf(in In) (retrytype.Fingerprint, error) {
 	f, err := fingerprintOf(in)
 	return r.client.keyring.Forms(f), err
 }
 
-func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope Scope) (engine.Request, error) {
+func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope retrytype.Scope) (engine.Request, error) {
 	scope.Endpoint = cmp.Or(scope.Endpoint, r.name)
 	request := engine.Request{Scope: scope, GuardID: r.ID(scope)}
 	if ctx.Err() != nil {
 		// Unknown, because an earlier request with this key may have run.
-		return request, &Error{Code: CodeUnavailable, Message: "the request was canceled", Err: context.Cause(ctx)}
+		return request, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the request was canceled", Err: context.Cause(ctx)}
 	}
 	return request, cmp.Or(
 		CheckExternalCall(ctx),
 		scope.Valid(),
 		require(request.GuardID != "", "Operation.ID returned an empty ID"),
-		CheckIDs("the operation's ID", string(request.GuardID)),
+		retrytype.CheckIDs("the operation's ID", string(request.GuardID)),
 	)
 }
 
@@ -225,7 +226,7 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 	if d.Key != nil {
 		info.Fingerprint, info.ExpiresAt = d.Key.Fingerprint, d.Key.ExpiresAt
 		if cached := d.Key.Response; cached != nil && cached.Body != nil {
-			info.State, stored = State(cached.State), cached.Body
+			info.State, stored = cached.State, cached.Body
 		}
 	}
 
@@ -235,12 +236,12 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 		d.Guard, d.Cause = r.find(ctx, info.ID)
 	}
 	if g := d.Guard; g != nil && (stored == nil || d.Response == nil) {
-		info.State, info.Fingerprint, stored = State(g.State), g.Fingerprint, g.Result
+		info.State, info.Fingerprint, stored = g.State, g.Fingerprint, g.Result
 	}
 
 	switch {
-	case d.Action == engine.Voided || info.State == StateVoid:
-		d.Action, info.State = engine.Voided, StateVoid
+	case d.Action == engine.Voided || info.State == retrytype.StateVoid:
+		d.Action, info.State = engine.Voided, retrytype.StateVoid
 	case d.Action == engine.Replay && !info.State.Final():
 		d.Action = engine.NotFinal
 	}
@@ -255,13 +256,13 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 			info.ExpiresAt = config.Clock.Now().Add(config.Retention)
 		}
 	}
-	if info.State == StateFailed {
+	if info.State == retrytype.StateFailed {
 		return zero, asInner(decodeFailure(stored))
 	}
 	return decodeResult[Out](stored)
 }
 
-func (r *Runner[Tx, In, Reply, Out]) find(ctx context.Context, id ID) (*engine.Guard, error) {
+func (r *Runner[Tx, In, Reply, Out]) find(ctx context.Context, id retrytype.ID) (*engine.Guard, error) {
 	ctx, cancel := r.client.bound(ctx)
 	defer cancel()
 	return r.records.Find(ctx, id)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -107,7 +108,7 @@ func runWithFault(t *testing.T, layout, fault string, point int, reply error, re
 	equal(t, "repeated without RetryFor", retryFor == 0 && charges > 1, false)
 	for _, err := range append(results, err, final) {
 		equal(t, "success without a charge", err == nil && charges == 0, false)
-		equal(t, "voided but charged", retryproof.CodeOf(err) == retryproof.CodeVoid && charges > 0, false)
+		equal(t, "voided but charged", retrytype.CodeOf(err) == retrytype.CodeVoid && charges > 0, false)
 	}
 	return point <= 0
 }
@@ -154,13 +155,13 @@ func TestDo_NothingStartsAfterDeadline(t *testing.T) {
 	eachKeyStore(t, func(a *app) {
 		u := newTopUp(a)
 		_, err := u.op.Do(u.Context(), scope, 10, retryproof.WithArrival(start.Add(-10*time.Second)))
-		u.wantError(err, retryproof.Unknown, retryproof.CodeTooLate)
+		u.wantError(err, retrytype.Unknown, retrytype.CodeTooLate)
 
 		u.db.on("operation.begin", func(call func() error) error {
 			defer u.clock.Advance(10 * time.Second)
 			return call()
 		})
-		u.wantError(u.do(), retryproof.NotDone, retryproof.CodeTooLate)
+		u.wantError(u.do(), retrytype.NotDone, retrytype.CodeTooLate)
 		u.recoverAfter(time.Minute, 0)
 
 		u.must(u.do())
@@ -179,7 +180,7 @@ func TestDo_CancellationStopsOnlyNewRequests(t *testing.T) {
 		}
 	})
 	u.must(errOf(u.op.Do(ctx, scope, 10)))
-	u.wantError(errOf(u.op.Do(ctx, scope, 10)), retryproof.Unknown, retryproof.CodeUnavailable)
+	u.wantError(errOf(u.op.Do(ctx, scope, 10)), retrytype.Unknown, retrytype.CodeUnavailable)
 }
 
 func TestDo_WaitingDuplicateReplaysOrTakesFreedKey(t *testing.T) {
@@ -195,7 +196,7 @@ func TestDo_WaitingDuplicateReplaysOrTakesFreedKey(t *testing.T) {
 			synctest.Wait()
 
 			_, err := u.op.Do(t.Context(), scope, 10, retryproof.WithWait(time.Second))
-			u.wantError(err, retryproof.Unknown, retryproof.CodeInProgress)
+			u.wantError(err, retrytype.Unknown, retrytype.CodeInProgress)
 			u.must(errOf(u.op.Do(t.Context(), scope, 10, retryproof.WithWait(5*time.Second))))
 			u.wantSucceeded(i + 1)
 		})
@@ -207,7 +208,7 @@ func TestDo_AbandonedOwnerCanStillFinish(t *testing.T) {
 	eachKeyStore(t, func(a *app) {
 		u := newTopUp(a, neverRepeat)
 		u.call = func() error {
-			u.wantError(u.void(), retryproof.Unknown, retryproof.CodeInProgress)
+			u.wantError(u.void(), retrytype.Unknown, retrytype.CodeInProgress)
 			u.clock.Advance(time.Minute)
 			u.wantUnknown(u.void())
 			u.wantUnknown(u.do())
@@ -226,7 +227,7 @@ func TestDo_PanicInCallLeavesUnknown(t *testing.T) {
 	u.call = func() error { panic(errBoom) }
 	defer func() {
 		equal[any](t, "panic", recover(), errBoom)
-		equal(t, "state", u.record().State, retryproof.StateUnknown)
+		equal(t, "state", u.record().State, retrytype.StateUnknown)
 	}()
 	_ = u.do()
 }
@@ -246,20 +247,20 @@ func TestDo_RepeatUsesStoredInputAndLargeResultExpires(t *testing.T) {
 	})
 	a.must(err)
 
-	a.wantError(errOf(op.Do(t.Context(), scope, order{10, "a"})), retryproof.Unknown, retryproof.CodeUnknown)
+	a.wantError(errOf(op.Do(t.Context(), scope, order{10, "a"})), retrytype.Unknown, retrytype.CodeUnknown)
 	got, err := op.Do(t.Context(), scope, order{10, "b"})
 	a.must(err)
 	equal(t, "note", got[:1], "a")
 
 	a.clock.Advance(2 * month)
 	a.must(errOf(a.step("prune")))
-	a.wantError(errOf(op.Do(t.Context(), scope, order{10, "a"})), retryproof.Done, retryproof.CodeResultExpired)
+	a.wantError(errOf(op.Do(t.Context(), scope, order{10, "a"})), retrytype.Done, retrytype.CodeResultExpired)
 }
 
 func TestDo_CustomIDMustBeStableAndUnique(t *testing.T) {
 	t.Parallel()
-	withID := func(id retryproof.ID) func(*topUpOperation) {
-		return func(op *topUpOperation) { op.ID = func(retryproof.Scope) retryproof.ID { return id } }
+	withID := func(id retrytype.ID) func(*topUpOperation) {
+		return func(op *topUpOperation) { op.ID = func(retrytype.Scope) retrytype.ID { return id } }
 	}
 	u := newTopUp(newApp(t), withID("a"))
 	u.must(u.do())
@@ -277,10 +278,10 @@ func TestReport_UnstorableReplyIsAnError(t *testing.T) {
 		Call: func(context.Context, string, int) (any, error) { return func() {}, nil },
 	})
 	a.must(err)
-	a.wantError(errOf(op.Do(t.Context(), scope, 1)), retryproof.Unknown, retryproof.CodeUnknown)
+	a.wantError(errOf(op.Do(t.Context(), scope, 1)), retrytype.Unknown, retrytype.CodeUnknown)
 
 	_, err = op.Report(t.Context(), op.ID(scope), retryproof.Report[any]{Source: "webhook", Reply: func() {}})
-	a.wantError(err, retryproof.Unknown, retryproof.CodeUnknown)
+	a.wantError(err, retrytype.Unknown, retrytype.CodeUnknown)
 }
 
 func TestKeyStore_OutageBlocksOnlyStrongClaims(t *testing.T) {
@@ -293,7 +294,7 @@ func TestKeyStore_OutageBlocksOnlyStrongClaims(t *testing.T) {
 	split.wantSucceeded(1)
 
 	strong := newTopUp(newApp(t, withKeyStore(keys, true)))
-	strong.wantError(strong.do(), retryproof.Unknown, retryproof.CodeUnavailable)
+	strong.wantError(strong.do(), retrytype.Unknown, retrytype.CodeUnavailable)
 	strong.recoverAfter(time.Minute, 0)
 	equal(t, "calls", len(strong.keys), 0)
 }
@@ -303,8 +304,8 @@ func TestStrongClaims_OneRegionCommits(t *testing.T) {
 	shared := withKeyStore(memory.New(), true)
 	east, west := newTopUp(newApp(t, shared)), newTopUp(newApp(t, shared))
 	east.call = func() error {
-		west.wantError(west.do(), retryproof.Unknown, retryproof.CodeInProgress)
-		west.wantError(west.void(), retryproof.Unknown, retryproof.CodeInProgress)
+		west.wantError(west.do(), retrytype.Unknown, retrytype.CodeInProgress)
+		west.wantError(west.void(), retrytype.Unknown, retrytype.CodeInProgress)
 		west.clock.Advance(time.Minute)
 		return west.do()
 	}
@@ -322,6 +323,6 @@ func TestVoid_IgnoresCachedResultOfDifferentRequest(t *testing.T) {
 
 	west.clock.Advance(2 * month)
 	west.call = func() error { return &retryproof.Failure{} }
-	west.wantError(errOf(west.op.Do(t.Context(), scope, 11)), retryproof.NotDone, retryproof.CodeFailed)
+	west.wantError(errOf(west.op.Do(t.Context(), scope, 11)), retrytype.NotDone, retrytype.CodeFailed)
 	east.must(east.void())
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -33,7 +34,7 @@ func TestFingerprintSecrets_RotateWithoutRejectingRetries(t *testing.T) {
 			retry := newTopUp(a.withSecrets(second...))
 			a.must(retry.do())
 			equal(a, "calls of the retry", len(retry.keys), 0)
-			retry.wantError(errOf(retry.op.Do(t.Context(), scope, 11)), retryproof.NotDone, retryproof.CodeKeyReused)
+			retry.wantError(errOf(retry.op.Do(t.Context(), scope, 11)), retrytype.NotDone, retrytype.CodeKeyReused)
 		}
 	}
 }
@@ -46,7 +47,7 @@ func TestFingerprintSecrets_MissingSecretIsUnavailable(t *testing.T) {
 		for range 2 { // with the claim, and after it has expired
 			for _, secrets := range [][]string{nil, {newSecret}} {
 				retry := newTopUp(a.withSecrets(secrets...))
-				retry.wantError(retry.do(), retryproof.Unknown, retryproof.CodeUnavailable)
+				retry.wantError(retry.do(), retrytype.Unknown, retrytype.CodeUnavailable)
 				equal(a, "calls of the retry", len(retry.keys), 0)
 			}
 
@@ -68,10 +69,10 @@ func TestFingerprintSecrets_ApplyToOnce(t *testing.T) {
 
 	a.must(once(1, oldSecret))
 	a.must(once(1, newSecret, oldSecret))
-	a.wantError(once(2, newSecret, oldSecret), retryproof.NotDone, retryproof.CodeKeyReused)
-	a.wantError(once(1, newSecret), retryproof.Unknown, retryproof.CodeUnavailable)
+	a.wantError(once(2, newSecret, oldSecret), retrytype.NotDone, retrytype.CodeKeyReused)
+	a.wantError(once(1, newSecret), retrytype.Unknown, retrytype.CodeUnavailable)
 	equal(a, "runs", runs, 1)
 
 	_, err := retryproof.New(a.db, retryproof.Config{Service: "shop", FingerprintSecrets: []string{"hunter2"}})
-	a.wantError(err, retryproof.NotDone, retryproof.CodeInvalid)
+	a.wantError(err, retrytype.NotDone, retrytype.CodeInvalid)
 }

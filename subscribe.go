@@ -14,12 +14,13 @@ import (
 	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Message is an [Event] as a subscriber receives it. Messages are duplicates if they have the same
 // Source, Service, Type and ID.
 type Message struct {
-	// Source and Service identify the publisher by its [InstallationID] and Config.Service. If the
+	// Source and Service identify the publisher by its [retrytype.InstallationID] and Config.Service. If the
 	// publisher does not use retryproof, Source is the CloudEvents source, if any, and Service is
 	// empty.
 	Source  string
@@ -46,7 +47,7 @@ func newMessage(m queue.Message, attempt int) Message {
 		Trace:   m.Headers[core.TraceParent],
 		Attempt: attempt,
 	}
-	if source, id, ok := CutInstallation(m.ID); ok {
+	if source, id, ok := retrytype.CutInstallation(m.ID); ok {
 		message.Source, message.Service, message.ID = string(source), m.Source, id
 		message.Group = strings.TrimPrefix(m.Group, message.Source+":")
 	}
@@ -95,7 +96,7 @@ func WithMessageID(extract func(Message) (string, error)) SubscribeOption {
 
 // WithMaxAttempts sets the number of deliveries after which a failing message is dead-lettered. The
 // default is 20, which takes up to about 15 minutes. During an apparent outage (no other message
-// succeeds, or the error has a code such as [CodeUnavailable]), retries continue past the limit for
+// succeeds, or the error has a code such as [retrytype.CodeUnavailable]), retries continue past the limit for
 // one to two days.
 func WithMaxAttempts(n int) SubscribeOption { return func(s *subscription) { s.maxAttempts = n } }
 
@@ -124,7 +125,7 @@ func WithMiddleware(m func(ctx context.Context, m Message, next func(context.Con
 // queued in the database.
 //
 // An error or panic rolls back, and the message is retried with backoff and finally dead-lettered.
-// An error from [Reject] with [CodePermanent] or [CodeInvalid] dead-letters it immediately. handle
+// An error from [retrytype.Reject] with [retrytype.CodePermanent] or [retrytype.CodeInvalid] dead-letters it immediately. handle
 // must have no effect outside tx, which may roll back because of another message; see
 // [WithBatchSize].
 func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx Tx, m Message) error, opts ...SubscribeOption) error {
@@ -160,7 +161,7 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 		Clock:       c.config.Clock,
 		Logger:      c.config.Logger.With("subscription", name),
 		Observe: func(event string, d queue.Delivery) {
-			c.observe("inbox", name, event, EscapeID(newMessage(d.Message, d.Attempt).ID))
+			c.observe("inbox", name, event, retrytype.EscapeID(newMessage(d.Message, d.Attempt).ID))
 		},
 	}
 	consumer, err := inbox.New(c.source(), c.inbox(name), apply, config)

@@ -15,12 +15,13 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
 var (
-	errPermanent = retryproof.Reject(retryproof.CodePermanent, "malformed", nil)
-	errDown      = retryproof.Reject(retryproof.CodeUnavailable, "down", nil)
+	errPermanent = retrytype.Reject(retrytype.CodePermanent, "malformed", nil)
+	errDown      = retrytype.Reject(retrytype.CodeUnavailable, "down", nil)
 )
 
 type faultyQueue struct {
@@ -378,7 +379,7 @@ func TestRedrive_AppliesMessageOnce(t *testing.T) {
 
 	equal(t, "error", s.Redrive(ctx, "billing", "a"), errPermanent)
 	s.onBad = func(context.Context) error { panic(errBoom) }
-	s.wantError(s.Redrive(ctx, "billing", "a"), retryproof.Unknown, retryproof.CodeUnknown)
+	s.wantError(s.Redrive(ctx, "billing", "a"), retrytype.Unknown, retrytype.CodeUnknown)
 	s.wantInvalid(s.Transact(ctx, func(ctx context.Context, _ store.DB) error { return s.Redrive(ctx, "billing", "b") }))
 	s.want(1, 0, 2)
 
@@ -386,6 +387,6 @@ func TestRedrive_AppliesMessageOnce(t *testing.T) {
 	s.must(s.Redrive(ctx, "billing", "b"))
 	s.want(2, 0, 0)
 	for _, err := range []error{s.Redrive(ctx, "billing", "a"), s.Redrive(ctx, "other", "a"), s.Discard(ctx, "billing", "a")} {
-		s.wantError(err, retryproof.NotDone, retryproof.CodeNotFound)
+		s.wantError(err, retrytype.NotDone, retrytype.CodeNotFound)
 	}
 }

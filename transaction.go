@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -44,7 +46,7 @@ func (c *Client[Tx]) transactWithRetry(ctx context.Context, opts store.TxOptions
 			opts.Now = c.config.Clock.Now()
 		}
 		err := c.transact(ctx, opts, fn)
-		if CodeOf(err) != CodeConflict || OutcomeOf(err) != NotDone || attempt == maxTxAttempts {
+		if retrytype.CodeOf(err) != retrytype.CodeConflict || retrytype.OutcomeOf(err) != retrytype.NotDone || attempt == maxTxAttempts {
 			return err
 		}
 		if c.config.Clock.Sleep(ctx, delays.Drawn(attempt, c.config.Rand)) != nil {
@@ -62,7 +64,7 @@ type txState struct {
 	wake      *worker.Signals // the outbox relays to wake when the transaction ends
 }
 
-type txStateKey struct{ installation InstallationID }
+type txStateKey struct{ installation retrytype.InstallationID }
 
 // transact runs fn in a new transaction that nested calls can join.
 func (c *Client[Tx]) transact(ctx context.Context, opts store.TxOptions, fn func(context.Context, Tx) error) error {
@@ -77,7 +79,7 @@ func (c *Client[Tx]) transact(ctx context.Context, opts store.TxOptions, fn func
 			return err
 		}
 		if err := state.failed.Load(); err != nil {
-			return Reject(CodeUnavailable, "transaction rolled back because a nested Transact or Once call failed", *err)
+			return retrytype.Reject(retrytype.CodeUnavailable, "transaction rolled back because a nested Transact or Once call failed", *err)
 		}
 		return nil
 	})
@@ -107,3 +109,18 @@ func (c *Client[Tx]) join(ctx context.Context, tx Tx, opts store.TxOptions, fn f
 }
 
 var errNestedPanic = errors.New("a nested Transact or Once call panicked inside the transaction")
+
+// CheckExternalCall returns an error with the outcome [retrytype.NotDone] and the code [retrytype.CodePermanent] if ctx
+// carries a database transaction, because a rollback could not undo a call to an external service.
+// Clients of external services should check it before each call.
+func CheckExternalCall(ctx context.Context) error {
+	if !core.InTransaction(ctx) {
+		return nil
+	}
+	return &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodePermanent,
+		Message: "retryproof: external call inside a database transaction",
+		Hint:    "make the call in an Operation, outside the transaction, or publish an event",
+	}
+}

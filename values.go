@@ -4,16 +4,17 @@ import (
 	"fmt"
 
 	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Fingerprinter is implemented by a request's input type to choose which fields must match when an
 // idempotency key is reused, for example to ignore a client timestamp. For other input types, the
 // whole encoded input is compared.
 type Fingerprinter interface {
-	Fingerprint() Fingerprint
+	Fingerprint() retrytype.Fingerprint
 }
 
-func fingerprintOf[In any](in In) (Fingerprint, error) {
+func fingerprintOf[In any](in In) (retrytype.Fingerprint, error) {
 	custom, ok := any(in).(Fingerprinter)
 	if !ok {
 		custom, ok = any(&in).(Fingerprinter)
@@ -34,7 +35,7 @@ func fingerprintOf[In any](in In) (Fingerprint, error) {
 	if err := codec.CheckUntyped(in); err != nil {
 		return "", invalid("the input cannot be fingerprinted: %v", err)
 	}
-	return FingerprintOf(Text("input", string(data))), nil
+	return retrytype.FingerprintOf(retrytype.Text("input", string(data))), nil
 }
 
 func checkType[T any](what string) error {
@@ -51,9 +52,9 @@ func encode[T any](what string, v T) ([]byte, error) {
 	data, err := codec.Encode(v)
 	switch {
 	case err != nil:
-		return nil, Reject(CodeInvalid, "retryproof: cannot encode the "+what, err)
+		return nil, retrytype.Reject(retrytype.CodeInvalid, "retryproof: cannot encode the "+what, err)
 	case len(data) > maxValueBytes:
-		return nil, Reject(CodeTooLarge, fmt.Sprintf("retryproof: the %s exceeds 16 MiB; store it elsewhere and use its ID", what), nil)
+		return nil, retrytype.Reject(retrytype.CodeTooLarge, fmt.Sprintf("retryproof: the %s exceeds 16 MiB; store it elsewhere and use its ID", what), nil)
 	}
 	return data, nil
 }
@@ -62,16 +63,16 @@ func encode[T any](what string, v T) ([]byte, error) {
 // outcome Done, because the request took effect even if its result is missing or unreadable.
 func decodeResult[Out any](data []byte) (out Out, err error) {
 	if data == nil {
-		return out, &Error{
-			Outcome: Done,
-			Code:    CodeResultExpired,
+		return out, &retrytype.Error{
+			Outcome: retrytype.Done,
+			Code:    retrytype.CodeResultExpired,
 			Message: "the request succeeded, but its result is no longer stored",
 		}
 	}
 	if out, err = codec.Decode[Out](data); err != nil {
-		return out, &Error{
-			Outcome: Done,
-			Code:    CodeUnavailable, // during a deploy, another replica may be able to read it
+		return out, &retrytype.Error{
+			Outcome: retrytype.Done,
+			Code:    retrytype.CodeUnavailable, // during a deploy, another replica may be able to read it
 			Message: "the request succeeded, but this release cannot decode its stored result",
 			Hint:    "retry with the same key",
 			Err:     err,

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -72,7 +73,7 @@ func TestTransact_RejectsTransactionOfAnotherType(t *testing.T) {
 // quote can be fingerprinted even if it cannot be stored. A negative one cannot be decoded.
 type quote float64
 
-func (quote) Fingerprint() retryproof.Fingerprint { return retryproof.FingerprintOf() }
+func (quote) Fingerprint() retrytype.Fingerprint { return retrytype.FingerprintOf() }
 
 func (*quote) UnmarshalJSON(data []byte) error {
 	if data[0] == '-' {
@@ -95,9 +96,9 @@ func TestRunner_RejectsValuesThatDoNotSurviveStorage(t *testing.T) {
 		func(context.Context, store.DB) (int, error) { return 0, nil })))
 
 	_, _ = op.Do(t.Context(), scope, 1)
-	resolution := retryproof.Resolution[float64]{State: retryproof.StateSucceeded}
+	resolution := retryproof.Resolution[float64]{State: retrytype.StateSucceeded}
 	a.wantInvalid(op.Resolve(t.Context(), op.ID(scope), resolution), "actor")
 
 	resolution.Reply, resolution.Actor, resolution.Reason = math.NaN(), "ann", "checked"
-	a.wantError(op.Resolve(t.Context(), op.ID(scope), resolution), retryproof.Unknown, retryproof.CodeUnknown)
+	a.wantError(op.Resolve(t.Context(), op.ID(scope), resolution), retrytype.Unknown, retrytype.CodeUnknown)
 }

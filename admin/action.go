@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -57,7 +58,7 @@ type Command struct {
 
 	// Outcome is the state that a Resolve command records: SUCCEEDED, FAILED, or VOID if the call
 	// never reached the provider. It is required for Resolve and must otherwise be empty.
-	Outcome retryproof.State `json:"outcome,omitempty"`
+	Outcome retrytype.State `json:"outcome,omitempty"`
 
 	// Reply is the JSON form of what Operation.Call would have returned, at most 64 KiB. It is
 	// required if Outcome is SUCCEEDED, and the command must then have a single target. With
@@ -79,7 +80,7 @@ const (
 )
 
 func (c Command) validate() error {
-	replied := c.Outcome == retryproof.StateSucceeded || c.Outcome == retryproof.StateFailed && len(c.Reply) > 0
+	replied := c.Outcome == retrytype.StateSucceeded || c.Outcome == retrytype.StateFailed && len(c.Reply) > 0
 	switch {
 	case !slices.Contains([]Kind{Retry, Resolve, Dismiss, Redrive, Discard, Erase}, c.Kind):
 		return invalid("the command's kind must be retry, resolve, dismiss, redrive, discard or erase")
@@ -108,7 +109,7 @@ func (c Command) validateTargets() error {
 				"or API or, for erase, a caller (user or tenant ID)", target, c.Kind)
 		}
 	}
-	return retryproof.CheckText("a target", c.Targets...)
+	return retrytype.CheckText("a target", c.Targets...)
 }
 
 func (k Kind) onDeadLetter() bool { return k == Redrive || k == Discard }
@@ -136,14 +137,14 @@ const (
 // Action is the permanent audit record of an operator's [Command] as applied to one of its targets,
 // such as one dead letter.
 type Action struct {
-	ID      string           `json:"id"`
-	Kind    Kind             `json:"kind"`
-	Target  string           `json:"target"`
-	Outcome retryproof.State `json:"outcome,omitempty"`
-	Actor   string           `json:"actor"`
-	Reason  string           `json:"reason"`
-	At      time.Time        `json:"at"`
-	Status  ActionStatus     `json:"status"`
+	ID      string          `json:"id"`
+	Kind    Kind            `json:"kind"`
+	Target  string          `json:"target"`
+	Outcome retrytype.State `json:"outcome,omitempty"`
+	Actor   string          `json:"actor"`
+	Reason  string          `json:"reason"`
+	At      time.Time       `json:"at"`
+	Status  ActionStatus    `json:"status"`
 
 	// Detail is the action's last error or, for Erase, the numbers of erased and skipped requests.
 	Detail string `json:"detail,omitempty"`
@@ -154,7 +155,7 @@ func actionOf(row *control.Action) Action {
 		ID:      row.ID,
 		Kind:    Kind(row.Kind),
 		Target:  row.Target,
-		Outcome: retryproof.State(row.Outcome),
+		Outcome: retrytype.State(row.Outcome),
 		Actor:   row.Actor,
 		Reason:  row.Reason,
 		At:      row.CreatedAt.UTC(),
@@ -189,7 +190,7 @@ func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 		row := &control.Action{
 			Kind:    string(c.Kind),
 			Target:  target,
-			Outcome: engine.State(c.Outcome),
+			Outcome: retrytype.State(c.Outcome),
 			Reply:   c.Reply,
 			Actor:   c.Actor,
 			Reason:  c.Reason,
@@ -199,8 +200,8 @@ func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 		}
 
 		if err := a.service.Submit(ctx, row); err != nil {
-			return actions, &retryproof.Error{
-				Code:    retryproof.CodeUnknown,
+			return actions, &retrytype.Error{
+				Code:    retrytype.CodeUnknown,
 				Message: "storing the admin command failed, so it may run for only some of its targets",
 				Hint:    "check the audit log for the command, or submit the command again",
 				Err:     err,

@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -32,7 +33,7 @@ func TestResolve_CommitsOnce(t *testing.T) {
 
 	equal(t, "result", must(s.do("ann", "k")), "card of ann ch_9")
 	equal(t, "calls and commits", [2]int{s.calls, s.commits}, [2]int{1, 1})
-	equal(t, "actor", must(s.Request(t.Context(), retryproof.ID(id))).Evidence[0].Actor, "olga")
+	equal(t, "actor", must(s.Request(t.Context(), retrytype.ID(id))).Evidence[0].Actor, "olga")
 }
 
 func TestResolve_BadTargetDoesNotStopOthers(t *testing.T) {
@@ -42,7 +43,7 @@ func TestResolve_BadTargetDoesNotStopOthers(t *testing.T) {
 
 	s.submit(s.Admin, resolution("FAILED", "", targets...), admin.Done, admin.Failed, admin.Done)
 	equal(t, "aborts", s.aborts, 2)
-	equal(t, "retry", codeOf(s.do("ann", "b")), retryproof.CodeFailed)
+	equal(t, "retry", codeOf(s.do("ann", "b")), retrytype.CodeFailed)
 }
 
 func TestResolve_SuccessNeedsTheProvidersReference(t *testing.T) {
@@ -97,10 +98,10 @@ func TestOpen_SelectsService(t *testing.T) {
 	s := newShop(t)
 	s.step("admin")
 	equal(t, "service", must(must(admin.Open(t.Context(), s.db, "")).Status(t.Context())).Service, "shop")
-	equal(t, "typo", codeOf(admin.Open(t.Context(), s.db, "shpo")), retryproof.CodeInvalid)
+	equal(t, "typo", codeOf(admin.Open(t.Context(), s.db, "shpo")), retrytype.CodeInvalid)
 
 	s.neighbour("other").step("admin")
-	equal(t, "ambiguous", codeOf(admin.Open(t.Context(), s.db, "")), retryproof.CodeInvalid)
+	equal(t, "ambiguous", codeOf(admin.Open(t.Context(), s.db, "")), retrytype.CodeInvalid)
 }
 
 func TestResolve_OutdatedDecisionIsRejected(t *testing.T) {
@@ -211,7 +212,7 @@ func TestSubmit_RejectsInvalidCommands(t *testing.T) {
 		"no reason":    {Kind: admin.Retry, Targets: []string{"x"}, Actor: "olga", Reason: " "},
 		"no actor":     {Kind: admin.Retry, Targets: []string{"x"}, Reason: "why"},
 	} {
-		equal(t, name, codeOf(s.Submit(t.Context(), c)), retryproof.CodeInvalid)
+		equal(t, name, codeOf(s.Submit(t.Context(), c)), retrytype.CodeInvalid)
 	}
 	equal(t, "stored actions", len(all(s, s.Actions, admin.Filter{})), 0)
 }
@@ -229,7 +230,7 @@ func TestResolve_RejectsVoidQueuedDuringRepeatedCall(t *testing.T) {
 	id := s.unknown("ann", "k")
 
 	var void admin.Action
-	during = func() { void = s.submit(s.tool(), resolution(retryproof.StateVoid, "", id), admin.Queued) }
+	during = func() { void = s.submit(s.tool(), resolution(retrytype.StateVoid, "", id), admin.Queued) }
 	s.clock.Advance(5 * time.Second)
 	s.step("recover:pay")
 	s.step("admin")
@@ -240,7 +241,7 @@ func TestDismiss_RerunKeepsNewerConflict(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	id := s.unknown("ann", "k")
-	must(s.client.RecordConflict(t.Context(), retryproof.ID(id), "audit", "charged twice: ch_2"))
+	must(s.client.RecordConflict(t.Context(), retrytype.ID(id), "audit", "charged twice: ch_2"))
 
 	s.db.update = func(name string, call func() error) error {
 		if err := call(); err != nil || name != "conflict.dismiss" {
@@ -250,7 +251,7 @@ func TestDismiss_RerunKeepsNewerConflict(t *testing.T) {
 		return store.Unconfirmed(errTimeout)
 	}
 	s.submit(s.Admin, command(admin.Dismiss, id), admin.Queued)
-	must(s.client.RecordConflict(t.Context(), retryproof.ID(id), "audit", "charged again: ch_3"))
+	must(s.client.RecordConflict(t.Context(), retrytype.ID(id), "audit", "charged again: ch_3"))
 
 	s.clock.Advance(5 * time.Second)
 	s.step("admin")

@@ -20,6 +20,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -191,7 +192,7 @@ func (a *Admin) bound(ctx context.Context) (context.Context, context.CancelFunc)
 func (a *Admin) now() time.Time { return a.service.Clock.Now() }
 
 func invalid(format string, args ...any) error {
-	return retryproof.Reject(retryproof.CodeInvalid, fmt.Sprintf(format, args...), nil)
+	return retrytype.Reject(retrytype.CodeInvalid, fmt.Sprintf(format, args...), nil)
 }
 
-func notFound(message string) error { return retryproof.Reject(retryproof.CodeNotFound, message, nil) }
+func notFound(message string) error { return retrytype.Reject(retrytype.CodeNotFound, message, nil) }

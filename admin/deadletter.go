@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // DeadLetter is an event that could not be sent, or a message that could not be handled.
@@ -88,8 +89,8 @@ func (a *Admin) addDeadLetters(ctx context.Context, p *pager[DeadLetter], subscr
 			item := DeadLetter{
 				ID:           subscription + "/" + url.PathEscape(d.ID),
 				Subscription: subscription,
-				Type:         retryproof.EscapeID(d.Message.Type),
-				Group:        retryproof.EscapeID(d.Message.Group),
+				Type:         retrytype.EscapeID(d.Message.Type),
+				Group:        retrytype.EscapeID(d.Message.Group),
 				Body:         codec.Display(d.Message.Body),
 				Attempts:     d.Message.Attempt,
 				Reason:       d.Reason,

@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -18,7 +19,7 @@ func TestErase_RemovesEveryCopyAndStillDeduplicates(t *testing.T) {
 	for _, keyStore := range []store.DB{nil, memory.New()} {
 		s := newShop(t, func(c *retryproof.Config, _ *operation) { c.KeyStore = keyStore })
 		s.callErr = &retryproof.Failure{Message: "card of ann declined"}
-		equal(t, "decline", codeOf(s.do("ann", "declined")), retryproof.CodeFailed)
+		equal(t, "decline", codeOf(s.do("ann", "declined")), retrytype.CodeFailed)
 		s.callErr = nil
 		for _, caller := range []string{"ann", "bob"} {
 			must(s.do(caller, "k"))
@@ -29,9 +30,9 @@ func TestErase_RemovesEveryCopyAndStillDeduplicates(t *testing.T) {
 		s.step("admin")
 		s.wantStatus(erase, admin.Done)
 
-		equal(t, "operation", codeOf(s.do("ann", "k")), retryproof.CodeResultExpired)
-		equal(t, "decline", codeOf(s.do("ann", "declined")), retryproof.CodeFailed)
-		equal(t, "once", codeOf(s.once("ann", "k")), retryproof.CodeResultExpired)
+		equal(t, "operation", codeOf(s.do("ann", "k")), retrytype.CodeResultExpired)
+		equal(t, "decline", codeOf(s.do("ann", "declined")), retrytype.CodeFailed)
+		equal(t, "once", codeOf(s.once("ann", "k")), retrytype.CodeResultExpired)
 		equal(t, "another caller", must(s.do("bob", "k"))+must(s.once("bob", "k")), "card of bob ch_1card of bob")
 		equal(t, "calls", s.calls, 3)
 		equal(t, "copies", s.copies(s.db, "card of ann"), 0)
@@ -96,7 +97,7 @@ func TestRetention_ClearsFinishedOperations(t *testing.T) {
 	s.step("prune")
 	equal(t, "copies", s.copies(s.db, "card of ann"), 0)
 	equal(t, "unresolved input", s.copies(s.db, "card of bob"), 1)
-	equal(t, "retry", codeOf(s.do("ann", "k")), retryproof.CodeResultExpired)
+	equal(t, "retry", codeOf(s.do("ann", "k")), retrytype.CodeResultExpired)
 }
 
 func TestKeepForever_SurvivesRetentionAndErasure(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -40,7 +40,7 @@ func TestExtension_RejectsInvalidDefinition(t *testing.T) {
 		{{}}, {{Name: "a/b"}}, {{Name: "actions"}}, {{Name: "action"}},
 		{{Name: "a"}, {Name: "a"}}, {{Name: "a", Template: "{{"}},
 	} {
-		equal(t, pages[0].Name, codeOf(newShop(t).Handler(withPages(pages...))), retryproof.CodeInvalid)
+		equal(t, pages[0].Name, codeOf(newShop(t).Handler(withPages(pages...))), retrytype.CodeInvalid)
 	}
 }
 
@@ -72,7 +72,7 @@ func TestExtension_RunsOnlyAfterTheAuditRecord(t *testing.T) {
 
 	for status, err := range map[admin.ActionStatus]error{
 		admin.Done:        nil,
-		admin.Failed:      retryproof.Reject(retryproof.CodeInvalid, "no such item", nil),
+		admin.Failed:      retrytype.Reject(retrytype.CodeInvalid, "no such item", nil),
 		admin.Unconfirmed: errTimeout,
 	} {
 		result = err

@@ -14,6 +14,7 @@ import (
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -74,7 +75,7 @@ func openShop(t *testing.T, db *memory.Store, options ...option) *shop {
 		db:        &faultyDB{Store: db},
 		clock:     clocktest.New(time.Now().Add(20 * time.Minute)), // ahead of the clock of admin.Open
 		callErr:   errTimeout,
-		handleErr: retryproof.Reject(retryproof.CodePermanent, "no such account", nil),
+		handleErr: retrytype.Reject(retrytype.CodePermanent, "no such account", nil),
 	}
 	config := retryproof.Config{
 		Service: "shop",
@@ -112,8 +113,8 @@ func count(n *int, err error) error {
 	return err
 }
 
-func scope(caller, key string) retryproof.Scope {
-	return retryproof.Scope{Endpoint: "POST /pay", Caller: caller, Key: retryproof.Key(key)}
+func scope(caller, key string) retrytype.Scope {
+	return retrytype.Scope{Endpoint: "POST /pay", Caller: caller, Key: retrytype.Key(key)}
 }
 
 func (s *shop) do(caller, key string) (string, error) {
@@ -129,7 +130,7 @@ func (s *shop) once(caller, key string) (string, error) {
 // unknown creates an operation with an unknown outcome and returns its ID.
 func (s *shop) unknown(caller, key string) string {
 	s.Helper()
-	equal(s, "code", codeOf(s.do(caller, key)), retryproof.CodeUnknown)
+	equal(s, "code", codeOf(s.do(caller, key)), retrytype.CodeUnknown)
 	return string(s.pay.ID(scope(caller, key)))
 }
 
@@ -165,7 +166,7 @@ func command(kind admin.Kind, targets ...string) admin.Command {
 	return admin.Command{Kind: kind, Targets: targets, Actor: "olga", Reason: "ticket 7"}
 }
 
-func resolution(outcome retryproof.State, reply string, targets ...string) admin.Command {
+func resolution(outcome retrytype.State, reply string, targets ...string) admin.Command {
 	c := command(admin.Resolve, targets...)
 	c.Outcome, c.Reply = outcome, []byte(reply)
 	return c
@@ -216,7 +217,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func codeOf[T any](_ T, err error) retryproof.Code { return retryproof.CodeOf(err) }
+func codeOf[T any](_ T, err error) retrytype.Code { return retrytype.CodeOf(err) }
 
 func equal[T comparable](t testing.TB, what string, got, want T) {
 	t.Helper()

@@ -13,16 +13,16 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Config configures [Admin.Handler].
 type Config struct {
 	// Authorize is called for every request and returns the operator's name for the audit log.
 	// Required. An error or an empty name results in 401, or in 403 if the error has
-	// retryproof.CodeForbidden. Only POST requests change anything, so to give an operator
+	// retrytype.CodeForbidden. Only POST requests change anything, so to give an operator
 	// read-only access, reject those.
 	Authorize func(*http.Request) (actor string, err error)
 
@@ -142,12 +142,12 @@ func respond(w http.ResponseWriter, r *http.Request, v *view, api bool, err erro
 
 func (h *handler) authorize(r *http.Request) (string, error) {
 	if err := h.origins.Check(r); err != nil {
-		return "", retryproof.Reject(retryproof.CodeForbidden, "cross-origin requests are not allowed", err)
+		return "", retrytype.Reject(retrytype.CodeForbidden, "cross-origin requests are not allowed", err)
 	}
 
 	actor, err := h.config.Authorize(r)
-	if retryproof.CodeOf(err) != retryproof.CodeForbidden && (err != nil || actor == "") {
-		err = retryproof.Reject(retryproof.CodeUnauthorized, "sign in as an operator", err)
+	if retrytype.CodeOf(err) != retrytype.CodeForbidden && (err != nil || actor == "") {
+		err = retrytype.Reject(retrytype.CodeUnauthorized, "sign in as an operator", err)
 	}
 	return actor, err
 }
@@ -172,7 +172,7 @@ func (h *handler) load(ctx context.Context, page string, q url.Values) (any, err
 		key := strings.TrimSpace(q.Get("key"))
 		return h.admin.Find(ctx, Search{Key: key, Caller: q.Get("caller"), Endpoint: q.Get("endpoint"), After: f.After})
 	case "request":
-		return h.admin.Request(ctx, retryproof.ID(q.Get("id")))
+		return h.admin.Request(ctx, retrytype.ID(q.Get("id")))
 	case "unknown":
 		return h.admin.Unknown(ctx, f)
 	case "conflicts":
@@ -209,9 +209,9 @@ func readCommand(r *http.Request, api bool) (c Command, err error) {
 	form, err := readForm(r)
 	c = Command{Kind: Kind(form.Get("kind")), Targets: form["target"], Reason: form.Get("reason")}
 	if c.Kind == Resolve {
-		c.Outcome = retryproof.State(form.Get("outcome"))
+		c.Outcome = retrytype.State(form.Get("outcome"))
 	}
-	if c.Outcome == retryproof.StateSucceeded {
+	if c.Outcome == retrytype.StateSucceeded {
 		c.Reply = json.RawMessage(form.Get("reply"))
 	}
 	return c, err

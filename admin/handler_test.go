@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -62,7 +63,7 @@ func TestHandler_OverridesCORS(t *testing.T) {
 func TestHandler_RequiresAuthorization(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	equal(t, "zero config", codeOf(s.Handler(admin.Config{})), retryproof.CodeInvalid)
+	equal(t, "zero config", codeOf(s.Handler(admin.Config{})), retrytype.CodeInvalid)
 
 	for _, c := range []struct {
 		actor string
@@ -71,7 +72,7 @@ func TestHandler_RequiresAuthorization(t *testing.T) {
 	}{
 		{"", nil, 401},
 		{"olga", errTimeout, 401},
-		{"olga", retryproof.Reject(retryproof.CodeForbidden, "read only", nil), 403},
+		{"olga", retrytype.Reject(retrytype.CodeForbidden, "read only", nil), 403},
 	} {
 		h := must(s.Handler(admin.Config{Authorize: as(c.actor, c.err), Challenge: "Basic"}))
 		for _, request := range []string{"GET /", "GET /unknown.json", "GET /console.js", "POST /actions.json"} {
@@ -115,10 +116,10 @@ func TestHandler_EscapesStoredText(t *testing.T) {
 	const markup = `"'></textarea><xss>`
 	s := newShop(t)
 	h := s.console()
-	s.callErr, s.handleErr = errors.New(markup), retryproof.Reject(retryproof.CodePermanent, markup, nil)
+	s.callErr, s.handleErr = errors.New(markup), retrytype.Reject(retrytype.CodePermanent, markup, nil)
 
 	id := s.unknown(markup, markup)
-	must(s.client.RecordConflict(t.Context(), retryproof.ID(id), markup, markup))
+	must(s.client.RecordConflict(t.Context(), retrytype.ID(id), markup, markup))
 	s.deadLetters(retryproof.Event{ID: markup, Type: markup, Group: markup, Body: []byte(markup + "\xff")})
 	s.submit(s.Admin, admin.Command{Kind: admin.Retry, Targets: []string{markup}, Actor: markup, Reason: markup}, admin.Failed)
 

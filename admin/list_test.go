@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestLists_PageFilterAndExcludeOtherServices(t *testing.T) {
@@ -18,7 +19,7 @@ func TestLists_PageFilterAndExcludeOtherServices(t *testing.T) {
 		for i := range 5 {
 			text := "User" + strconv.Itoa(i)
 			id := service.unknown(text, "k")
-			must(service.client.RecordConflict(t.Context(), retryproof.ID(id), "audit", text))
+			must(service.client.RecordConflict(t.Context(), retrytype.ID(id), "audit", text))
 			service.deadLetters(retryproof.Event{Type: text})
 			service.submit(service.Admin, command(admin.Erase, text), admin.Done)
 			service.clock.Advance(time.Duration(i%2) * time.Second) // some times are equal
@@ -67,7 +68,7 @@ func TestFind_ByKeyCallerOrID(t *testing.T) {
 		}
 	}
 
-	r := must(s.Request(t.Context(), retryproof.ID(id)))
+	r := must(s.Request(t.Context(), retrytype.ID(id)))
 	equal(t, "input", r.Input, `"card of ann"`)
 	equal(t, "last error", r.LastError, errTimeout.Error())
 }
@@ -75,13 +76,13 @@ func TestFind_ByKeyCallerOrID(t *testing.T) {
 type rejectingQueue struct{ queue.Queue }
 
 func (rejectingQueue) Send(context.Context, ...queue.Message) error {
-	return retryproof.Reject(retryproof.CodePermanent, "gone", nil)
+	return retrytype.Reject(retrytype.CodePermanent, "gone", nil)
 }
 
 func TestDeadLetters_IncludeFurtherOutboxes(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	s.handleErr = retryproof.Reject(retryproof.CodePermanent, "bug", nil)
+	s.handleErr = retrytype.Reject(retrytype.CodePermanent, "bug", nil)
 	s.deadLetters(retryproof.Event{ID: "own", Type: "t"})
 
 	hooks := openShop(t, s.db.Store, func(c *retryproof.Config, _ *operation) {

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Ready is a readiness check: it returns an error unless the database accepts a write within 2
@@ -19,7 +19,7 @@ func (a *Admin) Ready(ctx context.Context) error {
 	defer cancel()
 
 	if err := a.service.Announce(ctx); err != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable, "the database is not writable", err)
+		return retrytype.Reject(retrytype.CodeUnavailable, "the database is not writable", err)
 	}
 	return nil
 }

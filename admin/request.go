@@ -5,9 +5,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -15,12 +15,12 @@ import (
 // HTTP routes that run in a single transaction, only ID, State, Caller, ExpiresAt and Result are
 // stored.
 type Request struct {
-	ID        retryproof.ID    `json:"id"`
-	State     retryproof.State `json:"state"`
-	Caller    string           `json:"caller"`
-	Operation string           `json:"operation,omitempty"`
-	Endpoint  string           `json:"endpoint,omitempty"`
-	Key       retryproof.Key   `json:"key,omitempty"`
+	ID        retrytype.ID    `json:"id"`
+	State     retrytype.State `json:"state"`
+	Caller    string          `json:"caller"`
+	Operation string          `json:"operation,omitempty"`
+	Endpoint  string          `json:"endpoint,omitempty"`
+	Key       retrytype.Key   `json:"key,omitempty"`
 
 	// ProviderKey is the idempotency key that is sent to the provider. Search the provider's
 	// records for it to find the call.
@@ -69,7 +69,7 @@ type Evidence struct {
 func requestOfGuard(g *engine.Guard) Request {
 	return Request{
 		ID:            g.ID,
-		State:         retryproof.State(g.State),
+		State:         g.State,
 		Caller:        g.Scope.Caller,
 		Operation:     g.Name,
 		Endpoint:      g.Scope.Endpoint,
@@ -86,11 +86,11 @@ func requestOfGuard(g *engine.Guard) Request {
 }
 
 func requestOfKey(k *engine.OnceKey) Request {
-	return Request{ID: k.ID, State: retryproof.State(k.State), Caller: k.Caller, ExpiresAt: k.ExpiresAt}
+	return Request{ID: k.ID, State: k.State, Caller: k.Caller, ExpiresAt: k.ExpiresAt}
 }
 
 // Request returns a request with its input, result and history, or CodeNotFound.
-func (a *Admin) Request(ctx context.Context, id retryproof.ID) (Request, error) {
+func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
@@ -109,7 +109,7 @@ func (a *Admin) Request(ctx context.Context, id retryproof.ID) (Request, error) 
 }
 
 // Evidence returns the history of an operation, oldest first.
-func (a *Admin) Evidence(ctx context.Context, id retryproof.ID) (history []Evidence, err error) {
+func (a *Admin) Evidence(ctx context.Context, id retrytype.ID) (history []Evidence, err error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
@@ -120,7 +120,7 @@ func (a *Admin) Evidence(ctx context.Context, id retryproof.ID) (history []Evide
 	return history, err
 }
 
-func (a *Admin) onceRequest(ctx context.Context, id retryproof.ID) (Request, error) {
+func (a *Admin) onceRequest(ctx context.Context, id retrytype.ID) (Request, error) {
 	key, err := engine.OnceKeys.Find(ctx, a.service.DB, store.S(id))
 	if key == nil || key.Service != a.service.Name {
 		return Request{}, cmp.Or(err, notFound("request not found; it may have expired or not arrived yet"))
@@ -157,7 +157,7 @@ func (a *Admin) Find(ctx context.Context, q Search) (Page[Request], error) {
 		if err == nil {
 			r.Input, r.Result, r.Evidence = "", "", nil
 			page.Items = append(page.Items, r)
-		} else if retryproof.CodeOf(err) != retryproof.CodeNotFound {
+		} else if retrytype.CodeOf(err) != retrytype.CodeNotFound {
 			return page, err
 		}
 	}
@@ -169,13 +169,13 @@ func (a *Admin) Find(ctx context.Context, q Search) (Page[Request], error) {
 
 // candidates returns the request IDs that q could refer to: q.Key, which may itself be an ID, and
 // the IDs that retryproof.Once and each operation would derive from q's key, caller and endpoint.
-func (a *Admin) candidates(q Search) []retryproof.ID {
+func (a *Admin) candidates(q Search) []retrytype.ID {
 	if q.Key == "" {
 		return nil
 	}
 
-	scope := retryproof.Scope{Endpoint: q.Endpoint, Caller: q.Caller, Key: retryproof.Key(q.Key)}
-	ids := []retryproof.ID{retryproof.ID(q.Key), engine.OnceID(a.service.Name, scope)}
+	scope := retrytype.Scope{Endpoint: q.Endpoint, Caller: q.Caller, Key: retrytype.Key(q.Key)}
+	ids := []retrytype.ID{retrytype.ID(q.Key), engine.OnceID(a.service.Name, scope)}
 	if q.Endpoint != "" {
 		for _, name := range a.service.OperationNames() {
 			ids = append(ids, a.service.Operation(name).ID(scope))
@@ -228,7 +228,7 @@ func (a *Admin) Unknown(ctx context.Context, f Filter) (Page[Request], error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
-	after := engine.Position{Name: p.last.Name, Due: p.last.At, ID: retryproof.ID(p.last.ID)}
+	after := engine.Position{Name: p.last.Name, Due: p.last.At, ID: retrytype.ID(p.last.ID)}
 	err = engine.EachUnresolved(ctx, a.service.DB, a.service.Name, f.Name, after, func(g *engine.Guard, at engine.Position) bool {
 		var texts []string // without any, a running operation never matches
 		if a.unknown(g) {
@@ -249,7 +249,7 @@ func (a *Admin) unknown(g *engine.Guard) bool {
 // also come from [retryproof.Client.RecordConflict], and from a Commit function that ends its
 // transaction itself. An operator corrects the difference and then submits [Dismiss].
 type Conflict struct {
-	ID retryproof.ID `json:"id"`
+	ID retrytype.ID `json:"id"`
 
 	// Operation is the name of the affected operation. It is empty if the database has no operation
 	// with the conflict's ID.
@@ -269,7 +269,7 @@ func (a *Admin) Conflicts(ctx context.Context, f Filter) (Page[Conflict], error)
 	defer cancel()
 
 	for {
-		rows, err := engine.ListConflicts(ctx, a.service.DB, a.service.Name, retryproof.ID(p.last.ID), engine.ScanPage)
+		rows, err := engine.ListConflicts(ctx, a.service.DB, a.service.Name, retrytype.ID(p.last.ID), engine.ScanPage)
 		for _, c := range rows {
 			item := Conflict{ID: c.ID, Operation: c.Operation, Detail: c.Detail, At: c.At}
 			if !p.offer(item, cursor{Name: c.Operation, ID: string(c.ID)}, string(c.ID), c.Detail) {

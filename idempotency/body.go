@@ -6,7 +6,7 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // readBody reads r's body, and fails if it exceeds limit bytes, regardless of Content-Length. It
@@ -46,12 +46,12 @@ func readAll(r *http.Request, limit int64) ([]byte, error) {
 	case r.ContentLength > limit:
 		return nil, tooLarge(limit)
 	case err != nil:
-		return nil, retryproof.Reject(retryproof.CodeInvalid, "the body is incomplete; this request did not run", err)
+		return nil, retrytype.Reject(retrytype.CodeInvalid, "the body is incomplete; this request did not run", err)
 	}
 	return body, nil
 }
 
 func tooLarge(limit int64) error {
 	message := fmt.Sprintf("the body is larger than %d bytes; this request did not run", limit)
-	return retryproof.Reject(retryproof.CodeTooLarge, message, nil)
+	return retrytype.Reject(retrytype.CodeTooLarge, message, nil)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -41,8 +42,8 @@ func TestArrived_ZeroTimeIsIgnored(t *testing.T) {
 
 func TestWithFingerprint_InvalidResultRunsNothing(t *testing.T) {
 	t.Parallel()
-	for err, code := range map[error]retryproof.Code{nil: retryproof.CodePermanent, errUnknown: retryproof.CodeInvalid} {
-		empty := func(*http.Request, []byte) (retryproof.Fingerprint, error) { return "", err }
+	for err, code := range map[error]retrytype.Code{nil: retrytype.CodePermanent, errUnknown: retrytype.CodeInvalid} {
+		empty := func(*http.Request, []byte) (retrytype.Fingerprint, error) { return "", err }
 		w := newFixture(t, idempotency.Config{}, ok("done"), idempotency.WithFingerprint(empty))
 
 		wantResponse(t, w.send(req{key: "K1"}), pick(err == nil, 500, 400), code)
@@ -137,7 +138,7 @@ func TestTx_ErrorBehindServerErrorIsLogged(t *testing.T) {
 
 func TestNesting_FinalInnerOutcomeCountsAfterSideEffect(t *testing.T) {
 	t.Parallel()
-	for status, state := range map[int]retryproof.State{201: retryproof.StateSucceeded, 402: retryproof.StateFailed} {
+	for status, state := range map[int]retrytype.State{201: retrytype.StateSucceeded, 402: retrytype.StateFailed} {
 		w := newTx(t, respondWith(status, nil))
 		inner := w.next
 		w.next = modeMiddleware.wrap(w, "outer", http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
@@ -174,7 +175,7 @@ func TestLookup_InconclusiveResultKeepsOutcomeUnknown(t *testing.T) {
 
 		w.send(req{key: "K1"})
 		w.runTasks(time.Minute)
-		w.wantState(retryproof.StateUnknown)
+		w.wantState(retrytype.StateUnknown)
 	}
 }
 
@@ -184,12 +185,12 @@ func TestResolve_RejectsFieldsItWouldIgnore(t *testing.T) {
 	w.send(req{key: "K1"})
 
 	for _, resolution := range []retryproof.Resolution[idempotency.Response]{
-		{State: retryproof.StateFailed, Failure: errDeclined},
-		{State: retryproof.StateVoid, Reply: idempotency.Response{Body: []byte("paid")}},
-		{State: retryproof.StateVoid, Reply: idempotency.Response{Header: http.Header{"Location": {"/"}}}},
+		{State: retrytype.StateFailed, Failure: errDeclined},
+		{State: retrytype.StateVoid, Reply: idempotency.Response{Body: []byte("paid")}},
+		{State: retrytype.StateVoid, Reply: idempotency.Response{Header: http.Header{"Location": {"/"}}}},
 	} {
 		resolution.Actor, resolution.Reason = "ann", "checked"
-		if err := w.mw.Resolve(t.Context(), w.id(), resolution); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+		if err := w.mw.Resolve(t.Context(), w.id(), resolution); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 			t.Errorf("%+v: got %v", resolution, err)
 		}
 	}
@@ -199,14 +200,14 @@ func TestMiddleware_FailureAsCauseIsNotFinal(t *testing.T) {
 	t.Parallel()
 	w := newExternal(t, idempotency.External{}, ok("done"))
 	w.db.fail("", store.Unavailable(errDeclined))
-	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnavailable)
+	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnavailable)
 }
 
 func TestServe_KeyReusedWithoutDescribe(t *testing.T) {
 	t.Parallel()
 	w, _ := newCharges(t, chargeRoute{})
 	w.send(req{key: "K1"})
-	wantResponse(t, w.send(req{key: "K1", body: `{"amount":1}`}), 422, retryproof.CodeKeyReused)
+	wantResponse(t, w.send(req{key: "K1", body: `{"amount":1}`}), 422, retrytype.CodeKeyReused)
 }
 
 func TestNesting_InnerMiddlewareKeepsItsOwnPolicy(t *testing.T) {
@@ -224,6 +225,6 @@ func TestNesting_InnerMiddlewareKeepsItsOwnPolicy(t *testing.T) {
 func TestTx_MissingKeyRunsNothing(t *testing.T) {
 	t.Parallel()
 	w := newTx(t, respondWith(201, nil), deliveryKey)
-	wantResponse(t, w.send(req{}), 400, retryproof.CodeKeyMissing)
+	wantResponse(t, w.send(req{}), 400, retrytype.CodeKeyMissing)
 	w.wantRuns(0)
 }

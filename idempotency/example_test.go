@@ -11,6 +11,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -63,7 +64,7 @@ func ExampleServe() {
 	})
 
 	handler := idempotency.Serve(keys, topUp, idempotency.Route[TopUp, string]{
-		Decode: func(_ *http.Request, _ retryproof.Scope, body []byte) (in TopUp, err error) {
+		Decode: func(_ *http.Request, _ retrytype.Scope, body []byte) (in TopUp, err error) {
 			err = json.Unmarshal(body, &in)
 			return in, err
 		},

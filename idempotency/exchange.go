@@ -15,6 +15,7 @@ import (
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/httpx"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // exchange holds the state of one HTTP request to an idempotent route. Every kind of route reads
@@ -25,7 +26,7 @@ type exchange struct {
 	w       http.ResponseWriter
 	r       *http.Request
 
-	scope   retryproof.Scope // endpoint, caller and idempotency key; Key is empty if optional and absent
+	scope   retrytype.Scope // endpoint, caller and idempotency key; Key is empty if optional and absent
 	body    []byte
 	arrived time.Time
 	input   handlerInput
@@ -35,12 +36,12 @@ type exchange struct {
 
 // handlerInput stands for an HTTP request as the input of retryproof.Once or Runner.Do. It holds
 // only the request's fingerprint, because the request itself may contain credentials.
-type handlerInput retryproof.Fingerprint
+type handlerInput retrytype.Fingerprint
 
 // Fingerprint implements retryproof.Fingerprinter. It returns the request's fingerprint without
 // transactionalMark, the suffix that marks a request to a transactional route.
-func (in handlerInput) Fingerprint() retryproof.Fingerprint {
-	return retryproof.Fingerprint(strings.TrimSuffix(string(in), transactionalMark))
+func (in handlerInput) Fingerprint() retrytype.Fingerprint {
+	return retrytype.Fingerprint(strings.TrimSuffix(string(in), transactionalMark))
 }
 
 // MarshalText encodes the request's fingerprint for storage. In memory, the fingerprint has one
@@ -91,7 +92,7 @@ func (x *exchange) keyless() bool { return x.scope.Key == "" }
 
 // runScope returns the endpoint, caller and idempotency key under which the request runs. A request
 // without a key gets a random one, so that it is not deduplicated.
-func (x *exchange) runScope() retryproof.Scope {
+func (x *exchange) runScope() retrytype.Scope {
 	scope := x.scope
 	if x.keyless() {
 		scope.Key = x.randomKey()
@@ -102,28 +103,28 @@ func (x *exchange) runScope() retryproof.Scope {
 func (x *exchange) authenticate(r *http.Request) (string, error) {
 	caller, err := x.config.Caller(r)
 	if err != nil || caller == "" {
-		return "", withCode(err, retryproof.CodeUnauthorized, "the caller could not be authenticated")
+		return "", withCode(err, retrytype.CodeUnauthorized, "the caller could not be authenticated")
 	}
 	return caller, nil
 }
 
-func (x *exchange) readKey() (retryproof.Key, error) {
+func (x *exchange) readKey() (retrytype.Key, error) {
 	if x.options.key == nil {
 		values := x.r.Header.Values(HeaderKey)
 		if len(values) == 0 && x.options.keyOptional {
 			return "", nil
 		}
-		return retryproof.KeyFromHeader(values)
+		return retrytype.KeyFromHeader(values)
 	}
 
 	key, err := x.options.key(x.request(x.r.Context()), x.body)
 	switch {
 	case err != nil:
-		return "", withCode(err, retryproof.CodeInvalid, "the idempotency key could not be read from the request")
+		return "", withCode(err, retrytype.CodeInvalid, "the idempotency key could not be read from the request")
 	case key == "" && x.options.keyOptional:
 		return "", nil
 	}
-	return retryproof.ParseKey(key)
+	return retrytype.ParseKey(key)
 }
 
 // readForHandler calls read and then stores the request's fingerprint in x.input. It is for routes
@@ -134,20 +135,20 @@ func (x *exchange) readForHandler() error {
 		return err
 	}
 
-	var sum retryproof.Fingerprint
+	var sum retrytype.Fingerprint
 	switch {
 	case x.keyless():
-		sum = retryproof.FingerprintOf()
+		sum = retrytype.FingerprintOf()
 	case x.options.fingerprint != nil:
 		sum, err = x.options.fingerprint(x.request(x.r.Context()), x.body)
 		if err == nil && sum.Version() == 0 {
-			return misconfigured("the function given to WithFingerprint must build its result with retryproof.FingerprintOf")
+			return misconfigured("the function given to WithFingerprint must build its result with retrytype.FingerprintOf")
 		}
 	default:
 		sum, err = fingerprint.Request(x.r, x.body, x.config.MaxBody, x.options.ignore)
 	}
 	if err != nil {
-		return withCode(err, retryproof.CodeInvalid, "the request could not be parsed")
+		return withCode(err, retrytype.CodeInvalid, "the request could not be parsed")
 	}
 
 	x.input = handlerInput(core.NewKeyring(x.runtime.FingerprintSecrets).Forms(sum))
@@ -172,7 +173,7 @@ func (x *exchange) request(ctx context.Context) *http.Request {
 // request that never runs.
 func (x *exchange) run(attempt func(context.Context) error) error {
 	if x.r.Context().Err() != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable, "the request was canceled before it ran", nil)
+		return retrytype.Reject(retrytype.CodeUnavailable, "the request was canceled before it ran", nil)
 	}
 
 	detached := context.WithoutCancel(x.r.Context())
@@ -184,7 +185,7 @@ func (x *exchange) run(attempt func(context.Context) error) error {
 				return 0
 			}
 		}
-		if err = attempt(detached); retryproof.CodeOf(err) != retryproof.CodeInProgress {
+		if err = attempt(detached); retrytype.CodeOf(err) != retrytype.CodeInProgress {
 			return 0
 		}
 
@@ -199,23 +200,23 @@ func (x *exchange) run(attempt func(context.Context) error) error {
 
 func (x *exchange) reauthenticate() error {
 	if caller, err := x.authenticate(x.request(x.r.Context())); caller != x.scope.Caller {
-		return withCode(err, retryproof.CodeUnauthorized, "the caller changed while the request was waiting")
+		return withCode(err, retrytype.CodeUnauthorized, "the caller changed while the request was waiting")
 	}
 	return nil
 }
 
 // withCode wraps an error from an application's callback in a rejection with the given code and
 // message. An error that already has a code other than CodeUnknown is returned unchanged.
-func withCode(err error, code retryproof.Code, message string) error {
-	if own := retryproof.CodeOf(err); own != "" && own != retryproof.CodeUnknown {
+func withCode(err error, code retrytype.Code, message string) error {
+	if own := retrytype.CodeOf(err); own != "" && own != retrytype.CodeUnknown {
 		return err
 	}
-	return retryproof.Reject(code, message, err)
+	return retrytype.Reject(code, message, err)
 }
 
 // misconfigured returns the 500 error for a programming mistake that is detected only while serving
 // a request. detail is logged but not sent to the client.
 func misconfigured(detail string) error {
 	const message = "the route is misconfigured; this request did not run"
-	return retryproof.Reject(retryproof.CodePermanent, message, errors.New(detail))
+	return retrytype.Reject(retrytype.CodePermanent, message, errors.New(detail))
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -175,7 +176,7 @@ func TestFingerprint_DifferentBodyIsRejected(t *testing.T) {
 		wantResponse(t, w.send(c.first.req()), 200, "")
 		again := w.send(c.then.req())
 		p := problemOf(t, again)
-		wantResponse(t, again, 422, retryproof.CodeKeyReused)
+		wantResponse(t, again, 422, retrytype.CodeKeyReused)
 		if !strings.Contains(p.Detail, c.read) {
 			t.Errorf("%s: got %q, want it to name the format %q", name, p.Detail, c.read)
 		}
@@ -193,7 +194,7 @@ func TestFingerprint_NamesAreCaseSensitive(t *testing.T) {
 	} {
 		w := newFixture(t, idempotency.Config{}, ok("paid"))
 		wantResponse(t, w.send(req{key: "K1", body: pair[0]}), 200, "")
-		wantResponse(t, w.send(req{key: "K1", body: pair[1]}), 422, retryproof.CodeKeyReused)
+		wantResponse(t, w.send(req{key: "K1", body: pair[1]}), 422, retrytype.CodeKeyReused)
 	}
 
 	for _, twice := range []string{`{"a":1,"A":2,"a":3}`, `{"b":1,"A":2,"a":1,"B":2,"A":3}`} {
@@ -220,7 +221,7 @@ func TestFingerprint_DifferentJSONIsRejected(t *testing.T) {
 			t.Parallel()
 			w := newFixture(t, idempotency.Config{}, ok("done"))
 			wantResponse(t, w.send(req{key: "K1", body: pair[0]}), 200, "")
-			wantResponse(t, w.send(req{key: "K1", body: pair[1]}), 422, retryproof.CodeKeyReused)
+			wantResponse(t, w.send(req{key: "K1", body: pair[1]}), 422, retrytype.CodeKeyReused)
 			w.wantRuns(1)
 			wantResponse(t, w.send(req{key: "K2", body: pair[1]}), 200, "")
 			w.wantRuns(2)
@@ -252,7 +253,7 @@ func TestFingerprint_MalformedJSONIsRejected(t *testing.T) {
 			"{\"order_id\":\"A\xff\"}", "{\"order_id\":\"A\xfe\"}", `{"a":"\ude00\ud83d"}`, `{"a":"\ud83d"}`,
 			`{"amount":1,"amount":2}`, `{"a":1,"\u0061":1}`, `{"a":01}`, `{"a":1}{`, ` `,
 		} {
-			wantResponse(t, w.send(req{key: "K1", body: body}), 400, retryproof.CodeInvalid)
+			wantResponse(t, w.send(req{key: "K1", body: body}), 400, retrytype.CodeInvalid)
 		}
 
 		w.wantRuns(0)
@@ -262,11 +263,11 @@ func TestFingerprint_MalformedJSONIsRejected(t *testing.T) {
 
 // byAmount fingerprints the amount as encoding/json decodes it, followed by extra fields.
 func byAmount(extra ...retryproof.Field) idempotency.HandlerOption {
-	return idempotency.WithFingerprint(func(_ *http.Request, body []byte) (retryproof.Fingerprint, error) {
+	return idempotency.WithFingerprint(func(_ *http.Request, body []byte) (retrytype.Fingerprint, error) {
 		var order struct{ Amount int64 }
 		err := json.Unmarshal(body, &order)
-		fields := append([]retryproof.Field{retryproof.Int("amount", order.Amount)}, extra...)
-		return retryproof.FingerprintOf(fields...), err
+		fields := append([]retrytype.Field{retrytype.Int("amount", order.Amount)}, extra...)
+		return retrytype.FingerprintOf(fields...), err
 	})
 }
 
@@ -278,15 +279,15 @@ func TestWithFingerprint_ReplacesDefault(t *testing.T) {
 			wantResponse(t, w.send(req{key: "K1", body: body}), 200, "")
 		}
 
-		wantResponse(t, w.send(req{key: "K1", body: `{"amount":1,"Amount":2}`}), 422, retryproof.CodeKeyReused)
-		wantResponse(t, w.send(req{key: "K2", body: `[]`}), 400, retryproof.CodeInvalid)
+		wantResponse(t, w.send(req{key: "K1", body: `{"amount":1,"Amount":2}`}), 422, retrytype.CodeKeyReused)
+		wantResponse(t, w.send(req{key: "K2", body: `[]`}), 400, retrytype.CodeInvalid)
 		w.wantRuns(1)
 	})
 }
 
 func TestWithFingerprint_NewFieldDoesNotBreakRetries(t *testing.T) {
 	t.Parallel()
-	v1, v2 := byAmount(), byAmount(retryproof.Int("tip", 0).Since(2))
+	v1, v2 := byAmount(), byAmount(retrytype.Int("tip", 0).Since(2))
 
 	for _, releases := range [][2]idempotency.HandlerOption{{v1, v2}, {v2, v1}} {
 		w := newTx(t, func(http.ResponseWriter, *http.Request, store.DB) error { return nil }, releases[0])
@@ -294,7 +295,7 @@ func TestWithFingerprint_NewFieldDoesNotBreakRetries(t *testing.T) {
 
 		w.next = w.keys.TxMiddleware(releases[1])(ok(""))
 		wantStored(t, w.send(req{key: "K1"}), 200, true)
-		wantResponse(t, w.send(req{key: "K1", body: `{"amount":3500}`}), 422, retryproof.CodeKeyReused)
+		wantResponse(t, w.send(req{key: "K1", body: `{"amount":3500}`}), 422, retrytype.CodeKeyReused)
 	}
 }
 
@@ -309,7 +310,7 @@ func FuzzFingerprint(f *testing.F) {
 		r := req{header: http.Header{"Content-Type": {media}, "Content-Encoding": {coding}}}.request()
 		first, err := fingerprint.Request(r, body, 1<<20, []string{"ignored"})
 		if err != nil {
-			if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
+			if retrytype.CodeOf(err) != retrytype.CodeInvalid || retrytype.OutcomeOf(err) != retrytype.NotDone {
 				t.Errorf("got %v, want a rejection", err)
 			}
 			return

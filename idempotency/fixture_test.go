@@ -17,6 +17,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -221,7 +222,7 @@ func (m mode) wrap(w *fixture, name string, next http.Handler, opts ...idempoten
 	}
 
 	return idempotency.Serve(w.keys, op, idempotency.Route[string, response]{
-		Decode: func(_ *http.Request, _ retryproof.Scope, body []byte) (string, error) { return string(body), nil },
+		Decode: func(_ *http.Request, _ retrytype.Scope, body []byte) (string, error) { return string(body), nil },
 		Render: func(_ string, out response) response { return out },
 	}, convert[idempotency.Option](opts)...)
 }
@@ -330,15 +331,15 @@ func (w *fixture) wantLog(texts ...string) {
 var firstScope = scopeOf("POST /payments", "u1", "K1")
 
 // id returns the middleware's ID for firstScope, which must be in use.
-func (w *fixture) id() retryproof.ID {
+func (w *fixture) id() retrytype.ID {
 	_, info, _ := w.mw.Void(w.t.Context(), firstScope)
 	return info.ID
 }
 
 // wantState checks the middleware's state for firstScope. "" means unused; the key is then voided.
-func (w *fixture) wantState(want retryproof.State) {
+func (w *fixture) wantState(want retrytype.State) {
 	w.t.Helper()
-	if _, info, err := w.mw.Void(w.t.Context(), firstScope); info.State != cmp.Or(want, retryproof.StateVoid) {
+	if _, info, err := w.mw.Void(w.t.Context(), firstScope); info.State != cmp.Or(want, retrytype.StateVoid) {
 		w.t.Errorf("got state %q (%v), want %q", info.State, err, want)
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // cors is a CORS middleware that allows two origins.
@@ -64,7 +64,7 @@ func TestHeaders_CORSIsSetPerRequest(t *testing.T) {
 					t.Errorf("%d: got %q allowed, want %q", resp.StatusCode, got, c.want)
 				}
 			}
-			wantResponse(t, rejection, 422, retryproof.CodeKeyReused)
+			wantResponse(t, rejection, 422, retrytype.CodeKeyReused)
 			vary := strings.Join(replay.Header.Values("Vary"), ", ")
 			if want := map[bool]string{true: "Origin, Accept", false: "Accept"}[c.want != ""]; vary != want {
 				t.Errorf("Vary: got %q, want %q", vary, want)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var start = time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
@@ -25,9 +26,9 @@ func bearer(r *http.Request) (string, error) {
 	token, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	switch token {
 	case "":
-		return "", &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnauthorized, Message: "no token"}
+		return "", &retrytype.Error{Outcome: retrytype.NotDone, Code: retrytype.CodeUnauthorized, Message: "no token"}
 	case "revoked":
-		return "", &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeForbidden, Message: "revoked"}
+		return "", &retrytype.Error{Outcome: retrytype.NotDone, Code: retrytype.CodeForbidden, Message: "revoked"}
 	}
 
 	return token, nil
@@ -96,7 +97,7 @@ func bodyOf(t testing.TB, resp *http.Response) string {
 }
 
 // wantResponse checks the status and the problem code, which is empty for other responses.
-func wantResponse(t testing.TB, resp *http.Response, status int, code retryproof.Code) {
+func wantResponse(t testing.TB, resp *http.Response, status int, code retrytype.Code) {
 	t.Helper()
 	p := problemOf(t, resp)
 	if resp.StatusCode != status || p.Code != code {
@@ -110,8 +111,8 @@ func wantResponse(t testing.TB, resp *http.Response, status int, code retryproof
 	}
 }
 
-func scopeOf(endpoint, caller, key string) retryproof.Scope {
-	return retryproof.Scope{Endpoint: endpoint, Caller: caller, Key: retryproof.Key(key)}
+func scopeOf(endpoint, caller, key string) retrytype.Scope {
+	return retrytype.Scope{Endpoint: endpoint, Caller: caller, Key: retrytype.Key(key)}
 }
 
 func ok(body string) http.HandlerFunc {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Config configures [Keys]. Only Caller is required. Retention, timeouts and logging come from
@@ -20,7 +21,7 @@ type Config struct {
 	// It runs first for every request, including replays, and again while a duplicate waits, so it is
 	// also the place to check that the caller may still access the resource. If it reads r.Body, it
 	// must restore it. An empty ID results in 401, and an error in 401 or the status for its
-	// [retryproof.Code].
+	// [retrytype.Code].
 	Caller func(r *http.Request) (string, error)
 
 	// Challenge is the WWW-Authenticate header of a 401 response, such as "Bearer". Optional.
@@ -109,10 +110,10 @@ func New[Tx any](client *retryproof.Client[Tx], config Config) *Keys[Tx] {
 // Scope authenticates r and returns its endpoint, caller and idempotency key, as a route with the
 // given options would. It reads and restores r.Body. Use [ProblemOf] to send a returned error to
 // the client.
-func (k *Keys[Tx]) Scope(r *http.Request, opts ...Option) (retryproof.Scope, error) {
+func (k *Keys[Tx]) Scope(r *http.Request, opts ...Option) (retrytype.Scope, error) {
 	x := &exchange{server: k.server, options: newOptions(opts), r: r}
 	if err := x.read(); err != nil {
-		return retryproof.Scope{}, err
+		return retrytype.Scope{}, err
 	}
 
 	r.Body = x.request(r.Context()).Body
@@ -120,6 +121,6 @@ func (k *Keys[Tx]) Scope(r *http.Request, opts ...Option) (retryproof.Scope, err
 }
 
 // randomKey returns a unique idempotency key for a request that has none.
-func (s *server) randomKey() retryproof.Key {
-	return retryproof.Key(fmt.Sprintf("%016x%016x", s.runtime.Rand.Uint64(), s.runtime.Rand.Uint64()))
+func (s *server) randomKey() retrytype.Key {
+	return retrytype.Key(fmt.Sprintf("%016x%016x", s.runtime.Rand.Uint64(), s.runtime.Rand.Uint64()))
 }

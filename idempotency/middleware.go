@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // External configures what a [Middleware] does when it cannot tell whether a handler's call to an
@@ -33,7 +34,7 @@ type External struct {
 	// Pending returns the response to send while a request's outcome is unknown. Its status
 	// defaults to 202. If Pending is nil, clients get 503. Leave it nil if any client, such as a
 	// webhook sender, would take 202 for success.
-	Pending func(id retryproof.ID) Response
+	Pending func(id retrytype.ID) Response
 
 	// TrustRejections lets 400, 401, 429 and similar statuses release the idempotency key for another
 	// attempt, even after the handler has obtained the key for its external call from
@@ -78,12 +79,12 @@ type Middleware struct {
 // handlerRunner holds the methods of retryproof.Runner that a Middleware uses, so that Middleware
 // needs no type parameter for the transaction.
 type handlerRunner interface {
-	Do(context.Context, retryproof.Scope, handlerInput, ...retryproof.DoOption) (storedResponse, error)
-	Void(context.Context, retryproof.Scope) (storedResponse, retryproof.Info, error)
-	Get(context.Context, retryproof.ID) (retryproof.Record[handlerInput], error)
-	Report(context.Context, retryproof.ID, retryproof.Report[storedResponse]) (retryproof.ReportResult, error)
+	Do(context.Context, retrytype.Scope, handlerInput, ...retryproof.DoOption) (storedResponse, error)
+	Void(context.Context, retrytype.Scope) (storedResponse, retryproof.Info, error)
+	Get(context.Context, retrytype.ID) (retryproof.Record[handlerInput], error)
+	Report(context.Context, retrytype.ID, retryproof.Report[storedResponse]) (retryproof.ReportResult, error)
 	Unresolved(context.Context, int) ([]retryproof.Record[handlerInput], error)
-	Resolve(context.Context, retryproof.ID, retryproof.Resolution[storedResponse]) error
+	Resolve(context.Context, retrytype.ID, retryproof.Resolution[storedResponse]) error
 }
 
 // Middleware returns a [Middleware] for handlers that call external services. It registers them as
@@ -236,7 +237,7 @@ func (m *Middleware) lookup(ctx context.Context, key string, _ handlerInput) (st
 	found, err := m.external.Lookup(ctx, key, current.Scope.Endpoint)
 	if err != nil || found == nil {
 		// The wrapper's outcome is Unknown, whatever the outcome of err.
-		return storedResponse{}, &retryproof.Error{Message: "External.Lookup", Err: cmp.Or(err, errNotFound)}
+		return storedResponse{}, &retrytype.Error{Message: "External.Lookup", Err: cmp.Or(err, errNotFound)}
 	}
 
 	response := found.orStatus(http.StatusOK)
@@ -251,7 +252,7 @@ func checkFinalStatus(status int) error {
 		return nil
 	}
 	message := fmt.Sprintf("idempotency: Response.Status is %d; a final response needs 200 to 499", status)
-	return retryproof.Reject(retryproof.CodeInvalid, message, nil)
+	return retrytype.Reject(retrytype.CodeInvalid, message, nil)
 }
 
 // asReply converts a handler's final response to the values that retryproof.Operation.Call must
@@ -280,7 +281,7 @@ func finalResponse(stored storedResponse, err error) (storedResponse, error) {
 		return stored, nil
 	}
 
-	if retryproof.CodeOf(err) == retryproof.CodeResultExpired && retryproof.OutcomeOf(err) == retryproof.Done {
+	if retrytype.CodeOf(err) == retrytype.CodeResultExpired && retrytype.OutcomeOf(err) == retrytype.Done {
 		return storedResponse{Response: Response{Status: http.StatusOK}, bodyDropped: true}, nil
 	}
 	return stored, err
@@ -314,12 +315,12 @@ func (x *middlewareRequest) respond(stored storedResponse, err error) {
 // responseAgreesWith reports whether the handler's response, which was not stored, conveys the same
 // outcome as err and may therefore be sent to the client.
 func (x *middlewareRequest) responseAgreesWith(err error) bool {
-	if retryproof.OutcomeOf(err) == retryproof.NotDone {
+	if retrytype.OutcomeOf(err) == retrytype.NotDone {
 		return errors.Is(err, errReleased)
 	}
 
 	status := x.rec.status
 	redirect := status >= http.StatusMultipleChoices && status <= http.StatusSeeOther
-	return retryproof.CodeOf(err) == retryproof.CodeUnknown &&
+	return retrytype.CodeOf(err) == retrytype.CodeUnknown &&
 		(status >= http.StatusInternalServerError || redirect && x.inferred && errors.Is(err, errInconclusive))
 }

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // forwarding returns a reverse proxy for service that always counts as a side effect.
@@ -79,20 +79,20 @@ func TestMiddleware_TemporaryRejectionIsNotStored(t *testing.T) {
 	for name, c := range map[string]struct {
 		respond func(http.ResponseWriter)
 		want    int
-		state   retryproof.State
+		state   retrytype.State
 	}{
-		"in progress":      {inProgress, 503, retryproof.StateUnknown},
-		"conflict, later":  {later(409), 503, retryproof.StateUnknown},
-		"locked, later":    {later(423), 503, retryproof.StateUnknown},
-		"not found, later": {later(404), 503, retryproof.StateUnknown},
-		"down, later":      {later(503), 503, retryproof.StateUnknown},
+		"in progress":      {inProgress, 503, retrytype.StateUnknown},
+		"conflict, later":  {later(409), 503, retrytype.StateUnknown},
+		"locked, later":    {later(423), 503, retrytype.StateUnknown},
+		"not found, later": {later(404), 503, retrytype.StateUnknown},
+		"down, later":      {later(503), 503, retrytype.StateUnknown},
 		"too many, later":  {later(429), 429, ""},
 		"too early, later": {later(425), 425, ""},
 		"conflict": {func(rw http.ResponseWriter) {
 			rw.Header().Set("Content-Type", idempotency.ProblemType)
 			rw.WriteHeader(http.StatusConflict)
 			_, _ = io.WriteString(rw, `{"code":"state-changed"}`)
-		}, 409, retryproof.StateFailed},
+		}, 409, retrytype.StateFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -131,7 +131,7 @@ func TestMiddleware_RejectionReleasesKey(t *testing.T) {
 	status := http.StatusTooManyRequests
 	w := newFixture(t, idempotency.Config{}, func(rw http.ResponseWriter, _ *http.Request) { rw.WriteHeader(status) })
 	wantResponse(t, w.send(req{key: "K1"}), 429, "")
-	wantResponse(t, w.send(req{key: "K1", header: http.Header{"Authorization": nil}}), 401, retryproof.CodeUnauthorized)
+	wantResponse(t, w.send(req{key: "K1", header: http.Header{"Authorization": nil}}), 401, retrytype.CodeUnauthorized)
 	status = http.StatusBadRequest
 	wantResponse(t, w.send(req{key: "K1", body: `{"order_id":"42"}`}), 400, "")
 	status = http.StatusCreated
@@ -174,7 +174,7 @@ func TestMiddleware_HandlerMayOutliveRequest(t *testing.T) {
 
 	wantResponse(t, w.send(req{key: "K1"}), 503, "")
 	late.Wait()
-	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnknown)
 	w.wantRuns(1)
 }
 
@@ -184,8 +184,8 @@ func TestMiddleware_FailedReleaseIsUnknown(t *testing.T) {
 	w := newFixture(t, idempotency.Config{}, withStatus(400))
 	w.db.fail("operation.release", errUnknown)
 
-	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
-	wantResponse(t, w.send(req{key: "K1"}), 409, retryproof.CodeInProgress)
+	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnknown)
+	wantResponse(t, w.send(req{key: "K1"}), 409, retrytype.CodeInProgress)
 }
 
 func TestMiddleware_RejectionAfterSideEffectIsWithheld(t *testing.T) {
@@ -196,7 +196,7 @@ func TestMiddleware_RejectionAfterSideEffectIsWithheld(t *testing.T) {
 	})
 	w.db.fail("operation.transition", errUnknown)
 
-	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnknown)
 }
 
 func TestMiddleware_UnstoredSuccessIsWithheld(t *testing.T) {
@@ -209,10 +209,10 @@ func TestMiddleware_UnstoredSuccessIsWithheld(t *testing.T) {
 		t.Error("Retry-After is missing")
 	}
 
-	wantResponse(t, resp, 503, retryproof.CodeUnknown)
+	wantResponse(t, resp, 503, retrytype.CodeUnknown)
 	w.db.before = nil
 	w.clock.Advance(time.Minute)
-	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnknown)
 	w.wantRuns(1)
 }
 
@@ -221,7 +221,7 @@ func TestMiddleware_LateSuccessIsStored(t *testing.T) {
 	var w *fixture
 	w = newFixture(t, idempotency.Config{}, func(rw http.ResponseWriter, _ *http.Request) {
 		w.clock.Advance(6500 * time.Millisecond)
-		wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+		wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnknown)
 		w.clock.Advance(time.Second)
 		rw.WriteHeader(http.StatusCreated)
 		_, _ = io.WriteString(rw, "paid")
@@ -243,7 +243,7 @@ func TestMiddleware_FencedHandlerGetsStoredResponse(t *testing.T) {
 	for _, c := range []struct {
 		respond http.HandlerFunc
 		status  int
-		code    retryproof.Code
+		code    retrytype.Code
 	}{
 		{ok("the first owner's response"), 200, ""},
 		{func(rw http.ResponseWriter, _ *http.Request) { rw.WriteHeader(http.StatusBadRequest) }, 200, ""},
@@ -287,7 +287,7 @@ func TestMiddleware_PanicLeavesOutcomeUnknown(t *testing.T) {
 		}
 
 		for range 3 {
-			wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+			wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnknown)
 			w.clock.Advance(timeout)
 		}
 		w.wantRuns(1)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // reportToOuter passes this route's outcome to a Middleware that wraps the same request, if any.
@@ -21,7 +22,7 @@ func (x *exchange) reportToOuter() {
 	case x.keyless():
 	case !x.final:
 		x.setOuter(outcomeNotDone)
-	case x.info.State == retryproof.StateFailed:
+	case x.info.State == retrytype.StateFailed:
 		x.setOuter(outcomeFailed)
 	default:
 		x.setOuter(outcomeSucceeded)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -42,12 +43,12 @@ func TestNesting_RetryReachesInnerRouteAfterCrash(t *testing.T) {
 	for _, m := range []mode{modeTx, modeTxMiddleware} {
 		w, _ := newCrashed(t, m, onMux)
 
-		wantResponse(t, w.send(req{key: "K1", body: "{}"}), 422, retryproof.CodeKeyReused)
+		wantResponse(t, w.send(req{key: "K1", body: "{}"}), 422, retrytype.CodeKeyReused)
 		wantResponse(t, w.send(req{key: "K1"}), 500, "")
 		wantStored(t, w.send(req{key: "K1"}), 201, false)
 		wantStored(t, w.send(req{key: "K1"}), 201, true)
 		w.wantEvents(1)
-		w.wantState(retryproof.StateSucceeded)
+		w.wantState(retrytype.StateSucceeded)
 	}
 }
 
@@ -66,7 +67,7 @@ func TestNesting_CrashStaysUnknownIfRerunIsUnsafe(t *testing.T) {
 	downgraded.next = downgraded.mw.Handler(inOtherMiddleware(inner))
 
 	for _, w := range []*fixture{wrapped, keyless, expired, upgraded, downgraded} {
-		wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+		wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnknown)
 		w.wantRuns(1)
 	}
 }
@@ -81,7 +82,7 @@ func TestNesting_InnerAuthenticationOutageReleasesOuterKey(t *testing.T) {
 		}}, ok("done"))
 		w.next = modeMiddleware.wrap(w, "outer", inOtherMiddleware(w.next))
 
-		wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnavailable)
+		wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnavailable)
 		wantStored(t, w.send(req{key: "K1"}), 200, false)
 	})
 }
@@ -91,11 +92,11 @@ func TestNesting_VoidedOrRescopedRequestIsNotForwarded(t *testing.T) {
 	voided, _ := newCrashed(t, modeTx, onMux)
 	voided.runTasks(time.Minute)
 	voided.clock.Advance(time.Minute)
-	resolution := retryproof.Resolution[idempotency.Response]{State: retryproof.StateVoid, Actor: "ann", Reason: "no order"}
+	resolution := retryproof.Resolution[idempotency.Response]{State: retrytype.StateVoid, Actor: "ann", Reason: "no order"}
 	if err := voided.mw.Resolve(t.Context(), voided.id(), resolution); err != nil {
 		t.Fatal(err)
 	}
-	wantResponse(t, voided.send(req{key: "K1"}), 409, retryproof.CodeVoid)
+	wantResponse(t, voided.send(req{key: "K1"}), 409, retrytype.CodeVoid)
 
 	// The outer route treats both paths as one request, but the inner route would not.
 	w := modeTx.fixture(t, idempotency.Config{}, func(http.ResponseWriter, *http.Request) { panic("crash") })
@@ -110,7 +111,7 @@ func TestNesting_InnerRedirectIsFinal(t *testing.T) {
 	w := newTx(t, respondWith(307, nil))
 	w.next = modeMiddleware.wrap(w, "outer", w.next)
 	w.send(req{key: "K1"})
-	w.wantState(retryproof.StateSucceeded)
+	w.wantState(retrytype.StateSucceeded)
 }
 
 func TestNesting_InnerFailureIsFinalForOuterKey(t *testing.T) {
@@ -122,5 +123,5 @@ func TestNesting_InnerFailureIsFinalForOuterKey(t *testing.T) {
 	w.next = modeMiddleware.wrap(w, "outer", w.next)
 
 	wantStored(t, w.send(req{key: "K1"}), 400, false)
-	w.wantState(retryproof.StateFailed)
+	w.wantState(retrytype.StateFailed)
 }

@@ -4,8 +4,8 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -29,7 +29,7 @@ type options struct {
 	endpoint    func(*http.Request) string
 	key         func(*http.Request, []byte) (string, error)
 	keyOptional bool
-	fingerprint func(*http.Request, []byte) (retryproof.Fingerprint, error)
+	fingerprint func(*http.Request, []byte) (retrytype.Fingerprint, error)
 	ignore      []string
 	isolation   store.Isolation
 
@@ -109,8 +109,8 @@ func WithEndpoint(endpoint func(*http.Request) string) Option {
 
 // WithKey takes the idempotency key from somewhere other than the Idempotency-Key header, such as
 // the delivery ID header of a webhook or an event ID in its body. The key must satisfy
-// [retryproof.ParseKey]. An empty string means that the request has no key. An error results in
-// 400, or the status for its [retryproof.Code].
+// [retrytype.ParseKey]. An empty string means that the request has no key. An error results in
+// 400, or the status for its [retrytype.Code].
 //
 // If redeliveries differ, for example in an attempt counter, also use [IgnoreFields] or
 // [WithFingerprint].
@@ -137,12 +137,12 @@ func IgnoreFields(names ...string) HandlerOption {
 }
 
 // WithFingerprint sets the function that decides whether two requests with one key are the same;
-// see [retryproof.FingerprintOf]. An error results in 400, or the status for its [retryproof.Code].
+// see [retrytype.FingerprintOf]. An error results in 400, or the status for its [retrytype.Code].
 //
 // The default covers the query and the body. It compares JSON by value, with exact numbers and
 // case-sensitive names; forms by their fields; and anything else byte for byte. It first decompresses
 // gzip and deflate. A body that is declared as JSON but is malformed or ambiguous results in 400.
-func WithFingerprint(f func(r *http.Request, body []byte) (retryproof.Fingerprint, error)) HandlerOption {
+func WithFingerprint(f func(r *http.Request, body []byte) (retrytype.Fingerprint, error)) HandlerOption {
 	require(f != nil, "WithFingerprint requires a function")
 	return optionFunc(func(o *options) {
 		o.setOnce("WithFingerprint")

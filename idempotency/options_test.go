@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -19,7 +19,7 @@ func TestMethods_UnsafeMethodsRunOnce(t *testing.T) {
 	eachMode(t, func(t *testing.T, m mode) {
 		for _, method := range []string{"POST", "PUT", "PATCH", "DELETE", "MOVE"} {
 			w := m.fixture(t, idempotency.Config{}, ok("done"))
-			wantResponse(t, w.send(req{method: method}), 400, retryproof.CodeKeyMissing)
+			wantResponse(t, w.send(req{method: method}), 400, retrytype.CodeKeyMissing)
 			wantStored(t, w.send(req{method: method, key: "K1"}), 200, false)
 			wantStored(t, w.send(req{method: strings.ToLower(method), key: "K1"}), 200, true)
 			w.wantRuns(1)
@@ -115,7 +115,7 @@ func TestOptions_EveryCombinationAloneAndNested(t *testing.T) {
 				}
 
 				resp := w.send(req{key: "K1", header: http.Header{"Delivery": {"K1"}}})
-				wantResponse(t, resp, 500, retryproof.CodePermanent)
+				wantResponse(t, resp, 500, retrytype.CodePermanent)
 				w.wantRuns(0)
 				w.wantNothingStored()
 			}
@@ -150,7 +150,7 @@ func TestNesting_InnerFailureIsFinal(t *testing.T) {
 	w.next = modeMiddleware.wrap(w, "outer", w.next)
 
 	wantStored(t, w.send(req{key: "K1"}), 402, false)
-	w.wantState(retryproof.StateFailed)
+	w.wantState(retrytype.StateFailed)
 }
 
 func TestNesting_OuterSideEffectKeepsKey(t *testing.T) {
@@ -168,7 +168,7 @@ func TestNesting_OuterSideEffectKeepsKey(t *testing.T) {
 			}))
 
 			w.send(req{key: "K1"})
-			w.wantState(retryproof.StateUnknown)
+			w.wantState(retrytype.StateUnknown)
 		})
 	}
 }
@@ -196,7 +196,7 @@ func TestNesting_InnerTxOptionsAreNotDropped(t *testing.T) {
 		inner := w.next
 
 		w.next = w.keys.TxMiddleware()(inner)
-		wantResponse(t, w.send(req{key: "K1"}), 500, retryproof.CodePermanent)
+		wantResponse(t, w.send(req{key: "K1"}), 500, retrytype.CodePermanent)
 		w.wantRuns(0)
 		w.wantLog("ERROR", "nested")
 
@@ -220,7 +220,7 @@ func TestOptionalKey_KeylessRequestsAreIndependent(t *testing.T) {
 	}
 	w.wantNothingStored()
 
-	wantResponse(t, w.send(req{header: http.Header{idempotency.HeaderKey: {""}}}), 400, retryproof.CodeKeyMissing)
+	wantResponse(t, w.send(req{header: http.Header{idempotency.HeaderKey: {""}}}), 400, retrytype.CodeKeyMissing)
 }
 
 // A webhook sender stops redelivering at the first 2xx.
@@ -235,8 +235,8 @@ func TestWithKey_FailedWebhookIsNeverAcknowledged(t *testing.T) {
 	eachMode(t, func(t *testing.T, m mode) {
 		status := 500
 		w := m.fixture(t, idempotency.Config{}, func(rw http.ResponseWriter, _ *http.Request) { rw.WriteHeader(status) }, eventID)
-		wantResponse(t, w.send(req{body: `[]`}), 400, retryproof.CodeInvalid)
-		wantResponse(t, w.send(req{body: `{"id":"a b"}`}), 400, retryproof.CodeKeyMalformed)
+		wantResponse(t, w.send(req{body: `[]`}), 400, retrytype.CodeInvalid)
+		wantResponse(t, w.send(req{body: `{"id":"a b"}`}), 400, retrytype.CodeKeyMalformed)
 
 		event := req{body: `{"id":"evt_1"}`}
 		if got := w.send(event).StatusCode; got < 500 {
@@ -309,7 +309,7 @@ func TestCaller_EmptyOrFailedIs401(t *testing.T) {
 	t.Parallel()
 	for caller, err := range map[string]error{"": nil, "u1": errors.New("bad signature")} {
 		config := idempotency.Config{Caller: func(*http.Request) (string, error) { return caller, err }}
-		wantResponse(t, newFixture(t, config, ok("")).send(req{key: "K1"}), 401, retryproof.CodeUnauthorized)
+		wantResponse(t, newFixture(t, config, ok("")).send(req{key: "K1"}), 401, retrytype.CodeUnauthorized)
 	}
 }
 
@@ -319,5 +319,5 @@ func TestNesting_KeylessInnerRouteKeepsOuterKey(t *testing.T) {
 	w.next = modeMiddleware.wrap(w, "outer", w.next)
 
 	w.send(req{key: "K1"})
-	w.wantState(retryproof.StateUnknown)
+	w.wantState(retrytype.StateUnknown)
 }

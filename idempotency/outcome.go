@@ -3,8 +3,8 @@ package idempotency
 import (
 	"net/http"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/httpx"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // outcome classifies a handler's response, and determines whether the response is stored and
@@ -78,5 +78,5 @@ func temporary(rec *recorder) bool {
 	}
 
 	problem, _ := ParseProblem(rec.body)
-	return problem.Code == retryproof.CodeInProgress
+	return problem.Code == retrytype.CodeInProgress
 }

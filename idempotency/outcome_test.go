@@ -12,19 +12,20 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const (
-	released  retryproof.State = ""
-	unknown                    = retryproof.StateUnknown
-	succeeded                  = retryproof.StateSucceeded
-	failed                     = retryproof.StateFailed
+	released  retrytype.State = ""
+	unknown                   = retrytype.StateUnknown
+	succeeded                 = retrytype.StateSucceeded
+	failed                    = retrytype.StateFailed
 )
 
 func TestOutcome_EveryStatusFollowsDocumentedTable(t *testing.T) {
 	t.Parallel()
 	variants := [...]string{"plain", "derived key", "Retry-After", "TrustRejections"}
-	type states = [len(variants)]retryproof.State
+	type states = [len(variants)]retrytype.State
 
 	table := map[string]states{
 		"202":                                 {succeeded, succeeded, unknown, succeeded},
@@ -71,12 +72,12 @@ func TestReport_OverridesStatus(t *testing.T) {
 	for _, c := range []struct {
 		outcome              error
 		status, first, retry int
-		state                retryproof.State
+		state                retrytype.State
 	}{
 		{nil, 500, 500, 500, succeeded},
 		{nil, 303, 303, 303, succeeded},
 		{errDeclined, 400, 400, 400, failed},
-		{retryproof.Reject(retryproof.CodeUnavailable, "a store error", nil), 502, 502, 503, retryproof.StateUnknown},
+		{retrytype.Reject(retrytype.CodeUnavailable, "a store error", nil), 502, 502, 503, retrytype.StateUnknown},
 		{errNotDone, 502, 502, 502, released},
 		{errNotDone, 302, 302, 302, released},
 		{errNotDone, 422, 422, 422, released},
@@ -118,7 +119,7 @@ func TestOutcome_UnstoredResponseIsNotMarkedFinal(t *testing.T) {
 func TestKeyReused_ReportsFirstState(t *testing.T) {
 	t.Parallel()
 	eachHandlerMode(t, func(t *testing.T, m mode) {
-		for status, want := range map[int]retryproof.State{201: succeeded, 303: "", 402: failed} {
+		for status, want := range map[int]retrytype.State{201: succeeded, 303: "", 402: failed} {
 			if want == "" && m.transactional() {
 				want = succeeded
 			}
@@ -126,7 +127,7 @@ func TestKeyReused_ReportsFirstState(t *testing.T) {
 			w.send(req{key: "K1"})
 
 			p := problemOf(t, w.send(req{key: "K1", body: "{}"}))
-			if p.Code != retryproof.CodeKeyReused || p.FirstState != want || p.Operation == "" {
+			if p.Code != retrytype.CodeKeyReused || p.FirstState != want || p.Operation == "" {
 				t.Errorf("after %d: got %+v, want first_state %q", status, p, want)
 			}
 			w.wantRuns(1)
@@ -149,7 +150,7 @@ func TestExternal_RerunKeepsKeyAndEndsWithWindow(t *testing.T) {
 	for _, after := range []time.Duration{time.Minute, time.Minute, time.Hour} {
 		w.clock.Advance(after)
 		// Rejecting a rerun says nothing about the first attempt.
-		wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+		wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnknown)
 	}
 	w.runTasks(time.Minute)
 	w.wantRuns(3)
@@ -163,7 +164,7 @@ func TestExternal_RerunKeepsKeyAndEndsWithWindow(t *testing.T) {
 
 func TestExternal_PendingOptsInTo202(t *testing.T) {
 	t.Parallel()
-	w := newExternal(t, idempotency.External{Pending: func(id retryproof.ID) idempotency.Response {
+	w := newExternal(t, idempotency.External{Pending: func(id retrytype.ID) idempotency.Response {
 		return idempotency.Response{Header: http.Header{"Location": {string(id)}}}
 	}}, withStatus(408))
 
@@ -179,7 +180,7 @@ func TestExternal_PendingOptsInTo202(t *testing.T) {
 			t.Errorf("got %d %v, want 202 %v", resp.StatusCode, resp.Header, want)
 		}
 	}
-	wantResponse(t, w.send(req{key: "K1", body: "{}"}), 422, retryproof.CodeKeyReused)
+	wantResponse(t, w.send(req{key: "K1", body: "{}"}), 422, retrytype.CodeKeyReused)
 
 	w.db.fail("", errUnknown)
 	if got := w.send(req{key: "K2"}).StatusCode; got != 503 {
@@ -197,7 +198,7 @@ func TestExternal_LookupProvidesResponse(t *testing.T) {
 		found  *idempotency.Response
 		err    error
 		status int
-		state  retryproof.State
+		state  retrytype.State
 	}{
 		{found(0), nil, 200, succeeded},
 		{found(399), nil, 399, succeeded},
@@ -238,7 +239,7 @@ func TestReplay_ExpiredLargeResultKeepsOutcome(t *testing.T) {
 	for _, c := range []struct {
 		mode         mode
 		first, retry int
-		state        retryproof.State
+		state        retrytype.State
 	}{
 		{modeMiddleware, 201, 200, succeeded},
 		{modeMiddleware, 402, 422, failed},
@@ -261,14 +262,14 @@ func TestReplay_ExpiredLargeResultKeepsOutcome(t *testing.T) {
 
 func TestOutcome_UnrecordedSuccessIsNeitherRedirectNorPending(t *testing.T) {
 	t.Parallel()
-	external := idempotency.External{Pending: func(retryproof.ID) idempotency.Response { return idempotency.Response{} }}
+	external := idempotency.External{Pending: func(retrytype.ID) idempotency.Response { return idempotency.Response{} }}
 	w := newExternal(t, external, func(rw http.ResponseWriter, r *http.Request) {
 		derivedKey(r)
 		rw.WriteHeader(http.StatusSeeOther)
 	})
 
 	w.db.fail("operation.transition", errUnknown)
-	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnknown)
 }
 
 func TestOutcome_NothingIsAppendedToStreamedResponse(t *testing.T) {

@@ -10,20 +10,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
 	"github.com/retryproof/retryproof/internal/httpx"
 	"github.com/retryproof/retryproof/internal/lineartest"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestProblem_RoundTrips(t *testing.T) {
 	t.Parallel()
 	rec := httptest.NewRecorder()
-	idempotency.ProblemOf(&retryproof.Error{Code: retryproof.CodeInProgress, Message: "m", Hint: "h", RetryAfter: 1200 * time.Millisecond}).Write(rec)
+	idempotency.ProblemOf(&retrytype.Error{Code: retrytype.CodeInProgress, Message: "m", Hint: "h", RetryAfter: 1200 * time.Millisecond}).Write(rec)
 	resp := rec.Result()
 	p := problemOf(t, resp)
-	if p.Code != retryproof.CodeInProgress || p.Status != 409 || p.RetryAfter != 2 || p.Detail != "m (h)" {
+	if p.Code != retrytype.CodeInProgress || p.Status != 409 || p.RetryAfter != 2 || p.Detail != "m (h)" {
 		t.Errorf("got %+v", p)
 	}
 	if got := resp.Header.Get("Retry-After"); got != "2" {
@@ -157,7 +157,7 @@ func hardest() []lineartest.Case {
 		},
 		{
 			Name:  "key",
-			Parse: func(text string) { _, _ = retryproof.KeyFromHeader([]string{text}) },
+			Parse: func(text string) { _, _ = retrytype.KeyFromHeader([]string{text}) },
 			Input: lineartest.Repeat(`"`, `\"`, `"`),
 		},
 		{
@@ -201,7 +201,7 @@ func BenchmarkHardestInputs(b *testing.B) { lineartest.Time(b, hardest()...) }
 
 func TestProblemOf_StatusAndRetryAfter(t *testing.T) {
 	t.Parallel()
-	for status, codes := range map[int][]retryproof.Code{
+	for status, codes := range map[int][]retrytype.Code{
 		400: {"key-missing", "key-malformed", "invalid"},
 		401: {"unauthorized"},
 		403: {"forbidden"},
@@ -215,7 +215,7 @@ func TestProblemOf_StatusAndRetryAfter(t *testing.T) {
 		503: {"too-late", "unavailable", "conflict", "read-only", "unknown"},
 	} {
 		for _, code := range codes {
-			p := idempotency.ProblemOf(&retryproof.Error{Code: code})
+			p := idempotency.ProblemOf(&retrytype.Error{Code: code})
 			retry := pick(status == 503 || status == 429 || code == "in-progress", 1, 0)
 			if p.Status != status || p.Code != code || p.RetryAfter != retry {
 				t.Errorf("got %+v, want %d %s with retry_after %d", p, status, code, retry)
@@ -223,8 +223,8 @@ func TestProblemOf_StatusAndRetryAfter(t *testing.T) {
 		}
 	}
 
-	for _, err := range []error{errors.New("secret"), &retryproof.Error{Code: "custom"}} {
-		if p := idempotency.ProblemOf(err); p.Status != 503 || p.Code != retryproof.CodeUnknown || p.Detail != "" {
+	for _, err := range []error{errors.New("secret"), &retrytype.Error{Code: "custom"}} {
+		if p := idempotency.ProblemOf(err); p.Status != 503 || p.Code != retrytype.CodeUnknown || p.Detail != "" {
 			t.Errorf("got %+v, want 503 unknown without detail", p)
 		}
 	}

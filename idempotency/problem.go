@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // ProblemBase is the prefix of [Problem].Type. Followed by a code, it links to the error reference.
@@ -18,20 +18,20 @@ const ProblemType = "application/problem+json"
 
 // Problem is an error response in the problem details format (RFC 9457).
 type Problem struct {
-	Type   string          `json:"type"`             // documentation URL: ProblemBase followed by Code
-	Title  string          `json:"title"`            // a short summary, the same for every problem with this Code
-	Status int             `json:"status"`           // the HTTP status
-	Detail string          `json:"detail,omitempty"` // what went wrong with this request
-	Code   retryproof.Code `json:"code"`             // stable error code for clients to act on
+	Type   string         `json:"type"`             // documentation URL: ProblemBase followed by Code
+	Title  string         `json:"title"`            // a short summary, the same for every problem with this Code
+	Status int            `json:"status"`           // the HTTP status
+	Detail string         `json:"detail,omitempty"` // what went wrong with this request
+	Code   retrytype.Code `json:"code"`             // stable error code for clients to act on
 
 	// Operation is the ID of the request that holds the idempotency key. Routes set it with the
 	// codes "in-progress", "unknown" and "key-reused".
-	Operation retryproof.ID `json:"operation,omitempty"`
+	Operation retrytype.ID `json:"operation,omitempty"`
 
 	// FirstState is set with the code "key-reused" if the original request with the key has
 	// finished. It is the final state of that request, not of the rejected one. FAILED means that
 	// the original was rejected for good; a transactional handler's writes still commit with a 4xx.
-	FirstState retryproof.State `json:"first_state,omitempty"`
+	FirstState retrytype.State `json:"first_state,omitempty"`
 
 	// Home is set when Code is "other-region", which means that another region of a multi-region
 	// service handles this caller. It is the URL in that region at which to resend the request.
@@ -41,46 +41,46 @@ type Problem struct {
 	RetryAfter int `json:"retry_after,omitempty"`
 }
 
-var problemKinds = map[retryproof.Code]struct {
+var problemKinds = map[retrytype.Code]struct {
 	status int
 	title  string
 }{
-	retryproof.CodeKeyMissing:    {400, "An idempotency key is required"},
-	retryproof.CodeKeyMalformed:  {400, "The idempotency key is malformed"},
-	retryproof.CodeInvalid:       {400, "The request is not valid"},
-	retryproof.CodeUnauthorized:  {401, "Authentication is required"},
-	retryproof.CodeFailed:        {422, "The operation failed"},
-	retryproof.CodeForbidden:     {403, "Permission denied"},
-	retryproof.CodeNotFound:      {404, "Not found"},
-	retryproof.CodeInProgress:    {409, "The first request with this idempotency key is still in progress"},
-	retryproof.CodeVoid:          {409, "The idempotency key was voided (canceled) and can no longer be used"},
-	retryproof.CodeStateChanged:  {409, "The request is not allowed in the resource's current state"},
-	retryproof.CodeOtherRegion:   {409, "The request must be sent to the caller's home region"},
-	retryproof.CodeResultExpired: {410, "The request succeeded, but its result has expired"},
-	retryproof.CodeTooLarge:      {413, "The request body is too large"},
-	retryproof.CodeKeyReused:     {422, "The idempotency key was used for a different request"},
-	retryproof.CodeLimitExceeded: {422, "The requested amount exceeds the available amount"},
-	retryproof.CodeRateLimited:   {429, "Too many requests"},
-	retryproof.CodePermanent:     {500, "Internal server error"},
-	retryproof.CodeTooLate:       {503, "The request timed out while waiting to run"},
-	retryproof.CodeUnavailable:   {503, "Temporarily unavailable"},
-	retryproof.CodeConflict:      {503, "The request conflicted with a concurrent transaction"},
-	retryproof.CodeReadOnly:      {503, "The database is read-only"},
-	retryproof.CodeUnknown:       {503, "The outcome of the request is not known yet"},
+	retrytype.CodeKeyMissing:    {400, "An idempotency key is required"},
+	retrytype.CodeKeyMalformed:  {400, "The idempotency key is malformed"},
+	retrytype.CodeInvalid:       {400, "The request is not valid"},
+	retrytype.CodeUnauthorized:  {401, "Authentication is required"},
+	retrytype.CodeFailed:        {422, "The operation failed"},
+	retrytype.CodeForbidden:     {403, "Permission denied"},
+	retrytype.CodeNotFound:      {404, "Not found"},
+	retrytype.CodeInProgress:    {409, "The first request with this idempotency key is still in progress"},
+	retrytype.CodeVoid:          {409, "The idempotency key was voided (canceled) and can no longer be used"},
+	retrytype.CodeStateChanged:  {409, "The request is not allowed in the resource's current state"},
+	retrytype.CodeOtherRegion:   {409, "The request must be sent to the caller's home region"},
+	retrytype.CodeResultExpired: {410, "The request succeeded, but its result has expired"},
+	retrytype.CodeTooLarge:      {413, "The request body is too large"},
+	retrytype.CodeKeyReused:     {422, "The idempotency key was used for a different request"},
+	retrytype.CodeLimitExceeded: {422, "The requested amount exceeds the available amount"},
+	retrytype.CodeRateLimited:   {429, "Too many requests"},
+	retrytype.CodePermanent:     {500, "Internal server error"},
+	retrytype.CodeTooLate:       {503, "The request timed out while waiting to run"},
+	retrytype.CodeUnavailable:   {503, "Temporarily unavailable"},
+	retrytype.CodeConflict:      {503, "The request conflicted with a concurrent transaction"},
+	retrytype.CodeReadOnly:      {503, "The database is read-only"},
+	retrytype.CodeUnknown:       {503, "The outcome of the request is not known yet"},
 }
 
 // ProblemOf converts an error to a Problem. It uses the code, message, hint and delay of a
-// [retryproof.Error], but not its cause, which may reveal hosts or tables. Any other error has the
+// [retrytype.Error], but not its cause, which may reveal hosts or tables. Any other error has the
 // code "unknown". RetryAfter is always set for 503, 429 and "in-progress".
 func ProblemOf(err error) Problem {
-	e, ok := errors.AsType[*retryproof.Error](err)
+	e, ok := errors.AsType[*retrytype.Error](err)
 	if !ok {
-		e = &retryproof.Error{}
+		e = &retrytype.Error{}
 	}
 
 	code := e.Code
 	if _, known := problemKinds[code]; !known {
-		code = retryproof.CodeUnknown
+		code = retrytype.CodeUnknown
 	}
 
 	kind := problemKinds[code]
@@ -97,7 +97,7 @@ func ProblemOf(err error) Problem {
 
 	retryable := p.Status == http.StatusServiceUnavailable ||
 		p.Status == http.StatusTooManyRequests ||
-		code == retryproof.CodeInProgress
+		code == retrytype.CodeInProgress
 	if retryable || e.RetryAfter > 0 {
 		// Round up, and never send 0, which would cause a retry storm.
 		p.RetryAfter = max(int((e.RetryAfter+time.Second-1)/time.Second), 1)

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -135,7 +135,7 @@ func TestRecorder_AbortClosesConnection(t *testing.T) {
 		t.Errorf("got %q without an error, want an aborted connection", text)
 	}
 
-	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnknown)
 	w.wantRuns(1)
 }
 
@@ -275,7 +275,7 @@ func TestRecorder_SwitchingProtocolsIsFinalStatus(t *testing.T) {
 	})
 
 	for range 2 {
-		wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+		wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnknown)
 	}
 
 	w.wantRuns(1)

@@ -13,8 +13,8 @@ import (
 	"testing/iotest"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestRequest_KeyAndBodyLimits(t *testing.T) {
@@ -34,18 +34,18 @@ func TestRequest_KeyAndBodyLimits(t *testing.T) {
 		for _, c := range []struct {
 			name string
 			keys []string
-			code retryproof.Code
+			code retrytype.Code
 		}{
-			{"missing", nil, retryproof.CodeKeyMissing},
-			{"empty", []string{""}, retryproof.CodeKeyMissing},
-			{"blanks", []string{"  \t"}, retryproof.CodeKeyMissing},
-			{"quoted empty", []string{`""`}, retryproof.CodeKeyMissing},
-			{"two lines", []string{"K1", "K2"}, retryproof.CodeKeyMalformed},
-			{"byte 0xff", []string{"K\xff"}, retryproof.CodeKeyMalformed},
-			{"e-mail", []string{"u1@example.com"}, retryproof.CodeKeyMalformed},
-			{"256", []string{random(256)}, retryproof.CodeKeyMalformed},
-			{"4096", []string{random(4096)}, retryproof.CodeKeyMalformed},
-			{"16384", []string{random(16384)}, retryproof.CodeKeyMalformed},
+			{"missing", nil, retrytype.CodeKeyMissing},
+			{"empty", []string{""}, retrytype.CodeKeyMissing},
+			{"blanks", []string{"  \t"}, retrytype.CodeKeyMissing},
+			{"quoted empty", []string{`""`}, retrytype.CodeKeyMissing},
+			{"two lines", []string{"K1", "K2"}, retrytype.CodeKeyMalformed},
+			{"byte 0xff", []string{"K\xff"}, retrytype.CodeKeyMalformed},
+			{"e-mail", []string{"u1@example.com"}, retrytype.CodeKeyMalformed},
+			{"256", []string{random(256)}, retrytype.CodeKeyMalformed},
+			{"4096", []string{random(4096)}, retrytype.CodeKeyMalformed},
+			{"16384", []string{random(16384)}, retrytype.CodeKeyMalformed},
 		} {
 			for _, user := range []string{"u1", "u2"} {
 				resp := w.send(req{user: user, header: http.Header{idempotency.HeaderKey: c.keys}})
@@ -60,15 +60,15 @@ func TestRequest_KeyAndBodyLimits(t *testing.T) {
 		r.ContentLength, r.Body = -1, io.NopCloser(io.LimitReader(zeros{}, 50<<20))
 		rec := httptest.NewRecorder()
 		w.next.ServeHTTP(rec, r)
-		wantResponse(t, rec.Result(), 413, retryproof.CodeTooLarge)
+		wantResponse(t, rec.Result(), 413, retrytype.CodeTooLarge)
 		r = req{key: "K1"}.request()
 		r.ContentLength, r.Body = 10, io.NopCloser(io.LimitReader(zeros{}, 50<<20)) // a false Content-Length
 		rec = httptest.NewRecorder()
 		w.next.ServeHTTP(rec, r)
-		wantResponse(t, rec.Result(), 413, retryproof.CodeTooLarge)
+		wantResponse(t, rec.Result(), 413, retrytype.CodeTooLarge)
 		w.wantRuns(0)
 		w.wantNothingStored()
-		wantResponse(t, w.send(req{key: retryproof.Key(random(255)).Header()}), 200, "")
+		wantResponse(t, w.send(req{key: retrytype.Key(random(255)).Header()}), 200, "")
 		wantResponse(t, w.send(req{key: "K1", body: `"` + strings.Repeat("x", 1<<20-2) + `"`}), 200, "")
 		wantResponse(t, w.send(req{key: "K2", body: "-"}), 200, "")
 		w.wantRuns(3)
@@ -85,7 +85,7 @@ func TestRequest_RejectsLongEndpoint(t *testing.T) {
 			r.RequestURI = r.URL.Path
 			rec := httptest.NewRecorder()
 			w.next.ServeHTTP(rec, r)
-			wantResponse(t, rec.Result(), 400, retryproof.CodeInvalid)
+			wantResponse(t, rec.Result(), 400, retrytype.CodeInvalid)
 		}
 
 		w.wantRuns(0)
@@ -146,9 +146,9 @@ func TestRequest_RejectsConsumedBody(t *testing.T) {
 		c.outer(r)
 		rec := httptest.NewRecorder()
 		w.next.ServeHTTP(rec, r)
-		code, runs := retryproof.Code(""), int64(1)
+		code, runs := retrytype.Code(""), int64(1)
 		if c.want == 500 {
-			code, runs = retryproof.CodePermanent, 0
+			code, runs = retrytype.CodePermanent, 0
 		}
 		t.Log(c.name)
 		wantResponse(t, rec.Result(), c.want, code)
@@ -167,7 +167,7 @@ func TestRequest_ContentLengthDoesNotPreallocate(t *testing.T) {
 	}))
 	rec := httptest.NewRecorder()
 	w.next.ServeHTTP(rec, r)
-	wantResponse(t, rec.Result(), 400, retryproof.CodeInvalid)
+	wantResponse(t, rec.Result(), 400, retrytype.CodeInvalid)
 	if first > 64<<10 {
 		t.Errorf("got a buffer of %d bytes before a byte has come", first)
 	}
@@ -207,7 +207,7 @@ func TestRequest_RejectsTruncatedBody(t *testing.T) {
 	r.Body = io.NopCloser(io.MultiReader(strings.NewReader("{}"), iotest.ErrReader(io.ErrUnexpectedEOF)))
 	rec := httptest.NewRecorder()
 	w.next.ServeHTTP(rec, r)
-	wantResponse(t, rec.Result(), 400, retryproof.CodeInvalid)
+	wantResponse(t, rec.Result(), 400, retrytype.CodeInvalid)
 	w.wantRuns(0)
 }
 
@@ -243,7 +243,7 @@ func TestRequest_TooLargeNamesLimit(t *testing.T) {
 		rec := httptest.NewRecorder()
 		http.MaxBytesHandler(w.next, c.outer).ServeHTTP(rec, r)
 		p := problemOf(t, rec.Result())
-		if p.Code != retryproof.CodeTooLarge || !strings.Contains(p.Detail, c.want) {
+		if p.Code != retrytype.CodeTooLarge || !strings.Contains(p.Detail, c.want) {
 			t.Errorf("%s: got %q %q, want %q", name, p.Code, p.Detail, c.want)
 		}
 		w.wantRuns(0)
@@ -304,7 +304,7 @@ func TestRequest_CanceledBeforeStartDoesNotRun(t *testing.T) {
 		ctx, hangUp := context.WithCancel(context.Background())
 		hangUp()
 		w := m.fixture(t, idempotency.Config{}, ok("done"))
-		wantResponse(t, w.send(req{key: "K1", ctx: ctx}), 503, retryproof.CodeUnavailable)
+		wantResponse(t, w.send(req{key: "K1", ctx: ctx}), 503, retrytype.CodeUnavailable)
 		w.wantRuns(0)
 		wantResponse(t, w.send(req{key: "K1"}), 200, "")
 	})
@@ -319,7 +319,7 @@ func TestRequest_PastDeadlineDoesNotRun(t *testing.T) {
 			t.Errorf("Retry-After: got %q, want 1", got)
 		}
 
-		wantResponse(t, resp, 503, retryproof.CodeTooLate)
+		wantResponse(t, resp, 503, retrytype.CodeTooLate)
 		w.wantRuns(0)
 	})
 }
@@ -386,17 +386,17 @@ func TestRequest_DeadlineStartsAtArrival(t *testing.T) {
 	if got, want := w.clock.Now(), start.Add(3*time.Second); !got.Equal(want) {
 		t.Errorf("the deadline came at %v, want %v", got, want)
 	}
-	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeTooLate) // it has the same arrival time
+	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeTooLate) // it has the same arrival time
 }
 
 func TestRequest_DatabaseErrorDoesNotRunOrLeak(t *testing.T) {
 	t.Parallel()
 	eachMode(t, func(t *testing.T, m mode) {
 		w := m.fixture(t, idempotency.Config{}, ok("charged"))
-		w.db.fail("", retryproof.Reject(retryproof.CodeReadOnly, "replica at db-3.internal", errors.New("dsn")))
+		w.db.fail("", retrytype.Reject(retrytype.CodeReadOnly, "replica at db-3.internal", errors.New("dsn")))
 
 		resp := w.send(req{key: "K1"})
-		wantResponse(t, resp, 503, retryproof.CodeUnavailable)
+		wantResponse(t, resp, 503, retrytype.CodeUnavailable)
 		if got := bodyOf(t, resp); strings.Contains(got, "internal") || strings.Contains(got, "dsn") {
 			t.Errorf("the cause was leaked: %s", got)
 		}

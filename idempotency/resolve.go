@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // VoidHandler returns a handler that reports the outcome of the request with a given idempotency
@@ -28,7 +29,7 @@ import (
 // The response is 200 with {"id": ..., "state": "SUCCEEDED", "FAILED" or "VOID"}, or else a [Problem]
 // such as 409 "in-progress" or 503 "unknown".
 func VoidHandler[Tx, Out any](
-	keys *Keys[Tx], void func(context.Context, retryproof.Scope) (Out, retryproof.Info, error), opts ...Option,
+	keys *Keys[Tx], void func(context.Context, retrytype.Scope) (Out, retryproof.Info, error), opts ...Option,
 ) http.Handler {
 	require(keys != nil && void != nil, "VoidHandler requires non-nil keys and void arguments")
 
@@ -63,21 +64,21 @@ func parentEndpoint(r *http.Request) string {
 
 // Void returns the stored response of a request to a [Keys.Tx] or [Keys.TxMiddleware] route. If the
 // idempotency key in scope is unused, Void blocks it, so that a delayed request can never run, and
-// returns retryproof.CodeVoid. For a stored 4xx, Info.State is FAILED. Use it only within
+// returns retrytype.CodeVoid. For a stored 4xx, Info.State is FAILED. Use it only within
 // retryproof.Config.Retention of the first attempt, because an expired key looks unused.
-func (k *Keys[Tx]) Void(ctx context.Context, scope retryproof.Scope) (Response, retryproof.Info, error) {
+func (k *Keys[Tx]) Void(ctx context.Context, scope retrytype.Scope) (Response, retryproof.Info, error) {
 	stored, info, err := retryproof.VoidOnce[storedResponse](ctx, k.client, scope)
 	return stored.Response, info, err
 }
 
 // Void returns the stored response, a success or failure, of a request to one of the middleware's
 // routes. If the key is unused, Void blocks it, so that a delayed request can never run, and
-// returns retryproof.CodeVoid. See [retryproof.Runner.Void].
+// returns retrytype.CodeVoid. See [retryproof.Runner.Void].
 //
 // Do not use it for a route that is itself idempotent, such as one from [Serve] or [Keys.Tx]. While
 // that route's outcome is unknown, the middleware keeps no record of the key, so Void would wrongly
 // treat it as unused.
-func (m *Middleware) Void(ctx context.Context, scope retryproof.Scope) (Response, retryproof.Info, error) {
+func (m *Middleware) Void(ctx context.Context, scope retrytype.Scope) (Response, retryproof.Info, error) {
 	stored, info, err := m.runner.Void(ctx, scope)
 	stored, err = finalResponse(stored, err)
 	return stored.Response, info, err
@@ -85,12 +86,12 @@ func (m *Middleware) Void(ctx context.Context, scope retryproof.Scope) (Response
 
 // Unresolved returns up to limit requests that are running or have an unknown outcome. The input of
 // each record is the request's fingerprint.
-func (m *Middleware) Unresolved(ctx context.Context, limit int) ([]retryproof.Record[retryproof.Fingerprint], error) {
+func (m *Middleware) Unresolved(ctx context.Context, limit int) ([]retryproof.Record[retrytype.Fingerprint], error) {
 	found, err := m.runner.Unresolved(ctx, limit)
 
-	records := make([]retryproof.Record[retryproof.Fingerprint], len(found))
+	records := make([]retryproof.Record[retrytype.Fingerprint], len(found))
 	for i, r := range found {
-		records[i] = retryproof.Record[retryproof.Fingerprint]{
+		records[i] = retryproof.Record[retrytype.Fingerprint]{
 			ID:            r.ID,
 			Name:          r.Name,
 			Scope:         r.Scope,
@@ -112,8 +113,8 @@ func (m *Middleware) Unresolved(ctx context.Context, limit int) ([]retryproof.Re
 // resolution.Reply is the response for retries. Its status must be 2xx or 3xx for SUCCEEDED (default
 // 200) and 4xx for FAILED (default 422). Without a body, retries get the request's ID and state as JSON.
 // Reply must be empty for VOID, and resolution.Failure must always be nil.
-func (m *Middleware) Resolve(ctx context.Context, id retryproof.ID, resolution retryproof.Resolution[Response]) error {
-	failed := resolution.State == retryproof.StateFailed
+func (m *Middleware) Resolve(ctx context.Context, id retrytype.ID, resolution retryproof.Resolution[Response]) error {
+	failed := resolution.State == retrytype.StateFailed
 	reply := resolution.Reply
 	hasReply := reply.Status != 0 || len(reply.Header) > 0 || len(reply.Body) > 0
 
@@ -127,9 +128,9 @@ func (m *Middleware) Resolve(ctx context.Context, id retryproof.ID, resolution r
 
 	switch {
 	case resolution.Failure != nil:
-		return retryproof.Reject(retryproof.CodeInvalid, "idempotency: Resolution.Failure must be nil; put the 4xx response in Resolution.Reply", nil)
-	case failed != (reply.Status >= http.StatusBadRequest), hasReply && resolution.State == retryproof.StateVoid:
-		return retryproof.Reject(retryproof.CodeInvalid, "idempotency: Resolution.Reply contradicts State; use 2xx or 3xx for SUCCEEDED, 4xx for FAILED and none for VOID", nil)
+		return retrytype.Reject(retrytype.CodeInvalid, "idempotency: Resolution.Failure must be nil; put the 4xx response in Resolution.Reply", nil)
+	case failed != (reply.Status >= http.StatusBadRequest), hasReply && resolution.State == retrytype.StateVoid:
+		return retrytype.Reject(retrytype.CodeInvalid, "idempotency: Resolution.Reply contradicts State; use 2xx or 3xx for SUCCEEDED, 4xx for FAILED and none for VOID", nil)
 	}
 
 	stored := m.server.toStore(storedResponse{Response: reply, bodyDropped: len(reply.Body) == 0}, failed)
@@ -139,9 +140,9 @@ func (m *Middleware) Resolve(ctx context.Context, id retryproof.ID, resolution r
 		Reason: resolution.Reason,
 	}
 	switch resolution.State {
-	case retryproof.StateSucceeded:
+	case retrytype.StateSucceeded:
 		converted.Reply = stored
-	case retryproof.StateFailed:
+	case retrytype.StateFailed:
 		converted.Failure = stored.asFailure()
 	}
 	return m.runner.Resolve(ctx, id, converted)

@@ -11,14 +11,15 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
-func voidState(t *testing.T, handler http.Handler, r req) (int, retryproof.State) {
+func voidState(t *testing.T, handler http.Handler, r req) (int, retrytype.State) {
 	t.Helper()
 	rec := httptest.NewRecorder()
 	handler.ServeHTTP(rec, r.request())
 
-	var body struct{ State retryproof.State }
+	var body struct{ State retrytype.State }
 	if err := json.Unmarshal(rec.Body.Bytes(), &body); err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +29,7 @@ func voidState(t *testing.T, handler http.Handler, r req) (int, retryproof.State
 func TestVoidHandler_ReportsOutcomeOrVoids(t *testing.T) {
 	t.Parallel()
 	eachHandlerMode(t, func(t *testing.T, m mode) {
-		for status, want := range map[int]retryproof.State{201: succeeded, 402: failed, 400: retryproof.StateVoid} {
+		for status, want := range map[int]retrytype.State{201: succeeded, 402: failed, 400: retrytype.StateVoid} {
 			w := m.fixture(t, idempotency.Config{}, withStatus(status))
 			void := idempotency.VoidHandler(w.keys, pick(m.transactional(), w.keys.Void, w.mw.Void))
 			order := req{url: "/orders/a:b/pay", key: "K1"}
@@ -44,8 +45,8 @@ func TestVoidHandler_ReportsOutcomeOrVoids(t *testing.T) {
 				t.Errorf("revoked caller: got %d, want 403", code)
 			}
 
-			if want == retryproof.StateVoid {
-				wantResponse(t, w.send(order), 409, retryproof.CodeVoid)
+			if want == retrytype.StateVoid {
+				wantResponse(t, w.send(order), 409, retrytype.CodeVoid)
 			}
 			w.wantRuns(1)
 		}
@@ -78,7 +79,7 @@ func TestVoid_DuringTransactionPreventsCommit(t *testing.T) {
 			return nil
 		}
 
-		wantResponse(t, w.send(req{key: "K1"}), 409, retryproof.CodeVoid)
+		wantResponse(t, w.send(req{key: "K1"}), 409, retrytype.CodeVoid)
 		w.wantEvents(0)
 	}
 }
@@ -93,7 +94,7 @@ func TestScope_AuthenticatesAndRestoresBody(t *testing.T) {
 		t.Errorf("got %v, %v and body %q", scope, err, body)
 	}
 
-	if _, err := w.keys.Scope(req{user: "revoked"}.request()); retryproof.CodeOf(err) != retryproof.CodeForbidden {
+	if _, err := w.keys.Scope(req{user: "revoked"}.request()); retrytype.CodeOf(err) != retrytype.CodeForbidden {
 		t.Errorf("got %v, want forbidden", err)
 	}
 }
@@ -103,7 +104,7 @@ func TestMiddlewareResolve_SetsResponseOfRetries(t *testing.T) {
 	type response = idempotency.Response
 
 	for _, c := range []struct {
-		state  retryproof.State
+		state  retrytype.State
 		reply  response
 		status int // 503 if the resolution is invalid
 		body   string
@@ -112,8 +113,8 @@ func TestMiddlewareResolve_SetsResponseOfRetries(t *testing.T) {
 		{succeeded, response{}, 200, "SUCCEEDED"},
 		{failed, response{Status: 400, Body: []byte("no funds")}, 400, "no funds"},
 		{failed, response{}, 422, "FAILED"},
-		{retryproof.StateVoid, response{}, 409, "void"},
-		{retryproof.StateVoid, response{Status: 200}, 503, "unknown"},
+		{retrytype.StateVoid, response{}, 409, "void"},
+		{retrytype.StateVoid, response{Status: 200}, 503, "unknown"},
 		{succeeded, response{Status: 400}, 503, "unknown"},
 		{failed, response{Status: 200}, 503, "unknown"},
 		{failed, response{Status: 500}, 503, "unknown"},

@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"strconv"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // toStore returns the part of a handler's response that is stored for replay. It removes private
@@ -66,7 +66,7 @@ func (x *exchange) markFinal() {
 // reports false if the operation may not have been recorded, because 202 Accepted would then
 // promise work that may never finish.
 func (x *exchange) pending(err error) bool {
-	return retryproof.CodeOf(err) == retryproof.CodeUnknown && x.info.State != ""
+	return retrytype.CodeOf(err) == retrytype.CodeUnknown && x.info.State != ""
 }
 
 func (x *exchange) writePending(response Response) {
@@ -98,15 +98,15 @@ func (x *exchange) setPerRequestHeaders() {
 func (x *exchange) fail(err error) {
 	p := ProblemOf(err)
 	switch p.Code {
-	case retryproof.CodeInProgress, retryproof.CodeUnknown:
+	case retrytype.CodeInProgress, retrytype.CodeUnknown:
 		p.Operation = x.info.ID
-	case retryproof.CodeKeyReused:
+	case retrytype.CodeKeyReused:
 		p = x.keyReused(err, "")
 	}
 
 	if p.Status >= http.StatusInternalServerError {
 		level := slog.LevelError
-		if x.pending(err) || p.Code == retryproof.CodeTooLate || x.r.Context().Err() != nil {
+		if x.pending(err) || p.Code == retrytype.CodeTooLate || x.r.Context().Err() != nil {
 			level = slog.LevelWarn
 		}
 		x.log(level, "idempotent request failed", err)
@@ -120,9 +120,9 @@ func (x *exchange) fail(err error) {
 func (x *exchange) keyReused(err error, description string) Problem {
 	hint := "the first request with this idempotency key has no outcome yet: retry it unchanged before using a new key"
 	switch x.info.State {
-	case retryproof.StateFailed:
+	case retrytype.StateFailed:
 		hint = cmp.Or(description, "the first request failed") + ": a corrected request needs a new idempotency key"
-	case retryproof.StateSucceeded:
+	case retrytype.StateSucceeded:
 		hint = cmp.Or(description, "the first request succeeded") +
 			": use a new idempotency key only if you want another, separate request to take effect"
 	}

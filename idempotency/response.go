@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/httpx"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Response is a complete HTTP response.
@@ -40,9 +40,9 @@ func jsonResponse(status int, value any) Response {
 // summary is a JSON body with a request's ID and state. It is sent by VoidHandler, and in place of
 // a response body that is not available.
 type summary struct {
-	ID    retryproof.ID    `json:"id"`
-	State retryproof.State `json:"state"`
-	Body  string           `json:"body,omitempty"`
+	ID    retrytype.ID    `json:"id"`
+	State retrytype.State `json:"state"`
+	Body  string          `json:"body,omitempty"`
 }
 
 // bodyNotKept is the value of the Idempotency-Body header on a replayed response whose original
@@ -58,7 +58,7 @@ var bodyHeaders = []string{
 }
 
 // summarized returns r with its body replaced by a JSON summary of the request's ID and state.
-func (r Response) summarized(id retryproof.ID, state retryproof.State) Response {
+func (r Response) summarized(id retrytype.ID, state retrytype.State) Response {
 	out := jsonResponse(r.Status, summary{ID: id, State: state, Body: bodyNotKept})
 	maps.Copy(out.Header, httpx.Without(r.Header, bodyHeaders...))
 	out.Header.Set(HeaderBody, bodyNotKept)

@@ -8,6 +8,7 @@ import (
 	"net/http"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Route converts between HTTP and the input and result of an operation. Only Decode is required.
@@ -18,8 +19,8 @@ import (
 type Route[In, Out any] struct {
 	// Decode validates the request and returns the operation's input, which is also what is
 	// fingerprinted. It runs after authentication and before anything is stored. An error results in
-	// 400, or the status for its [retryproof.Code].
-	Decode func(r *http.Request, scope retryproof.Scope, body []byte) (In, error)
+	// 400, or the status for its [retrytype.Code].
+	Decode func(r *http.Request, scope retrytype.Scope, body []byte) (In, error)
 
 	// Render returns the response for a successful operation. Its status defaults to 200. If Render
 	// is nil, the response body is the result encoded as JSON.
@@ -32,12 +33,12 @@ type Route[In, Out any] struct {
 	// Pending returns the response to send while the operation's outcome is unknown. Its status
 	// defaults to 202. If Pending is nil, clients get 503. Leave it nil if any client, such as a
 	// webhook sender, would take 202 for success.
-	Pending func(in In, id retryproof.ID) Response
+	Pending func(in In, id retrytype.ID) Response
 
 	// Describe returns a phrase such as "the first payment was declined" for the finished operation
 	// id. The phrase appears in the error sent to a client that reuses that operation's idempotency
 	// key for a different request. An empty string selects a generic phrase.
-	Describe func(ctx context.Context, id retryproof.ID) string
+	Describe func(ctx context.Context, id retrytype.ID) string
 }
 
 // Serve returns a handler that runs op once per key. The response is the same whether the first
@@ -63,7 +64,7 @@ func Serve[Tx, In, Reply, Out any](
 		scope := x.runScope()
 		in, err := route.Decode(x.request(r.Context()), scope, x.body)
 		if err != nil {
-			x.fail(withCode(err, retryproof.CodeInvalid, "the request could not be parsed"))
+			x.fail(withCode(err, retrytype.CodeInvalid, "the request could not be parsed"))
 			return
 		}
 
@@ -96,8 +97,8 @@ func (route Route[In, Out]) respond(x *exchange, in In, out Out) {
 }
 
 func (route Route[In, Out]) respondToError(x *exchange, in In, err error) {
-	code, failure := retryproof.CodeOf(err), failureOf(err)
-	failed := failure != nil && x.info.State == retryproof.StateFailed // a Failure from Prepare is not stored
+	code, failure := retrytype.CodeOf(err), failureOf(err)
+	failed := failure != nil && x.info.State == retrytype.StateFailed // a Failure from Prepare is not stored
 
 	switch {
 	case failed && route.Failed != nil:
@@ -105,11 +106,11 @@ func (route Route[In, Out]) respondToError(x *exchange, in In, err error) {
 	case failed:
 		x.markFinal()
 		x.fail(err)
-	case code == retryproof.CodeResultExpired && x.info.State == retryproof.StateSucceeded:
+	case code == retrytype.CodeResultExpired && x.info.State == retrytype.StateSucceeded:
 		x.writeSucceeded()
 	case x.pending(err) && route.Pending != nil:
 		x.writePending(route.Pending(in, x.info.ID))
-	case code == retryproof.CodeKeyReused && x.info.State.Final() && route.Describe != nil:
+	case code == retrytype.CodeKeyReused && x.info.State.Final() && route.Describe != nil:
 		x.writeProblem(x.keyReused(err, route.Describe(x.r.Context(), x.info.ID)))
 	default:
 		x.fail(err)
@@ -120,13 +121,13 @@ func (route Route[In, Out]) respondToError(x *exchange, in In, err error) {
 // whose stored result is unavailable. An error status would invite the client to repeat the request
 // with a new key.
 func (x *exchange) writeSucceeded() {
-	x.writeFinal(Response{Status: http.StatusOK}.summarized(x.info.ID, retryproof.StateSucceeded))
+	x.writeFinal(Response{Status: http.StatusOK}.summarized(x.info.ID, retrytype.StateSucceeded))
 }
 
 // failureOf returns the retryproof.Failure in err if err has CodeFailed, and nil otherwise. A
 // Failure that is only wrapped as the cause of an error with another code is ignored.
 func failureOf(err error) *retryproof.Failure {
-	if retryproof.CodeOf(err) != retryproof.CodeFailed {
+	if retrytype.CodeOf(err) != retrytype.CodeFailed {
 		return nil
 	}
 	failure, _ := errors.AsType[*retryproof.Failure](err)

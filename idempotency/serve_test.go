@@ -11,6 +11,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -43,7 +44,7 @@ func newCharges(t *testing.T, route chargeRoute, errs ...error) (*fixture, *char
 		t.Fatal(err)
 	}
 
-	route.Decode = func(_ *http.Request, scope retryproof.Scope, body []byte) (in charge, err error) {
+	route.Decode = func(_ *http.Request, scope retrytype.Scope, body []byte) (in charge, err error) {
 		if scope != firstScope {
 			t.Errorf("Decode got scope %v, want %v", scope, firstScope)
 		}
@@ -63,7 +64,7 @@ func TestServe_RecoveryGivesSameResponse(t *testing.T) {
 
 	for _, w := range []*fixture{recovered, nested} {
 		p := problemOf(t, w.send(req{key: "K1"}))
-		if p.Status != 503 || p.Code != retryproof.CodeUnknown || p.Operation != op.ID(firstScope) {
+		if p.Status != 503 || p.Code != retrytype.CodeUnknown || p.Operation != op.ID(firstScope) {
 			t.Errorf("before recovery: got %+v, want 503 unknown with the operation's ID", p)
 		}
 		w.runTasks(time.Minute)
@@ -82,13 +83,13 @@ func TestServe_RecoveryGivesSameResponse(t *testing.T) {
 func TestServe_CustomPendingFailedAndDescribe(t *testing.T) {
 	t.Parallel()
 	w, op := newCharges(t, chargeRoute{
-		Pending: func(in charge, id retryproof.ID) idempotency.Response {
+		Pending: func(in charge, id retrytype.ID) idempotency.Response {
 			return idempotency.Response{Body: fmt.Append(nil, in.Amount, id)}
 		},
 		Failed: func(in charge, f *retryproof.Failure) idempotency.Response {
 			return idempotency.Response{Status: 402, Body: fmt.Append(nil, in.Amount, f.Code)}
 		},
-		Describe: func(_ context.Context, id retryproof.ID) string { return "about " + string(id) },
+		Describe: func(_ context.Context, id retrytype.ID) string { return "about " + string(id) },
 	}, errUnknown, errDeclined)
 	id := string(op.ID(firstScope))
 
@@ -115,15 +116,15 @@ func TestServe_OnlyProviderFailureIsStored(t *testing.T) {
 	t.Parallel()
 	w, _ := newCharges(t, chargeRoute{}, errNotDone, errDeclined)
 
-	wantResponse(t, w.send(req{key: "K1", body: "["}), 400, retryproof.CodeInvalid)
-	wantResponse(t, w.send(req{key: "K1", body: "{}"}), 422, retryproof.CodeFailed) // from Prepare
+	wantResponse(t, w.send(req{key: "K1", body: "["}), 400, retrytype.CodeInvalid)
+	wantResponse(t, w.send(req{key: "K1", body: "{}"}), 422, retrytype.CodeFailed) // from Prepare
 	w.wantNothingStored()
-	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnavailable)
+	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnavailable)
 
 	for _, replayed := range []bool{false, true} {
 		resp := w.send(req{key: "K1"})
 		wantStored(t, resp, 422, replayed)
-		wantResponse(t, resp, 422, retryproof.CodeFailed)
+		wantResponse(t, resp, 422, retrytype.CodeFailed)
 	}
 	w.wantRuns(2)
 }
@@ -133,11 +134,11 @@ func TestServe_PrepareFailureIsNotRenderedAsFinal(t *testing.T) {
 	w, _ := newCharges(t, chargeRoute{Failed: func(charge, *retryproof.Failure) idempotency.Response {
 		return idempotency.Response{Status: 402}
 	}})
-	wantResponse(t, w.send(req{key: "K1", body: "{}"}), 422, retryproof.CodeFailed)
+	wantResponse(t, w.send(req{key: "K1", body: "{}"}), 422, retrytype.CodeFailed)
 }
 
 func TestServe_RejectionIsNeverSuccess(t *testing.T) {
 	t.Parallel()
-	w, _ := newCharges(t, chargeRoute{}, retryproof.NoEffect(retryproof.Reject(retryproof.CodeResultExpired, "the quote expired", nil)))
-	wantResponse(t, w.send(req{key: "K1"}), 410, retryproof.CodeResultExpired)
+	w, _ := newCharges(t, chargeRoute{}, retryproof.NoEffect(retrytype.Reject(retrytype.CodeResultExpired, "the quote expired", nil)))
+	wantResponse(t, w.send(req{key: "K1"}), 410, retrytype.CodeResultExpired)
 }

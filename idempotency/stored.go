@@ -5,9 +5,9 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/httpx"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // storedResponse is a handler's response as it is stored for replay.
@@ -18,11 +18,11 @@ type storedResponse struct {
 	failed      bool // the response reports a final failure
 }
 
-func (s storedResponse) state() retryproof.State {
+func (s storedResponse) state() retrytype.State {
 	if s.failed {
-		return retryproof.StateFailed
+		return retrytype.StateFailed
 	}
-	return retryproof.StateSucceeded
+	return retrytype.StateSucceeded
 }
 
 func (s storedResponse) encode() []byte {

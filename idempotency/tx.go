@@ -8,6 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/httpx"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Tx returns a handler that runs handle in a database transaction, once per key. Its writes, outbox
@@ -98,7 +99,7 @@ type txRequest[Tx any] struct {
 // route uses it to detect that the outer route already holds the same idempotency key.
 type txRequestKey struct {
 	client any
-	scope  retryproof.Scope
+	scope  retrytype.Scope
 }
 
 var (
@@ -139,7 +140,7 @@ func (t *txRequest[Tx]) contextKey() txRequestKey { return txRequestKey{t.route.
 func (t *txRequest[Tx]) transact(ctx context.Context) (err error) {
 	remaining := t.arrived.Add(t.runtime.Timeout).Sub(t.runtime.Clock.Now())
 	if remaining <= 0 {
-		return retryproof.Reject(retryproof.CodeTooLate, "the deadline passed before the request could run", nil)
+		return retrytype.Reject(retrytype.CodeTooLate, "the deadline passed before the request could run", nil)
 	}
 	ctx, cancel := t.runtime.Clock.WithTimeout(ctx, remaining)
 	defer cancel()
@@ -205,11 +206,11 @@ func (t *txRequest[Tx]) misrouted(r *http.Request, rec *recorder) bool {
 // that a handler's CodeInProgress, for example, is not mistaken for the status of the request's own
 // key. Only CodeConflict is kept, which makes the transaction run again.
 func rollback(cause error) error {
-	code := retryproof.CodeUnavailable
-	if retryproof.CodeOf(cause) == retryproof.CodeConflict {
-		code = retryproof.CodeConflict
+	code := retrytype.CodeUnavailable
+	if retrytype.CodeOf(cause) == retrytype.CodeConflict {
+		code = retrytype.CodeConflict
 	}
-	return retryproof.Reject(code, "rolled back", cause)
+	return retrytype.Reject(code, "rolled back", cause)
 }
 
 func (t *txRequest[Tx]) respond(err error) {
@@ -239,19 +240,19 @@ func (t *txRequest[Tx]) respond(err error) {
 // may have mistaken for another error.
 func (t *txRequest[Tx]) handlerRejected(err error) bool {
 	return t.rec != nil && t.rec.status >= http.StatusBadRequest &&
-		retryproof.OutcomeOf(err) == retryproof.NotDone && !conflicted(err) && !aboutRequest(err)
+		retrytype.OutcomeOf(err) == retrytype.NotDone && !conflicted(err) && !aboutRequest(err)
 }
 
 func conflicted(err error) bool {
-	return retryproof.CodeOf(err) == retryproof.CodeConflict || errors.Is(err, errNoRerun)
+	return retrytype.CodeOf(err) == retrytype.CodeConflict || errors.Is(err, errNoRerun)
 }
 
 // aboutRequest reports whether err concerns the request's idempotency key, authorization or
 // deadline, rather than the handler or the database.
 func aboutRequest(err error) bool {
-	switch retryproof.CodeOf(err) {
-	case retryproof.CodeInProgress, retryproof.CodeKeyReused, retryproof.CodeVoid,
-		retryproof.CodeUnauthorized, retryproof.CodeForbidden, retryproof.CodeTooLate:
+	switch retrytype.CodeOf(err) {
+	case retrytype.CodeInProgress, retrytype.CodeKeyReused, retrytype.CodeVoid,
+		retrytype.CodeUnauthorized, retrytype.CodeForbidden, retrytype.CodeTooLate:
 		return true
 	}
 	return false
@@ -272,8 +273,8 @@ func (t *txRequest[Tx]) logRollback(err error) {
 // publicError returns the error to show to the client. It hides the message of a handler's or
 // driver's error, and states only whether the transaction rolled back or may have committed.
 func (t *txRequest[Tx]) publicError(err error) error {
-	public := &retryproof.Error{
-		Code:    retryproof.CodeUnavailable,
+	public := &retrytype.Error{
+		Code:    retrytype.CodeUnavailable,
 		Message: "the request failed and its transaction was rolled back",
 		Hint:    "retry with the same idempotency key",
 		Err:     err,
@@ -282,11 +283,11 @@ func (t *txRequest[Tx]) publicError(err error) error {
 	switch {
 	case aboutRequest(err):
 		return err
-	case retryproof.OutcomeOf(err) != retryproof.NotDone:
-		public.Code, public.Message = retryproof.CodeUnknown, "the request's database transaction may have been committed"
+	case retrytype.OutcomeOf(err) != retrytype.NotDone:
+		public.Code, public.Message = retrytype.CodeUnknown, "the request's database transaction may have been committed"
 	case conflicted(err):
-		public.Code = retryproof.CodeConflict
-	case t.rec == nil && retryproof.CodeOf(err) == retryproof.CodeInvalid:
+		public.Code = retrytype.CodeConflict
+	case t.rec == nil && retrytype.CodeOf(err) == retrytype.CodeInvalid:
 		return misconfigured(err.Error())
 	}
 	return public

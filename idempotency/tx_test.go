@@ -13,6 +13,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -58,7 +59,7 @@ func TestTx_NoSuccessStatusAfterRollback(t *testing.T) {
 	t.Parallel()
 
 	// A failed statement makes PostgreSQL reject the rest of the transaction.
-	aborted := retryproof.Reject(retryproof.CodePermanent, "secret table", nil)
+	aborted := retrytype.Reject(retrytype.CodePermanent, "secret table", nil)
 
 	for status := 200; status < 600 && !t.Failed(); status++ {
 		handlerFails := newTx(t, respondWith(status, errors.New("secret table")))
@@ -68,7 +69,7 @@ func TestTx_NoSuccessStatusAfterRollback(t *testing.T) {
 		for _, w := range []*fixture{handlerFails, commitFails} {
 			resp := w.send(req{key: "K1"})
 			if status < 400 {
-				wantResponse(t, resp, 503, retryproof.CodeUnavailable)
+				wantResponse(t, resp, 503, retrytype.CodeUnavailable)
 				w.wantLog("ERROR", "secret table")
 			} else {
 				wantResponse(t, resp, status, "")
@@ -93,7 +94,7 @@ func TestTx_NothingIsSentBeforeCommit(t *testing.T) {
 	})
 
 	resp := w.send(req{key: "K1"})
-	wantResponse(t, resp, 503, retryproof.CodeUnavailable)
+	wantResponse(t, resp, 503, retrytype.CodeUnavailable)
 	if got := resp.Header.Get("Location"); got != "" {
 		t.Errorf("Location = %q, want none", got)
 	}
@@ -118,9 +119,9 @@ func TestTx_BypassedResponseIsAbortedOnRollback(t *testing.T) {
 
 func TestTx_HandlerErrorCodeIsNotKeyStatus(t *testing.T) {
 	t.Parallel()
-	for _, code := range []retryproof.Code{retryproof.CodeVoid, retryproof.CodeKeyReused, retryproof.CodeInvalid} {
-		w := newTx(t, respondWith(200, retryproof.Reject(code, "from a nested call", nil)))
-		wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnavailable)
+	for _, code := range []retrytype.Code{retrytype.CodeVoid, retrytype.CodeKeyReused, retrytype.CodeInvalid} {
+		w := newTx(t, respondWith(200, retrytype.Reject(code, "from a nested call", nil)))
+		wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnavailable)
 	}
 }
 
@@ -138,7 +139,7 @@ func TestTx_PanicRollsBack(t *testing.T) {
 
 func TestTx_UnacknowledgedCommit(t *testing.T) {
 	t.Parallel()
-	lost := &retryproof.Error{Code: retryproof.CodeUnknown}
+	lost := &retrytype.Error{Code: retrytype.CodeUnknown}
 
 	for _, status := range []int{201, 409} {
 		committed := newTx(t, respondWith(status, nil))
@@ -148,7 +149,7 @@ func TestTx_UnacknowledgedCommit(t *testing.T) {
 
 		inDoubt := newTx(t, respondWith(status, nil))
 		inDoubt.db.beforeCommit = func() error { return lost }
-		wantResponse(t, inDoubt.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+		wantResponse(t, inDoubt.send(req{key: "K1"}), 503, retrytype.CodeUnknown)
 	}
 }
 
@@ -174,7 +175,7 @@ func TestTx_PersistentConflictIs503(t *testing.T) {
 	t.Parallel()
 	for _, status := range []int{201, 404} {
 		w := newTx(t, respondWith(status, store.Conflict(nil)))
-		wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeConflict)
+		wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeConflict)
 	}
 }
 
@@ -184,7 +185,7 @@ func TestTxMiddleware_RerunsOnlyWithIsolationLevel(t *testing.T) {
 	handler := w.counted(func(_ http.ResponseWriter, r *http.Request) { w.publish(r) })
 
 	w.next, w.db.beforeCommit = w.keys.TxMiddleware()(handler), failTimes(1, store.Conflict(nil))
-	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeConflict)
+	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeConflict)
 	w.wantRuns(1)
 
 	w.next, w.db.beforeCommit = w.keys.TxMiddleware(idempotency.Serializable)(handler), failTimes(1, store.Conflict(nil))
@@ -216,7 +217,7 @@ func TestTx_RejectsExternalCalls(t *testing.T) {
 	w := newTx(t, func(_ http.ResponseWriter, r *http.Request, _ store.DB) error {
 		return retryproof.CheckExternalCall(r.Context())
 	})
-	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnavailable)
+	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnavailable)
 }
 
 func TestTx_KeyIsOneRowUntilPruned(t *testing.T) {
@@ -252,7 +253,7 @@ func TestTxMiddleware_MisroutedRerunIsRolledBack(t *testing.T) {
 			}
 		}))
 
-		wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeConflict)
+		wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeConflict)
 		w.wantNothingStored()
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestWait_DuplicateOfRunningRequest(t *testing.T) {
@@ -20,8 +20,8 @@ func TestWait_DuplicateOfRunningRequest(t *testing.T) {
 		if got := busy.Header.Get("Retry-After"); got != "1" {
 			t.Errorf("Retry-After: got %q, want 1", got)
 		}
-		wantResponse(t, busy, 409, retryproof.CodeInProgress)
-		wantResponse(t, w.send(req{key: "K1", body: `{"order_id":"42","amount":3500}`}), 422, retryproof.CodeKeyReused)
+		wantResponse(t, busy, 409, retrytype.CodeInProgress)
+		wantResponse(t, w.send(req{key: "K1", body: `{"order_id":"42","amount":3500}`}), 422, retrytype.CodeKeyReused)
 		at := w.clock.Now()
 		waited := w.send(req{key: "K1", header: http.Header{"Prefer": {"respond-async", `foo=","; bar, wait="2"`}}})
 		if got, want := w.clock.Now().Sub(at), 2*time.Second; got < want || got > want+100*time.Millisecond {
@@ -30,7 +30,7 @@ func TestWait_DuplicateOfRunningRequest(t *testing.T) {
 		if got := waited.Header.Get("Preference-Applied"); got != "wait=2" {
 			t.Errorf("Preference-Applied: got %q, want wait=2", got)
 		}
-		wantResponse(t, waited, 409, retryproof.CodeInProgress)
+		wantResponse(t, waited, 409, retrytype.CodeInProgress)
 	})
 
 	wantResponse(t, w.send(req{key: "K1"}), 200, "")
@@ -98,7 +98,7 @@ func TestWait_CallerCanVerifyBodySignature(t *testing.T) {
 
 	var w *fixture
 	w = newFixture(t, idempotency.Config{Caller: signed}, func(http.ResponseWriter, *http.Request) {
-		wantResponse(t, w.send(req{key: "K1", body: body, header: http.Header{"Prefer": {"wait=1"}}}), 409, retryproof.CodeInProgress)
+		wantResponse(t, w.send(req{key: "K1", body: body, header: http.Header{"Prefer": {"wait=1"}}}), 409, retrytype.CodeInProgress)
 	})
 
 	wantResponse(t, w.send(req{key: "K1", body: body}), 200, "")
@@ -113,11 +113,11 @@ func TestWait_CallerCanVerifyBodySignature(t *testing.T) {
 func TestWait_SkippedForUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, idempotency.Config{}, func(_ http.ResponseWriter, r *http.Request) { report(r, errUnknown) })
-	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnknown)
 	resp := w.send(req{key: "K1", header: http.Header{"Prefer": {"wait=20"}}})
 	if got := w.clock.Now().Sub(start); got != 0 || resp.Header.Get("Preference-Applied") != "" {
 		t.Errorf("got a response after %v, want it immediately", got)
 	}
 
-	wantResponse(t, resp, 503, retryproof.CodeUnknown)
+	wantResponse(t, resp, 503, retrytype.CodeUnknown)
 }

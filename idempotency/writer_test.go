@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -111,7 +111,7 @@ func TestWriter_RejectsHijack(t *testing.T) {
 	if !errors.Is(got, http.ErrNotSupported) {
 		t.Errorf("got %v, want %v", got, http.ErrNotSupported)
 	}
-	w.wantState(retryproof.StateUnknown)
+	w.wantState(retrytype.StateUnknown)
 }
 
 // nonFlusher is a writer that cannot flush, like that of http.TimeoutHandler.

@@ -6,7 +6,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // CheckHeaders returns an error with CodePermanent unless every broker can carry headers unchanged.
@@ -28,7 +28,7 @@ func CheckHeaders(headers map[string]string) error {
 		default:
 			continue
 		}
-		return core.Reject(core.CodePermanent, fmt.Sprintf("queue: header %.50q: %s", name, problem), nil)
+		return retrytype.Reject(retrytype.CodePermanent, fmt.Sprintf("queue: header %.50q: %s", name, problem), nil)
 	}
 	return nil
 }

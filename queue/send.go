@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // SendErrors holds the results of a Send, one per message. An element is nil if its message was
@@ -46,7 +46,7 @@ func ErrorAt(err error, i int) error {
 // ErrSkipped is the result of a message that Send left out to preserve order, because an earlier
 // message failed, normally one of the same group. Its outcome is NotDone, so the message can be
 // sent again.
-var ErrSkipped = core.Reject(core.CodeUnavailable,
+var ErrSkipped = retrytype.Reject(retrytype.CodeUnavailable,
 	"not sent because an earlier message of the batch failed", nil)
 
 // SendEach helps to implement Queue.Send for a destination that accepts one message at a time. It

@@ -14,6 +14,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytest"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -43,7 +44,7 @@ func mailCase(respond func(http.ResponseWriter)) testCase {
 		})
 
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			scope := retryproof.Scope{Key: retryproof.Key(r.Header.Get("Idempotency-Key"))}
+			scope := retrytype.Scope{Key: retrytype.Key(r.Header.Get("Idempotency-Key"))}
 			if _, err := send.Do(r.Context(), scope, "hello"); err != nil {
 				w.WriteHeader(http.StatusServiceUnavailable)
 				return

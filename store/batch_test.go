@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -38,7 +38,7 @@ func TestBatch_FailureUndoesOnlyItsWrites(t *testing.T) {
 	check(t, "first update", b.Err(0), nil)
 	check(t, "failed update", b.Err(1), errApplication)
 	check(t, "panic is reported", b.Err(2) != nil, true)
-	check(t, "invalid string", retryproof.CodeOf(b.Err(3)), retryproof.CodeInvalid)
+	check(t, "invalid string", retrytype.CodeOf(b.Err(3)), retrytype.CodeInvalid)
 	check(t, "duplicate", fmt.Sprint(b.Err(4)), "taken by Ann")
 	check(t, "last update", b.Err(5), nil)
 	check(t, "guests", d.guest("a")+" "+d.guest("b")+" "+d.guest("c"), "Ann Dee vacant")

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // GroupConfig configures [GroupCommit]. The zero value is valid.
@@ -133,7 +133,7 @@ func (g *group) run(ws []*waiter) {
 	if err == nil && g.config.WriteSpeculative != nil {
 		b.Committed(&g.recent)
 	}
-	if err != nil && core.OutcomeOf(err) == core.NotDone {
+	if err != nil && retrytype.OutcomeOf(err) == retrytype.NotDone {
 		err = errGroupFailed
 	}
 
@@ -161,7 +161,7 @@ func (g *group) speculate(ctx context.Context, ws []*waiter) []*waiter {
 		err = g.config.WriteSpeculative(ctx, writes)
 		g.recent.Learn(err == nil)
 	}
-	if raced(err) || core.OutcomeOf(err) == core.NotDone {
+	if raced(err) || retrytype.OutcomeOf(err) == retrytype.NotDone {
 		return ws
 	}
 	if err == nil {

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -92,7 +92,7 @@ func (r *groupFixture) submit(ctx context.Context, name string, end func() error
 		}})
 		*result = fmt.Sprintf("%v: visit %d", time.Since(r.start), n)
 		if err != nil {
-			*result = fmt.Sprintf("%v: %s", time.Since(r.start), retryproof.OutcomeOf(err))
+			*result = fmt.Sprintf("%v: %s", time.Since(r.start), retrytype.OutcomeOf(err))
 		}
 	}()
 	synctest.Wait()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 type identity struct{ name, value string }
@@ -38,7 +39,7 @@ func LoadID(ctx context.Context, db DB, instance *Instance, r rand.Source) error
 
 	generated := core.NewInstallationID(entropy.Token(r))
 	id, err := Identify(ctx, db, "installation", string(generated))
-	instance.SetID(core.InstallationID(id))
+	instance.SetID(retrytype.InstallationID(id))
 	return err
 }
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const (
@@ -36,7 +36,7 @@ var ErrRaced = errors.New("store: row was changed concurrently")
 // not, even if it wraps ErrRaced: a resent commit may have conflicted with its own first attempt,
 // which succeeded.
 func raced(err error) bool {
-	return errors.Is(err, ErrRaced) && core.CodeOf(err) != core.CodeUnknown
+	return errors.Is(err, ErrRaced) && retrytype.CodeOf(err) != retrytype.CodeUnknown
 }
 
 // Run implements [DB.Update] for a driver: it opens a [Session] with begin, fetches the rows that

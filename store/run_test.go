@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -139,7 +139,7 @@ func TestRun_LimitsReadMisses(t *testing.T) {
 	d := &database{}
 	n := 0
 	err := d.update(func(tx *store.Tx) error { n++; seats.Get(tx, store.S(fmt.Sprint(n))); return nil })
-	check(t, "code", retryproof.CodeOf(err), retryproof.CodeInvalid)
+	check(t, "code", retrytype.CodeOf(err), retrytype.CodeInvalid)
 	check(t, "sessions that ended", d.ended, 1)
 }
 
@@ -202,7 +202,7 @@ func TestRun_NeverRetriesUnknown(t *testing.T) {
 	err := store.Run(t.Context(), &d.instance, store.Op{Decide: take("a", "Ann")}, func(context.Context) (store.Session, error) {
 		return unconfirmed{d}, nil
 	})
-	check(t, "code", retryproof.CodeOf(err), retryproof.CodeUnknown)
+	check(t, "code", retrytype.CodeOf(err), retrytype.CodeUnknown)
 }
 
 func TestInsert_FailureNeedsNoRead(t *testing.T) {
@@ -223,8 +223,8 @@ func TestRun_RetriesRacesThenConflicts(t *testing.T) {
 	check(t, "the guest", d.guest("a"), "Ann")
 	d.races, d.ended = 4, 0
 	err := d.update(take("b", "Bob"))
-	check(t, "code", retryproof.CodeOf(err), retryproof.CodeConflict)
-	check(t, "outcome", retryproof.OutcomeOf(err), retryproof.NotDone)
+	check(t, "code", retrytype.CodeOf(err), retrytype.CodeConflict)
+	check(t, "outcome", retrytype.OutcomeOf(err), retrytype.NotDone)
 	check(t, "the guest", d.guest("b"), "vacant")
 	check(t, "sessions that ended", d.ended, 4)
 }

@@ -6,10 +6,11 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // DB is a database, or an open transaction in one. Its errors, except those passed through from
-// [Op.Decide], have type *retryproof.Error.
+// [Op.Decide], have type *retrytype.Error.
 type DB interface {
 	// Update runs op.Decide and applies its writes atomically.
 	Update(ctx context.Context, op Op) error
@@ -24,7 +25,7 @@ type DB interface {
 	// ID returns the installation ID, a random value stored when the database is first opened; see
 	// [LoadID]. IDs sent to providers and brokers are derived from it, so those of two
 	// installations never collide.
-	ID() core.InstallationID
+	ID() retrytype.InstallationID
 }
 
 // Op describes one atomic update for [DB.Update]: a function that reads and writes rows, and
@@ -115,20 +116,20 @@ func UpdateResult[T any](ctx context.Context, db DB, now time.Time, decide func(
 // Conflict returns the error for a lock or write conflict. Nothing was written, and a retry may
 // succeed.
 func Conflict(cause error) error {
-	return core.Reject(core.CodeConflict, "store: conflict with a concurrent transaction", cause)
+	return retrytype.Reject(retrytype.CodeConflict, "store: conflict with a concurrent transaction", cause)
 }
 
 // Unavailable returns the error for a database failure after which nothing was written.
 func Unavailable(cause error) error {
-	return core.Reject(core.CodeUnavailable, "store: database unavailable; nothing was written", cause)
+	return retrytype.Reject(retrytype.CodeUnavailable, "store: database unavailable; nothing was written", cause)
 }
 
 // Unconfirmed returns the error for a commit that was not acknowledged. Its outcome is Unknown: the
 // writes may or may not have been applied.
 func Unconfirmed(cause error) error {
-	return &core.Error{
-		Outcome: core.Unknown,
-		Code:    core.CodeUnknown,
+	return &retrytype.Error{
+		Outcome: retrytype.Unknown,
+		Code:    retrytype.CodeUnknown,
 		Message: "store: commit was not acknowledged and may have succeeded",
 		Hint:    "retry the call with the same arguments",
 		Err:     cause,
@@ -147,9 +148,9 @@ var ErrEnded = core.ErrEnded
 // itself, in a way that the driver could not intercept, such as a COMMIT on the underlying
 // connection. The outcome is Unknown. cause is the function's error and may be nil.
 func Ended(cause error) error {
-	return &core.Error{
-		Outcome: core.Unknown,
-		Code:    core.CodeUnknown,
+	return &retrytype.Error{
+		Outcome: retrytype.Unknown,
+		Code:    retrytype.CodeUnknown,
 		Message: "store: the transaction was ended early and part of it may have been committed",
 		Hint: "in the transaction's function, return nil to commit or an error to roll back; " +
 			"do not run COMMIT or ROLLBACK",
@@ -158,8 +159,8 @@ func Ended(cause error) error {
 }
 
 // Invalid returns the error for a request that can never succeed. Nothing was written.
-func Invalid(message string) error { return core.Reject(core.CodeInvalid, message, nil) }
+func Invalid(message string) error { return retrytype.Reject(retrytype.CodeInvalid, message, nil) }
 
 // TooLarge returns the error for an update that exceeds the database's transaction limits. Nothing
 // was written. Smaller updates may succeed; see [InParts].
-func TooLarge(message string) error { return core.Reject(core.CodeTooLarge, message, nil) }
+func TooLarge(message string) error { return retrytype.Reject(retrytype.CodeTooLarge, message, nil) }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // ShortWait is the lock timeout for work that should give up quickly: a transaction shared by
@@ -17,7 +17,7 @@ const ShortWait = 100 * time.Millisecond
 // half. It stops at the first other error. Parts that succeeded are not undone.
 func InParts[T any](list []T, do func(part []T) error) error {
 	err := do(list)
-	if len(list) < 2 || core.CodeOf(err) != core.CodeTooLarge {
+	if len(list) < 2 || retrytype.CodeOf(err) != retrytype.CodeTooLarge {
 		return err
 	}
 	half := len(list) / 2
@@ -54,7 +54,7 @@ func sweep(ctx context.Context, db DB, now time.Time, keys []Key, change func(*T
 	switch {
 	case err == nil:
 		return decided, nil
-	case core.CodeOf(err) != core.CodeConflict:
+	case retrytype.CodeOf(err) != retrytype.CodeConflict:
 		return nil, err
 	case len(keys) == 1:
 		return nil, nil

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Schema describes a table to a driver. [NewTable] creates it.
@@ -125,7 +125,7 @@ func NewTable[T any](name string, columns func(*T, *Columns), indexes ...Index) 
 
 // Decode converts the row r to a T, or returns nil if r is nil. id identifies the database that r
 // came from. It is copied to the field of T that [Columns.Installation] designates, if any.
-func (t *Table[T]) Decode(id core.InstallationID, r Row) *T {
+func (t *Table[T]) Decode(id retrytype.InstallationID, r Row) *T {
 	if r == nil {
 		return nil
 	}
@@ -215,12 +215,12 @@ type Columns struct {
 	read    Row
 	write   Row
 	at      int
-	id      core.InstallationID
+	id      retrytype.InstallationID
 }
 
 // Installation sets *p, when a row is decoded, to the ID of the database that the row came from
 // (see [DB.ID]). It adds no column to the table.
-func (c *Columns) Installation(p *core.InstallationID) {
+func (c *Columns) Installation(p *retrytype.InstallationID) {
 	if c.read != nil {
 		*p = c.id
 	}

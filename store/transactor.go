@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Transactor is a database that also holds the application's own tables. T is the transaction
@@ -60,7 +61,7 @@ const (
 
 // txKey is the context key for a transaction. It includes the database's installation ID, so that
 // one context can carry transactions of several databases.
-type txKey struct{ installation core.InstallationID }
+type txKey struct{ installation retrytype.InstallationID }
 
 // ContextWithTx returns a context that carries tx, a transaction of db. Drivers call it in Transact.
 func ContextWithTx[T any](ctx context.Context, db DB, tx T) context.Context {
@@ -102,7 +103,7 @@ func (portable) Within(tx *Tx) DB { return rowTx{tx} }
 // writes inside that transaction instead of starting its own.
 type rowTx struct{ tx *Tx }
 
-func (r rowTx) ID() core.InstallationID { return r.tx.instance.id }
+func (r rowTx) ID() retrytype.InstallationID { return r.tx.instance.id }
 
 func (r rowTx) Update(_ context.Context, op Op) error {
 	if !op.Now.IsZero() {

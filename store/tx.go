@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Tx is the transaction in which [Op.Decide] reads and writes rows. It caches the rows that have
@@ -60,15 +60,15 @@ type readMiss []Key
 // Instance is the state that [Run] keeps for an open database: the installation ID and the last
 // timestamp that [Tx.Stamp] issued. Drivers usually embed it.
 type Instance struct {
-	id   core.InstallationID
+	id   retrytype.InstallationID
 	last atomic.Int64
 }
 
 // ID implements [DB]: it returns the installation ID that was set with [Instance.SetID].
-func (i *Instance) ID() core.InstallationID { return i.id }
+func (i *Instance) ID() retrytype.InstallationID { return i.id }
 
 // SetID sets the installation ID. Call it once, before the database is used; see [LoadID].
-func (i *Instance) SetID(id core.InstallationID) { i.id = id }
+func (i *Instance) SetID(id retrytype.InstallationID) { i.id = id }
 
 // Start makes all future row versions, which are timestamps in Unix microseconds, later than now. A
 // driver whose database is shared between processes calls it when opening. Otherwise a deleted and

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Kind is the type of a column or value.
@@ -86,7 +86,9 @@ func CompareKeys(a, b Key) int {
 
 // storable reports whether every driver can store v. Only a String with a NUL byte or invalid UTF-8
 // cannot be stored.
-func (v Value) storable() bool { return v.Kind != String || v.Text == "" || core.IsText(v.Text) }
+func (v Value) storable() bool {
+	return v.Kind != String || v.Text == "" || retrytype.CheckText("", v.Text) == nil
+}
 
 // valid reports whether a row with this key could be stored, that is, whether the key's String
 // values are valid UTF-8 without NUL bytes.

@@ -14,12 +14,12 @@ import (
 
 	"github.com/labstack/echo/v5"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/contrib/internal/deferred"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
-var errNoContext = retryproof.Reject(retryproof.CodePermanent,
+var errNoContext = retrytype.Reject(retrytype.CodePermanent,
 	"retryecho: Caller requires a route that uses retryecho.Tx, Middleware or Handler", nil)
 
 // Tx returns middleware that runs the handler in a transaction, once per idempotency key, as

@@ -15,6 +15,7 @@ import (
 	"github.com/retryproof/retryproof"
 	retryecho "github.com/retryproof/retryproof/contrib/echo"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -64,7 +65,7 @@ func (f fixture) postTwice(h http.Handler, status int, writes int64) {
 var (
 	errSoldOut  = errors.New("sold out") // outer middleware renders it as 410
 	errOther    = errors.New("other")
-	errConflict = retryproof.Reject(retryproof.CodeConflict, "serialization failure", nil)
+	errConflict = retrytype.Reject(retrytype.CodeConflict, "serialization failure", nil)
 )
 
 func TestTx_CommitsOnlyWithoutError(t *testing.T) {

@@ -25,18 +25,18 @@ import (
 
 	"github.com/gin-gonic/gin"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/contrib/internal/deferred"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var (
 	errAborted = errors.New("retrygin: the handler aborted the request")
 
-	errNoFallback = retryproof.Reject(retryproof.CodePermanent,
+	errNoFallback = retrytype.Reject(retrytype.CodePermanent,
 		"retrygin: set Engine.ContextWithFallback so that *gin.Context carries the transaction", nil)
 
-	errNoContext = retryproof.Reject(retryproof.CodePermanent,
+	errNoContext = retrytype.Reject(retrytype.CodePermanent,
 		"retrygin: Caller requires a route that uses retrygin.Tx, Middleware or Handler", nil)
 )
 

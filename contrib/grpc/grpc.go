@@ -18,6 +18,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/contrib/internal/rpc"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -25,7 +26,7 @@ import (
 type Config struct {
 	// Caller returns the user or tenant ID that authentication has verified and stored in ctx. Do not
 	// return the token: the ID is stored, and a retry with a refreshed token would run again. An empty
-	// ID or an error results in UNAUTHENTICATED, unless the error has a [retryproof.Code].
+	// ID or an error results in UNAUTHENTICATED, unless the error has a [retrytype.Code].
 	Caller func(ctx context.Context) (string, error)
 
 	// Methods lists full method names, such as "/shop.v1.Orders/Place". "/shop.v1.Orders/" selects
@@ -104,17 +105,17 @@ func Do[T, In, Reply, Out any](
 // Scope returns the scope of the current RPC: the method, idempotency key and caller that together
 // identify the request. caller must be the authenticated user or tenant ID. Any error is an RPC
 // error that can be returned to the client unchanged.
-func Scope(ctx context.Context, caller string) (retryproof.Scope, error) {
+func Scope(ctx context.Context, caller string) (retrytype.Scope, error) {
 	scope, err := requestOf(ctx).Scope(caller)
 	return scope, Error(err)
 }
 
 // Error converts an error of package retryproof to an RPC error. The reason of its
-// google.rpc.ErrorInfo is the [retryproof.Code]. Errors that call for a retry with the same key are
+// google.rpc.ErrorInfo is the [retrytype.Code]. Errors that call for a retry with the same key are
 // UNAVAILABLE and have a google.rpc.RetryInfo. It returns nil and RPC errors unchanged.
 func Error(err error) error {
 	// A provider's status that is only the cause of an unknown outcome must not reach the client.
-	if _, ok := status.FromError(err); ok && retryproof.CodeOf(err) == "" {
+	if _, ok := status.FromError(err); ok && retrytype.CodeOf(err) == "" {
 		return err
 	}
 	return status.ErrorProto(rpc.Status(err))

@@ -34,6 +34,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const scopeName = "github.com/retryproof/retryproof/contrib/otel"
@@ -134,10 +135,10 @@ var (
 		"lookup":  trace.SpanKindClient,
 		"process": trace.SpanKindConsumer,
 	}
-	outcomes = map[retryproof.Outcome]string{
-		retryproof.Done:    "done",
-		retryproof.NotDone: "not_done",
-		retryproof.Unknown: "unknown",
+	outcomes = map[retrytype.Outcome]string{
+		retrytype.Done:    "done",
+		retrytype.NotDone: "not_done",
+		retrytype.Unknown: "unknown",
 	}
 )
 
@@ -151,7 +152,7 @@ func (o *observer) Start(ctx context.Context, work retryproof.Observation) (cont
 	return ctx, func(err error) {
 		defer span.End()
 
-		outcome := outcomes[retryproof.OutcomeOf(err)]
+		outcome := outcomes[retrytype.OutcomeOf(err)]
 		labels := o.labelsOf(series{work.Component, work.Name, work.Event, outcome})
 		o.duration.Record(ctx, o.client.Clock.Now().Sub(start).Seconds(), labels)
 		if !span.IsRecording() {
@@ -161,7 +162,7 @@ func (o *observer) Start(ctx context.Context, work retryproof.Observation) (cont
 		span.SetAttributes(o.config.Attributes...)
 		span.SetAttributes(attribute.String("retryproof.id", work.ID), attribute.String("retryproof.outcome", outcome))
 		if err != nil {
-			span.SetStatus(codes.Error, string(retryproof.CodeOf(err)))
+			span.SetStatus(codes.Error, string(retrytype.CodeOf(err)))
 		}
 	}
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/retryproof/retryproof/clock/clocktest"
 	retryotel "github.com/retryproof/retryproof/contrib/otel"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -98,7 +99,7 @@ func newShop(t *testing.T) *shop {
 // request publishes an event and leaves an unknown outcome, with every string derived from n.
 func (s *shop) request(n int) {
 	text := "secret" + strconv.Itoa(n)
-	scope := retryproof.Scope{Endpoint: text, Caller: text, Key: retryproof.Key(text)}
+	scope := retrytype.Scope{Endpoint: text, Caller: text, Key: retrytype.Key(text)}
 	_, err := retryproof.Once(s.Context(), s.client, scope, n, func(ctx context.Context, tx *store.Tx) (int, error) {
 		return n, s.client.Publish(ctx, tx, retryproof.Event{Type: text})
 	})

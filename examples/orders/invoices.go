@@ -7,13 +7,14 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Invoice bills the daily fees for a day such as "2026-03-29", and returns the number of invoices.
 // Further calls for that day return the same number without billing again, until the key expires
 // after retryproof.Config.Retention.
 func (s *Service) Invoice(ctx context.Context, day string) (int64, error) {
-	key, err := retryproof.PeriodKey("invoices", day)
+	key, err := retrytype.PeriodKey("invoices", day)
 	if err != nil {
 		return 0, err
 	}
@@ -23,7 +24,7 @@ func (s *Service) Invoice(ctx context.Context, day string) (int64, error) {
 			SELECT name, $1::date, daily_fee FROM accounts WHERE daily_fee > 0`, day)
 		return tag.RowsAffected(), err
 	}
-	return retryproof.Once(ctx, s.client, retryproof.Scope{Endpoint: "invoices", Key: key}, day, bill)
+	return retryproof.Once(ctx, s.client, retrytype.Scope{Endpoint: "invoices", Key: key}, day, bill)
 }
 
 // invoiceToday is the background task that bills today's fees. It always reports zero items,
@@ -32,7 +33,7 @@ func (s *Service) invoiceToday(ctx context.Context) (int, error) {
 	today := s.client.Config().Clock.Now().UTC().Format(time.DateOnly)
 
 	_, err := s.Invoice(ctx, today)
-	if retryproof.CodeOf(err) == retryproof.CodeInProgress {
+	if retrytype.CodeOf(err) == retrytype.CodeInProgress {
 		return 0, nil // another replica is running it; the next tick checks again
 	}
 	return 0, err

@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/postgres"
 )
 
@@ -43,7 +43,7 @@ func TestStore_RejectsSchemaNamedAfterRole(t *testing.T) {
 
 	role := config.ConnConfig.User
 	_, err = postgres.New(t.Context(), pool, postgres.Config{Schema: role, Migrate: true})
-	if retryproof.CodeOf(err) != retryproof.CodeInvalid {
+	if retrytype.CodeOf(err) != retrytype.CodeInvalid {
 		t.Errorf("got %v, want the code invalid", err)
 	}
 

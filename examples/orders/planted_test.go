@@ -20,6 +20,7 @@ import (
 	"github.com/retryproof/retryproof/examples/orders/internal/testbed"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/retrytest"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/postgres"
 	"github.com/retryproof/retryproof/store/sqlite"
@@ -113,7 +114,7 @@ func (s *buggyShop) deposit(w http.ResponseWriter, r *http.Request) {
 	}
 
 	var info retryproof.Info
-	scope := retryproof.Scope{Endpoint: "deposit", Key: retryproof.Key(key)}
+	scope := retrytype.Scope{Endpoint: "deposit", Key: retrytype.Key(key)}
 	_, err := retryproof.Once(r.Context(), s.client, scope, input, apply, retryproof.WithInfo(&info))
 	if err == nil && !info.Replayed && s.bug == "publish after the commit" {
 		err = s.client.Transact(r.Context(), publish)
@@ -155,7 +156,7 @@ func (s *buggyShop) routes() (http.Handler, error) {
 	mux.HandleFunc("POST /deposits", s.deposit)
 	mux.HandleFunc("POST /top-ups", func(w http.ResponseWriter, r *http.Request) {
 		ctx := context.WithValue(r.Context(), priceKey{}, int64(1))
-		scope := retryproof.Scope{Key: retryproof.Key(r.Header.Get("Idempotency-Key"))}
+		scope := retrytype.Scope{Key: retrytype.Key(r.Header.Get("Idempotency-Key"))}
 		if _, err := topUp.Do(ctx, scope, orders.TopUp{Amount: 1}); err != nil {
 			idempotency.ProblemOf(err).Write(w)
 		}

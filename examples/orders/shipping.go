@@ -8,6 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/examples/orders/repository"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // ship creates one shipment per order, however often the event is delivered.
@@ -18,7 +19,7 @@ func ship(ctx context.Context, tx pgx.Tx, m retryproof.Message) error {
 
 	var order repository.Order
 	if err := json.Unmarshal(m.Body, &order); err != nil {
-		return retryproof.Reject(retryproof.CodePermanent, "malformed order", err)
+		return retrytype.Reject(retrytype.CodePermanent, "malformed order", err)
 	}
 
 	_, err := tx.Exec(ctx, "INSERT INTO shipments (order_id) VALUES ($1)", order.ID)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // TopUp is a request to charge an account's card and add the amount to its balance.
@@ -41,10 +42,10 @@ func defineTopUp(client *retryproof.Client[pgx.Tx], cards Cards) (*topUpRunner, 
 const maxTopUp = 1_000_000 // largest top-up, in cents
 
 var topUpRoute = idempotency.Route[TopUp, Receipt]{
-	Decode: func(_ *http.Request, scope retryproof.Scope, body []byte) (TopUp, error) {
+	Decode: func(_ *http.Request, scope retrytype.Scope, body []byte) (TopUp, error) {
 		var in TopUp
 		if err := json.Unmarshal(body, &in); err != nil || in.Amount <= 0 || in.Amount > maxTopUp {
-			return in, retryproof.Reject(retryproof.CodeInvalid, "amount must be 1 to 1000000 cents", err)
+			return in, retrytype.Reject(retrytype.CodeInvalid, "amount must be 1 to 1000000 cents", err)
 		}
 		in.Account = scope.Caller
 		return in, nil

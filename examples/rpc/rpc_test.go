@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof"
 	retrygrpc "github.com/retryproof/retryproof/contrib/grpc"
 	"github.com/retryproof/retryproof/examples/rpc/shop"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var tea = &shop.Order{Item: "tea", Quantity: 2}
@@ -189,7 +190,7 @@ func TestTx_RerunStartsCleanAndReplayOmitsPrivateMetadata(t *testing.T) {
 		o.work = func(_ context.Context, order *shop.Order) error {
 			order.Item += "!"
 			if o.runs.Load() == 1 {
-				return retryproof.Reject(retryproof.CodeConflict, "serialization failure", nil)
+				return retrytype.Reject(retrytype.CodeConflict, "serialization failure", nil)
 			}
 			return nil
 		}

@@ -6,7 +6,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -29,7 +29,7 @@ func (v *view) checkOpen(ctx context.Context) error {
 
 // ID implements [store.DB]: it returns the database's random identifier, which is stored in the
 // bbolt file.
-func (v *view) ID() retryproof.InstallationID { return v.file.ID() }
+func (v *view) ID() retrytype.InstallationID { return v.file.ID() }
 
 // Update implements [store.DB]: it applies op within the open transaction, without committing.
 func (v *view) Update(ctx context.Context, op store.Op) error {

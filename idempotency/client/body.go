@@ -11,9 +11,9 @@ import (
 	"net/http"
 	"sync"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/httpx"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // replayBody is a request body that can be sent any number of times: from memory,
@@ -53,7 +53,7 @@ func (t *Transport) bodyOf(r *http.Request) (replayBody, error) {
 		if r.Body != nil {
 			_ = r.Body.Close()
 		}
-		return replayBody{}, notSent(retryproof.CodeInvalid, "requests with trailers cannot be retried", nil)
+		return replayBody{}, notSent(retrytype.CodeInvalid, "requests with trailers cannot be retried", nil)
 	}
 	if r.Body == nil || r.Body == http.NoBody {
 		return replayBody{}, nil
@@ -66,12 +66,12 @@ func (t *Transport) bodyOf(r *http.Request) (replayBody, error) {
 
 	text, err := io.ReadAll(io.LimitReader(r.Body, limit+1))
 	if err = errors.Join(err, r.Body.Close()); err != nil {
-		return replayBody{}, notSent(retryproof.CodeInvalid, "the request body could not be read", err)
+		return replayBody{}, notSent(retrytype.CodeInvalid, "the request body could not be read", err)
 	}
 
 	n := int64(len(text))
 	if r.ContentLength > 0 && n != r.ContentLength && (n <= limit || r.ContentLength <= limit) {
-		return replayBody{}, notSent(retryproof.CodeInvalid, "the request body does not match Content-Length", nil)
+		return replayBody{}, notSent(retrytype.CodeInvalid, "the request body does not match Content-Length", nil)
 	}
 	if n <= limit {
 		return replayBody{bytes: text}, nil
@@ -79,7 +79,7 @@ func (t *Transport) bodyOf(r *http.Request) (replayBody, error) {
 	if r.GetBody != nil {
 		return replayBody{streamed: true, get: r.GetBody}, nil
 	}
-	return replayBody{}, notSent(retryproof.CodeTooLarge,
+	return replayBody{}, notSent(retrytype.CodeTooLarge,
 		"a request body larger than Config.MaxBody needs Request.GetBody to be retried", nil)
 }
 

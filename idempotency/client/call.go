@@ -10,13 +10,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/httpx"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // maxBufferedBytes limits how much of a response body the transport buffers or inspects, and how
@@ -116,7 +116,7 @@ func (c *call) end(d disposition, resp *http.Response, err error) (*http.Respons
 }
 
 // abort ends a RoundTrip whose request body can no longer be read. The returned error has the
-// outcome retryproof.Unknown if an earlier attempt may have taken effect.
+// outcome retrytype.Unknown if an earlier attempt may have taken effect.
 func (c *call) abort(err error) error {
 	if recordErr := c.record(dispositionRejected); recordErr != nil {
 		return errors.Join(recordErr, err)
@@ -124,7 +124,7 @@ func (c *call) abort(err error) error {
 	if c.inDoubt {
 		return c.unknownOutcome(err)
 	}
-	return notSent(retryproof.CodeInvalid, "the request body could not be read", err)
+	return notSent(retrytype.CodeInvalid, "the request body could not be read", err)
 }
 
 // sendOnce sends one copy of the request with its idempotency key. If waitForEarlier is set, it
@@ -192,9 +192,9 @@ func ParseRetryAfter(value string, now time.Time) (time.Duration, bool) {
 // unknownOutcome wraps err in an error that states that the request may have taken effect. It is
 // for a RoundTrip that ended without a response.
 func (c *call) unknownOutcome(err error) error {
-	return &retryproof.Error{
-		Outcome: retryproof.Unknown,
-		Code:    retryproof.CodeUnknown,
+	return &retrytype.Error{
+		Outcome: retrytype.Unknown,
+		Code:    retrytype.CodeUnknown,
 		Message: "no final response was received; the idempotency key is kept for a retry",
 		Hint:    "send the request again with the same name passed to WithIntent, so that it reuses its idempotency key",
 		Err:     err,
@@ -213,19 +213,19 @@ func (c *call) timeFor(pause time.Duration) bool {
 // fingerprint hashes the request's method, URL and body. They are normalized first, so that a retry
 // still matches if a later release of the application encodes them differently. Invalid JSON is
 // hashed as bytes; rejecting it is up to the server.
-func (t *Transport) fingerprint(r *http.Request, body replayBody) (retryproof.Fingerprint, error) {
-	fields := []retryproof.Field{
-		retryproof.Text("server", strings.ToLower(r.URL.Scheme+"://"+r.URL.Host)),
-		retryproof.Text("endpoint", fingerprint.Endpoint(r)),
+func (t *Transport) fingerprint(r *http.Request, body replayBody) (retrytype.Fingerprint, error) {
+	fields := []retrytype.Field{
+		retrytype.Text("server", strings.ToLower(r.URL.Scheme+"://"+r.URL.Host)),
+		retrytype.Text("endpoint", fingerprint.Endpoint(r)),
 	}
 	fields = fingerprint.AppendQuery(fields, r.URL)
 
 	if body.streamed {
 		digest, err := body.digest()
-		return retryproof.FingerprintOf(append(fields, retryproof.Text("digest", digest))...), err
+		return retrytype.FingerprintOf(append(fields, retrytype.Text("digest", digest))...), err
 	}
 	content, _ := fingerprint.Body(r.Header, body.bytes, t.config.MaxBody, t.config.Ignore)
-	return retryproof.FingerprintOf(append(fields, content...)...), nil
+	return retrytype.FingerprintOf(append(fields, content...)...), nil
 }
 
 // redactURL returns u without its user info and query, which may contain secrets.
@@ -316,9 +316,9 @@ func (c *call) nextEntry(e Entry, d disposition) Entry {
 // established. The journal entry stays open, so resending the request uses the same key and fetches
 // the response again.
 func (c *call) recordError(d disposition, err error) error {
-	out := &retryproof.Error{
-		Outcome: retryproof.Unknown,
-		Code:    retryproof.CodeUnavailable,
+	out := &retrytype.Error{
+		Outcome: retrytype.Unknown,
+		Code:    retrytype.CodeUnavailable,
 		Message: "the outcome of the request could not be saved in Config.Journal",
 		Hint:    "send the request again with the same name passed to WithIntent, so that it reuses its idempotency key",
 		Err:     err,
@@ -326,9 +326,9 @@ func (c *call) recordError(d disposition, err error) error {
 
 	switch onlySend := !c.inDoubt && c.entry.inDoubt <= 1; {
 	case d == dispositionDone:
-		out.Outcome = retryproof.Done
+		out.Outcome = retrytype.Done
 	case d == dispositionDeclined && c.stored, (d == dispositionDeclined || d == dispositionRejected) && onlySend:
-		out.Outcome = retryproof.NotDone
+		out.Outcome = retrytype.NotDone
 	}
 	return out
 }

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // plain hides the reader's type, so that http.NewRequest does not set GetBody.
@@ -33,8 +33,8 @@ func TestTransport_RejectsWrongContentLengthAndTrailers(t *testing.T) {
 		r, _ := http.NewRequest(http.MethodPost, "https://api.example.com/", plain("12345"))
 		change(r)
 		_, err := s.transport.RoundTrip(r)
-		if retryproof.CodeOf(err) != retryproof.CodeInvalid ||
-			retryproof.OutcomeOf(err) != retryproof.NotDone || len(s.script.keys) != 0 ||
+		if retrytype.CodeOf(err) != retrytype.CodeInvalid ||
+			retrytype.OutcomeOf(err) != retrytype.NotDone || len(s.script.keys) != 0 ||
 			len(s.pending()) != 0 {
 			t.Errorf("%s: got %v after %d sends, want a rejection and nothing journaled", name, err, len(s.script.keys))
 		}
@@ -72,12 +72,12 @@ func TestTransport_GetBodyFailureEndsCall(t *testing.T) {
 	for name, c := range map[string]struct {
 		steps   []step
 		have    int // successful GetBody calls; the first is for the fingerprint
-		want    retryproof.Outcome
+		want    retrytype.Outcome
 		pending int
 	}{
-		"before the first send": {nil, 1, retryproof.NotDone, 0},
-		"after a lost one":      {[]step{broken}, 2, retryproof.Unknown, 1},
-		"after a 429":           {[]step{status(429)}, 2, retryproof.NotDone, 0},
+		"before the first send": {nil, 1, retrytype.NotDone, 0},
+		"after a lost one":      {[]step{broken}, 2, retrytype.Unknown, 1},
+		"after a 429":           {[]step{status(429)}, 2, retrytype.NotDone, 0},
 	} {
 		s := newSender(t, Config{MaxBody: 10}, c.steps...)
 		n := 0
@@ -90,7 +90,7 @@ func TestTransport_GetBodyFailureEndsCall(t *testing.T) {
 			return get()
 		}
 		_, err := s.transport.RoundTrip(r)
-		if !errors.Is(err, io.ErrClosedPipe) || retryproof.OutcomeOf(err) != c.want || n != c.have+1 ||
+		if !errors.Is(err, io.ErrClosedPipe) || retrytype.OutcomeOf(err) != c.want || n != c.have+1 ||
 			len(s.pending()) != c.pending {
 			t.Errorf("%s: got %v after %d tries to read, %d pending; want %v, %d, %d", name, err, n, len(s.pending()), c.want, c.have+1, c.pending)
 		}
@@ -192,7 +192,7 @@ func TestTransport_ResumesAnonymousIntent(t *testing.T) {
 			t.Errorf("got %q, pending %v, want the first key and none", got, again.pending())
 		}
 		for _, name := range []string{list[0].Intent, "key:mine"} { // it is not pending any more
-			if _, err := again.post(name, pay); retryproof.CodeOf(err) != retryproof.CodeInvalid ||
+			if _, err := again.post(name, pay); retrytype.CodeOf(err) != retrytype.CodeInvalid ||
 				len(again.script.keys) != 2 {
 				t.Errorf("got %v, want the name rejected and nothing sent", err)
 			}
@@ -205,13 +205,13 @@ func TestTransport_ResumeRejectsDifferentKeyOrBody(t *testing.T) {
 	s := newSender(t, Config{MaxAttempts: 1}, broken)
 	_, _ = s.post("", pay)
 	name := s.pending()[0].Intent
-	if _, err := s.post(name, `{"amount":3500}`); retryproof.CodeOf(err) != retryproof.CodeKeyReused {
+	if _, err := s.post(name, `{"amount":3500}`); retrytype.CodeOf(err) != retrytype.CodeKeyReused {
 		t.Errorf("got %v, want another body rejected", err)
 	}
 
 	r, _ := http.NewRequestWithContext(WithIntent(context.Background(), name), http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
 	r.Header.Set(idempotency.HeaderKey, "another")
-	if _, err := s.transport.RoundTrip(r); retryproof.CodeOf(err) != retryproof.CodeKeyReused ||
+	if _, err := s.transport.RoundTrip(r); retrytype.CodeOf(err) != retrytype.CodeKeyReused ||
 		len(s.script.keys) != 1 {
 		t.Errorf("got %v, want another key rejected", err)
 	}
@@ -241,7 +241,7 @@ func TestTransport_RedirectRejectsStaleKey(t *testing.T) {
 	r, _ = http.NewRequestWithContext(ctx, http.MethodPost, "https://api.example.com/there", strings.NewReader(pay))
 	r.Header.Set(idempotency.HeaderKey, "K1")
 	r.Response = resp
-	if _, err := s.transport.RoundTrip(r); retryproof.CodeOf(err) != retryproof.CodeKeyReused ||
+	if _, err := s.transport.RoundTrip(r); retrytype.CodeOf(err) != retrytype.CodeKeyReused ||
 		len(s.script.keys) != 1 {
 		t.Errorf("got %v after %d sends, want it rejected", err, len(s.script.keys))
 	}
@@ -253,14 +253,14 @@ func TestTransport_RejectsDifferentQueryForIntent(t *testing.T) {
 	ctx := WithIntent(t.Context(), "i")
 	for _, c := range []struct {
 		query string
-		want  retryproof.Code
+		want  retrytype.Code
 	}{
-		{"to=ann&amount=1", retryproof.CodeUnknown},
-		{"amount=1&to=ann", retryproof.CodeUnknown},
-		{"to=bob&amount=1", retryproof.CodeKeyReused},
+		{"to=ann&amount=1", retrytype.CodeUnknown},
+		{"amount=1&to=ann", retrytype.CodeUnknown},
+		{"to=bob&amount=1", retrytype.CodeKeyReused},
 	} {
 		_, err := s.transport.RoundTrip(httptest.NewRequestWithContext(ctx, http.MethodPost, "https://api.example.com/pay?"+c.query, nil))
-		if got := retryproof.CodeOf(err); got != c.want {
+		if got := retrytype.CodeOf(err); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.query, got, c.want)
 		}
 	}

@@ -5,9 +5,9 @@ import (
 	"encoding/json"
 	"net/http"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/httpx"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // disposition classifies a response by what the client does next: retry, keep the idempotency key
@@ -43,7 +43,7 @@ const headerStripeReplayed = "Idempotent-Replayed"
 // closesKey reports whether the error response p shows that no request with its idempotency key has
 // taken effect or ever will: the server has voided (blocked) the key, or its first request failed.
 func closesKey(p idempotency.Problem) bool {
-	return p.Code == retryproof.CodeVoid || p.Code == retryproof.CodeKeyReused && p.FirstState == "FAILED"
+	return p.Code == retrytype.CodeVoid || p.Code == retrytype.CodeKeyReused && p.FirstState == "FAILED"
 }
 
 // dispositionOf decides what the client does after resp, such as retry or record a success, from
@@ -57,7 +57,7 @@ func dispositionOf(resp *http.Response, p idempotency.Problem, strict bool) disp
 		return conflictDisposition(resp, p)
 	case status == http.StatusUnprocessableEntity && closesKey(p):
 		return dispositionDeclined
-	case status == http.StatusGone && p.Code == retryproof.CodeResultExpired:
+	case status == http.StatusGone && p.Code == retrytype.CodeResultExpired:
 		return dispositionDone // it succeeded, so a new key would run it again
 	case status == http.StatusNetworkAuthenticationRequired:
 		return dispositionKeep
@@ -86,9 +86,9 @@ func dispositionOf(resp *http.Response, p idempotency.Problem, strict bool) disp
 
 func conflictDisposition(resp *http.Response, p idempotency.Problem) disposition {
 	switch {
-	case p.Code == retryproof.CodeInProgress:
+	case p.Code == retrytype.CodeInProgress:
 		return dispositionRetry
-	case p.Code == retryproof.CodeVoid, markedStored(resp.Header):
+	case p.Code == retrytype.CodeVoid, markedStored(resp.Header):
 		return dispositionDeclined
 	case p.Code == "" && resp.Header.Get("Retry-After") != "":
 		return dispositionRetry

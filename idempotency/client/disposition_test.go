@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // dispositionCase is a response and the expected state of the intent when the response is stored (Marked),
@@ -240,10 +240,10 @@ func TestDisposition_JournalErrorCarriesOutcome(t *testing.T) {
 			t.Fatal(err)
 		}
 		text, err := io.ReadAll(resp.Body)
-		if string(text) != "body" || err == nil || retryproof.OutcomeOf(err).String() != c.want {
+		if string(text) != "body" || err == nil || retrytype.OutcomeOf(err).String() != c.want {
 			t.Errorf("%s: got %q %v, want the response and %s", name, text, err, c.want)
 		}
-		if err := resp.Body.Close(); err == nil || retryproof.OutcomeOf(err).String() != c.want {
+		if err := resp.Body.Close(); err == nil || retrytype.OutcomeOf(err).String() != c.want {
 			t.Errorf("%s: Close: got %v", name, err)
 		}
 	}

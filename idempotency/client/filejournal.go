@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/durable"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // fileJournal is a [Journal] that stores one JSON file per intent (logical request), named after a
@@ -138,7 +138,7 @@ const (
 
 // fileName returns the name, without a suffix, of the file that holds a request's journal entry.
 // intent is the application's name for the request.
-func fileName(intent string) string { return string(retryproof.Derive("intent", intent)) }
+func fileName(intent string) string { return string(retrytype.Derive("intent", intent)) }
 
 func (j *fileJournal) path(intent string) string {
 	return filepath.Join(j.dir, fileName(intent)+entrySuffix)

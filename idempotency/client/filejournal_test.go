@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestEntry_RedactsKey(t *testing.T) {
@@ -34,7 +34,7 @@ func TestEntry_RedactsKey(t *testing.T) {
 	if strings.Contains(shown.String(), "SECRET") || !strings.Contains(shown.String(), e.Key.String()) {
 		t.Errorf("got %s, want the key's digest only", shown.String())
 	}
-	if err := json.Unmarshal(text, &map[string]Entry{}); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+	if err := json.Unmarshal(text, &map[string]Entry{}); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 		t.Errorf("got %v, want its JSON rejected: it does not hold the key", err)
 	}
 }
@@ -57,7 +57,7 @@ func TestFileJournal_RejectsInvalidEntry(t *testing.T) {
 		dir := t.TempDir()
 		j := openJournal(t, dir)
 		e, _ := open(t, j, entry("i", "K1", start))
-		path := filepath.Join(dir, string(retryproof.Derive("intent", "i"))+".json")
+		path := filepath.Join(dir, string(retrytype.Derive("intent", "i"))+".json")
 		text, err := os.ReadFile(path)
 		if err != nil || !bytes.Contains(text, []byte(edit[0])) {
 			t.Fatalf("%s: got %s %v", name, text, err)
@@ -89,7 +89,7 @@ func (*unchecked) Update(_ context.Context, intent string, change func(Entry) En
 func TestTransport_RejectsInvalidKeyFromJournal(t *testing.T) {
 	t.Parallel()
 	s := newSender(t, Config{Journal: new(unchecked)}, status(201))
-	if _, err := s.post("i", pay); retryproof.OutcomeOf(err) != retryproof.NotDone || len(s.script.keys) != 0 {
+	if _, err := s.post("i", pay); retrytype.OutcomeOf(err) != retrytype.NotDone || len(s.script.keys) != 0 {
 		t.Errorf("got %v after %d sends, want none", err, len(s.script.keys))
 	}
 }
@@ -125,7 +125,7 @@ func TestFileJournal_PruneConcurrentWithWrites(t *testing.T) {
 func TestFileJournal_OverwritesTemporaryFile(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	name := string(retryproof.Derive("intent", "i"))
+	name := string(retrytype.Derive("intent", "i"))
 	if err := os.WriteFile(filepath.Join(dir, name+".tmp"), []byte(strings.Repeat("{", 9000)), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // script is a base transport that returns scripted responses and records the requests.
@@ -68,10 +68,10 @@ func status(code int, header ...string) step {
 	}
 }
 
-func problem(code retryproof.Code) step {
+func problem(code retrytype.Code) step {
 	return func(r *http.Request) (*http.Response, error) {
 		rec := httptest.NewRecorder()
-		idempotency.ProblemOf(&retryproof.Error{Code: code}).Write(rec)
+		idempotency.ProblemOf(&retrytype.Error{Code: code}).Write(rec)
 		resp := rec.Result()
 		resp.Request = r
 		return resp, nil

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // entryState is the state of a request in a [Journal]: open (no final response yet), done
@@ -42,7 +42,7 @@ type Entry struct {
 	Intent string
 
 	// Key is the idempotency key that is sent with every attempt of the request.
-	Key retryproof.Key
+	Key retrytype.Key
 
 	// Method and URL are those of the HTTP request, so that the application can recognize a pending
 	// request and send it again. URL omits the user info and query, which may contain secrets.
@@ -55,9 +55,9 @@ type Entry struct {
 	UpdatedAt time.Time
 
 	state       entryState
-	fingerprint retryproof.Fingerprint // hash of the request's method, URL and body
-	attempt     int                    // number of idempotency keys generated for this request
-	revision    int                    // compare-and-set version; restarts at 1 when Key changes
+	fingerprint retrytype.Fingerprint // hash of the request's method, URL and body
+	attempt     int                   // number of idempotency keys generated for this request
+	revision    int                   // compare-and-set version; restarts at 1 when Key changes
 
 	// inDoubt counts the RoundTrip calls with this key that are in flight or have an unknown
 	// outcome. While it is zero in a pending entry, nothing can have taken effect, so a request
@@ -119,16 +119,16 @@ func (e Entry) Format(s fmt.State, _ rune) {
 
 // MarshalJSON encodes the entry for logs, with a digest in place of the idempotency key.
 func (e Entry) MarshalJSON() ([]byte, error) {
-	e.Key = retryproof.Key(e.Key.String())
+	e.Key = retrytype.Key(e.Key.String())
 	return e.MarshalBinary()
 }
 
 // UnmarshalJSON always fails, because [Entry.MarshalJSON] omits the idempotency key. Use
 // [Entry.UnmarshalBinary] to restore an entry.
 func (e *Entry) UnmarshalJSON([]byte) error {
-	return &retryproof.Error{
-		Outcome: retryproof.NotDone,
-		Code:    retryproof.CodeInvalid,
+	return &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeInvalid,
 		Message: "client: a journal Entry cannot be restored from JSON, which omits its idempotency key",
 		Hint:    "use MarshalBinary and UnmarshalBinary",
 	}
@@ -137,7 +137,7 @@ func (e *Entry) UnmarshalJSON([]byte) error {
 // valid reports whether e has a well-formed key, state and counters. It keeps the key of a corrupt
 // or forged entry from being sent as a header.
 func (e Entry) valid() bool {
-	_, err := retryproof.ParseKey(string(e.Key))
+	_, err := retrytype.ParseKey(string(e.Key))
 	known := e.state == entryOpen || e.state == entryDone || e.state == entryReleased
 	return err == nil && known && e.attempt >= 1 && e.revision >= 1 && e.inDoubt >= 0
 }
@@ -262,8 +262,8 @@ const anonymousPrefix = "key:"
 
 // anonymousIntent returns the name of the journal entry for a request that the application did not
 // name with [WithIntent]: anonymousPrefix followed by a digest of its idempotency key.
-func anonymousIntent(key retryproof.Key) string {
-	return anonymousPrefix + string(retryproof.Derive("call", string(key)))
+func anonymousIntent(key retrytype.Key) string {
+	return anonymousPrefix + string(retrytype.Derive("call", string(key)))
 }
 
 func isAnonymous(intent string) bool { return strings.HasPrefix(intent, anonymousPrefix) }

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // journals runs a test on every journal.
@@ -36,7 +36,7 @@ func openJournal(t *testing.T, dir string) Journal {
 }
 
 func entry(intent, key string, at time.Time) Entry {
-	return Entry{Intent: intent, Key: retryproof.Key(key), fingerprint: retryproof.FingerprintOf(retryproof.Text("x", intent)),
+	return Entry{Intent: intent, Key: retrytype.Key(key), fingerprint: retrytype.FingerprintOf(retrytype.Text("x", intent)),
 		state: entryOpen, CreatedAt: at, UpdatedAt: at}
 }
 
@@ -188,7 +188,7 @@ func TestJournal_ConcurrentOpenReturnsOneKey(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var mu sync.Mutex
-			keys, makers := map[retryproof.Key]bool{}, 0
+			keys, makers := map[retrytype.Key]bool{}, 0
 			var wg sync.WaitGroup
 			for i := range 16 {
 				wg.Go(func() {
@@ -242,7 +242,7 @@ func TestFileJournal_CorruptEntryIsError(t *testing.T) {
 	j := openJournal(t, dir)
 	open(t, j, entry("i", "K1", start))
 	open(t, j, entry("other", "K2", start))
-	path := filepath.Join(dir, string(retryproof.Derive("intent", "i"))+".json")
+	path := filepath.Join(dir, string(retrytype.Derive("intent", "i"))+".json")
 	if err := os.WriteFile(path, []byte(`{"key":"K1"`), 0o600); err != nil {
 		t.Fatal(err)
 	}

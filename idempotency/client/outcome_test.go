@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // afterOtherCall returns a step that completes another call of the same intent before it responds.
@@ -72,15 +72,15 @@ func TestTransport_ServerErrorLeavesDoubt(t *testing.T) {
 		unclear step
 		clean   bool
 	}{
-		"unavailable": {problem(retryproof.CodeUnavailable), false},
-		"too late":    {problem(retryproof.CodeTooLate), false},
-		"conflict":    {problem(retryproof.CodeConflict), false},
-		"read-only":   {problem(retryproof.CodeReadOnly), false},
+		"unavailable": {problem(retrytype.CodeUnavailable), false},
+		"too late":    {problem(retrytype.CodeTooLate), false},
+		"conflict":    {problem(retrytype.CodeConflict), false},
+		"read-only":   {problem(retrytype.CodeReadOnly), false},
 		"511":         {status(511), false},
 		"503":         {status(503), false},
 		"plain 409":   {status(409), false},
 		"202":         {status(202), false},
-		"429":         {problem(retryproof.CodeRateLimited), true},
+		"429":         {problem(retrytype.CodeRateLimited), true},
 		"425":         {status(425), true},
 		"401":         {status(401), true},
 	} {
@@ -273,7 +273,7 @@ func TestTransport_ReportsJournalErrorAtEndOfBody(t *testing.T) {
 		if closeErr := resp.Body.Close(); closeErr == nil {
 			t.Error("Close gave no error")
 		}
-		if got, want := retryproof.OutcomeOf(err), retryproof.Done; err == nil || got != want {
+		if got, want := retrytype.OutcomeOf(err), retrytype.Done; err == nil || got != want {
 			t.Errorf("chunked %v: got %v, want %v", chunked, err, want)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // ParseRegion parses the base URL of one Region of a multi-Region service, for Config.Regions.
@@ -63,7 +63,7 @@ func (t *Transport) homeRegionURL(resp *http.Response) *url.URL {
 	case resp.StatusCode == http.StatusTemporaryRedirect || resp.StatusCode == http.StatusPermanentRedirect:
 		to, _ = resp.Location()
 	case resp.StatusCode == http.StatusConflict:
-		if p := readProblem(resp); p.Code == retryproof.CodeOtherRegion {
+		if p := readProblem(resp); p.Code == retrytype.CodeOtherRegion {
 			to, _ = url.Parse(p.Home)
 		}
 	}

@@ -9,15 +9,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Resolution is the outcome of an earlier request, as determined by [Transport.Resolve].
 type Resolution struct {
 	// Outcome is Done if the request succeeded, NotDone if it can never take effect with this key,
 	// and Unknown otherwise. After Unknown, the request stays pending in the journal.
-	Outcome retryproof.Outcome
+	Outcome retrytype.Outcome
 
 	// State is the "state" member of the response, such as SUCCEEDED, FAILED or VOID. It is empty
 	// if there was no readable JSON response with that member.
@@ -58,7 +58,7 @@ type Resolution struct {
 func (t *Transport) Resolve(ctx context.Context, intent string, query *http.Request) (Resolution, error) {
 	body, err := t.bodyOf(query)
 	if err != nil {
-		code := cmp.Or(retryproof.CodeOf(err), retryproof.CodeInvalid)
+		code := cmp.Or(retrytype.CodeOf(err), retrytype.CodeInvalid)
 		return Resolution{}, notQueried(err, code, "the body of the request passed to Transport.Resolve cannot be sent")
 	}
 	entry, err := t.pendingEntry(ctx, intent)
@@ -68,8 +68,8 @@ func (t *Transport) Resolve(ctx context.Context, intent string, query *http.Requ
 
 	query = query.WithContext(ctx)
 	if given := query.Header.Values(idempotency.HeaderKey); len(given) > 0 {
-		if key, err := retryproof.KeyFromHeader(given); err != nil || key != entry.Key {
-			return Resolution{}, notQueried(err, retryproof.CodeKeyReused,
+		if key, err := retrytype.KeyFromHeader(given); err != nil || key != entry.Key {
+			return Resolution{}, notQueried(err, retrytype.CodeKeyReused,
 				"the Idempotency-Key header differs from the key saved in Config.Journal for the original request")
 		}
 	}
@@ -100,22 +100,22 @@ func (t *Transport) Resolve(ctx context.Context, intent string, query *http.Requ
 func (t *Transport) pendingEntry(ctx context.Context, intent string) (Entry, error) {
 	open, err := t.config.Journal.Pending(ctx)
 	if err != nil {
-		return Entry{}, notQueried(err, retryproof.CodeUnavailable, "pending requests could not be read from Config.Journal")
+		return Entry{}, notQueried(err, retrytype.CodeUnavailable, "pending requests could not be read from Config.Journal")
 	}
 	for _, e := range open {
 		if e.Intent == intent {
 			return e, nil
 		}
 	}
-	return Entry{}, notQueried(nil, retryproof.CodeNotFound,
+	return Entry{}, notQueried(nil, retrytype.CodeNotFound,
 		"no pending request has this WithIntent name: the name is unknown or its request has finished")
 }
 
 // notQueried returns the error for a Resolve call that failed before querying the server, so that
 // the outcome of the original request is still unknown.
-func notQueried(err error, code retryproof.Code, reason string) error {
-	return &retryproof.Error{
-		Outcome: retryproof.Unknown,
+func notQueried(err error, code retrytype.Code, reason string) error {
+	return &retrytype.Error{
+		Outcome: retrytype.Unknown,
 		Code:    code,
 		Message: reason + "; the server was not queried",
 		Err:     err,
@@ -141,7 +141,7 @@ func (c *call) resolveOnce() (Resolution, error) {
 
 	wait, _ := ParseRetryAfter(resp.Header.Get("Retry-After"), c.config.Clock.Now())
 	got := Resolution{Status: resp.StatusCode, RetryAfter: wait, Body: body[:min(len(body), maxBufferedBytes)]}
-	var code retryproof.Code
+	var code retrytype.Code
 	if len(body) <= maxBufferedBytes {
 		got.State, code = stateAndCode(resp.Header.Get("Content-Type"), body)
 	}
@@ -149,16 +149,16 @@ func (c *call) resolveOnce() (Resolution, error) {
 	got.disposition = resolveDisposition(got.Status, got.State, code)
 	switch got.disposition {
 	case dispositionDone:
-		got.Outcome = retryproof.Done
+		got.Outcome = retrytype.Done
 	case dispositionDeclined:
-		got.Outcome = retryproof.NotDone
+		got.Outcome = retrytype.NotDone
 	}
 	return got, nil
 }
 
 // stateAndCode returns the "state" and "code" members of a JSON object. It requires a JSON
 // Content-Type, so that a captive portal's page is not mistaken for a result.
-func stateAndCode(contentType string, body []byte) (state string, code retryproof.Code) {
+func stateAndCode(contentType string, body []byte) (state string, code retrytype.Code) {
 	media, _, err := mime.ParseMediaType(contentType)
 	if err != nil || media != "application/json" && !strings.HasSuffix(media, "+json") {
 		return "", ""
@@ -173,7 +173,7 @@ func stateAndCode(contentType string, body []byte) (state string, code retryproo
 		case "state":
 			state = text
 		case "code":
-			code = retryproof.Code(text)
+			code = retrytype.Code(text)
 		}
 	}
 	return state, code
@@ -181,9 +181,9 @@ func stateAndCode(contentType string, body []byte) (state string, code retryproo
 
 // resolveDisposition classifies the response to the query of Transport.Resolve by its status and
 // the "state" and "code" members of its body.
-func resolveDisposition(status int, state string, code retryproof.Code) disposition {
+func resolveDisposition(status int, state string, code retrytype.Code) disposition {
 	switch {
-	case status == http.StatusConflict && code == retryproof.CodeVoid:
+	case status == http.StatusConflict && code == retrytype.CodeVoid:
 		return dispositionDeclined
 	case status == http.StatusConflict, status == http.StatusAccepted, status == http.StatusRequestTimeout,
 		status == http.StatusTooEarly, status == http.StatusTooManyRequests, status >= 500, status < 200:

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // respond returns a step that responds with the given Content-Type and body.
@@ -52,9 +52,9 @@ func TestResolve_ClosesIntentOnlyOnFinalResponse(t *testing.T) {
 		{"succeeded", state(200, "SUCCEEDED"), dispositionDone},
 		{"failed", state(200, "FAILED"), dispositionDeclined},
 		{"void", state(200, "VOID"), dispositionDeclined},
-		{"409 void", problem(retryproof.CodeVoid), dispositionDeclined},
-		{"409 in progress", problem(retryproof.CodeInProgress), dispositionRetry},
-		{"409 of another kind", problem(retryproof.CodeStateChanged), dispositionRetry},
+		{"409 void", problem(retrytype.CodeVoid), dispositionDeclined},
+		{"409 in progress", problem(retrytype.CodeInProgress), dispositionRetry},
+		{"409 of another kind", problem(retrytype.CodeStateChanged), dispositionRetry},
 		{"202", state(202, "SUCCEEDED"), dispositionRetry},
 		{"not final", state(200, "PROCESSING"), dispositionRetry},
 		{"no state", respond(200, "application/json", `{}`), dispositionRetry},
@@ -72,11 +72,11 @@ func TestResolve_ClosesIntentOnlyOnFinalResponse(t *testing.T) {
 		},
 		{"204", status(204), dispositionRetry},
 		{"303", state(303, "VOID"), dispositionKeep},
-		{"401", problem(retryproof.CodeUnauthorized), dispositionKeep},
-		{"403", problem(retryproof.CodeForbidden), dispositionKeep},
-		{"404", problem(retryproof.CodeNotFound), dispositionKeep},
+		{"401", problem(retrytype.CodeUnauthorized), dispositionKeep},
+		{"403", problem(retrytype.CodeForbidden), dispositionKeep},
+		{"404", problem(retrytype.CodeNotFound), dispositionKeep},
 		{"402", state(402, "FAILED"), dispositionKeep},
-		{"429", problem(retryproof.CodeRateLimited), dispositionRetry},
+		{"429", problem(retrytype.CodeRateLimited), dispositionRetry},
 		{"503", state(503, "VOID"), dispositionRetry},
 	} {
 		s := newSender(t, Config{MaxAttempts: 1}, broken, c.step)
@@ -88,9 +88,9 @@ func TestResolve_ClosesIntentOnlyOnFinalResponse(t *testing.T) {
 		}
 		s.script.onlyKey(t)
 
-		outcomes := map[disposition]retryproof.Outcome{
-			dispositionDone:     retryproof.Done,
-			dispositionDeclined: retryproof.NotDone,
+		outcomes := map[disposition]retrytype.Outcome{
+			dispositionDone:     retrytype.Done,
+			dispositionDeclined: retrytype.NotDone,
 		}
 		if got.Outcome != outcomes[c.want] {
 			t.Errorf("%s: got outcome %v, want %v", c.name, got.Outcome, outcomes[c.want])
@@ -118,8 +118,8 @@ func TestResolve_VoidReleasesKey(t *testing.T) {
 	if k := s.script.keys; k[0] != k[1] || k[2] == k[0] {
 		t.Errorf("keys: got %q, want the same for Resolve and another for the next send", k)
 	}
-	if _, err := s.resolve("i"); retryproof.CodeOf(err) != retryproof.CodeNotFound ||
-		retryproof.OutcomeOf(err) != retryproof.Unknown || len(s.script.keys) != 3 {
+	if _, err := s.resolve("i"); retrytype.CodeOf(err) != retrytype.CodeNotFound ||
+		retrytype.OutcomeOf(err) != retrytype.Unknown || len(s.script.keys) != 3 {
 		t.Errorf("got %v, want no request for a closed intent", err)
 	}
 }
@@ -149,7 +149,7 @@ func TestResolve_RetriesWithBackoff(t *testing.T) {
 	if got, err := s.resolve("i"); err != nil || got.Status != 202 || len(s.script.keys) != 3 {
 		t.Errorf("got %+v %v, want the 202 immediately", got, err)
 	}
-	if got, err := s.resolve("i"); retryproof.OutcomeOf(err) != retryproof.Unknown ||
+	if got, err := s.resolve("i"); retrytype.OutcomeOf(err) != retrytype.Unknown ||
 		got.disposition != dispositionRetry || len(s.script.keys) != 5 || len(s.pending()) != 1 {
 		t.Errorf("got %+v %v, want unknown and the key kept", got, err)
 	}
@@ -165,7 +165,7 @@ func TestResolve_SendsCredentialsAndIntentKey(t *testing.T) {
 
 	_, _ = s.post("", pay)
 	list := s.pending()
-	if _, err := s.resolve(list[0].Intent, idempotency.HeaderKey, "another"); retryproof.CodeOf(err) != retryproof.CodeKeyReused ||
+	if _, err := s.resolve(list[0].Intent, idempotency.HeaderKey, "another"); retrytype.CodeOf(err) != retrytype.CodeKeyReused ||
 		len(s.script.keys) != 1 {
 		t.Errorf("got %v, want another key rejected before sending", err)
 	}
@@ -218,7 +218,7 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 		var s *sender
 		s = newSender(t, Config{MaxAttempts: 1}, broken, func(r *http.Request) (*http.Response, error) {
 			_, _ = s.post("i", pay)
-			return problem(retryproof.CodeInProgress)(r)
+			return problem(retrytype.CodeInProgress)(r)
 		}, status(201), status(201))
 		_, _ = s.post("i", pay)
 		if got, err := s.resolve("i"); err != nil || got.disposition != dispositionRetry ||
@@ -239,14 +239,14 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 			if code, err := s.post("i", pay); code != 0 || err == nil { // a new key, whose response is lost
 				t.Errorf("got %d %v", code, err)
 			}
-			return problem(retryproof.CodeVoid)(r)
+			return problem(retrytype.CodeVoid)(r)
 		}, state(200, "VOID"), broken)
 		if code, err := s.post("i", pay); code != 409 || err != nil {
 			t.Errorf("got %d %v, want 409", code, err)
 		}
 		list := s.pending()
 		if len(list) != 1 || list[0].attempt != 2 || string(list[0].Key) != s.script.keys[2] ||
-			list[0].Key == retryproof.Key(s.script.keys[0]) {
+			list[0].Key == retrytype.Key(s.script.keys[0]) {
 			t.Errorf("pending: got %+v, want the second key kept", list)
 		}
 	})
@@ -258,7 +258,7 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 			_, _ = s.post("i", pay) // 409 void: released
 			_, _ = s.post("i", pay) // a new key, and lost
 			return state(200, "VOID")(r)
-		}, problem(retryproof.CodeVoid), broken)
+		}, problem(retrytype.CodeVoid), broken)
 		_, _ = s.post("i", pay)
 		if got, err := s.resolve("i"); err != nil || got.disposition != dispositionDeclined {
 			t.Errorf("got %+v %v", got, err)
@@ -276,7 +276,7 @@ func TestResolve_ReturnsOutcomeWithJournalError(t *testing.T) {
 	_, _ = s.post("i", pay)
 	j.full = true
 	if got, err := s.resolve("i"); got.disposition != dispositionDeclined ||
-		retryproof.OutcomeOf(err) != retryproof.NotDone {
+		retrytype.OutcomeOf(err) != retrytype.NotDone {
 		t.Errorf("got %+v %v, want the void and an error of the journal", got, err)
 	}
 

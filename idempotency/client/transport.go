@@ -16,6 +16,7 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/internal/httpx"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Config configures a [Transport]. The zero value is valid.
@@ -216,9 +217,9 @@ func (t *Transport) needsKey(r *http.Request) bool {
 // (see Config.Methods), is not retried.
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if downgradesTLS(r) {
-		return nil, &retryproof.Error{
-			Outcome: retryproof.Unknown,
-			Code:    retryproof.CodeUnknown,
+		return nil, &retrytype.Error{
+			Outcome: retrytype.Unknown,
+			Code:    retrytype.CodeUnknown,
 			Message: "redirect from https to http was not followed because it would expose credentials",
 		}
 	}
@@ -234,7 +235,7 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	if err := context.Cause(r.Context()); err != nil {
-		return nil, notSent(retryproof.CodeUnavailable, "the request's context has ended", err)
+		return nil, notSent(retrytype.CodeUnavailable, "the request's context has ended", err)
 	}
 
 	entry, err := t.open(r, body)
@@ -254,8 +255,8 @@ func downgradesTLS(r *http.Request) bool {
 }
 
 // notSent returns the error for a request that was rejected before it was sent.
-func notSent(code retryproof.Code, reason string, cause error) error {
-	return retryproof.Reject(code, reason+"; the request was not sent", cause)
+func notSent(code retrytype.Code, reason string, cause error) error {
+	return retrytype.Reject(code, reason+"; the request was not sent", cause)
 }
 
 // newEntry builds a journal entry for r without storing it. The caller stores it unless r is a
@@ -307,10 +308,10 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 	for {
 		have, created, err := openEntry(r.Context(), t.config.Journal, want)
 		if err == nil {
-			_, err = retryproof.ParseKey(string(have.Key)) // it becomes a header value
+			_, err = retrytype.ParseKey(string(have.Key)) // it becomes a header value
 		}
 		if err != nil {
-			return Entry{}, notSent(retryproof.CodeUnavailable, "the idempotency key could not be saved in Config.Journal", err)
+			return Entry{}, notSent(retrytype.CodeUnavailable, "the idempotency key could not be saved in Config.Journal", err)
 		}
 		if created {
 			return have, nil
@@ -324,7 +325,7 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 		have.inDoubt++ // record the send before it starts
 		have, saved, err := saveEntry(r.Context(), t.config.Journal, have)
 		if err != nil {
-			return Entry{}, notSent(retryproof.CodeUnavailable, "the retry could not be recorded in Config.Journal", err)
+			return Entry{}, notSent(retrytype.CodeUnavailable, "the retry could not be recorded in Config.Journal", err)
 		}
 		if saved {
 			return have, nil
@@ -342,7 +343,7 @@ func resume(r *http.Request, have, want Entry) (Entry, error) {
 	}
 	if !have.fingerprint.Same(want.fingerprint) && r.Response == nil {
 		if have.state != entryOpen || have.inDoubt > 0 {
-			return Entry{}, notSent(retryproof.CodeKeyReused,
+			return Entry{}, notSent(retrytype.CodeKeyReused,
 				"the name passed to WithIntent was already used for a request with a different method, URL or body", nil)
 		}
 		have.fingerprint, have.Method, have.URL = want.fingerprint, want.Method, want.URL
@@ -352,13 +353,13 @@ func resume(r *http.Request, have, want Entry) (Entry, error) {
 }
 
 func keyMismatch() error {
-	return notSent(retryproof.CodeKeyReused,
+	return notSent(retrytype.CodeKeyReused,
 		"the Idempotency-Key header differs from the key saved for an earlier request with the same WithIntent name", nil)
 }
 
 // anonymousKey looks up in the journal the idempotency key of an unfinished request that was sent
 // without [WithIntent]. name is the intent name that the transport generated for that request.
-func (t *Transport) anonymousKey(ctx context.Context, name string) (retryproof.Key, error) {
+func (t *Transport) anonymousKey(ctx context.Context, name string) (retrytype.Key, error) {
 	open, err := t.config.Journal.Pending(ctx)
 	for _, e := range open {
 		if e.Intent == name {
@@ -366,23 +367,23 @@ func (t *Transport) anonymousKey(ctx context.Context, name string) (retryproof.K
 		}
 	}
 	if err != nil {
-		return "", notSent(retryproof.CodeUnavailable, "pending requests could not be read from Config.Journal", err)
+		return "", notSent(retrytype.CodeUnavailable, "pending requests could not be read from Config.Journal", err)
 	}
-	return "", notSent(retryproof.CodeInvalid,
+	return "", notSent(retrytype.CodeInvalid,
 		fmt.Sprintf("the prefix %q is reserved: "+
 			"pass such a name to WithIntent only if Transport.Pending returned it", anonymousPrefix), nil)
 }
 
 // keyOf returns the idempotency key in r's header. If there is none, it returns the key of the
 // request whose redirect led to r, or else a new random key.
-func (t *Transport) keyOf(r *http.Request) (retryproof.Key, error) {
+func (t *Transport) keyOf(r *http.Request) (retrytype.Key, error) {
 	if given := r.Header.Values(idempotency.HeaderKey); len(given) > 0 {
-		return retryproof.KeyFromHeader(given)
+		return retrytype.KeyFromHeader(given)
 	}
 	if r.Response != nil && r.Response.Request != nil {
 		if before := r.Response.Request.Header.Values(idempotency.HeaderKey); len(before) > 0 {
-			return retryproof.KeyFromHeader(before)
+			return retrytype.KeyFromHeader(before)
 		}
 	}
-	return retryproof.Key(entropy.Token(t.config.Rand)), nil
+	return retrytype.Key(entropy.Token(t.config.Rand)), nil
 }

@@ -13,16 +13,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
 func TestTransport_RetriesUseSameKey(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, Config{}, broken, broken, problem(retryproof.CodeInProgress), status(202), status(500),
-		problem(retryproof.CodeKeyReused), status(402, idempotency.HeaderReplayed, "true"), problem(retryproof.CodeVoid), status(201))
+	s := newSender(t, Config{}, broken, broken, problem(retrytype.CodeInProgress), status(202), status(500),
+		problem(retrytype.CodeKeyReused), status(402, idempotency.HeaderReplayed, "true"), problem(retrytype.CodeVoid), status(201))
 	if code, err := s.post("order-42-pay", pay); code != 422 || err != nil {
 		t.Fatalf("got %d %v, want the 422 after five sends in doubt", code, err)
 	}
@@ -64,8 +64,8 @@ func TestDisposition_DependsOnStatusAndCode(t *testing.T) {
 		step step
 		want disposition
 	}{
-		{"in progress", problem(retryproof.CodeInProgress), dispositionRetry},
-		{"void", problem(retryproof.CodeVoid), dispositionDeclined},
+		{"in progress", problem(retrytype.CodeInProgress), dispositionRetry},
+		{"void", problem(retrytype.CodeVoid), dispositionDeclined},
 		{"stored 409", status(409, idempotency.HeaderReplayed, "true"), dispositionDeclined},
 		{"third-party 409, retry", status(409, "Retry-After", "1"), dispositionRetry},
 		{"third-party 409", status(409), dispositionKeep},
@@ -113,7 +113,7 @@ func TestTransport_HonorsRetryAfterAndBackoff(t *testing.T) {
 
 	s = newSender(t, Config{MaxAttempts: 3}, broken, broken, broken, broken)
 	_, err := s.post("i", pay)
-	if got := retryproof.OutcomeOf(err); err == nil || got != retryproof.Unknown || len(s.script.keys) != 3 {
+	if got := retrytype.OutcomeOf(err); err == nil || got != retrytype.Unknown || len(s.script.keys) != 3 {
 		t.Errorf("got %v after %d sends, want unknown after 3", err, len(s.script.keys))
 	}
 	if got := s.clock.Now().Sub(start); got < 300*time.Millisecond || got > 600*time.Millisecond {
@@ -142,7 +142,7 @@ func TestTransport_ContextLimitsAllSends(t *testing.T) {
 	stop()
 	sent := len(s.script.keys)
 	_, err = s.transport.RoundTrip(r.WithContext(cancelled))
-	if retryproof.OutcomeOf(err) != retryproof.NotDone || len(s.script.keys) != sent {
+	if retrytype.OutcomeOf(err) != retrytype.NotDone || len(s.script.keys) != sent {
 		t.Errorf("got %v, want not done and nothing sent", err)
 	}
 }
@@ -206,8 +206,8 @@ func TestTransport_RejectsDifferentRequestForIntent(t *testing.T) {
 	}
 
 	_, err := s.post("i", `{"order_id":"42","amount":3500}`)
-	if retryproof.CodeOf(err) != retryproof.CodeKeyReused ||
-		retryproof.OutcomeOf(err) != retryproof.NotDone || len(s.script.keys) != 2 {
+	if retrytype.CodeOf(err) != retrytype.CodeKeyReused ||
+		retrytype.OutcomeOf(err) != retrytype.NotDone || len(s.script.keys) != 2 {
 		t.Errorf("got %v after %d sends, want a rejection before the third", err, len(s.script.keys))
 	}
 }
@@ -236,13 +236,13 @@ func TestTransport_UsesCallerProvidedKey(t *testing.T) {
 	if err := send(context.Background(), http.MethodPut, "mine"); err != nil || len(s.pending()) != 0 {
 		t.Errorf("got %v, want it finished", err)
 	}
-	if err := send(context.Background(), http.MethodPut, "bad key"); retryproof.CodeOf(err) != retryproof.CodeKeyMalformed {
-		t.Errorf("got %v, want %v", err, retryproof.CodeKeyMalformed)
+	if err := send(context.Background(), http.MethodPut, "bad key"); retrytype.CodeOf(err) != retrytype.CodeKeyMalformed {
+		t.Errorf("got %v, want %v", err, retrytype.CodeKeyMalformed)
 	}
 
 	s.script.steps = []step{status(500), status(500)}
 	_ = send(WithIntent(context.Background(), "i"), http.MethodPost, "a")
-	if err := send(WithIntent(context.Background(), "i"), http.MethodPost, "b"); retryproof.CodeOf(err) != retryproof.CodeKeyReused {
+	if err := send(WithIntent(context.Background(), "i"), http.MethodPost, "b"); retrytype.CodeOf(err) != retrytype.CodeKeyReused {
 		t.Errorf("got %v, want the other key rejected", err)
 	}
 }
@@ -269,7 +269,7 @@ func TestTransport_LargeBodyNeedsGetBody(t *testing.T) {
 	}
 
 	r, _ = http.NewRequest(http.MethodPost, "https://api.example.com/", io.MultiReader(strings.NewReader(big)))
-	if _, err := s.transport.RoundTrip(r); retryproof.CodeOf(err) != retryproof.CodeTooLarge ||
+	if _, err := s.transport.RoundTrip(r); retrytype.CodeOf(err) != retrytype.CodeTooLarge ||
 		len(s.script.keys) != 3 {
 		t.Errorf("got %v, want a rejection before anything is sent", err)
 	}
@@ -352,7 +352,7 @@ func TestTransport_JournalsKeyBeforeFirstSend(t *testing.T) {
 func TestTransport_JournalFailureSendsNothing(t *testing.T) {
 	t.Parallel()
 	s := newSender(t, Config{Journal: fullDisk{}}, status(200))
-	if _, err := s.post("i", pay); retryproof.OutcomeOf(err) != retryproof.NotDone || len(s.script.keys) != 0 {
+	if _, err := s.post("i", pay); retrytype.OutcomeOf(err) != retrytype.NotDone || len(s.script.keys) != 0 {
 		t.Errorf("got %v after %d sends, want not done and none", err, len(s.script.keys))
 	}
 }
@@ -387,7 +387,7 @@ func TestTransport_RejectsTLSDowngrade(t *testing.T) {
 		if err == nil {
 			_ = resp.Body.Close()
 		}
-		if retryproof.OutcomeOf(err) != retryproof.Unknown {
+		if retrytype.OutcomeOf(err) != retrytype.Unknown {
 			t.Errorf("%s: got %v, want the outcome Unknown", method, err)
 		}
 	}
@@ -433,7 +433,7 @@ func TestTransport_RejectsCallInsideTransaction(t *testing.T) {
 	ctx := store.ContextWithTx(t.Context(), memory.New(), "tx")
 
 	_, err := s.transport.RoundTrip(httptest.NewRequestWithContext(ctx, http.MethodPost, "/", nil))
-	if retryproof.CodeOf(err) != retryproof.CodePermanent || len(s.script.keys) != 0 {
+	if retrytype.CodeOf(err) != retrytype.CodePermanent || len(s.script.keys) != 0 {
 		t.Errorf("got %v after %d sends, want a permanent error and no send", err, len(s.script.keys))
 	}
 }

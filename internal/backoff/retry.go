@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Retry calls attempt, a database operation, and retries it up to retries times after a transaction
@@ -25,14 +26,14 @@ func Retry(ctx context.Context, c clock.Clock, r entropy.Source, retries int, at
 			return nil
 		}
 
-		retryable := core.CodeOf(err) == core.CodeConflict
-		if core.OutcomeOf(err) == core.Unknown {
+		retryable := retrytype.CodeOf(err) == retrytype.CodeConflict
+		if retrytype.OutcomeOf(err) == retrytype.Unknown {
 			// Do not retry a function that ended its own transaction: part of it may have committed.
 			unknown, retryable = err, !errors.Is(err, core.ErrEnded)
 			onUnknown()
 		} else if unknown != nil {
-			err = &core.Error{
-				Code:    core.CodeUnknown,
+			err = &retrytype.Error{
+				Code:    retrytype.CodeUnknown,
 				Message: "the database write failed, but an earlier attempt may have committed",
 				Hint:    "retry with the same idempotency key",
 				Err:     fmt.Errorf("%w; then: %s", unknown, err.Error()),

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/rowsort"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -48,7 +48,7 @@ func Transact(db store.DB, instance *store.Instance, fn func(tx store.DB) error,
 	t.end()
 
 	err := commit(t.read, t.writes())
-	if errors.Is(err, store.ErrRaced) && core.CodeOf(err) != core.CodeUnknown {
+	if errors.Is(err, store.ErrRaced) && retrytype.CodeOf(err) != retrytype.CodeUnknown {
 		return store.Conflict(err)
 	}
 	return err
@@ -84,7 +84,7 @@ func (t *transaction) lock(ctx context.Context) error {
 	return nil
 }
 
-func (t *transaction) ID() core.InstallationID { return t.instance.ID() }
+func (t *transaction) ID() retrytype.InstallationID { return t.instance.ID() }
 
 func (t *transaction) Update(ctx context.Context, op store.Op) error {
 	if err := t.lock(ctx); err != nil {

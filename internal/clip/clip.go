@@ -7,7 +7,7 @@ import (
 	"unicode"
 	"unicode/utf16"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Reason is the size limit, in bytes, of a stored error message.
@@ -29,7 +29,7 @@ func Name(s string, limit int) string {
 	if Text(s, limit) == s {
 		return s
 	}
-	digest := "~" + string(core.Derive("cut", s))
+	digest := "~" + string(retrytype.Derive("cut", s))
 	return Text(s, limit-len(digest)) + digest
 }
 

@@ -7,8 +7,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -37,7 +36,7 @@ type Action struct {
 	Kind      string
 	Name      string // name of the operation or subscription that the action concerns
 	Target    string // an operation ID, a percent-encoded dead letter ID, or the caller to erase
-	Outcome   engine.State
+	Outcome   retrytype.State
 	Actor     string
 	Reason    string
 	CreatedAt time.Time
@@ -129,7 +128,7 @@ func CheckAudit(actor, reason string) error {
 
 func checkText(field, text string, limit int) error {
 	control := func(r rune) bool { return unicode.IsControl(r) && r != '\n' }
-	if strings.TrimSpace(text) == "" || len(text) > limit || !core.IsText(text) || strings.ContainsFunc(text, control) {
+	if strings.TrimSpace(text) == "" || len(text) > limit || retrytype.CheckText("", text) != nil || strings.ContainsFunc(text, control) {
 		return store.Invalid(fmt.Sprintf("the %s must be 1 to %d bytes of text without control characters", field, limit))
 	}
 	return nil

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -39,7 +39,7 @@ func (s *Service) Submit(ctx context.Context, a *Action) error {
 	a.Status, a.queue, a.due = Queued, []byte(s.Name), now
 
 	if a.Kind == Retry || a.Kind == Resolve || a.Kind == Dismiss {
-		g, err := engine.FindGuard(ctx, s.DB, s.Name, core.ID(a.Target))
+		g, err := engine.FindGuard(ctx, s.DB, s.Name, retrytype.ID(a.Target))
 		switch {
 		case err != nil:
 			return err
@@ -80,7 +80,7 @@ func (s *Service) Audit(ctx context.Context, a *Action, run func() error) error 
 	if err == nil {
 		a.end(Done, "")
 	} else {
-		a.unsure = core.CodeOf(err) != core.CodeInvalid // any other error may follow partial work
+		a.unsure = retrytype.CodeOf(err) != retrytype.CodeInvalid // any other error may follow partial work
 		a.end(Failed, clip.Text(err.Error(), clip.Reason))
 	}
 
@@ -213,13 +213,13 @@ func (a *Action) settle(err error, now time.Time) {
 		return
 	}
 
-	code := core.CodeOf(err)
+	code := retrytype.CodeOf(err)
 	interrupted := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
-	a.unsure = a.unsure || code == core.CodeUnknown || interrupted
+	a.unsure = a.unsure || code == retrytype.CodeUnknown || interrupted
 	a.Detail, a.due = clip.Text(err.Error(), clip.Reason), now.Add(retryDelay)
 
 	switch code {
-	case core.CodeInProgress, core.CodeUnknown, core.CodeUnavailable, core.CodeConflict, core.CodeReadOnly:
+	case retrytype.CodeInProgress, retrytype.CodeUnknown, retrytype.CodeUnavailable, retrytype.CodeConflict, retrytype.CodeReadOnly:
 	default:
 		if !interrupted {
 			a.end(Failed, a.Detail)
@@ -241,7 +241,7 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 		}
 	}()
 
-	id := core.ID(a.Target)
+	id := retrytype.ID(a.Target)
 	switch a.Kind {
 	case Retry:
 		return s.Operation(a.Name).Retry(ctx, id, a.Actor)
@@ -271,7 +271,7 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 // take that call into account.
 func (s *Service) resolve(ctx context.Context, a *Action) error {
 	op := s.Operation(a.Name)
-	g, err := engine.FindGuard(ctx, s.DB, s.Name, core.ID(a.Target))
+	g, err := engine.FindGuard(ctx, s.DB, s.Name, retrytype.ID(a.Target))
 	if err != nil {
 		return err
 	}

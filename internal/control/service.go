@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -49,8 +49,8 @@ type Service struct {
 // one retryproof.Runner. Unlike the Runner, it has no type parameters.
 type Operation struct {
 	RetryFor      time.Duration
-	ID            func(core.Scope) core.ID
-	Retry         func(ctx context.Context, id core.ID, actor string) error
+	ID            func(retrytype.Scope) retrytype.ID
+	Retry         func(ctx context.Context, id retrytype.ID, actor string) error
 	Resolve       func(context.Context, *Action) error
 	ReplyTemplate func() string // returns an empty provider reply as JSON, for an operator to fill in
 }
@@ -135,7 +135,7 @@ func (s *Service) Announce(ctx context.Context) error {
 	if err == nil {
 		s.announced.Store(true)
 	}
-	if core.CodeOf(err) == core.CodeConflict {
+	if retrytype.CodeOf(err) == retrytype.CodeConflict {
 		return nil // another process is writing, so the database is writable
 	}
 	return err

@@ -1,6 +1,12 @@
 package core
 
-import "context"
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/retryproof/retryproof/retrytype"
+)
 
 type transactionKey struct{}
 
@@ -14,4 +20,14 @@ func MarkTransaction(ctx context.Context) context.Context {
 // inside a database transaction.
 func InTransaction(ctx context.Context) bool {
 	return ctx.Value(transactionKey{}) != nil
+}
+
+// ErrEnded reports that application code committed or rolled back a transaction that the library
+// manages, so part of it may have committed. It is exported as store.ErrEnded.
+var ErrEnded = errors.New("application code committed or rolled back a transaction that retryproof manages")
+
+// NewInstallationID returns an identifier for a new database by hashing token, a random string.
+func NewInstallationID(token string) retrytype.InstallationID {
+	digits := strings.TrimPrefix(string(retrytype.Derive("led", token)), "led_")
+	return retrytype.InstallationID("ins_" + digits[:16])
 }

@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // The headers of W3C Trace Context.
@@ -28,7 +30,7 @@ func WithTrace(ctx context.Context, parent, state string) context.Context {
 	if parent == "" || !traceParentPattern.MatchString(parent) {
 		return ctx
 	}
-	if len(state) > MaxIDBytes || strings.ContainsFunc(state, func(r rune) bool { return r < ' ' || r > '~' }) {
+	if len(state) > retrytype.MaxIDBytes || strings.ContainsFunc(state, func(r rune) bool { return r < ' ' || r > '~' }) {
 		state = ""
 	}
 	return context.WithValue(ctx, traceKey{}, traceContext{parent, strings.TrimSpace(state)})

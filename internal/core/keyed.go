@@ -3,9 +3,11 @@ package core
 import (
 	"crypto/hmac"
 	"crypto/sha256"
+	"encoding/base32"
 	"slices"
-	"strconv"
 	"strings"
+
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // formSeparator separates the alternative forms of an incoming request's fingerprint: one HMAC form
@@ -47,16 +49,18 @@ func NewKeyring(secrets []string) Keyring {
 	return k
 }
 
+var macEncoding = base32.NewEncoding("0123456789abcdefghjkmnpqrstvwxyz")
+
 func (s keyringSecret) mac(text string) string {
 	h := hmac.New(sha256.New, s.key)
 	h.Write([]byte(text))
-	return idEncoding.EncodeToString(h.Sum(nil)[:20])
+	return macEncoding.EncodeToString(h.Sum(nil)[:20])
 }
 
 // Forms returns a fingerprint that lists the alternative forms of f: its HMAC under each of the
 // keyring's secrets, and its plain hash. The result matches a fingerprint stored in any of those
 // forms. It returns f unchanged if f already contains HMACs.
-func (k Keyring) Forms(f Fingerprint) Fingerprint {
+func (k Keyring) Forms(f retrytype.Fingerprint) retrytype.Fingerprint {
 	if len(k.secrets) == 0 || strings.ContainsAny(string(f), "."+formSeparator) {
 		return f
 	}
@@ -65,31 +69,32 @@ func (k Keyring) Forms(f Fingerprint) Fingerprint {
 	for i, secret := range k.secrets {
 		forms[i] = secret.form(f)
 	}
-	return Fingerprint(strings.Join(forms, formSeparator))
+	return retrytype.Fingerprint(strings.Join(forms, formSeparator))
 }
 
-func (s keyringSecret) form(f Fingerprint) string {
+func (s keyringSecret) form(f retrytype.Fingerprint) string {
 	if s.id == "" {
 		return string(f)
 	}
 
 	var parts []string
-	for _, v := range f.versions() {
-		parts = append(parts, strconv.Itoa(v.version)+"="+s.id+"."+s.mac(v.hash))
+	for part := range strings.SplitSeq(string(f), ",") {
+		version, hash, _ := strings.Cut(part, "=")
+		parts = append(parts, version+"="+s.id+"."+s.mac(hash))
 	}
 	return strings.Join(parts, ",")
 }
 
 // StoredForm returns the part of the fingerprint f that may be stored or shown. If f lists one form
 // per HMAC secret (see [Keyring.Forms]), that is the first form, which uses the current secret.
-func StoredForm(f Fingerprint) Fingerprint {
+func StoredForm(f retrytype.Fingerprint) retrytype.Fingerprint {
 	first, _, _ := strings.Cut(string(f), formSeparator)
-	return Fingerprint(first)
+	return retrytype.Fingerprint(first)
 }
 
 // Comparable reports whether the stored fingerprint is a plain hash or uses a secret that was also
 // applied to the request's fingerprint. Otherwise the two differ even for identical requests.
-func Comparable(stored, request Fingerprint) bool {
+func Comparable(stored, request retrytype.Fingerprint) bool {
 	_, hash, _ := strings.Cut(string(stored), "=")
 	id, _, keyed := strings.Cut(hash, ".")
 	return !keyed || strings.Contains(string(request), "="+id+".")
@@ -97,8 +102,8 @@ func Comparable(stored, request Fingerprint) bool {
 
 // ErrSecretMissing reports that a stored fingerprint was computed with a secret that this process
 // does not have, so a retry cannot be compared with it. Its outcome is Unknown.
-var ErrSecretMissing error = &Error{
-	Code:    CodeUnavailable,
+var ErrSecretMissing error = &retrytype.Error{
+	Code:    retrytype.CodeUnavailable,
 	Message: "cannot compare this retry with the original request, which was hashed with a secret this server lacks",
 	Hint:    "retry with the same key; an operator must restore the missing secret to Config.FingerprintSecrets",
 }

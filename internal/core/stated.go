@@ -1,5 +1,9 @@
 package core
 
+import (
+	"github.com/retryproof/retryproof/retrytype"
+)
+
 // NoEffect is the error that retryproof.NoEffect returns.
 type NoEffect struct{ Err error }
 
@@ -22,7 +26,7 @@ func Stated[T error](err error) (T, bool) {
 		}
 
 		switch e := err.(type) { //nolint:errorlint // as above
-		case *Error, *Inner:
+		case *retrytype.Error, *Inner:
 			err = nil
 		case interface{ Unwrap() error }:
 			err = e.Unwrap()

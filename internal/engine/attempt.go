@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // attempt is the in-memory state of one request that tries to acquire an operation's lease and make
@@ -43,7 +44,7 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 
 	f, err := e.call(ctx, a, *d.Guard, call)
 	if err != nil {
-		d, err = e.fail(ctx, a, err)
+		d, err = e.fail(ctx, a, f, err)
 	} else {
 		d, err = e.finish(ctx, a, f)
 	}
@@ -78,7 +79,7 @@ var errLeaseExpired = errors.New("the operation's lease expired before the exter
 
 // fail ends an attempt whose external call returned an error. It releases the idempotency key if no
 // attempt can have taken effect, and otherwise marks the operation UNKNOWN.
-func (e *Engine) fail(ctx context.Context, a *attempt, cause error) (Decision, error) {
+func (e *Engine) fail(ctx context.Context, a *attempt, f Finding, cause error) (Decision, error) {
 	if core.IsStated[*core.NoEffect](cause) && !a.inherited {
 		gone, err := e.release(ctx, a)
 		if _, kept := errors.AsType[*HookError](err); err != nil && !kept || gone && a.unconfirmed {
@@ -93,7 +94,7 @@ func (e *Engine) fail(ctx context.Context, a *attempt, cause error) (Decision, e
 	}
 
 	unknown := e.unknown(a)
-	unknown.Cause = cause
+	unknown.Cause, unknown.WaitUntil = cause, f.WaitUntil
 	d, err := e.end(ctx, a, unknown)
 	d.Cause = cause
 	return d, err
@@ -129,7 +130,7 @@ func (e *Engine) finish(ctx context.Context, a *attempt, f Finding) (Decision, e
 
 	// A later owner also ended without a result. This attempt's result is late, but still evidence.
 	late := f.transition(s.ID, a.owner, e.config.Clock.Now())
-	late.From = []State{Unknown}
+	late.From = []retrytype.State{Unknown}
 	out, err := e.Transition(ctx, late)
 	if err != nil || !out.Moved {
 		return d, err
@@ -144,7 +145,7 @@ func (e *Engine) unknown(a *attempt) TransitionParams {
 	now := e.config.Clock.Now()
 	return TransitionParams{
 		ID:     a.request.GuardID,
-		From:   []State{Pending, Unknown},
+		From:   []retrytype.State{Pending, Unknown},
 		To:     Unknown,
 		By:     a.owner,
 		Fenced: true,
@@ -204,7 +205,7 @@ func (e *Engine) Transition(ctx context.Context, s TransitionParams) (Transition
 	unconfirmed := false
 	err := e.retry(ctx, s.ID, func(ctx context.Context) (err error) {
 		out, err = e.store.Transition(ctx, s)
-		unconfirmed = unconfirmed || core.OutcomeOf(err) == core.Unknown
+		unconfirmed = unconfirmed || retrytype.OutcomeOf(err) == retrytype.Unknown
 		return err
 	})
 	if errors.Is(err, core.ErrEnded) {
@@ -225,7 +226,7 @@ func (e *Engine) Transition(ctx context.Context, s TransitionParams) (Transition
 // announce logs an audit trail entry of operation id that needs an operator's attention: a conflict
 // with the provider's record, or an outcome that has stayed unknown. It also reports the entry to
 // Config.Observe.
-func (e *Engine) announce(id core.ID, note *Evidence) {
+func (e *Engine) announce(id retrytype.ID, note *Evidence) {
 	switch note.Kind {
 	case EvidenceConflict:
 		e.observe(ObservedConflict, id)

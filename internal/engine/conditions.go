@@ -6,6 +6,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // micro truncates t to microseconds, the precision with which times are stored.
@@ -90,7 +91,9 @@ func (g *Guard) move(s TransitionParams) {
 	}
 	if s.Cause != nil {
 		g.LastError = clip.Text(s.Cause.Error(), clip.Reason)
-		g.noteWait(s.Cause)
+	}
+	if !s.WaitUntil.IsZero() {
+		g.WaitUntil = micro(s.WaitUntil)
 	}
 	if s.To.Final() {
 		g.Reference, g.Result = s.Reference, s.Result
@@ -112,6 +115,6 @@ func (g *Guard) saveReply(s TransitionParams) bool {
 // savedSuccessRefutes reports whether state, a proposed outcome, is FAILED or VOID and so
 // contradicts a success reply from the provider that is saved in g. Such a reply stays saved until
 // the application's Operation.Commit succeeds.
-func (g *Guard) savedSuccessRefutes(state State) bool {
+func (g *Guard) savedSuccessRefutes(state retrytype.State) bool {
 	return g.SavedState == Succeeded && state.Final() && state != Succeeded
 }

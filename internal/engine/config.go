@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Config configures an [Engine]. The root package validates it and supplies every field.
@@ -29,7 +29,7 @@ type Config struct {
 	Clock   clock.Clock
 	Rand    rand.Source
 	Logger  *slog.Logger
-	Observe func(event string, id core.ID)
+	Observe func(event string, id retrytype.ID)
 }
 
 // storeRetries is how many times a store call is retried after a conflict or an unacknowledged

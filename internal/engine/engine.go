@@ -7,8 +7,8 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
-	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Engine runs the requests for one named operation, such as a charge, so that the external call
@@ -28,9 +28,9 @@ func New(store Store, config Config) *Engine {
 
 // Request is a validated request to run an operation.
 type Request struct {
-	Scope       core.Scope
-	Fingerprint core.Fingerprint
-	GuardID     core.ID
+	Scope       retrytype.Scope
+	Fingerprint retrytype.Fingerprint
+	GuardID     retrytype.ID
 	Input       []byte
 
 	// Prepare, if set, runs in the transaction that inserts the operation's [Guard].
@@ -48,7 +48,7 @@ type Request struct {
 // begin tries to make the request the operation's owner. It returns an attempt only if the request
 // may make the external call ([Run]).
 //
-// An error means that this request made no external call. The error's outcome is core.NotDone (no
+// An error means that this request made no external call. The error's outcome is retrytype.NotDone (no
 // effect) only if no other request with the same key can have made one either.
 func (e *Engine) begin(ctx context.Context, r Request) (Decision, *attempt, error) {
 	if now := e.config.Clock.Now(); r.Arrived.IsZero() || r.Arrived.After(now) {
@@ -153,9 +153,9 @@ func (e *Engine) expire(ctx context.Context, a *attempt, d Decision, now time.Ti
 
 func (e *Engine) tooLate(a *attempt) error {
 	e.observe(ObservedTooLate, a.request.GuardID)
-	return &core.Error{
-		Outcome: core.NotDone,
-		Code:    core.CodeTooLate,
+	return &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeTooLate,
 		Message: tooLateMessage,
 		Hint:    "nothing ran; " + retryHint,
 	}
@@ -185,7 +185,7 @@ func (e *Engine) claim(ctx context.Context, a *attempt, snapshot *Snapshot) erro
 		}
 
 		*snapshot, err = e.store.Begin(ctx, params)
-		a.unconfirmed = a.unconfirmed || core.OutcomeOf(err) == core.Unknown
+		a.unconfirmed = a.unconfirmed || retrytype.OutcomeOf(err) == retrytype.Unknown
 		return err
 	})
 }
@@ -208,7 +208,7 @@ func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot 
 	return e.retry(ctx, a.request.GuardID, func(ctx context.Context) (err error) {
 		params.BeginParams = e.beginParams(a)
 		*snapshot, err = e.store.TakeOver(ctx, params)
-		a.unconfirmed = a.unconfirmed || core.OutcomeOf(err) == core.Unknown
+		a.unconfirmed = a.unconfirmed || retrytype.OutcomeOf(err) == retrytype.Unknown
 		return err
 	})
 }
@@ -326,7 +326,7 @@ func (e *Engine) finishClaim(ctx context.Context, a *attempt, d Decision) {
 // retry runs a store call, repeating it after a transaction conflict or an unacknowledged COMMIT.
 // Canceling ctx does not cancel the call, so that a client that disconnects cannot leave an
 // operation's records half written.
-func (e *Engine) retry(ctx context.Context, id core.ID, call func(context.Context) error) error {
+func (e *Engine) retry(ctx context.Context, id retrytype.ID, call func(context.Context) error) error {
 	ctx, cancel := e.writeContext(ctx)
 	defer cancel()
 
@@ -335,4 +335,4 @@ func (e *Engine) retry(ctx context.Context, id core.ID, call func(context.Contex
 	return backoff.Retry(ctx, e.config.Clock, e.config.Rand, storeRetries, try, onUnknown)
 }
 
-func (e *Engine) observe(event string, id core.ID) { e.config.Observe(event, id) }
+func (e *Engine) observe(event string, id retrytype.ID) { e.config.Observe(event, id) }

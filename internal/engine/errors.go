@@ -3,24 +3,24 @@ package engine
 import (
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const retryHint = "retry with the same key"
 
 // retryable returns an error with the outcome Unknown and a hint to retry with the same key.
-func retryable(code core.Code, message string, cause error) error {
-	return &core.Error{Code: code, Message: message, Hint: retryHint, RetryAfter: time.Second, Err: cause}
+func retryable(code retrytype.Code, message string, cause error) error {
+	return &retrytype.Error{Code: code, Message: message, Hint: retryHint, RetryAfter: time.Second, Err: cause}
 }
 
 // perhapsRecorded returns the "outcome unknown" error for a request whose write of the [Guard] may
 // have committed, or still may. If it commits, recovery or a retry will run the operation.
 func perhapsRecorded(cause error) error {
-	return retryable(core.CodeUnknown, "it is not known yet whether the request was recorded", cause)
+	return retryable(retrytype.CodeUnknown, "it is not known yet whether the request was recorded", cause)
 }
 
 func notRecorded(cause error) error {
-	return retryable(core.CodeUnknown, "the operation's outcome could not be recorded", cause)
+	return retryable(retrytype.CodeUnknown, "the operation's outcome could not be recorded", cause)
 }
 
 const tooLateMessage = "the request's deadline passed while it was queued"
@@ -29,11 +29,11 @@ const tooLateMessage = "the request's deadline passed while it was queued"
 // client. Its outcome is Unknown, because an earlier request with the same key may have run. An
 // error about an invalid or oversized request is returned unchanged.
 func unavailable(err error) error {
-	switch core.CodeOf(err) {
-	case core.CodeInvalid, core.CodeTooLarge:
+	switch retrytype.CodeOf(err) {
+	case retrytype.CodeInvalid, retrytype.CodeTooLarge:
 		return err
-	case core.CodeTooLate:
-		return retryable(core.CodeTooLate, tooLateMessage, nil)
+	case retrytype.CodeTooLate:
+		return retryable(retrytype.CodeTooLate, tooLateMessage, nil)
 	}
-	return retryable(core.CodeUnavailable, "the database is unavailable", err)
+	return retryable(retrytype.CodeUnavailable, "the database is unavailable", err)
 }

@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
 // Evidence is an immutable entry in the audit trail of an operation.
 type Evidence struct {
-	GuardID core.ID
+	GuardID retrytype.ID
 	Name    string // deduplicates an operation's audit trail: a second entry with this name is ignored
 	Kind    string
 	Actor   string
@@ -64,7 +64,7 @@ func NewAction(actor, detail string, at time.Time) *Evidence {
 
 // addEvidence adds e to the audit trail of the operation id. It reports false if e is nil or the
 // trail already has an entry with the same name.
-func addEvidence(tx *store.Tx, id core.ID, e *Evidence) bool {
+func addEvidence(tx *store.Tx, id retrytype.ID, e *Evidence) bool {
 	if e == nil || evidences.GetFresh(tx, store.S(id), store.S(e.Name)) != nil {
 		return false
 	}
@@ -79,7 +79,7 @@ func addEvidence(tx *store.Tx, id core.ID, e *Evidence) bool {
 const maxEvidenceList = 1000
 
 // ListEvidence returns the audit trail of an operation, oldest first.
-func ListEvidence(ctx context.Context, db store.DB, id core.ID) ([]*Evidence, error) {
+func ListEvidence(ctx context.Context, db store.DB, id retrytype.ID) ([]*Evidence, error) {
 	rows, err := evidences.Rows(ctx, db, store.List{Prefix: []store.Value{store.S(id)}, Limit: maxEvidenceList})
 	slices.SortFunc(rows, func(a, b *Evidence) int {
 		return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.Name, b.Name))
@@ -92,13 +92,13 @@ func ListEvidence(ctx context.Context, db store.DB, id core.ID) ([]*Evidence, er
 type Conflict struct {
 	Service   string
 	Operation string
-	ID        core.ID
+	ID        retrytype.ID
 	Detail    string    // describes the latest conflicting evidence
 	At        time.Time // when the operation's first unreviewed conflict was recorded
 }
 
 // ListConflicts returns up to limit open conflicts of a service with IDs greater than after.
-func ListConflicts(ctx context.Context, db store.DB, service string, after core.ID, limit int) ([]*Conflict, error) {
+func ListConflicts(ctx context.Context, db store.DB, service string, after retrytype.ID, limit int) ([]*Conflict, error) {
 	list := store.List{Prefix: []store.Value{store.S(service)}, Limit: limit}
 	if after != "" {
 		list.After = []store.Value{store.S(service), store.S(after)}
@@ -109,7 +109,7 @@ func ListConflicts(ctx context.Context, db store.DB, service string, after core.
 // DismissConflict closes an operation's open [Conflict] and adds action, the record of the
 // operator's dismissal, to its audit trail. If the trail already contains that record, this call is
 // a retry and does nothing: any conflict that is open now was raised after the dismissal.
-func DismissConflict(ctx context.Context, db store.DB, service string, id core.ID, action *Evidence) error {
+func DismissConflict(ctx context.Context, db store.DB, service string, id retrytype.ID, action *Evidence) error {
 	return db.Update(ctx, store.Op{
 		Name: "conflict.dismiss",
 		Now:  action.At,
@@ -118,7 +118,7 @@ func DismissConflict(ctx context.Context, db store.DB, service string, id core.I
 				return nil
 			}
 			if conflicts.Get(tx, store.S(service), store.S(id)) == nil {
-				return core.Reject(core.CodeNotFound, "the operation has no open conflict to dismiss", nil)
+				return retrytype.Reject(retrytype.CodeNotFound, "the operation has no open conflict to dismiss", nil)
 			}
 			conflicts.Delete(tx, store.S(service), store.S(id))
 			return nil

@@ -7,14 +7,17 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Finding is a report of an operation's outcome. It comes from the provider (as the reply to the
 // external call, a status lookup or a webhook) or from an operator.
 type Finding struct {
-	Source    string // where the reported outcome came from, such as "lookup" or "webhook"
-	State     State  // the reported outcome; Unknown if the provider has not decided yet
-	Reference string // the provider's ID for the call, such as a charge ID, if known
+	Source    string          // where the reported outcome came from, such as "lookup" or "webhook"
+	State     retrytype.State // the reported outcome; Unknown if the provider has not decided yet
+	Reference string          // the provider's ID for the call, such as a charge ID, if known
+
+	WaitUntil time.Time // if set, when the provider expects to have decided
 
 	// Mismatch, if set, describes how the provider's record differs from the operation's input. Such
 	// a finding is recorded as a conflict and does not decide the outcome.
@@ -39,10 +42,10 @@ func (f Finding) String() string {
 
 // transition returns the state change that applies the finding to an operation, or records a
 // conflict if the two disagree. It applies regardless of who holds the operation's lease.
-func (f Finding) transition(id core.ID, by string, now time.Time) TransitionParams {
+func (f Finding) transition(id retrytype.ID, by string, now time.Time) TransitionParams {
 	s := TransitionParams{ID: id, By: by, Now: now, Note: f.conflict(by, now)}
 	if f.decisive() {
-		s.From, s.To = []State{Pending, Unknown}, f.State
+		s.From, s.To = []retrytype.State{Pending, Unknown}, f.State
 		s.Reference, s.Result, s.Commit = f.Reference, f.Result, f.Commit
 		s.Evidence = NewEvidence(EvidenceResolution, "", by, f.String(), now)
 	}
@@ -82,7 +85,7 @@ func (f Finding) contradiction(g *Guard) (name, detail string) {
 // Report records an outcome of the operation id that the provider sent unprompted, such as in a
 // webhook. If message is not nil, it is recorded in the inbox in the same transaction, so a
 // redelivery changes nothing.
-func (e *Engine) Report(ctx context.Context, id core.ID, f Finding, by string, message *core.InboxEntry) (TransitionResult, error) {
+func (e *Engine) Report(ctx context.Context, id retrytype.ID, f Finding, by string, message *core.InboxEntry) (TransitionResult, error) {
 	s := f.transition(id, by, e.config.Clock.Now())
 	s.Inbox = message
 
@@ -94,4 +97,4 @@ func (e *Engine) Report(ctx context.Context, id core.ID, f Finding, by string, m
 }
 
 // ErrNotFound reports that no operation has the given ID.
-var ErrNotFound = core.Reject(core.CodeNotFound, "operation not found", nil)
+var ErrNotFound = retrytype.Reject(retrytype.CodeNotFound, "operation not found", nil)

@@ -5,12 +5,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
 // FindGuard returns the [Guard] with the given ID, or nil if the service has no such operation.
-func FindGuard(ctx context.Context, db store.DB, service string, id core.ID) (*Guard, error) {
+func FindGuard(ctx context.Context, db store.DB, service string, id retrytype.ID) (*Guard, error) {
 	row, err := guards.Find(ctx, db, store.S(id))
 	if row == nil || row.guard.Service != service {
 		return nil, err
@@ -20,7 +20,7 @@ func FindGuard(ctx context.Context, db store.DB, service string, id core.ID) (*G
 
 // EachGuard calls f for the [Guard] of each of the service's operations with an ID greater than
 // after, until f returns false.
-func EachGuard(ctx context.Context, db store.DB, service string, after core.ID, f func(*Guard) bool) error {
+func EachGuard(ctx context.Context, db store.DB, service string, after retrytype.ID, f func(*Guard) bool) error {
 	var list store.List
 	if after != "" {
 		list.After = []store.Value{store.S(after)}
@@ -54,7 +54,7 @@ func CountConflicts(ctx context.Context, db store.DB, service string) (n int64, 
 // exists, adds e to its audit trail. For a duplicate it does nothing and reports false. A duplicate
 // is an e that is already in the trail or, if there is no such operation, an id whose conflict is
 // still open.
-func AddConflict(ctx context.Context, db store.DB, service string, id core.ID, e *Evidence) (bool, error) {
+func AddConflict(ctx context.Context, db store.DB, service string, id retrytype.ID, e *Evidence) (bool, error) {
 	return store.UpdateResult(ctx, store.Named(db, "conflict.record"), e.At, func(tx *store.Tx) (bool, error) {
 		conflict := Conflict{Service: service, ID: id, Detail: e.Detail, At: e.At}
 		isNew := conflicts.Get(tx, store.S(service), store.S(id)) == nil
@@ -79,7 +79,7 @@ func AddConflict(ctx context.Context, db store.DB, service string, id core.ID, e
 type Position struct {
 	Name string
 	Due  time.Time
-	ID   core.ID
+	ID   retrytype.ID
 }
 
 // EachUnresolved calls f for the [Guard] of each unfinished operation of the service, until f

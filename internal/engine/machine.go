@@ -5,6 +5,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Action is what a request must do next, such as make the external call or replay a stored result.
@@ -75,7 +76,7 @@ type Decision struct {
 
 	// State is the operation's state. It is empty if the idempotency key was used for a different
 	// request, or if only an unfinished [Claim] was read.
-	State State
+	State retrytype.State
 
 	// RetryAfter is the suggested delay before a retry. It is set only if Action is [Busy].
 	RetryAfter time.Duration
@@ -109,21 +110,21 @@ func (d Decision) Err() error {
 	case Run, Replay:
 		return nil
 	case Mismatch:
-		return core.Reject(core.CodeKeyReused, "this idempotency key was used for a different request; "+
+		return retrytype.Reject(retrytype.CodeKeyReused, "this idempotency key was used for a different request; "+
 			"this request did not run", nil)
 	case Incomparable:
 		return core.ErrSecretMissing
 	case Voided:
-		return core.Reject(core.CodeVoid, "this idempotency key was voided; send the request with a new key", nil)
+		return retrytype.Reject(retrytype.CodeVoid, "this idempotency key was voided; send the request with a new key", nil)
 	case Busy:
-		return &core.Error{
-			Code:       core.CodeInProgress,
+		return &retrytype.Error{
+			Code:       retrytype.CodeInProgress,
 			Message:    "the first request with this key is still running",
 			Hint:       retryHint,
 			RetryAfter: d.RetryAfter,
 		}
 	}
-	return retryable(core.CodeUnknown, "the outcome of the request is not known yet", d.Cause)
+	return retryable(retrytype.CodeUnknown, "the outcome of the request is not known yet", d.Cause)
 }
 
 // Next decides from an operation's stored records what the request with the given owner token and
@@ -132,7 +133,7 @@ func (d Decision) Err() error {
 // The order of the checks matters. An idempotency key reused for a different request is rejected
 // before "in progress" is reported, and the permanent [Guard] takes precedence over the expiring
 // [Claim].
-func Next(snapshot Snapshot, owner string, fingerprint core.Fingerprint, now time.Time, p Policy) Decision {
+func Next(snapshot Snapshot, owner string, fingerprint retrytype.Fingerprint, now time.Time, p Policy) Decision {
 	d := Decision{Guard: snapshot.Guard, Key: snapshot.Key}
 	c, g := snapshot.Key, snapshot.Guard
 
@@ -181,7 +182,7 @@ func Next(snapshot Snapshot, owner string, fingerprint core.Fingerprint, now tim
 }
 
 // mismatchOf returns the action for a request whose fingerprint differs from the stored one.
-func mismatchOf(stored, request core.Fingerprint) Action {
+func mismatchOf(stored, request retrytype.Fingerprint) Action {
 	if core.Comparable(stored, request) {
 		return Mismatch
 	}

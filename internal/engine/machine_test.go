@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const me, other = "me", "other"
@@ -17,8 +17,8 @@ var (
 	live  = epoch.Add(-time.Second) // a lease at the very end of the margin
 	stale = live.Add(-time.Microsecond)
 
-	same      = core.FingerprintOf(core.Int("amount", 3000))
-	different = core.FingerprintOf(core.Int("amount", 3500))
+	same      = retrytype.FingerprintOf(retrytype.Int("amount", 3000))
+	different = retrytype.FingerprintOf(retrytype.Int("amount", 3500))
 )
 
 func TestNext_DecisionTable(t *testing.T) {
@@ -26,7 +26,7 @@ func TestNext_DecisionTable(t *testing.T) {
 	claim := func(state ClaimState, owner string, until time.Time) *Claim {
 		return &Claim{State: state, Owner: owner, Until: until, Fingerprint: same}
 	}
-	guard := func(state State, owner string, until time.Time) *Guard {
+	guard := func(state retrytype.State, owner string, until time.Time) *Guard {
 		return &Guard{State: state, Owner: owner, Until: until, Fingerprint: same}
 	}
 	columns := []*Guard{
@@ -73,8 +73,8 @@ func TestNext_DecisionTable(t *testing.T) {
 
 func TestCanMove_FinalStatesNeverChange(t *testing.T) {
 	t.Parallel()
-	states := []State{Pending, Unknown, Succeeded, Failed, Void}
-	allowed := map[State][]State{Pending: states[1:4], Unknown: states[1:]}
+	states := []retrytype.State{Pending, Unknown, Succeeded, Failed, Void}
+	allowed := map[retrytype.State][]retrytype.State{Pending: states[1:4], Unknown: states[1:]}
 	for _, from := range states {
 		for _, to := range states {
 			if got := CanMove(from, to); got != slices.Contains(allowed[from], to) {
@@ -96,7 +96,7 @@ func TestRetryDelay_GrowsUntilTakeover(t *testing.T) {
 
 func TestFormat_NeverPrintsKey(t *testing.T) {
 	t.Parallel()
-	scope := core.Scope{Key: "secret"}
+	scope := retrytype.Scope{Key: "secret"}
 	c, g := Claim{Scope: scope}, Guard{Scope: scope, Input: []byte("secret")}
 	for _, v := range []any{c, g, Snapshot{&c, &g}, Decision{Key: &c, Guard: &g}, Request{Scope: scope}} {
 		for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%d"} {

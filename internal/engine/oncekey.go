@@ -5,18 +5,18 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
 // OnceKey is the record of a retryproof.Once call. It is kept small, since there is one per
 // request, and it changes only if an operator erases its result.
 type OnceKey struct {
-	ID          core.ID
+	ID          retrytype.ID
 	Service     string
 	Caller      string
-	Fingerprint core.Fingerprint
-	State       State
+	Fingerprint retrytype.Fingerprint
+	State       retrytype.State
 
 	// ExpiresAt is when the idempotency key may be used again. It is zero, meaning never, in the
 	// states VOID and UNKNOWN, because a request with such a key must not run.
@@ -61,6 +61,6 @@ const onceIDLength = len("key_") + 26
 
 // OnceID returns the primary key of the [OnceKey] record for a retryproof.Once call. It is a hash
 // of the service name and the request's endpoint, caller and idempotency key.
-func OnceID(service string, s core.Scope) core.ID {
-	return core.Derive("key", service, s.Endpoint, s.Caller, string(s.Key))[:onceIDLength]
+func OnceID(service string, s retrytype.Scope) retrytype.ID {
+	return retrytype.Derive("key", service, s.Endpoint, s.Caller, string(s.Key))[:onceIDLength]
 }

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -15,7 +15,7 @@ type pair struct {
 	tx      *store.Tx
 	records Records
 	name    string // primary key of the operation's row in the claims table
-	id      core.ID
+	id      retrytype.ID
 	now     time.Time
 
 	row        *claimRow
@@ -83,7 +83,7 @@ func (g *guardRow) out() *Guard {
 
 // snapshot returns the operation's [Claim] and [Guard]. It skips reading the guard if the claim
 // already holds the result for a request with this fingerprint.
-func (p *pair) snapshot(fingerprint core.Fingerprint) Snapshot {
+func (p *pair) snapshot(fingerprint retrytype.Fingerprint) Snapshot {
 	c := p.claim()
 	if c != nil && c.Response != nil && c.GuardID == p.id && c.Fingerprint.Same(fingerprint) {
 		return Snapshot{Key: c}

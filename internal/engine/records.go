@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -47,7 +47,7 @@ func hookFailed(err error) error {
 	if err == nil {
 		return nil
 	}
-	return core.Reject(core.CodeInvalid, "transaction rolled back because of an error in application code",
+	return retrytype.Reject(retrytype.CodeInvalid, "transaction rolled back because of an error in application code",
 		&HookError{err})
 }
 
@@ -56,7 +56,7 @@ func hookFailed(err error) error {
 type target struct {
 	op       string
 	claim    string // primary key of the [Claim]; empty if the update does not use it
-	id       core.ID
+	id       retrytype.ID
 	now      time.Time
 	existing bool // the [Guard] is expected to exist, so it is read up front
 	hook     Hook
@@ -75,8 +75,8 @@ func (t target) reads() []store.Key {
 
 // claimID returns the primary key of the [Claim] for a request's scope. The key includes the
 // service and operation names, because all of them share one table.
-func (r Records) claimID(s core.Scope) string {
-	return string(core.Derive("scope", r.Service, r.Name, s.Endpoint, s.Caller, string(s.Key)))
+func (r Records) claimID(s retrytype.Scope) string {
+	return string(retrytype.Derive("scope", r.Service, r.Name, s.Endpoint, s.Caller, string(s.Key)))
 }
 
 // update runs decide in one transaction. If decide inserted or deleted a [Guard], t.hook then runs
@@ -177,7 +177,7 @@ func (r Records) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, erro
 
 // errNotMoved reports that a state change was rejected because the operation changed concurrently.
 // Returning it rolls back the writes of the application's Commit function.
-var errNotMoved = core.Reject(core.CodeStateChanged, "the operation's state was changed concurrently", nil)
+var errNotMoved = retrytype.Reject(retrytype.CodeStateChanged, "the operation's state was changed concurrently", nil)
 
 // Transition implements [Store]: it changes the operation's state. The application's function
 // s.Commit, if set, runs in the same transaction.
@@ -214,9 +214,9 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 		return r.transition(ctx, t, s.withoutMove())
 	case errors.Is(err, store.ErrEnded):
 		return TransitionResult{}, r.halt(ctx, t, s, err)
-	case core.CodeOf(err) == core.CodeInProgress:
+	case retrytype.CodeOf(err) == retrytype.CodeInProgress:
 		return TransitionResult{}, store.Conflict(err)
-	case ran.Load() && core.OutcomeOf(err) == core.NotDone:
+	case ran.Load() && retrytype.OutcomeOf(err) == retrytype.NotDone:
 		return r.commitFailed(ctx, t, s, err)
 	case err != nil:
 		return TransitionResult{}, err
@@ -314,7 +314,7 @@ func (r Records) Get(ctx context.Context, l GetParams) (Snapshot, error) {
 
 // Find implements [Guards]. It returns the [Guard] with the given ID, or nil if it does not exist
 // or belongs to another service or operation name.
-func (r Records) Find(ctx context.Context, id core.ID) (*Guard, error) {
+func (r Records) Find(ctx context.Context, id retrytype.ID) (*Guard, error) {
 	row, err := guards.Find(ctx, r.DB, store.S(id))
 	if err != nil || !r.owns(row) {
 		return nil, err

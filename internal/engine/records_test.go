@@ -4,14 +4,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
 var (
 	start = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	scope = core.Scope{Endpoint: "pay", Key: "k1"}
+	scope = retrytype.Scope{Endpoint: "pay", Key: "k1"}
 )
 
 func must[T any](v T, err error) T {
@@ -25,7 +25,7 @@ func begin(owner string, now time.Time) engine.BeginParams {
 	return engine.BeginParams{
 		Scope:       scope,
 		GuardID:     "op_1",
-		Fingerprint: core.FingerprintOf(),
+		Fingerprint: retrytype.FingerprintOf(),
 		Owner:       owner,
 		Now:         now,
 		Until:       now.Add(time.Second),
@@ -61,7 +61,7 @@ func TestTakeOver_RequiresExpiredLeaseAndUnchangedOwners(t *testing.T) {
 			}
 		}
 
-		finish := engine.TransitionParams{ID: "op_1", From: []engine.State{engine.Pending}, To: engine.Succeeded, By: "a", Fenced: true}
+		finish := engine.TransitionParams{ID: "op_1", From: []retrytype.State{engine.Pending}, To: engine.Succeeded, By: "a", Fenced: true}
 		if moved := must(r.Transition(t.Context(), finish)).Moved; moved != (test.want == "a") {
 			t.Errorf("%+v: the first owner's transition: got moved %v", test, moved)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Resolver finishes operations whose outcome is unknown or whose owner has crashed. It queries the
@@ -191,7 +192,10 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause err
 	s := requeue(g.ID, g.Owner, now)
 	s.NextAt = now.Add(r.Backoff.Drawn(g.Tries, e.config.Rand))
 	s.Cause, s.Halt = cause, errors.Is(cause, core.ErrEnded)
-	if g.noteWait(cause); g.Waiting(now) {
+	if s.WaitUntil = f.WaitUntil; !s.WaitUntil.IsZero() {
+		g.WaitUntil = s.WaitUntil
+	}
+	if g.Waiting(now) {
 		// The backoff has grown during the expected wait; cap it, so that a check soon follows its end.
 		latest := now.Add(max(g.WaitUntil.Sub(now), waitGrace/10))
 		s.NextAt = slices.MinFunc([]time.Time{s.NextAt, latest}, time.Time.Compare)
@@ -220,8 +224,8 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause err
 }
 
 // requeue returns the transition that releases owner's lease on an UNKNOWN operation.
-func requeue(id core.ID, owner string, now time.Time) TransitionParams {
-	return TransitionParams{ID: id, From: []State{Unknown}, To: Unknown, By: owner, Fenced: true, Now: now, NextAt: now}
+func requeue(id retrytype.ID, owner string, now time.Time) TransitionParams {
+	return TransitionParams{ID: id, From: []retrytype.State{Unknown}, To: Unknown, By: owner, Fenced: true, Now: now, NextAt: now}
 }
 
 // Resolve records an operator's decision on the outcome of an UNKNOWN operation, or of a PENDING
@@ -229,14 +233,14 @@ func requeue(id core.ID, owner string, now time.Time) TransitionParams {
 //
 // For FAILED and VOID it first acquires the operation's lease, because a running recovery attempt
 // may be repeating the external call.
-func (r *Resolver) Resolve(ctx context.Context, id core.ID, f Finding, by, reason string) error {
+func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, f Finding, by, reason string) error {
 	e := r.Engine
 	if err := r.leaseFor(ctx, id, by, f.State != Succeeded); err != nil {
 		return err
 	}
 
 	s := f.transition(id, by, e.config.Clock.Now())
-	s.From, s.Fenced, s.Manual = []State{Unknown}, f.State != Succeeded, true
+	s.From, s.Fenced, s.Manual = []retrytype.State{Unknown}, f.State != Succeeded, true
 	s.Evidence = NewEvidence(EvidenceResolution, "", by, reason, s.Now)
 	s.Note = func(g *Guard) *Evidence {
 		if !s.Moves(g) || !g.savedSuccessRefutes(f.State) {
@@ -257,7 +261,7 @@ func (r *Resolver) Resolve(ctx context.Context, id core.ID, f Finding, by, reaso
 	}
 	if g := out.Guard; f.Reference != "" && f.Reference != g.Reference {
 		message := fmt.Sprintf("the operation is already %s with reference %q; nothing was changed", g.State, g.Reference)
-		return core.Reject(core.CodeStateChanged, message, nil)
+		return retrytype.Reject(retrytype.CodeStateChanged, message, nil)
 	}
 
 	if out.Moved {
@@ -267,16 +271,16 @@ func (r *Resolver) Resolve(ctx context.Context, id core.ID, f Finding, by, reaso
 	return nil
 }
 
-var errVoidAfterSuccess = &core.Error{
-	Outcome: core.NotDone,
-	Code:    core.CodeStateChanged,
+var errVoidAfterSuccess = &retrytype.Error{
+	Outcome: retrytype.NotDone,
+	Code:    retrytype.CodeStateChanged,
 	Message: "cannot void the operation: the provider has reported a success, and only Operation.Commit is failing",
 	Hint:    "fix Operation.Commit, or undo the call at the provider and resolve the operation as FAILED",
 }
 
 // RetryNow schedules an immediate recovery attempt for an UNKNOWN operation, or a PENDING one whose
 // lease has expired, on an operator's request. The parameter by names that operator.
-func (r *Resolver) RetryNow(ctx context.Context, id core.ID, by string) error {
+func (r *Resolver) RetryNow(ctx context.Context, id retrytype.ID, by string) error {
 	if err := r.leaseFor(ctx, id, by, true); err != nil {
 		return err
 	}
@@ -295,7 +299,7 @@ func (r *Resolver) RetryNow(ctx context.Context, id core.ID, by string) error {
 // previous lease has expired. A PENDING operation is leased and becomes UNKNOWN. An UNKNOWN one is
 // leased only if exclusive is set. For a finished operation it does nothing, and the caller must
 // reject the action.
-func (r *Resolver) leaseFor(ctx context.Context, id core.ID, by string, exclusive bool) error {
+func (r *Resolver) leaseFor(ctx context.Context, id retrytype.ID, by string, exclusive bool) error {
 	e := r.Engine
 	ctx, cancel := e.writeContext(ctx)
 	defer cancel()
@@ -307,9 +311,9 @@ func (r *Resolver) leaseFor(ctx context.Context, id core.ID, by string, exclusiv
 	if err != nil || !exclusive || g == nil || g.State != Unknown || g.Owner == by {
 		return err
 	}
-	return &core.Error{
-		Outcome:    core.NotDone,
-		Code:       core.CodeInProgress,
+	return &retrytype.Error{
+		Outcome:    retrytype.NotDone,
+		Code:       retrytype.CodeInProgress,
 		Message:    "a recovery attempt for this operation is in progress",
 		Hint:       "nothing was changed; try again",
 		RetryAfter: retryDelay(g.Until, e.config.Clock.Now(), r.Lease, e.config.Margin),
@@ -320,5 +324,5 @@ func notUnknown(g *Guard) error {
 	if g == nil {
 		return ErrNotFound
 	}
-	return core.Reject(core.CodeStateChanged, fmt.Sprintf("the operation is %s, not UNKNOWN; nothing was changed", g.State), nil)
+	return retrytype.Reject(retrytype.CodeStateChanged, fmt.Sprintf("the operation is %s, not UNKNOWN; nothing was changed", g.State), nil)
 }

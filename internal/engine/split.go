@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Split returns a Store that keeps each [Claim] in a separate key store, as a cache. The [Guard] in
@@ -30,7 +30,7 @@ func (s split) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 		return s.void(ctx, b)
 	}
 	claim, keyErr := s.keys.ClaimKey(ctx, b)
-	if core.CodeOf(keyErr) == core.CodeConflict {
+	if retrytype.CodeOf(keyErr) == retrytype.CodeConflict {
 		return Snapshot{}, keyErr // the key store is up, so a retry will succeed
 	}
 	return s.record(ctx, b, orNone(claim, keyErr))
@@ -101,7 +101,7 @@ func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error)
 	}
 	guard, err := s.guards.TakeOverGuard(ctx, a)
 	if err != nil {
-		if a.Insert && core.OutcomeOf(err) == core.NotDone {
+		if a.Insert && retrytype.OutcomeOf(err) == retrytype.NotDone {
 			_ = s.keys.ReleaseKey(ctx, a.release(a.Owner))
 		}
 		return Snapshot{}, err

@@ -5,28 +5,21 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
-// State is the state of an operation, as stored in its [Guard].
-type State string
-
-// The states of an operation. It is VOID if its idempotency key was voided before any request
-// arrived, or if an operator has established that the external call was never made.
+// Short names for the states of an operation.
 const (
-	Pending   State = "PENDING"
-	Unknown   State = "UNKNOWN"
-	Succeeded State = "SUCCEEDED"
-	Failed    State = "FAILED"
-	Void      State = "VOID"
+	Pending   = retrytype.StatePending
+	Unknown   = retrytype.StateUnknown
+	Succeeded = retrytype.StateSucceeded
+	Failed    = retrytype.StateFailed
+	Void      = retrytype.StateVoid
 )
-
-// Final reports whether s is SUCCEEDED, FAILED or VOID, after which it can no longer change.
-func (s State) Final() bool { return s == Succeeded || s == Failed || s == Void }
 
 // CanMove reports whether an operation may change from one state to the other. UNKNOWN to UNKNOWN
 // is allowed, to record a recovery attempt that did not find the outcome.
-func CanMove(from, to State) bool {
+func CanMove(from, to retrytype.State) bool {
 	switch from {
 	case Pending:
 		return to == Unknown || to == Succeeded || to == Failed
@@ -59,16 +52,16 @@ const (
 
 // Response is the copy of an operation's final result that a [Claim] caches for retries.
 type Response struct {
-	State State  // the operation's final state: Succeeded or Failed
-	Body  []byte // the encoded result; nil if it must be read from the [Guard]
+	State retrytype.State // the operation's final state: Succeeded or Failed
+	Body  []byte          // the encoded result; nil if it must be read from the [Guard]
 }
 
 // Claim is the expiring record of an idempotency key. It records which request holds the key (its
 // owner), and caches the operation's result for retries.
 type Claim struct {
-	Scope       core.Scope
-	GuardID     core.ID
-	Fingerprint core.Fingerprint
+	Scope       retrytype.Scope
+	GuardID     retrytype.ID
+	Fingerprint retrytype.Fingerprint
 	State       ClaimState
 	Owner       string    // random token of the attempt that holds or last held the claim
 	Until       time.Time // end of the owner's lease
@@ -90,17 +83,17 @@ func (c *Claim) Expired(now time.Time) bool {
 
 // Guard is the permanent record of an operation. It is committed before the external call is made.
 type Guard struct {
-	ID           core.ID
-	Installation core.InstallationID
+	ID           retrytype.ID
+	Installation retrytype.InstallationID
 	Service      string
 	Name         string // the name under which the operation was defined
-	Scope        core.Scope
-	Fingerprint  core.Fingerprint // empty if the key was voided before any request arrived
+	Scope        retrytype.Scope
+	Fingerprint  retrytype.Fingerprint // empty if the key was voided before any request arrived
 	Input        []byte
 	CreatedAt    time.Time
 	Timeout      time.Duration // time limit of the external call, as configured for the first attempt
 
-	State     State
+	State     retrytype.State
 	UpdatedAt time.Time
 
 	// ChangedBy is the ID of the request attempt, [Resolver] or operator that last changed the state.
@@ -122,11 +115,11 @@ type Guard struct {
 	// buyer's 3-D Secure authentication. It is copied from the latest core.WaitError.
 	WaitUntil time.Time
 
-	Reference  string // the provider's ID for the call, such as a charge ID
-	SavedReply []byte // the provider's reply, kept until the application's Operation.Commit succeeds
-	SavedState State  // the provider's reported outcome, kept until Operation.Commit succeeds
-	Result     []byte // the encoded result; nil until the state is final, and after expiry or erasure
-	LastError  string // why the latest attempt left the outcome unknown
+	Reference  string          // the provider's ID for the call, such as a charge ID
+	SavedReply []byte          // the provider's reply, kept until the application's Operation.Commit succeeds
+	SavedState retrytype.State // the provider's reported outcome, kept until Operation.Commit succeeds
+	Result     []byte          // the encoded result; nil until the state is final, and after expiry or erasure
+	LastError  string          // why the latest attempt left the outcome unknown
 
 	// ExpiresAt is when Input, Result and LastError are cleared. It is zero until the state is final,
 	// and if they are kept forever.
@@ -141,14 +134,6 @@ const waitGrace = 5 * time.Minute
 // outcome is not yet overdue (WaitUntil plus a grace period). It then needs no operator's
 // attention.
 func (g *Guard) Waiting(now time.Time) bool { return now.Before(g.WaitUntil.Add(waitGrace)) }
-
-// noteWait stores in g.WaitUntil when the operation's outcome is expected, if cause is a
-// core.WaitError.
-func (g *Guard) noteWait(cause error) {
-	if wait, ok := core.Stated[*core.WaitError](cause); ok {
-		g.WaitUntil = micro(wait.Until)
-	}
-}
 
 // Key derives the idempotency key that is sent to the provider. It is the same for every attempt.
 func (g Guard) Key(parts ...string) string { return g.Installation.Name(g.ID.Sub(parts...)) }

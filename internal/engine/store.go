@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Store holds the [Claim] and [Guard] of each operation. [Records] keeps both in one database,
 // while [Split] and [Strong] keep the claims in a separate key store.
 //
 // Every method is idempotent. A condition that fails is reported in the result, not as an error. An
-// error has the outcome core.NotDone only if nothing was written. Leases and expiry are evaluated
+// error has the outcome retrytype.NotDone only if nothing was written. Leases and expiry are evaluated
 // with the times in the parameters, never with the database's clock.
 type Store interface {
 	// Begin starts an operation. It inserts the [Claim] if that is absent or expired. If b.Owner then
@@ -61,14 +62,14 @@ type Guards interface {
 	TakeOverGuard(ctx context.Context, a TakeOverParams) (*Guard, error)
 	Transition(ctx context.Context, s TransitionParams) (TransitionResult, error)
 	ReleaseGuard(ctx context.Context, r ReleaseParams) (bool, error)
-	Find(ctx context.Context, id core.ID) (*Guard, error)
+	Find(ctx context.Context, id retrytype.ID) (*Guard, error)
 }
 
 // BeginParams are the parameters of Store.Begin, which inserts the records of a new operation.
 type BeginParams struct {
-	Scope       core.Scope
-	GuardID     core.ID
-	Fingerprint core.Fingerprint
+	Scope       retrytype.Scope
+	GuardID     retrytype.ID
+	Fingerprint retrytype.Fingerprint
 	Input       []byte
 	Prepare     Hook // optional; runs in the transaction that inserts the [Guard]
 
@@ -109,18 +110,18 @@ type TakeOverParams struct {
 	// stale data cannot skip the backoff that another one has just set.
 	Tries int
 
-	To        State // the state that a PENDING [Guard] moves to: Pending or Unknown
-	Run       bool  // the new owner may make the external call, and is recorded in Guard.RanBy
-	GuardOnly bool  // transfer only the [Guard] and leave the [Claim] unchanged
-	Insert    bool  // insert the [Guard] if it is absent
+	To        retrytype.State // the state that a PENDING [Guard] moves to: Pending or Unknown
+	Run       bool            // the new owner may make the external call, and is recorded in Guard.RanBy
+	GuardOnly bool            // transfer only the [Guard] and leave the [Claim] unchanged
+	Insert    bool            // insert the [Guard] if it is absent
 }
 
 // TransitionParams describe a compare-and-set that moves a [Guard] from one of the states in From
 // to the state To, and ends its lease.
 type TransitionParams struct {
-	ID     core.ID
-	From   []State
-	To     State
+	ID     retrytype.ID
+	From   []retrytype.State
+	To     retrytype.State
 	By     string // ID of the request attempt, [Resolver] or operator that makes the change
 	Fenced bool   // require By to hold the lease, or to be reporting the outcome of its own call
 	Now    time.Time
@@ -135,10 +136,13 @@ type TransitionParams struct {
 	NextAt time.Time
 	Cause  error
 
+	// WaitUntil, if set, replaces Guard.WaitUntil.
+	WaitUntil time.Time
+
 	// SavedState and SavedReply hold the provider's reply after the application's Commit function has
 	// failed, so that recovery can retry it. They are stored even if the writer has lost its lease,
 	// unless the operation is already final.
-	SavedState State
+	SavedState retrytype.State
 	SavedReply []byte
 
 	// Reference (the provider's ID for the call) and Result are stored if To is a final state. A
@@ -208,7 +212,7 @@ type TransitionResult struct {
 // Completion holds the parameters for marking the [Claim] of Owner as COMPLETE. A response that the
 // claim already holds is never replaced.
 type Completion struct {
-	Scope     core.Scope
+	Scope     retrytype.Scope
 	Owner     string
 	Response  *Response // the result to cache; nil while the outcome is unknown
 	ExpiresAt time.Time
@@ -225,8 +229,8 @@ func (c Completion) from(g *Guard) Completion {
 // ReleaseParams are the parameters of Store.Release, which frees the idempotency key of an
 // operation that had no effect.
 type ReleaseParams struct {
-	Scope   core.Scope
-	GuardID core.ID
+	Scope   retrytype.Scope
+	GuardID retrytype.ID
 	Owner   string
 	Now     time.Time
 	Until   time.Time // when the [Claim], left as a tombstone, expires; zero deletes it immediately
@@ -235,7 +239,7 @@ type ReleaseParams struct {
 
 // GetParams identify the operation whose records Store.Get reads.
 type GetParams struct {
-	Scope   core.Scope
-	GuardID core.ID
+	Scope   retrytype.Scope
+	GuardID retrytype.ID
 	Now     time.Time
 }

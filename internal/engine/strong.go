@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Strong returns a Store for a deployment in several cloud regions. All regions keep each [Claim]
@@ -71,7 +71,7 @@ func (s strong) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error
 		return s.withGuard(ctx, claim, a.get())
 	}
 	guard, err := s.guards.TakeOverGuard(ctx, a)
-	if err != nil && core.OutcomeOf(err) == core.NotDone {
+	if err != nil && retrytype.OutcomeOf(err) == retrytype.NotDone {
 		_ = s.keys.ReleaseKey(ctx, a.release(a.Owner)) // on failure, the lease expires
 	}
 	return Snapshot{Key: claim, Guard: guard}, err

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Void returns the status of an idempotency key and, if the key is unused, blocks it permanently. A
@@ -31,8 +31,8 @@ func (e *Engine) Void(ctx context.Context, r Request) (Decision, error) {
 		return err
 	})
 	switch {
-	case core.OutcomeOf(err) == core.Unknown:
-		return Decision{}, retryable(core.CodeUnknown, "it is not known whether the key was voided", err)
+	case retrytype.OutcomeOf(err) == retrytype.Unknown:
+		return Decision{}, retryable(retrytype.CodeUnknown, "it is not known whether the key was voided", err)
 	case err != nil:
 		return Decision{}, unavailable(err)
 	}

@@ -32,10 +32,10 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -73,9 +73,9 @@ var ErrDryRun = errors.New("dry run rolled back: the message was handled only to
 // ErrUnknownType reports a message whose type has no handler, although a newer release of the
 // application may have one. The message is delivered Config.MaxAttempts times and then
 // dead-lettered, whether or not other messages succeed.
-var ErrUnknownType error = &core.Error{
-	Outcome: core.NotDone,
-	Code:    core.CodePermanent,
+var ErrUnknownType error = &retrytype.Error{
+	Outcome: retrytype.NotDone,
+	Code:    retrytype.CodePermanent,
 	Message: "unknown message type",
 	Hint:    "redrive the message after deploying a release that handles its type",
 }
@@ -286,7 +286,7 @@ func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 			c.slow.add(c.records.contentDigest(d.Message))
 		}
 		message := fmt.Sprintf("the handler exceeded its timeout of %v", c.config.Timeout)
-		return &core.Error{Code: core.CodeUnknown, Message: message, Err: err}
+		return &retrytype.Error{Code: retrytype.CodeUnknown, Message: message, Err: err}
 	}
 	return err
 }
@@ -297,7 +297,7 @@ func (c *Consumer) apply(ctx context.Context, b *Batch) (err error) {
 			text, d := clip.Panic(value), cmp.Or(b.Current.Load(), &b.Deliveries[0])
 			c.config.Logger.Error("message handler panicked",
 				"message", d.ID, "attempt", d.Attempt, "panic", text, "stack", string(debug.Stack()))
-			err = &core.Error{Code: core.CodeUnknown, Message: "the handler panicked: " + text}
+			err = &retrytype.Error{Code: retrytype.CodeUnknown, Message: "the handler panicked: " + text}
 		}
 	}()
 

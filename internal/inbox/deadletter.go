@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // maxOutage is how long a message is retried while its failures look like an outage. The elapsed
@@ -59,15 +59,15 @@ func isPermanent(err error) bool {
 	if _, ok := errors.AsType[*TransactionError](err); ok {
 		return false
 	}
-	code := core.CodeOf(err)
-	return core.OutcomeOf(err) == core.NotDone && (code == core.CodePermanent || code == core.CodeInvalid)
+	code := retrytype.CodeOf(err)
+	return retrytype.OutcomeOf(err) == retrytype.NotDone && (code == retrytype.CodePermanent || code == retrytype.CodeInvalid)
 }
 
 // isOutage reports whether err indicates an unavailable or overloaded dependency rather than a bad
 // message. This holds even if other messages succeed, since they may not need that dependency.
 func isOutage(err error) bool {
-	switch core.CodeOf(err) {
-	case core.CodeUnavailable, core.CodeReadOnly, core.CodeConflict, core.CodeRateLimited:
+	switch retrytype.CodeOf(err) {
+	case retrytype.CodeUnavailable, retrytype.CodeReadOnly, retrytype.CodeConflict, retrytype.CodeRateLimited:
 		return true
 	}
 	return false
@@ -91,7 +91,7 @@ const maxCrashes = 3
 
 var (
 	errStillHung = fmt.Errorf("an earlier handler call for this message has not returned: %w", worker.ErrHung)
-	errCrashes   = core.Reject(core.CodePermanent, "the process repeatedly terminated while handling this message", nil)
+	errCrashes   = retrytype.Reject(retrytype.CodePermanent, "the process repeatedly terminated while handling this message", nil)
 )
 
 func (c *Consumer) isHung(d queue.Delivery) bool {
@@ -122,7 +122,7 @@ func (c *Consumer) guard(ctx context.Context, d queue.Delivery, attempt func() e
 	crashes, err := c.records.beginAttempt(beginCtx, d.Message, c.config.Clock.Now())
 	switch {
 	case err != nil:
-		err = core.Reject(core.CodeUnavailable, "cannot record the delivery attempt in the database", err)
+		err = retrytype.Reject(retrytype.CodeUnavailable, "cannot record the delivery attempt in the database", err)
 	case crashes >= maxCrashes:
 		err = errCrashes
 	default:
@@ -178,7 +178,7 @@ func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, cause error
 
 	c.config.Poison.Remove(c.records.contentDigest(d.Message))
 	c.config.Logger.Error("message dead-lettered; fix the cause and redrive it",
-		"id", core.EscapeID(letter.Key), "type", core.EscapeID(d.Type), "position", d.Position, "reason", letter.Reason)
+		"id", retrytype.EscapeID(letter.Key), "type", retrytype.EscapeID(d.Type), "position", d.Position, "reason", letter.Reason)
 	c.config.Observe(ObservedDeadLettered, d)
 	return nil
 }
@@ -192,7 +192,7 @@ func (c *Consumer) Redrive(ctx context.Context, id string, body []byte) error {
 		return err
 	}
 	if letter == nil {
-		return core.Reject(core.CodeNotFound, "dead letter not found", nil)
+		return retrytype.Reject(retrytype.CodeNotFound, "dead letter not found", nil)
 	}
 
 	d := queue.Delivery{Message: letter.Message, Attempt: letter.Attempts + 1, SentAt: letter.SentAt}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -135,13 +136,13 @@ type Records struct {
 // inbox.
 func (r Records) Name() string { return r.Service + "/" + r.Subscription }
 
-func (r Records) digest(id string) string { return string(core.Derive("msg", r.Name(), id)) }
+func (r Records) digest(id string) string { return string(retrytype.Derive("msg", r.Name(), id)) }
 
 // contentDigest returns a hash of the message's ID, body and metadata. It distinguishes different
 // messages even if they have the same ID, or carry their ID only in a header.
 func (r Records) contentDigest(m queue.Message) string {
 	headers := string(core.EncodeHeaders(m.Headers))
-	return string(core.Derive("msg", r.Name(), m.Source, m.Type, m.ID, m.Group, headers, string(m.Body)))
+	return string(retrytype.Derive("msg", r.Name(), m.Source, m.Type, m.ID, m.Group, headers, string(m.Body)))
 }
 
 func (r Records) hasContent(letter *DeadLetter, digest string) bool {

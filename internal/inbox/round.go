@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // round is the state of one [Consumer.RunOnce] call. It handles the received deliveries in order.
@@ -71,7 +71,7 @@ func (r *round) deliverBatch(ctx context.Context, n int) {
 	switch culprit := b.Current.Load(); {
 	case err == nil:
 		r.succeed(ctx, r.take(n)...)
-	case culprit != nil && core.CodeOf(err) != core.CodeConflict:
+	case culprit != nil && retrytype.CodeOf(err) != retrytype.CodeConflict:
 		r.suspect = culprit.Receipt
 	default:
 		r.shrink(n)
@@ -156,7 +156,7 @@ func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
 func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
 	r.noteFailure(d)
 	r.config.Observe(ObservedFailed, d)
-	r.report(fmt.Errorf("inbox: message %s: %w", core.EscapeID(d.ID), cause))
+	r.report(fmt.Errorf("inbox: message %s: %w", retrytype.EscapeID(d.ID), cause))
 
 	if !r.shouldDeadLetter(d, cause) && !isOutage(cause) {
 		r.probe(ctx, d)

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestRelay_BackoffDoublesToLimit(t *testing.T) {
@@ -59,7 +59,7 @@ func TestRelay_ReturnsClaimError(t *testing.T) {
 	b := newFixture(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if n, err := b.relay(outbox.Config{}).RunOnce(ctx); n != 0 || retryproof.CodeOf(err) != retryproof.CodeUnavailable {
+	if n, err := b.relay(outbox.Config{}).RunOnce(ctx); n != 0 || retrytype.CodeOf(err) != retrytype.CodeUnavailable {
 		t.Errorf("got %d, %v, want unavailable", n, err)
 	}
 }

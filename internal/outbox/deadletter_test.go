@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // fails runs the relay for a duration while sends of one event fail, or of all if id is empty.
@@ -81,7 +81,7 @@ func TestDeadLetter_NotWhileQueueIsFull(t *testing.T) {
 	for _, id := range ids(1, 5) {
 		b.insert(id, id)
 	}
-	full := retryproof.Reject(retryproof.CodeUnavailable, "the stream is full", nil)
+	full := retrytype.Reject(retrytype.CodeUnavailable, "the stream is full", nil)
 	b.queue = func(_ context.Context, m queue.Message) error {
 		if m.Group != "small" {
 			return full
@@ -117,7 +117,7 @@ func TestRelay_FullQueueBacksOff(t *testing.T) {
 	b.insert("m1", "e1")
 	r := b.relay(outbox.Config{Rand: &zero{}})
 	b.queue = func(context.Context, queue.Message) error {
-		return retryproof.Reject(retryproof.CodeUnavailable, "the stream is full", nil)
+		return retrytype.Reject(retrytype.CodeUnavailable, "the stream is full", nil)
 	}
 	for range 10 {
 		_, _ = r.RunOnce(context.Background())

@@ -5,9 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -17,7 +18,7 @@ type printer struct{}
 
 func (printer) Send(_ context.Context, messages ...queue.Message) error {
 	m := messages[0]
-	_, id, _ := retryproof.CutInstallation(m.ID) // strip the installation ID
+	_, id, _ := retrytype.CutInstallation(m.ID) // strip the installation ID
 	fmt.Println("sent", id, string(m.Body))
 	return nil
 }
@@ -26,7 +27,7 @@ func ExampleRelay() {
 	ctx := context.Background()
 	db := memory.New()
 	_ = db.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error { // together with the application's writes
-		return outbox.In(tx, "shop").Publish(ctx, start, retryproof.Event{ID: "order_1:PLACED", Group: "shop", Body: []byte(`{"order":1}`), At: time.Now()})
+		return outbox.In(tx, "shop").Publish(ctx, start, core.Event{ID: "order_1:PLACED", Group: "shop", Body: []byte(`{"order":1}`), At: time.Now()})
 	})
 	relay, err := outbox.NewRelay(outbox.In(db, "shop"), printer{}, outbox.Config{})
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store/memory"
@@ -22,7 +22,7 @@ func (panicking) Send(context.Context, ...queue.Message) error {
 func TestRelay_PanicInSendIsAFailure(t *testing.T) {
 	t.Parallel()
 	db := memory.New()
-	if err := outbox.In(db, "shop").Publish(t.Context(), start, retryproof.Event{ID: "ev_7", Group: "m1", At: time.Unix(1, 0)}); err != nil {
+	if err := outbox.In(db, "shop").Publish(t.Context(), start, core.Event{ID: "ev_7", Group: "m1", At: time.Unix(1, 0)}); err != nil {
 		t.Fatal(err)
 	}
 	relay, err := outbox.NewRelay(outbox.In(db, "shop"), panicking{}, outbox.Config{})

@@ -15,6 +15,7 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -147,7 +148,7 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 			return names
 		})
 		if err == nil && len(names) == 0 {
-			return core.Reject(core.CodeUnavailable, "the service has no subscription to deliver events to; call Client.Subscribe", nil)
+			return retrytype.Reject(retrytype.CodeUnavailable, "the service has no subscription to deliver events to; call Client.Subscribe", nil)
 		}
 
 		for _, name := range names {
@@ -186,7 +187,7 @@ func (q *Queue) Receive(ctx context.Context, name string, limit int, _ time.Dura
 
 	for {
 		deliveries, err := q.lease(ctx, rows, s.now)
-		if len(rows) == 1 || core.CodeOf(err) != core.CodeTooLarge {
+		if len(rows) == 1 || retrytype.CodeOf(err) != retrytype.CodeTooLarge {
 			return deliveries, err
 		}
 		rows = rows[:len(rows)/2]

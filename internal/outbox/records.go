@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -177,7 +178,7 @@ func (r Records) lease(ctx context.Context, c ClaimParams, wanted []int) ([]int,
 	}
 
 	mine, err := acquire(false)
-	if core.OutcomeOf(err) == core.Unknown && ctx.Err() == nil {
+	if retrytype.OutcomeOf(err) == retrytype.Unknown && ctx.Err() == nil {
 		return acquire(true)
 	}
 	return mine, err
@@ -188,7 +189,7 @@ func (r Records) lease(ctx context.Context, c ClaimParams, wanted []int) ([]int,
 func (r Records) Finish(ctx context.Context, f FinishParams) ([]Row, error) {
 	lost, err := r.finish(ctx, f)
 	n := len(f.Batch)
-	if n < 2 || core.CodeOf(err) != core.CodeTooLarge {
+	if n < 2 || retrytype.CodeOf(err) != retrytype.CodeTooLarge {
 		return lost, err
 	}
 
@@ -280,7 +281,7 @@ func AddDeadLetter(tx *store.Tx, service string, e core.Event, attempts int, rea
 func addDeadLetter(tx *store.Tx, row Row, reason string, now time.Time) {
 	letter := &DeadLetter{Row: row, Key: row.ID, Reason: reason, DeadLetteredAt: now}
 	if deadLetters.Get(tx, store.S(row.Owner), store.S(row.ID)) != nil {
-		letter.Key = core.EscapeID(fmt.Sprintf("%s~%d", row.ID, tx.Stamp()))
+		letter.Key = retrytype.EscapeID(fmt.Sprintf("%s~%d", row.ID, tx.Stamp()))
 	}
 	deadLetters.Insert(tx, letter)
 }

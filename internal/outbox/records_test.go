@@ -9,8 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -41,7 +42,7 @@ func (b box) is(got, want any) {
 func (b box) publishes(now float64, ids ...string) {
 	b.Helper()
 	for _, id := range ids {
-		if err := b.Publish(b.Context(), start, retryproof.Event{ID: id, Group: id[:1], Body: []byte("{}"), At: at(now)}); err != nil {
+		if err := b.Publish(b.Context(), start, core.Event{ID: id, Group: id[:1], Body: []byte("{}"), At: at(now)}); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -130,22 +131,22 @@ func TestClaim_GroupHasOneRelay(t *testing.T) {
 
 func TestClaim_ReturnsStoredEvent(t *testing.T) {
 	b := newBox(t)
-	e := retryproof.Event{ID: "e", Group: "g", Body: []byte{0, 0xff}, At: at(3)}
-	typed := retryproof.Event{ID: "f", Type: "café", Group: "g", Body: []byte{}, At: at(2)}
+	e := core.Event{ID: "e", Group: "g", Body: []byte{0, 0xff}, At: at(3)}
+	typed := core.Event{ID: "f", Type: "café", Group: "g", Body: []byte{}, At: at(2)}
 	if err := b.Publish(t.Context(), start, e, typed); err != nil {
 		t.Fatal(err)
 	}
 	rows := b.claims("r1", 10, 20, 9)
-	for i, want := range []retryproof.Event{e, typed} {
+	for i, want := range []core.Event{e, typed} {
 		if !reflect.DeepEqual(rows[i].Event, want) || !rows[i].Installation.Valid() {
 			t.Errorf("got %+v, want %+v with an installation ID", rows[i], want)
 		}
 	}
-	for _, bad := range []retryproof.Event{{Group: "g", At: at(1)}, {ID: "e", At: at(1)}, {ID: "e", Group: "g"}} {
-		b.is(retryproof.CodeOf(b.Publish(t.Context(), start, e, bad)), retryproof.CodeInvalid)
+	for _, bad := range []core.Event{{Group: "g", At: at(1)}, {ID: "e", At: at(1)}, {ID: "e", Group: "g"}} {
+		b.is(retrytype.CodeOf(b.Publish(t.Context(), start, e, bad)), retrytype.CodeInvalid)
 	}
 	_, err := b.Claim(t.Context(), outbox.ClaimParams{Now: at(10), Until: at(20), Limit: 1})
-	b.is(retryproof.CodeOf(err), retryproof.CodeInvalid)
+	b.is(retrytype.CodeOf(err), retrytype.CodeInvalid)
 	b.is(b.stats(), "2 since 2, 0 dead-lettered")
 }
 
@@ -218,7 +219,7 @@ func TestListDeadLetters_Pages(t *testing.T) {
 		b.is(got, "b b1 c B a e d ")
 	}
 	_, err := b.ListDeadLetters(t.Context(), outbox.ListDeadLetters{})
-	b.is(retryproof.CodeOf(err), retryproof.CodeInvalid)
+	b.is(retrytype.CodeOf(err), retrytype.CodeInvalid)
 }
 
 // Neither a blocked backlog nor a busy group may starve other groups.
@@ -234,7 +235,7 @@ func TestClaim_NoGroupStarves(t *testing.T) {
 	groups := 150 // more than slots
 	for i := range groups {
 		id := string(rune('Ā' + i))
-		if err := b.Publish(t.Context(), start, retryproof.Event{ID: id, Group: id, At: at(1)}); err != nil {
+		if err := b.Publish(t.Context(), start, core.Event{ID: id, Group: id, At: at(1)}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -9,7 +9,7 @@
 //     share a queue.
 //   - Events of one group are sent in order with any number of relays. A failing event blocks only
 //     its group, until it is dead-lettered.
-//   - An event is never dead-lettered because the queue is unavailable (core.CodeUnavailable).
+//   - An event is never dead-lettered because the queue is unavailable (retrytype.CodeUnavailable).
 //
 // Crash points: if a relay dies before it finishes a batch, its lease expires and another relay
 // sends the batch again. The queue's deduplication or the consumer's inbox drops the duplicates.
@@ -32,6 +32,7 @@ import (
 	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Publisher is the sending side of a queue.
@@ -50,8 +51,8 @@ type Config struct {
 	MaxBackoff  time.Duration // longest retry delay of an event; defaults to 30 s
 
 	// MaxAttempts is the number of failures after which an event is dead-lettered if other events have
-	// been sent since its first failure. A send error with core.CodePermanent dead-letters it
-	// immediately, and one with core.CodeUnavailable is not counted. Defaults to 20.
+	// been sent since its first failure. A send error with retrytype.CodePermanent dead-letters it
+	// immediately, and one with retrytype.CodeUnavailable is not counted. Defaults to 20.
 	MaxAttempts int
 
 	// DeadLetterAfter is how long an event that has reached MaxAttempts is still retried if no other
@@ -221,7 +222,7 @@ func (r *Relay) claim(ctx context.Context, c *ClaimParams) ([]Row, error) {
 // shouldDeadLetter reports whether to stop retrying row. It does so after a permanent error, or
 // after Config.MaxAttempts if other events are succeeding or Config.DeadLetterAfter has passed.
 func (r *Relay) shouldDeadLetter(row Row, cause error) bool {
-	permanent := core.OutcomeOf(cause) == core.NotDone && core.CodeOf(cause) == core.CodePermanent
+	permanent := retrytype.OutcomeOf(cause) == retrytype.NotDone && retrytype.CodeOf(cause) == retrytype.CodePermanent
 	alive := r.config.Poison.IsPoison(row.identity(), r.config.Clock.Now().Add(-2*r.config.MaxBackoff))
 	return permanent || row.Attempts >= r.config.MaxAttempts && (alive || r.failedFor(row.Attempts) >= r.config.DeadLetterAfter)
 }

@@ -9,10 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -20,7 +21,7 @@ import (
 var (
 	start    = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	errReset = errors.New("the connection is gone")
-	tooLarge = retryproof.Reject(retryproof.CodePermanent, "the message is too large", nil)
+	tooLarge = retrytype.Reject(retrytype.CodePermanent, "the message is too large", nil)
 )
 
 // zero makes no jitter: every wait is half of its backoff.
@@ -77,7 +78,7 @@ func (b *fixture) relay(c outbox.Config) *outbox.Relay {
 	if c.Rand == nil {
 		c.Rand = &counter{n: uint64(len(b.seen))}
 	}
-	c.Observe = func(what string, _ retryproof.Event) { b.seen[what]++ }
+	c.Observe = func(what string, _ core.Event) { b.seen[what]++ }
 	b.seen["relays"]++
 	r, err := outbox.NewRelay(b.store, b, c)
 	if err != nil {
@@ -98,7 +99,7 @@ func (b *fixture) insert(group string, ids ...string) {
 	b.t.Helper()
 	err := b.store.memory.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error {
 		for _, id := range ids {
-			if err := outbox.In(tx, "shop").Publish(context.Background(), start, retryproof.Event{ID: id, Type: "payment.succeeded", Group: group, Body: []byte("{}"), At: b.clock.Now()}); err != nil {
+			if err := outbox.In(tx, "shop").Publish(context.Background(), start, core.Event{ID: id, Type: "payment.succeeded", Group: group, Body: []byte("{}"), At: b.clock.Now()}); err != nil {
 				return err
 			}
 		}
@@ -436,7 +437,7 @@ func TestRelay_UnknownOutcomeIsNotPermanent(t *testing.T) {
 	b.insert("m1", "e1")
 	r := b.relay(outbox.Config{})
 	b.queue = func(context.Context, queue.Message) error {
-		return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodePermanent}
+		return &retrytype.Error{Outcome: retrytype.Unknown, Code: retrytype.CodePermanent}
 	}
 	_, _ = r.RunOnce(context.Background())
 	b.wantStats(1, 0)

@@ -14,6 +14,7 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const (
@@ -162,7 +163,7 @@ func (r *Relay) send(ctx context.Context, rows []Row) error {
 	return worker.Supervise(ctx, func() (err error) {
 		defer func() {
 			if value := recover(); value != nil {
-				err = &core.Error{Code: core.CodeUnknown, Message: "Send panicked: " + clip.Panic(value)}
+				err = &retrytype.Error{Code: retrytype.CodeUnknown, Message: "Send panicked: " + clip.Panic(value)}
 			}
 		}()
 		return r.queue.Send(ctx, messages...)
@@ -241,7 +242,7 @@ func (r *Relay) noteFailed(row Row, cause error, specific bool) (_ Failure, dead
 	defer r.mu.Unlock()
 
 	f, failures := Failure{Row: row, Reason: clip.Text(cause.Error(), clip.Reason)}, row.Attempts
-	if core.CodeOf(cause) == core.CodeUnavailable {
+	if retrytype.CodeOf(cause) == retrytype.CodeUnavailable {
 		f.Uncounted = true
 		failures += r.countRejection(row.ID)
 	} else {

@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Row is a stored event that has not been sent yet.
 type Row struct {
 	core.Event
-	Installation core.InstallationID
+	Installation retrytype.InstallationID
 	Owner        string // the publishing service's name; in a [Queue] table, the subscription's name
 	Slot         int    // outbox partition, hashed from the event's ordering group
 	Seq          int64  // position of the event in its ordering group; lower numbers are sent first

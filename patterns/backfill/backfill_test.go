@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/patterns/backfill"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -59,7 +59,7 @@ func TestRunner_ResumeInOrderAndRepeatAfterRollout(t *testing.T) {
 	wantBatches(b)
 
 	slices.Reverse(b.List)
-	if _, err := b.RunOnce(t.Context()); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+	if _, err := b.RunOnce(t.Context()); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 		t.Errorf("versions out of order: got %v, want CodeInvalid", err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 type budgetKey struct{}
@@ -51,9 +52,9 @@ func Allow(ctx context.Context, c clock.Clock, need time.Duration) error {
 
 	now := c.Now()
 	if left := until.Sub(now); clock.TooLate(until, now) || left < need {
-		return &retryproof.Error{
-			Outcome: retryproof.NotDone,
-			Code:    retryproof.CodeTooLate,
+		return &retrytype.Error{
+			Outcome: retrytype.NotDone,
+			Code:    retrytype.CodeTooLate,
 			Message: fmt.Sprintf("deadline: the call needs %v but only %v of the time budget remains",
 				need, max(left, 0)),
 			Hint: "the call was not started; retry with the same key",

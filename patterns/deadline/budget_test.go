@@ -14,6 +14,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/patterns/deadline"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -52,8 +53,8 @@ func TestAllow_RequiresRemainingTime(t *testing.T) {
 		err := deadline.Allow(ctx, clocktest.New(start.Add(c.at)), c.need)
 		if (err == nil) != c.ok ||
 			err != nil &&
-				(retryproof.OutcomeOf(err) != retryproof.NotDone ||
-					retryproof.CodeOf(err) != retryproof.CodeTooLate) {
+				(retrytype.OutcomeOf(err) != retrytype.NotDone ||
+					retrytype.CodeOf(err) != retrytype.CodeTooLate) {
 			t.Errorf("at %v, need %v: got %v, want %v", c.at, c.need, err, c.ok)
 		}
 	}
@@ -87,7 +88,7 @@ func TestBudget_FollowsOperationDeadline(t *testing.T) {
 		time.Second: time.Second,
 		time.Minute: 3 * time.Second,
 	} {
-		scope := retryproof.Scope{Key: retryproof.Key(budget.String())}
+		scope := retrytype.Scope{Key: retrytype.Key(budget.String())}
 		if got, err := op.Do(t.Context(), scope, budget, arrival); got != want || err != nil {
 			t.Errorf("budget %v: got %v, %v, want %v", budget, got, err, want)
 		}
@@ -103,7 +104,7 @@ func TestTransport_RejectsCallInsideTransaction(t *testing.T) {
 		})
 		return err
 	})
-	if retryproof.CodeOf(err) != retryproof.CodePermanent {
+	if retrytype.CodeOf(err) != retrytype.CodePermanent {
 		t.Errorf("got %v, want CodePermanent", err)
 	}
 }
@@ -143,7 +144,7 @@ func TestTransport_ExpiredBudgetSendsNothing(t *testing.T) {
 		t.Error("the request was sent")
 		return response(http.NoBody), nil
 	})
-	if retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeTooLate {
+	if retrytype.OutcomeOf(err) != retrytype.NotDone || retrytype.CodeOf(err) != retrytype.CodeTooLate {
 		t.Errorf("got %v, want not done, too late", err)
 	}
 }
@@ -152,7 +153,7 @@ func TestTransport_ExpiryInFlightIsUnknown(t *testing.T) {
 	t.Parallel()
 	for name, claim := range map[string]error{
 		"timeout":        context.DeadlineExceeded,
-		"claims NotDone": retryproof.Reject(retryproof.CodeUnavailable, "no connection", nil),
+		"claims NotDone": retrytype.Reject(retrytype.CodeUnavailable, "no connection", nil),
 	} {
 		c := clocktest.New(start)
 		ctx := deadline.WithBudget(context.Background(), start.Add(5*time.Second))
@@ -165,8 +166,8 @@ func TestTransport_ExpiryInFlightIsUnknown(t *testing.T) {
 			}
 			return nil, claim
 		})
-		if retryproof.OutcomeOf(err) != retryproof.Unknown ||
-			retryproof.CodeOf(err) != retryproof.CodeUnknown || !errors.Is(err, claim) {
+		if retrytype.OutcomeOf(err) != retrytype.Unknown ||
+			retrytype.CodeOf(err) != retrytype.CodeUnknown || !errors.Is(err, claim) {
 			t.Errorf("%s: got %v, want unknown with its cause", name, err)
 		}
 
@@ -178,12 +179,12 @@ func TestTransport_ExpiryInFlightIsUnknown(t *testing.T) {
 
 func TestTransport_PassesThroughEarlyErrors(t *testing.T) {
 	t.Parallel()
-	rejected := retryproof.Reject(retryproof.CodeUnavailable, "no connection", nil)
+	rejected := retrytype.Reject(retrytype.CodeUnavailable, "no connection", nil)
 	ctx := deadline.WithBudget(context.Background(), start.Add(5*time.Second))
 	_, err := call(ctx, t, clocktest.New(start), func(*http.Request) (*http.Response, error) {
 		return nil, rejected
 	})
-	if retryproof.OutcomeOf(err) != retryproof.NotDone || !errors.Is(err, rejected) {
+	if retrytype.OutcomeOf(err) != retrytype.NotDone || !errors.Is(err, rejected) {
 		t.Errorf("got %v, want %v", err, rejected)
 	}
 }
@@ -213,7 +214,7 @@ func TestTransport_ExpiryDuringBodyIsUnknown(t *testing.T) {
 	if err := resp.Body.Close(); err != nil {
 		t.Error(err)
 	}
-	if retryproof.CodeOf(err) != retryproof.CodeUnknown || retryproof.OutcomeOf(err) != retryproof.Unknown {
+	if retrytype.CodeOf(err) != retrytype.CodeUnknown || retrytype.OutcomeOf(err) != retrytype.Unknown {
 		t.Errorf("got %v, want unknown", err)
 	}
 }

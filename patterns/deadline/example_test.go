@@ -8,9 +8,9 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/patterns/deadline"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func Example() {
@@ -53,7 +53,7 @@ func ExampleAllow() {
 	ctx := deadline.WithBudget(context.Background(), now.Now().Add(5*time.Second))
 	for range 2 {
 		if err := deadline.Allow(ctx, now, 2*time.Second); err != nil {
-			fmt.Println(retryproof.OutcomeOf(err), retryproof.CodeOf(err))
+			fmt.Println(retrytype.OutcomeOf(err), retrytype.CodeOf(err))
 		} else {
 			fmt.Println("allowed")
 		}

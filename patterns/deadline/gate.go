@@ -7,15 +7,15 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // CodeKeyExpired reports a request that was first sent so long ago that its idempotency key may
 // have expired. The HTTP status is 412, following OASIS "Repeatable Requests". The client must
 // keep the key, because an earlier attempt may have succeeded.
-const CodeKeyExpired retryproof.Code = "key-expired"
+const CodeKeyExpired retrytype.Code = "key-expired"
 
 // GateConfig configures a [Gate]. At least one of Arrived and Retention is required.
 type GateConfig struct {
@@ -90,7 +90,7 @@ func NewGate(c GateConfig) (*Gate, error) {
 func (g *Gate) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if p, rejected := g.evaluate(r); rejected {
-			if p.Code != retryproof.CodeTooLate {
+			if p.Code != retrytype.CodeTooLate {
 				w.Header().Set(headerRepeatable, "rejected")
 			}
 			p.Write(w)
@@ -106,9 +106,9 @@ func (g *Gate) evaluate(r *http.Request) (idempotency.Problem, bool) {
 		if arrived := g.config.Arrived(r); clock.TooLate(arrived.Add(g.config.MaxWait), now) {
 			wait := now.Sub(arrived)
 			g.config.Observe(Observation{What: ObservedShed, Age: wait})
-			return idempotency.ProblemOf(&retryproof.Error{
-				Outcome:    retryproof.NotDone,
-				Code:       retryproof.CodeTooLate,
+			return idempotency.ProblemOf(&retrytype.Error{
+				Outcome:    retrytype.NotDone,
+				Code:       retrytype.CodeTooLate,
 				RetryAfter: g.config.RetryAfter,
 				Message:    fmt.Sprintf("the request was queued for at least %v", g.config.MaxWait),
 				Hint:       "retry with the same key",
@@ -123,7 +123,7 @@ func (g *Gate) evaluate(r *http.Request) (idempotency.Problem, bool) {
 	first, err := ParseFirstSent(r.Header.Values(HeaderFirstSent))
 	if err != nil {
 		g.config.Observe(Observation{What: ObservedMalformed, Header: HeaderFirstSent})
-		return idempotency.ProblemOf(retryproof.Reject(retryproof.CodeInvalid,
+		return idempotency.ProblemOf(retrytype.Reject(retrytype.CodeInvalid,
 			HeaderFirstSent+" must be one HTTP date; this request did not run", err)), true
 	}
 

@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/patterns/deadline"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -67,7 +68,7 @@ func TestGate_ShedsQueuedRequests(t *testing.T) {
 			}
 
 			p, ok := idempotency.ParseProblem(w.Body.Bytes())
-			if w.Code != http.StatusServiceUnavailable || !ok || p.Code != retryproof.CodeTooLate ||
+			if w.Code != http.StatusServiceUnavailable || !ok || p.Code != retrytype.CodeTooLate ||
 				w.Header().Get("Retry-After") != "3" {
 				t.Errorf("got %d, %+v, Retry-After %q, want 503 too-late", w.Code, p, w.Header().Get("Retry-After"))
 			}
@@ -161,8 +162,8 @@ func TestArrived_LateRequestDoesNotRun(t *testing.T) {
 
 	l.clock.Advance(12 * time.Second)
 	arrived := l.arrivals.Arrived(request(proxy, requestStart, stamp(-20*time.Millisecond)))
-	_, err = op.Do(t.Context(), retryproof.Scope{Key: "K1"}, 3000, retryproof.WithArrival(arrived))
-	if retryproof.CodeOf(err) != retryproof.CodeTooLate {
+	_, err = op.Do(t.Context(), retrytype.Scope{Key: "K1"}, 3000, retryproof.WithArrival(arrived))
+	if retrytype.CodeOf(err) != retrytype.CodeTooLate {
 		t.Errorf("got %v, want CodeTooLate", err)
 	}
 	if got := strings.Join(l.seen, " "); got != "used" {

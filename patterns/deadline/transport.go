@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // HeaderEnvoyTimeout sets the timeout of an Envoy proxy, in milliseconds. Envoy forwards the value
@@ -84,9 +84,9 @@ func timedOut(ctx context.Context) bool {
 // server may have received it, so the outcome is Unknown even if cause claims that nothing was
 // done.
 func errInFlight(cause error) error {
-	return &retryproof.Error{
-		Outcome: retryproof.Unknown,
-		Code:    retryproof.CodeUnknown,
+	return &retrytype.Error{
+		Outcome: retrytype.Unknown,
+		Code:    retrytype.CodeUnknown,
 		Err:     cause,
 		Message: "deadline: the time budget expired during the call, which may have taken effect",
 		Hint:    "retry with the same key",

@@ -22,7 +22,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -58,7 +58,7 @@ type Record struct {
 	Revision int64
 	// Fingerprint is a hash of the item's content, which distinguishes a duplicate Put from another
 	// item with the same name. It is kept after the item is deleted.
-	Fingerprint retryproof.Fingerprint
+	Fingerprint retrytype.Fingerprint
 	// Value is the content, or the reference to it, that was stored by Put. It is nil if Put.Value
 	// was empty or the item was deleted.
 	Value     []byte
@@ -73,7 +73,7 @@ type Put struct {
 	// Place is the initial location, such as "Inbox".
 	Place string
 	// Fingerprint identifies the item's content. Defaults to the fingerprint of Value.
-	Fingerprint retryproof.Fingerprint
+	Fingerprint retrytype.Fingerprint
 	// Value is the content or a reference to it, at most MaxValueBytes.
 	Value []byte
 	Now   time.Time
@@ -218,17 +218,17 @@ func (p Put) Check() (Put, error) {
 	}
 
 	err := errors.Join(
-		retryproof.CheckIDs("locator: Put.Place", p.Place),
-		retryproof.CheckText("locator: Put.Fingerprint", string(p.Fingerprint)),
+		retrytype.CheckIDs("locator: Put.Place", p.Place),
+		retrytype.CheckText("locator: Put.Fingerprint", string(p.Fingerprint)),
 	)
 	if err != nil {
 		return Put{}, err
 	}
 	if p.Fingerprint == "" {
-		p.Fingerprint = retryproof.FingerprintOf(retryproof.Text("value", string(p.Value)))
+		p.Fingerprint = retrytype.FingerprintOf(retrytype.Text("value", string(p.Value)))
 	}
 	if p.Fingerprint.Version() == 0 {
-		return Put{}, store.Invalid("locator: Put.Fingerprint is malformed; use retryproof.FingerprintOf")
+		return Put{}, store.Invalid("locator: Put.Fingerprint is malformed; use retrytype.FingerprintOf")
 	}
 	return p, nil
 }
@@ -247,7 +247,7 @@ func (m Move) Check() error {
 	case m.Revision < 0:
 		return store.Invalid("locator: Move.Revision must not be negative")
 	}
-	return retryproof.CheckIDs("locator: Move.From or Move.To", m.From, m.To)
+	return retrytype.CheckIDs("locator: Move.From or Move.To", m.From, m.To)
 }
 
 // Validate returns an error if a field is empty, too long, or not UTF-8 without NUL bytes.
@@ -260,5 +260,5 @@ func (n Name) Validate() error {
 	case n.ID == "":
 		return store.Invalid("locator: Name.ID is required")
 	}
-	return retryproof.CheckIDs("locator: Name.Kind, Name.Owner or Name.ID", n.Kind, n.Owner, n.ID)
+	return retrytype.CheckIDs("locator: Name.Kind, Name.Owner or Name.ID", n.Kind, n.Owner, n.ID)
 }

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/locator"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -111,7 +111,7 @@ func TestCheck_RejectsInvalidRequests(t *testing.T) {
 		"revision -1":      locator.Move{Name: m9, From: "Inbox", To: "Archive", Revision: -1}.Check(),
 		"no ID":            locator.Delete{Name: locator.Name{Kind: "mail", Owner: "u1"}}.Validate(),
 	} {
-		if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
+		if retrytype.CodeOf(err) != retrytype.CodeInvalid || retrytype.OutcomeOf(err) != retrytype.NotDone {
 			t.Errorf("%s: got %v, want NotDone with CodeInvalid", what, err)
 		}
 	}

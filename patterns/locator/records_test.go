@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/locator"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -44,7 +44,7 @@ func (i items) describe(n locator.Name, r locator.Result, err error) string {
 
 	outcome := string(r.Status)
 	if err != nil {
-		outcome = string(retryproof.CodeOf(err))
+		outcome = string(retrytype.CodeOf(err))
 	}
 	if stored == nil {
 		return outcome
@@ -109,14 +109,14 @@ func TestPut_ComparesCustomFingerprint(t *testing.T) {
 		r, err := i.Put(t.Context(), locator.Put{
 			Name:        mail("m9"),
 			Place:       "Inbox",
-			Fingerprint: retryproof.FingerprintOf(retryproof.Text("message", "m9")),
+			Fingerprint: retrytype.FingerprintOf(retrytype.Text("message", "m9")),
 			Value:       fmt.Append(nil, value),
 		})
 		i.is(i.describe(mail("m9"), r, err), want+`: PRESENT "Inbox" "0", revision 1, -62135596800 to -62135596800`)
 	}
 
 	_, err := i.Put(t.Context(), locator.Put{Name: mail("m9"), Place: "Inbox", Fingerprint: "no"})
-	i.is(retryproof.CodeOf(err), retryproof.CodeInvalid)
+	i.is(retrytype.CodeOf(err), retrytype.CodeInvalid)
 }
 
 func TestList_PagesInIDOrder(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -22,7 +23,7 @@ type countingProvider struct {
 func (c *countingProvider) Send(_ context.Context, n push.Notification) error {
 	if n.To == "u57" && !c.failed {
 		c.failed = true
-		return retryproof.Reject(retryproof.CodeUnavailable, "unavailable", nil)
+		return retrytype.Reject(retrytype.CodeUnavailable, "unavailable", nil)
 	}
 	c.got[n.To]++
 	if n.To == "u80" && !c.died {

@@ -39,6 +39,7 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Sender submits notifications to a provider.
@@ -259,8 +260,8 @@ func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, caus
 		n.observe("sent", rec.Key)
 		if _, err := n.records.markSent(ctx, rec.Key, now); err != nil {
 			// The store's error may be NotDone, which would hide the send.
-			return false, nil, &retryproof.Error{
-				Code:    retryproof.CodeUnknown,
+			return false, nil, &retrytype.Error{
+				Code:    retrytype.CodeUnknown,
 				Message: "notify: the notification was sent but could not be marked as sent",
 				Err:     err,
 			}
@@ -269,7 +270,7 @@ func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, caus
 	}
 
 	wait := retryBackoff.Drawn(rec.Attempts+1, n.client.Rand)
-	if e := (*retryproof.Error)(nil); errors.As(cause, &e) {
+	if e := (*retrytype.Error)(nil); errors.As(cause, &e) {
 		wait = max(wait, min(e.RetryAfter, maxRetryAfter))
 	}
 
@@ -296,16 +297,16 @@ func (n *Notifier) observe(event string, k Key) {
 	n.observer.Observe(retryproof.Observation{Component: "notify", Name: n.channel, Event: event, ID: k.EventID})
 }
 
-var errOutdated = retryproof.Reject(retryproof.CodePermanent, "the notification was not sent because it is outdated", nil)
+var errOutdated = retrytype.Reject(retrytype.CodePermanent, "the notification was not sent because it is outdated", nil)
 
 // isPermanent reports whether err from a send means that the notification must not be retried.
 func isPermanent(err error) bool {
 	if errors.Is(err, ErrNoRetry) {
 		return true
 	}
-	code := retryproof.CodeOf(err)
-	return retryproof.OutcomeOf(err) == retryproof.NotDone &&
-		(code == retryproof.CodePermanent || code == retryproof.CodeInvalid)
+	code := retrytype.CodeOf(err)
+	return retrytype.OutcomeOf(err) == retrytype.NotDone &&
+		(code == retrytype.CodePermanent || code == retrytype.CodeInvalid)
 }
 
 // recordResult updates a recipient's circuit breaker with the error of a send. Success closes the

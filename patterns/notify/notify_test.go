@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -35,7 +36,7 @@ type provider struct {
 }
 
 func (p *provider) Send(ctx context.Context, n push.Notification) error {
-	_, n.ReplaceID, _ = retryproof.CutInstallation(n.ReplaceID)
+	_, n.ReplaceID, _ = retrytype.CutInstallation(n.ReplaceID)
 	p.calls++
 	if p.during != nil {
 		p.during()
@@ -194,10 +195,10 @@ func TestFinish_SendsOnce(t *testing.T) {
 
 func TestFinish_StoreErrorAfterSendIsUnknown(t *testing.T) {
 	b := newFixture(t)
-	b.store.markErr = retryproof.Reject(retryproof.CodeUnavailable, "store unavailable", nil)
+	b.store.markErr = retrytype.Reject(retrytype.CodeUnavailable, "store unavailable", nil)
 
 	err := b.notifier.Finish(t.Context(), key)
-	if got := retryproof.OutcomeOf(err); got != retryproof.Unknown {
+	if got := retrytype.OutcomeOf(err); got != retrytype.Unknown {
 		t.Errorf("got %v (%v), want Unknown", got, err)
 	}
 }

@@ -3,7 +3,7 @@ package notify
 import (
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // State is the state of a notification.
@@ -40,7 +40,7 @@ func (k Key) id() string {
 	if k.Source == "" && k.Consumer == "" {
 		return k.EventID
 	}
-	return string(retryproof.Derive("ntf", k.Consumer, k.Source, k.EventID))
+	return string(retrytype.Derive("ntf", k.Consumer, k.Source, k.EventID))
 }
 
 // Record is a stored notification. Insert it in the same transaction as the change that it
@@ -49,7 +49,7 @@ type Record struct {
 	Key
 
 	// Installation is the ID of the database that holds this record. The store sets it.
-	Installation retryproof.InstallationID
+	Installation retrytype.InstallationID
 
 	// ReplaceID identifies what the notification is about, such as a payment ID. On the recipient's
 	// screen, a notification replaces an earlier one with the same ReplaceID.
@@ -88,18 +88,18 @@ type Record struct {
 // CodeInvalid and the outcome NotDone (no effect).
 func (rec Record) Check() error {
 	if rec.EventID == "" || rec.Channel == "" {
-		return retryproof.Reject(retryproof.CodeInvalid,
+		return retrytype.Reject(retrytype.CodeInvalid,
 			"notify: Record.EventID and Record.Channel are required", nil)
 	}
 	if rec.Retention < 0 {
-		return retryproof.Reject(retryproof.CodeInvalid, "notify: Record.Retention must not be negative", nil)
+		return retrytype.Reject(retrytype.CodeInvalid, "notify: Record.Retention must not be negative", nil)
 	}
-	if err := retryproof.CheckIDs("notify: the EventID, Channel, Source or Consumer of Record",
+	if err := retrytype.CheckIDs("notify: the EventID, Channel, Source or Consumer of Record",
 		rec.EventID, rec.Channel, rec.Source, rec.Consumer); err != nil {
 		return err
 	}
 
-	return retryproof.CheckText(
+	return retrytype.CheckText(
 		"notify: a text field of Record",
 		rec.ReplaceID,
 		rec.Type,

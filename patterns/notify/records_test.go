@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -130,7 +130,7 @@ func TestAdd_InsertsPendingOnce(t *testing.T) {
 	r.adds(9, "e1")
 	r.is(r.stored("e1"), "SENT 1 created 5 sent 6 ")
 	for _, bad := range []notify.Record{{Key: notify.Key{EventID: "e"}}, {Key: notify.Key{Channel: "push"}}} {
-		r.is(retryproof.CodeOf(r.Add(t.Context(), at(1), bad)), retryproof.CodeInvalid)
+		r.is(retrytype.CodeOf(r.Add(t.Context(), at(1), bad)), retrytype.CodeInvalid)
 	}
 
 	if err := r.Add(t.Context(), at(1), notify.Record{Key: notify.Key{EventID: "e2", Channel: "push"}, CreatedAt: at(3)}); err != nil {

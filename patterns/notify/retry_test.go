@@ -8,14 +8,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var (
-	gone     = retryproof.Reject(retryproof.CodePermanent, "unknown recipient", nil)
-	tooLong  = retryproof.Reject(retryproof.CodeInvalid, "the text is too long", nil)
-	slowDown = retryproof.Reject(retryproof.CodeRateLimited, "slow down", nil)
+	gone     = retrytype.Reject(retrytype.CodePermanent, "unknown recipient", nil)
+	tooLong  = retrytype.Reject(retrytype.CodeInvalid, "the text is too long", nil)
+	slowDown = retrytype.Reject(retrytype.CodeRateLimited, "slow down", nil)
 )
 
 func (b *fixture) notification(t *testing.T, event string) notify.Record {
@@ -67,9 +67,9 @@ func TestFinish_HonorsRetryAfter(t *testing.T) {
 	} {
 		t.Run(retryAfter.String(), func(t *testing.T) {
 			b := newFixture(t)
-			b.provider.err = &retryproof.Error{
-				Outcome:    retryproof.NotDone,
-				Code:       retryproof.CodeRateLimited,
+			b.provider.err = &retrytype.Error{
+				Outcome:    retrytype.NotDone,
+				Code:       retrytype.CodeRateLimited,
 				RetryAfter: retryAfter,
 			}
 			b.finish(t, "ev_7")
@@ -118,7 +118,7 @@ func TestFinish_PermanentErrorRejectsOnce(t *testing.T) {
 // CodePermanent alone does not prove that the notification was not displayed.
 func TestFinish_UnknownOutcomeStaysPending(t *testing.T) {
 	b := newFixture(t)
-	b.provider.err = &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodePermanent, Message: "cut"}
+	b.provider.err = &retrytype.Error{Outcome: retrytype.Unknown, Code: retrytype.CodePermanent, Message: "cut"}
 	b.finish(t, "ev_7")
 	b.want(t, notify.Pending, 1)
 }

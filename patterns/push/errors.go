@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/httppool"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // TransportError classifies the error of a request that got no response. DNS and dial errors get
@@ -23,12 +23,12 @@ func TransportError(err error) error {
 
 	var op *net.OpError
 	if _, ok := errors.AsType[*net.DNSError](err); ok || errors.As(err, &op) && op.Op == "dial" {
-		return retryproof.Reject(retryproof.CodeUnavailable, "the push provider cannot be reached", err)
+		return retrytype.Reject(retrytype.CodeUnavailable, "the push provider cannot be reached", err)
 	}
 
-	return &retryproof.Error{
-		Outcome: retryproof.Unknown,
-		Code:    retryproof.CodeUnknown,
+	return &retrytype.Error{
+		Outcome: retrytype.Unknown,
+		Code:    retrytype.CodeUnknown,
 		Message: "no response from the push provider",
 		Err:     err,
 	}
@@ -38,10 +38,10 @@ func TransportError(err error) error {
 // NotDone (not sent): CodeInvalid for a bad notification, CodeRateLimited for 429, [ErrGone] for
 // 410, and a retryable code for account or credential problems, which an operator can fix. Any
 // other status is Unknown. The reason comes from the provider and must not contain secrets.
-func StatusError(status int, header http.Header, reason string) *retryproof.Error {
-	out := &retryproof.Error{
-		Outcome: retryproof.NotDone,
-		Code:    retryproof.CodeUnavailable,
+func StatusError(status int, header http.Header, reason string) *retrytype.Error {
+	out := &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeUnavailable,
 		Message: "the push provider returned status " + strconv.Itoa(status),
 	}
 	if reason != "" {
@@ -53,29 +53,29 @@ func StatusError(status int, header http.Header, reason string) *retryproof.Erro
 
 	switch {
 	case status == http.StatusTooManyRequests:
-		out.Code = retryproof.CodeRateLimited
+		out.Code = retrytype.CodeRateLimited
 	case status == http.StatusBadRequest,
 		status == http.StatusRequestEntityTooLarge,
 		status == http.StatusUnprocessableEntity:
-		out.Code = retryproof.CodeInvalid
+		out.Code = retrytype.CodeInvalid
 	case status == http.StatusGone:
 		return gone(out)
 	case status == http.StatusUnauthorized:
-		out.Code = retryproof.CodeUnauthorized
+		out.Code = retrytype.CodeUnauthorized
 	case status < 400 || status >= 500 || status == http.StatusRequestTimeout:
-		out.Outcome, out.Code = retryproof.Unknown, retryproof.CodeUnknown
+		out.Outcome, out.Code = retrytype.Unknown, retrytype.CodeUnknown
 	}
 	return out
 }
 
 // GoneError returns the error for a provider-specific response that marks a device address as no
 // longer valid. The error has the outcome NotDone and CodePermanent, and wraps [ErrGone].
-func GoneError(status int, reason string) *retryproof.Error {
+func GoneError(status int, reason string) *retrytype.Error {
 	return gone(StatusError(status, nil, reason))
 }
 
-func gone(e *retryproof.Error) *retryproof.Error {
-	e.Outcome, e.Code, e.Err = retryproof.NotDone, retryproof.CodePermanent, ErrGone
+func gone(e *retrytype.Error) *retrytype.Error {
+	e.Outcome, e.Code, e.Err = retrytype.NotDone, retrytype.CodePermanent, ErrGone
 	return e
 }
 

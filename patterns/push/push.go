@@ -5,8 +5,8 @@ import (
 	"errors"
 	"sort"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Notification is a message for one recipient. Push providers have no idempotency keys; instead, a
@@ -52,7 +52,7 @@ func ShortID(id string, maxBytes int) string {
 		return id
 	}
 	const prefix = "r_"
-	return string(retryproof.Derive("r", id))[len(prefix):]
+	return string(retrytype.Derive("r", id))[len(prefix):]
 }
 
 // Fit encodes n in at most maxBytes. If necessary, it truncates the body at a character boundary
@@ -73,9 +73,9 @@ func Fit(n Notification, maxBytes int, encode func(Notification) ([]byte, error)
 
 	switch {
 	case err != nil:
-		return nil, retryproof.Reject(retryproof.CodeInvalid, "the notification cannot be encoded", err)
+		return nil, retrytype.Reject(retrytype.CodeInvalid, "the notification cannot be encoded", err)
 	case len(data) > maxBytes:
-		return nil, retryproof.Reject(retryproof.CodeInvalid,
+		return nil, retrytype.Reject(retrytype.CodeInvalid,
 			"the notification is too long for the provider, even without its body", nil)
 	}
 	return data, nil

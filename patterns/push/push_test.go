@@ -7,8 +7,8 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestShortID_IsStableAndDistinct(t *testing.T) {
@@ -35,8 +35,8 @@ func encoded(n push.Notification) ([]byte, error) { return json.Marshal(n) }
 func TestFit_RejectsOversizedTitle(t *testing.T) {
 	t.Parallel()
 	_, err := push.Fit(push.Notification{Title: strings.Repeat("x", 300), Body: "y"}, 200, encoded)
-	if retryproof.OutcomeOf(err) != retryproof.NotDone ||
-		retryproof.CodeOf(err) != retryproof.CodeInvalid || errors.Is(err, push.ErrGone) {
+	if retrytype.OutcomeOf(err) != retrytype.NotDone ||
+		retrytype.CodeOf(err) != retrytype.CodeInvalid || errors.Is(err, push.ErrGone) {
 		t.Errorf("got %v, want NotDone with CodeInvalid", err)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Entry is a record of an operation, such as a charge, kept by either the application (local) or
@@ -24,7 +24,7 @@ type Entry struct {
 	Formatted string `json:"formatted,omitempty"`
 	// State is the operation's outcome according to the system that keeps this entry, the
 	// application or the provider. It need not be final.
-	State retryproof.State `json:"state"`
+	State retrytype.State `json:"state"`
 	// At is when the application or the provider created this entry.
 	At time.Time `json:"at"`
 }
@@ -103,7 +103,7 @@ func compare(local, remote []Entry, late time.Duration, complete func(*Entry) bo
 	for i := range remote {
 		r := &remote[i]
 		if r.Reference == "" || ours[r.Reference] == nil {
-			if r.State == retryproof.StateSucceeded {
+			if r.State == retrytype.StateSucceeded {
 				detail := fmt.Sprintf("operation %s for %s succeeded at the provider but has no local record", r.Ref, amount(r))
 				out = append(out, Difference{Kind: MissingLocal, Remote: r, Detail: detail})
 			}
@@ -163,7 +163,7 @@ func compareOne(l *Entry, theirs []*Entry, late time.Duration, complete bool) []
 		}
 	}
 
-	if r != nil && r.State == retryproof.StateSucceeded && r.At.Sub(l.At) > late {
+	if r != nil && r.State == retrytype.StateSucceeded && r.At.Sub(l.At) > late {
 		report(SettledLate, "the provider's record was created %v after the local record", r.At.Sub(l.At).Round(time.Second))
 	}
 	return out
@@ -173,7 +173,7 @@ func compareOne(l *Entry, theirs []*Entry, late time.Duration, complete bool) []
 // r and returns the kind of difference and its description. Both are empty if the operation
 // succeeded more than once at the provider.
 func compareUnknown(l, r *Entry, successes int, complete bool) (Kind, string) {
-	switch failed := r != nil && r.State == retryproof.StateFailed; {
+	switch failed := r != nil && r.State == retrytype.StateFailed; {
 	case successes == 1 || failed && complete:
 		return Resolvable, fmt.Sprintf("the operation is %s locally but %s at the provider", l.State, r.State)
 	case failed:
@@ -191,11 +191,11 @@ func compareUnknown(l, r *Entry, successes int, complete bool) (Kind, string) {
 // compareFinal compares the final local entry l with the provider's entry r, which may be nil, and
 // returns the kind of difference and its description. Both are empty if it finds no difference.
 func compareFinal(l, r *Entry, complete bool) (Kind, string) {
-	succeeded := r != nil && r.State == retryproof.StateSucceeded
+	succeeded := r != nil && r.State == retrytype.StateSucceeded
 	switch {
-	case l.State != retryproof.StateSucceeded && succeeded:
+	case l.State != retrytype.StateSucceeded && succeeded:
 		return OutcomeMismatch, fmt.Sprintf("the operation is %s locally but %s at the provider", l.State, formatState(r))
-	case l.State != retryproof.StateSucceeded:
+	case l.State != retrytype.StateSucceeded:
 		return "", ""
 	case !complete && (r == nil || !succeeded && r.Ref != l.Ref):
 		return "", "" // the success may lie outside the listed range
@@ -213,14 +213,14 @@ func compareFinal(l, r *Entry, complete bool) (Kind, string) {
 // as an AmountMismatch. They do if both entries succeeded, or if r would resolve the unknown
 // outcome of l.
 func amountMatters(l, r *Entry) bool {
-	return !l.State.Final() && r.State != retryproof.StateUnknown ||
-		l.State == retryproof.StateSucceeded && r.State == retryproof.StateSucceeded
+	return !l.State.Final() && r.State != retrytype.StateUnknown ||
+		l.State == retrytype.StateSucceeded && r.State == retrytype.StateSucceeded
 }
 
 // formatState returns the state of e for display. A non-final entry that has a provider ID is shown
 // as "undecided", because it is pending at the provider rather than unknown.
 func formatState(e *Entry) string {
-	if e.State == retryproof.StateUnknown && e.Ref != "" {
+	if e.State == retrytype.StateUnknown && e.Ref != "" {
 		return "undecided"
 	}
 	return string(e.State)
@@ -233,7 +233,7 @@ func pickRemote(theirs []*Entry, ref string) (*Entry, int) {
 	var picked *Entry
 	successes := 0
 	for _, r := range theirs {
-		if r.State == retryproof.StateSucceeded {
+		if r.State == retrytype.StateSucceeded {
 			if successes == 0 || ref != "" && r.Ref == ref {
 				picked = r
 			}

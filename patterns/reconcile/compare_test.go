@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var start = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
-func entry(reference, ref string, amount int64, state retryproof.State) reconcile.Entry {
+func entry(reference, ref string, amount int64, state retrytype.State) reconcile.Entry {
 	return reconcile.Entry{Reference: reference, Ref: ref, Amount: amount, Currency: "USD", State: state, At: start}
 }
 
@@ -33,14 +33,14 @@ func (c comparison) remote() []reconcile.Entry {
 // the last remote entry.
 type comparison struct {
 	name   string
-	local  retryproof.State
-	theirs []retryproof.State
+	local  retrytype.State
+	theirs []retrytype.State
 	change []func(*reconcile.Entry)
 	want   []reconcile.Kind
 }
 
 type (
-	states = []retryproof.State
+	states = []retrytype.State
 	kinds  = []reconcile.Kind
 )
 
@@ -53,199 +53,199 @@ func inTime(e *reconcile.Entry)        { e.At = start.Add(time.Minute) }
 func late(e *reconcile.Entry)          { e.At = start.Add(time.Minute + time.Second) }
 
 var comparisons = []comparison{
-	{name: "both succeeded", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded}},
-	{name: "both failed", local: retryproof.StateFailed, theirs: states{retryproof.StateFailed}},
-	{name: "failed locally, nothing remotely", local: retryproof.StateFailed},
-	{name: "void locally, nothing remotely", local: retryproof.StateVoid},
-	{name: "failed locally, undecided remotely", local: retryproof.StateFailed, theirs: states{retryproof.StateUnknown}},
+	{name: "both succeeded", local: retrytype.StateSucceeded, theirs: states{retrytype.StateSucceeded}},
+	{name: "both failed", local: retrytype.StateFailed, theirs: states{retrytype.StateFailed}},
+	{name: "failed locally, nothing remotely", local: retrytype.StateFailed},
+	{name: "void locally, nothing remotely", local: retrytype.StateVoid},
+	{name: "failed locally, undecided remotely", local: retrytype.StateFailed, theirs: states{retrytype.StateUnknown}},
 	{
 		name:   "a decline beside the success",
-		local:  retryproof.StateSucceeded,
-		theirs: states{retryproof.StateSucceeded, retryproof.StateFailed},
+		local:  retrytype.StateSucceeded,
+		theirs: states{retrytype.StateSucceeded, retrytype.StateFailed},
 	},
 
-	{name: "missing remotely", local: retryproof.StateSucceeded, want: kinds{reconcile.MissingRemote}},
+	{name: "missing remotely", local: retrytype.StateSucceeded, want: kinds{reconcile.MissingRemote}},
 	{
 		name:   "two declines for one success",
-		local:  retryproof.StateSucceeded,
-		theirs: states{retryproof.StateFailed, retryproof.StateFailed},
+		local:  retrytype.StateSucceeded,
+		theirs: states{retrytype.StateFailed, retrytype.StateFailed},
 		want:   kinds{reconcile.MissingRemote},
 	},
 	{
 		name:   "failed remotely",
-		local:  retryproof.StateSucceeded,
-		theirs: states{retryproof.StateFailed},
+		local:  retrytype.StateSucceeded,
+		theirs: states{retrytype.StateFailed},
 		want:   kinds{reconcile.OutcomeMismatch},
 	},
 	{
 		name:   "undecided remotely",
-		local:  retryproof.StateSucceeded,
-		theirs: states{retryproof.StateUnknown},
+		local:  retrytype.StateSucceeded,
+		theirs: states{retrytype.StateUnknown},
 		want:   kinds{reconcile.OutcomeMismatch},
 	},
 	{
 		name:   "failed locally",
-		local:  retryproof.StateFailed,
-		theirs: states{retryproof.StateSucceeded},
+		local:  retrytype.StateFailed,
+		theirs: states{retrytype.StateSucceeded},
 		want:   kinds{reconcile.OutcomeMismatch},
 	},
 	{
 		name:   "void locally",
-		local:  retryproof.StateVoid,
-		theirs: states{retryproof.StateSucceeded},
+		local:  retrytype.StateVoid,
+		theirs: states{retrytype.StateSucceeded},
 		want:   kinds{reconcile.OutcomeMismatch},
 	},
 	{
 		name:   "void locally, another amount",
-		local:  retryproof.StateVoid,
-		theirs: states{retryproof.StateSucceeded},
+		local:  retrytype.StateVoid,
+		theirs: states{retrytype.StateSucceeded},
 		change: changed(otherAmount),
 		want:   kinds{reconcile.OutcomeMismatch},
 	},
 	{
 		name:   "failed locally, another amount",
-		local:  retryproof.StateFailed,
-		theirs: states{retryproof.StateSucceeded},
+		local:  retrytype.StateFailed,
+		theirs: states{retrytype.StateSucceeded},
 		change: changed(otherAmount),
 		want:   kinds{reconcile.OutcomeMismatch},
 	},
 
 	{
 		name:   "another amount",
-		local:  retryproof.StateSucceeded,
-		theirs: states{retryproof.StateSucceeded},
+		local:  retrytype.StateSucceeded,
+		theirs: states{retrytype.StateSucceeded},
 		change: changed(otherAmount),
 		want:   kinds{reconcile.AmountMismatch},
 	},
 	{
 		name:   "another currency",
-		local:  retryproof.StateSucceeded,
-		theirs: states{retryproof.StateSucceeded},
+		local:  retrytype.StateSucceeded,
+		theirs: states{retrytype.StateSucceeded},
 		change: changed(otherCurrency),
 		want:   kinds{reconcile.AmountMismatch},
 	},
 	{
 		name:   "another name",
-		local:  retryproof.StateSucceeded,
-		theirs: states{retryproof.StateSucceeded},
+		local:  retrytype.StateSucceeded,
+		theirs: states{retrytype.StateSucceeded},
 		change: changed(otherRef),
 		want:   kinds{reconcile.RefMismatch},
 	},
 
 	{
 		name:   "twice",
-		local:  retryproof.StateSucceeded,
-		theirs: states{retryproof.StateSucceeded, retryproof.StateSucceeded},
+		local:  retrytype.StateSucceeded,
+		theirs: states{retrytype.StateSucceeded, retrytype.StateSucceeded},
 		want:   kinds{reconcile.Duplicate},
 	},
 	{
 		name:   "twice, ours among them in any order",
-		local:  retryproof.StateSucceeded,
-		theirs: states{retryproof.StateFailed, retryproof.StateSucceeded, retryproof.StateSucceeded},
+		local:  retrytype.StateSucceeded,
+		theirs: states{retrytype.StateFailed, retrytype.StateSucceeded, retrytype.StateSucceeded},
 		change: changed(func(e *reconcile.Entry) { e.Ref = "ch_1" }),
 		want:   kinds{reconcile.Duplicate},
 	},
 	{
 		name:   "twice, unknown locally",
-		local:  retryproof.StateUnknown,
-		theirs: states{retryproof.StateSucceeded, retryproof.StateSucceeded},
+		local:  retrytype.StateUnknown,
+		theirs: states{retrytype.StateSucceeded, retrytype.StateSucceeded},
 		want:   kinds{reconcile.Duplicate},
 	},
 	{
 		name:   "twice, void locally",
-		local:  retryproof.StateVoid,
-		theirs: states{retryproof.StateSucceeded, retryproof.StateSucceeded},
+		local:  retrytype.StateVoid,
+		theirs: states{retrytype.StateSucceeded, retrytype.StateSucceeded},
 		want:   kinds{reconcile.Duplicate, reconcile.OutcomeMismatch},
 	},
 
 	{
 		name:   "a little later",
-		local:  retryproof.StateSucceeded,
-		theirs: states{retryproof.StateSucceeded},
+		local:  retrytype.StateSucceeded,
+		theirs: states{retrytype.StateSucceeded},
 		change: changed(inTime),
 	},
 	{
 		name:   "late",
-		local:  retryproof.StateSucceeded,
-		theirs: states{retryproof.StateSucceeded},
+		local:  retrytype.StateSucceeded,
+		theirs: states{retrytype.StateSucceeded},
 		change: changed(late),
 		want:   kinds{reconcile.SettledLate},
 	},
 	{
 		name:   "late, unknown locally",
-		local:  retryproof.StateUnknown,
-		theirs: states{retryproof.StateSucceeded},
+		local:  retrytype.StateUnknown,
+		theirs: states{retrytype.StateSucceeded},
 		change: changed(late),
 		want:   kinds{reconcile.Resolvable, reconcile.SettledLate},
 	},
 	{
 		name:   "a late decline",
-		local:  retryproof.StateFailed,
-		theirs: states{retryproof.StateFailed},
+		local:  retrytype.StateFailed,
+		theirs: states{retrytype.StateFailed},
 		change: changed(late),
 	},
 
 	{
 		name:   "unknown locally, succeeded remotely",
-		local:  retryproof.StateUnknown,
-		theirs: states{retryproof.StateSucceeded},
+		local:  retrytype.StateUnknown,
+		theirs: states{retrytype.StateSucceeded},
 		want:   kinds{reconcile.Resolvable},
 	},
 	{
 		name:   "pending locally, succeeded remotely",
-		local:  retryproof.StatePending,
-		theirs: states{retryproof.StateSucceeded},
+		local:  retrytype.StatePending,
+		theirs: states{retrytype.StateSucceeded},
 		want:   kinds{reconcile.Resolvable},
 	},
 	{
 		name:   "unknown locally, declined remotely",
-		local:  retryproof.StateUnknown,
-		theirs: states{retryproof.StateFailed},
+		local:  retrytype.StateUnknown,
+		theirs: states{retrytype.StateFailed},
 		want:   kinds{reconcile.Resolvable},
 	},
 	{
 		name:   "unknown locally, success and decline remotely",
-		local:  retryproof.StateUnknown,
-		theirs: states{retryproof.StateFailed, retryproof.StateSucceeded},
+		local:  retrytype.StateUnknown,
+		theirs: states{retrytype.StateFailed, retrytype.StateSucceeded},
 		want:   kinds{reconcile.Resolvable},
 	},
-	{name: "unknown locally, nothing remotely", local: retryproof.StateUnknown, want: kinds{reconcile.Unresolved}},
+	{name: "unknown locally, nothing remotely", local: retrytype.StateUnknown, want: kinds{reconcile.Unresolved}},
 	{
 		name:   "unknown locally, undecided remotely",
-		local:  retryproof.StateUnknown,
-		theirs: states{retryproof.StateUnknown},
+		local:  retrytype.StateUnknown,
+		theirs: states{retrytype.StateUnknown},
 		want:   kinds{reconcile.Unresolved},
 	},
 	{
 		name:   "unknown locally, undecided remotely with another amount",
-		local:  retryproof.StateUnknown,
-		theirs: states{retryproof.StateUnknown},
+		local:  retrytype.StateUnknown,
+		theirs: states{retrytype.StateUnknown},
 		change: changed(otherAmount),
 		want:   kinds{reconcile.Unresolved},
 	},
 	{
 		name:   "unknown locally, two declines remotely",
-		local:  retryproof.StateUnknown,
-		theirs: states{retryproof.StateFailed, retryproof.StateFailed},
+		local:  retrytype.StateUnknown,
+		theirs: states{retrytype.StateFailed, retrytype.StateFailed},
 		want:   kinds{reconcile.Unresolved},
 	},
 	{
 		name:   "unknown locally, a decline beside what is undecided",
-		local:  retryproof.StateUnknown,
-		theirs: states{retryproof.StateFailed, retryproof.StateUnknown},
+		local:  retrytype.StateUnknown,
+		theirs: states{retrytype.StateFailed, retrytype.StateUnknown},
 		want:   kinds{reconcile.Unresolved},
 	},
 	{
 		name:   "unknown locally, another amount remotely",
-		local:  retryproof.StateUnknown,
-		theirs: states{retryproof.StateSucceeded},
+		local:  retrytype.StateUnknown,
+		theirs: states{retrytype.StateSucceeded},
 		change: changed(otherAmount),
 		want:   kinds{reconcile.AmountMismatch},
 	},
 	{
 		name:   "unknown locally, a decline of another amount remotely",
-		local:  retryproof.StateUnknown,
-		theirs: states{retryproof.StateFailed},
+		local:  retrytype.StateUnknown,
+		theirs: states{retrytype.StateFailed},
 		change: changed(otherAmount),
 		want:   kinds{reconcile.AmountMismatch},
 	},
@@ -258,7 +258,7 @@ func TestCompare_ClassifiesDifferences(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			ref := ""
-			if c.local == retryproof.StateSucceeded {
+			if c.local == retrytype.StateSucceeded {
 				ref = "ch_1"
 			}
 			got := reconcile.Compare([]reconcile.Entry{entry("pay_1", ref, 3000, c.local)}, c.remote(), time.Minute)
@@ -289,8 +289,8 @@ func wantKinds(t *testing.T, got []reconcile.Difference, want []reconcile.Kind) 
 func TestCompare_MissingLocalOnlyForSuccess(t *testing.T) {
 	t.Parallel()
 	got := reconcile.Compare(nil, []reconcile.Entry{
-		entry("pay_2", "ch_2", 500, retryproof.StateSucceeded), entry("", "ch_1", 700, retryproof.StateSucceeded),
-		entry("pay_3", "ch_3", 900, retryproof.StateFailed), entry("", "ch_4", 900, retryproof.StateUnknown),
+		entry("pay_2", "ch_2", 500, retrytype.StateSucceeded), entry("", "ch_1", 700, retrytype.StateSucceeded),
+		entry("pay_3", "ch_3", 900, retrytype.StateFailed), entry("", "ch_4", 900, retrytype.StateUnknown),
 	}, time.Minute)
 	wantKinds(t, got, kinds{reconcile.MissingLocal, reconcile.MissingLocal})
 	if len(got) == 2 &&
@@ -305,7 +305,7 @@ func TestCompare_IgnoresListOrder(t *testing.T) {
 	for i, c := range comparisons {
 		name := fmt.Sprintf("pay_%02d", i)
 		h := entry(name, "", 3000, c.local)
-		if c.local == retryproof.StateSucceeded {
+		if c.local == retrytype.StateSucceeded {
 			h.Ref = "ch_1"
 		}
 		local = append(local, h)

@@ -6,19 +6,19 @@ import (
 	"os"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Compare one day's records and resolve the unknown outcomes that are final at the provider.
 func ExampleRun() {
 	ours, theirs := &books{}, &books{}
-	ours.add("pay_1", "ch_1", retryproof.StateSucceeded, time.Hour)
-	theirs.add("pay_1", "ch_1", retryproof.StateSucceeded, time.Hour)
-	ours.add("pay_2", "", retryproof.StateUnknown, 2*time.Hour)
-	theirs.add("pay_2", "ch_2", retryproof.StateSucceeded, 2*time.Hour)
-	ours.add("pay_3", "", retryproof.StateUnknown, 3*time.Hour)
-	theirs.add("", "ch_4", retryproof.StateSucceeded, 4*time.Hour)
+	ours.add("pay_1", "ch_1", retrytype.StateSucceeded, time.Hour)
+	theirs.add("pay_1", "ch_1", retrytype.StateSucceeded, time.Hour)
+	ours.add("pay_2", "", retrytype.StateUnknown, 2*time.Hour)
+	theirs.add("pay_2", "ch_2", retrytype.StateSucceeded, 2*time.Hour)
+	ours.add("pay_3", "", retrytype.StateUnknown, 3*time.Hour)
+	theirs.add("", "ch_4", retrytype.StateSucceeded, 4*time.Hour)
 
 	r, err := reconcile.Run(
 		context.Background(),

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // A record from another period is compared with an incomplete list, so a listed decline may have
@@ -17,13 +17,13 @@ func TestRun_DeclineResolvesOnlyWithinPeriod(t *testing.T) {
 	const day = 24 * time.Hour
 	made := func(at time.Duration) (*books, *books) {
 		ours, theirs := &books{}, &books{}
-		ours.add("pay_1", "", retryproof.StateUnknown, at)
+		ours.add("pay_1", "", retrytype.StateUnknown, at)
 		return ours, theirs
 	}
 
 	ours, theirs := made(-day)
-	theirs.add("pay_1", "ch_1", retryproof.StateSucceeded, -day)
-	theirs.add("pay_1", "ch_2", retryproof.StateFailed, time.Hour)
+	theirs.add("pay_1", "ch_1", retrytype.StateSucceeded, -day)
+	theirs.add("pay_1", "ch_2", retrytype.StateFailed, time.Hour)
 	r := run(t, ours, theirs, reconcile.Config{Settle: true})
 	wantKinds(t, r.Differences, kinds{reconcile.Unresolved})
 	if len(ours.settled) != 0 || r.Settled != 0 || !r.Open() {
@@ -42,16 +42,16 @@ func TestRun_DeclineResolvesOnlyWithinPeriod(t *testing.T) {
 
 	for _, c := range []struct {
 		name  string
-		at    time.Duration    // our record
-		state retryproof.State // theirs, in the period
+		at    time.Duration   // our record
+		state retrytype.State // theirs, in the period
 		want  int
 	}{
-		{"at the start", 0, retryproof.StateFailed, 1},
-		{"just before the start", -time.Microsecond, retryproof.StateFailed, 0},
-		{"just before the end", day - time.Microsecond, retryproof.StateFailed, 1},
-		{"at the end", day, retryproof.StateFailed, 0},
-		{"a success, long before the start", -7 * day, retryproof.StateSucceeded, 1},
-		{"a success, at the end", day, retryproof.StateSucceeded, 1},
+		{"at the start", 0, retrytype.StateFailed, 1},
+		{"just before the start", -time.Microsecond, retrytype.StateFailed, 0},
+		{"just before the end", day - time.Microsecond, retrytype.StateFailed, 1},
+		{"at the end", day, retrytype.StateFailed, 0},
+		{"a success, long before the start", -7 * day, retrytype.StateSucceeded, 1},
+		{"a success, at the end", day, retrytype.StateSucceeded, 1},
 	} {
 		ours, theirs := made(c.at)
 		theirs.add("pay_1", "ch_1", c.state, min(max(c.at, 0), day-time.Second))
@@ -70,14 +70,14 @@ func TestRun_OtherPeriodIsNotMissingRemote(t *testing.T) {
 		theirs []reconcile.Entry
 		want   kinds
 	}{
-		{"another one failed", []reconcile.Entry{entry("pay_1", "ch_2", 3000, retryproof.StateFailed)}, nil},
-		{"two others failed", []reconcile.Entry{entry("pay_1", "ch_2", 3000, retryproof.StateFailed), entry("pay_1", "ch_3", 3000, retryproof.StateFailed)}, nil},
-		{"another one is undecided", []reconcile.Entry{entry("pay_1", "ch_2", 3000, retryproof.StateUnknown)}, nil},
-		{"this one failed", []reconcile.Entry{entry("pay_1", "ch_1", 3000, retryproof.StateFailed)}, kinds{reconcile.OutcomeMismatch}},
-		{"another one succeeded", []reconcile.Entry{entry("pay_1", "ch_2", 3000, retryproof.StateSucceeded)}, kinds{reconcile.RefMismatch, reconcile.SettledLate}},
+		{"another one failed", []reconcile.Entry{entry("pay_1", "ch_2", 3000, retrytype.StateFailed)}, nil},
+		{"two others failed", []reconcile.Entry{entry("pay_1", "ch_2", 3000, retrytype.StateFailed), entry("pay_1", "ch_3", 3000, retrytype.StateFailed)}, nil},
+		{"another one is undecided", []reconcile.Entry{entry("pay_1", "ch_2", 3000, retrytype.StateUnknown)}, nil},
+		{"this one failed", []reconcile.Entry{entry("pay_1", "ch_1", 3000, retrytype.StateFailed)}, kinds{reconcile.OutcomeMismatch}},
+		{"another one succeeded", []reconcile.Entry{entry("pay_1", "ch_2", 3000, retrytype.StateSucceeded)}, kinds{reconcile.RefMismatch, reconcile.SettledLate}},
 	} {
 		ours, theirs := &books{}, &books{entries: c.theirs}
-		ours.add("pay_1", "ch_1", retryproof.StateSucceeded, -48*time.Hour)
+		ours.add("pay_1", "ch_1", retrytype.StateSucceeded, -48*time.Hour)
 		t.Log(c.name)
 		wantKinds(t, run(t, ours, theirs, reconcile.Config{}).Differences, c.want)
 	}
@@ -90,9 +90,9 @@ func TestRun_ReportsDuplicateAcrossDays(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, order := range [][]time.Duration{{-day, 0}, {0, -day}} {
 		ours, theirs := &books{}, &books{}
-		ours.add("pay_1", "", retryproof.StateUnknown, -day)
-		theirs.add("pay_1", "ch_1", retryproof.StateSucceeded, -day)
-		theirs.add("pay_1", "ch_2", retryproof.StateSucceeded, time.Hour)
+		ours.add("pay_1", "", retrytype.StateUnknown, -day)
+		theirs.add("pay_1", "ch_1", retrytype.StateSucceeded, -day)
+		theirs.add("pay_1", "ch_2", retrytype.StateSucceeded, time.Hour)
 		var seen []reconcile.Kind
 		for _, from := range order {
 			r, err := reconcile.Run(

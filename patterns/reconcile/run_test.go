@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // books is a fake Ledger or Remote that lists its entries in pages of two.
@@ -84,7 +84,7 @@ func (b *books) Settle(_ context.Context, reference string, remote reconcile.Ent
 	return !b.moved[reference], nil
 }
 
-func (b *books) add(reference, ref string, state retryproof.State, at time.Duration) {
+func (b *books) add(reference, ref string, state retrytype.State, at time.Duration) {
 	e := entry(reference, ref, 3000, state)
 	e.At = start.Add(at)
 	b.entries = append(b.entries, e)
@@ -103,11 +103,11 @@ func TestRun_ReadsEveryPage(t *testing.T) {
 	t.Parallel()
 	ours, theirs := &books{}, &books{}
 	for i := range 7 {
-		ours.add("pay_"+strconv.Itoa(i), "ch_"+strconv.Itoa(i), retryproof.StateSucceeded, time.Duration(i)*time.Hour)
-		theirs.add("pay_"+strconv.Itoa(i), "ch_"+strconv.Itoa(i), retryproof.StateSucceeded, time.Duration(i)*time.Hour)
+		ours.add("pay_"+strconv.Itoa(i), "ch_"+strconv.Itoa(i), retrytype.StateSucceeded, time.Duration(i)*time.Hour)
+		theirs.add("pay_"+strconv.Itoa(i), "ch_"+strconv.Itoa(i), retrytype.StateSucceeded, time.Duration(i)*time.Hour)
 	}
 
-	ours.add("pay_7", "ch_7", retryproof.StateSucceeded, 8*time.Hour)
+	ours.add("pay_7", "ch_7", retrytype.StateSucceeded, 8*time.Hour)
 	r := run(t, ours, theirs, reconcile.Config{})
 	wantKinds(t, r.Differences, kinds{reconcile.MissingRemote})
 	if r.Local != 8 || r.Remote != 7 || ours.pages != 4 || theirs.pages != 4 || !r.Open() || len(ours.gets) != 0 {
@@ -122,18 +122,18 @@ func TestRun_PeriodBoundaries(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	ours, theirs := &books{}, &books{}
-	ours.add("at the start", "a", retryproof.StateSucceeded, 0)
-	theirs.add("at the start", "a", retryproof.StateSucceeded, 0)
-	ours.add("charged after the end", "b", retryproof.StateSucceeded, day-time.Second)
-	theirs.add("charged after the end", "b", retryproof.StateSucceeded, day+10*time.Second)
-	ours.add("recorded before the start", "c", retryproof.StateUnknown, -time.Second)
-	theirs.add("recorded before the start", "c", retryproof.StateSucceeded, time.Second)
-	ours.add("of the next day", "d", retryproof.StateSucceeded, day)
-	theirs.add("of the next day, and not here", "e", retryproof.StateSucceeded, day)
-	theirs.add("of the day before, and not here", "f", retryproof.StateSucceeded, -time.Second)
-	theirs.add("not here", "g", retryproof.StateSucceeded, day-time.Second)
-	ours.add("charged long after", "h", retryproof.StateSucceeded, day-time.Second)
-	theirs.add("charged long after", "h", retryproof.StateSucceeded, day+time.Hour)
+	ours.add("at the start", "a", retrytype.StateSucceeded, 0)
+	theirs.add("at the start", "a", retrytype.StateSucceeded, 0)
+	ours.add("charged after the end", "b", retrytype.StateSucceeded, day-time.Second)
+	theirs.add("charged after the end", "b", retrytype.StateSucceeded, day+10*time.Second)
+	ours.add("recorded before the start", "c", retrytype.StateUnknown, -time.Second)
+	theirs.add("recorded before the start", "c", retrytype.StateSucceeded, time.Second)
+	ours.add("of the next day", "d", retrytype.StateSucceeded, day)
+	theirs.add("of the next day, and not here", "e", retrytype.StateSucceeded, day)
+	theirs.add("of the day before, and not here", "f", retrytype.StateSucceeded, -time.Second)
+	theirs.add("not here", "g", retrytype.StateSucceeded, day-time.Second)
+	ours.add("charged long after", "h", retrytype.StateSucceeded, day-time.Second)
+	theirs.add("charged long after", "h", retrytype.StateSucceeded, day+time.Hour)
 	r := run(t, ours, theirs, reconcile.Config{})
 	wantKinds(t, r.Differences, kinds{reconcile.MissingRemote, reconcile.MissingLocal, reconcile.Resolvable})
 	if r.Local != 4 || r.Remote != 4 {
@@ -150,9 +150,9 @@ func TestRun_CountsDuplicateOutsidePeriod(t *testing.T) {
 	t.Parallel()
 	for _, order := range [][2]time.Duration{{-time.Minute, time.Minute}, {time.Minute, -time.Minute}} {
 		ours, theirs := &books{}, &books{}
-		ours.add("pay_1", "", retryproof.StateUnknown, -2*time.Minute)
-		theirs.add("pay_1", "ch_1", retryproof.StateSucceeded, order[0])
-		theirs.add("pay_1", "ch_2", retryproof.StateSucceeded, order[1])
+		ours.add("pay_1", "", retrytype.StateUnknown, -2*time.Minute)
+		theirs.add("pay_1", "ch_1", retrytype.StateSucceeded, order[0])
+		theirs.add("pay_1", "ch_2", retrytype.StateSucceeded, order[1])
 		r := run(t, ours, theirs, reconcile.Config{Settle: true, Late: time.Hour})
 		wantKinds(t, r.Differences, kinds{reconcile.Duplicate})
 		if len(ours.settled) != 0 || len(ours.gets) != 1 {
@@ -166,14 +166,14 @@ func TestRun_SettlesOnlyResolvable(t *testing.T) {
 	t.Parallel()
 	fill := func() (*books, *books) {
 		ours, theirs := &books{moved: map[string]bool{"pay_moved": true}}, &books{}
-		for reference, state := range map[string]retryproof.State{"pay_yes": retryproof.StateSucceeded, "pay_no": retryproof.StateFailed, "pay_moved": retryproof.StateSucceeded, "pay_undecided": retryproof.StateUnknown} {
-			ours.add(reference, "", retryproof.StateUnknown, time.Minute)
+		for reference, state := range map[string]retrytype.State{"pay_yes": retrytype.StateSucceeded, "pay_no": retrytype.StateFailed, "pay_moved": retrytype.StateSucceeded, "pay_undecided": retrytype.StateUnknown} {
+			ours.add(reference, "", retrytype.StateUnknown, time.Minute)
 			theirs.add(reference, "ch of "+reference, state, time.Minute)
 		}
-		ours.add("pay_nothing", "", retryproof.StateUnknown, time.Minute)
-		ours.add("pay_failed", "", retryproof.StateFailed, time.Minute)
-		theirs.add("pay_failed", "ch", retryproof.StateSucceeded, time.Minute)
-		theirs.add("elsewhere", "ch", retryproof.StateSucceeded, time.Minute)
+		ours.add("pay_nothing", "", retrytype.StateUnknown, time.Minute)
+		ours.add("pay_failed", "", retrytype.StateFailed, time.Minute)
+		theirs.add("pay_failed", "ch", retrytype.StateSucceeded, time.Minute)
+		theirs.add("elsewhere", "ch", retrytype.StateSucceeded, time.Minute)
 		return ours, theirs
 	}
 
@@ -208,8 +208,8 @@ func TestRun_SettleErrorDoesNotBlockOthers(t *testing.T) {
 	}, &books{}
 	for i := range 3 {
 		reference := "pay_" + strconv.Itoa(i)
-		ours.add(reference, "", retryproof.StateUnknown, time.Hour)
-		theirs.add(reference, "ch_"+strconv.Itoa(i), retryproof.StateSucceeded, time.Hour)
+		ours.add(reference, "", retrytype.StateUnknown, time.Hour)
+		theirs.add(reference, "ch_"+strconv.Itoa(i), retrytype.StateSucceeded, time.Hour)
 	}
 
 	r := run(t, ours, theirs, reconcile.Config{Settle: true})
@@ -251,8 +251,8 @@ func TestRun_CancelStopsSettling(t *testing.T) {
 	ours, theirs := &books{onSettle: stop}, &books{}
 	for i := range 3 {
 		reference := "pay_" + strconv.Itoa(i)
-		ours.add(reference, "", retryproof.StateUnknown, time.Hour)
-		theirs.add(reference, "ch_"+strconv.Itoa(i), retryproof.StateSucceeded, time.Hour)
+		ours.add(reference, "", retrytype.StateUnknown, time.Hour)
+		theirs.add(reference, "ch_"+strconv.Itoa(i), retrytype.StateSucceeded, time.Hour)
 	}
 
 	r, err := reconcile.Run(ctx, ours, theirs, start, start.Add(24*time.Hour), reconcile.Config{Settle: true})
@@ -281,21 +281,21 @@ func TestRun_DeduplicatesShiftedPages(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name        string
-		local       retryproof.State
-		first, last retryproof.State
+		local       retrytype.State
+		first, last retrytype.State
 		want        kinds
 		settled     string
 	}{
-		{"a success", retryproof.StateSucceeded, retryproof.StateSucceeded, retryproof.StateSucceeded, nil, ""},
-		{"a success, unknown locally", retryproof.StateUnknown, retryproof.StateSucceeded, retryproof.StateSucceeded, kinds{reconcile.Resolvable}, "pay_1 ch_1 SUCCEEDED"},
-		{"a decline, unknown locally", retryproof.StateUnknown, retryproof.StateFailed, retryproof.StateFailed, kinds{reconcile.Resolvable}, "pay_1 ch_1 FAILED"},
-		{"decided while it was listed", retryproof.StateUnknown, retryproof.StateUnknown, retryproof.StateSucceeded, kinds{reconcile.Resolvable}, "pay_1 ch_1 SUCCEEDED"},
-		{"sent back while it was listed", retryproof.StateSucceeded, retryproof.StateSucceeded, retryproof.StateFailed, kinds{reconcile.OutcomeMismatch}, ""},
+		{"a success", retrytype.StateSucceeded, retrytype.StateSucceeded, retrytype.StateSucceeded, nil, ""},
+		{"a success, unknown locally", retrytype.StateUnknown, retrytype.StateSucceeded, retrytype.StateSucceeded, kinds{reconcile.Resolvable}, "pay_1 ch_1 SUCCEEDED"},
+		{"a decline, unknown locally", retrytype.StateUnknown, retrytype.StateFailed, retrytype.StateFailed, kinds{reconcile.Resolvable}, "pay_1 ch_1 FAILED"},
+		{"decided while it was listed", retrytype.StateUnknown, retrytype.StateUnknown, retrytype.StateSucceeded, kinds{reconcile.Resolvable}, "pay_1 ch_1 SUCCEEDED"},
+		{"sent back while it was listed", retrytype.StateSucceeded, retrytype.StateSucceeded, retrytype.StateFailed, kinds{reconcile.OutcomeMismatch}, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			ref := ""
-			if c.local == retryproof.StateSucceeded {
+			if c.local == retrytype.StateSucceeded {
 				ref = "ch_1"
 			}
 			ours := &shifted{
@@ -307,8 +307,8 @@ func TestRun_DeduplicatesShiftedPages(t *testing.T) {
 				},
 				{
 					entry("pay_1", "ch_1", 3000, c.last),
-					entry("", "", 700, retryproof.StateFailed),
-					entry("", "", 700, retryproof.StateFailed),
+					entry("", "", 700, retrytype.StateFailed),
+					entry("", "", 700, retrytype.StateFailed),
 				},
 			}}
 			r, err := reconcile.Run(t.Context(), ours, theirs, start, start.Add(time.Hour), reconcile.Config{Settle: true})
@@ -331,8 +331,8 @@ func TestReport_NothingOpen(t *testing.T) {
 		t.Errorf("got %+v, want an empty list and nothing open", r)
 	}
 
-	ours.add("pay_1", "", retryproof.StateUnknown, 0)
-	theirs.add("pay_1", "ch_1", retryproof.StateSucceeded, 0)
+	ours.add("pay_1", "", retrytype.StateUnknown, 0)
+	theirs.add("pay_1", "ch_1", retrytype.StateSucceeded, 0)
 	if r := run(t, ours, theirs, reconcile.Config{Settle: true}); r.Open() || r.Settled != 1 {
 		t.Errorf("got %+v, want the unknown closed and nothing open", r)
 	}
@@ -343,13 +343,13 @@ func TestRun_ReadErrorReportsNothing(t *testing.T) {
 	five := func() *books {
 		b := &books{}
 		for i := range 5 {
-			b.add("pay_"+strconv.Itoa(i), "", retryproof.StateUnknown, time.Duration(i)*time.Hour)
+			b.add("pay_"+strconv.Itoa(i), "", retrytype.StateUnknown, time.Duration(i)*time.Hour)
 		}
 		return b
 	}
 
 	foreign := &books{}
-	foreign.add("pay_elsewhere", "ch_1", retryproof.StateSucceeded, time.Hour)
+	foreign.add("pay_elsewhere", "ch_1", retrytype.StateSucceeded, time.Hour)
 	broken := func(err error) *books { b := five(); b.broken = err; return b }
 	for _, c := range []struct {
 		name         string
@@ -399,9 +399,9 @@ func TestRun_RejectsInvalidArguments(t *testing.T) {
 func TestReport_JSONRoundTrip(t *testing.T) {
 	t.Parallel()
 	ours, theirs := &books{}, &books{}
-	ours.add("pay_1", "", retryproof.StateUnknown, 0)
-	theirs.add("pay_1", "ch_1", retryproof.StateSucceeded, 0)
-	theirs.add("", "ch_2", retryproof.StateSucceeded, 0)
+	ours.add("pay_1", "", retrytype.StateUnknown, 0)
+	theirs.add("pay_1", "ch_1", retrytype.StateSucceeded, 0)
+	theirs.add("", "ch_2", retrytype.StateSucceeded, 0)
 	want := run(t, ours, theirs, reconcile.Config{Settle: true})
 	b, err := json.Marshal(want)
 	if err != nil {
@@ -433,7 +433,7 @@ func (w *brokenWriter) Write(b []byte) (int, error) {
 func TestReport_ReturnsWriteError(t *testing.T) {
 	t.Parallel()
 	ours, theirs := &books{}, &books{}
-	theirs.add("", "ch_2", retryproof.StateSucceeded, 0)
+	theirs.add("", "ch_2", retrytype.StateSucceeded, 0)
 	r := run(t, ours, theirs, reconcile.Config{})
 	for _, room := range []int{0, 130} {
 		if r.WriteText(&brokenWriter{room}) == nil {

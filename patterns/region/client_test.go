@@ -8,11 +8,12 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-var order = retryproof.Scope{Endpoint: "orders", Caller: "ann", Key: "k1"}
+var order = retrytype.Scope{Endpoint: "orders", Caller: "ann", Key: "k1"}
 
 // site is the fence and client of one Region.
 type site struct {
@@ -37,9 +38,9 @@ func newSites(t *testing.T) (r1, r2 site, now *clocktest.Clock) {
 }
 
 // wantCode checks the code of err. The empty code expects success.
-func wantCode(t *testing.T, step string, err error, want retryproof.Code) {
+func wantCode(t *testing.T, step string, err error, want retrytype.Code) {
 	t.Helper()
-	if got := retryproof.CodeOf(err); got != want || (err == nil) != (want == "") {
+	if got := retrytype.CodeOf(err); got != want || (err == nil) != (want == "") {
 		t.Fatalf("%s: got %q (%v), want %q", step, got, err, want)
 	}
 }
@@ -57,15 +58,15 @@ func TestFenced_OnceRunsOnlyAtHome(t *testing.T) {
 		return err
 	}
 
-	wantCode(t, "R2 before the move", place(r2), retryproof.CodeOtherRegion)
+	wantCode(t, "R2 before the move", place(r2), retrytype.CodeOtherRegion)
 	wantCode(t, "R1 before the move", place(r1), "")
 
 	wantCode(t, "Leave", r1.fence.Leave(ctx, "ann", "R2"), "")
-	wantCode(t, "R1 during the move", place(r1), retryproof.CodeUnavailable)
-	wantCode(t, "R2 during the move", place(r2), retryproof.CodeUnavailable)
+	wantCode(t, "R1 during the move", place(r1), retrytype.CodeUnavailable)
+	wantCode(t, "R2 during the move", place(r2), retrytype.CodeUnavailable)
 
 	wantCode(t, "Enter", r2.fence.Enter(ctx, "ann"), "")
-	wantCode(t, "R1 after the move", place(r1), retryproof.CodeOtherRegion)
+	wantCode(t, "R1 after the move", place(r1), retrytype.CodeOtherRegion)
 	wantCode(t, "R2 after the move", place(r2), "")
 	if runs != 1 {
 		t.Errorf("got %d runs, want 1", runs)
@@ -78,7 +79,7 @@ func TestFenced_RejectsTransactionWithoutKey(t *testing.T) {
 	ctx := region.WithCaller(t.Context(), "ann")
 
 	err := r2.client.Transact(ctx, func(context.Context, store.DB) error { return nil })
-	wantCode(t, "Transact", err, retryproof.CodeOtherRegion)
+	wantCode(t, "Transact", err, retrytype.CodeOtherRegion)
 }
 
 func TestFenced_NewHomeFinishesOperationWithSameKey(t *testing.T) {
@@ -111,13 +112,13 @@ func TestFenced_NewHomeFinishesOperationWithSameKey(t *testing.T) {
 	if _, err = newHome.Do(ctx, order, "tea"); err == nil || len(keys) > 0 {
 		t.Fatalf("R2 before the move: got %v and %d calls, want an error and no call", err, len(keys))
 	}
-	if _, err = oldHome.Do(ctx, order, "tea"); retryproof.OutcomeOf(err) != retryproof.Unknown {
+	if _, err = oldHome.Do(ctx, order, "tea"); retrytype.OutcomeOf(err) != retrytype.Unknown {
 		t.Fatalf("R1 during the move: got %v, want Unknown", err)
 	}
 
 	wantCode(t, "Enter", r2.fence.Enter(ctx, "ann"), "")
 	_, err = newHome.Do(ctx, order, "tea")
-	wantCode(t, "R2 during the lease", err, retryproof.CodeInProgress)
+	wantCode(t, "R2 during the lease", err, retrytype.CodeInProgress)
 
 	now.Advance(time.Minute)
 	got, err := newHome.Do(ctx, order, "tea")
@@ -136,5 +137,5 @@ func TestFenced_LeaveDuringOnceRollsBack(t *testing.T) {
 	}
 
 	_, err := retryproof.Once(region.WithCaller(t.Context(), "ann"), r1.client, order, "tea", leave)
-	wantCode(t, "Once", err, retryproof.CodeUnavailable)
+	wantCode(t, "Once", err, retrytype.CodeUnavailable)
 }

@@ -7,8 +7,8 @@ import (
 	"regexp"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	retryclient "github.com/retryproof/retryproof/idempotency/client"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -76,7 +76,7 @@ func (d Directory) Remove(ctx context.Context, name string) error {
 			return d.drop(ctx, callerHomes.Drop, caller)
 		case home == name:
 			message := fmt.Sprintf("Region %s is still the home of %q; move that caller first", name, caller)
-			return retryproof.Reject(retryproof.CodeStateChanged, message, nil)
+			return retrytype.Reject(retrytype.CodeStateChanged, message, nil)
 		}
 		return nil
 	})
@@ -153,5 +153,5 @@ func (d Directory) EachCaller(ctx context.Context, f func(caller, home string) e
 }
 
 func errUnlisted(name string) error {
-	return retryproof.Reject(retryproof.CodeNotFound, fmt.Sprintf("Region %q is not listed in the database", name), nil)
+	return retrytype.Reject(retrytype.CodeNotFound, fmt.Sprintf("Region %q is not listed in the database", name), nil)
 }

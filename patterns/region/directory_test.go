@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -19,9 +19,9 @@ func newDirectory(t *testing.T, names ...string) region.Directory {
 	return d
 }
 
-func wantError(t *testing.T, err error, want retryproof.Code) {
+func wantError(t *testing.T, err error, want retrytype.Code) {
 	t.Helper()
-	if retryproof.CodeOf(err) != want || want == "" && err != nil {
+	if retrytype.CodeOf(err) != want || want == "" && err != nil {
 		t.Fatalf("got %v, want code %q", err, want)
 	}
 }
@@ -39,14 +39,14 @@ func TestDirectory_OnlyMoveChangesHome(t *testing.T) {
 
 	wantError(t, d.Add(ctx, "R3", "https://r3.example"), "")
 	wantError(t, d.Remove(ctx, "R2"), "")
-	wantError(t, d.Remove(ctx, "R1"), retryproof.CodeStateChanged)
-	wantError(t, d.Move(ctx, "ann", "R2"), retryproof.CodeNotFound)
-	wantError(t, writeAt(t, d, "R3"), retryproof.CodeOtherRegion)
+	wantError(t, d.Remove(ctx, "R1"), retrytype.CodeStateChanged)
+	wantError(t, d.Move(ctx, "ann", "R2"), retrytype.CodeNotFound)
+	wantError(t, writeAt(t, d, "R3"), retrytype.CodeOtherRegion)
 	wantError(t, writeAt(t, d, "R1"), "")
 
 	for range 2 {
 		wantError(t, d.Move(ctx, "ann", "R3"), "")
-		wantError(t, writeAt(t, d, "R1"), retryproof.CodeOtherRegion)
+		wantError(t, writeAt(t, d, "R1"), retrytype.CodeOtherRegion)
 		wantError(t, writeAt(t, d, "R3"), "")
 	}
 }
@@ -69,7 +69,7 @@ func TestDirectory_AddRejectsBadNamesAndPlainHTTP(t *testing.T) {
 		"R1":    "http://r1.example",
 		"R2":    "https://user:secret@r2.example",
 	} {
-		wantError(t, d.Add(t.Context(), name, url), retryproof.CodeInvalid)
+		wantError(t, d.Add(t.Context(), name, url), retrytype.CodeInvalid)
 	}
 }
 
@@ -86,5 +86,5 @@ func TestDirectory_HeartbeatIncreasesWhenClockGoesBack(t *testing.T) {
 	}
 
 	_, err = d.Heartbeat(t.Context(), "R2", now)
-	wantError(t, err, retryproof.CodeNotFound)
+	wantError(t, err, retrytype.CodeNotFound)
 }

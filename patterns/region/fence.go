@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -72,11 +72,11 @@ func WithCaller(ctx context.Context, caller string) context.Context {
 }
 
 func errOtherRegion(home string) error {
-	return retryproof.Reject(retryproof.CodeOtherRegion, "the caller's home Region is "+home, nil)
+	return retrytype.Reject(retrytype.CodeOtherRegion, "the caller's home Region is "+home, nil)
 }
 
 func errMoving() error {
-	return retryproof.Reject(retryproof.CodeUnavailable, "the caller is being moved to another home Region", nil)
+	return retrytype.Reject(retrytype.CodeUnavailable, "the caller is being moved to another home Region", nil)
 }
 
 // Home returns the home Region of caller, a user or account, according to this Region's replica.
@@ -142,7 +142,7 @@ func (f Fence) checkHome(tx *store.Tx, caller string) (*homeRow, error) {
 // CodeUnavailable if the caller is already moving to a different Region.
 func (f Fence) Leave(ctx context.Context, caller, to string) error {
 	if to == "" || to == f.Here {
-		return retryproof.Reject(retryproof.CodeInvalid,
+		return retrytype.Reject(retrytype.CodeInvalid,
 			"region: cannot move the caller: the destination Region is empty or is this Region", nil)
 	}
 
@@ -186,7 +186,7 @@ func (f Fence) Enter(ctx context.Context, caller string) error {
 			case p != nil && p.home == f.Here && p.next == "":
 				return nil
 			case p == nil || p.next != f.Here, seen == nil || *p != *seen: // Replicated checked only the row read above
-				return retryproof.Reject(retryproof.CodeConflict,
+				return retrytype.Reject(retrytype.CodeConflict,
 					"region: Fence.Leave was not called in the caller's old home Region, or has not replicated here yet", nil)
 			}
 			p.home, p.next = f.Here, ""

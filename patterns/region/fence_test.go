@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -85,11 +85,11 @@ func (c *replicas) order(at int, id string) bool {
 		Decide: func(tx *store.Tx) error { orders.Put(tx, o); return nil },
 	})
 
-	switch code := retryproof.CodeOf(err); {
+	switch code := retrytype.CodeOf(err); {
 	case err == nil:
 		c.committed(at, o)
-	case retryproof.OutcomeOf(err) != retryproof.NotDone ||
-		code != retryproof.CodeOtherRegion && code != retryproof.CodeUnavailable:
+	case retrytype.OutcomeOf(err) != retrytype.NotDone ||
+		code != retrytype.CodeOtherRegion && code != retrytype.CodeUnavailable:
 		c.Fatalf("got %v, want a rejection", err)
 	}
 	return err == nil
@@ -152,29 +152,29 @@ func TestFence_MoveReturnsRetryableErrors(t *testing.T) {
 	}
 
 	old, next := c.fences[home], c.fences[1-home]
-	code := func(want retryproof.Code, err error) {
+	code := func(want retrytype.Code, err error) {
 		t.Helper()
-		if retryproof.CodeOf(err) != want || err != nil && retryproof.OutcomeOf(err) != retryproof.NotDone {
+		if retrytype.CodeOf(err) != want || err != nil && retrytype.OutcomeOf(err) != retrytype.NotDone {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
 
 	homeIn := func(f Fence) error { _, err := f.Home(t.Context(), "ann"); return err }
-	code(retryproof.CodeOtherRegion, next.Leave(t.Context(), "ann", old.Here))
-	code(retryproof.CodeInvalid, old.Leave(t.Context(), "ann", old.Here))
-	code(retryproof.CodeConflict, next.Enter(t.Context(), "ann"))
+	code(retrytype.CodeOtherRegion, next.Leave(t.Context(), "ann", old.Here))
+	code(retrytype.CodeInvalid, old.Leave(t.Context(), "ann", old.Here))
+	code(retrytype.CodeConflict, next.Enter(t.Context(), "ann"))
 	for range 2 { // Leave is idempotent
 		code("", old.Leave(t.Context(), "ann", next.Here))
 	}
 
-	code(retryproof.CodeUnavailable, old.Leave(t.Context(), "ann", "R3"))
-	code(retryproof.CodeUnavailable, homeIn(old))
-	code(retryproof.CodeConflict, next.Enter(t.Context(), "ann")) // not replicated yet
+	code(retrytype.CodeUnavailable, old.Leave(t.Context(), "ann", "R3"))
+	code(retrytype.CodeUnavailable, homeIn(old))
+	code(retrytype.CodeConflict, next.Enter(t.Context(), "ann")) // not replicated yet
 	c.committed(home, nil)
 	c.replicate(1-home, 1)
 	drained := false
 	next.Replicated = func(_ context.Context, from string) (bool, error) { return drained && from == old.Here, nil }
-	code(retryproof.CodeConflict, next.Enter(t.Context(), "ann"))
+	code(retrytype.CodeConflict, next.Enter(t.Context(), "ann"))
 	drained = true
 	for range 2 {
 		code("", next.Enter(t.Context(), "ann"))
@@ -191,8 +191,8 @@ func TestFenced_AppliesInsideTransactions(t *testing.T) {
 	var homes = Homes{Regions: []string{"R1"}}
 	for _, c := range []struct {
 		here string
-		want retryproof.Code
-	}{{"R1", ""}, {"R2", retryproof.CodeOtherRegion}} {
+		want retrytype.Code
+	}{{"R1", ""}, {"R2", retrytype.CodeOtherRegion}} {
 		var f store.Transactor[store.DB] = NewFenced(db, Fence{Here: c.here, Homes: homes})
 		ctx := WithCaller(t.Context(), "ann")
 		err := f.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx store.DB) error {
@@ -200,7 +200,7 @@ func TestFenced_AppliesInsideTransactions(t *testing.T) {
 				Decide: func(tx *store.Tx) error { orders.Put(tx, &order{c.here}); return nil },
 			})
 		})
-		if got := retryproof.CodeOf(err); got != c.want {
+		if got := retrytype.CodeOf(err); got != c.want {
 			t.Errorf("%s: got %v, want %q", c.here, err, c.want)
 		}
 	}
@@ -232,7 +232,7 @@ func TestEnter_ConcurrentLeaveStillWaitsForReplication(t *testing.T) {
 		Homes:      homes,
 		Replicated: func(context.Context, string) (bool, error) { return false, nil },
 	}
-	if err := next.Enter(t.Context(), "ann"); retryproof.CodeOf(err) != retryproof.CodeConflict {
-		t.Errorf("got %v, want %q", err, retryproof.CodeConflict)
+	if err := next.Enter(t.Context(), "ann"); retrytype.CodeOf(err) != retrytype.CodeConflict {
+		t.Errorf("got %v, want %q", err, retrytype.CodeConflict)
 	}
 }

@@ -17,12 +17,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
 	retryclient "github.com/retryproof/retryproof/idempotency/client"
 	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/patterns/deadline"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // HTTP headers set by [Router].
@@ -197,8 +197,8 @@ func (r *Router) Handler(next http.Handler) http.Handler {
 		home, err := r.config.Home(in.Context(), caller)
 		switch {
 		case err != nil:
-			idempotency.ProblemOf(&retryproof.Error{
-				Code:       retryproof.CodeUnavailable,
+			idempotency.ProblemOf(&retrytype.Error{
+				Code:       retrytype.CodeUnavailable,
 				RetryAfter: time.Second,
 				Err:        err,
 				Message:    "cannot determine the caller's home Region; this request did not run",
@@ -229,7 +229,7 @@ func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home strin
 	if err != nil {
 		writeProblem(
 			w,
-			retryproof.CodeUnavailable,
+			retrytype.CodeUnavailable,
 			"the caller's home Region "+strconv.Quote(home)+" has no valid address; this request did not run",
 		)
 		return
@@ -239,7 +239,7 @@ func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home strin
 		return
 	}
 
-	p := idempotency.ProblemOf(retryproof.Reject(retryproof.CodeOtherRegion,
+	p := idempotency.ProblemOf(retrytype.Reject(retrytype.CodeOtherRegion,
 		"this request did not run: send it to Region "+home+" with the same idempotency key", nil))
 	target := to.JoinPath(in.URL.EscapedPath())
 	target.RawQuery = in.URL.RawQuery
@@ -253,7 +253,7 @@ func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home strin
 func (r *Router) forwardTo(w http.ResponseWriter, in *http.Request, to *url.URL) {
 	if in.Header.Get(HeaderForwarded) != "" {
 		// Clients of a forwarding service know only one address and could not follow a redirect.
-		writeProblem(w, retryproof.CodeUnavailable,
+		writeProblem(w, retrytype.CodeUnavailable,
 			"forwarded to a Region that is not, or no longer, the caller's home; this request did not run")
 		return
 	}
@@ -304,7 +304,7 @@ func forwardError(w http.ResponseWriter, out *http.Request, err error) {
 	if errors.As(err, &dial) && dial.Op == "dial" && !target.connected.Load() {
 		writeProblem(
 			w,
-			retryproof.CodeUnavailable,
+			retrytype.CodeUnavailable,
 			"the caller's home Region cannot be reached; this request did not run",
 		)
 		return
@@ -312,11 +312,11 @@ func forwardError(w http.ResponseWriter, out *http.Request, err error) {
 
 	writeProblem(
 		w,
-		retryproof.CodeUnknown,
+		retrytype.CodeUnknown,
 		"no response from the caller's home Region; retry with the same key",
 	)
 }
 
-func writeProblem(w http.ResponseWriter, code retryproof.Code, why string) {
-	idempotency.ProblemOf(&retryproof.Error{Code: code, Message: why}).Write(w)
+func writeProblem(w http.ResponseWriter, code retrytype.Code, why string) {
+	idempotency.ProblemOf(&retrytype.Error{Code: code, Message: why}).Write(w)
 }

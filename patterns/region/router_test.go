@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	retryclient "github.com/retryproof/retryproof/idempotency/client"
 	"github.com/retryproof/retryproof/patterns/deadline"
 	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // fixture runs two Regions on loopback, with handlers that echo the request.
@@ -163,7 +163,7 @@ func TestRouter_ForwardsAtMostOnce(t *testing.T) {
 	w := newFixture(t, region.Forward, map[string]region.Homes{"R1": {Regions: []string{"R2"}}, "R2": atR1})
 	response, text := w.send(http.DefaultClient, "R2")
 	p, _ := idempotency.ParseProblem([]byte(text))
-	if response.StatusCode != http.StatusServiceUnavailable || p.Code != retryproof.CodeUnavailable ||
+	if response.StatusCode != http.StatusServiceUnavailable || p.Code != retrytype.CodeUnavailable ||
 		response.Header.Get(region.HeaderRegion) != "R1" {
 		t.Errorf("got %s %s, want a retryable error from R1", response.Status, text)
 	}
@@ -175,7 +175,7 @@ func TestRouter_LostResponseIsUnknown(t *testing.T) {
 	w := newFixture(t, region.Forward, map[string]region.Homes{"R1": atR1, "R2": atR1})
 	w.instead = func(http.ResponseWriter) { panic(http.ErrAbortHandler) }
 	response, text := w.send(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, "R2")
-	if p, _ := idempotency.ParseProblem([]byte(text)); response.StatusCode != http.StatusServiceUnavailable || p.Code != retryproof.CodeUnknown || p.RetryAfter == 0 {
+	if p, _ := idempotency.ParseProblem([]byte(text)); response.StatusCode != http.StatusServiceUnavailable || p.Code != retrytype.CodeUnknown || p.RetryAfter == 0 {
 		t.Errorf("got %s %s, want unknown", response.Status, text)
 	}
 }
@@ -204,7 +204,7 @@ func TestRouter_DialErrorAfterSendIsUnknown(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, want := range []retryproof.Code{"", retryproof.CodeUnknown} {
+	for _, want := range []retrytype.Code{"", retrytype.CodeUnknown} {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", nil)
 		r.Header.Set(idempotency.HeaderKey, "k1")
 		router.Handler(http.NotFoundHandler()).ServeHTTP(w, r)
@@ -275,7 +275,7 @@ func TestRouter_UnreachableHomeIsUnavailable(t *testing.T) {
 	w := httptest.NewRecorder()
 	router.Handler(http.NotFoundHandler()).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/", nil))
 	if p, _ := idempotency.ParseProblem(w.Body.Bytes()); w.Code != http.StatusServiceUnavailable ||
-		p.Code != retryproof.CodeUnavailable {
+		p.Code != retrytype.CodeUnavailable {
 		t.Errorf("got %d %s, want unavailable", w.Code, w.Body)
 	}
 }

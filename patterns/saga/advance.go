@@ -10,8 +10,8 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // advance runs a leased saga until it is final, must wait, or loses its lease. It reports whether
@@ -154,8 +154,8 @@ func (r *Runner) call(ctx context.Context, s Step, rec Record, e Entry) (result 
 	defer func() {
 		if value := recover(); value != nil {
 			r.observe(ObservedPanicked, rec, e)
-			result, err = nil, &retryproof.Error{
-				Code:    retryproof.CodeUnknown,
+			result, err = nil, &retrytype.Error{
+				Code:    retrytype.CodeUnknown,
 				Message: "saga: unknown outcome",
 				Err:     &Panic{Value: value, Stack: debug.Stack()},
 			}
@@ -198,7 +198,7 @@ func (r *Runner) alert(ctx context.Context, rec Record, e Entry, cause error) in
 func (r *Runner) wait(attempts int, err error) time.Duration {
 	policy := backoff.Doubling{Min: r.config.MinBackoff, Max: r.config.MaxBackoff}
 	wait := policy.Drawn(attempts, r.client.Rand)
-	var e *retryproof.Error
+	var e *retrytype.Error
 	if errors.As(err, &e) {
 		wait = max(wait, min(e.RetryAfter, r.config.MaxBackoff))
 	}

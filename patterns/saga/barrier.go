@@ -7,6 +7,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -55,7 +56,7 @@ func (m Barrier) Check() error {
 	case m.State != BarrierStarted && m.State != BarrierDone && m.State != BarrierCancelled:
 		return store.Invalid("saga: invalid Barrier.State")
 	}
-	return retryproof.CheckIDs("saga: Barrier.Key", m.Key)
+	return retrytype.CheckIDs("saga: Barrier.Key", m.Key)
 }
 
 // Check validates the fields. Its errors have CodeInvalid and the outcome NotDone (no effect).
@@ -203,8 +204,8 @@ func (p *Participant) Cancel(
 
 	// A concurrent compensation finished first, or the action was recorded as DONE in the
 	// meantime. A retry handles both cases.
-	return &retryproof.Error{
-		Code:    retryproof.CodeConflict,
+	return &retrytype.Error{
+		Code:    retrytype.CodeConflict,
 		Message: "saga: the step's recorded state changed concurrently; retry the compensation",
 	}
 }
@@ -230,13 +231,13 @@ func (p *Participant) move(
 // unknownOutcome wraps an error from reading or writing a [Barrier] after an external call was
 // made. That call may have taken effect, so the outcome is Unknown even if the store wrote nothing.
 func unknownOutcome(err error) error {
-	return &retryproof.Error{
-		Code:    retryproof.CodeUnknown,
+	return &retrytype.Error{
+		Code:    retrytype.CodeUnknown,
 		Message: "saga: cannot read or record the step's state after its external call, which may have taken effect",
 		Err:     err,
 	}
 }
 
 func voided(message string) error {
-	return &retryproof.Failure{Code: string(retryproof.CodeVoid), Message: message}
+	return &retryproof.Failure{Code: string(retrytype.CodeVoid), Message: message}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestParticipant_ReplaysFirstResult(t *testing.T) {
@@ -49,7 +50,7 @@ func TestParticipant_CancelRequiresEvidence(t *testing.T) {
 	t.Parallel()
 	fails := func(context.Context) ([]byte, error) { return nil, errors.New("timeout") }
 	busy := func(context.Context) ([]byte, error) {
-		return nil, retryproof.Reject(retryproof.CodeUnavailable, "unavailable", nil)
+		return nil, retrytype.Reject(retrytype.CodeUnavailable, "unavailable", nil)
 	}
 
 	never := func(context.Context) ([]byte, error) {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // cancelPart is the segment after the saga ID in every compensation's idempotency key. It keeps
@@ -42,7 +42,7 @@ type Call struct {
 	OriginalKey string
 
 	// SagaID and Saga are the saga's ID and definition name.
-	SagaID retryproof.ID
+	SagaID retrytype.ID
 	Saga   string
 
 	// Step is the name of the step whose action or compensation is being called.
@@ -103,12 +103,12 @@ type Step struct {
 
 // ActionKey returns the idempotency key of the step's action in the saga with the given ID.
 // Call.Key is this key prefixed with the ID of the database that stores the saga; see
-// [retryproof.InstallationID.Name].
-func (s Step) ActionKey(id retryproof.ID) string { return id.Sub(s.Name) }
+// [retrytype.InstallationID.Name].
+func (s Step) ActionKey(id retrytype.ID) string { return id.Sub(s.Name) }
 
 // CancelKey returns the idempotency key of the step's compensation in the saga with the given ID.
 // Call.Key is this key prefixed with the ID of the database that stores the saga.
-func (s Step) CancelKey(id retryproof.ID) string { return id.Sub(cancelPart, s.cancelName()) }
+func (s Step) CancelKey(id retrytype.ID) string { return id.Sub(cancelPart, s.cancelName()) }
 
 func (s Step) cancelName() string { return cmp.Or(s.CancelName, s.Name) }
 
@@ -196,7 +196,7 @@ func checkName(what, name string) error {
 
 // mismatch describes why a saga's stored log of calls is incompatible with the definition, or
 // returns "" if it is compatible.
-func (d Definition) mismatch(id retryproof.ID, log []Entry) string {
+func (d Definition) mismatch(id retrytype.ID, log []Entry) string {
 	actions := 0
 	for _, e := range log {
 		i := slices.IndexFunc(d.Steps, func(s Step) bool { return s.Name == e.Step })

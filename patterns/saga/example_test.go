@@ -10,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -148,7 +149,7 @@ func ExampleRunner() {
 		return
 	}
 
-	id := retryproof.ID("book_7") // must not contain ':'
+	id := retrytype.ID("book_7") // must not contain ':'
 	rec, err := runner.Start(ctx, saga.Start{ID: id, Name: "booking", Input: []byte(`{"seat":"12A"}`)})
 	fmt.Println(rec.State, err)
 

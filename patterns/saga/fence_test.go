@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -185,7 +185,7 @@ func TestStart_LostCommitThenOutageIsUnknown(t *testing.T) {
 	l.store = db
 
 	_, err := l.runner(s.definition()).Start(t.Context(), saga.Start{ID: "o_1", Name: "order"})
-	check(t, "the outcome", retryproof.OutcomeOf(err), retryproof.Unknown)
+	check(t, "the outcome", retrytype.OutcomeOf(err), retrytype.Unknown)
 
 	// The saga does run, so NotDone would have been wrong.
 	db.down = false

@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -91,7 +92,7 @@ func (l *fixture) runner(d ...saga.Definition) *saga.Runner {
 	return r
 }
 
-func (l *fixture) start(r *saga.Runner, name string, id retryproof.ID) saga.Record {
+func (l *fixture) start(r *saga.Runner, name string, id retrytype.ID) saga.Record {
 	l.t.Helper()
 	rec, err := r.Start(l.t.Context(), saga.Start{ID: id, Name: name, Input: []byte("12A")})
 	if err != nil {
@@ -100,7 +101,7 @@ func (l *fixture) start(r *saga.Runner, name string, id retryproof.ID) saga.Reco
 	return rec
 }
 
-func (l *fixture) read(id retryproof.ID) saga.Record {
+func (l *fixture) read(id retrytype.ID) saga.Record {
 	l.t.Helper()
 	rec, err := saga.In(l.memory).Read(l.t.Context(), id)
 	if err != nil || rec == nil {
@@ -116,7 +117,7 @@ func (l *fixture) once(r *saga.Runner) (n int, crashed bool) {
 }
 
 // settle calls RunOnce until the saga is final, skipping leases and backoff between calls.
-func (l *fixture) settle(id retryproof.ID, d saga.Definition) saga.Record {
+func (l *fixture) settle(id retrytype.ID, d saga.Definition) saga.Record {
 	l.t.Helper()
 	r := l.runner(d)
 	for range 60 {
@@ -135,7 +136,7 @@ func (l *fixture) settle(id retryproof.ID, d saga.Definition) saga.Record {
 
 // stripInstallation strips the installation prefix that every key must have.
 func stripInstallation(key string) string {
-	_, key, ok := retryproof.CutInstallation(key)
+	_, key, ok := retrytype.CutInstallation(key)
 	if !ok {
 		panic("the key has no installation prefix")
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Command is the next thing that a [Runner] must do for a saga.
@@ -164,7 +165,7 @@ func conclude(r Record, i int, result []byte, err error, now time.Time) (after R
 	e := &r.Log[i]
 	e.UpdatedAt, e.Code, e.Message = now, "", ""
 	if err != nil {
-		e.Code = retryproof.Code(clip.Text(string(retryproof.CodeOf(err)), clip.Reason))
+		e.Code = retrytype.Code(clip.Text(string(retrytype.CodeOf(err)), clip.Reason))
 		e.Message = clip.Text(err.Error(), clip.Reason)
 	}
 
@@ -178,7 +179,7 @@ func conclude(r Record, i int, result []byte, err error, now time.Time) (after R
 		return r, true
 
 	case failed && !e.Cancel:
-		e.State, e.Code = Rejected, retryproof.Code(clip.Text(cmp.Or(failure.Code, string(e.Code)), clip.Reason))
+		e.State, e.Code = Rejected, retrytype.Code(clip.Text(cmp.Or(failure.Code, string(e.Code)), clip.Reason))
 		return r, true
 
 	case failed, core.IsStated[*core.NoEffect](err):

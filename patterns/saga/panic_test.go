@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var errBroken = errors.New("the map is nil")
@@ -21,7 +22,7 @@ func TestRunner_PanicIsUnknownOutcome(t *testing.T) {
 		"a string":        "the map is nil",
 		"an error":        errBroken,
 		"a NotDone error": &retryproof.Failure{Code: "card-declined", Message: "the map is nil"},
-		"a Done error":    &retryproof.Error{Outcome: retryproof.Done, Message: "the map is nil"},
+		"a Done error":    &retrytype.Error{Outcome: retrytype.Done, Message: "the map is nil"},
 	} {
 		for _, cancel := range []bool{false, true} {
 			t.Run(name, func(t *testing.T) {
@@ -63,7 +64,7 @@ func panicsUntilTheFourthTry(t *testing.T, value any, cancel bool) {
 	rec := l.read("o_1")
 	e, _ := rec.Entry("charge", cancel)
 	check(t, "the call", e.State, saga.Unknown)
-	check(t, "its code", e.Code, retryproof.CodeUnknown)
+	check(t, "its code", e.Code, retrytype.CodeUnknown)
 	check(t, "the value in its message", strings.Contains(e.Message, "the call panicked: the map is nil"), true)
 	check(t, "the owner", rec.Owner, "")
 	check(t, "the backoff", rec.NextAt.After(l.clock.Now().Add(time.Second-time.Microsecond)), true)
@@ -119,10 +120,10 @@ func TestStart_RejectsKeySeparatorInID(t *testing.T) {
 		Steps: []saga.Step{{Name: "refund", Action: done}},
 	})
 
-	for _, id := range []retryproof.ID{"pay_7:cancel", ":", "pay_7:", ":pay_7"} {
+	for _, id := range []retrytype.ID{"pay_7:cancel", ":", "pay_7:", ":pay_7"} {
 		_, err := r.Start(t.Context(), saga.Start{ID: id, Name: "refund"})
-		check(t, string(id), retryproof.CodeOf(err), retryproof.CodeInvalid)
-		check(t, string(id), retryproof.OutcomeOf(err), retryproof.NotDone)
+		check(t, string(id), retrytype.CodeOf(err), retrytype.CodeInvalid)
+		check(t, string(id), retrytype.OutcomeOf(err), retrytype.NotDone)
 		rec, err := r.Read(context.Background(), id)
 		if rec != nil || err != nil {
 			t.Errorf("%s: got %v, %v, want nothing stored", id, rec, err)

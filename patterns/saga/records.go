@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -136,7 +136,7 @@ func (r Records) lease(ctx context.Context, l leaseRequest) (*Record, error) {
 			(l.ID != "" || !row.NextAt.After(l.Now))
 	}
 
-	ids := []retryproof.ID{l.ID}
+	ids := []retrytype.ID{l.ID}
 	if l.ID == "" {
 		ids = nil
 		err := sagas.Each(ctx, r.db, store.List{Index: "due", Limit: 50}, func(row *sagaRow) bool {
@@ -199,7 +199,7 @@ func (r Records) save(ctx context.Context, s saveRequest) (bool, error) {
 }
 
 // Read returns the saga with the given ID, or nil if it does not exist.
-func (r Records) Read(ctx context.Context, id retryproof.ID) (*Record, error) {
+func (r Records) Read(ctx context.Context, id retrytype.ID) (*Record, error) {
 	row, err := sagas.Find(ctx, r.db, store.S(id))
 	if err != nil {
 		return nil, err

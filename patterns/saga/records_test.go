@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -37,7 +37,7 @@ func moment(what string, t time.Time) string {
 
 func (r records) read(id string) string {
 	r.Helper()
-	got, err := r.Read(r.Context(), retryproof.ID(id))
+	got, err := r.Read(r.Context(), retrytype.ID(id))
 	if err != nil || got == nil {
 		return fmt.Sprint("none ", err)
 	}
@@ -62,14 +62,14 @@ func (r records) read(id string) string {
 func (r records) begins(id string, now float64) string {
 	r.Helper()
 	got, err := r.Start(r.Context(), saga.Start{
-		ID:          retryproof.ID(id),
+		ID:          retrytype.ID(id),
 		Name:        "order",
 		Fingerprint: "1=a",
 		Input:       []byte("in"),
 		Now:         at(now),
 	})
 
-	existing, readErr := r.Read(r.Context(), retryproof.ID(id))
+	existing, readErr := r.Read(r.Context(), retrytype.ID(id))
 	if err != nil || readErr != nil || !reflect.DeepEqual(got, *existing) {
 		r.Errorf("returned %+v, %v, but stored %+v, %v", got, err, existing, readErr)
 	}
@@ -94,7 +94,7 @@ func (r records) leases(owner string, now float64, change ...func(*saga.Lease)) 
 	got, err := r.Lease(r.Context(), l)
 	switch {
 	case err != nil:
-		return string(retryproof.CodeOf(err))
+		return string(retrytype.CodeOf(err))
 	case got == nil:
 		return "none"
 	}
@@ -105,13 +105,13 @@ func (r records) leases(owner string, now float64, change ...func(*saga.Lease)) 
 	return string(got.ID)
 }
 
-func one(id string) func(*saga.Lease) { return func(l *saga.Lease) { l.ID = retryproof.ID(id) } }
+func one(id string) func(*saga.Lease) { return func(l *saga.Lease) { l.ID = retrytype.ID(id) } }
 
 // saves logs a step and releases the lease.
 func (r records) saves(id, owner string, version int64, now float64, change ...func(*saga.Save)) string {
 	r.Helper()
 	s := saga.Save{
-		ID:      retryproof.ID(id),
+		ID:      retrytype.ID(id),
 		Owner:   owner,
 		Version: version,
 		Now:     at(now),
@@ -131,7 +131,7 @@ func (r records) saves(id, owner string, version int64, now float64, change ...f
 // outcome formats a result, or the code of its error.
 func outcome(ok bool, err error) string {
 	if err != nil {
-		return string(retryproof.CodeOf(err))
+		return string(retrytype.CodeOf(err))
 	}
 	return fmt.Sprint(ok)
 }
@@ -185,8 +185,8 @@ func TestLease_TakesDueSagasInOrder(t *testing.T) {
 		r.is(r.leases("C", 99, func(l *saga.Lease) { l.Names = names }), "none")
 	}
 
-	r.is(r.leases("", 99), retryproof.CodeInvalid)
-	r.is(r.leases("C", 99, func(l *saga.Lease) { l.Until = at(98) }), retryproof.CodeInvalid)
+	r.is(r.leases("", 99), retrytype.CodeInvalid)
+	r.is(r.leases("C", 99, func(l *saga.Lease) { l.Until = at(98) }), retrytype.CodeInvalid)
 	for i := range 60 {
 		r.begins(fmt.Sprint("other", i), 0)
 		r.leases("A", 200, one(fmt.Sprint("other", i)))
@@ -351,6 +351,6 @@ func TestBarriers_InsertOnceAndCompareAndSet(t *testing.T) {
 	_, namelessErr := r.Start(t.Context(), saga.Start{ID: "o_1", Fingerprint: "1=a"})
 	_, fingerprintErr := r.Start(t.Context(), saga.Start{ID: "o_1", Name: "order"})
 	for _, err := range []error{markErr, keylessErr, moveErr, startErr, namelessErr, fingerprintErr} {
-		r.is(retryproof.CodeOf(err), retryproof.CodeInvalid)
+		r.is(retrytype.CodeOf(err), retrytype.CodeInvalid)
 	}
 }

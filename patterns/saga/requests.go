@@ -4,16 +4,16 @@ import (
 	"errors"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
 // Start is a request to create a saga.
 type Start struct {
 	// ID identifies the saga. It must not contain ':'.
-	ID          retryproof.ID
+	ID          retrytype.ID
 	Name        string
-	Fingerprint retryproof.Fingerprint
+	Fingerprint retrytype.Fingerprint
 	Input       []byte
 	Now         time.Time
 }
@@ -30,7 +30,7 @@ type leaseRequest struct {
 	// leased.
 	Names []string
 	// ID selects one saga. If empty, the first due saga is selected.
-	ID retryproof.ID
+	ID retrytype.ID
 	// Owner is a token that identifies the requested lease on the saga, and Until is when that lease
 	// ends.
 	Owner string
@@ -44,7 +44,7 @@ type leaseRequest struct {
 // and Version match the stored saga, even if the lease has expired. It increments Version and sets
 // SavedBy and UpdatedAt.
 type saveRequest struct {
-	ID retryproof.ID
+	ID retrytype.ID
 	// Owner is the token of the caller's lease on the saga, and Version is the saga's version as
 	// the caller last saw it. The write is rejected unless both match the stored saga. Copy them
 	// from the Record that was most recently leased or saved.
@@ -81,8 +81,8 @@ func (s Start) check() error {
 		return store.Invalid("saga: Start.Input exceeds MaxInputBytes")
 	}
 	return errors.Join(
-		retryproof.CheckIDs("saga: Start.ID or Start.Name", string(s.ID), s.Name),
-		retryproof.CheckText("saga: Start.Fingerprint", string(s.Fingerprint)),
+		retrytype.CheckIDs("saga: Start.ID or Start.Name", string(s.ID), s.Name),
+		retrytype.CheckText("saga: Start.Fingerprint", string(s.Fingerprint)),
 	)
 }
 
@@ -93,7 +93,7 @@ func (l leaseRequest) check() error {
 	if l.Until.Before(l.Now) {
 		return store.Invalid("saga: the lease ends in the past")
 	}
-	return retryproof.CheckText("saga: the lease owner", l.Owner)
+	return retrytype.CheckText("saga: the lease owner", l.Owner)
 }
 
 func (s saveRequest) check() error {
@@ -108,9 +108,9 @@ func (s saveRequest) check() error {
 	}
 
 	for _, e := range s.Log {
-		if err := retryproof.CheckText("saga: a text field of the log", e.Step, e.Key, string(e.Code), e.Message); err != nil {
+		if err := retrytype.CheckText("saga: a text field of the log", e.Step, e.Key, string(e.Code), e.Message); err != nil {
 			return err
 		}
 	}
-	return retryproof.CheckText("saga: the lease owner or the reason", s.Owner, s.Reason)
+	return retrytype.CheckText("saga: the lease owner or the reason", s.Owner, s.Reason)
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -90,7 +90,7 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 			s.Name))
 	}
 	if s.Fingerprint == "" {
-		s.Fingerprint = retryproof.FingerprintOf(retryproof.Text("input", string(s.Input)))
+		s.Fingerprint = retrytype.FingerprintOf(retrytype.Text("input", string(s.Input)))
 	}
 	if s.Now.IsZero() {
 		s.Now = r.client.Clock.Now()
@@ -103,7 +103,7 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 		return Record{}, store.Invalid("saga: Start.ID must not contain ':', the separator in the steps' idempotency keys")
 	}
 
-	room := maxKeyBytes - core.InstallationPrefixBytes
+	room := maxKeyBytes - len("ins_0123456789abcdef:")
 	for _, step := range d.Steps {
 		if len(step.ActionKey(s.ID)) > room ||
 			step.Cancel != nil && len(step.CancelKey(s.ID)) > room {
@@ -122,7 +122,7 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 		return Record{}, err
 	}
 	if rec.Name != s.Name || !rec.Fingerprint.Same(s.Fingerprint) {
-		return Record{}, retryproof.Reject(retryproof.CodeKeyReused,
+		return Record{}, retrytype.Reject(retrytype.CodeKeyReused,
 			"saga: Start.ID was already used with a different saga name or input", nil)
 	}
 	return rec, nil
@@ -130,7 +130,7 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 
 // Read returns a saga, or nil if it does not exist. Check [State.Final] before relying on the
 // effects of its steps.
-func (r *Runner) Read(ctx context.Context, id retryproof.ID) (*Record, error) {
+func (r *Runner) Read(ctx context.Context, id retrytype.ID) (*Record, error) {
 	return r.records.Read(ctx, id)
 }
 
@@ -157,7 +157,7 @@ func (r *Runner) RunOnce(ctx context.Context) (int, error) {
 
 // Advance runs one saga synchronously as far as possible, for example after Start. It returns the
 // current record even if the saga is backing off or leased by another runner, so check its State.
-func (r *Runner) Advance(ctx context.Context, id retryproof.ID) (Record, error) {
+func (r *Runner) Advance(ctx context.Context, id retrytype.ID) (Record, error) {
 	rec, err := r.lease(ctx, id)
 	if err != nil {
 		return Record{}, err
@@ -179,7 +179,7 @@ func (r *Runner) Advance(ctx context.Context, id retryproof.ID) (Record, error) 
 // It fails with CodeInProgress, and has no effect, while another runner holds the saga's lease, or
 // while a step without a compensation has an unknown outcome; retry later. It fails with
 // CodePermanent if the saga is COMPLETED.
-func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (Record, error) {
+func (r *Runner) Cancel(ctx context.Context, id retrytype.ID, reason string) (Record, error) {
 	leased, err := r.lease(ctx, id)
 	if err != nil {
 		return Record{}, err
@@ -214,8 +214,8 @@ func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (R
 		// the stored state shows whether the saga was canceled.
 		current, err := r.found(ctx, id)
 		if err != nil {
-			return rec, &retryproof.Error{
-				Code:    retryproof.CodeUnknown,
+			return rec, &retrytype.Error{
+				Code:    retrytype.CodeUnknown,
 				Message: "saga: cannot confirm whether the saga was canceled",
 				Hint:    "call Runner.Cancel again with the same saga ID",
 				Err:     err,
@@ -237,28 +237,28 @@ func cancelError(rec Record) error {
 	case Compensating, Compensated:
 		return nil
 	case Completed:
-		return retryproof.Reject(retryproof.CodePermanent, "saga: cannot cancel a completed saga", nil)
+		return retrytype.Reject(retrytype.CodePermanent, "saga: cannot cancel a completed saga", nil)
 	default:
 		return inProgress("saga: cannot cancel the saga while another worker holds its lease")
 	}
 }
 
 func inProgress(message string) error {
-	return &retryproof.Error{
-		Outcome:    retryproof.NotDone,
-		Code:       retryproof.CodeInProgress,
+	return &retrytype.Error{
+		Outcome:    retrytype.NotDone,
+		Code:       retrytype.CodeInProgress,
 		Message:    message,
 		RetryAfter: time.Second,
 	}
 }
 
-func (r *Runner) found(ctx context.Context, id retryproof.ID) (Record, error) {
+func (r *Runner) found(ctx context.Context, id retrytype.ID) (Record, error) {
 	rec, err := r.records.Read(ctx, id)
 	if err != nil {
 		return Record{}, err
 	}
 	if rec == nil {
-		return Record{}, retryproof.Reject(retryproof.CodeNotFound, "saga: not found", nil)
+		return Record{}, retrytype.Reject(retrytype.CodeNotFound, "saga: not found", nil)
 	}
 	return *rec, nil
 }
@@ -266,7 +266,7 @@ func (r *Runner) found(ctx context.Context, id retryproof.ID) (Record, error) {
 // lease acquires the saga with the given ID, or any due saga if id is empty, under a new lease
 // token. It returns nil if none is available. If the store's response is lost, no step runs and the
 // lease expires.
-func (r *Runner) lease(ctx context.Context, id retryproof.ID) (*Record, error) {
+func (r *Runner) lease(ctx context.Context, id retrytype.ID) (*Record, error) {
 	now := r.client.Clock.Now()
 	l := leaseRequest{
 		Names:     r.names,
@@ -312,8 +312,8 @@ func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held
 		moved, err = r.committed(ctx, rec)
 	}
 	if err != nil {
-		return rec, false, &retryproof.Error{
-			Code:       retryproof.CodeUnknown,
+		return rec, false, &retrytype.Error{
+			Code:       retrytype.CodeUnknown,
 			RetryAfter: time.Second,
 			Message:    "saga: cannot save the saga's progress to the database",
 			Hint:       "the saga will resume from its last saved step after its lease expires",

@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // shop is a two-step saga with scripted outcomes.
@@ -115,18 +116,18 @@ func TestStart_IsIdempotentAndValidates(t *testing.T) {
 		"another kind":  {ID: "o_1", Name: "other", Input: []byte("12A")},
 	} {
 		_, err := r.Start(t.Context(), again)
-		check(t, what, retryproof.CodeOf(err), retryproof.CodeKeyReused)
-		check(t, what, retryproof.OutcomeOf(err), retryproof.NotDone)
+		check(t, what, retrytype.CodeOf(err), retrytype.CodeKeyReused)
+		check(t, what, retrytype.OutcomeOf(err), retrytype.NotDone)
 	}
 
 	for what, bad := range map[string]saga.Start{ // order: independent
 		"no id":             {Name: "order"},
 		"an unknown kind":   {ID: "o_2", Name: "?"},
 		"a large input":     {ID: "o_2", Name: "order", Input: make([]byte, saga.MaxInputBytes+1)},
-		"too long for keys": {ID: retryproof.ID(strings.Repeat("o", 250)), Name: "order"},
+		"too long for keys": {ID: retrytype.ID(strings.Repeat("o", 250)), Name: "order"},
 	} {
 		_, err := r.Start(t.Context(), bad)
-		check(t, what, retryproof.CodeOf(err), retryproof.CodeInvalid)
+		check(t, what, retrytype.CodeOf(err), retrytype.CodeInvalid)
 	}
 }
 
@@ -184,9 +185,9 @@ func TestRunner_HonorsRetryAfter(t *testing.T) {
 	l, s := newFixture(t), newShop()
 	s.before = func(c saga.Call) error {
 		if c.Step == "charge" && c.Attempt == 1 {
-			return &retryproof.Error{
-				Outcome:    retryproof.NotDone,
-				Code:       retryproof.CodeRateLimited,
+			return &retrytype.Error{
+				Outcome:    retrytype.NotDone,
+				Code:       retrytype.CodeRateLimited,
 				RetryAfter: 5 * time.Minute,
 			}
 		}
@@ -366,7 +367,7 @@ func TestCancel_StartsCompensation(t *testing.T) {
 	}
 
 	_, err = r.Cancel(t.Context(), "o_2", "?")
-	check(t, "an unknown saga", retryproof.CodeOf(err), retryproof.CodeNotFound)
+	check(t, "an unknown saga", retrytype.CodeOf(err), retrytype.CodeNotFound)
 }
 
 func TestCancel_RejectsWhenUndoIsImpossible(t *testing.T) {
@@ -382,13 +383,13 @@ func TestCancel_RejectsWhenUndoIsImpossible(t *testing.T) {
 	l.start(r, "order", "o_1")
 	l.once(r)
 	_, err := r.Cancel(t.Context(), "o_1", "too late?")
-	check(t, "in doubt", retryproof.CodeOf(err), retryproof.CodeInProgress)
+	check(t, "in doubt", retrytype.CodeOf(err), retrytype.CodeInProgress)
 	check(t, "the state", l.read("o_1").State, saga.Running)
 	check(t, "the owner", l.read("o_1").Owner, "")
 	response = nil
 	l.settle("o_1", d)
 	_, err = r.Cancel(t.Context(), "o_1", "too late")
-	check(t, "completed", retryproof.CodeOf(err), retryproof.CodePermanent)
+	check(t, "completed", retrytype.CodeOf(err), retrytype.CodePermanent)
 }
 
 func TestCancel_RejectsLeasedSaga(t *testing.T) {
@@ -405,7 +406,7 @@ func TestCancel_RejectsLeasedSaga(t *testing.T) {
 	busy := l.runner(d)
 	l.start(busy, "order", "o_1")
 	l.once(busy)
-	check(t, "while it runs", retryproof.CodeOf(err), retryproof.CodeInProgress)
+	check(t, "while it runs", retrytype.CodeOf(err), retrytype.CodeInProgress)
 	check(t, "the state", l.read("o_1").State, saga.Completed)
 }
 
@@ -423,7 +424,7 @@ func TestAdvance_RespectsBackoff(t *testing.T) {
 
 	check(t, "calls", s.psp.count("o_1:charge"), 1)
 	_, err := r.Advance(t.Context(), "o_2")
-	check(t, "an unknown saga", retryproof.CodeOf(err), retryproof.CodeNotFound)
+	check(t, "an unknown saga", retrytype.CodeOf(err), retrytype.CodeNotFound)
 }
 
 func TestAlert_SurvivesCrashAndRecurs(t *testing.T) {
@@ -458,7 +459,7 @@ func TestRunner_InnerErrorIsNotARejection(t *testing.T) {
 	r := l.runner(saga.Definition{Name: "order", Steps: []saga.Step{{
 		Name: "charge",
 		Action: func(context.Context, saga.Call) ([]byte, error) {
-			return nil, fmt.Errorf("record the charge: %w", retryproof.CheckText("note", "\x00"))
+			return nil, fmt.Errorf("record the charge: %w", retrytype.CheckText("note", "\x00"))
 		},
 	}}})
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // State is the state of a saga.
@@ -68,9 +68,9 @@ type Entry struct {
 	ResultDropped bool `json:"result_dropped,omitempty"`
 
 	// Code and Message describe the last error.
-	Code      retryproof.Code `json:"code,omitempty"`
-	Message   string          `json:"message,omitempty"`
-	StartedAt time.Time       `json:"started_at"`
+	Code      retrytype.Code `json:"code,omitempty"`
+	Message   string         `json:"message,omitempty"`
+	StartedAt time.Time      `json:"started_at"`
 
 	// UpdatedAt is when State was last recorded.
 	UpdatedAt time.Time `json:"updated_at"`
@@ -86,14 +86,14 @@ const MaxInputBytes = 64 << 10
 
 // Record is a stored saga.
 type Record struct {
-	ID retryproof.ID
+	ID retrytype.ID
 
 	// Installation is the ID of the database that holds this record. The store sets it.
-	Installation retryproof.InstallationID
+	Installation retrytype.InstallationID
 
 	// Name is the name of the saga's definition.
 	Name        string
-	Fingerprint retryproof.Fingerprint
+	Fingerprint retrytype.Fingerprint
 	Input       []byte
 	State       State
 
@@ -152,7 +152,7 @@ func EncodeLog(log []Entry) ([]byte, error) {
 	}
 	b, err := json.Marshal(log)
 	if err != nil {
-		return nil, retryproof.Reject(retryproof.CodeInvalid, "saga: cannot encode the log of step calls as JSON", err)
+		return nil, retrytype.Reject(retrytype.CodeInvalid, "saga: cannot encode the log of step calls as JSON", err)
 	}
 	return b, nil
 }

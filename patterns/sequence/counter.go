@@ -5,7 +5,7 @@ import (
 	"math"
 	"sync"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Journal stores the highest version number that each of a device's counters has issued, so that
@@ -46,7 +46,7 @@ func (c *Counter) Next(ctx context.Context) (int64, error) {
 			return 0, err
 		}
 		if current == math.MaxInt64 {
-			return 0, retryproof.Reject(retryproof.CodePermanent,
+			return 0, retrytype.Reject(retrytype.CodePermanent,
 				"sequence: the counter has reached its maximum value", nil)
 		}
 

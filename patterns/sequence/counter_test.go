@@ -10,8 +10,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/sequence"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // journals returns, for each implementation, a function that opens the same empty journal.
@@ -112,7 +112,7 @@ func TestRestore_NeverDecreases(t *testing.T) {
 		if err := c.Restore(t.Context(), math.MaxInt64); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := c.Next(t.Context()); retryproof.OutcomeOf(err) != retryproof.NotDone {
+		if _, err := c.Next(t.Context()); retrytype.OutcomeOf(err) != retrytype.NotDone {
 			t.Errorf("%s: on overflow: got %v, want NotDone", name, err)
 		}
 	}
@@ -120,7 +120,7 @@ func TestRestore_NeverDecreases(t *testing.T) {
 
 func TestNewCounter_RejectsEmptyID(t *testing.T) {
 	t.Parallel()
-	if _, err := sequence.NewCounter(&sequence.MemoryJournal{}, sequence.CounterID{}); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+	if _, err := sequence.NewCounter(&sequence.MemoryJournal{}, sequence.CounterID{}); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 		t.Errorf("got error %v, want CodeInvalid", err)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/durable"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // FileJournal stores counters in a directory on a local disk, which several processes may share.
@@ -108,5 +108,5 @@ func (j *FileJournal) path(id CounterID, n int64) string {
 }
 
 func prefix(id CounterID) string {
-	return string(retryproof.Derive("counter", id.Stream, id.Caller, id.Device)) + "-"
+	return string(retrytype.Derive("counter", id.Stream, id.Caller, id.Device)) + "-"
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/patterns/locator"
 	"github.com/retryproof/retryproof/patterns/sequence"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -46,7 +47,7 @@ func newService(t *testing.T) *service {
 
 // send applies w under its idempotency key. If failure is not nil, the transaction rolls back.
 func (s *service) send(w sequence.Write, failure error) (sequence.Status, error) {
-	scope := retryproof.Scope{Endpoint: "set-state", Caller: w.Caller, Key: retryproof.Key(w.Action)}
+	scope := retrytype.Scope{Endpoint: "set-state", Caller: w.Caller, Key: retrytype.Key(w.Action)}
 	apply := func(ctx context.Context, tx store.DB) (sequence.Status, error) {
 		result, err := sequence.In(tx).Apply(ctx, w)
 		return result.Status, errors.Join(err, failure)
@@ -123,8 +124,8 @@ func TestOnce_MarkAndKeyRollBackTogether(t *testing.T) {
 // The key replays the result while it is stored. After that, the tombstone blocks the retry.
 func TestOnce_RetryDoesNotRecreateDeletedObject(t *testing.T) {
 	s := newService(t)
-	scope := retryproof.Scope{Endpoint: "create", Caller: "u1", Key: "K1"}
-	name := locator.Name{Kind: "subscription", Owner: "u1", ID: string(retryproof.DeriveScoped("sub", scope))}
+	scope := retrytype.Scope{Endpoint: "create", Caller: "u1", Key: "K1"}
+	name := locator.Name{Kind: "subscription", Owner: "u1", ID: string(retrytype.DeriveScoped("sub", scope))}
 	put := func(ctx context.Context, tx store.DB) (locator.Status, error) {
 		result, err := locator.In(tx).Put(ctx, locator.Put{Name: name, Place: "open"})
 		return result.Status, err

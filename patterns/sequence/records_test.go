@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/sequence"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -36,7 +36,7 @@ func (m marks) apply(subject string, n int64, value string) string {
 	w.Subject, w.Now = subject, start
 	r, err := m.Apply(m.Context(), w)
 	if err != nil {
-		return string(retryproof.CodeOf(err))
+		return string(retrytype.CodeOf(err))
 	}
 	if stored, err := m.Get(m.Context(), phone, subject); err != nil ||
 		!reflect.DeepEqual(*stored, r.Mark) || !stored.At.Equal(start) ||

@@ -29,7 +29,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -67,7 +67,7 @@ type Write struct {
 	Action string
 
 	// Fingerprint identifies the action's content. Defaults to the fingerprint of Value.
-	Fingerprint retryproof.Fingerprint
+	Fingerprint retrytype.Fingerprint
 
 	// Value is the changed object's new state, or the action's result. It is returned to retries and
 	// must be at most MaxValueBytes.
@@ -84,7 +84,7 @@ type Mark struct {
 	Subject     string
 	Version     int64
 	Action      string
-	Fingerprint retryproof.Fingerprint
+	Fingerprint retrytype.Fingerprint
 	// Value is the state or result that the write stored, or nil if Write.Value was empty.
 	Value []byte
 	// At is the time that was passed as Write.Now. It does not affect ordering.
@@ -164,17 +164,17 @@ func Check(w Write) (Write, error) {
 	}
 
 	err := errors.Join(
-		retryproof.CheckIDs("sequence: Write.Subject or Write.Action", w.Subject, w.Action),
-		retryproof.CheckText("sequence: Write.Fingerprint", string(w.Fingerprint)),
+		retrytype.CheckIDs("sequence: Write.Subject or Write.Action", w.Subject, w.Action),
+		retrytype.CheckText("sequence: Write.Fingerprint", string(w.Fingerprint)),
 	)
 	if err != nil {
 		return Write{}, err
 	}
 	if w.Fingerprint == "" {
-		w.Fingerprint = retryproof.FingerprintOf(retryproof.Text("value", string(w.Value)))
+		w.Fingerprint = retrytype.FingerprintOf(retrytype.Text("value", string(w.Value)))
 	}
 	if w.Fingerprint.Version() == 0 {
-		return Write{}, store.Invalid("sequence: Write.Fingerprint is malformed; use retryproof.FingerprintOf")
+		return Write{}, store.Invalid("sequence: Write.Fingerprint is malformed; use retrytype.FingerprintOf")
 	}
 	return w, nil
 }
@@ -189,5 +189,5 @@ func (id CounterID) Validate() error {
 	case id.Device == "":
 		return store.Invalid("sequence: CounterID.Device is required")
 	}
-	return retryproof.CheckIDs("sequence: a field of CounterID", id.Stream, id.Caller, id.Device)
+	return retrytype.CheckIDs("sequence: a field of CounterID", id.Stream, id.Caller, id.Device)
 }

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/sequence"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var phone = sequence.CounterID{Stream: "likes", Caller: "u1", Device: "D1"}
@@ -60,9 +60,9 @@ func TestNext_AppliesOnlyHigherVersions(t *testing.T) {
 func TestNext_ComparesFingerprintsAcrossReleases(t *testing.T) {
 	t.Parallel()
 	before := write(41, "liked")
-	before.Fingerprint = retryproof.FingerprintOf(retryproof.Text("post", "7"))
+	before.Fingerprint = retrytype.FingerprintOf(retrytype.Text("post", "7"))
 	after := before
-	after.Fingerprint = retryproof.FingerprintOf(retryproof.Text("post", "7"), retryproof.Text("mood", "").Since(2))
+	after.Fingerprint = retrytype.FingerprintOf(retrytype.Text("post", "7"), retrytype.Text("mood", "").Since(2))
 	for _, pair := range [][2]sequence.Write{{before, after}, {after, before}} {
 		mark := sequence.Next(nil, checked(t, pair[0])).Mark
 		if got := sequence.Next(&mark, checked(t, pair[1])).Status; got != sequence.Duplicate {
@@ -88,7 +88,7 @@ func TestCheck_RejectsInvalidWrites(t *testing.T) {
 		w := write(41, "liked")
 		mutate(&w)
 		_, err := sequence.Check(w)
-		if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
+		if retrytype.CodeOf(err) != retrytype.CodeInvalid || retrytype.OutcomeOf(err) != retrytype.NotDone {
 			t.Errorf("%s: got %v, want NotDone with CodeInvalid", what, err)
 		}
 	}

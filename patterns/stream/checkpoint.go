@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -162,7 +162,7 @@ func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
 	return err
 }
 
-var errRewound = retryproof.Reject(retryproof.CodeStateChanged,
+var errRewound = retrytype.Reject(retrytype.CodeStateChanged,
 	"stream: the database has lost the job's latest checkpoint; the job resumes from the stored one", nil)
 
 // check returns an error unless this process still owns the job and the stored checkpoint has the

@@ -8,9 +8,9 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -264,10 +264,10 @@ func (j *Job[R, E]) TrackedIDs() int { return len(j.seen.marks) }
 func (j *Job[R, E]) handleError(err error) {
 	switch {
 	case err == nil:
-	case retryproof.CodeOf(err) == retryproof.CodeTooLarge:
+	case retrytype.CodeOf(err) == retrytype.CodeTooLarge:
 		j.maxEvents = max(1, j.events/2)
 		j.running = false
-	case Replaced(err) || retryproof.OutcomeOf(err) != retryproof.NotDone:
+	case Replaced(err) || retrytype.OutcomeOf(err) != retrytype.NotDone:
 		j.running = false
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -85,9 +85,9 @@ func LastBarrier(ctx context.Context, db store.DB, job string) (Tag, error) {
 // Replaced reports whether err means that another process has taken over writing the job's results,
 // or that the database has lost this process's last checkpoint, for example in a failover. In both
 // cases nothing was written.
-func Replaced(err error) bool { return retryproof.CodeOf(err) == retryproof.CodeStateChanged }
+func Replaced(err error) bool { return retrytype.CodeOf(err) == retrytype.CodeStateChanged }
 
-var errReplaced = retryproof.Reject(retryproof.CodeStateChanged,
+var errReplaced = retrytype.Reject(retrytype.CodeStateChanged,
 	"stream: a newer run has taken over the job, so this process can no longer write its results", nil)
 
 // Start makes w the writer of the job's results. run is a unique ID for one launch of the job, and

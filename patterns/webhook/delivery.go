@@ -9,8 +9,10 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -47,7 +49,7 @@ func Tables() []*store.Schema { return []*store.Schema{deliveries.Schema} }
 
 func newDelivery(m queue.Message, now time.Time) *delivery {
 	event := retryproof.Event{ID: m.ID, Type: m.Type, Group: m.Group, Body: m.Body, Trace: m.Headers["traceparent"]}
-	if installation, id, ok := retryproof.CutInstallation(m.ID); ok {
+	if installation, id, ok := retrytype.CutInstallation(m.ID); ok {
 		event.ID, event.Group = id, strings.TrimPrefix(m.Group, string(installation)+":")
 	}
 
@@ -58,7 +60,7 @@ func newDelivery(m queue.Message, now time.Time) *delivery {
 
 	return &delivery{
 		// The ID is signed as part of a dot-separated string, so it must not contain a dot.
-		id:      string(retryproof.Derive("msg", m.Source, m.Group, m.Type, m.ID)),
+		id:      string(retrytype.Derive("msg", m.Source, m.Group, m.Type, m.ID)),
 		service: m.Source,
 		event:   event,
 		nextAt:  now,
@@ -159,6 +161,6 @@ func (d *delivery) write(tx *store.Tx, result string, now time.Time) {
 		deliveries.Put(tx, d)
 	default:
 		deliveries.Delete(tx, store.S(d.id))
-		outbox.AddDeadLetter(tx, d.service, d.event, d.attempts, d.reason, now)
+		outbox.AddDeadLetter(tx, d.service, core.Event(d.event), d.attempts, d.reason, now)
 	}
 }

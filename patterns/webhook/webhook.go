@@ -30,6 +30,7 @@ import (
 	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -164,7 +165,7 @@ func (p *publisher) store(ctx context.Context, messages []queue.Message, results
 	var rows []*delivery
 	for i, m := range messages {
 		if !json.Valid(m.Body) {
-			results[i] = retryproof.Reject(retryproof.CodePermanent, "webhook: Event.Body must be JSON", nil)
+			results[i] = retrytype.Reject(retrytype.CodePermanent, "webhook: Event.Body must be JSON", nil)
 			continue
 		}
 		rows = append(rows, newDelivery(m, now))
@@ -178,7 +179,7 @@ func (p *publisher) store(ctx context.Context, messages []queue.Message, results
 		}
 		return nil
 	}})
-	if half := len(messages) / 2; half > 0 && retryproof.CodeOf(err) == retryproof.CodeTooLarge {
+	if half := len(messages) / 2; half > 0 && retrytype.CodeOf(err) == retrytype.CodeTooLarge {
 		p.store(ctx, messages[:half], results[:half])
 		p.store(ctx, messages[half:], results[half:])
 		return

@@ -23,8 +23,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -176,7 +176,7 @@ func (w Window) change(
 
 	for {
 		err := w.DB.Update(ctx, op)
-		if retryproof.CodeOf(err) != retryproof.CodeConflict || ctx.Err() != nil {
+		if retrytype.CodeOf(err) != retrytype.CodeConflict || ctx.Err() != nil {
 			return err
 		}
 	}

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // found searches as an operator and returns each result's match type and payment ID.
@@ -72,12 +72,12 @@ func TestSearch_ByEveryIdentifier(t *testing.T) {
 
 	for _, q := range []string{"?q=", "?q=" + strings.Repeat("x", 601)} {
 		want(t, w.asOperator(request{method: http.MethodGet, path: "/admin/payments.json" + q}),
-			http.StatusBadRequest, retryproof.CodeInvalid)
+			http.StatusBadRequest, retrytype.CodeInvalid)
 	}
 
 	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.LoseReply})
 	want(t, w.asOperator(request{method: http.MethodGet, path: "/admin/payments.json?q=missing"}),
-		http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+		http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 }
 
 func TestSearch_ReturnsBuyersNewestPayments(t *testing.T) {
@@ -109,7 +109,7 @@ func TestRetry_SchedulesImmediateRecovery(t *testing.T) {
 	id := string(idOf("u1", keyK1))
 	wantAction(t, w.act(admin.Retry, id), admin.Done)
 	w.resolve(1)
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 	p := w.operatorView()
 	if e := p.Evidence[0]; e.Kind != "action" || e.Actor != "operator alice" {
 		t.Errorf("got %+v, want the operator's action", p.Evidence)
@@ -132,7 +132,7 @@ func TestConflict_ListedUntilDismissed(t *testing.T) {
 	}
 
 	redrive := request{path: "/admin/actions.json", body: `{"kind":"redrive","targets":["` + id + `"],"reason":"x"}`}
-	want(t, w.asOperator(redrive), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, w.asOperator(redrive), http.StatusBadRequest, retrytype.CodeInvalid)
 	wantAction(t, w.act(admin.Redrive, "conflict/"+id), admin.Queued) // no process has this subscription
 	wantAction(t, w.act(admin.Redrive, "/"+id), admin.Failed)
 	if got := listed[admin.Conflict](w, "conflicts"); len(got) != 1 {

@@ -15,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/core"
@@ -28,6 +27,7 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/repair"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -250,7 +250,7 @@ type response struct {
 	status int
 	header http.Header
 	body   string
-	code   retryproof.Code
+	code   retrytype.Code
 }
 
 func (w *world) send(a request) response {
@@ -291,7 +291,7 @@ func (w *world) getAsOperator(path string) response {
 }
 
 // want checks status and problem code.
-func want(t testing.TB, got response, status int, code retryproof.Code) {
+func want(t testing.TB, got response, status int, code retrytype.Code) {
 	t.Helper()
 	if got.status != status || got.code != code {
 		t.Errorf("got %d %q, want %d %q: %s", got.status, got.code, status, code, got.body)
@@ -309,12 +309,12 @@ func wantSame(t testing.TB, got, first response) {
 	}
 }
 
-func scopeOf(caller, key string) retryproof.Scope {
-	return retryproof.Scope{Endpoint: "payments", Caller: caller, Key: retryproof.Key(key)}
+func scopeOf(caller, key string) retrytype.Scope {
+	return retrytype.Scope{Endpoint: "payments", Caller: caller, Key: retrytype.Key(key)}
 }
 
-func idOf(caller, key string) retryproof.ID {
-	return retryproof.DeriveScoped("pay", scopeOf(caller, key))
+func idOf(caller, key string) retrytype.ID {
+	return retrytype.DeriveScoped("pay", scopeOf(caller, key))
 }
 
 // source is a constant random source.
@@ -330,7 +330,7 @@ var idOne = core.NewInstallationID(entropy.Token(installationSeed))
 // refOf returns a payment's reference at the processor.
 func refOf(caller, key string) string { return idOne.Name(string(idOf(caller, key))) }
 
-func (w *world) wantState(key string, state retryproof.State) payments.Payment {
+func (w *world) wantState(key string, state retrytype.State) payments.Payment {
 	w.t.Helper()
 	p, err := payments.NewReader(w.store).Payment(w.t.Context(), idOf("u1", key), payments.AnyCaller)
 	if err != nil {

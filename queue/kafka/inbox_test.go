@@ -11,6 +11,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -124,7 +125,7 @@ func TestInbox_DeadLettersPoisonAndContinues(t *testing.T) {
 		produce(t, client(t, url), &kgo.Record{Topic: cfg.Topic, Key: []byte("m1"), Value: []byte("no ID")})
 		send(t, q, message("poison", "m1"), message("last", "m1"))
 
-		subscriber := consume(t, q, retryproof.Reject(retryproof.CodePermanent, "malformed body", nil), new(applyCounter))
+		subscriber := consume(t, q, retrytype.Reject(retrytype.CodePermanent, "malformed body", nil), new(applyCounter))
 		if letters, err := subscriber.DeadLetters(t.Context(), "credit", nil, 10); len(letters) != 2 || err != nil {
 			t.Errorf("DeadLetters: got %+v, %v, want two", letters, err)
 		}

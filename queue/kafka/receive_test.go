@@ -8,9 +8,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/brokertest"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestRebalance_InvalidatesOnlyMovedReceipts(t *testing.T) {
@@ -81,8 +81,8 @@ func TestClose_RejectsLaterCalls(t *testing.T) {
 
 	_, receiveErr := q.Receive(t.Context(), subscription, 1, 0)
 	for _, err := range []error{receiveErr, q.Send(t.Context(), message("m", "g"))} {
-		if retryproof.CodeOf(err) != retryproof.CodeUnavailable {
-			t.Errorf("got %v, want code %q", err, retryproof.CodeUnavailable)
+		if retrytype.CodeOf(err) != retrytype.CodeUnavailable {
+			t.Errorf("got %v, want code %q", err, retrytype.CodeUnavailable)
 		}
 	}
 }

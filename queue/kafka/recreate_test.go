@@ -6,8 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue/kafka"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestQueue_RecoversWhenTopicIsRecreated(t *testing.T) {
@@ -33,8 +33,8 @@ func TestQueue_RecoversWhenTopicIsRecreated(t *testing.T) {
 			err = q.Send(t.Context(), message("nowhere", "g"))
 			return err != nil
 		})
-		if retryproof.CodeOf(err) != retryproof.CodeUnavailable {
-			t.Errorf("Send without a topic: got %v, want %v", err, retryproof.CodeUnavailable)
+		if retrytype.CodeOf(err) != retrytype.CodeUnavailable {
+			t.Errorf("Send without a topic: got %v, want %v", err, retrytype.CodeUnavailable)
 		}
 		open(t, url, cfg) // recreates the topic
 

@@ -12,14 +12,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/kafka"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // outcome sends one message with a short deadline and classifies the error.
-func outcome(t *testing.T, q *kafka.Queue, m queue.Message) (retryproof.Outcome, retryproof.Code) {
+func outcome(t *testing.T, q *kafka.Queue, m queue.Message) (retrytype.Outcome, retrytype.Code) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
@@ -27,7 +27,7 @@ func outcome(t *testing.T, q *kafka.Queue, m queue.Message) (retryproof.Outcome,
 	if err == nil {
 		t.Fatalf("Send(%q): got nil, want an error", m.ID)
 	}
-	return retryproof.OutcomeOf(err), retryproof.CodeOf(err)
+	return retrytype.OutcomeOf(err), retrytype.CodeOf(err)
 }
 
 func TestSend_RejectedWriteIsNotDone(t *testing.T) {
@@ -36,8 +36,8 @@ func TestSend_RejectedWriteIsNotDone(t *testing.T) {
 	cfg := fresh(1)
 	q := open(t, url, cfg)
 	fault := broker.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicas, Count: -1})
-	if got, code := outcome(t, q, message("rejected", "g")); got != retryproof.NotDone || code != retryproof.CodeUnavailable {
-		t.Errorf("too few replicas: got %v and %v, want %v and %v", got, code, retryproof.NotDone, retryproof.CodeUnavailable)
+	if got, code := outcome(t, q, message("rejected", "g")); got != retrytype.NotDone || code != retrytype.CodeUnavailable {
+		t.Errorf("too few replicas: got %v and %v, want %v and %v", got, code, retrytype.NotDone, retrytype.CodeUnavailable)
 	}
 	fault.Remove()
 	send(t, q, message("taken", "g"))
@@ -57,7 +57,7 @@ func TestSend_AcceptsLargestMessage(t *testing.T) {
 			if err == nil {
 				break
 			}
-			if retryproof.CodeOf(err) != retryproof.CodePermanent || len(m.Body) < 1<<20-1000 {
+			if retrytype.CodeOf(err) != retrytype.CodePermanent || len(m.Body) < 1<<20-1000 {
 				t.Fatalf("%d bytes: got %v, want nil or a permanent error", len(m.Body), err)
 			}
 			m.Body = m.Body[:len(m.Body)-1]
@@ -97,8 +97,8 @@ func TestSend_UnconfirmedWriteStaysUnknown(t *testing.T) {
 
 	broker.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicasAfterAppend, Count: 1})
 	broker.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicas, Count: -1})
-	if got, _ := outcome(t, q, message("m1", "g")); got != retryproof.Unknown {
-		t.Errorf("got %v, want %v", got, retryproof.Unknown)
+	if got, _ := outcome(t, q, message("m1", "g")); got != retrytype.Unknown {
+		t.Errorf("got %v, want %v", got, retrytype.Unknown)
 	}
 }
 

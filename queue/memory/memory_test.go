@@ -7,12 +7,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/queue/queuetest"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var start = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -154,12 +154,12 @@ func TestSend_RejectionDoesNotRecordID(t *testing.T) {
 	cancel()
 	m := queue.Message{ID: "X", Group: "g", Body: []byte("1234")}
 	err := q.Send(ended, m)
-	if got, want := retryproof.OutcomeOf(err), retryproof.NotDone; got != want {
+	if got, want := retrytype.OutcomeOf(err), retrytype.NotDone; got != want {
 		t.Errorf("outcome of %v: got %v, want %v", err, got, want)
 	}
 	m.Body = []byte("12345")
 	err = q.Send(t.Context(), m)
-	if got, want := retryproof.CodeOf(err), retryproof.CodePermanent; got != want {
+	if got, want := retrytype.CodeOf(err), retrytype.CodePermanent; got != want {
 		t.Errorf("code of %v: got %q, want %q", err, got, want)
 	}
 	if got := q.Stats(); got != (memory.Stats{}) {

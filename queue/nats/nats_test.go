@@ -10,7 +10,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestConfig_ReportsEveryInvalidField(t *testing.T) {
@@ -74,28 +74,28 @@ func TestSendError_ClassifiesOutcome(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		err     error
-		outcome retryproof.Outcome
-		code    retryproof.Code
+		outcome retrytype.Outcome
+		code    retrytype.Code
 	}{
-		{"stored", nil, retryproof.Done, ""},
-		{"too large for the server", natsgo.ErrMaxPayload, retryproof.NotDone, retryproof.CodePermanent},
-		{"too large for the stream", api(jetstream.JSErrCodeStreamMessageExceedsMaximum), retryproof.NotDone, retryproof.CodePermanent},
-		{"no responders", jetstream.ErrNoStreamResponse, retryproof.NotDone, retryproof.CodeUnavailable},
-		{"not connected", natsgo.ErrReconnectBufExceeded, retryproof.NotDone, retryproof.CodeUnavailable},
-		{"disk full", api(codeInsufficientResources), retryproof.NotDone, retryproof.CodeUnavailable},
-		{"write failed", api(10077), retryproof.Unknown, retryproof.CodeUnknown},
-		{"stream full", fmt.Errorf("nats: %w", &jetstream.APIError{ErrorCode: 10077, Description: "maximum bytes exceeded"}), retryproof.NotDone, retryproof.CodeUnavailable},
-		{"timeout", natsgo.ErrTimeout, retryproof.Unknown, retryproof.CodeUnknown},
-		{"closed while waiting", natsgo.ErrConnectionClosed, retryproof.Unknown, retryproof.CodeUnknown},
-		{"never seen before", errors.New("?"), retryproof.Unknown, retryproof.CodeUnknown},
+		{"stored", nil, retrytype.Done, ""},
+		{"too large for the server", natsgo.ErrMaxPayload, retrytype.NotDone, retrytype.CodePermanent},
+		{"too large for the stream", api(jetstream.JSErrCodeStreamMessageExceedsMaximum), retrytype.NotDone, retrytype.CodePermanent},
+		{"no responders", jetstream.ErrNoStreamResponse, retrytype.NotDone, retrytype.CodeUnavailable},
+		{"not connected", natsgo.ErrReconnectBufExceeded, retrytype.NotDone, retrytype.CodeUnavailable},
+		{"disk full", api(codeInsufficientResources), retrytype.NotDone, retrytype.CodeUnavailable},
+		{"write failed", api(10077), retrytype.Unknown, retrytype.CodeUnknown},
+		{"stream full", fmt.Errorf("nats: %w", &jetstream.APIError{ErrorCode: 10077, Description: "maximum bytes exceeded"}), retrytype.NotDone, retrytype.CodeUnavailable},
+		{"timeout", natsgo.ErrTimeout, retrytype.Unknown, retrytype.CodeUnknown},
+		{"closed while waiting", natsgo.ErrConnectionClosed, retrytype.Unknown, retrytype.CodeUnknown},
+		{"never seen before", errors.New("?"), retrytype.Unknown, retrytype.CodeUnknown},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			err := sendError(tt.err)
-			if got := retryproof.OutcomeOf(err); got != tt.outcome {
+			if got := retrytype.OutcomeOf(err); got != tt.outcome {
 				t.Errorf("outcome: got %v, want %v", got, tt.outcome)
 			}
-			if got := retryproof.CodeOf(err); got != tt.code {
+			if got := retrytype.CodeOf(err); got != tt.code {
 				t.Errorf("code: got %q, want %q", got, tt.code)
 			}
 		})

@@ -13,9 +13,9 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var binding = broker.Binding{Prefix: "ce-", Escaped: true}
@@ -67,7 +67,7 @@ func (q *Queue) publish(ctx context.Context, batch *broker.Batch, encoded []*nat
 	for len(rest) >= minAtomic {
 		n := min(len(rest), maxAtomic)
 		err := q.publishAtomic(ctx, encoded, rest[:n])
-		if retryproof.OutcomeOf(err) == retryproof.NotDone {
+		if retrytype.OutcomeOf(err) == retrytype.NotDone {
 			break
 		}
 		if err != nil {

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // inOrder asserts that message IDs ascend within each group, unless the driver is unordered.
@@ -47,13 +47,13 @@ func batchFailureStopsOnlyItsGroup(r *run) {
 	err := r.trySend(messages...)
 	var skipped []queue.Message
 	for i, m := range messages {
-		var want retryproof.Code
+		var want retrytype.Code
 		if i == failing {
-			want = retryproof.CodePermanent
+			want = retrytype.CodePermanent
 		} else if i > failing && m.Group == messages[failing].Group {
-			want, skipped = retryproof.CodeUnavailable, append(skipped, m)
+			want, skipped = retrytype.CodeUnavailable, append(skipped, m)
 		}
-		if got := queue.ErrorAt(err, i); retryproof.CodeOf(got) != want || (got == nil) != (want == "") {
+		if got := queue.ErrorAt(err, i); retrytype.CodeOf(got) != want || (got == nil) != (want == "") {
 			r.Fatalf("Send result of message %d: got %v, want error code %q", i, got, want)
 		}
 	}

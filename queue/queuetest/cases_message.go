@@ -7,8 +7,8 @@ import (
 	"math/rand/v2"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func sendDelivers(r *run) {
@@ -164,11 +164,11 @@ func (r *run) rejectsPermanently(m queue.Message) {
 	if err == nil {
 		r.Fatalf("Send(id %q, group %q, %d bytes): got nil, want an error", m.ID, m.Group, len(m.Body))
 	}
-	if got := retryproof.OutcomeOf(err); got != retryproof.NotDone {
-		r.Errorf("retryproof.OutcomeOf(Send error %v): got %v, want %v", err, got, retryproof.NotDone)
+	if got := retrytype.OutcomeOf(err); got != retrytype.NotDone {
+		r.Errorf("retrytype.OutcomeOf(Send error %v): got %v, want %v", err, got, retrytype.NotDone)
 	}
-	if got := retryproof.CodeOf(err); got != retryproof.CodePermanent {
-		r.Errorf("retryproof.CodeOf(Send error %v): got %q, want %q", err, got, retryproof.CodePermanent)
+	if got := retrytype.CodeOf(err); got != retrytype.CodePermanent {
+		r.Errorf("retrytype.CodeOf(Send error %v): got %q, want %q", err, got, retrytype.CodePermanent)
 	}
 }
 

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // batchOf returns n messages with ascending IDs, assigned round-robin to the given number of
@@ -29,9 +29,9 @@ func subscriptionEachReceivesAll(r *run) {
 	r.open()
 	first, second := r.subscription, "orders_billing" // a careless encoding would merge the names
 	if r.tr.SingleSubscription {
-		if err := r.q.Subscribe(r.Context(), second); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+		if err := r.q.Subscribe(r.Context(), second); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 			r.Errorf("second Subscribe on a driver that supports only one subscription: got %v, want error code %q",
-				err, retryproof.CodeInvalid)
+				err, retrytype.CodeInvalid)
 		}
 		return
 	}
@@ -90,10 +90,10 @@ func subscriptionNoneLosesNothing(r *run) {
 	err := r.trySend(message("early", "g"))
 	r.subscribe("late")
 
-	if retryproof.CodeOf(err) == retryproof.CodeUnavailable {
+	if retrytype.CodeOf(err) == retrytype.CodeUnavailable {
 		r.send(message("early", "g"))
 	} else if err != nil {
-		r.Fatalf("Send without a subscription: got %v, want nil or code %q", err, retryproof.CodeUnavailable)
+		r.Fatalf("Send without a subscription: got %v, want nil or code %q", err, retrytype.CodeUnavailable)
 	}
 	r.drain(1)
 }

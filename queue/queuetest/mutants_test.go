@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var dedupMutants = []mutant{
@@ -32,7 +32,7 @@ var dedupMutants = []mutant{
 	{"the id is unique in its group only", "Dedup_Scope", fault{does: func(f *queue.Features) { f.DedupScope = queue.DedupPerGroup }}.open},
 	{"a duplicate is an error", "Dedup_DropsDuplicate", fault{send: func(ctx context.Context, q *state, m queue.Message) error {
 		if q.count[m.ID]++; q.count[m.ID] > 1 {
-			return retryproof.Reject(retryproof.CodeConflict, "seen before", nil)
+			return retrytype.Reject(retrytype.CodeConflict, "seen before", nil)
 		}
 		return q.Send(ctx, m)
 	}}.open},
@@ -110,7 +110,7 @@ var receiptMutants = []mutant{
 		}}.open},
 	{"a used receipt is an error", "Receipt_UsedIsIgnored", fault{ack: func(ctx context.Context, q *state, d queue.Delivery) (bool, error) {
 		if q.count[d.Receipt]++; q.count[d.Receipt] > 1 {
-			return false, retryproof.Reject(retryproof.CodeNotFound, "no such receipt", nil)
+			return false, retrytype.Reject(retrytype.CodeNotFound, "no such receipt", nil)
 		}
 		return q.Ack(ctx, d)
 	}}.open},
@@ -169,7 +169,7 @@ var messageMutants = []mutant{
 	{"nothing due is an error", "Receive_EmptyIsNotError", fault{receive: func(ctx context.Context, q *state, limit int) ([]queue.Delivery, error) {
 		ds, err := q.take(ctx, limit)
 		if err == nil && len(ds) == 0 {
-			err = retryproof.Reject(retryproof.CodeNotFound, "nothing is due", nil)
+			err = retrytype.Reject(retrytype.CodeNotFound, "nothing is due", nil)
 		}
 		return ds, err
 	}}.open},

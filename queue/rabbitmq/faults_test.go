@@ -11,11 +11,11 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/rabbitmq"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func subscribed(t *testing.T) (queue.Queue, *fixture, *brokertest.Network) {
@@ -26,9 +26,9 @@ func subscribed(t *testing.T) (queue.Queue, *fixture, *brokertest.Network) {
 	return q, f, network
 }
 
-func wantCode(t *testing.T, err error, want retryproof.Code) {
+func wantCode(t *testing.T, err error, want retrytype.Code) {
 	t.Helper()
-	if retryproof.CodeOf(err) != want {
+	if retrytype.CodeOf(err) != want {
 		t.Fatalf("got %v, want code %q", err, want)
 	}
 }
@@ -50,7 +50,7 @@ func TestSend_MissingConfirmIsUnknown(t *testing.T) {
 		} else {
 			cancel()
 		}
-		wantCode(t, <-result, retryproof.CodeUnknown)
+		wantCode(t, <-result, retrytype.CodeUnknown)
 		network.Reset()
 	}
 }
@@ -64,7 +64,7 @@ func TestQueue_FailsWhileDisconnectedAndResumesInOrder(t *testing.T) {
 	network.Down()
 	until(t, "NotDone errors", func() bool {
 		_, err := q.Receive(t.Context(), subscription, 1, time.Second)
-		return retryproof.OutcomeOf(errors.Join(err, q.Send(t.Context(), message("z", "g")))) == retryproof.NotDone && err != nil
+		return retrytype.OutcomeOf(errors.Join(err, q.Send(t.Context(), message("z", "g")))) == retrytype.NotDone && err != nil
 	})
 	ack(t, q, held, false)
 
@@ -83,7 +83,7 @@ func TestSend_ServerRejectionKeepsGroupOrder(t *testing.T) {
 	messages := brokertest.Messages("m", 4, 2)
 	messages[0].Type = "rejected"
 	err = q.Send(t.Context(), messages...)
-	for i, want := range []retryproof.Code{retryproof.CodeUnknown, "", retryproof.CodeUnavailable, ""} {
+	for i, want := range []retrytype.Code{retrytype.CodeUnknown, "", retrytype.CodeUnavailable, ""} {
 		wantCode(t, queue.ErrorAt(err, i), want)
 	}
 }
@@ -105,7 +105,7 @@ func TestQueue_LogsAndRecreatesDeletedQueue(t *testing.T) { //nolint:paralleltes
 func TestSend_RejectsHeadersLargerThanFrame(t *testing.T) {
 	t.Parallel()
 	q, _, _ := subscribed(t)
-	wantCode(t, q.Send(t.Context(), message(strings.Repeat("x", 64<<10), "g")), retryproof.CodePermanent)
+	wantCode(t, q.Send(t.Context(), message(strings.Repeat("x", 64<<10), "g")), retrytype.CodePermanent)
 
 	send(t, q, message(strings.Repeat("x", 63<<10), "g"))
 	if d := next(t, q); len(d.ID) != 63<<10 {
@@ -140,7 +140,7 @@ func TestDial_ErrorsOmitPassword(t *testing.T) {
 		"http://guest:hunter2@" + server.Host,
 	} {
 		_, err := rabbitmq.Dial(t.Context(), bad, rabbitmq.Config{})
-		wantCode(t, err, retryproof.CodeUnavailable)
+		wantCode(t, err, retrytype.CodeUnavailable)
 		if strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("error reveals the password: %v", err)
 		}

@@ -12,9 +12,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // lease is the receipt of a delivery in flight, with the time at which its visibility timeout ends.
@@ -213,7 +213,7 @@ func inBatches(ctx context.Context, leases []*lease, request func(context.Contex
 			failed, err := request(ctx, batch)
 			for _, f := range failed {
 				current = false
-				if cause := entryError(f.Code, f.Message, f.SenderFault); retryproof.CodeOf(cause) != retryproof.CodePermanent {
+				if cause := entryError(f.Code, f.Message, f.SenderFault); retrytype.CodeOf(cause) != retrytype.CodePermanent {
 					err = cause // anything but a stale receipt
 				}
 			}

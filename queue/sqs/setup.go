@@ -13,9 +13,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const (
@@ -94,7 +94,7 @@ func (q *Queue) openQueue(ctx context.Context, name string) (url string, setting
 		return "", nil, err
 	}
 	if err := verify(settings); err != nil {
-		return "", nil, retryproof.Reject(retryproof.CodeInvalid, "queue "+name+" has unsafe settings", err)
+		return "", nil, retrytype.Reject(retrytype.CodeInvalid, "queue "+name+" has unsafe settings", err)
 	}
 	return url, settings, nil
 }
@@ -229,7 +229,7 @@ func (q *Queue) claim(ctx context.Context, url, subscription string) error {
 	default:
 		message := fmt.Sprintf("queue %s already belongs to subscription %s; "+
 			"to have more than one subscription, use an sns:// URL", url, owner)
-		return retryproof.Reject(retryproof.CodeInvalid, message, nil)
+		return retrytype.Reject(retrytype.CodeInvalid, message, nil)
 	}
 	return nil
 }

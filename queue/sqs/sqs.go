@@ -32,10 +32,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sns"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/awsurl"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var _ queue.Queue = (*Queue)(nil)
@@ -121,7 +121,7 @@ func Open(ctx context.Context, url string, cfg Config) (*Queue, error) {
 	address, err := awsurl.Parse(scheme, url)
 	cfg.Name = cmp.Or(address.Name, cfg.Name)
 	if err := cmp.Or(err, cfg.validate()); err != nil {
-		return nil, retryproof.Reject(retryproof.CodeInvalid, "queue/sqs", err)
+		return nil, retrytype.Reject(retrytype.CodeInvalid, "queue/sqs", err)
 	}
 
 	ctx, cancel := broker.Bounded(ctx, setupTimeout)

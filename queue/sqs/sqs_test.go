@@ -18,12 +18,12 @@ import (
 	sdk "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/queuetest"
 	"github.com/retryproof/retryproof/queue/sqs"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var settings = aws.Config{Region: "eu-central-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", "")}
@@ -86,8 +86,8 @@ func TestTopic_DeliversToEverySubscription(t *testing.T) {
 	t.Parallel()
 	q := open(t, "sns", testservice.DynamoDB(t), sqs.Config{Name: brokertest.Name()})
 	messages := brokertest.Messages("händler ", 36, 12)
-	if err := q.Send(t.Context(), messages[0]); retryproof.CodeOf(err) != retryproof.CodeUnavailable {
-		t.Errorf("Send without a subscription: got %v, want code %q", err, retryproof.CodeUnavailable)
+	if err := q.Send(t.Context(), messages[0]); retrytype.CodeOf(err) != retrytype.CodeUnavailable {
+		t.Errorf("Send without a subscription: got %v, want code %q", err, retrytype.CodeUnavailable)
 	}
 
 	names := []string{"orders/billing", "orders_billing", strings.Repeat("long", 50)}
@@ -103,8 +103,8 @@ func TestTopic_DeliversToEverySubscription(t *testing.T) {
 	}
 
 	messages[0].Body = make([]byte, 256<<10)
-	if err := q.Send(t.Context(), messages[0]); retryproof.CodeOf(err) != retryproof.CodePermanent {
-		t.Errorf("oversized message: got %v, want code %q", err, retryproof.CodePermanent)
+	if err := q.Send(t.Context(), messages[0]); retrytype.CodeOf(err) != retrytype.CodePermanent {
+		t.Errorf("oversized message: got %v, want code %q", err, retrytype.CodePermanent)
 	}
 }
 
@@ -169,12 +169,12 @@ func TestSend_ClassifiesEachEntryAndStopsItsGroup(t *testing.T) {
 	server := httptest.NewServer(&endpoint)
 	t.Cleanup(server.Close)
 
-	codes := map[string]retryproof.Code{
+	codes := map[string]retrytype.Code{
 		"stored":                 "",
-		"omitted":                retryproof.CodeUnknown,
-		"InternalError":          retryproof.CodeUnknown,
-		"InvalidMessageContents": retryproof.CodePermanent,
-		"KmsThrottled":           retryproof.CodeUnavailable,
+		"omitted":                retrytype.CodeUnknown,
+		"InternalError":          retrytype.CodeUnknown,
+		"InvalidMessageContents": retrytype.CodePermanent,
+		"KmsThrottled":           retrytype.CodeUnavailable,
 	}
 	var messages []queue.Message
 	for result := range codes {
@@ -184,7 +184,7 @@ func TestSend_ClassifiesEachEntryAndStopsItsGroup(t *testing.T) {
 	err := open(t, "sqs", server.URL, sqs.Config{}).Send(t.Context(), messages...)
 	for i := 0; i < len(messages); i += 2 {
 		first, second, want := queue.ErrorAt(err, i), queue.ErrorAt(err, i+1), codes[messages[i].Group]
-		if retryproof.CodeOf(first) != want || errors.Is(second, queue.ErrSkipped) != (want != "") {
+		if retrytype.CodeOf(first) != want || errors.Is(second, queue.ErrSkipped) != (want != "") {
 			t.Errorf("%s: got %v and then %v, want code %q", messages[i].Group, first, second, want)
 		}
 	}
@@ -200,12 +200,12 @@ func TestSend_ClassifiesRequestErrors(t *testing.T) {
 	q := open(t, "sqs", server.URL, sqs.Config{})
 
 	err := q.Send(t.Context(), brokertest.Message("500", "g"))
-	if retryproof.OutcomeOf(err) != retryproof.Unknown || endpoint.requests.Load() != 1 {
+	if retrytype.OutcomeOf(err) != retrytype.Unknown || endpoint.requests.Load() != 1 {
 		t.Errorf("status 500: got %v after %d requests, want Unknown without a retry", err, endpoint.requests.Load())
 	}
 
 	server.Close()
 	brokertest.Eventually(t, "a failed dial to be NotDone", func() bool {
-		return retryproof.OutcomeOf(q.Send(t.Context(), brokertest.Message("stored", "g"))) == retryproof.NotDone
+		return retrytype.OutcomeOf(q.Send(t.Context(), brokertest.Message("stored", "g"))) == retrytype.NotDone
 	})
 }

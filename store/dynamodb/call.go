@@ -17,9 +17,9 @@ import (
 	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -110,7 +110,7 @@ func (d *database) commit(ctx context.Context, actions []types.TransactWriteItem
 		case code == "ConditionalCheckFailed":
 			return fmt.Errorf("%w: %w", store.ErrRaced, err)
 		case code == "ValidationError" || code == "ItemCollectionSizeLimitExceeded":
-			return retryproof.Reject(retryproof.CodeInvalid, "dynamodb: an item in the transaction is invalid: "+aws.ToString(reason.Message), err)
+			return retrytype.Reject(retrytype.CodeInvalid, "dynamodb: an item in the transaction is invalid: "+aws.ToString(reason.Message), err)
 		}
 	}
 	if full {
@@ -122,7 +122,7 @@ func (d *database) commit(ctx context.Context, actions []types.TransactWriteItem
 // notDone converts the error of a read or a rejected write, after which nothing was written, to a
 // store error. For conflicts and throttling it returns errBusy, so that the caller retries.
 func notDone(err error) error {
-	var known *retryproof.Error
+	var known *retrytype.Error
 	var canceled *types.TransactionCanceledException
 	var api smithy.APIError
 	switch {
@@ -136,7 +136,7 @@ func notDone(err error) error {
 			"TransactionConflictException", "ReplicatedWriteConflictException":
 			return fmt.Errorf("%w: %w", errBusy, err)
 		case "ValidationException":
-			return retryproof.Reject(retryproof.CodeInvalid, "dynamodb: request rejected as invalid", err)
+			return retrytype.Reject(retrytype.CodeInvalid, "dynamodb: request rejected as invalid", err)
 		}
 	}
 	return store.Unavailable(err)
@@ -173,7 +173,7 @@ func (d *database) get(ctx context.Context, wait time.Duration, itemKeys []itemK
 	})
 
 	// The response size is the only reason for DynamoDB to reject this request as invalid.
-	if len(itemKeys) > 1 && retryproof.CodeOf(err) == retryproof.CodeInvalid {
+	if len(itemKeys) > 1 && retrytype.CodeOf(err) == retrytype.CodeInvalid {
 		err = store.TooLarge("dynamodb: read exceeds the 4 MB transaction limit: " + err.Error())
 	}
 	if err != nil {

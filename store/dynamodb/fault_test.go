@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/dynamodb"
 )
@@ -211,8 +211,8 @@ func TestUpdate_UnacknowledgedAttemptIsUnknown(t *testing.T) {
 		{"first attempt in progress", times(20, failing(http.StatusBadRequest, "TransactionInProgressException"))},
 	} {
 		x.next(write, c.faults...)
-		if err := add(t, s, 1); retryproof.OutcomeOf(err) != retryproof.Unknown || err == nil {
-			t.Errorf("%s: got %v (%v), want Unknown", c.name, err, retryproof.OutcomeOf(err))
+		if err := add(t, s, 1); retrytype.OutcomeOf(err) != retrytype.Unknown || err == nil {
+			t.Errorf("%s: got %v (%v), want Unknown", c.name, err, retrytype.OutcomeOf(err))
 		}
 	}
 }
@@ -233,7 +233,7 @@ func TestUpdate_RetriesConflictsAndThrottling(t *testing.T) {
 	}
 	x.next(write, times(1000, canceled("TransactionConflict"))...)
 	err := add(t, s, 1)
-	if retryproof.CodeOf(err) != retryproof.CodeConflict || retryproof.OutcomeOf(err) != retryproof.NotDone {
+	if retrytype.CodeOf(err) != retrytype.CodeConflict || retrytype.OutcomeOf(err) != retrytype.NotDone {
 		t.Errorf("got %v, want NotDone with CodeConflict", err)
 	}
 }
@@ -247,7 +247,7 @@ func TestUpdate_ValidationErrorIsInvalid(t *testing.T) {
 		failing(http.StatusBadRequest, "ValidationException"),
 	} {
 		x.next(write, times(9, f)...)
-		if err := add(t, s, 1); retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
+		if err := add(t, s, 1); retrytype.CodeOf(err) != retrytype.CodeInvalid || retrytype.OutcomeOf(err) != retrytype.NotDone {
 			t.Errorf("got %v, want NotDone with CodeInvalid", err)
 		}
 	}
@@ -266,14 +266,14 @@ func TestUpdate_ChecksLimitsBeforeSending(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		rows []*account
-		code retryproof.Code
+		code retrytype.Code
 	}{
-		{"more than 100 items", many, retryproof.CodeTooLarge}, {"more than 4 MB", large, retryproof.CodeTooLarge},
-		{"a row of more than 400 KB", []*account{{name: "a", note: make([]byte, 400<<10)}}, retryproof.CodeTooLarge},
+		{"more than 100 items", many, retrytype.CodeTooLarge}, {"more than 4 MB", large, retrytype.CodeTooLarge},
+		{"a row of more than 400 KB", []*account{{name: "a", note: make([]byte, 400<<10)}}, retrytype.CodeTooLarge},
 	} {
 		x.next(write)
 		err := putAccounts(t, s, c.rows...)
-		if retryproof.CodeOf(err) != c.code || retryproof.OutcomeOf(err) != retryproof.NotDone || x.count(write) != 0 {
+		if retrytype.CodeOf(err) != c.code || retrytype.OutcomeOf(err) != retrytype.NotDone || x.count(write) != 0 {
 			t.Errorf("%s: got %v and %d requests, want %s and none", c.name, err, x.count(write), c.code)
 		}
 	}
@@ -333,7 +333,7 @@ func TestRead_NonIntegerFails(t *testing.T) {
 		_, _ = io.WriteString(w, `{"Item":{"name":{"S":"a"},"due_at":{"N":"1.5"}}}`)
 	})
 
-	if got, err := accounts.Find(t.Context(), s, store.S("a")); retryproof.CodeOf(err) != retryproof.CodePermanent {
+	if got, err := accounts.Find(t.Context(), s, store.S("a")); retrytype.CodeOf(err) != retrytype.CodePermanent {
 		t.Errorf("got %v, %v, want CodePermanent", got, err)
 	}
 }
@@ -352,7 +352,7 @@ func TestAdd_RebalancesFullShards(t *testing.T) {
 		}
 	}
 	for _, n := range []int64{math.MinInt64, -9} { // The sum is now close to MinInt64.
-		if err := add(t, s, n); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+		if err := add(t, s, n); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 			t.Errorf("adding %d to %d: got %v, want CodeInvalid", n, want, err)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -176,7 +176,7 @@ func checkIntegers(items []item) error {
 			}
 			if _, err := strconv.ParseInt(n.Value, 10, 64); err != nil {
 				message := "dynamodb: stored attribute " + name + " is not a 64-bit integer"
-				return retryproof.Reject(retryproof.CodePermanent, message, nil)
+				return retrytype.Reject(retrytype.CodePermanent, message, nil)
 			}
 		}
 	}

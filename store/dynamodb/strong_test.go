@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/dynamodb"
 )
@@ -99,7 +99,7 @@ func newGlobalTable(t *testing.T) (*globalTable, dynamodb.Strong) {
 	server := httptest.NewServer(g)
 	t.Cleanup(server.Close)
 	c := dynamodb.Config{Table: tableName(), Migrate: true}
-	if _, err := dynamodb.NewStrong(t.Context(), clientOf(server.URL), c); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+	if _, err := dynamodb.NewStrong(t.Context(), clientOf(server.URL), c); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 		t.Errorf("missing table: got %v, want CodeInvalid", err)
 	}
 	if _, err := dynamodb.New(t.Context(), clientOf(g.server), c); err != nil { // Creates the table.
@@ -118,7 +118,7 @@ func TestStrong_ConcurrentClaimsHaveOneOwner(t *testing.T) {
 	keys := engine.Records{DB: db}
 	now := time.Now()
 	for round := range 5 {
-		s := retryproof.Scope{Endpoint: "orders", Caller: "ann", Key: retryproof.Key(fmt.Sprint("k", round))}
+		s := retrytype.Scope{Endpoint: "orders", Caller: "ann", Key: retrytype.Key(fmt.Sprint("k", round))}
 		g.mu.Lock()
 		g.lose = round
 		g.mu.Unlock()
@@ -129,7 +129,7 @@ func TestStrong_ConcurrentClaimsHaveOneOwner(t *testing.T) {
 				for {
 					c, err := keys.ClaimKey(t.Context(), engine.BeginParams{
 						Scope:   s,
-						GuardID: retryproof.ID(s.Key),
+						GuardID: retrytype.ID(s.Key),
 						Owner:   fmt.Sprint("A", i),
 						Now:     now,
 						Until:   now.Add(time.Minute),
@@ -138,7 +138,7 @@ func TestStrong_ConcurrentClaimsHaveOneOwner(t *testing.T) {
 						owners[i] = c.Owner
 						return
 					}
-					if retryproof.OutcomeOf(err) != retryproof.Unknown && retryproof.CodeOf(err) != retryproof.CodeConflict {
+					if retrytype.OutcomeOf(err) != retrytype.Unknown && retrytype.CodeOf(err) != retrytype.CodeConflict {
 						t.Errorf("got %v", err)
 						return
 					}
@@ -174,7 +174,7 @@ func TestStrong_RejectsMultipleRows(t *testing.T) {
 		t.Errorf("one row: got %v, want none", err)
 	}
 	err := putAccounts(t, db, &account{name: "b"}, &account{name: "c"})
-	if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
+	if retrytype.CodeOf(err) != retrytype.CodeInvalid || retrytype.OutcomeOf(err) != retrytype.NotDone {
 		t.Errorf("two rows: got %v, want CodeInvalid", err)
 	}
 	if _, err := db.List(t.Context(), store.List{Table: accounts.Schema, Limit: 1}); err == nil || errors.Is(err, store.ErrRaced) {

@@ -17,6 +17,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/dynamodb"
 )
@@ -103,7 +104,7 @@ func TestTransact_FailedConditionIsConflict(t *testing.T) {
 		return add(t, s.Within(tx), 5)
 	})
 	var canceled *types.TransactionCanceledException
-	if retryproof.CodeOf(err) != retryproof.CodeConflict || retryproof.OutcomeOf(err) != retryproof.NotDone || !errors.As(err, &canceled) {
+	if retrytype.CodeOf(err) != retrytype.CodeConflict || retrytype.OutcomeOf(err) != retrytype.NotDone || !errors.As(err, &canceled) {
 		t.Fatalf("got %v, want a conflict with DynamoDB's reasons", err)
 	}
 	if got := len(canceled.CancellationReasons); got != 2 || sum(t, s) != 0 {

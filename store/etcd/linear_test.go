@@ -12,11 +12,11 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/etcdtest"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/etcd"
 )
 
@@ -81,8 +81,8 @@ type race struct {
 }
 
 func (r *race) do(ctx context.Context, client int, keys engine.Keys, in request) {
-	scope := retryproof.Scope{Endpoint: "payments", Caller: "u1", Key: retryproof.Key(in.key)}
-	id := retryproof.ID(in.key)
+	scope := retrytype.Scope{Endpoint: "payments", Caller: "u1", Key: retrytype.Key(in.key)}
+	id := retrytype.ID(in.key)
 	call := time.Since(r.begun)
 	out := claimState{}
 	var err error
@@ -115,7 +115,7 @@ func (r *race) do(ctx context.Context, client int, keys engine.Keys, in request)
 	switch {
 	case err == nil:
 		r.longest, r.last = max(r.longest, end-r.last), end
-	case retryproof.OutcomeOf(err) == retryproof.NotDone && in.do == "read":
+	case retrytype.OutcomeOf(err) == retrytype.NotDone && in.do == "read":
 		return
 	default:
 		r.unknown++

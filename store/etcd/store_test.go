@@ -8,11 +8,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/etcdtest"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/etcd"
 	"github.com/retryproof/retryproof/store/storetest"
 )
@@ -41,11 +41,11 @@ func TestDB_Conformance(t *testing.T) {
 	})
 }
 
-func claimParams(scope retryproof.Scope, owner string) engine.BeginParams {
+func claimParams(scope retrytype.Scope, owner string) engine.BeginParams {
 	now := time.Now()
 	return engine.BeginParams{
 		Scope:   scope,
-		GuardID: retryproof.ID(scope.Key),
+		GuardID: retrytype.ID(scope.Key),
 		Owner:   owner,
 		Now:     now,
 		Until:   now.Add(time.Hour),
@@ -58,9 +58,9 @@ func TestUpdate_RecoversFromLostLease(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Run(t, etcdtest.Config{Program: testservice.Etcd(t)})
 	keys := engine.Records{DB: open(t, etcd.Config{URL: cluster.URL(0), Timeout: 10 * time.Second})}
-	claim := func(key retryproof.Key) {
+	claim := func(key retrytype.Key) {
 		t.Helper()
-		b := claimParams(retryproof.Scope{Endpoint: "e", Caller: "c", Key: key}, "o")
+		b := claimParams(retrytype.Scope{Endpoint: "e", Caller: "c", Key: key}, "o")
 		if got, err := keys.ClaimKey(t.Context(), b); err != nil || got == nil || got.Owner != "o" {
 			t.Errorf("%s: got %+v, %v, want the claim", key, got, err)
 		}

@@ -11,10 +11,10 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/etcdtest"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/etcd"
 )
 
@@ -31,7 +31,7 @@ func TestOpen_PresentsClientCertificate(t *testing.T) {
 	claim := func(query url.Values, timeout time.Duration) error {
 		address := "etcds://" + cluster.Members[0].TLSAddress + "?" + query.Encode()
 		keys := engine.Records{DB: open(t, etcd.Config{URL: address, Timeout: timeout})}
-		_, err := keys.ClaimKey(t.Context(), claimParams(retryproof.Scope{Endpoint: "e", Caller: "c", Key: "k"}, "o"))
+		_, err := keys.ClaimKey(t.Context(), claimParams(retrytype.Scope{Endpoint: "e", Caller: "c", Key: "k"}, "o"))
 		return err
 	}
 

@@ -9,7 +9,7 @@ import (
 
 	gomysql "github.com/go-sql-driver/mysql"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -33,9 +33,9 @@ const (
 	erCheckViolated   = 3819
 )
 
-var errReadOnly = &retryproof.Error{
-	Outcome: retryproof.NotDone,
-	Code:    retryproof.CodeReadOnly,
+var errReadOnly = &retrytype.Error{
+	Outcome: retrytype.NotDone,
+	Code:    retrytype.CodeReadOnly,
 	Message: "mysql: the server has read_only or innodb_read_only set",
 	Hint:    "connect to the primary, not to a replica",
 }
@@ -68,13 +68,13 @@ func setupError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return retryproof.Reject(retryproof.CodeUnavailable, "mysql: cannot use the database", err)
+	return retrytype.Reject(retrytype.CodeUnavailable, "mysql: cannot use the database", err)
 }
 
 // notDone converts an error that occurred before COMMIT, so that nothing was written, to a store
 // error.
 func notDone(err error) error {
-	if err == nil || retryproof.CodeOf(err) != "" {
+	if err == nil || retrytype.CodeOf(err) != "" {
 		return err
 	}
 
@@ -88,9 +88,9 @@ func notDone(err error) error {
 	case erOutOfRange:
 		return store.Invalid("mysql: adding to a counter column overflows 64 bits")
 	case erNoSuchTable, erTableDenied:
-		return &retryproof.Error{
-			Outcome: retryproof.NotDone,
-			Code:    retryproof.CodeUnavailable,
+		return &retrytype.Error{
+			Outcome: retrytype.NotDone,
+			Code:    retrytype.CodeUnavailable,
 			Message: "mysql: cannot access the store's tables",
 			Hint:    "check Config.Features and Config.Tables, migrate, and grant SELECT, INSERT, UPDATE and DELETE",
 			Err:     err,

@@ -11,7 +11,7 @@ import (
 
 	gomysql "github.com/go-sql-driver/mysql"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/mysql"
@@ -96,7 +96,7 @@ func TestStore_OutcomeIsTruthfulWhenAnyRoundTripFails(t *testing.T) {
 
 				row, err := txtest.Events.Find(t.Context(), fx.DB, store.N(id))
 				must(t, err)
-				if result != nil && retryproof.OutcomeOf(result) == retryproof.Unknown {
+				if result != nil && retrytype.OutcomeOf(result) == retrytype.Unknown {
 					unknown++
 				} else if (result == nil) != (row != nil) {
 					t.Errorf("round trip %d: got %v, but committed is %t", trip, result, row != nil)
@@ -131,7 +131,7 @@ func TestStore_OneTimeoutDropsAllSilentConnections(t *testing.T) {
 
 	for handle.Stats().Idle == pooled { // On a busy machine, the call can expire before it starts.
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		wantNotDone(t, fx.Transact(ctx, store.TxOptions{Lock: "a"}, nil), retryproof.CodeUnavailable)
+		wantNotDone(t, fx.Transact(ctx, store.TxOptions{Lock: "a"}, nil), retrytype.CodeUnavailable)
 		cancel()
 	}
 

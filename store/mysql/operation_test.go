@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/mysql"
 )
 
@@ -28,7 +29,7 @@ func TestOperation_ProcedureThatCommitsIsNotRepeated(t *testing.T) {
 	})
 	must(t, err)
 
-	scope := retryproof.Scope{Key: "k"}
+	scope := retrytype.Scope{Key: "k"}
 	_, doErr := op.Do(t.Context(), scope, 10)
 	_, reportErr := op.Report(t.Context(), op.ID(scope), retryproof.Report[string]{Source: "webhook", Reply: "ch_1"})
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -139,9 +139,9 @@ const waiverHint = "accept the risk by listing the variable or table in Config.A
 	"allowUnsafe parameter"
 
 func unsafeSetup(problem, hint string) error {
-	return &retryproof.Error{
-		Outcome: retryproof.NotDone,
-		Code:    retryproof.CodePermanent,
+	return &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodePermanent,
 		Message: "mysql: " + problem,
 		Hint:    hint,
 	}

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/mysql"
@@ -56,7 +56,7 @@ func TestUpdate_NonStrictModeDoesNotTruncateKeys(t *testing.T) {
 	fx := newFixture(t, connect(t, newDSN(t)+unusual))
 
 	_, err := store.Identify(t.Context(), fx.DB, strings.Repeat("k", 2049), "value")
-	wantNotDone(t, err, retryproof.CodeInvalid)
+	wantNotDone(t, err, retrytype.CodeInvalid)
 }
 
 func wantRejected(t *testing.T, dsn, name string) {
@@ -104,7 +104,7 @@ func TestPool_RejectsConnectionLimit(t *testing.T) {
 	err := fx.Transact(ctx, store.TxOptions{}, func(ctx context.Context, _ txtest.Tx) error {
 		return fx.Exec(ctx, txtest.Insert(1))
 	})
-	wantNotDone(t, err, retryproof.CodePermanent)
+	wantNotDone(t, err, retrytype.CodePermanent)
 }
 
 func TestStore_RejectsUnsafeServer(t *testing.T) {
@@ -135,7 +135,7 @@ func TestStore_RejectsUnsafeServer(t *testing.T) {
 	_, readErr := txtest.Events.Find(t.Context(), fx.DB, store.N(1))
 	_, listErr := txtest.Events.Rows(t.Context(), fx.DB, store.List{Limit: 1})
 	for _, err := range []error{readErr, listErr, txtest.Publish(t.Context(), fx.DB, 1), fx.Run(t, nil)} {
-		wantNotDone(t, err, retryproof.CodeReadOnly)
+		wantNotDone(t, err, retrytype.CodeReadOnly)
 	}
 	if n := handle.Stats().OpenConnections; n != 0 {
 		t.Errorf("%d connections to the demoted server remain", n)

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
@@ -60,9 +60,9 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	return s.pool.Run(ctx, config, c.raw, f)
 }
 
-var errInProgress = &retryproof.Error{
-	Outcome:    retryproof.NotDone,
-	Code:       retryproof.CodeInProgress,
+var errInProgress = &retrytype.Error{
+	Outcome:    retrytype.NotDone,
+	Code:       retrytype.CodeInProgress,
 	Message:    "another request with this idempotency key is in progress",
 	Hint:       "retry later with the same idempotency key",
 	RetryAfter: time.Second,

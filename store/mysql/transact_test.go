@@ -11,7 +11,7 @@ import (
 
 	gomysql "github.com/go-sql-driver/mysql"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/mysql"
@@ -49,7 +49,7 @@ func TestTransact_IgnoredDeadlockCommitsNothing(t *testing.T) {
 	if errs[0] != nil {
 		winner = 1
 	}
-	wantNotDone(t, errs[1-winner], retryproof.CodeConflict)
+	wantNotDone(t, errs[1-winner], retrytype.CodeConflict)
 	fx.Want(t, fmt.Sprint([]int{0, 1, 10 + winner}), fmt.Sprint([]int{winner}))
 }
 
@@ -127,7 +127,7 @@ func TestTransact_LockRejectsOnlyConcurrentDuplicates(t *testing.T) {
 
 	for _, result := range []error{nil, errors.ErrUnsupported} {
 		err := first.Transact(t.Context(), store.TxOptions{Lock: "a"}, func(context.Context, txtest.Tx) error {
-			wantNotDone(t, try("a"), retryproof.CodeInProgress)
+			wantNotDone(t, try("a"), retrytype.CodeInProgress)
 			must(t, try("A"))
 			return result
 		})

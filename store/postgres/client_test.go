@@ -6,8 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/postgres"
 )
@@ -49,5 +49,5 @@ func TestOpen_RejectsArrayNullsOff(t *testing.T) {
 	config.URL = withParams(t, testservice.Postgres(t), "array_nulls", "off")
 
 	_, err := postgres.Open(t.Context(), config)
-	wantNotDone(t, err, retryproof.CodeInvalid)
+	wantNotDone(t, err, retrytype.CodeInvalid)
 }

@@ -10,22 +10,22 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 )
 
 var (
-	errReplica = &retryproof.Error{
-		Outcome: retryproof.NotDone,
-		Code:    retryproof.CodeReadOnly,
+	errReplica = &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeReadOnly,
 		Message: "postgres: the server is a read replica",
 		Hint:    "connect to the primary, or promote the replica if the primary is permanently lost",
 	}
 
-	errFormerPrimary = &retryproof.Error{
-		Outcome: retryproof.NotDone,
-		Code:    retryproof.CodeReadOnly,
+	errFormerPrimary = &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeReadOnly,
 		Message: "postgres: the server is a former primary; another host has been promoted",
 		Hint: "make this server a standby of the new primary; " +
 			"if it is meant to be the primary again, restart the application",
@@ -54,7 +54,7 @@ func redactError(err error) error {
 // withServerMessage returns err with the PostgreSQL server's message, which is normally redacted,
 // included again. Use it for connection and migration errors, which contain no row values.
 func withServerMessage(err error) error {
-	var known *retryproof.Error
+	var known *retrytype.Error
 	var server *pgconn.PgError
 	if !errors.As(err, &known) || !errors.As(err, &server) {
 		return err
@@ -94,16 +94,16 @@ func notDone(err error) error {
 	if err == nil {
 		return nil
 	}
-	var known *retryproof.Error
+	var known *retrytype.Error
 	if errors.As(err, &known) {
 		return withOtherHosts(known, err)
 	}
 
-	code, message := retryproof.CodeUnavailable, "database unavailable; nothing was written"
+	code, message := retrytype.CodeUnavailable, "database unavailable; nothing was written"
 	state := apptx.SQLState(err)
 	if hint := setupHints[state]; hint != "" {
-		return &retryproof.Error{
-			Outcome: retryproof.NotDone,
+		return &retrytype.Error{
+			Outcome: retrytype.NotDone,
 			Code:    code,
 			Message: "postgres: cannot access the store's tables",
 			Hint:    hint,
@@ -122,33 +122,33 @@ func notDone(err error) error {
 	case state == "25P02":
 		return errAborted
 	case state == "25006":
-		code, message = retryproof.CodeReadOnly, "the database is read-only"
+		code, message = retrytype.CodeReadOnly, "the database is read-only"
 	case apptx.IsConflict(err), state == "55P03":
-		code, message = retryproof.CodeConflict, "conflict with a concurrent transaction"
+		code, message = retrytype.CodeConflict, "conflict with a concurrent transaction"
 	case strings.HasPrefix(state, "22"), strings.HasPrefix(state, "23"):
-		code, message = retryproof.CodeInvalid, "a value is not valid for its column"
+		code, message = retrytype.CodeInvalid, "a value is not valid for its column"
 	case state == "54000": // An index entry is limited to about 2,700 bytes.
-		code, message = retryproof.CodeInvalid, "a value is too long for an index"
+		code, message = retrytype.CodeInvalid, "a value is too long for an index"
 	case state == "53100":
 		message = "the server's disk is full"
 	case errors.Is(err, pgx.ErrTxClosed), errors.Is(err, sql.ErrTxDone):
-		code, message = retryproof.CodeInvalid, "transaction has already ended"
+		code, message = retrytype.CodeInvalid, "transaction has already ended"
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		message = "the call was canceled before anything was written"
 	}
-	return retryproof.Reject(code, "postgres: "+message, redactError(err))
+	return retrytype.Reject(code, "postgres: "+message, redactError(err))
 }
 
 // withOtherHosts chooses the error to report after the store has rejected a server, such as a
 // replica. Normally it returns the argument known, which is the reason for the rejection. If err is
 // a failure to connect to several hosts, it returns an error that lists them all, because the
 // operator needs to see why the other hosts failed.
-func withOtherHosts(known *retryproof.Error, err error) error {
+func withOtherHosts(known *retrytype.Error, err error) error {
 	connect, ok := errors.AsType[*pgconn.ConnectError](err)
 	if !ok || known.Err != nil || len(listHosts(&pgx.ConnConfig{Config: *connect.Config})) == 1 {
 		return known
 	}
-	return retryproof.Reject(known.Code, "postgres: no host is a usable primary", connect)
+	return retrytype.Reject(known.Code, "postgres: no host is a usable primary", connect)
 }
 
 // classifyCommitError classifies the error of a request that includes COMMIT or autocommits. The
@@ -166,7 +166,7 @@ func classifyCommitError(err error) error {
 func classifyAppCommitError(err error) error {
 	if rolledBack(err) && !hasClass(apptx.SQLState(err), "25", "40", "53", "55", "57", "58") {
 		const message = "postgres: a deferred constraint or trigger rejected the commit"
-		return retryproof.Reject(retryproof.CodePermanent, message, redactError(err))
+		return retrytype.Reject(retrytype.CodePermanent, message, redactError(err))
 	}
 	return classifyCommitError(err)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -79,7 +80,7 @@ func TestPublish_OrderIgnoresClocks(t *testing.T) {
 	}
 
 	publishEvents(t, a, next())
-	broker.err = retryproof.Reject(retryproof.CodePermanent, "rejected", nil)
+	broker.err = retrytype.Reject(retrytype.CodePermanent, "rejected", nil)
 	drainTasks(t, a)
 	for range 10 {
 		publishEvents(t, b, next(), next())

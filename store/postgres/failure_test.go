@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/postgres"
@@ -22,8 +22,8 @@ func afterReconnect(t *testing.T, f func() error) error {
 
 	for {
 		err := f()
-		code := retryproof.CodeOf(err)
-		if ctx.Err() != nil || code != retryproof.CodeUnknown && code != retryproof.CodeUnavailable {
+		code := retrytype.CodeOf(err)
+		if ctx.Err() != nil || code != retrytype.CodeUnknown && code != retrytype.CodeUnavailable {
 			return err
 		}
 	}
@@ -31,8 +31,8 @@ func afterReconnect(t *testing.T, f func() error) error {
 
 func wantUnknown(t *testing.T, err error) {
 	t.Helper()
-	if retryproof.OutcomeOf(err) != retryproof.Unknown || retryproof.CodeOf(err) != retryproof.CodeUnknown {
-		t.Errorf("got %v (%v), want Unknown", err, retryproof.OutcomeOf(err))
+	if retrytype.OutcomeOf(err) != retrytype.Unknown || retrytype.CodeOf(err) != retrytype.CodeUnknown {
+		t.Errorf("got %v (%v), want Unknown", err, retrytype.OutcomeOf(err))
 	}
 }
 
@@ -40,21 +40,21 @@ func TestOpen_RejectsReplica(t *testing.T) {
 	t.Parallel()
 	for _, migrate := range []bool{false, true} {
 		_, err := postgres.Open(t.Context(), postgres.Config{URL: testservice.PostgresReplica(t), Migrate: migrate})
-		wantNotDone(t, err, retryproof.CodeReadOnly)
+		wantNotDone(t, err, retrytype.CodeReadOnly)
 	}
 }
 
 func TestOpen_UnreachableServerIsUnavailable(t *testing.T) {
 	t.Parallel()
 	_, err := postgres.Open(t.Context(), postgres.Config{URL: "postgres://test@127.0.0.1:1/none?sslmode=disable"})
-	wantNotDone(t, err, retryproof.CodeUnavailable)
+	wantNotDone(t, err, retrytype.CodeUnavailable)
 }
 
 func TestOpen_ConcurrentMigrationsAgree(t *testing.T) {
 	t.Parallel()
 	config := postgres.Config{URL: testservice.Postgres(t), Schema: newSchema(t), Migrate: true}
 
-	ids := make([]retryproof.InstallationID, 8)
+	ids := make([]retrytype.InstallationID, 8)
 	var wg sync.WaitGroup
 	for i := range ids {
 		wg.Go(func() {
@@ -78,7 +78,7 @@ func TestOpen_ConcurrentMigrationsAgree(t *testing.T) {
 	must(t, s.Drop(t.Context()), s.Close())
 
 	_, err = postgres.Open(t.Context(), config)
-	wantNotDone(t, err, retryproof.CodePermanent)
+	wantNotDone(t, err, retrytype.CodePermanent)
 }
 
 func TestNewSQL_RejectsDifferentDatabase(t *testing.T) {
@@ -88,7 +88,7 @@ func TestNewSQL_RejectsDifferentDatabase(t *testing.T) {
 	other := newHandle(t, withParams(t, config.URL, "dbname", "postgres"))
 
 	_, err := postgres.NewSQL(t.Context(), other, config)
-	wantNotDone(t, err, retryproof.CodeInvalid)
+	wantNotDone(t, err, retrytype.CodeInvalid)
 }
 
 func TestStore_DetectsSwitchToReplica(t *testing.T) {
@@ -102,10 +102,10 @@ func TestStore_DetectsSwitchToReplica(t *testing.T) {
 		_, err := claims.Find(t.Context(), s, store.S("k"))
 		return err
 	})
-	wantNotDone(t, err, retryproof.CodeReadOnly)
+	wantNotDone(t, err, retrytype.CodeReadOnly)
 
 	err = afterReconnect(t, func() error { return txtest.Publish(t.Context(), s, 1) })
-	wantNotDone(t, err, retryproof.CodeReadOnly)
+	wantNotDone(t, err, retrytype.CodeReadOnly)
 }
 
 func TestUpdate_ReadOnlyDatabaseIsNotDone(t *testing.T) {
@@ -115,7 +115,7 @@ func TestUpdate_ReadOnlyDatabaseIsNotDone(t *testing.T) {
 	config.URL = withParams(t, config.URL, "default_transaction_read_only", "on")
 
 	_, err := claim(t.Context(), open(t, config), "k", "a")
-	wantNotDone(t, err, retryproof.CodeReadOnly)
+	wantNotDone(t, err, retrytype.CodeReadOnly)
 	mustClaim(t, writable, "k", "b")
 }
 
@@ -127,7 +127,7 @@ func TestUpdate_LockTimeoutIsConflict(t *testing.T) {
 	connectAdmin(t, address).do("BEGIN", "SELECT FROM "+schema+".test_claims FOR UPDATE")
 
 	_, err := claim(t.Context(), s, "k", "b")
-	wantNotDone(t, err, retryproof.CodeConflict)
+	wantNotDone(t, err, retrytype.CodeConflict)
 }
 
 func TestUpdate_LostCommitResponseIsUnknown(t *testing.T) {
@@ -177,7 +177,7 @@ func TestRead_UnexpectedColumnTypeFails(t *testing.T) {
 	runStatement(t, address, "ALTER TABLE "+schema+".test_events ALTER id TYPE float8")
 
 	_, err := txtest.Events.Rows(t.Context(), s, store.List{Limit: 1})
-	wantNotDone(t, err, retryproof.CodePermanent)
+	wantNotDone(t, err, retrytype.CodePermanent)
 	if err != nil && !strings.Contains(err.Error(), "test_events.id") {
 		t.Errorf("error %q does not name the column", err)
 	}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/postgres"
 )
@@ -75,7 +75,7 @@ func TestFailover_FollowsRewindToOlderTimeline(t *testing.T) {
 	eventually(t, func() error { return onNewPrimary(true) })
 
 	p.moveTo(t, "postgres://127.0.0.1:1")
-	wantNotDone(t, afterReconnect(t, func() error { return onNewPrimary(false) }), retryproof.CodeReadOnly)
+	wantNotDone(t, afterReconnect(t, func() error { return onNewPrimary(false) }), retrytype.CodeReadOnly)
 
 	p.moveTo(t, first)
 	eventually(t, func() error { return onNewPrimary(false) })

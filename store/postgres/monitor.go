@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sweep"
 )
@@ -118,7 +118,7 @@ func (d *database) observe(ctx context.Context, err error) {
 }
 
 func readOnly(err error) bool {
-	return err != nil && (retryproof.CodeOf(err) == retryproof.CodeReadOnly || apptx.SQLState(err) == "25006")
+	return err != nil && (retrytype.CodeOf(err) == retrytype.CodeReadOnly || apptx.SQLState(err) == "25006")
 }
 
 // discard closes conn and frees its place in the pool immediately. With Release, the pool would

@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 )
 
@@ -46,16 +46,16 @@ func (d *database) checkReplicated(conn *pgx.Conn, err error) error {
 		marks = conn.PgConn().CustomData()
 	}
 	if err == nil && marks[notReplicated] != nil {
-		err = &retryproof.Error{
-			Outcome: retryproof.Unknown,
-			Code:    retryproof.CodeUnknown,
+		err = &retrytype.Error{
+			Outcome: retrytype.Unknown,
+			Code:    retrytype.CodeUnknown,
 			Message: "postgres: the wait for the synchronous standby was canceled; a failover may lose this commit",
 			Hint:    "retry the call with the same arguments",
 		}
 	}
 	delete(marks, notReplicated)
 
-	if err != nil && retryproof.OutcomeOf(err) == retryproof.Unknown {
+	if err != nil && retrytype.OutcomeOf(err) == retrytype.Unknown {
 		d.unconfirmed.Add(1)
 	}
 	return err
@@ -75,7 +75,7 @@ func (d *database) awaitReplication(ctx context.Context, conn *pgxpool.Conn) err
 	// Class 42 means that the function is not available on this server.
 	if err != nil && !strings.HasPrefix(apptx.SQLState(err), "42") {
 		const message = "postgres: cannot confirm that earlier commits reached the standby"
-		return retryproof.Reject(retryproof.CodeUnavailable, message, err)
+		return retrytype.Reject(retrytype.CodeUnavailable, message, err)
 	}
 
 	d.unconfirmed.CompareAndSwap(seen, 0)

@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/postgres"
 )
 
@@ -94,7 +94,7 @@ func TestFailover_FollowsPromotedStandby(t *testing.T) {
 	mustClaim(t, s, "lost", "a")
 
 	_, err := postgres.Open(t.Context(), postgres.Config{URL: second})
-	wantNotDone(t, err, retryproof.CodeReadOnly)
+	wantNotDone(t, err, retrytype.CodeReadOnly)
 
 	standby.do("SELECT pg_promote()")
 	primary.do(`SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
@@ -120,7 +120,7 @@ func TestFailover_FollowsPromotedStandby(t *testing.T) {
 	_ = p.listener.Close()
 	p.moveTo(t, second)
 	_, err = retry("new")
-	wantNotDone(t, err, retryproof.CodeReadOnly)
+	wantNotDone(t, err, retrytype.CodeReadOnly)
 }
 
 // PostgreSQL reports success for a COMMIT whose wait for the standby was cancelled.
@@ -156,7 +156,7 @@ func TestUpdate_CanceledStandbyWaitIsUnknown(t *testing.T) {
 
 	// The row is visible on the primary, but must not be trusted until it is replicated.
 	primary.until("SELECT count(*) = 2 FROM retryproof.test_claims")
-	wantNotDone(t, primary.cancelStandbyWaits(startClaim()), retryproof.CodeUnavailable)
+	wantNotDone(t, primary.cancelStandbyWaits(startClaim()), retrytype.CodeUnavailable)
 
 	done := startClaim()
 	standby.do(fmt.Sprintf("ALTER SYSTEM SET primary_conninfo = '%s'", strings.ReplaceAll(conninfo, "'", "''")), "SELECT pg_reload_conf()")

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 	"github.com/retryproof/retryproof/store/internal/sweep"
@@ -138,9 +138,9 @@ func checkSeparateSchema(row pgx.Row, schema string) error {
 	if err := row.Scan(&shared); err != nil || !shared {
 		return withServerMessage(notDone(err))
 	}
-	return &retryproof.Error{
-		Outcome: retryproof.NotDone,
-		Code:    retryproof.CodeInvalid,
+	return &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeInvalid,
 		Message: "postgres: the store's schema " + schema + " must not be the application's default schema",
 		Hint:    "set a different Config.Schema, or set search_path on your connections",
 	}

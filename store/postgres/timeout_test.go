@@ -10,9 +10,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/postgres"
@@ -168,7 +168,7 @@ func TestTransact_DropsConnectionsToReplica(t *testing.T) {
 			write := func() error { return transact(t.Context(), f, lock, "DELETE FROM orders") }
 
 			p.moveTo(t, replica)
-			wantNotDone(t, afterReconnect(t, write), retryproof.CodeReadOnly)
+			wantNotDone(t, afterReconnect(t, write), retrytype.CodeReadOnly)
 
 			p.redirect(t, primary)
 			eventually(t, write)
@@ -204,7 +204,7 @@ func TestFailover_AbandonsOpenConnectionsToFormerPrimary(t *testing.T) {
 	eventually(t, inTransaction)
 
 	p.moveTo(t, first)
-	wantNotDone(t, afterReconnect(t, inTransaction), retryproof.CodeReadOnly)
+	wantNotDone(t, afterReconnect(t, inTransaction), retrytype.CodeReadOnly)
 }
 
 func TestMigrate_DoesNotBlockTrafficBehindReader(t *testing.T) {

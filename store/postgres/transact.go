@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
@@ -96,9 +96,9 @@ func checkLock(acquired bool, rows []store.Row) error {
 	if acquired || len(rows) > 0 && !slices.ContainsFunc(rows, absent) {
 		return nil
 	}
-	return &retryproof.Error{
-		Outcome:    retryproof.NotDone,
-		Code:       retryproof.CodeInProgress,
+	return &retrytype.Error{
+		Outcome:    retrytype.NotDone,
+		Code:       retrytype.CodeInProgress,
 		Message:    "another request with this idempotency key is in progress",
 		Hint:       "retry later with the same idempotency key",
 		RetryAfter: time.Second,

@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/postgres"
@@ -52,7 +53,7 @@ func TestTransact_LockRejectsDuplicatesButNotReplays(t *testing.T) {
 					return fx.Transact(t.Context(), opts, noop)
 				}
 
-				wantNotDone(t, fx.Transact(t.Context(), opts, contend), retryproof.CodeInProgress)
+				wantNotDone(t, fx.Transact(t.Context(), opts, contend), retrytype.CodeInProgress)
 				must(t, fx.Transact(t.Context(), opts, noop))
 
 				must(t, txtest.Publish(t.Context(), fx.DB, id))
@@ -112,7 +113,7 @@ func TestTransact_StaleLookupIsConflict(t *testing.T) {
 				_ = tx.Exec(ctx, statement)
 				return errHandler
 			})
-			wantNotDone(t, err, retryproof.CodeConflict)
+			wantNotDone(t, err, retrytype.CodeConflict)
 		}
 	})
 }
@@ -127,7 +128,7 @@ func TestTransact_DetectsUnreportedConflicts(t *testing.T) {
 					_ = fx.Each(ctx, "DO $$ BEGIN RAISE SQLSTATE '"+state+"'; END $$", nil)
 					return result
 				})
-				wantNotDone(t, err, retryproof.CodeConflict)
+				wantNotDone(t, err, retrytype.CodeConflict)
 			}
 		}
 	})
@@ -145,7 +146,7 @@ func TestTransact_WriteSkewIsConflictAtCommit(t *testing.T) {
 			return nil
 		})
 
-		wantNotDone(t, err, retryproof.CodeConflict)
+		wantNotDone(t, err, retrytype.CodeConflict)
 		fx.Want(t, "[2]", "[]")
 	})
 }
@@ -160,7 +161,7 @@ func TestTransact_DeferredUniqueViolationIsNotConflict(t *testing.T) {
 			must(t, tx.Exec(ctx, "INSERT INTO orders VALUES (1, 1), (2, 1)"))
 			return txtest.Publish(ctx, tx, 1)
 		})
-		wantNotDone(t, err, retryproof.CodePermanent)
+		wantNotDone(t, err, retrytype.CodePermanent)
 	})
 }
 
@@ -184,7 +185,7 @@ func TestTransact_AbortedTransactionNeverSucceeds(t *testing.T) {
 				}
 				return c.result
 			})
-			if !errors.Is(err, c.want) || retryproof.CodeOf(err) == retryproof.CodeConflict {
+			if !errors.Is(err, c.want) || retrytype.CodeOf(err) == retrytype.CodeConflict {
 				t.Errorf("%+v: got %v", c, err)
 			}
 		}
@@ -217,7 +218,7 @@ func TestTransact_HandlerMaySwitchRole(t *testing.T) {
 		must(t, run(2, "SELECT set_config('role', '"+role+"', true)"))
 
 		hidden := "DO $$ BEGIN SET LOCAL ROLE " + role + "; END $$"
-		wantNotDone(t, run(3, hidden), retryproof.CodeConflict)
+		wantNotDone(t, run(3, hidden), retrytype.CodeConflict)
 		must(t, run(3, hidden))
 		fx.Want(t, "[1 2 3]", "[1 2 3 11 12 13]")
 	})
@@ -261,7 +262,7 @@ func TestPool_BeginCannotRaiseIsolation(t *testing.T) {
 			return nested.Commit(ctx)
 		}
 
-		wantNotDone(t, fx.Run(t, nest), retryproof.CodePermanent)
+		wantNotDone(t, fx.Run(t, nest), retrytype.CodePermanent)
 		must(t, fx.Transact(t.Context(), store.TxOptions{Isolation: store.Serializable}, nest))
 	})
 }
@@ -300,7 +301,7 @@ func TestPool_SupportsPgxFeaturesInTransaction(t *testing.T) {
 	fx.Want(t, "[]", "[]")
 }
 
-var testScope = retryproof.Scope{Endpoint: "orders", Caller: "ann", Key: "k1"}
+var testScope = retrytype.Scope{Endpoint: "orders", Caller: "ann", Key: "k1"}
 
 func TestOnce_CommitOnRawConnectionBlocksKey(t *testing.T) {
 	t.Parallel()

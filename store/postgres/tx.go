@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
@@ -27,9 +27,9 @@ func (t *managedTx) do(ctx context.Context, run func(*pgx.Conn) error, statement
 	return err
 }
 
-var errTxClosed = &retryproof.Error{
-	Outcome: retryproof.NotDone,
-	Code:    retryproof.CodePermanent,
+var errTxClosed = &retrytype.Error{
+	Outcome: retrytype.NotDone,
+	Code:    retrytype.CodePermanent,
 	Message: apptx.ErrClosed.Error(),
 	Err:     pgx.ErrTxClosed,
 }

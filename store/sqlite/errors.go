@@ -10,7 +10,7 @@ import (
 	driver "modernc.org/sqlite"
 	sqlite3 "modernc.org/sqlite/lib"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -62,7 +62,7 @@ func primaryCode(err error) int { return resultCode(err) & 0xff }
 // notDone converts an SQLite error to a store error that reports that nothing was written. Use it
 // only for errors that occur before COMMIT.
 func notDone(err error) error {
-	if err == nil || retryproof.CodeOf(err) != "" || errors.Is(err, store.ErrRaced) {
+	if err == nil || retrytype.CodeOf(err) != "" || errors.Is(err, store.ErrRaced) {
 		return err
 	}
 	if c := resultCode(err); c == sqlite3.SQLITE_CONSTRAINT_PRIMARYKEY || c == sqlite3.SQLITE_CONSTRAINT_UNIQUE {
@@ -70,32 +70,32 @@ func notDone(err error) error {
 	}
 
 	code, message := classify(err)
-	return retryproof.Reject(code, "sqlite: "+message, redact(err))
+	return retrytype.Reject(code, "sqlite: "+message, redact(err))
 }
 
-func classify(err error) (retryproof.Code, string) {
+func classify(err error) (retrytype.Code, string) {
 	switch primaryCode(err) {
 	case sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED:
-		return retryproof.CodeConflict, "the database is locked by another connection"
+		return retrytype.CodeConflict, "the database is locked by another connection"
 	case sqlite3.SQLITE_READONLY:
-		return retryproof.CodeReadOnly, "the database is read-only"
+		return retrytype.CodeReadOnly, "the database is read-only"
 	case sqlite3.SQLITE_FULL:
-		return retryproof.CodeUnavailable, "the disk is full"
+		return retrytype.CodeUnavailable, "the disk is full"
 	case sqlite3.SQLITE_CANTOPEN:
-		return retryproof.CodeUnavailable, "cannot open the database file; its directory must exist and be writable"
+		return retrytype.CodeUnavailable, "cannot open the database file; its directory must exist and be writable"
 	case sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CORRUPT:
-		return retryproof.CodePermanent, "the database file is corrupt or not an SQLite database"
+		return retrytype.CodePermanent, "the database file is corrupt or not an SQLite database"
 	case sqlite3.SQLITE_CONSTRAINT, sqlite3.SQLITE_MISMATCH, sqlite3.SQLITE_TOOBIG, sqlite3.SQLITE_RANGE:
-		return retryproof.CodeInvalid, "a value is not valid for its column"
+		return retrytype.CodeInvalid, "a value is not valid for its column"
 	}
 
 	switch {
 	case errors.Is(err, sql.ErrTxDone):
-		return retryproof.CodeInvalid, "transaction has already ended"
+		return retrytype.CodeInvalid, "transaction has already ended"
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
-		return retryproof.CodeUnavailable, "the call was canceled before anything was written"
+		return retrytype.CodeUnavailable, "the call was canceled before anything was written"
 	}
-	return retryproof.CodeUnavailable, "database unavailable; nothing was written"
+	return retrytype.CodeUnavailable, "database unavailable; nothing was written"
 }
 
 // classifyCommitError classifies an error of COMMIT. Only some result codes prove that nothing was
@@ -110,7 +110,7 @@ func classifyCommitError(err error) error {
 		return notDone(err)
 	case sqlite3.SQLITE_CONSTRAINT:
 		const message = "sqlite: a deferred constraint rejected the commit"
-		return retryproof.Reject(retryproof.CodePermanent, message, redact(err))
+		return retrytype.Reject(retrytype.CodePermanent, message, redact(err))
 	}
 	return store.Unconfirmed(redact(err))
 }

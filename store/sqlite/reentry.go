@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // reentryGuard detects calls on the store from inside its own Transact. SQLite has a single writer,
@@ -35,9 +35,9 @@ func (t *reentryGuard) check() error {
 	if _, ok := t.inside.Load(goroutineID()); !ok {
 		return nil
 	}
-	return &retryproof.Error{
-		Outcome: retryproof.NotDone,
-		Code:    retryproof.CodeInvalid,
+	return &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeInvalid,
 		Message: "sqlite: calling the store inside its own transaction would deadlock",
 		Hint:    "inside a transaction, use that transaction or its context; otherwise call the store before or after it",
 	}

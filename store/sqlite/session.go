@@ -7,8 +7,8 @@ import (
 
 	sqlite3 "modernc.org/sqlite/lib"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
@@ -38,9 +38,9 @@ type database struct {
 	app *sql.DB
 }
 
-var errWriteLock = &retryproof.Error{
-	Outcome: retryproof.NotDone,
-	Code:    retryproof.CodeConflict,
+var errWriteLock = &retrytype.Error{
+	Outcome: retrytype.NotDone,
+	Code:    retrytype.CodeConflict,
 	Message: "sqlite: timed out waiting for another transaction in this process",
 	Hint:    "keep transactions short, and do not wait for other store calls inside one",
 }

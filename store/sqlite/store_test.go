@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/sqlite"
@@ -138,12 +139,12 @@ func TestNew_RejectsUnsafeHandles(t *testing.T) {
 
 	for _, dsn := range []string{":memory:", file + "?_pragma=synchronous(OFF)", file + "?_pragma=journal_mode(OFF)"} {
 		_, err := sqlite.New(t.Context(), openHandle(t, dsn), sqlite.Config{Migrate: true})
-		wantNotDone(t, err, retryproof.CodeInvalid)
+		wantNotDone(t, err, retrytype.CodeInvalid)
 	}
 }
 
 func TestOpen_RejectsMissingTables(t *testing.T) {
 	t.Parallel()
 	_, err := sqlite.Open(t.Context(), sqlite.Config{Path: ":memory:"})
-	wantNotDone(t, err, retryproof.CodePermanent)
+	wantNotDone(t, err, retrytype.CodePermanent)
 }

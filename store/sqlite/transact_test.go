@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/sqlite"
@@ -76,11 +77,11 @@ func TestTransact_RejectsReentry(t *testing.T) {
 	eachMode(t, func(t *testing.T, m mode) {
 		fx := m.fixture(t, time.Hour)
 		err := fx.Run(t, func(context.Context, txtest.Tx) error {
-			wantNotDone(t, fx.Run(t, nil), retryproof.CodeInvalid)
+			wantNotDone(t, fx.Run(t, nil), retrytype.CodeInvalid)
 			return txtest.Publish(t.Context(), fx.DB, 1)
 		})
 
-		wantNotDone(t, err, retryproof.CodeInvalid)
+		wantNotDone(t, err, retrytype.CodeInvalid)
 		must(t, txtest.Publish(t.Context(), fx.DB, 1))
 	})
 }
@@ -94,7 +95,7 @@ func TestTransact_ReentryFromGoroutineTimesOut(t *testing.T) {
 		go func() { done <- txtest.Publish(t.Context(), fx.DB, 1) }()
 		return <-done
 	})
-	wantNotDone(t, err, retryproof.CodeConflict)
+	wantNotDone(t, err, retrytype.CodeConflict)
 }
 
 func TestOnce_FunctionThatCommitsRunsOnce(t *testing.T) {
@@ -104,7 +105,7 @@ func TestOnce_FunctionThatCommitsRunsOnce(t *testing.T) {
 	must(t, err)
 
 	runs := 0
-	scope := retryproof.Scope{Endpoint: "orders", Caller: "ann", Key: "k1"}
+	scope := retrytype.Scope{Endpoint: "orders", Caller: "ann", Key: "k1"}
 	for range 2 {
 		got, err := retryproof.Once(t.Context(), client, scope, 0, func(_ context.Context, tx *sql.Tx) (int, error) {
 			defer func() { _ = tx.Rollback() }()

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -75,7 +75,7 @@ func deferredDuplicate(fx *fixture) {
 			return tx.Update(ctx, deferredInsert(&thing{kind: "key", size: 2}))
 		})
 
-		conflict := reads == nil && retryproof.CodeOf(err) == retryproof.CodeConflict
+		conflict := reads == nil && retrytype.CodeOf(err) == retrytype.CodeConflict
 		if !conflict && !errors.Is(err, errDuplicate) {
 			fx.Errorf("with %d keys in TxOptions.Reads: got %v, want a duplicate key error", len(reads), err)
 		}
@@ -101,7 +101,7 @@ func concurrentDuplicates(fx *fixture) {
 			switch {
 			case errors.Is(err, errDuplicate):
 				return false, nil
-			case retryproof.CodeOf(err) == retryproof.CodeInProgress:
+			case retrytype.CodeOf(err) == retrytype.CodeInProgress:
 				return false, store.Conflict(err)
 			}
 			return true, err

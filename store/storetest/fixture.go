@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -89,7 +89,7 @@ func grow(tx *store.Tx, kind string) {
 func retryConflicts[T any](fx *fixture, f func(ctx context.Context) (T, error)) (T, error) {
 	for try := 0; ; try++ {
 		got, err := f(fx.Context())
-		conflict := retryproof.OutcomeOf(err) == retryproof.NotDone && retryproof.CodeOf(err) == retryproof.CodeConflict
+		conflict := retrytype.OutcomeOf(err) == retrytype.NotDone && retrytype.CodeOf(err) == retrytype.CodeConflict
 		if !conflict || try >= 500 {
 			return got, err
 		}
@@ -106,7 +106,7 @@ func must[T any](fx *fixture, f func(ctx context.Context) (T, error)) T {
 	fx.Helper()
 	got, err := retryConflicts(fx, f)
 	if err != nil {
-		fx.Fatalf("got error %v (%v, %q), want none", err, retryproof.OutcomeOf(err), retryproof.CodeOf(err))
+		fx.Fatalf("got error %v (%v, %q), want none", err, retrytype.OutcomeOf(err), retrytype.CodeOf(err))
 	}
 	return got
 }
@@ -140,7 +140,7 @@ func concurrently[T any](fx *fixture, n int, f func(ctx context.Context, i int, 
 	wg.Wait()
 	for i, err := range errs {
 		if err != nil {
-			fx.Fatalf("concurrent call %d of %d: %v (%v, %q)", i, n, err, retryproof.OutcomeOf(err), retryproof.CodeOf(err))
+			fx.Fatalf("concurrent call %d of %d: %v (%v, %q)", i, n, err, retrytype.OutcomeOf(err), retrytype.CodeOf(err))
 		}
 	}
 	return out
@@ -164,8 +164,8 @@ func check[T comparable](fx *fixture, what string, got, want T) {
 // wantInvalid fails the test unless err has the code CodeInvalid and the outcome NotDone.
 func (fx *fixture) wantInvalid(what string, err error) {
 	fx.Helper()
-	check(fx, what+": code", retryproof.CodeOf(err), retryproof.CodeInvalid)
-	check(fx, what+": outcome", retryproof.OutcomeOf(err), retryproof.NotDone)
+	check(fx, what+": code", retrytype.CodeOf(err), retrytype.CodeInvalid)
+	check(fx, what+": outcome", retrytype.OutcomeOf(err), retrytype.NotDone)
 }
 
 func countTrue(all []bool) (n int) {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -111,7 +111,7 @@ func snapshotRead(fx *fixture) {
 			// Every goroutine also writes, because separate writers could finish before the first read.
 			if (i+round)%3 == 0 {
 				err := db.Update(ctx, op(func(tx *store.Tx) { grow(tx, "x"); grow(tx, "y") }))
-				if err != nil && retryproof.CodeOf(err) != retryproof.CodeConflict {
+				if err != nil && retrytype.CodeOf(err) != retrytype.CodeConflict {
 					return false, err
 				}
 				continue
@@ -148,13 +148,13 @@ func isolatedFailures(fx *fixture) {
 			}
 			return nil
 		}})
-		if errors.Is(err, errApplication) || retryproof.CodeOf(err) == retryproof.CodeInvalid {
-			return string(retryproof.CodeOf(err)), nil
+		if errors.Is(err, errApplication) || retrytype.CodeOf(err) == retrytype.CodeInvalid {
+			return string(retrytype.CodeOf(err)), nil
 		}
 		return "written", err
 	})
 	for i, v := range results {
-		want, rejected := map[int]string{10: string(retryproof.CodeInvalid), 20: "", 21: "", 30: "panic mine"}[i]
+		want, rejected := map[int]string{10: string(retrytype.CodeInvalid), 20: "", 21: "", 30: "panic mine"}[i]
 		if !rejected {
 			want = "written"
 		}
@@ -170,7 +170,7 @@ func isolatedFailures(fx *fixture) {
 func canceledContext(fx *fixture) {
 	ctx, cancel := context.WithCancel(fx.Context())
 	cancel()
-	check(fx, "outcome", retryproof.OutcomeOf(fx.Update(ctx, putAll(&thing{kind: "late"}))), retryproof.NotDone)
+	check(fx, "outcome", retrytype.OutcomeOf(fx.Update(ctx, putAll(&thing{kind: "late"}))), retrytype.NotDone)
 	check(fx, "row", describe(fx.thing("late", 0)), "absent")
 }
 
@@ -186,7 +186,7 @@ func canceledDuringUpdate(fx *fixture) {
 		cancel()
 		fx.mustUpdate(putAll(&thing{kind: "later", number: i})) // Lets a commit in flight finish.
 		exists := fx.thing("left", i) != nil
-		if err == nil && !exists || err != nil && exists && retryproof.OutcomeOf(err) == retryproof.NotDone {
+		if err == nil && !exists || err != nil && exists && retrytype.OutcomeOf(err) == retrytype.NotDone {
 			fx.Errorf("an Update canceled during an insert returned %v, "+
 				"which contradicts the database (row exists: %v)", err, exists)
 		}

@@ -8,7 +8,7 @@ import (
 	"math"
 	"strings"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -31,7 +31,7 @@ func roundTrip(fx *fixture) {
 	large := &thing{kind: "large", note: []byte(strings.Repeat("0123456789abcde\xff", 8<<16))}
 	err := fx.update(fx.DB, putAll(large))
 	check(fx, "8 MiB write succeeds or fails as NotDone",
-		err == nil || retryproof.OutcomeOf(err) == retryproof.NotDone, true)
+		err == nil || retrytype.OutcomeOf(err) == retrytype.NotDone, true)
 	check(fx, "8 MiB row is stored intact", describe(fx.thing("large", 0)) == describe(large), err == nil)
 }
 
@@ -139,8 +139,8 @@ func manyRows(fx *fixture) {
 				things.Insert(tx, &thing{kind: "too many", number: i})
 			}
 		}))
-		check(fx, "outcome of an oversized update", retryproof.OutcomeOf(err), retryproof.NotDone)
-		check(fx, "code", retryproof.CodeOf(err), retryproof.CodeTooLarge)
+		check(fx, "outcome of an oversized update", retrytype.OutcomeOf(err), retrytype.NotDone)
+		check(fx, "code", retrytype.CodeOf(err), retrytype.CodeTooLarge)
 	}
 	var keys []store.Key
 	for i := range n {

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/rowsort"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -72,7 +72,7 @@ func bindColumn(v *store.Value, column store.Column, notNull bool, c *store.Colu
 
 // extremeRow returns the nth boundary test row for t. Row 0 has empty, NULL or minimum values, row
 // 1 has the maximum integers, and later rows have random ones. Except in row 0, indexed strings are
-// retryproof.MaxIDBytes long and random, so that the database cannot compress them.
+// retrytype.MaxIDBytes long and random, so that the database cannot compress them.
 func extremeRow(t *store.Table[store.Row], n int) store.Row {
 	random := rand.New(rand.NewPCG(uint64(n), uint64(len(t.Name))))
 	text := func(length int) string {
@@ -94,10 +94,10 @@ func extremeRow(t *store.Table[store.Row], n int) store.Row {
 		case column.Kind == store.String && n == 0:
 			*v = store.S("")
 		case column.Kind == store.String:
-			*v = store.S(text(map[bool]int{true: retryproof.MaxIDBytes, false: 5000}[indexed[i]]))
+			*v = store.S(text(map[bool]int{true: retrytype.MaxIDBytes, false: 5000}[indexed[i]]))
 		case n == 0 && !required[i] && !t.Sums: // NULL
 		case column.Kind == store.Blob && indexed[i]:
-			*v = store.Value{Kind: store.Blob, Text: text(retryproof.MaxIDBytes-2) + "\x00\xff"}
+			*v = store.Value{Kind: store.Blob, Text: text(retrytype.MaxIDBytes-2) + "\x00\xff"}
 		case column.Kind == store.Blob:
 			*v = store.Value{Kind: store.Blob, Text: text(random.IntN(9000)) + "\x00\xff"}
 		default:

@@ -6,7 +6,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -109,7 +109,7 @@ func failedUpdateInTx(fx *fixture) {
 	fx.mustUpdate(op(func(tx *store.Tx) { counts.Add(tx, &count{"full", math.MaxInt64}) }))
 	err := fx.inTransaction(func(ctx context.Context, tx store.DB) error {
 		before := tx.Update(ctx, putAll(&thing{kind: "mine"}))
-		if rejected := tx.Update(ctx, addToSums(1)); retryproof.CodeOf(rejected) != retryproof.CodeInvalid {
+		if rejected := tx.Update(ctx, addToSums(1)); retrytype.CodeOf(rejected) != retrytype.CodeInvalid {
 			return errors.Join(before, rejected)
 		}
 		return before
@@ -139,7 +139,7 @@ func reentry(fx *fixture) {
 			if err := fx.Update(ctx, o); err == nil {
 				grown[kind]++
 			} else {
-				check(fx, "outcome of a database call rejected inside a transaction", retryproof.OutcomeOf(err), retryproof.NotDone)
+				check(fx, "outcome of a database call rejected inside a transaction", retrytype.OutcomeOf(err), retrytype.NotDone)
 			}
 			check(fx, "context error after a database call inside a transaction", ctx.Err(), nil)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Request is the method name and request metadata of an RPC.
@@ -23,17 +24,17 @@ type Request struct {
 }
 
 // Scope returns the request's method and idempotency key, together with caller, as a
-// retryproof.Scope. It fails if caller is empty or the key is missing or malformed.
-func (r Request) Scope(caller string) (retryproof.Scope, error) {
+// retrytype.Scope. It fails if caller is empty or the key is missing or malformed.
+func (r Request) Scope(caller string) (retrytype.Scope, error) {
 	if caller == "" {
-		return retryproof.Scope{}, errUnauthenticated
+		return retrytype.Scope{}, errUnauthenticated
 	}
 
-	key, err := retryproof.KeyFromHeader(r.Header(idempotency.HeaderKey))
-	return retryproof.Scope{Endpoint: r.Method, Caller: caller, Key: key}, err
+	key, err := retrytype.KeyFromHeader(r.Header(idempotency.HeaderKey))
+	return retrytype.Scope{Endpoint: r.Method, Caller: caller, Key: key}, err
 }
 
-var errUnauthenticated = retryproof.Reject(retryproof.CodeUnauthorized, "the caller could not be authenticated", nil)
+var errUnauthenticated = retrytype.Reject(retrytype.CodeUnauthorized, "the caller could not be authenticated", nil)
 
 const maxWaitSeconds = 30
 
@@ -53,7 +54,7 @@ func (r Request) Wait() retryproof.Option {
 // expires. It is empty if err is any error other than a stored failure (CodeFailed).
 func ResultHeader(info retryproof.Info, err error) http.Header {
 	header := http.Header{}
-	if err != nil && retryproof.CodeOf(err) != retryproof.CodeFailed {
+	if err != nil && retrytype.CodeOf(err) != retrytype.CodeFailed {
 		return header
 	}
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -78,17 +79,17 @@ func (s *Server[Tx]) Serve(ctx context.Context, r Request, input any, method fun
 
 	if _, nested := s.client.Tx(ctx); nested {
 		const problem = "the RPC method already runs in a transaction; give it only one transactional interceptor"
-		return Response{}, retryproof.Reject(retryproof.CodePermanent, problem, nil)
+		return Response{}, retrytype.Reject(retrytype.CodePermanent, problem, nil)
 	}
 	message, ok := input.(proto.Message)
 	if !ok {
 		const problem = "the request is not a protobuf message, which the idempotency interceptor requires"
-		return Response{}, retryproof.Reject(retryproof.CodePermanent, problem, nil)
+		return Response{}, retrytype.Reject(retrytype.CodePermanent, problem, nil)
 	}
 
 	fingerprint, err := canonical(message)
 	if err != nil {
-		return Response{}, retryproof.Reject(retryproof.CodeInvalid, "the request message cannot be encoded as JSON for comparison with its retries", err)
+		return Response{}, retrytype.Reject(retrytype.CodeInvalid, "the request message cannot be encoded as JSON for comparison with its retries", err)
 	}
 
 	var last Response
@@ -129,23 +130,23 @@ func (s *Server[Tx]) Serve(ctx context.Context, r Request, input any, method fun
 // scope returns the authenticated user or tenant, the method and the idempotency key of r. It
 // authenticates first, so that an unauthorized caller cannot learn whether a key exists. With
 // Config.OptionalKey, a call without a key gets a random one.
-func (s *Server[Tx]) scope(ctx context.Context, r Request) (retryproof.Scope, error) {
+func (s *Server[Tx]) scope(ctx context.Context, r Request) (retrytype.Scope, error) {
 	if ctx.Err() != nil {
-		return retryproof.Scope{}, retryproof.Reject(retryproof.CodeUnavailable, "the RPC was canceled before it ran", nil)
+		return retrytype.Scope{}, retrytype.Reject(retrytype.CodeUnavailable, "the RPC was canceled before it ran", nil)
 	}
 
 	caller, err := s.config.Caller(ctx)
 	if err != nil {
-		if retryproof.CodeOf(err) == "" {
+		if retrytype.CodeOf(err) == "" {
 			err = errUnauthenticated
 		}
-		return retryproof.Scope{}, err
+		return retrytype.Scope{}, err
 	}
 
 	scope, err := r.Scope(caller)
 	if caller != "" && s.config.OptionalKey && len(r.Header(idempotency.HeaderKey)) == 0 {
 		random := s.client.Config().Rand
-		scope.Key = retryproof.Key(fmt.Sprintf("%016x%016x", random.Uint64(), random.Uint64()))
+		scope.Key = retrytype.Key(fmt.Sprintf("%016x%016x", random.Uint64(), random.Uint64()))
 	} else if err != nil {
 		return scope, err
 	}
@@ -156,17 +157,17 @@ func (s *Server[Tx]) toStore(response Response) (storedResponse, error) {
 	if response.Err != nil {
 		// The method's code must not be mistaken for the key's status. Only a conflict keeps its
 		// code, which makes the transaction run again.
-		code := retryproof.CodeUnavailable
-		if retryproof.CodeOf(response.Err) == retryproof.CodeConflict {
-			code = retryproof.CodeConflict
+		code := retrytype.CodeUnavailable
+		if retrytype.CodeOf(response.Err) == retrytype.CodeConflict {
+			code = retrytype.CodeConflict
 		}
-		return storedResponse{}, retryproof.Reject(code, "rolled back", errors.Join(errMethodFailed, response.Err))
+		return storedResponse{}, retrytype.Reject(code, "rolled back", errors.Join(errMethodFailed, response.Err))
 	}
 
 	message, _ := response.Message.(proto.Message)
 	body, err := proto.Marshal(message)
 	if err != nil {
-		return storedResponse{}, retryproof.Reject(retryproof.CodePermanent, "cannot encode the RPC response", err)
+		return storedResponse{}, retrytype.Reject(retrytype.CodePermanent, "cannot encode the RPC response", err)
 	}
 
 	stored := storedResponse{Body: body, Header: map[string][][]byte{}}
@@ -196,27 +197,27 @@ func (s *Server[Tx]) replay(method string, stored storedResponse) (Response, err
 // method's error may then be only a symptom of the conflict.
 func rolledBackByMethod(err error) bool {
 	return errors.Is(err, errMethodFailed) &&
-		retryproof.OutcomeOf(err) == retryproof.NotDone &&
-		retryproof.CodeOf(err) != retryproof.CodeConflict
+		retrytype.OutcomeOf(err) == retrytype.NotDone &&
+		retrytype.CodeOf(err) != retrytype.CodeConflict
 }
 
 // publicError returns the error to show to the client. Errors about the idempotency key are
 // unchanged. Any other is logged, and replaced by one that states only whether the transaction
 // rolled back or may have committed.
-func (s *Server[Tx]) publicError(ctx context.Context, r Request, id retryproof.ID, err error) error {
-	public := &retryproof.Error{
-		Code:    retryproof.CodeUnavailable,
+func (s *Server[Tx]) publicError(ctx context.Context, r Request, id retrytype.ID, err error) error {
+	public := &retrytype.Error{
+		Code:    retrytype.CodeUnavailable,
 		Message: "the RPC failed and its transaction was rolled back",
 		Hint:    "retry with the same idempotency key",
 	}
 
-	switch code := retryproof.CodeOf(err); {
-	case code == retryproof.CodeInProgress, code == retryproof.CodeKeyReused, code == retryproof.CodeVoid,
-		code == retryproof.CodeResultExpired:
+	switch code := retrytype.CodeOf(err); {
+	case code == retrytype.CodeInProgress, code == retrytype.CodeKeyReused, code == retrytype.CodeVoid,
+		code == retrytype.CodeResultExpired:
 		return err
-	case retryproof.OutcomeOf(err) != retryproof.NotDone:
-		public.Code, public.Message = retryproof.CodeUnknown, "the RPC's transaction may have been committed"
-	case code == retryproof.CodeConflict:
+	case retrytype.OutcomeOf(err) != retrytype.NotDone:
+		public.Code, public.Message = retrytype.CodeUnknown, "the RPC's transaction may have been committed"
+	case code == retrytype.CodeConflict:
 		public.Code = code
 	}
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // NoStreams is the error message for a stream that has an idempotency key.
@@ -22,23 +23,23 @@ const NoStreams = "streams cannot be deduplicated; omit the idempotency key or u
 // statusCodes maps retryproof error codes to gRPC status codes. Codes that are not listed become
 // UNAVAILABLE, which gRPC retry policies retry with the same metadata, and so with the same
 // idempotency key.
-var statusCodes = map[retryproof.Code]code.Code{
-	retryproof.CodeKeyMissing:    code.Code_INVALID_ARGUMENT,
-	retryproof.CodeKeyMalformed:  code.Code_INVALID_ARGUMENT,
-	retryproof.CodeInvalid:       code.Code_INVALID_ARGUMENT,
-	retryproof.CodeUnauthorized:  code.Code_UNAUTHENTICATED,
-	retryproof.CodeForbidden:     code.Code_PERMISSION_DENIED,
-	retryproof.CodeNotFound:      code.Code_NOT_FOUND,
-	retryproof.CodeVoid:          code.Code_FAILED_PRECONDITION,
-	retryproof.CodeStateChanged:  code.Code_FAILED_PRECONDITION,
-	retryproof.CodeOtherRegion:   code.Code_FAILED_PRECONDITION,
-	retryproof.CodeFailed:        code.Code_FAILED_PRECONDITION,
-	retryproof.CodeKeyReused:     code.Code_FAILED_PRECONDITION,
-	retryproof.CodeLimitExceeded: code.Code_FAILED_PRECONDITION,
-	retryproof.CodeResultExpired: code.Code_ALREADY_EXISTS,
-	retryproof.CodeTooLarge:      code.Code_RESOURCE_EXHAUSTED,
-	retryproof.CodeRateLimited:   code.Code_RESOURCE_EXHAUSTED,
-	retryproof.CodePermanent:     code.Code_INTERNAL,
+var statusCodes = map[retrytype.Code]code.Code{
+	retrytype.CodeKeyMissing:    code.Code_INVALID_ARGUMENT,
+	retrytype.CodeKeyMalformed:  code.Code_INVALID_ARGUMENT,
+	retrytype.CodeInvalid:       code.Code_INVALID_ARGUMENT,
+	retrytype.CodeUnauthorized:  code.Code_UNAUTHENTICATED,
+	retrytype.CodeForbidden:     code.Code_PERMISSION_DENIED,
+	retrytype.CodeNotFound:      code.Code_NOT_FOUND,
+	retrytype.CodeVoid:          code.Code_FAILED_PRECONDITION,
+	retrytype.CodeStateChanged:  code.Code_FAILED_PRECONDITION,
+	retrytype.CodeOtherRegion:   code.Code_FAILED_PRECONDITION,
+	retrytype.CodeFailed:        code.Code_FAILED_PRECONDITION,
+	retrytype.CodeKeyReused:     code.Code_FAILED_PRECONDITION,
+	retrytype.CodeLimitExceeded: code.Code_FAILED_PRECONDITION,
+	retrytype.CodeResultExpired: code.Code_ALREADY_EXISTS,
+	retrytype.CodeTooLarge:      code.Code_RESOURCE_EXHAUSTED,
+	retrytype.CodeRateLimited:   code.Code_RESOURCE_EXHAUSTED,
+	retrytype.CodePermanent:     code.Code_INTERNAL,
 }
 
 // Status converts an error of package retryproof to a google.rpc.Status, whose ErrorInfo holds the
@@ -46,7 +47,7 @@ var statusCodes = map[retryproof.Code]code.Code{
 func Status(err error) *status.Status {
 	problem := idempotency.ProblemOf(err)
 	info := &errdetails.ErrorInfo{Reason: string(problem.Code), Domain: "github.com/retryproof/retryproof"}
-	if failure, ok := errors.AsType[*retryproof.Failure](err); ok && problem.Code == retryproof.CodeFailed {
+	if failure, ok := errors.AsType[*retryproof.Failure](err); ok && problem.Code == retrytype.CodeFailed {
 		info.Metadata = map[string]string{"failure_code": failure.Code}
 	}
 

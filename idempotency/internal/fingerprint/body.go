@@ -13,8 +13,8 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/httpx"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // A request body is hashed once for each of these formats that it can be parsed as. The constants
@@ -28,7 +28,7 @@ const (
 
 // Format returns how the request body was parsed to compute f, for error messages: "JSON", "form
 // fields" or "raw bytes".
-func Format(f retryproof.Fingerprint) string {
+func Format(f retrytype.Fingerprint) string {
 	switch f.Version() {
 	case asJSON:
 		return "JSON"
@@ -40,12 +40,12 @@ func Format(f retryproof.Fingerprint) string {
 
 // Request returns the fingerprint of the query and body of r. limit caps the decompressed size of
 // the body, and ignore lists JSON members to leave out; see [Body].
-func Request(r *http.Request, body []byte, limit int64, ignore []string) (retryproof.Fingerprint, error) {
+func Request(r *http.Request, body []byte, limit int64, ignore []string) (retrytype.Fingerprint, error) {
 	fields, err := Body(r.Header, body, limit, ignore)
 	if err != nil {
 		return "", err
 	}
-	return retryproof.FingerprintOf(AppendQuery(fields, r.URL)...), nil
+	return retrytype.FingerprintOf(AppendQuery(fields, r.URL)...), nil
 }
 
 // Body returns one fingerprint field for each way that body can be parsed:
@@ -60,9 +60,9 @@ func Request(r *http.Request, body []byte, limit int64, ignore []string) (retryp
 //
 // Body returns an error if a non-empty body is declared as JSON but is not valid. The raw bytes
 // field is returned even then.
-func Body(h http.Header, body []byte, limit int64, ignore []string) ([]retryproof.Field, error) {
+func Body(h http.Header, body []byte, limit int64, ignore []string) ([]retrytype.Field, error) {
 	plain, ok := httpx.Content(h, body, limit)
-	fields := make([]retryproof.Field, 0, 2)
+	fields := make([]retrytype.Field, 0, 2)
 	fields = append(fields, digestField("bytes", plain).Only(asBytes))
 	if !ok || len(plain) == 0 {
 		return fields, nil
@@ -88,9 +88,9 @@ func Body(h http.Header, body []byte, limit int64, ignore []string) ([]retryproo
 
 // digestField returns a fingerprint field that holds the SHA-256 of text, which avoids copying a
 // large body into a string.
-func digestField(name string, text []byte) retryproof.Field {
+func digestField(name string, text []byte) retrytype.Field {
 	sum := sha256.Sum256(text)
-	return retryproof.Text(name, string(sum[:]))
+	return retrytype.Text(name, string(sum[:]))
 }
 
 // maxParts limits the parts that are parsed in a multipart form, as net/http does. A body with this

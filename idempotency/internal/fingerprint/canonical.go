@@ -11,7 +11,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // maxJSONDepth limits the nesting of arrays and objects.
@@ -26,7 +26,7 @@ const maxJSONDepth = 128
 //     equal, and -0 equals 0. A number never equals a string.
 //   - Strings are compared by code point after decoding escapes, without Unicode normalization.
 //
-// It returns retryproof.CodeInvalid for anything RFC 8259 forbids, invalid UTF-8, lone surrogates,
+// It returns retrytype.CodeInvalid for anything RFC 8259 forbids, invalid UTF-8, lone surrogates,
 // duplicate member names, a byte order mark, more than 128 levels of nesting, and exponents
 // beyond ±10⁹.
 //
@@ -66,7 +66,7 @@ func ObjectMembers(text []byte) ([]Member, error) {
 		return nil, err
 	}
 	if c.out[0] != '{' {
-		return nil, retryproof.Reject(retryproof.CodeInvalid, "the body must be a JSON object", nil)
+		return nil, retrytype.Reject(retrytype.CodeInvalid, "the body must be a JSON object", nil)
 	}
 	return c.topLevel, nil
 }
@@ -153,7 +153,7 @@ func (c *canonicalizer) parse(skip *ignored) error {
 
 func (c *canonicalizer) syntaxError(format string, args ...any) error {
 	position := fmt.Sprintf("the body is not valid JSON at byte %d: ", c.at)
-	return retryproof.Reject(retryproof.CodeInvalid, position+fmt.Sprintf(format, args...), nil)
+	return retrytype.Reject(retrytype.CodeInvalid, position+fmt.Sprintf(format, args...), nil)
 }
 
 // next skips whitespace, commas and colons in the JSON input, and returns the first byte of the

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestCanonicalJSON_NormalizesOrRejects(t *testing.T) {
@@ -36,7 +36,7 @@ func TestCanonicalJSON_NormalizesOrRejects(t *testing.T) {
 	} {
 		if got, err := fingerprint.CanonicalJSON([]byte(in), "ignored"); err == nil {
 			t.Errorf("%q: got %s, want an error", in, got)
-		} else if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
+		} else if retrytype.CodeOf(err) != retrytype.CodeInvalid || retrytype.OutcomeOf(err) != retrytype.NotDone {
 			t.Errorf("%q: got %v, want a rejection", in, err)
 		}
 	}
@@ -46,9 +46,9 @@ func TestCanonicalJSON_LimitsNesting(t *testing.T) {
 	t.Parallel()
 	const limit = 128
 	for _, pair := range [][2]string{{"[", "]"}, {`{"a":`, "}"}} {
-		for levels, want := range map[int]retryproof.Code{limit: "", limit + 1: retryproof.CodeInvalid} {
+		for levels, want := range map[int]retrytype.Code{limit: "", limit + 1: retrytype.CodeInvalid} {
 			text := strings.Repeat(pair[0], levels) + "1" + strings.Repeat(pair[1], levels)
-			if _, err := fingerprint.CanonicalJSON([]byte(text)); retryproof.CodeOf(err) != want {
+			if _, err := fingerprint.CanonicalJSON([]byte(text)); retrytype.CodeOf(err) != want {
 				t.Errorf("%d of %s: got %v, want %q", levels, pair[0], err, want)
 			}
 		}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Endpoint returns the method and normalized path of r, such as "POST /orders/1/cancel".
@@ -52,7 +52,7 @@ func normalizePath(escaped string) string {
 }
 
 // AppendQuery appends a fingerprint field for the normalized query string of u, if it has one.
-func AppendQuery(fields []retryproof.Field, u *url.URL) []retryproof.Field {
+func AppendQuery(fields []retrytype.Field, u *url.URL) []retrytype.Field {
 	if query := normalizeQuery(u.RawQuery); query != "" {
 		return append(fields, digestField("query", []byte(query)))
 	}

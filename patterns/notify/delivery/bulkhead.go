@@ -3,7 +3,7 @@ package delivery
 import (
 	"sync/atomic"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // maxStalledCalls limits the concurrent calls to a provider whose last call timed out. It is higher
@@ -11,7 +11,7 @@ import (
 // recipient cannot use up the limit.
 const maxStalledCalls = 48
 
-var errStalled = retryproof.Reject(retryproof.CodeUnavailable,
+var errStalled = retrytype.Reject(retrytype.CodeUnavailable,
 	"delivery: calls to the provider are timing out; sending to this device will be retried", nil)
 
 // bulkhead limits the concurrent calls to a provider whose last call timed out, so that it cannot

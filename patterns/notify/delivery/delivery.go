@@ -25,11 +25,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -158,12 +158,12 @@ func (s *Sender) Register(ctx context.Context, d Device) error {
 
 	channel, ok := s.Channels[d.Provider]
 	if !ok || channel.Direct {
-		return retryproof.Reject(retryproof.CodeInvalid,
+		return retrytype.Reject(retrytype.CodeInvalid,
 			"the device's push provider is unknown or does not accept device registrations", nil)
 	}
 	if checker, ok := channel.Provider.(interface{ Check(address string) error }); ok {
 		if err := checker.Check(d.Address); err != nil {
-			return retryproof.Reject(retryproof.CodeInvalid,
+			return retrytype.Reject(retrytype.CodeInvalid,
 				"the device address is not valid for this provider", err)
 		}
 	}
@@ -203,7 +203,7 @@ func (s *Sender) Sends(ctx context.Context, message string) ([]Send, error) {
 func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 	to, err := devicesOf(ctx, s.DB, n.To)
 	if err != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable,
+		return retrytype.Reject(retrytype.CodeUnavailable,
 			"delivery: cannot read the recipient's devices", err)
 	}
 
@@ -215,7 +215,7 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 
 	before, err := s.Sends(ctx, n.ID)
 	if err != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable,
+		return retrytype.Reject(retrytype.CodeUnavailable,
 			"delivery: cannot read the notification's earlier delivery attempts", err)
 	}
 
@@ -254,19 +254,19 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 		return maybeSent(notify.ErrNoRetry)
 	}
 
-	return retryproof.Reject(retryproof.CodePermanent,
+	return retrytype.Reject(retrytype.CodePermanent,
 		"delivery: no device of the recipient accepted the notification", nil)
 }
 
 var (
-	errOutOfTime = retryproof.Reject(retryproof.CodeUnavailable,
+	errOutOfTime = retrytype.Reject(retrytype.CodeUnavailable,
 		"delivery: timed out before sending to all of the recipient's devices; the rest will be retried", nil)
-	errNewAddress = retryproof.Reject(retryproof.CodeUnavailable,
+	errNewAddress = retrytype.Reject(retrytype.CodeUnavailable,
 		"delivery: the device address changed during the send", nil)
 	errInterrupted = errors.New("the process that was sending the message stopped before recording the outcome")
-	errInProgress  = &retryproof.Error{
-		Outcome:    retryproof.NotDone,
-		Code:       retryproof.CodeInProgress,
+	errInProgress  = &retrytype.Error{
+		Outcome:    retrytype.NotDone,
+		Code:       retrytype.CodeInProgress,
 		RetryAfter: lease,
 		Message:    "delivery: another process is sending the message",
 	}
@@ -279,8 +279,8 @@ func maybeSent(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &retryproof.Error{
-		Code:    retryproof.CodeUnknown,
+	return &retrytype.Error{
+		Code:    retrytype.CodeUnknown,
 		Message: "delivery: the message may have been sent",
 		Err:     err,
 	}
@@ -351,7 +351,7 @@ func (s *Sender) deliver(
 		receipt, err = channel.Send(timed, n)
 	}
 
-	r.MessageID = clip.Text(receipt.MessageID, retryproof.MaxIDBytes)
+	r.MessageID = clip.Text(receipt.MessageID, retrytype.MaxIDBytes)
 	r.Replaces = receipt.Replaces
 	return s.recordOutcome(ctx, r, d, channel.Policy, err)
 }
@@ -379,8 +379,8 @@ func (s *Sender) recordOutcome(
 	policy Policy,
 	cause error,
 ) (State, error) {
-	code := retryproof.CodeOf(cause)
-	notDone := retryproof.OutcomeOf(cause) == retryproof.NotDone
+	code := retrytype.CodeOf(cause)
+	notDone := retrytype.OutcomeOf(cause) == retrytype.NotDone
 
 	switch {
 	case cause == nil:
@@ -388,7 +388,7 @@ func (s *Sender) recordOutcome(
 	case errors.Is(cause, push.ErrGone):
 		return Rejected, s.removeGone(ctx, r, d)
 
-	case notDone && (code == retryproof.CodePermanent || code == retryproof.CodeInvalid):
+	case notDone && (code == retrytype.CodePermanent || code == retrytype.CodeInvalid):
 		return Rejected, s.record(ctx, r, Rejected, cause)
 	case notDone && policy == AtLeastOnce:
 		return "", cause

@@ -11,20 +11,20 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/notify/delivery"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
 var (
 	start   = time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
-	errGone = retryproof.Reject(retryproof.CodePermanent, "unregistered", push.ErrGone)
-	errBusy = retryproof.Reject(retryproof.CodeRateLimited, "slow down", nil)
-	errLost = &retryproof.Error{Outcome: retryproof.Unknown, Message: "no response"}
+	errGone = retrytype.Reject(retrytype.CodePermanent, "unregistered", push.ErrGone)
+	errBusy = retrytype.Reject(retrytype.CodeRateLimited, "slow down", nil)
+	errLost = &retrytype.Error{Outcome: retrytype.Unknown, Message: "no response"}
 	note    = push.Notification{ID: "pay_7:SUCCEEDED", To: "u1", ReplaceID: "pay_7", Title: "Paid"}
 )
 
@@ -47,7 +47,7 @@ func (p *provider) Send(_ context.Context, n push.Notification) (push.Receipt, e
 		return push.Receipt{}, errLost
 	}
 	err := p.errs[n.To]
-	if retryproof.OutcomeOf(err) != retryproof.NotDone {
+	if retrytype.OutcomeOf(err) != retrytype.NotDone {
 		p.got = append(p.got, n.To)
 	}
 	return push.Receipt{MessageID: "m-" + n.To, Replaces: n.ReplaceID}, err
@@ -93,16 +93,16 @@ func (b *fixture) register(t *testing.T, recipient, device, address string) {
 }
 
 // send calls Send and checks its outcome and all messages accepted so far.
-func (b *fixture) send(t *testing.T, want retryproof.Outcome, got ...string) retryproof.Code {
+func (b *fixture) send(t *testing.T, want retrytype.Outcome, got ...string) retrytype.Code {
 	t.Helper()
 	err := b.Send(t.Context(), note)
-	if retryproof.OutcomeOf(err) != want {
+	if retrytype.OutcomeOf(err) != want {
 		t.Errorf("got %v, want %v", err, want)
 	}
 	if !slices.Equal(b.provider.got, got) {
 		t.Errorf("the provider got %v, want %v", b.provider.got, got)
 	}
-	return retryproof.CodeOf(err)
+	return retrytype.CodeOf(err)
 }
 
 func TestSend_RetriesOnlyFailedDevices(t *testing.T) {
@@ -110,12 +110,12 @@ func TestSend_RetriesOnlyFailedDevices(t *testing.T) {
 	b := newFixture(t, delivery.AtLeastOnce, 3)
 	b.provider.errs["t2"] = errBusy
 	for range 3 {
-		b.send(t, retryproof.NotDone, "t1", "t3")
+		b.send(t, retrytype.NotDone, "t1", "t3")
 	}
 
 	delete(b.provider.errs, "t2")
-	b.send(t, retryproof.Done, "t1", "t3", "t2")
-	b.send(t, retryproof.Done, "t1", "t3", "t2")
+	b.send(t, retrytype.Done, "t1", "t3", "t2")
+	b.send(t, retrytype.Done, "t1", "t3", "t2")
 	sends, err := b.Sends(t.Context(), note.ID)
 	if err != nil || len(sends) != 3 || sends[1].MessageID != "m-t2" ||
 		sends[1].Replaces != "pay_7" || sends[1].Provider != "fcm" || sends[1].State != delivery.Sent {
@@ -148,7 +148,7 @@ func TestSend_RemovesInvalidAddress(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t, delivery.AtLeastOnce, 2)
 	b.provider.errs["t1"] = errGone
-	b.send(t, retryproof.Done, "t2")
+	b.send(t, retrytype.Done, "t2")
 	delete(b.provider.errs, "t1")
 	next := note
 	next.ID = "pay_8:SUCCEEDED"
@@ -165,21 +165,21 @@ func TestSend_KeepsConcurrentlyRegisteredAddress(t *testing.T) {
 		b.provider.before = nil
 		b.register(t, "u1", "d1", "new")
 	}
-	b.send(t, retryproof.NotDone)
-	b.send(t, retryproof.Done, "new")
+	b.send(t, retrytype.NotDone)
+	b.send(t, retrytype.Done, "new")
 }
 
 func TestRegister_TransfersAddressToNewRecipient(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t, delivery.AtLeastOnce, 1)
 	b.register(t, "u2", "d1", "t1")
-	if code := b.send(t, retryproof.NotDone); code != retryproof.CodePermanent {
+	if code := b.send(t, retrytype.NotDone); code != retrytype.CodePermanent {
 		t.Errorf("got %s, want CodePermanent", code)
 	}
 	if err := b.Unregister(t.Context(), "u2", "d1"); err != nil {
 		t.Error(err)
 	}
-	if err := b.Send(t.Context(), push.Notification{ID: "x", To: "u2"}); retryproof.CodeOf(err) != retryproof.CodePermanent {
+	if err := b.Send(t.Context(), push.Notification{ID: "x", To: "u2"}); retrytype.CodeOf(err) != retrytype.CodePermanent {
 		t.Errorf("after Unregister: got %v, want CodePermanent", err)
 	}
 }
@@ -202,12 +202,12 @@ func TestSend_UnknownOutcomeFollowsPolicy(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		policy delivery.Policy
-		first  retryproof.Outcome
+		first  retrytype.Outcome
 		got    []string
 	}{
-		{"at least once", delivery.AtLeastOnce, retryproof.Unknown, []string{"t1", "t1"}},
-		{"at most once", delivery.AtMostOnce, retryproof.Unknown, []string{"t1"}},
-		{"look up", delivery.Lookup, retryproof.Unknown, []string{"t1"}},
+		{"at least once", delivery.AtLeastOnce, retrytype.Unknown, []string{"t1", "t1"}},
+		{"at most once", delivery.AtMostOnce, retrytype.Unknown, []string{"t1"}},
+		{"look up", delivery.Lookup, retrytype.Unknown, []string{"t1"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -228,9 +228,9 @@ func TestSend_RetriesTransientRejection(t *testing.T) {
 	for _, policy := range []delivery.Policy{delivery.AtLeastOnce, delivery.AtMostOnce, delivery.Lookup} {
 		b := newFixture(t, policy, 1)
 		b.provider.errs["t1"] = errBusy
-		b.send(t, retryproof.NotDone)
+		b.send(t, retrytype.NotDone)
 		delete(b.provider.errs, "t1")
-		b.send(t, retryproof.Done, "t1")
+		b.send(t, retrytype.Done, "t1")
 	}
 }
 
@@ -255,7 +255,7 @@ func TestSend_CrashFollowsPolicy(t *testing.T) {
 		}()
 
 		if err := b.Send(t.Context(), note); policy != delivery.AtLeastOnce &&
-			retryproof.CodeOf(err) != retryproof.CodeInProgress {
+			retrytype.CodeOf(err) != retrytype.CodeInProgress {
 			t.Errorf("policy %v: got %v, want CodeInProgress", policy, err)
 		}
 
@@ -272,12 +272,12 @@ func TestSend_FailedLookupStaysUnknown(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t, delivery.Lookup, 1)
 	b.provider.errs["t1"], b.provider.findErr = errLost, errors.New("the search lags")
-	b.send(t, retryproof.Unknown, "t1")
-	b.send(t, retryproof.Unknown, "t1")
+	b.send(t, retrytype.Unknown, "t1")
+	b.send(t, retrytype.Unknown, "t1")
 	b.provider.findErr = errBusy // NotDone describes the lookup, not the message
-	b.send(t, retryproof.Unknown, "t1")
+	b.send(t, retrytype.Unknown, "t1")
 	b.provider.findErr = nil
-	b.send(t, retryproof.Done, "t1")
+	b.send(t, retrytype.Done, "t1")
 }
 
 // failingRecord is a database that cannot store the outcome of a send.
@@ -297,7 +297,7 @@ func TestSend_StoreErrorAfterSendIsUnknown(t *testing.T) {
 			b := newFixture(t, policy, 1)
 			b.DB = failingRecord{b.DB}
 			b.provider.errs["t1"] = providerErr
-			b.send(t, retryproof.Unknown, "t1")
+			b.send(t, retrytype.Unknown, "t1")
 		}
 	}
 }
@@ -309,7 +309,7 @@ func TestSend_AtMostOnceStaysUnknownAndStopsRetries(t *testing.T) {
 
 	for range 2 {
 		err := b.Send(t.Context(), note)
-		if retryproof.OutcomeOf(err) != retryproof.Unknown || !errors.Is(err, notify.ErrNoRetry) {
+		if retrytype.OutcomeOf(err) != retrytype.Unknown || !errors.Is(err, notify.ErrNoRetry) {
 			t.Errorf("got %v, want Unknown wrapping ErrNoRetry", err)
 		}
 	}
@@ -325,8 +325,8 @@ func TestSender_RejectsInvalidDevicesAndConfig(t *testing.T) {
 		{Recipient: "u1", ID: "d1", Provider: "fcm", Address: "\x00"},
 		{Recipient: "u1", ID: "d1", Provider: "fcm", Address: strings.Repeat("x", 5000)},
 	} {
-		if err := b.Register(t.Context(), d); retryproof.CodeOf(err) != retryproof.CodeInvalid ||
-			retryproof.OutcomeOf(err) != retryproof.NotDone {
+		if err := b.Register(t.Context(), d); retrytype.CodeOf(err) != retrytype.CodeInvalid ||
+			retrytype.OutcomeOf(err) != retrytype.NotDone {
 			t.Errorf("%.80v: got %v, want CodeInvalid", d, err)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -111,19 +111,19 @@ func (d Device) at() store.Key { return devices.At(store.S(d.Recipient), store.S
 func (d Device) Check() error {
 	if d.Recipient == "" || d.ID == "" || d.Provider == "" || d.Address == "" ||
 		len(d.Address) > maxAddress {
-		return retryproof.Reject(retryproof.CodeInvalid,
+		return retrytype.Reject(retrytype.CodeInvalid,
 			"a device requires a recipient, an ID, a provider and an address of at most 4096 bytes", nil)
 	}
-	if err := retryproof.CheckIDs("the device's recipient, ID or provider", d.Recipient, d.ID, d.Provider); err != nil {
+	if err := retrytype.CheckIDs("the device's recipient, ID or provider", d.Recipient, d.ID, d.Provider); err != nil {
 		return err
 	}
-	return retryproof.CheckText("device address", d.Address)
+	return retrytype.CheckText("device address", d.Address)
 }
 
 // register stores a device and removes earlier registrations of its address, so that a previous
 // user's messages do not appear on it.
 func register(ctx context.Context, db store.DB, d Device) error {
-	digest := string(retryproof.Derive("address", d.Provider, d.Address))
+	digest := string(retrytype.Derive("address", d.Provider, d.Address))
 	evicted, err := devices.Rows(ctx, db, store.List{
 		Index:  "addresses",
 		Prefix: []store.Value{store.S(digest)},

@@ -14,8 +14,8 @@ import (
 	"github.com/sideshow/apns2/payload"
 	"github.com/sideshow/apns2/token"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // APNs limits, in bytes
@@ -79,7 +79,7 @@ func New(c Config) (*Client, error) {
 // errors have CodePermanent and the outcome NotDone (not sent).
 func (*Client) Check(address string) error {
 	if _, err := hex.DecodeString(address); err != nil || address == "" {
-		return retryproof.Reject(retryproof.CodePermanent,
+		return retrytype.Reject(retrytype.CodePermanent,
 			"apns: the address is not a hexadecimal device token", push.ErrGone)
 	}
 	return nil
@@ -124,9 +124,9 @@ func (c *Client) classify(resp *apns2.Response) error {
 	case apns2.ReasonBadDeviceToken, apns2.ReasonDeviceTokenNotForTopic, apns2.ReasonUnregistered:
 		return push.GoneError(resp.StatusCode, resp.Reason)
 	case apns2.ReasonBadTopic, apns2.ReasonMissingTopic, apns2.ReasonTopicDisallowed, apns2.ReasonIdleTimeout:
-		out.Outcome, out.Code = retryproof.NotDone, retryproof.CodeUnavailable
+		out.Outcome, out.Code = retrytype.NotDone, retrytype.CodeUnavailable
 	case apns2.ReasonExpiredProviderToken: // force a new token for the next attempt
-		out.Code = retryproof.CodeUnauthorized
+		out.Code = retrytype.CodeUnauthorized
 		c.apns.Token.Lock()
 		c.apns.Token.IssuedAt = 0
 		c.apns.Token.Unlock()

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/patterns/push/apns"
 	"github.com/retryproof/retryproof/patterns/push/pushtest"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func open(t *testing.T, s *httptest.Server) *apns.Client {
@@ -29,12 +29,12 @@ func open(t *testing.T, s *httptest.Server) *apns.Client {
 	return c
 }
 
-func rejection(status int, reason string, outcome retryproof.Outcome, code retryproof.Code) pushtest.Rejection {
+func rejection(status int, reason string, outcome retrytype.Outcome, code retrytype.Code) pushtest.Rejection {
 	return pushtest.Rejection{
 		Response: pushtest.Response{Status: status, Body: `{"reason":"` + reason + `"}`},
 		Outcome:  outcome,
 		Code:     code,
-		Gone:     code == retryproof.CodePermanent,
+		Gone:     code == retrytype.CodePermanent,
 	}
 }
 
@@ -49,19 +49,19 @@ func provider() pushtest.Provider {
 			Header: map[string]string{"Apns-Id": "eabeae54-14a8-11e5-b60b-1697f925ec7b"},
 		},
 		Rejections: []pushtest.Rejection{
-			rejection(410, "Unregistered", retryproof.NotDone, retryproof.CodePermanent),
-			rejection(400, "BadDeviceToken", retryproof.NotDone, retryproof.CodePermanent),
-			rejection(400, "PayloadEmpty", retryproof.NotDone, retryproof.CodeInvalid),
-			rejection(400, "TopicDisallowed", retryproof.NotDone, retryproof.CodeUnavailable),
-			rejection(403, "InvalidProviderToken", retryproof.NotDone, retryproof.CodeUnavailable),
-			rejection(429, "TooManyRequests", retryproof.NotDone, retryproof.CodeRateLimited),
-			rejection(500, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown),
-			rejection(503, "ServiceUnavailable", retryproof.Unknown, retryproof.CodeUnknown),
-			rejection(200, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown), // an error body with status 200
+			rejection(410, "Unregistered", retrytype.NotDone, retrytype.CodePermanent),
+			rejection(400, "BadDeviceToken", retrytype.NotDone, retrytype.CodePermanent),
+			rejection(400, "PayloadEmpty", retrytype.NotDone, retrytype.CodeInvalid),
+			rejection(400, "TopicDisallowed", retrytype.NotDone, retrytype.CodeUnavailable),
+			rejection(403, "InvalidProviderToken", retrytype.NotDone, retrytype.CodeUnavailable),
+			rejection(429, "TooManyRequests", retrytype.NotDone, retrytype.CodeRateLimited),
+			rejection(500, "InternalServerError", retrytype.Unknown, retrytype.CodeUnknown),
+			rejection(503, "ServiceUnavailable", retrytype.Unknown, retrytype.CodeUnknown),
+			rejection(200, "InternalServerError", retrytype.Unknown, retrytype.CodeUnknown), // an error body with status 200
 			{
 				Response: pushtest.Response{Status: 502, Body: "<html>"},
-				Outcome:  retryproof.Unknown,
-				Code:     retryproof.CodeUnknown,
+				Outcome:  retrytype.Unknown,
+				Code:     retrytype.CodeUnknown,
 			},
 		},
 	}
@@ -82,8 +82,8 @@ func TestSend_RefreshesExpiredToken(t *testing.T) {
 	c := open(t, s.Server)
 	n := push.Notification{To: pushtest.IPhone, ReplaceID: "pay_7", Title: "Paid"}
 	s.Reject(pushtest.Response{Status: 403, Body: `{"reason":"ExpiredProviderToken"}`})
-	if _, err := c.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone ||
-		retryproof.CodeOf(err) != retryproof.CodeUnauthorized {
+	if _, err := c.Send(t.Context(), n); retrytype.OutcomeOf(err) != retrytype.NotDone ||
+		retrytype.CodeOf(err) != retrytype.CodeUnauthorized {
 		t.Errorf("got %v, want NotDone with CodeUnauthorized", err)
 	}
 

@@ -11,9 +11,9 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Client sends notifications to an emulator over HTTP. It makes one attempt per call.
@@ -37,7 +37,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) error {
 		return err
 	}
 	if ctx.Err() != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable,
+		return retrytype.Reject(retrytype.CodeUnavailable,
 			"context done before the notification was sent", context.Cause(ctx))
 	}
 
@@ -45,7 +45,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) error {
 	defer cancel()
 	request, err := c.request(timed, n)
 	if err != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable, "push emulator: invalid Client.BaseURL", err)
+		return retrytype.Reject(retrytype.CodeUnavailable, "push emulator: invalid Client.BaseURL", err)
 	}
 
 	response, err := push.WithoutRedirects(c.HTTP).Do(request)
@@ -92,8 +92,8 @@ func (c *Client) request(ctx context.Context, n push.Notification) (*http.Reques
 // only before accepting a notification, so that response has the outcome NotDone (not sent).
 func responseError(response *http.Response) error {
 	var problem struct {
-		Code   retryproof.Code `json:"code"`
-		Detail string          `json:"detail"`
+		Code   retrytype.Code `json:"code"`
+		Detail string         `json:"detail"`
 	}
 
 	data, err := io.ReadAll(io.LimitReader(response.Body, maxRequestBytes))
@@ -103,8 +103,8 @@ func responseError(response *http.Response) error {
 
 	out := push.StatusError(response.StatusCode, response.Header, problem.Detail)
 	if response.StatusCode == http.StatusServiceUnavailable &&
-		problem.Code == retryproof.CodeUnavailable {
-		out.Outcome, out.Code = retryproof.NotDone, problem.Code
+		problem.Code == retrytype.CodeUnavailable {
+		out.Outcome, out.Code = retrytype.NotDone, problem.Code
 	}
 	return out
 }

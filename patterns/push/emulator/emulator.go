@@ -19,9 +19,9 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Limits on one notification, in bytes. The title and the body together stay
@@ -130,21 +130,21 @@ func (e *Emulator) Send(ctx context.Context, n push.Notification) error {
 		return err
 	}
 	if ctx.Err() != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable,
+		return retrytype.Reject(retrytype.CodeUnavailable,
 			"context done before the notification was sent", context.Cause(ctx))
 	}
 
 	fault := e.takeFault(n.To)
 	if fault.Delay > 0 {
 		if err := e.clock.Sleep(ctx, fault.Delay); err != nil {
-			return retryproof.Reject(retryproof.CodeUnavailable,
+			return retrytype.Reject(retrytype.CodeUnavailable,
 				"context done before the provider accepted the notification", err)
 		}
 	}
 	if fault.Kind == FaultReject {
-		return &retryproof.Error{
-			Outcome:    retryproof.NotDone,
-			Code:       retryproof.CodeUnavailable,
+		return &retrytype.Error{
+			Outcome:    retrytype.NotDone,
+			Code:       retrytype.CodeUnavailable,
 			Message:    "the push provider rejected the request",
 			Hint:       "try again",
 			RetryAfter: time.Second,
@@ -161,9 +161,9 @@ func (e *Emulator) Send(ctx context.Context, n push.Notification) error {
 }
 
 // errReplyLost is the error injected by FaultLoseReply.
-var errReplyLost = &retryproof.Error{
-	Outcome: retryproof.Unknown,
-	Code:    retryproof.CodeUnknown,
+var errReplyLost = &retrytype.Error{
+	Outcome: retrytype.Unknown,
+	Code:    retrytype.CodeUnknown,
 	Message: "the push provider's reply was lost",
 }
 
@@ -184,9 +184,9 @@ func (e *Emulator) accept(ctx context.Context, n push.Notification) error {
 	e.mu.Unlock()
 	if e.journal != nil {
 		if err := e.journal.Append(ctx, r.encode()); err != nil {
-			return &retryproof.Error{
-				Outcome: retryproof.Unknown,
-				Code:    retryproof.CodeUnknown,
+			return &retrytype.Error{
+				Outcome: retrytype.Unknown,
+				Code:    retrytype.CodeUnknown,
 				Message: "the push emulator cannot write the notification to its journal",
 				Err:     err,
 			}
@@ -255,7 +255,7 @@ func (e *Emulator) Totals() Totals {
 	return e.totals
 }
 
-// Validate reports all invalid fields of n in one error, which has [retryproof.CodeInvalid] and the
+// Validate reports all invalid fields of n in one error, which has [retrytype.CodeInvalid] and the
 // outcome NotDone (not sent).
 func Validate(n push.Notification) error {
 	var problems []error
@@ -278,6 +278,6 @@ func Validate(n push.Notification) error {
 		return nil
 	}
 
-	return retryproof.Reject(retryproof.CodeInvalid,
+	return retrytype.Reject(retrytype.CodeInvalid,
 		"the notification is invalid", errors.Join(problems...))
 }

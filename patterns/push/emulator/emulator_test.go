@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/patterns/push/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // fakeClock advances only in Sleep.
@@ -198,7 +198,7 @@ func TestSend_JournalErrorIsUnknown(t *testing.T) {
 		j := &memoryJournal{failBefore: kept == 0, failAfter: kept == 1}
 		e := open(t, emulator.Config{Journal: j})
 		err := e.Send(t.Context(), note("pay_7", "x"))
-		if retryproof.OutcomeOf(err) != retryproof.Unknown || !errors.Is(err, errDisk) {
+		if retrytype.OutcomeOf(err) != retrytype.Unknown || !errors.Is(err, errDisk) {
 			t.Errorf("%s: %v, want Unknown with the cause", name, err)
 		}
 		j.failBefore, j.failAfter = false, false
@@ -220,7 +220,7 @@ func TestNew_RejectsCorruptRecord(t *testing.T) {
 		_, err := emulator.New(t.Context(), emulator.Config{
 			Journal: &memoryJournal{records: [][]byte{[]byte(record)}},
 		})
-		if err == nil || retryproof.OutcomeOf(err) != retryproof.Unknown {
+		if err == nil || retrytype.OutcomeOf(err) != retrytype.Unknown {
 			t.Errorf("record %q: %v, want an error", record, err)
 		}
 	}
@@ -241,18 +241,18 @@ func TestFaults_AreConsumedInOrder(t *testing.T) {
 		}
 	}
 
-	want := []retryproof.Outcome{
-		retryproof.NotDone,
-		retryproof.NotDone,
-		retryproof.Unknown,
-		retryproof.Done,
-		retryproof.Done,
+	want := []retrytype.Outcome{
+		retrytype.NotDone,
+		retrytype.NotDone,
+		retrytype.Unknown,
+		retrytype.Done,
+		retrytype.Done,
 	}
 
 	shown := []int64{0, 0, 1, 1, 1}
 	for i := range want {
 		err := e.Send(t.Context(), note("pay_7", "x"))
-		if got := retryproof.OutcomeOf(err); got != want[i] || e.Totals().Shown != shown[i] {
+		if got := retrytype.OutcomeOf(err); got != want[i] || e.Totals().Shown != shown[i] {
 			t.Errorf("send %d: %v (%v), %d shown; want %v and %d", i, got, err, e.Totals().Shown, want[i], shown[i])
 		}
 	}
@@ -276,7 +276,7 @@ func TestSend_CanceledContextIsNotDone(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	err := e.Send(ctx, note("pay_7", "x"))
-	if retryproof.OutcomeOf(err) != retryproof.NotDone || e.Totals().Alerts != 0 {
+	if retrytype.OutcomeOf(err) != retrytype.NotDone || e.Totals().Alerts != 0 {
 		t.Errorf("%v with %d alerts, want NotDone and none", err, e.Totals().Alerts)
 	}
 }
@@ -293,8 +293,8 @@ func TestEmulator_RejectsInvalidInput(t *testing.T) {
 		{To: "u1", Title: "x", Body: long},
 		{To: "u1", Title: "x", ReplaceID: long},
 	} {
-		if err := e.Send(t.Context(), n); retryproof.CodeOf(err) != retryproof.CodeInvalid ||
-			retryproof.OutcomeOf(err) != retryproof.NotDone {
+		if err := e.Send(t.Context(), n); retrytype.CodeOf(err) != retrytype.CodeInvalid ||
+			retrytype.OutcomeOf(err) != retrytype.NotDone {
 			t.Errorf("%.40v: %v, want NotDone and invalid", n, err)
 		}
 	}
@@ -306,7 +306,7 @@ func TestEmulator_RejectsInvalidInput(t *testing.T) {
 		{Kind: emulator.FaultReject, Next: -1},
 		{Kind: emulator.FaultDelay, Delay: time.Hour},
 	} {
-		if err := e.AddFault(f); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+		if err := e.AddFault(f); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 			t.Errorf("%+v: %v, want invalid", f, err)
 		}
 	}

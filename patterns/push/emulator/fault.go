@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // FaultKind is the type of failure that the emulator injects into a send.
@@ -59,7 +59,7 @@ func (f Fault) Validate() error {
 	if len(problems) == 0 {
 		return nil
 	}
-	return retryproof.Reject(retryproof.CodeInvalid, "the fault to inject is invalid", errors.Join(problems...))
+	return retrytype.Reject(retrytype.CodeInvalid, "the fault to inject is invalid", errors.Join(problems...))
 }
 
 // AddFault validates f and queues it for injection into upcoming sends.

@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // maxRequestBytes limits a request body, and the error response that a client reads. It is well
@@ -114,7 +114,7 @@ func (e *Emulator) serveSend(w http.ResponseWriter, r *http.Request) {
 
 func (e *Emulator) serveScreen(w http.ResponseWriter, to string) {
 	if to == "" || len(to) > MaxToBytes {
-		writeProblem(w, http.StatusBadRequest, retryproof.CodeInvalid, `"to" (the recipient) is empty or too long`)
+		writeProblem(w, http.StatusBadRequest, retrytype.CodeInvalid, `"to" (the recipient) is empty or too long`)
 		return
 	}
 	shown := e.Screen(to)
@@ -134,7 +134,7 @@ func (e *Emulator) serveAddFault(w http.ResponseWriter, r *http.Request) {
 		writeProblem(
 			w,
 			http.StatusBadRequest,
-			retryproof.CodeInvalid,
+			retrytype.CodeInvalid,
 			"delay_ms is negative or longer than 10 minutes",
 		)
 		return
@@ -182,25 +182,25 @@ func readJSON(w http.ResponseWriter, r *http.Request, into any) bool {
 		writeProblem(
 			w,
 			http.StatusRequestEntityTooLarge,
-			retryproof.CodeTooLarge,
+			retrytype.CodeTooLarge,
 			"the body is longer than 16 KiB",
 		)
 	} else {
-		writeProblem(w, http.StatusBadRequest, retryproof.CodeInvalid, err.Error())
+		writeProblem(w, http.StatusBadRequest, retrytype.CodeInvalid, err.Error())
 	}
 	return false
 }
 
 func writeError(w http.ResponseWriter, err error) {
-	var e *retryproof.Error
+	var e *retrytype.Error
 	if !errors.As(err, &e) {
-		e = &retryproof.Error{Code: retryproof.CodeUnknown, Message: "the push provider failed"}
+		e = &retrytype.Error{Code: retrytype.CodeUnknown, Message: "the push provider failed"}
 	}
 
 	status := http.StatusInternalServerError
-	if e.Outcome == retryproof.NotDone {
+	if e.Outcome == retrytype.NotDone {
 		status = http.StatusServiceUnavailable
-		if e.Code == retryproof.CodeInvalid {
+		if e.Code == retrytype.CodeInvalid {
 			status = http.StatusBadRequest
 		}
 	}
@@ -212,8 +212,8 @@ func writeError(w http.ResponseWriter, err error) {
 
 // writeProblem writes an RFC 9457 error response. If package idempotency has no title for code, the
 // title is the HTTP status text.
-func writeProblem(w http.ResponseWriter, status int, code retryproof.Code, detail string) {
-	p := idempotency.ProblemOf(retryproof.Reject(code, detail, nil))
+func writeProblem(w http.ResponseWriter, status int, code retrytype.Code, detail string) {
+	p := idempotency.ProblemOf(retrytype.Reject(code, detail, nil))
 	if p.Code != code {
 		p.Type, p.Code, p.Title = idempotency.ProblemBase+string(code), code, http.StatusText(status)
 	}

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/patterns/push/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func serve(t *testing.T, e *emulator.Emulator) *httptest.Server {
@@ -131,19 +131,19 @@ func TestHandler_RejectsBadRequests(t *testing.T) {
 	for _, c := range []struct {
 		body   string
 		status int
-		code   retryproof.Code
+		code   retrytype.Code
 	}{
-		{`{"to":"u1","title":"x","extra":1}`, 400, retryproof.CodeInvalid},
-		{`{"to":"u1","title":"x"} {}`, 400, retryproof.CodeInvalid},
-		{`{"to":1}`, 400, retryproof.CodeInvalid},
-		{`{"title":"x"}`, 400, retryproof.CodeInvalid},
-		{`[`, 400, retryproof.CodeInvalid},
-		{`null`, 400, retryproof.CodeInvalid},
-		{`{"to":"` + strings.Repeat("u", 20<<10) + `"}`, 413, retryproof.CodeTooLarge},
-		{`{"to":"u1","title":"x"}` + strings.Repeat(" ", 20<<10), 413, retryproof.CodeTooLarge},
+		{`{"to":"u1","title":"x","extra":1}`, 400, retrytype.CodeInvalid},
+		{`{"to":"u1","title":"x"} {}`, 400, retrytype.CodeInvalid},
+		{`{"to":1}`, 400, retrytype.CodeInvalid},
+		{`{"title":"x"}`, 400, retrytype.CodeInvalid},
+		{`[`, 400, retrytype.CodeInvalid},
+		{`null`, 400, retrytype.CodeInvalid},
+		{`{"to":"` + strings.Repeat("u", 20<<10) + `"}`, 413, retrytype.CodeTooLarge},
+		{`{"to":"u1","title":"x"}` + strings.Repeat(" ", 20<<10), 413, retrytype.CodeTooLarge},
 	} {
 		status, body, header := call(t, "POST", s.URL+"/send", c.body)
-		var problem struct{ Code retryproof.Code }
+		var problem struct{ Code retrytype.Code }
 		if err := json.Unmarshal([]byte(body), &problem); err != nil {
 			t.Fatal(err)
 		}
@@ -213,30 +213,30 @@ func TestClient_ClassifiesFaults(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		before func()
-		want   retryproof.Outcome
+		want   retrytype.Outcome
 		alerts int64
 	}{
-		{"accepted", func() {}, retryproof.Done, 1},
-		{"reply lost", script(emulator.FaultLoseReply), retryproof.Unknown, 2},
-		{"rejected", script(emulator.FaultReject), retryproof.NotDone, 2},
-		{"accepted again", func() {}, retryproof.Done, 3},
+		{"accepted", func() {}, retrytype.Done, 1},
+		{"reply lost", script(emulator.FaultLoseReply), retrytype.Unknown, 2},
+		{"rejected", script(emulator.FaultReject), retrytype.NotDone, 2},
+		{"accepted again", func() {}, retrytype.Done, 3},
 	} {
 		c.before()
 		err := client.Send(t.Context(), note("pay_7", "x"))
-		if got := retryproof.OutcomeOf(err); got != c.want || e.Totals().Alerts != c.alerts {
+		if got := retrytype.OutcomeOf(err); got != c.want || e.Totals().Alerts != c.alerts {
 			t.Errorf("%s: %v (%v) with %d alerts, want %v with %d",
 				c.name, got, err, e.Totals().Alerts, c.want, c.alerts)
 		}
 		if c.name == "rejected" {
-			if re := new(retryproof.Error); !errors.As(err, &re) || re.RetryAfter != time.Second ||
-				re.Code != retryproof.CodeUnavailable {
+			if re := new(retrytype.Error); !errors.As(err, &re) || re.RetryAfter != time.Second ||
+				re.Code != retrytype.CodeUnavailable {
 				t.Errorf("got %#v, want CodeUnavailable with a RetryAfter of 1 s", err)
 			}
 		}
 	}
 
 	client.BaseURL = "http://127.0.0.1:1" // never assigned to a test server
-	if err := client.Send(t.Context(), note("pay_7", "x")); retryproof.OutcomeOf(err) != retryproof.NotDone {
+	if err := client.Send(t.Context(), note("pay_7", "x")); retrytype.OutcomeOf(err) != retrytype.NotDone {
 		t.Errorf("closed port: %v, want NotDone", err)
 	}
 }
@@ -246,25 +246,25 @@ func TestClient_ClassifiesResponses(t *testing.T) {
 	for _, c := range []struct {
 		status int
 		body   string
-		want   retryproof.Outcome
-		code   retryproof.Code
+		want   retrytype.Outcome
+		code   retrytype.Code
 	}{
-		{200, "", retryproof.Done, ""},
-		{307, "", retryproof.Unknown, retryproof.CodeUnknown},
-		{400, `{"code":"invalid"}`, retryproof.NotDone, retryproof.CodeInvalid},
-		{400, "", retryproof.NotDone, retryproof.CodeInvalid},
-		{401, `{"code":"permanent"}`, retryproof.NotDone, retryproof.CodeUnauthorized},
-		{403, "", retryproof.NotDone, retryproof.CodeUnavailable},
-		{404, "no such page", retryproof.NotDone, retryproof.CodeUnavailable},
-		{410, "", retryproof.NotDone, retryproof.CodePermanent},
-		{413, "", retryproof.NotDone, retryproof.CodeInvalid},
-		{422, `{"code":"invalid"}`, retryproof.NotDone, retryproof.CodeInvalid},
-		{408, "", retryproof.Unknown, retryproof.CodeUnknown},
-		{429, "", retryproof.NotDone, retryproof.CodeRateLimited},
-		{500, `{"code":"unknown"}`, retryproof.Unknown, retryproof.CodeUnknown},
-		{502, "", retryproof.Unknown, retryproof.CodeUnknown},
-		{503, "", retryproof.Unknown, retryproof.CodeUnknown},
-		{503, `{"code":"unavailable"}`, retryproof.NotDone, retryproof.CodeUnavailable},
+		{200, "", retrytype.Done, ""},
+		{307, "", retrytype.Unknown, retrytype.CodeUnknown},
+		{400, `{"code":"invalid"}`, retrytype.NotDone, retrytype.CodeInvalid},
+		{400, "", retrytype.NotDone, retrytype.CodeInvalid},
+		{401, `{"code":"permanent"}`, retrytype.NotDone, retrytype.CodeUnauthorized},
+		{403, "", retrytype.NotDone, retrytype.CodeUnavailable},
+		{404, "no such page", retrytype.NotDone, retrytype.CodeUnavailable},
+		{410, "", retrytype.NotDone, retrytype.CodePermanent},
+		{413, "", retrytype.NotDone, retrytype.CodeInvalid},
+		{422, `{"code":"invalid"}`, retrytype.NotDone, retrytype.CodeInvalid},
+		{408, "", retrytype.Unknown, retrytype.CodeUnknown},
+		{429, "", retrytype.NotDone, retrytype.CodeRateLimited},
+		{500, `{"code":"unknown"}`, retrytype.Unknown, retrytype.CodeUnknown},
+		{502, "", retrytype.Unknown, retrytype.CodeUnknown},
+		{503, "", retrytype.Unknown, retrytype.CodeUnknown},
+		{503, `{"code":"unavailable"}`, retrytype.NotDone, retrytype.CodeUnavailable},
 	} {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Location", "/send")
@@ -273,13 +273,13 @@ func TestClient_ClassifiesResponses(t *testing.T) {
 		}))
 		err := (&emulator.Client{BaseURL: s.URL, HTTP: s.Client()}).Send(t.Context(), note("pay_7", "x"))
 		s.Close()
-		if got := retryproof.OutcomeOf(err); got != c.want || retryproof.CodeOf(err) != c.code {
-			t.Errorf("%d %s: %v %s, want %v %s", c.status, c.body, got, retryproof.CodeOf(err), c.want, c.code)
+		if got := retrytype.OutcomeOf(err); got != c.want || retrytype.CodeOf(err) != c.code {
+			t.Errorf("%d %s: %v %s, want %v %s", c.status, c.body, got, retrytype.CodeOf(err), c.want, c.code)
 		}
 	}
 
 	for _, url := range []string{"", "ftp://x", "http://", "://"} {
-		if err := (&emulator.Client{BaseURL: url}).Send(t.Context(), push.Notification{To: "u1", Title: "x"}); retryproof.OutcomeOf(err) != retryproof.NotDone {
+		if err := (&emulator.Client{BaseURL: url}).Send(t.Context(), push.Notification{To: "u1", Title: "x"}); retrytype.OutcomeOf(err) != retrytype.NotDone {
 			t.Errorf("base URL %q: %v, want NotDone", url, err)
 		}
 	}
@@ -297,10 +297,10 @@ func TestClient_CancelInFlightIsUnknown(t *testing.T) {
 	t.Cleanup(s.Close)
 	t.Cleanup(func() { close(release) })
 	client := &emulator.Client{BaseURL: s.URL, HTTP: s.Client()}
-	if err := client.Send(ctx, note("pay_7", "x")); err == nil || retryproof.OutcomeOf(err) != retryproof.Unknown {
+	if err := client.Send(ctx, note("pay_7", "x")); err == nil || retrytype.OutcomeOf(err) != retrytype.Unknown {
 		t.Errorf("canceled during the send: %v, want Unknown", err)
 	}
-	if err := client.Send(ctx, note("pay_7", "x")); retryproof.OutcomeOf(err) != retryproof.NotDone {
+	if err := client.Send(ctx, note("pay_7", "x")); retrytype.OutcomeOf(err) != retrytype.NotDone {
 		t.Errorf("canceled before the send: %v, want NotDone", err)
 	}
 }

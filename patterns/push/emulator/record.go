@@ -4,8 +4,8 @@ import (
 	"encoding/json"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const recordVersion = 1
@@ -50,9 +50,9 @@ func parseRecord(data []byte) (record, error) {
 }
 
 func badRecord(why string, cause error) error {
-	return &retryproof.Error{
-		Outcome: retryproof.Unknown,
-		Code:    retryproof.CodeUnknown,
+	return &retrytype.Error{
+		Outcome: retrytype.Unknown,
+		Code:    retrytype.CodeUnknown,
 		Message: "push emulator: cannot read journal record: " + why,
 		Hint:    "start the emulator with the version that wrote the journal, or with an empty journal",
 		Err:     cause,

@@ -23,9 +23,9 @@ import (
 	"google.golang.org/api/googleapi"
 	"google.golang.org/api/option"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Limits in bytes of an FCM message and of its Notification.ReplaceID. The latter is the APNs
@@ -129,7 +129,7 @@ func messageOf(n push.Notification, replaces string) *fcmapi.SendMessageRequest 
 // (firebase.google.com/docs/reference/fcm/rest/v1/ErrorCode).
 func (c *Client) classify(err error, service *fcmapi.Service) error {
 	if rejected, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the message was never sent
-		return retryproof.Reject(retryproof.CodeUnauthorized,
+		return retrytype.Reject(retrytype.CodeUnauthorized,
 			"fcm: cannot get an access token for the service account: "+rejected.ErrorCode, nil)
 	}
 

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/patterns/push/fcm"
 	"github.com/retryproof/retryproof/patterns/push/pushtest"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func open(t *testing.T, s *httptest.Server, from *pushtest.Google) *fcm.Client {
@@ -22,11 +22,11 @@ func open(t *testing.T, s *httptest.Server, from *pushtest.Google) *fcm.Client {
 	return c
 }
 
-func rejection(status int, reason string, outcome retryproof.Outcome, code retryproof.Code) pushtest.Rejection {
+func rejection(status int, reason string, outcome retrytype.Outcome, code retrytype.Code) pushtest.Rejection {
 	return pushtest.Rejection{
 		Outcome: outcome,
 		Code:    code,
-		Gone:    code == retryproof.CodePermanent,
+		Gone:    code == retrytype.CodePermanent,
 		Response: pushtest.Response{
 			Status: status,
 			Header: map[string]string{"Content-Type": "application/json"},
@@ -38,7 +38,7 @@ func rejection(status int, reason string, outcome retryproof.Outcome, code retry
 }
 
 func provider(from *pushtest.Google) pushtest.Provider {
-	busy := rejection(429, "QUOTA_EXCEEDED", retryproof.NotDone, retryproof.CodeRateLimited)
+	busy := rejection(429, "QUOTA_EXCEEDED", retrytype.NotDone, retrytype.CodeRateLimited)
 	busy.Header["Retry-After"], busy.RetryAfter = "60", time.Minute
 	return pushtest.Provider{
 		Open: func(t *testing.T, s *httptest.Server) (pushtest.Driver, string) {
@@ -47,14 +47,14 @@ func provider(from *pushtest.Google) pushtest.Provider {
 		Read:     pushtest.ReadFCM,
 		Accepted: pushtest.Response{Status: 200, Body: `{"name":"projects/shop/messages/0:150"}`},
 		Rejections: []pushtest.Rejection{
-			rejection(404, "UNREGISTERED", retryproof.NotDone, retryproof.CodePermanent),
-			rejection(403, "SENDER_ID_MISMATCH", retryproof.NotDone, retryproof.CodePermanent),
-			rejection(400, "INVALID_ARGUMENT", retryproof.NotDone, retryproof.CodeInvalid),
-			rejection(401, "THIRD_PARTY_AUTH_ERROR", retryproof.NotDone, retryproof.CodeUnauthorized),
+			rejection(404, "UNREGISTERED", retrytype.NotDone, retrytype.CodePermanent),
+			rejection(403, "SENDER_ID_MISMATCH", retrytype.NotDone, retrytype.CodePermanent),
+			rejection(400, "INVALID_ARGUMENT", retrytype.NotDone, retrytype.CodeInvalid),
+			rejection(401, "THIRD_PARTY_AUTH_ERROR", retrytype.NotDone, retrytype.CodeUnauthorized),
 			busy,
-			rejection(500, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown),
-			rejection(503, "UNAVAILABLE", retryproof.Unknown, retryproof.CodeUnknown),
-			rejection(200, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown), // an error body with status 200
+			rejection(500, "INTERNAL", retrytype.Unknown, retrytype.CodeUnknown),
+			rejection(503, "UNAVAILABLE", retrytype.Unknown, retrytype.CodeUnknown),
+			rejection(200, "INTERNAL", retrytype.Unknown, retrytype.CodeUnknown), // an error body with status 200
 		},
 	}
 }
@@ -67,8 +67,8 @@ func TestSend_RefreshesExpiredToken(t *testing.T) {
 	s := pushtest.NewServer(t, provider(from))
 	c := open(t, s.Server, from)
 	n := push.Notification{To: pushtest.Android, Title: "Paid"}
-	s.Reject(rejection(401, "", retryproof.NotDone, "").Response)
-	if _, err := c.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone {
+	s.Reject(rejection(401, "", retrytype.NotDone, "").Response)
+	if _, err := c.Send(t.Context(), n); retrytype.OutcomeOf(err) != retrytype.NotDone {
 		t.Errorf("got %v, want NotDone", err)
 	}
 
@@ -89,7 +89,7 @@ func TestSend_RejectedCredentialsAreNotDone(t *testing.T) {
 	from.Rejects.Store(true)
 	s := pushtest.NewServer(t, provider(from))
 	_, err := open(t, s.Server, from).Send(t.Context(), push.Notification{To: pushtest.Android, Title: "Paid"})
-	if retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnauthorized {
+	if retrytype.OutcomeOf(err) != retrytype.NotDone || retrytype.CodeOf(err) != retrytype.CodeUnauthorized {
 		t.Errorf("got %v, want NotDone with CodeUnauthorized", err)
 	}
 	s.Want(t, 0, 0)

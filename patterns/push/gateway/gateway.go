@@ -16,8 +16,8 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Client sends notifications through the HTTP API of an email or SMS gateway. It is safe for
@@ -37,7 +37,7 @@ type Client struct {
 func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
 	body, err := json.Marshal(map[string]string{"id": n.ID, "to": n.To, "title": n.Title, "body": n.Body})
 	if err != nil {
-		return push.Receipt{}, retryproof.Reject(retryproof.CodeInvalid,
+		return push.Receipt{}, retrytype.Reject(retrytype.CodeInvalid,
 			"the notification cannot be encoded", err)
 	}
 
@@ -73,9 +73,9 @@ func (c *Client) Find(ctx context.Context, id string) (push.Receipt, bool, error
 	}
 
 	// A failed lookup is not evidence about the message.
-	return push.Receipt{}, false, &retryproof.Error{
-		Outcome: retryproof.Unknown,
-		Code:    retryproof.CodeUnknown,
+	return push.Receipt{}, false, &retrytype.Error{
+		Outcome: retrytype.Unknown,
+		Code:    retrytype.CodeUnknown,
 		Message: "gateway: cannot look up whether the provider accepted the message",
 		Err:     err,
 	}
@@ -88,7 +88,7 @@ func (c *Client) do(
 ) (push.Receipt, int, http.Header, error) {
 	request, err := http.NewRequestWithContext(ctx, method, address, bytes.NewReader(body))
 	if err != nil {
-		return push.Receipt{}, 0, nil, retryproof.Reject(retryproof.CodeUnavailable,
+		return push.Receipt{}, 0, nil, retrytype.Reject(retrytype.CodeUnavailable,
 			"gateway: invalid Client.URL", nil)
 	}
 	if method == http.MethodPost {

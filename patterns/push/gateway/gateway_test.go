@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/patterns/notify/delivery"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/patterns/push/gateway"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -97,16 +97,16 @@ var note = push.Notification{ID: "ins_1:pay_7:SUCCEEDED", To: "ann", Title: "Rec
 func TestSend_ClassifiesResponses(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
-	for next, want := range map[string]retryproof.Outcome{
-		"":     retryproof.Done,
-		"lose": retryproof.Unknown,
-		"400":  retryproof.NotDone,
-		"429":  retryproof.NotDone,
-		"503":  retryproof.Unknown,
-		"200":  retryproof.Unknown,
+	for next, want := range map[string]retrytype.Outcome{
+		"":     retrytype.Done,
+		"lose": retrytype.Unknown,
+		"400":  retrytype.NotDone,
+		"429":  retrytype.NotDone,
+		"503":  retrytype.Unknown,
+		"200":  retrytype.Unknown,
 	} {
 		s.script(next, false)
-		if _, err := s.client().Send(t.Context(), note); retryproof.OutcomeOf(err) != want {
+		if _, err := s.client().Send(t.Context(), note); retrytype.OutcomeOf(err) != want {
 			t.Errorf("%q: got %v, want %v", next, err, want)
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Driver is the push provider client under test, such as apns.Client.
@@ -43,8 +43,8 @@ type Response struct {
 // return for it.
 type Rejection struct {
 	Response
-	Outcome    retryproof.Outcome
-	Code       retryproof.Code
+	Outcome    retrytype.Outcome
+	Code       retrytype.Code
 	Gone       bool
 	RetryAfter time.Duration
 }
@@ -224,9 +224,9 @@ func duplicate(t *testing.T, s *Server, d Driver, n push.Notification) {
 
 func wantUnknown(t *testing.T, err error, address string) {
 	t.Helper()
-	if err == nil || retryproof.OutcomeOf(err) != retryproof.Unknown {
+	if err == nil || retrytype.OutcomeOf(err) != retrytype.Unknown {
 		t.Errorf("Send got no response from the push provider and returned %v; "+
-			"want an error with the outcome retryproof.Unknown, because the notification may have been delivered", err)
+			"want an error with the outcome retrytype.Unknown, because the notification may have been delivered", err)
 	}
 	if err != nil && strings.Contains(err.Error(), address) {
 		t.Errorf("the error leaks the device address: %v", err)
@@ -256,8 +256,8 @@ func unreachable(t *testing.T, s *Server, d Driver, n push.Notification) {
 		}
 		return new(net.Dialer).DialContext(ctx, network, address)
 	}
-	if _, err := d.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone ||
-		errors.Is(err, push.ErrGone) || retryproof.CodeOf(err) != retryproof.CodeUnavailable {
+	if _, err := d.Send(t.Context(), n); retrytype.OutcomeOf(err) != retrytype.NotDone ||
+		errors.Is(err, push.ErrGone) || retrytype.CodeOf(err) != retrytype.CodeUnavailable {
 		t.Errorf("got %v, want NotDone with CodeUnavailable, not wrapping push.ErrGone", err)
 	}
 }
@@ -266,12 +266,12 @@ func rejections(t *testing.T, s *Server, d Driver, n push.Notification) {
 	for _, r := range s.provider.Rejections {
 		s.Reject(r.Response)
 		_, err := d.Send(t.Context(), n)
-		if got := retryproof.OutcomeOf(err); err == nil || got != r.Outcome ||
-			retryproof.CodeOf(err) != r.Code || errors.Is(err, push.ErrGone) != r.Gone {
+		if got := retrytype.OutcomeOf(err); err == nil || got != r.Outcome ||
+			retrytype.CodeOf(err) != r.Code || errors.Is(err, push.ErrGone) != r.Gone {
 			t.Errorf("provider response %d %s: got %v (%v, %s), want %v, %s, gone %v",
-				r.Status, r.Body, err, got, retryproof.CodeOf(err), r.Outcome, r.Code, r.Gone)
+				r.Status, r.Body, err, got, retrytype.CodeOf(err), r.Outcome, r.Code, r.Gone)
 		}
-		if e, ok := errors.AsType[*retryproof.Error](err); ok && e.RetryAfter != r.RetryAfter {
+		if e, ok := errors.AsType[*retrytype.Error](err); ok && e.RetryAfter != r.RetryAfter {
 			t.Errorf("provider response %d %s: got RetryAfter %v, want %v",
 				r.Status, r.Body, e.RetryAfter, r.RetryAfter)
 		}

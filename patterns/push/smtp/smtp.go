@@ -17,8 +17,8 @@ import (
 
 	gomail "github.com/wneessen/go-mail"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Config holds the mail server and sender address.
@@ -81,7 +81,7 @@ func New(c Config) (*Client, error) {
 // outcome NotDone (not sent).
 func (*Client) Check(address string) error {
 	if a, err := mail.ParseAddress(address); err != nil || a.Address != address {
-		return retryproof.Reject(retryproof.CodePermanent,
+		return retrytype.Reject(retrytype.CodePermanent,
 			"smtp: the recipient is not a valid email address", nil)
 	}
 	return nil
@@ -113,13 +113,13 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	options := append(slices.Clip(c.options), gomail.WithTimeout(left))
 	client, err := gomail.NewClient(c.host, options...)
 	if err != nil {
-		return push.Receipt{}, retryproof.Reject(retryproof.CodeUnavailable,
+		return push.Receipt{}, retrytype.Reject(retrytype.CodeUnavailable,
 			"smtp: cannot create the mail client", err)
 	}
 
 	connection, err := client.DialToSMTPClientWithContext(ctx)
 	if err != nil {
-		return push.Receipt{}, retryproof.Reject(retryproof.CodeUnavailable,
+		return push.Receipt{}, retrytype.Reject(retrytype.CodeUnavailable,
 			"smtp: cannot connect or authenticate to the mail server", err)
 	}
 
@@ -142,17 +142,17 @@ func messageID(id, from string) string {
 func classify(err error) error {
 	var e *gomail.SendError
 	if !errors.As(err, &e) {
-		return &retryproof.Error{
-			Outcome: retryproof.Unknown,
-			Code:    retryproof.CodeUnknown,
+		return &retrytype.Error{
+			Outcome: retrytype.Unknown,
+			Code:    retrytype.CodeUnknown,
 			Message: "smtp: no response from the server",
 			Err:     err,
 		}
 	}
 
-	out := &retryproof.Error{
-		Outcome: retryproof.NotDone,
-		Code:    retryproof.CodeUnavailable,
+	out := &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeUnavailable,
 		Message: "smtp: the server did not accept the message",
 		Err:     reason(e),
 	}
@@ -161,7 +161,7 @@ func classify(err error) error {
 	switch e.Reason {
 	case gomail.ErrSMTPRcptTo:
 		if rejected {
-			out.Code = retryproof.CodePermanent
+			out.Code = retrytype.CodePermanent
 		}
 		if rejected && strings.HasPrefix(e.EnhancedStatusCode(), "5.1.") { // RFC 3463: the address is bad
 			out.Err = push.ErrGone
@@ -170,9 +170,9 @@ func classify(err error) error {
 	case gomail.ErrSMTPDataClose, gomail.ErrWriteContent:
 		switch {
 		case rejected:
-			out.Code = retryproof.CodePermanent
+			out.Code = retrytype.CodePermanent
 		case e.ErrorCode() == 0:
-			out.Outcome, out.Code = retryproof.Unknown, retryproof.CodeUnknown
+			out.Outcome, out.Code = retrytype.Unknown, retrytype.CodeUnknown
 			out.Message = "smtp: no response from the server"
 		}
 	}

@@ -12,9 +12,9 @@ import (
 
 	smtpserver "github.com/emersion/go-smtp"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/patterns/push/smtp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // server is a real SMTP server with an in-memory mailbox and scripted faults.
@@ -127,51 +127,51 @@ func TestSend_ClassifiesResponses(t *testing.T) {
 
 	for name, c := range map[string]struct {
 		set     func(*server)
-		outcome retryproof.Outcome
-		code    retryproof.Code
+		outcome retrytype.Outcome
+		code    retrytype.Code
 		gone    bool
 	}{
 		"unknown mailbox": {
 			func(s *server) { s.onRcpt = reject(550, smtpserver.EnhancedCode{5, 1, 1}) },
-			retryproof.NotDone,
-			retryproof.CodePermanent,
+			retrytype.NotDone,
+			retrytype.CodePermanent,
 			true,
 		},
 		"policy rejection": {
 			func(s *server) { s.onRcpt = reject(550, smtpserver.EnhancedCode{5, 7, 1}) },
-			retryproof.NotDone,
-			retryproof.CodePermanent,
+			retrytype.NotDone,
+			retrytype.CodePermanent,
 			false,
 		},
 		"greylisted": {
 			func(s *server) { s.onRcpt = reject(451, smtpserver.EnhancedCode{4, 7, 1}) },
-			retryproof.NotDone,
-			retryproof.CodeUnavailable,
+			retrytype.NotDone,
+			retrytype.CodeUnavailable,
 			false,
 		},
 		"content rejected": {
 			func(s *server) { s.onData = reject(554, smtpserver.EnhancedCode{5, 6, 0}) },
-			retryproof.NotDone,
-			retryproof.CodePermanent,
+			retrytype.NotDone,
+			retrytype.CodePermanent,
 			false,
 		},
 		"full": {
 			func(s *server) { s.onData = reject(452, smtpserver.EnhancedCode{4, 2, 2}) },
-			retryproof.NotDone,
-			retryproof.CodeUnavailable,
+			retrytype.NotDone,
+			retrytype.CodeUnavailable,
 			false,
 		},
-		"response lost": {func(s *server) { s.lost = true }, retryproof.Unknown, retryproof.CodeUnknown, false},
+		"response lost": {func(s *server) { s.lost = true }, retrytype.Unknown, retrytype.CodeUnknown, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newServer(t)
 			c.set(s)
 			_, err := open(t, s.url).Send(t.Context(), receipt)
-			if err == nil || retryproof.OutcomeOf(err) != c.outcome ||
-				retryproof.CodeOf(err) != c.code || errors.Is(err, push.ErrGone) != c.gone {
+			if err == nil || retrytype.OutcomeOf(err) != c.outcome ||
+				retrytype.CodeOf(err) != c.code || errors.Is(err, push.ErrGone) != c.gone {
 				t.Errorf("got %v (%v, %s), want %v, %s, gone %v",
-					err, retryproof.OutcomeOf(err), retryproof.CodeOf(err), c.outcome, c.code, c.gone)
+					err, retrytype.OutcomeOf(err), retrytype.CodeOf(err), c.outcome, c.code, c.gone)
 			}
 			if err != nil && strings.Contains(err.Error(), "ann@") {
 				t.Errorf("got %v, want no address in it", err)
@@ -184,14 +184,14 @@ func TestClient_RejectsBadServerOrAddress(t *testing.T) {
 	t.Parallel()
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := open(t, "smtp://127.0.0.1:1").Send(ended, receipt); retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnavailable {
+	if _, err := open(t, "smtp://127.0.0.1:1").Send(ended, receipt); retrytype.OutcomeOf(err) != retrytype.NotDone || retrytype.CodeOf(err) != retrytype.CodeUnavailable {
 		t.Errorf("got %v, want NotDone with CodeUnavailable", err)
 	}
 
 	for _, to := range []string{"", "u1", "Ann <ann@example.com>", "a@b\r\nRCPT TO:<c@d>"} {
 		n := receipt
 		n.To = to
-		if _, err := open(t, "smtp://127.0.0.1:1").Send(t.Context(), n); retryproof.CodeOf(err) != retryproof.CodePermanent {
+		if _, err := open(t, "smtp://127.0.0.1:1").Send(t.Context(), n); retrytype.CodeOf(err) != retrytype.CodePermanent {
 			t.Errorf("%q: got %v, want CodePermanent", to, err)
 		}
 	}

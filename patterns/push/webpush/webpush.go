@@ -21,8 +21,8 @@ import (
 
 	webpushlib "github.com/SherClockHolmes/webpush-go"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const (
@@ -115,7 +115,7 @@ func (c *Client) Check(subscription string) error {
 
 func (c *Client) read(text string) (*webpushlib.Subscription, error) {
 	rejected := func(why string) error {
-		return retryproof.Reject(retryproof.CodePermanent, why, push.ErrGone)
+		return retrytype.Reject(retrytype.CodePermanent, why, push.ErrGone)
 	}
 
 	s := &webpushlib.Subscription{}
@@ -166,7 +166,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 
 	switch {
 	case err != nil && !sent.tried:
-		return push.Receipt{}, retryproof.Reject(retryproof.CodeInvalid,
+		return push.Receipt{}, retrytype.Reject(retrytype.CodeInvalid,
 			"the message cannot be encrypted for the subscription", nil)
 	case err != nil:
 		return push.Receipt{}, push.TransportError(err)

@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/patterns/push/pushtest"
 	"github.com/retryproof/retryproof/patterns/push/webpush"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func open(t *testing.T, s *httptest.Server, hosts ...string) *webpush.Client {
@@ -28,18 +28,18 @@ func open(t *testing.T, s *httptest.Server, hosts ...string) *webpush.Client {
 	return c
 }
 
-func rejection(status int, outcome retryproof.Outcome, code retryproof.Code) pushtest.Rejection {
+func rejection(status int, outcome retrytype.Outcome, code retrytype.Code) pushtest.Rejection {
 	return pushtest.Rejection{
 		Response: pushtest.Response{Status: status, Header: map[string]string{}},
 		Outcome:  outcome,
 		Code:     code,
-		Gone:     code == retryproof.CodePermanent,
+		Gone:     code == retrytype.CodePermanent,
 	}
 }
 
 func TestClient_Conformance(t *testing.T) {
 	b := pushtest.NewBrowser(t)
-	busy := rejection(429, retryproof.NotDone, retryproof.CodeRateLimited)
+	busy := rejection(429, retrytype.NotDone, retrytype.CodeRateLimited)
 	busy.Header["Retry-After"], busy.RetryAfter = "120", 2*time.Minute
 	pushtest.Run(t, pushtest.Provider{
 		Open: func(t *testing.T, s *httptest.Server) (pushtest.Driver, string) {
@@ -48,13 +48,13 @@ func TestClient_Conformance(t *testing.T) {
 		Read:     b.ReadWebPush,
 		Accepted: pushtest.Response{Status: 201, Header: map[string]string{"Location": "https://push.example/m/7"}},
 		Rejections: []pushtest.Rejection{
-			rejection(410, retryproof.NotDone, retryproof.CodePermanent),
-			rejection(404, retryproof.NotDone, retryproof.CodePermanent),
-			rejection(413, retryproof.NotDone, retryproof.CodeInvalid),
-			rejection(403, retryproof.NotDone, retryproof.CodeUnavailable),
+			rejection(410, retrytype.NotDone, retrytype.CodePermanent),
+			rejection(404, retrytype.NotDone, retrytype.CodePermanent),
+			rejection(413, retrytype.NotDone, retrytype.CodeInvalid),
+			rejection(403, retrytype.NotDone, retrytype.CodeUnavailable),
 			busy,
-			rejection(307, retryproof.Unknown, retryproof.CodeUnknown),
-			rejection(500, retryproof.Unknown, retryproof.CodeUnknown),
+			rejection(307, retrytype.Unknown, retrytype.CodeUnknown),
+			rejection(500, retrytype.Unknown, retrytype.CodeUnknown),
 		},
 	})
 }

@@ -14,10 +14,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/queue"
 	queuekafka "github.com/retryproof/retryproof/queue/kafka"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Source implements [stream.Source] for a Kafka topic. Offsets are stored in the job's checkpoints,
@@ -125,7 +125,7 @@ func readPosition[E any](at stream.Position) (map[int32]*partition[E], error) {
 		n, err := strconv.ParseInt(number, 10, 32)
 		next, offsetErr := strconv.ParseInt(offset, 10, 64)
 		if err != nil || offsetErr != nil || n < 0 || next < 0 {
-			return nil, retryproof.Reject(retryproof.CodeInvalid,
+			return nil, retrytype.Reject(retrytype.CodeInvalid,
 				"stream/kafka: invalid position "+strconv.Quote(string(at))+"; want PARTITION:OFFSET pairs", nil)
 		}
 		parts[int32(n)] = &partition[E]{next: next, fetched: next}
@@ -160,9 +160,9 @@ func (s *Source[E]) refresh(ctx context.Context) error {
 			s.parts[n] = p
 		}
 		if p.next < start.Offset {
-			return &retryproof.Error{
-				Outcome: retryproof.NotDone,
-				Code:    retryproof.CodePermanent,
+			return &retrytype.Error{
+				Outcome: retrytype.NotDone,
+				Code:    retrytype.CodePermanent,
 				Message: fmt.Sprintf(
 					"stream/kafka: unread events were deleted: partition %d now starts at offset %d, but the job is at offset %d",
 					n, start.Offset, p.next),
@@ -288,5 +288,5 @@ func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 func (*Source[E]) Confirm(context.Context, stream.Position) error { return nil }
 
 func unavailable(message string, cause error) error {
-	return retryproof.Reject(retryproof.CodeUnavailable, "stream/kafka: "+message, cause)
+	return retrytype.Reject(retrytype.CodeUnavailable, "stream/kafka: "+message, cause)
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/patterns/stream/kafka"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -200,7 +200,7 @@ func TestSeek_RejectsInvalidAndDeletedPositions(t *testing.T) {
 	if _, err := kadm.NewClient(client).DeleteRecords(t.Context(), before); err != nil {
 		t.Fatal(err)
 	}
-	if err := source.Seek(t.Context(), "0:0"); retryproof.CodeOf(err) != retryproof.CodePermanent {
+	if err := source.Seek(t.Context(), "0:0"); retrytype.CodeOf(err) != retrytype.CodePermanent {
 		t.Errorf("deleted offset: got %v, want CodePermanent", err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const (
@@ -183,7 +183,7 @@ func (c Config) withLock(ctx context.Context, conn *pgx.Conn, f func() error) er
 		}
 		return f()
 	})
-	if err != nil && retryproof.CodeOf(err) == "" {
+	if err != nil && retrytype.CodeOf(err) == "" {
 		return unavailable("the transaction that locks the PostgreSQL publication during setup failed", err)
 	}
 	return err
@@ -264,9 +264,9 @@ func (c Config) create(ctx context.Context, conn *pgx.Conn) (Slot, error) {
 		c.Publication,
 	).Scan(&exists)
 	if err == nil && !exists {
-		return Slot{}, &retryproof.Error{
-			Outcome: retryproof.NotDone,
-			Code:    retryproof.CodePermanent,
+		return Slot{}, &retrytype.Error{
+			Outcome: retrytype.NotDone,
+			Code:    retrytype.CodePermanent,
 			Message: "missing PostgreSQL publication " + c.Publication,
 			Hint:    "CREATE PUBLICATION " + c.Publication + " FOR TABLE … WITH (publish = 'insert')",
 		}
@@ -303,5 +303,5 @@ func (c Config) terminateReader(ctx context.Context, conn *pgx.Conn) error {
 }
 
 func unavailable(message string, err error) error {
-	return retryproof.Reject(retryproof.CodeUnavailable, message, err)
+	return retrytype.Reject(retrytype.CodeUnavailable, message, err)
 }

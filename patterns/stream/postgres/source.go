@@ -22,8 +22,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/stream"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Row is a row inserted into a table of the PostgreSQL publication. If the job's Program.Row cannot
@@ -156,7 +156,7 @@ func parse(at stream.Position) (pglogrepl.LSN, error) {
 	}
 	lsn, err := pglogrepl.ParseLSN(string(at))
 	if err != nil {
-		return 0, retryproof.Reject(retryproof.CodeInvalid,
+		return 0, retrytype.Reject(retrytype.CodeInvalid,
 			"stream/postgres: the position is not a valid LSN", err)
 	}
 	return lsn, nil
@@ -175,9 +175,9 @@ func (s *Source) slot(ctx context.Context) (Slot, error) {
 
 	passed := s.next != 0 && s.next < slot.confirmed && slot.confirmed != s.renewed
 	if passed || slot.Status == "" || slot.Status == "lost" || s.next > slot.end {
-		return slot, &retryproof.Error{
-			Outcome: retryproof.NotDone,
-			Code:    retryproof.CodePermanent,
+		return slot, &retrytype.Error{
+			Outcome: retrytype.NotDone,
+			Code:    retrytype.CodePermanent,
 			Message: fmt.Sprintf("WAL from position %s is no longer available for replication slot %s",
 				s.next, s.config.Slot),
 			Hint: "recreate the slot with Source.Renew, start the stream job, " +
@@ -222,9 +222,9 @@ func (s *Source) Read(ctx context.Context, limit int) ([]stream.Event[Row], stre
 		s.Close()
 		// Received rows are lost with the connection. Unknown makes the job restore its
 		// checkpoint.
-		return nil, "", &retryproof.Error{
-			Outcome: retryproof.Unknown,
-			Code:    retryproof.CodeUnavailable,
+		return nil, "", &retrytype.Error{
+			Outcome: retrytype.Unknown,
+			Code:    retrytype.CodeUnavailable,
 			Message: "the replication stream was interrupted",
 			Err:     err,
 		}

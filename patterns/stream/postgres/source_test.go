@@ -12,7 +12,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/stream"
@@ -21,6 +20,7 @@ import (
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/totals"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 	database "github.com/retryproof/retryproof/store/postgres"
@@ -297,7 +297,7 @@ func TestSource_LostSlotFailsUntilRenewed(t *testing.T) {
 	}
 
 	source := w.source()
-	if err := w.run(source, 1, false); retryproof.CodeOf(err) != retryproof.CodePermanent {
+	if err := w.run(source, 1, false); retrytype.CodeOf(err) != retrytype.CodePermanent {
 		t.Fatalf("got %v, want CodePermanent", err)
 	}
 	if err := source.Renew(t.Context()); err != nil {

@@ -7,25 +7,25 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Unavailable returns an error for a call that had no effect (outcome NotDone) and may succeed if
 // retried.
 func Unavailable(message string, cause error) error {
-	return retryproof.Reject(retryproof.CodeUnavailable, message, cause)
+	return retrytype.Reject(retrytype.CodeUnavailable, message, cause)
 }
 
 // Permanent returns an error for a message that was not stored (outcome NotDone) and that the
 // broker will never accept.
 func Permanent(message string, cause error) error {
-	return retryproof.Reject(retryproof.CodePermanent, message, cause)
+	return retrytype.Reject(retrytype.CodePermanent, message, cause)
 }
 
 // Unknown returns an error for a call that may have taken effect.
 func Unknown(message string, cause error) error {
-	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: message, Err: cause}
+	return &retrytype.Error{Outcome: retrytype.Unknown, Code: retrytype.CodeUnknown, Message: message, Err: cause}
 }
 
 // Sendable returns nil if m can be sent. It returns an error with the outcome NotDone if m lacks an

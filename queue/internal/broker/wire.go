@@ -6,8 +6,8 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // HeaderRoom is the number of bytes of a broker's message size limit that a driver reserves for
@@ -133,7 +133,7 @@ func SafeName(s string, limit int) string {
 // CheckSubscription validates a subscription name.
 func CheckSubscription(name string) error {
 	if name == "" || len(name) > 200 {
-		return retryproof.Reject(retryproof.CodeInvalid, "queue: subscription name must be 1 to 200 bytes", nil)
+		return retrytype.Reject(retrytype.CodeInvalid, "queue: subscription name must be 1 to 200 bytes", nil)
 	}
 	return nil
 }

@@ -8,11 +8,11 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/nats"
 	"github.com/retryproof/retryproof/queue/nats/embedded"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // The test reruns itself in a user namespace, where it may mount a small tmpfs.
@@ -49,7 +49,7 @@ func fillAndFreeDisk(t *testing.T, dir string) {
 	}
 	large := queue.Message{ID: "b", Group: "g0", Body: make([]byte, 64<<10)}
 	for range 2 { // the retry must not be acknowledged as a duplicate
-		if sendBriefly(t, q, large) == retryproof.Done {
+		if sendBriefly(t, q, large) == retrytype.Done {
 			t.Fatal("Send succeeded on a full disk")
 		}
 	}
@@ -59,6 +59,6 @@ func fillAndFreeDisk(t *testing.T, dir string) {
 	})
 
 	check(t, os.Remove(ballast))
-	until(t, "recovery", func() bool { return sendBriefly(t, q, large) == retryproof.Done })
+	until(t, "recovery", func() bool { return sendBriefly(t, q, large) == retrytype.Done })
 	brokertest.Drain(t, q, subscription, 11)
 }

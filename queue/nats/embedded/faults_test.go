@@ -10,11 +10,11 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/nats"
 	"github.com/retryproof/retryproof/queue/nats/embedded"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func dialThrough(t *testing.T) (*nats.Queue, *brokertest.Network) {
@@ -27,10 +27,10 @@ func dialThrough(t *testing.T) (*nats.Queue, *brokertest.Network) {
 	return q, network
 }
 
-func sendBriefly(t *testing.T, q queue.Queue, messages ...queue.Message) retryproof.Outcome {
+func sendBriefly(t *testing.T, q queue.Queue, messages ...queue.Message) retrytype.Outcome {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	return retryproof.OutcomeOf(queue.ErrorAt(q.Send(ctx, messages...), 0))
+	return retrytype.OutcomeOf(queue.ErrorAt(q.Send(ctx, messages...), 0))
 }
 
 func TestQueue_FailsWhileDisconnectedAndResumes(t *testing.T) {
@@ -40,8 +40,8 @@ func TestQueue_FailsWhileDisconnectedAndResumes(t *testing.T) {
 	check(t, q.Nack(t.Context(), next(t, q), 0))
 
 	network.Down()
-	until(t, "Send to be NotDone", func() bool { return sendBriefly(t, q, message("m2", "g")) == retryproof.NotDone })
-	if _, err := q.Receive(t.Context(), subscription, 1, time.Minute); retryproof.OutcomeOf(err) != retryproof.NotDone {
+	until(t, "Send to be NotDone", func() bool { return sendBriefly(t, q, message("m2", "g")) == retrytype.NotDone })
+	if _, err := q.Receive(t.Context(), subscription, 1, time.Minute); retrytype.OutcomeOf(err) != retrytype.NotDone {
 		t.Errorf("Receive: got %v, want NotDone", err)
 	}
 
@@ -60,7 +60,7 @@ func TestSend_LostResponseIsUnknown(t *testing.T) {
 	messages := brokertest.Messages("m", 21, 1)
 	network.DropResponses()
 	for _, batch := range [][]queue.Message{messages[:1], messages[1:]} {
-		if got := sendBriefly(t, q, batch...); got != retryproof.Unknown {
+		if got := sendBriefly(t, q, batch...); got != retrytype.Unknown {
 			t.Errorf("batch of %d: got %v, want Unknown", len(batch), got)
 		}
 	}
@@ -116,7 +116,7 @@ func TestClose_WakesReceivers(t *testing.T) {
 
 	check(t, q.Close())
 	receivers.Wait()
-	if got := sendBriefly(t, q, message("m2", "g")); got != retryproof.NotDone {
+	if got := sendBriefly(t, q, message("m2", "g")); got != retrytype.NotDone {
 		t.Errorf("Send after Close: got %v, want NotDone", got)
 	}
 }

@@ -8,11 +8,11 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/nats"
 	"github.com/retryproof/retryproof/queue/nats/embedded"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // limited changes the stream's configuration, as an operator might.
@@ -61,7 +61,7 @@ func TestSend_FullStoreIsRetryable(t *testing.T) {
 				limited(t, srv, c.change)
 			}
 			n, err := sendUntilRejected(t, q, 4<<10)
-			if retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnavailable || n < 20 || n > 64 {
+			if retrytype.OutcomeOf(err) != retrytype.NotDone || retrytype.CodeOf(err) != retrytype.CodeUnavailable || n < 20 || n > 64 {
 				t.Errorf("got %v after %d messages, want not done and unavailable after about 60", err, n)
 			}
 
@@ -80,7 +80,7 @@ func TestSend_LargerThanStreamIsPermanent(t *testing.T) {
 	limited(t, srv, func(c *jetstream.StreamConfig) { c.MaxBytes = 64 << 10 })
 	q := dial(t, srv, nats.Config{})
 	err := q.Send(t.Context(), queue.Message{ID: "big", Group: "g", Body: make([]byte, 64<<10)})
-	if retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodePermanent {
+	if retrytype.OutcomeOf(err) != retrytype.NotDone || retrytype.CodeOf(err) != retrytype.CodePermanent {
 		t.Errorf("got %v, want not done and permanent", err)
 	}
 }
@@ -108,7 +108,7 @@ func TestSend_EmptyStreamAcceptsOrRejectsPermanently(t *testing.T) {
 				if err := stream.Purge(t.Context()); err != nil {
 					t.Fatal(err)
 				}
-			case retryproof.CodeOf(err) == retryproof.CodePermanent:
+			case retrytype.CodeOf(err) == retrytype.CodePermanent:
 				rejected++
 			default:
 				t.Errorf("%d bytes in an empty stream of %d: got %v, want nil or a permanent error", size, most, err)

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -25,7 +25,7 @@ type Rows interface {
 
 // ID implements store.DB: it returns the permanent random ID that identifies the transaction's
 // database.
-func (s *Scope) ID() core.InstallationID { return s.tx.Instance.ID() }
+func (s *Scope) ID() retrytype.InstallationID { return s.tx.Instance.ID() }
 
 // Read implements store.DB: it reads the rows inside the transaction, or returns them from memory
 // if all were fetched when the transaction began and are unchanged.

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -87,13 +87,13 @@ var ErrForeign = misuse(
 )
 
 func misuse(message, hint string) error {
-	return &core.Error{Outcome: core.NotDone, Code: core.CodePermanent, Message: message, Hint: hint}
+	return &retrytype.Error{Outcome: retrytype.NotDone, Code: retrytype.CodePermanent, Message: message, Hint: hint}
 }
 
 // Aborted returns an error that wraps store.ErrAborted, for a transaction that cannot commit
 // because of what the application did in it.
 func Aborted(reason string) error {
-	return core.Reject(core.CodePermanent, "store: "+reason, store.ErrAborted)
+	return retrytype.Reject(retrytype.CodePermanent, "store: "+reason, store.ErrAborted)
 }
 
 // SQLState returns the SQLSTATE code in err's chain, or "". It supports pgx and lib/pq.
@@ -184,7 +184,7 @@ func (t *transaction) finish(ctx context.Context, err error) error {
 			return nil
 		}
 	}
-	if core.CodeOf(err) == core.CodeUnknown {
+	if retrytype.CodeOf(err) == retrytype.CodeUnknown {
 		_, _ = t.Conn.Rollback(ctx, nil)
 		return err
 	}
@@ -201,8 +201,8 @@ func (t *transaction) finish(ctx context.Context, err error) error {
 		return store.Conflict(store.ErrRaced)
 	}
 
-	conflict := t.conflicted || IsConflict(err) || core.CodeOf(t.failure) == core.CodeConflict
-	if conflict && core.CodeOf(err) != core.CodeConflict {
+	conflict := t.conflicted || IsConflict(err) || retrytype.CodeOf(t.failure) == retrytype.CodeConflict
+	if conflict && retrytype.CodeOf(err) != retrytype.CodeConflict {
 		return store.Conflict(err)
 	}
 	return err
@@ -280,7 +280,7 @@ func (t *transaction) detectRole(err error) error {
 }
 
 func raceToConflict(err error) error {
-	if errors.Is(err, store.ErrRaced) && core.CodeOf(err) == "" {
+	if errors.Is(err, store.ErrRaced) && retrytype.CodeOf(err) == "" {
 		return store.Conflict(err)
 	}
 	return err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
 )
@@ -54,7 +55,7 @@ func publish[Tx any](ctx context.Context, client *retryproof.Client[Tx], types .
 }
 
 func useKeys[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
-	scope := retryproof.Scope{Endpoint: "invoice", Key: "k1"}
+	scope := retrytype.Scope{Endpoint: "invoice", Key: "k1"}
 	for attempt := range 2 {
 		got, err := retryproof.Once(t.Context(), client, scope, 0, func(context.Context, Tx) (int, error) {
 			return attempt, nil
@@ -81,8 +82,8 @@ func useOperations[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
 	})
 	txtest.Must(t, err)
 
-	scope := retryproof.Scope{Caller: "ann", Key: "k1"}
-	if _, err := charge.Do(t.Context(), scope, 300); retryproof.OutcomeOf(err) != retryproof.Unknown {
+	scope := retrytype.Scope{Caller: "ann", Key: "k1"}
+	if _, err := charge.Do(t.Context(), scope, 300); retrytype.OutcomeOf(err) != retrytype.Unknown {
 		t.Fatalf("Do after a connection reset: got %v, want an unknown outcome", err)
 	}
 

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -323,9 +323,9 @@ func (d *DB) decode(kind store.Kind, scanned any) (store.Value, bool) {
 // Undecodable returns the error for a stored value that does not match the declared type of its
 // column.
 func Undecodable(t *store.Schema, column int) error {
-	return &core.Error{
-		Outcome: core.NotDone,
-		Code:    core.CodePermanent,
+	return &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodePermanent,
 		Message: "store: cannot decode column " + t.Name + "." + t.Columns[column].Name,
 		Hint:    "check that the column still has the type it was created with",
 	}

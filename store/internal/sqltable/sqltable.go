@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -173,9 +174,9 @@ func (d Dialect) Drop(tables []*store.Schema) (script string) {
 func Missing(steps []store.MigrationStep, hint string) error {
 	for _, s := range steps {
 		if !s.Applied {
-			return &retryproof.Error{
-				Outcome: retryproof.NotDone,
-				Code:    retryproof.CodePermanent,
+			return &retrytype.Error{
+				Outcome: retrytype.NotDone,
+				Code:    retrytype.CodePermanent,
 				Message: "store: " + s.Object + " does not exist",
 				Hint:    hint,
 			}

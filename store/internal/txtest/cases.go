@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -86,10 +86,10 @@ func poolNeverEscapes(t *testing.T, fx Fixture) {
 	}
 
 	for _, ctx := range contexts {
-		WantNotDone(t, fx.Exec(ctx, Insert(1)), retryproof.CodePermanent)
-		WantNotDone(t, fx.Each(ctx, Insert(2)+" RETURNING id", nil), retryproof.CodePermanent)
+		WantNotDone(t, fx.Exec(ctx, Insert(1)), retrytype.CodePermanent)
+		WantNotDone(t, fx.Each(ctx, Insert(2)+" RETURNING id", nil), retrytype.CodePermanent)
 		_, err := fx.Begin(ctx, false)
-		WantNotDone(t, err, retryproof.CodePermanent)
+		WantNotDone(t, err, retrytype.CodePermanent)
 	}
 	fx.Want(t, "[]", "[]")
 }
@@ -222,7 +222,7 @@ func deferredConstraint(t *testing.T, fx Fixture) {
 		Must(t, tx.Exec(ctx, "INSERT INTO orders VALUES (1, 99)"))
 		return Publish(ctx, tx, 1)
 	})
-	WantNotDone(t, err, retryproof.CodePermanent)
+	WantNotDone(t, err, retrytype.CodePermanent)
 
 	Must(t, Publish(t.Context(), fx.DB, 2))
 	fx.Want(t, "[]", "[2]")
@@ -245,7 +245,7 @@ func endedEarly(t *testing.T, fx Fixture) {
 			return nil
 		})
 		wantError(t, err, store.ErrAborted)
-		WantNotDone(t, err, retryproof.CodePermanent)
+		WantNotDone(t, err, retrytype.CodePermanent)
 		fx.Want(t, "[]", "[]")
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -91,8 +92,8 @@ func (s service[T]) wantRows(t *testing.T, first, want int) {
 	}
 }
 
-func scopeOf(id int) retryproof.Scope {
-	return retryproof.Scope{Caller: `é\'"{NULL}`, Key: retryproof.Key(strconv.Itoa(id))}
+func scopeOf(id int) retrytype.Scope {
+	return retrytype.Scope{Caller: `é\'"{NULL}`, Key: retrytype.Key(strconv.Itoa(id))}
 }
 
 func charge(context.Context, string, int) ([]byte, error) { return awkward, nil }
@@ -152,10 +153,10 @@ func (s service[T]) keepsReply(t *testing.T) {
 	Must(t, err)
 
 	for id := range faults {
-		if _, err := op.Do(t.Context(), scopeOf(id), id); retryproof.OutcomeOf(err) != retryproof.Unknown {
+		if _, err := op.Do(t.Context(), scopeOf(id), id); retrytype.OutcomeOf(err) != retrytype.Unknown {
 			t.Errorf("Do with injected fault %d: got error %v, want an unknown outcome", id, err)
 		}
-		if record, err := op.Get(t.Context(), op.ID(scopeOf(id))); record.State != retryproof.StateUnknown {
+		if record, err := op.Get(t.Context(), op.ID(scopeOf(id))); record.State != retrytype.StateUnknown {
 			t.Fatalf("injected fault %d: operation state is %s, %v, want unknown", id, record.State, err)
 		}
 	}

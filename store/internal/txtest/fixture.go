@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -145,9 +145,9 @@ func Must(t testing.TB, errs ...error) {
 }
 
 // WantNotDone checks that err is NotDone with the given code.
-func WantNotDone(t testing.TB, err error, code retryproof.Code) {
+func WantNotDone(t testing.TB, err error, code retrytype.Code) {
 	t.Helper()
-	if outcome, got := retryproof.OutcomeOf(err), retryproof.CodeOf(err); outcome != retryproof.NotDone || got != code {
+	if outcome, got := retrytype.OutcomeOf(err), retrytype.CodeOf(err); outcome != retrytype.NotDone || got != code {
 		t.Errorf("got error %v (outcome %v, code %q), want outcome NotDone and code %q", err, outcome, got, code)
 	}
 }

@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -45,7 +45,7 @@ type steps struct {
 	// correct driver returns d itself.
 	reopen func(d *data) *data
 	// id returns the installation ID.
-	id func(instance *store.Instance) retryproof.InstallationID
+	id func(instance *store.Instance) retrytype.InstallationID
 	// ended returns an error if the context or the transaction has ended.
 	ended func(ctx context.Context, d *driver) error
 }
@@ -97,7 +97,7 @@ func (d *driver) snapshot() state {
 	return d.now
 }
 
-func (d *driver) ID() retryproof.InstallationID { return d.id(d.instance) }
+func (d *driver) ID() retrytype.InstallationID { return d.id(d.instance) }
 
 func (d *driver) Update(ctx context.Context, op store.Op) error {
 	if err := d.ended(ctx, d); err != nil {

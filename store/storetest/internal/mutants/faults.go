@@ -10,8 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -220,13 +220,13 @@ var readFaults = []fault{
 	{"unstable-id", "the installation ID changes on every call", "ID_StableAndUnique",
 		func(d *driver) {
 			var calls atomic.Int64
-			d.id = func(*store.Instance) retryproof.InstallationID {
+			d.id = func(*store.Instance) retrytype.InstallationID {
 				return core.NewInstallationID(fmt.Sprint(calls.Add(1)))
 			}
 		}},
 	{"shared-id", "different databases report the same installation ID", "ID_StableAndUnique",
 		func(d *driver) {
-			d.id = func(*store.Instance) retryproof.InstallationID {
+			d.id = func(*store.Instance) retrytype.InstallationID {
 				return core.NewInstallationID("constant installation identifier")
 			}
 		}},

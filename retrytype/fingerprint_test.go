@@ -1,20 +1,20 @@
-package core_test
+package retrytype_test
 
 import (
 	"math"
 	"testing"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
-func order(amount int64) core.Fingerprint {
-	return core.FingerprintOf(core.Int("amount", amount), core.Text("currency", "USD"))
+func order(amount int64) retrytype.Fingerprint {
+	return retrytype.FingerprintOf(retrytype.Int("amount", amount), retrytype.Text("currency", "USD"))
 }
 
 // orderV2 is the same program one release later: it hashes one field more.
-func orderV2(amount int64, capture string) core.Fingerprint {
-	return core.FingerprintOf(core.Int("amount", amount), core.Text("currency", "USD"),
-		core.Text("capture", capture).Since(2))
+func orderV2(amount int64, capture string) retrytype.Fingerprint {
+	return retrytype.FingerprintOf(retrytype.Int("amount", amount), retrytype.Text("currency", "USD"),
+		retrytype.Text("capture", capture).Since(2))
 }
 
 func TestFingerprint_Golden(t *testing.T) {
@@ -22,7 +22,7 @@ func TestFingerprint_Golden(t *testing.T) {
 	v1 := sum("fingerprint", "amount", "i", "3000", "currency", "s", "USD")
 	v2 := sum("fingerprint", "amount", "i", "3000", "currency", "s", "USD", "capture", "s", "now")
 	for _, c := range []struct {
-		got      core.Fingerprint
+		got      retrytype.Fingerprint
 		golden   string
 		computed string
 		version  int
@@ -41,21 +41,21 @@ func TestFingerprint_Golden(t *testing.T) {
 
 func TestFingerprint_DistinguishesFields(t *testing.T) {
 	t.Parallel()
-	text := func(name, value string) core.Fingerprint {
-		return core.FingerprintOf(core.Text(name, value))
+	text := func(name, value string) retrytype.Fingerprint {
+		return retrytype.FingerprintOf(retrytype.Text(name, value))
 	}
-	number := func(v int64) core.Fingerprint { return core.FingerprintOf(core.Int("n", v)) }
+	number := func(v int64) retrytype.Fingerprint { return retrytype.FingerprintOf(retrytype.Int("n", v)) }
 
-	prints := []core.Fingerprint{
-		core.FingerprintOf(), text("n", ""), text("n", "3000"), number(3000), number(-3000), number(0),
+	prints := []retrytype.Fingerprint{
+		retrytype.FingerprintOf(), text("n", ""), text("n", "3000"), number(3000), number(-3000), number(0),
 		number(1<<53 - 1), number(1 << 53), number(1<<53 + 1),
 		number(math.MaxInt64), number(math.MaxInt64 - 1), number(math.MinInt64), number(math.MinInt64 + 1),
 		text("order", "A\xff"), text("order", "A\xfe"), text("order", "A\ufffd"),
 		text("order", "caf\u00e9"), text("order", "cafe\u0301"), text("ab", "c"), text("a", "bc"),
-		core.FingerprintOf(core.Text("a", "1"), core.Text("b", "2")),
-		core.FingerprintOf(core.Text("b", "2"), core.Text("a", "1")),
-		core.FingerprintOf(core.Text("a", "1"), core.Text("b", "")),
-		core.FingerprintOf(core.Text("a", "1s"), core.Text("b", "2")),
+		retrytype.FingerprintOf(retrytype.Text("a", "1"), retrytype.Text("b", "2")),
+		retrytype.FingerprintOf(retrytype.Text("b", "2"), retrytype.Text("a", "1")),
+		retrytype.FingerprintOf(retrytype.Text("a", "1"), retrytype.Text("b", "")),
+		retrytype.FingerprintOf(retrytype.Text("a", "1s"), retrytype.Text("b", "2")),
 	}
 	for i, a := range prints {
 		for j, b := range prints {
@@ -70,7 +70,7 @@ func TestFingerprint_AddedFieldKeepsRetries(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name         string
-		claimed, now core.Fingerprint
+		claimed, now retrytype.Fingerprint
 		want         bool
 	}{
 		{"v1 claims, v2 retries", order(3000), orderV2(3000, "now"), true},
@@ -91,20 +91,20 @@ func TestFingerprint_AddedFieldKeepsRetries(t *testing.T) {
 
 func TestFingerprint_ComparesHighestCommonVersion(t *testing.T) {
 	t.Parallel()
-	to := core.Text("to", "m1")
-	read := func(bytes, list, tree string) core.Fingerprint {
-		fields := []core.Field{to, core.Text("bytes", bytes).Only(1)}
+	to := retrytype.Text("to", "m1")
+	read := func(bytes, list, tree string) retrytype.Fingerprint {
+		fields := []retrytype.Field{to, retrytype.Text("bytes", bytes).Only(1)}
 		if list != "" {
-			fields = append(fields, core.Text("list", list).Only(2))
+			fields = append(fields, retrytype.Text("list", list).Only(2))
 		}
 		if tree != "" {
-			fields = append(fields, core.Text("tree", tree).Only(3))
+			fields = append(fields, retrytype.Text("tree", tree).Only(3))
 		}
-		return core.FingerprintOf(fields...)
+		return retrytype.FingerprintOf(fields...)
 	}
 	for _, c := range []struct {
 		name        string
-		first, then core.Fingerprint
+		first, then retrytype.Fingerprint
 		want        bool
 	}{
 		{"both trees, other bytes", read("a", "", "T"), read("b", "", "T"), true},
@@ -122,7 +122,7 @@ func TestFingerprint_ComparesHighestCommonVersion(t *testing.T) {
 
 func TestFingerprint_MalformedNeverMatches(t *testing.T) {
 	t.Parallel()
-	for _, broken := range []core.Fingerprint{"", ",", "1", "1=", "=x", "x=y", "0=x", "-1=x", "+1=x", "01=x", "1=x,1=y", "1=x,1=x"} {
+	for _, broken := range []retrytype.Fingerprint{"", ",", "1", "1=", "=x", "x=y", "0=x", "-1=x", "+1=x", "01=x", "1=x,1=y", "1=x,1=x"} {
 		if broken.Same(broken) || broken.Same(order(1)) || order(1).Same(broken) {
 			t.Errorf("%q is the same as something", broken)
 		}
@@ -130,10 +130,10 @@ func TestFingerprint_MalformedNeverMatches(t *testing.T) {
 			t.Errorf("%q: got version %d, want 0", broken, got)
 		}
 	}
-	if core.Fingerprint("1=x").Same("2=x") {
+	if retrytype.Fingerprint("1=x").Same("2=x") {
 		t.Error("fingerprints without a common version are the same")
 	}
-	if got, want := core.Fingerprint("1=x,3=y,2=z").Version(), 3; got != want {
+	if got, want := retrytype.Fingerprint("1=x,3=y,2=z").Version(), 3; got != want {
 		t.Errorf("got version %d, want %d", got, want)
 	}
 }
@@ -145,7 +145,7 @@ func FuzzFingerprintSame(f *testing.F) {
 	f.Add("", ",=,")
 	f.Add("9999999999999999999=a", "1=a")
 	f.Fuzz(func(t *testing.T, a, b string) {
-		x, y := core.Fingerprint(a), core.Fingerprint(b)
+		x, y := retrytype.Fingerprint(a), retrytype.Fingerprint(b)
 		if x.Same(y) != y.Same(x) {
 			t.Errorf("%q and %q: Same is not symmetric", a, b)
 		}

@@ -1,4 +1,4 @@
-package core
+package retrytype
 
 import (
 	"strings"
@@ -9,8 +9,10 @@ import (
 // day or a minute, in the schedule's own time zone.
 var periodForms = []string{"2006-01", "2006-01-02", "2006-01-02T15:04"}
 
-// PeriodKey derives the idempotency key of a job that runs once per period, from the job's name
-// (subject) and the period's start. A golden test pins the result, which must never change.
+// PeriodKey returns the idempotency key of a job that runs once per period. subject names the job.
+// start is the beginning of the period: "2026-03", "2026-03-29" or "2026-03-29T10:59". Take it from
+// the schedule rather than the clock, so that a late or repeated run has the same key. Other
+// formats and an empty subject return [CodeInvalid].
 func PeriodKey(subject, start string) (Key, error) {
 	if subject == "" {
 		return "", Reject(CodeInvalid, "the subject passed to PeriodKey is empty; pass the name of the job", nil)

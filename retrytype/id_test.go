@@ -1,4 +1,4 @@
-package core_test
+package retrytype_test
 
 import (
 	"crypto/sha256"
@@ -7,12 +7,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
-const k1 = core.Key("0192f0c4-5b7e-7c1a-9d3e-2f4b8a6c1e07")
+const k1 = retrytype.Key("0192f0c4-5b7e-7c1a-9d3e-2f4b8a6c1e07")
 
-var story = core.Scope{Endpoint: "payments", Caller: "u1", Key: k1}
+var story = retrytype.Scope{Endpoint: "payments", Caller: "u1", Key: k1}
 
 // sum computes the documented digest from its description: SHA-256 over parts,
 // each behind its length as eight big-endian bytes, the first 160 bits in
@@ -38,17 +38,17 @@ func TestDerive_Golden(t *testing.T) {
 		golden   string
 		computed string
 	}{
-		{"no parts", string(core.Derive("x")), "x_0a7gvxdrb5qvsm8cjwgbf93r9y77w17p", "x_" + sum("x")},
-		{"two parts", string(core.Derive("order", "shop", "42")), "order_23hnqxdfpgdwrb0gwbw4nxdgr59qj49f", "order_" + sum("order", "shop", "42")},
-		{"empty parts", string(core.Derive("order", "", "")), "order_dp618cf4w13v41eft1qj4rz4zesj0ttb", "order_" + sum("order", "", "")},
-		{"any bytes", string(core.Derive("x", "\xff\x00", "é")), "x_1qbaedysqkt8yp3zjds4wd4eweyyecze", "x_" + sum("x", "\xff\x00", "é")},
-		{"payment", string(core.DeriveScoped("pay", story)), "pay_3j83z93695b1acc0adrjhfdkym0y0ezg", "pay_" + sum("pay", "payments", "u1", string(k1))},
-		{"effect", string(core.DeriveScoped("effect", story)), "effect_ceb8dcxn4z7vgd9n40r3r7563h97fjj8", "effect_" + sum("effect", "payments", "u1", string(k1))},
+		{"no parts", string(retrytype.Derive("x")), "x_0a7gvxdrb5qvsm8cjwgbf93r9y77w17p", "x_" + sum("x")},
+		{"two parts", string(retrytype.Derive("order", "shop", "42")), "order_23hnqxdfpgdwrb0gwbw4nxdgr59qj49f", "order_" + sum("order", "shop", "42")},
+		{"empty parts", string(retrytype.Derive("order", "", "")), "order_dp618cf4w13v41eft1qj4rz4zesj0ttb", "order_" + sum("order", "", "")},
+		{"any bytes", string(retrytype.Derive("x", "\xff\x00", "é")), "x_1qbaedysqkt8yp3zjds4wd4eweyyecze", "x_" + sum("x", "\xff\x00", "é")},
+		{"payment", string(retrytype.DeriveScoped("pay", story)), "pay_3j83z93695b1acc0adrjhfdkym0y0ezg", "pay_" + sum("pay", "payments", "u1", string(k1))},
+		{"effect", string(retrytype.DeriveScoped("effect", story)), "effect_ceb8dcxn4z7vgd9n40r3r7563h97fjj8", "effect_" + sum("effect", "payments", "u1", string(k1))},
 		{"scope", string(story.ID()), "scope_76tm8nmtepk5smqppqae6eh987sdf22g", "scope_" + sum("scope", "payments", "u1", string(k1))},
-		{"processor key", core.DeriveScoped("pay", story).Sub("charge"), "pay_3j83z93695b1acc0adrjhfdkym0y0ezg:charge", "pay_" + sum("pay", "payments", "u1", string(k1)) + ":charge"},
-		{"second attempt", core.ID("pay_7").Sub("attempt-2", "psp_b"), "pay_7:attempt-2:psp_b", "pay_7:attempt-2:psp_b"},
-		{"refund", core.ID("pay_7").Sub("cancel", "refund"), "pay_7:cancel:refund", "pay_7:cancel:refund"},
-		{"event", core.ID("pay_7").Sub("SUCCEEDED"), "pay_7:SUCCEEDED", "pay_7:SUCCEEDED"},
+		{"processor key", retrytype.DeriveScoped("pay", story).Sub("charge"), "pay_3j83z93695b1acc0adrjhfdkym0y0ezg:charge", "pay_" + sum("pay", "payments", "u1", string(k1)) + ":charge"},
+		{"second attempt", retrytype.ID("pay_7").Sub("attempt-2", "psp_b"), "pay_7:attempt-2:psp_b", "pay_7:attempt-2:psp_b"},
+		{"refund", retrytype.ID("pay_7").Sub("cancel", "refund"), "pay_7:cancel:refund", "pay_7:cancel:refund"},
+		{"event", retrytype.ID("pay_7").Sub("SUCCEEDED"), "pay_7:SUCCEEDED", "pay_7:SUCCEEDED"},
 	} {
 		if c.got != c.golden {
 			t.Errorf("%s: got %s, want %s", c.name, c.got, c.golden)
@@ -61,7 +61,7 @@ func TestDerive_Golden(t *testing.T) {
 
 func TestDerive_DistinguishesScopes(t *testing.T) {
 	t.Parallel()
-	scopes := []core.Scope{
+	scopes := []retrytype.Scope{
 		{Endpoint: "payments", Caller: "u1:x", Key: "k"},
 		{Endpoint: "payments", Caller: "u1", Key: "x:k"},
 		{Endpoint: "payments:u1", Caller: "x", Key: "k"},
@@ -80,9 +80,9 @@ func TestDerive_DistinguishesScopes(t *testing.T) {
 		{Endpoint: "POST /payments", Caller: "u1", Key: "k"},
 		{Endpoint: "POST /payments", Caller: "u2", Key: "k"},
 	}
-	seen := map[string]core.Scope{}
+	seen := map[string]retrytype.Scope{}
 	for _, s := range scopes {
-		for _, id := range []string{string(s.ID()), string(core.DeriveScoped("pay", s)), core.DeriveScoped("pay", s).Sub("charge")} {
+		for _, id := range []string{string(s.ID()), string(retrytype.DeriveScoped("pay", s)), retrytype.DeriveScoped("pay", s).Sub("charge")} {
 			if other, taken := seen[id]; taken {
 				t.Errorf("%#v and %#v share %s", s, other, id)
 			}
@@ -97,15 +97,15 @@ func TestDerive_DistinguishesScopes(t *testing.T) {
 func TestDerive_KeepsPartBoundaries(t *testing.T) {
 	t.Parallel()
 	lists := [][]string{{}, {""}, {"", ""}, {"ab"}, {"a", "b"}, {"", "ab"}, {"ab", ""}, {"a:b"}, {"a", ":b"}, {"a:", "b"}}
-	seen := map[core.ID][]string{}
+	seen := map[retrytype.ID][]string{}
 	for _, parts := range lists {
-		id := core.Derive("x", parts...)
+		id := retrytype.Derive("x", parts...)
 		if other, taken := seen[id]; taken {
 			t.Errorf("%q and %q share %s", parts, other, id)
 		}
 		seen[id] = parts
 	}
-	if a, b := core.Derive("x", "y", "z"), core.Derive("xy", "z"); strings.TrimPrefix(string(a), "x_") == strings.TrimPrefix(string(b), "xy_") {
+	if a, b := retrytype.Derive("x", "y", "z"), retrytype.Derive("xy", "z"); strings.TrimPrefix(string(a), "x_") == strings.TrimPrefix(string(b), "xy_") {
 		t.Error("the kind runs into the first part")
 	}
 }
@@ -119,7 +119,7 @@ func TestSub_RejectsAmbiguousParts(t *testing.T) {
 					t.Errorf("Sub(%q) did not panic", parts)
 				}
 			}()
-			core.ID("pay_7").Sub(parts...)
+			retrytype.ID("pay_7").Sub(parts...)
 		}()
 	}
 }
@@ -130,12 +130,12 @@ func FuzzDerive(f *testing.F) {
 	f.Add("a", "b", "a", "b")
 	f.Fuzz(func(t *testing.T, a, b, c, d string) {
 		same := a == c && b == d
-		first := core.Scope{Endpoint: "e", Caller: a, Key: core.Key(b)}
-		second := core.Scope{Endpoint: "e", Caller: c, Key: core.Key(d)}
+		first := retrytype.Scope{Endpoint: "e", Caller: a, Key: retrytype.Key(b)}
+		second := retrytype.Scope{Endpoint: "e", Caller: c, Key: retrytype.Key(d)}
 		if got := first.ID() == second.ID(); got != same {
 			t.Errorf("(%q, %q) and (%q, %q): got one id %v, want %v", a, b, c, d, got, same)
 		}
-		if got, want := string(core.Derive("pay", "e", a, b)), "pay_"+sum("pay", "e", a, b); got != want {
+		if got, want := string(retrytype.Derive("pay", "e", a, b)), "pay_"+sum("pay", "e", a, b); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	})

@@ -1,4 +1,4 @@
-package core_test
+package retrytype_test
 
 import (
 	"bytes"
@@ -10,12 +10,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestKey_Syntax(t *testing.T) {
 	t.Parallel()
-	const missing, malformed = core.CodeKeyMissing, core.CodeKeyMalformed
+	const missing, malformed = retrytype.CodeKeyMissing, retrytype.CodeKeyMalformed
 	var visible strings.Builder
 	for c := byte(0x21); c < 0x7f; c++ {
 		visible.WriteByte(c)
@@ -25,7 +25,7 @@ func TestKey_Syntax(t *testing.T) {
 		name   string
 		header []string
 		want   string
-		code   core.Code
+		code   retrytype.Code
 	}{
 		{"no header", nil, "", missing},
 		{"empty", []string{""}, "", missing},
@@ -57,7 +57,7 @@ func TestKey_Syntax(t *testing.T) {
 		{"escape at the end", []string{`"K1\"`}, "", malformed},
 		{"raw quote inside", []string{`K"1`}, `K"1`, ""},
 		{"raw backslash", []string{`K\1`}, `K\1`, ""},
-		{"every visible byte", []string{core.Key("x" + visible.String()[1:]).Header()}, "x" + visible.String()[1:], ""},
+		{"every visible byte", []string{retrytype.Key("x" + visible.String()[1:]).Header()}, "x" + visible.String()[1:], ""},
 		{"0xff", []string{"\xff"}, "", malformed},
 		{"quoted 0xff", []string{"\"\xff\""}, "", malformed},
 		{"delete", []string{"K\x7f"}, "", malformed},
@@ -94,14 +94,14 @@ func TestKey_Syntax(t *testing.T) {
 		{"dot right after the at sign", []string{"a@.b"}, "a@.b", ""},
 		{"dot at the end", []string{"a@b."}, "a@b.", ""},
 	} {
-		got, err := core.KeyFromHeader(c.header)
-		if string(got) != c.want || core.CodeOf(err) != c.code {
-			t.Errorf("%s: got %q, code %q, want %q, code %q", c.name, string(got), core.CodeOf(err), c.want, c.code)
+		got, err := retrytype.KeyFromHeader(c.header)
+		if string(got) != c.want || retrytype.CodeOf(err) != c.code {
+			t.Errorf("%s: got %q, code %q, want %q, code %q", c.name, string(got), retrytype.CodeOf(err), c.want, c.code)
 		}
 		if c.code == "" {
 			continue
 		}
-		if got, want := core.OutcomeOf(err), core.NotDone; got != want {
+		if got, want := retrytype.OutcomeOf(err), retrytype.NotDone; got != want {
 			t.Errorf("%s: got outcome %v, want %v", c.name, got, want)
 		}
 		for _, v := range c.header {
@@ -117,19 +117,19 @@ func FuzzKeyFromHeader(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, v string) {
-		key, err := core.KeyFromHeader([]string{v})
+		key, err := retrytype.KeyFromHeader([]string{v})
 		if err != nil {
-			if key != "" || core.OutcomeOf(err) != core.NotDone {
-				t.Fatalf("got %q and outcome %v, want no key and not done", string(key), core.OutcomeOf(err))
+			if key != "" || retrytype.OutcomeOf(err) != retrytype.NotDone {
+				t.Fatalf("got %q and outcome %v, want no key and not done", string(key), retrytype.OutcomeOf(err))
 			}
 			return
 		}
-		if again, err := core.ParseKey(string(key)); again != key || err != nil {
+		if again, err := retrytype.ParseKey(string(key)); again != key || err != nil {
 			t.Fatalf("ParseKey of an accepted key: got %q, %v", string(again), err)
 		}
 		quoted := `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(string(key)) + `"`
 		for _, sent := range []string{quoted, key.Header()} {
-			if again, err := core.KeyFromHeader([]string{sent}); again != key || err != nil {
+			if again, err := retrytype.KeyFromHeader([]string{sent}); again != key || err != nil {
 				t.Fatalf("%s is read as %q, %v, want %q", sent, string(again), err, string(key))
 			}
 		}
@@ -146,15 +146,15 @@ func FuzzParseKey(f *testing.F) {
 	f.Add("order@42")
 	address := regexp.MustCompile(`[^@]@[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*\.[A-Za-z]{2}`)
 	f.Fuzz(func(t *testing.T, s string) {
-		key, err := core.ParseKey(s)
+		key, err := retrytype.ParseKey(s)
 		if err == nil && address.MatchString(s) {
 			t.Fatalf("accepted %q, which holds an e-mail address", s)
 		}
-		if err == nil && (string(key) != s || s == "" || len(s) > core.MaxKeyBytes || strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f })) {
+		if err == nil && (string(key) != s || s == "" || len(s) > retrytype.MaxKeyBytes || strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f })) {
 			t.Fatalf("accepted %q as %q", s, string(key))
 		}
-		if err != nil && (key != "" || core.CodeOf(err) == "") {
-			t.Fatalf("got %q, code %q, want no key and a code", string(key), core.CodeOf(err))
+		if err != nil && (key != "" || retrytype.CodeOf(err) == "") {
+			t.Fatalf("got %q, code %q, want no key and a code", string(key), retrytype.CodeOf(err))
 		}
 	})
 }
@@ -163,17 +163,17 @@ func TestKey_IsNeverPrinted(t *testing.T) {
 	t.Parallel()
 	type around struct {
 		Name  string
-		Scope core.Scope
-		Keys  []core.Key
-		ByKey map[core.Key]int
+		Scope retrytype.Scope
+		Keys  []retrytype.Key
+		ByKey map[retrytype.Key]int
 	}
-	secret := core.Key("secret-key-4711")
-	scope := core.Scope{Endpoint: "payments", Caller: "u1", Key: secret}
+	secret := retrytype.Key("secret-key-4711")
+	scope := retrytype.Scope{Endpoint: "payments", Caller: "u1", Key: secret}
 	values := map[string]any{
 		"key": secret, "pointer": &secret, "scope": scope, "pointer to scope": &scope,
-		"struct":            around{"n", scope, []core.Key{secret}, map[core.Key]int{secret: 1}},
-		"pointer to struct": &around{Scope: scope}, "list": []core.Scope{scope}, "map": map[string]core.Scope{"s": scope},
-		"error": fmt.Errorf("key %v: %w", secret, &core.Error{Message: fmt.Sprint(scope)}),
+		"struct":            around{"n", scope, []retrytype.Key{secret}, map[retrytype.Key]int{secret: 1}},
+		"pointer to struct": &around{Scope: scope}, "list": []retrytype.Scope{scope}, "map": map[string]retrytype.Scope{"s": scope},
+		"error": fmt.Errorf("key %v: %w", secret, &retrytype.Error{Message: fmt.Sprint(scope)}),
 	}
 	shows := func(s string) bool {
 		return strings.Contains(s, string(secret)) || strings.Contains(s, fmt.Sprintf("%x", string(secret))) || strings.Contains(s, fmt.Sprintf("%X", string(secret)))
@@ -203,10 +203,10 @@ func TestKey_DigestsDiffer(t *testing.T) {
 	if got, want := fmt.Sprint(k1), "key:"+sum("log-key", string(k1))[:8]; got != want || got != "key:z3nmy4hq" {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	if got, want := fmt.Sprint(core.Key("")), "key:none"; got != want {
+	if got, want := fmt.Sprint(retrytype.Key("")), "key:none"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	if fmt.Sprint(core.Key("a")) == fmt.Sprint(core.Key("b")) {
+	if fmt.Sprint(retrytype.Key("a")) == fmt.Sprint(retrytype.Key("b")) {
 		t.Error("two keys print alike")
 	}
 }
@@ -220,8 +220,8 @@ func TestScope_JSONIsForLogsOnly(t *testing.T) {
 	if got, want := string(data), `{"endpoint":"payments","caller":"u1","key":"key:z3nmy4hq"}`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	var back core.Scope
-	if err := json.Unmarshal(data, &back); core.CodeOf(err) != core.CodeInvalid || back != (core.Scope{}) {
+	var back retrytype.Scope
+	if err := json.Unmarshal(data, &back); retrytype.CodeOf(err) != retrytype.CodeInvalid || back != (retrytype.Scope{}) {
 		t.Errorf("got %v and %v, want a rejection", back, err)
 	}
 }
@@ -232,7 +232,7 @@ func TestKey_SurvivesJSON(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var got core.Key
+	var got retrytype.Key
 	if err := json.Unmarshal(data, &got); err != nil || got != k1 {
 		t.Errorf("got %q, %v, want %q", string(got), err, string(k1))
 	}
@@ -241,21 +241,21 @@ func TestKey_SurvivesJSON(t *testing.T) {
 func TestScope_RequiresEndpointAndKey(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		scope core.Scope
-		want  core.Code
+		scope retrytype.Scope
+		want  retrytype.Code
 	}{
 		{story, ""},
-		{core.Scope{Caller: "u1", Key: "k"}, core.CodeInvalid},
-		{core.Scope{Endpoint: "e", Key: "k"}, ""},
-		{core.Scope{Endpoint: "e", Caller: "u1"}, core.CodeKeyMissing},
+		{retrytype.Scope{Caller: "u1", Key: "k"}, retrytype.CodeInvalid},
+		{retrytype.Scope{Endpoint: "e", Key: "k"}, ""},
+		{retrytype.Scope{Endpoint: "e", Caller: "u1"}, retrytype.CodeKeyMissing},
 	} {
 		err := c.scope.Valid()
-		if got := core.CodeOf(err); got != c.want {
+		if got := retrytype.CodeOf(err); got != c.want {
 			t.Errorf("%v: got %q, want %q", c.scope, got, c.want)
 		}
-		var e *core.Error
-		if errors.As(err, &e) && e.Outcome != core.NotDone {
-			t.Errorf("%v: got %v, want %v", c.scope, e.Outcome, core.NotDone)
+		var e *retrytype.Error
+		if errors.As(err, &e) && e.Outcome != retrytype.NotDone {
+			t.Errorf("%v: got %v, want %v", c.scope, e.Outcome, retrytype.NotDone)
 		}
 	}
 }
@@ -265,15 +265,15 @@ func TestScope_SizeLimits(t *testing.T) {
 	for _, c := range []struct {
 		name                  string
 		endpoint, caller, key int
-		want                  core.Code
+		want                  retrytype.Code
 	}{
-		{"longest", core.MaxEndpointBytes, core.MaxCallerBytes, core.MaxKeyBytes, ""},
-		{"endpoint", core.MaxEndpointBytes + 1, 1, 1, core.CodeInvalid},
-		{"caller", 1, core.MaxCallerBytes + 1, 1, core.CodeInvalid},
-		{"key", 1, 1, core.MaxKeyBytes + 1, core.CodeKeyMalformed},
+		{"longest", 1536, 512, retrytype.MaxKeyBytes, ""},
+		{"endpoint", 1536 + 1, 1, 1, retrytype.CodeInvalid},
+		{"caller", 1, 512 + 1, 1, retrytype.CodeInvalid},
+		{"key", 1, 1, retrytype.MaxKeyBytes + 1, retrytype.CodeKeyMalformed},
 	} {
-		s := core.Scope{Endpoint: strings.Repeat("e", c.endpoint), Caller: strings.Repeat("c", c.caller), Key: core.Key(strings.Repeat("k", c.key))}
-		if got := core.CodeOf(s.Valid()); got != c.want {
+		s := retrytype.Scope{Endpoint: strings.Repeat("e", c.endpoint), Caller: strings.Repeat("c", c.caller), Key: retrytype.Key(strings.Repeat("k", c.key))}
+		if got := retrytype.CodeOf(s.Valid()); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}

@@ -1,4 +1,4 @@
-package core
+package retrytype
 
 import (
 	"fmt"
@@ -15,15 +15,15 @@ import (
 // an event ID or an event's ordering key (Group).
 const MaxIDBytes = 512
 
-// IsText reports whether all texts are UTF-8 without NUL bytes.
-func IsText(texts ...string) bool {
+// isText reports whether all texts are UTF-8 without NUL bytes.
+func isText(texts ...string) bool {
 	return !slices.ContainsFunc(texts, func(s string) bool { return !utf8.ValidString(s) || strings.IndexByte(s, 0) >= 0 })
 }
 
 // CheckText returns a [CodeInvalid] error unless all texts are UTF-8 without NUL bytes. what
 // describes them in the error message.
 func CheckText(what string, texts ...string) error {
-	if IsText(texts...) {
+	if isText(texts...) {
 		return nil
 	}
 	return Reject(CodeInvalid, what+" is not valid text; use UTF-8 without NUL bytes", nil)
@@ -44,7 +44,7 @@ func CheckIDs(what string, ids ...string) error {
 // up to [MaxIDBytes] is unchanged unless it starts with a quotation mark. Anything else is quoted
 // in Go syntax and, if it is too long, truncated and followed by a digest.
 func EscapeID(s string) string {
-	if len(s) <= MaxIDBytes && IsText(s) && !strings.HasPrefix(s, `"`) {
+	if len(s) <= MaxIDBytes && isText(s) && !strings.HasPrefix(s, `"`) {
 		return s
 	}
 	const most = MaxIDBytes / 2 // leaves room for IDs that are derived from the result

@@ -1,4 +1,4 @@
-package core
+package retrytype
 
 import (
 	"crypto/sha256"
@@ -7,9 +7,8 @@ import (
 	"strings"
 )
 
-// ID is an opaque identifier, such as that of an operation. It is a hash, so the same input yields
-// the same ID in every process, region and release. The golden vectors in id_test.go pin the
-// algorithm, which must never change.
+// ID is an opaque identifier derived from a request, such as "pay_" followed by 32 base32 digits.
+// It is the same in every process, Region and release.
 type ID string
 
 // idDigits is Crockford's base32 alphabet.

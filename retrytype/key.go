@@ -1,4 +1,4 @@
-package core
+package retrytype
 
 import (
 	"encoding/json"
@@ -12,11 +12,11 @@ import (
 // MaxKeyBytes is the longest idempotency key that is accepted.
 const MaxKeyBytes = 255
 
-// MaxEndpointBytes and MaxCallerBytes limit the fields of a [Scope], so that together with the
+// maxEndpointBytes and maxCallerBytes limit the fields of a [Scope], so that together with the
 // idempotency key they fit in a PostgreSQL index entry (about 2,700 bytes).
 const (
-	MaxEndpointBytes = 1536
-	MaxCallerBytes   = 512
+	maxEndpointBytes = 1536
+	maxCallerBytes   = 512
 )
 
 // Key is an idempotency key, which a client chooses before its first attempt and sends with every
@@ -126,10 +126,10 @@ func keyError(code Code, message, hint string) error {
 
 // Scope identifies one request. Equal keys of different callers or endpoints are unrelated.
 type Scope struct {
-	// Endpoint identifies what the request does, such as an HTTP method and path, including any query
-	// parameters that affect the result.
+	// Endpoint is the action, such as "POST /orders" or "daily-report"; at most 1,536 bytes.
 	Endpoint string
-	// Caller is the authenticated user or tenant. Never take it from unverified input.
+	// Caller is the authenticated user or tenant; at most 512 bytes. Set it whenever clients choose
+	// the key, and never from unverified input, or one client could read another's result.
 	Caller string
 	// Key is the idempotency key that the client sent.
 	Key Key
@@ -166,16 +166,16 @@ func (s Scope) Valid() error {
 			Message: "Scope.Endpoint is empty; set it to the name of the API endpoint or job"}
 	case s.Key == "":
 		return keyError(CodeKeyMissing, "Scope.Key is empty; set it to the request's idempotency key", "")
-	case len(s.Endpoint) > MaxEndpointBytes:
-		return keyError(CodeInvalid, fmt.Sprintf("the endpoint is longer than %d bytes", MaxEndpointBytes),
+	case len(s.Endpoint) > maxEndpointBytes:
+		return keyError(CodeInvalid, fmt.Sprintf("the endpoint is longer than %d bytes", maxEndpointBytes),
 			"use a shorter URL; by default the endpoint is the method and path")
-	case len(s.Caller) > MaxCallerBytes:
+	case len(s.Caller) > maxCallerBytes:
 		return &Error{Outcome: NotDone, Code: CodeInvalid,
-			Message: fmt.Sprintf("the name that identifies the caller is longer than %d bytes", MaxCallerBytes)}
+			Message: fmt.Sprintf("the name that identifies the caller is longer than %d bytes", maxCallerBytes)}
 	case len(s.Key) > MaxKeyBytes:
 		return keyError(CodeKeyMalformed, "the idempotency key in Scope.Key is longer than 255 bytes",
 			"use a UUID or a hash as the key")
-	case !IsText(string(s.Key)):
+	case !isText(string(s.Key)):
 		return keyError(CodeKeyMalformed, "the idempotency key in Scope.Key contains invalid UTF-8 or a NUL byte",
 			"use a UUID or a hash as the key")
 	}

@@ -1,4 +1,4 @@
-package core
+package retrytype
 
 import (
 	"slices"
@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// Field is one input of a fingerprint. Its name, type and value are hashed.
+// Field is one input of a fingerprint. Its name, type and value are hashed. To add a field in a later
+// release without rejecting retries of older requests, use [Field.Since].
 type Field struct {
 	name, kind, value string
 	since             int
@@ -105,7 +106,7 @@ func (f Fingerprint) sameForm(other Fingerprint) bool {
 
 // Version returns the newest version for which f holds a hash, or 0 if f is empty or malformed.
 func (f Fingerprint) Version() int {
-	f = StoredForm(f)
+	f = f.firstForm()
 	if only, ok := parseVersion(string(f)); ok {
 		return only.version
 	}
@@ -144,4 +145,12 @@ func parseVersion(part string) (versionedHash, bool) {
 		return versionedHash{}, false
 	}
 	return versionedHash{n, hash}, true
+}
+
+// formSeparator separates the forms of a fingerprint that was hashed with several secrets.
+const formSeparator = "|"
+
+func (f Fingerprint) firstForm() Fingerprint {
+	first, _, _ := strings.Cut(string(f), formSeparator)
+	return Fingerprint(first)
 }

@@ -1,8 +1,9 @@
-package core
+package retrytype
 
 import "strings"
 
-// InstallationID is the random identifier of one database. A store creates it once.
+// InstallationID is the random identifier of one database, such as "ins_0123456789abcdef". It is
+// created with the tables.
 //
 // Two databases derive the same IDs from the same request, so a shared provider or queue would
 // treat the second as a duplicate. [InstallationID.Name] therefore prefixes every ID that is sent
@@ -15,16 +16,6 @@ const (
 	installationPrefix = "ins_"
 	installationDigits = 16
 )
-
-// InstallationPrefixBytes is the length of the "ins_…:" prefix, which identifies the database, that
-// [InstallationID.Name] adds to an ID.
-const InstallationPrefixBytes = len(installationPrefix) + installationDigits + len(":")
-
-// NewInstallationID returns an identifier for a new database by hashing token, a random string.
-func NewInstallationID(token string) InstallationID {
-	sum := digest("led", token)
-	return InstallationID(installationPrefix + string(sum[:installationDigits]))
-}
 
 // Valid reports whether l has the form of an installation ID: "ins_" and 16 base32 digits.
 func (l InstallationID) Valid() bool {

@@ -1,0 +1,6 @@
+// Package retrytype declares the values that the client, the drivers and applications share: errors
+// and their outcomes, idempotency keys and scopes, fingerprints, IDs and states.
+//
+// It reads no clock and no randomness, so the same input produces the same IDs in every process,
+// Region and release.
+package retrytype
