@@ -56,7 +56,7 @@ func (s *System) aroundCredit(
 	if err := s.flagDuplicateOrder(ctx, event); err != nil {
 		return err
 	}
-	if err := apply(context.WithValue(ctx, eventKey{}, event)); err != nil {
+	if err := apply(ctx); err != nil {
 		return err
 	}
 	if !s.notifies(event.Caller) {
@@ -65,14 +65,15 @@ func (s *System) aroundCredit(
 	return s.notifier.Submit(ctx, notificationKey(m.ID))
 }
 
-// eventKey is the context key under which aroundCredit passes the decoded event to handleCredit.
-type eventKey struct{}
-
-func (s *System) handleCredit(ctx context.Context, tx *store.Tx, m retryproof.Message) error {
+func (s *System) handleCredit(_ context.Context, tx *store.Tx, m retryproof.Message) error {
 	if informational(m.Type) {
 		return nil
 	}
-	return s.credit(tx, ctx.Value(eventKey{}).(eventBody))
+	event, err := s.decodeMessage(m)
+	if err != nil {
+		return err
+	}
+	return s.credit(tx, event)
 }
 
 func (s *System) decodeMessage(m retryproof.Message) (eventBody, error) {

@@ -112,16 +112,6 @@ type Query struct {
 // Payments returns one page of payments, ordered by CreatedAt and ID. Idempotency keys that were
 // voided before their payment request arrived are not listed.
 func (r Reader) Payments(ctx context.Context, q Query) ([]Payment, error) {
-	page, err := r.paymentRows(ctx, q)
-	for i := 0; i < len(page) && err == nil; i++ {
-		page[i].State, err = r.currentState(ctx, page[i].ID, page[i].State)
-	}
-	return page, err
-}
-
-// paymentRows is like [Reader.Payments], but returns the stored rows, in which an UNKNOWN payment
-// appears as PENDING. It therefore needs only one query.
-func (r Reader) paymentRows(ctx context.Context, q Query) ([]Payment, error) {
 	if q.Limit <= 0 {
 		return nil, errs.Invalid("payments: Query.Limit must be positive")
 	}
@@ -150,13 +140,21 @@ func (r Reader) paymentRows(ctx context.Context, q Query) ([]Payment, error) {
 	list.After = position(list.Prefix, q.From, q.After.CreatedAt, q.After.ID)
 
 	rows, err := PaymentsTable.Rows(ctx, r.db, list)
+	if err != nil {
+		return nil, err
+	}
+
 	var page []Payment
 	for _, p := range rows {
-		if q.To.IsZero() || p.CreatedAt.Before(q.To) {
-			page = append(page, *p)
+		if !q.To.IsZero() && !p.CreatedAt.Before(q.To) {
+			continue
 		}
+		if p.State, err = r.currentState(ctx, p.ID, p.State); err != nil {
+			return nil, err
+		}
+		page = append(page, *p)
 	}
-	return page, err
+	return page, nil
 }
 
 // position returns the key after which a page starts, in an index of the prefix columns followed by
