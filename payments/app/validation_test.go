@@ -340,10 +340,10 @@ func TestFingerprint_NewFieldKeepsRetriesMatching(t *testing.T) {
 		}
 	}
 
-	// After a rollback, this release must match and finish the payment that the next one began.
+	// After a rollback, this release must match the payment that the next one began. It must not
+	// finish it, because it would charge without the new field.
 	want(t, w.send(request{key: keyK2, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
 	want(t, w.send(request{key: keyK2}), http.StatusAccepted, "")
-	w.resolve(1)
-	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
-	w.wantCharges(2)
+	w.resolve(0)
+	w.wantCharges(1)
 }
