@@ -59,7 +59,7 @@ func TestDecoding_StaleRecordsUseChangesTable(t *testing.T) {
 			}
 		}
 
-		if len(got) != 1 || got[0] != want {
+		if len(got) != 1 || got[0].Posting != want.Posting || !got[0].At.Equal(want.At) {
 			t.Fatalf("got %+v, want %+v", got, want)
 		}
 	}
