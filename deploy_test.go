@@ -97,3 +97,37 @@ func TestOnce_DoesNotReplayLossyResult(t *testing.T) {
 	a.wantError(onceReturning(a, 1, renamedAmount{}), retrytype.Done, retrytype.CodeUnavailable)
 	a.must(onceReturning(a, 1, withCurrency{}))
 }
+
+func TestOnce_FingerprintSurvivesAddedAndMovedFields(t *testing.T) {
+	t.Parallel()
+	type before struct {
+		Amount int
+		Lines  []amountOnly
+		Tags   map[string]int
+	}
+	type after struct {
+		Tags  map[string]int
+		Token [16]byte
+		Lines []withCurrency
+		amountOnly
+		Tip *int
+		At  time.Time
+	}
+
+	a := newApp(t)
+	a.must(onceReturning(a, before{1, []amountOnly{{2}}, map[string]int{"a": 0}}, 1))
+	same := after{amountOnly: amountOnly{1}, Lines: []withCurrency{{Amount: 2}}, Tags: map[string]int{"a": 0}}
+	a.must(onceReturning(a, same, 1))
+
+	for name, change := range map[string]func(*after){
+		"pointer to zero": func(in *after) { in.Tip = new(0) },
+		"no map entry":    func(in *after) { in.Tags = nil },
+		"nested field":    func(in *after) { in.Lines = []withCurrency{{2, "JPY"}} },
+		"promoted field":  func(in *after) { in.Amount = 2 },
+		"time":            func(in *after) { in.At = start },
+	} {
+		other := same
+		change(&other)
+		equal(t, name, retrytype.CodeOf(onceReturning(a, other, 1)), retrytype.CodeKeyReused)
+	}
+}

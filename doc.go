@@ -36,6 +36,6 @@
 // and leaves the record to a release that can read it. Dropping a zero value is no loss. To retire a
 // field that stored values still use, change its type to json.RawMessage and tag it omitempty.
 //
-// An input is fingerprinted by its encoding, unless it implements [Fingerprinter]. Tag a new field
-// `json:",omitzero"` so that retries across a deployment keep their fingerprint.
+// An input is fingerprinted by its non-zero fields, in any order, unless it implements
+// [Fingerprinter]. Adding a field therefore does not turn a retry into a different request.
 package retryproof

@@ -39,9 +39,8 @@ func Once[Tx, In, Out any](
 ) (_ Out, err error) {
 	var zero Out
 	call := c.newOnceCall(scope)
-	for _, opt := range opts {
-		opt.applyOnce(&call.callOptions)
-	}
+	call.options = core.Apply(opts)
+	call.info = infoOf(call.options)
 	*call.info = Info{ID: call.id}
 
 	ctx, end := c.startSpan(ctx, Observation{Component: "once", Event: "request", ID: string(call.id)})
@@ -103,7 +102,8 @@ func (*keyExists) Error() string { return "retryproof: the idempotency key is al
 
 // onceCall holds the state of one call of [Once] or [VoidOnce].
 type onceCall[Tx any] struct {
-	callOptions
+	options     core.Options
+	info        *Info
 	client      *Client[Tx]
 	id          retrytype.ID
 	caller      string
@@ -121,10 +121,10 @@ type onceCall[Tx any] struct {
 func (c *Client[Tx]) newOnceCall(s retrytype.Scope) *onceCall[Tx] {
 	id := engine.OnceID(c.config.Service, s)
 	return &onceCall[Tx]{
-		callOptions: callOptions{info: &Info{ID: id}},
-		client:      c,
-		id:          id,
-		caller:      s.Caller,
+		info:   &Info{ID: id},
+		client: c,
+		id:     id,
+		caller: s.Caller,
 	}
 }
 
@@ -138,7 +138,7 @@ func (o *onceCall[Tx]) runOrWait(ctx context.Context, fn onceFunc[Tx]) (row *eng
 	backoff.Await(ctx, o.client.config.Clock, func() time.Duration {
 		row, err = o.run(ctx, fn)
 		if busy = !o.fnFailed.Load() && errors.Is(err, errInProgress); busy {
-			return o.wait
+			return o.options.Wait
 		}
 		return 0
 	})
@@ -187,7 +187,7 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*engine.O
 	opts := store.TxOptions{
 		Name:      "once",
 		Lock:      string(o.id),
-		Isolation: o.isolation,
+		Isolation: store.Isolation(o.options.Isolation),
 		Reads:     []store.Key{engine.OnceKeys.At(store.S(o.id))},
 	}
 	row := o.newRow(retrytype.StateSucceeded)

@@ -1,8 +1,10 @@
 package retryproof
 
 import (
+	"cmp"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -27,10 +29,10 @@ type Info struct {
 }
 
 // OnceOption configures one call of [Once].
-type OnceOption interface{ applyOnce(*callOptions) }
+type OnceOption interface{ core.OnceOption }
 
 // DoOption configures one call of [Runner.Do].
-type DoOption interface{ applyDo(*callOptions) }
+type DoOption interface{ core.DoOption }
 
 // Option configures one call of either [Once] or [Runner.Do].
 type Option interface {
@@ -38,17 +40,11 @@ type Option interface {
 	DoOption
 }
 
-type callOptions struct {
-	info      *Info
-	isolation store.Isolation
-	arrived   time.Time
-	wait      time.Duration
+// infoOf returns the destination of [WithInfo], or a new Info if there is none.
+func infoOf(options core.Options) *Info {
+	info, _ := options.Info.(*Info)
+	return cmp.Or(info, new(Info))
 }
-
-type option func(*callOptions)
-
-func (o option) applyOnce(to *callOptions) { o(to) }
-func (o option) applyDo(to *callOptions)   { o(to) }
 
 // The isolation levels for [WithIsolation].
 const (
@@ -60,28 +56,24 @@ const (
 // WithIsolation raises the isolation level of the transaction to at least level. The default is the
 // database connection's level, which cannot be lowered.
 func WithIsolation(level store.Isolation) OnceOption {
-	return option(func(o *callOptions) { o.isolation = level })
+	return core.Option(func(o *core.Options) { o.Isolation = int(level) })
 }
 
 // WithInfo makes [Once] or [Runner.Do] store the request's ID, state and replay status in *info
 // before it returns, whether or not it succeeds.
 func WithInfo(info *Info) Option {
-	return option(func(o *callOptions) {
-		if info != nil {
-			o.info = info
-		}
-	})
+	return core.Option(func(o *core.Options) { o.Info = info })
 }
 
 // WithWait makes a duplicate request wait up to d for the attempt that is already running with its
 // idempotency key, instead of failing immediately with [retrytype.CodeInProgress].
 func WithWait(d time.Duration) Option {
-	return option(func(o *callOptions) { o.wait = d })
+	return core.Option(func(o *core.Options) { o.Wait = d })
 }
 
 // WithArrival counts the operation's timeout from t, the time at which a trusted load balancer
 // received the request. A request that was queued for longer than the timeout fails with
 // [retrytype.CodeTooLate].
 func WithArrival(t time.Time) DoOption {
-	return option(func(o *callOptions) { o.arrived = t })
+	return core.Option(func(o *core.Options) { o.Arrived = t })
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
@@ -122,13 +123,11 @@ func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
 //   - [retrytype.CodeResultExpired]: it succeeded, but the result has expired or was erased.
 func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Scope, in In, opts ...DoOption) (_ Out, err error) {
 	var zero Out
-	options := callOptions{info: new(Info)}
-	for _, opt := range opts {
-		opt.applyDo(&options)
-	}
+	options := core.Apply(opts)
+	info := infoOf(options)
 
 	request, err := r.newRequest(ctx, scope)
-	*options.info = Info{ID: request.GuardID}
+	*info = Info{ID: request.GuardID}
 	if err != nil {
 		return zero, err
 	}
@@ -136,13 +135,13 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	ctx, end := r.startSpan(ctx, "request", request.GuardID)
 	defer endSpan(end, &err)
 
-	if request.Fingerprint, err = r.fingerprintOf(in); err != nil {
+	if request.Fingerprint, err = r.fingerprintOf(in, options.Fingerprint); err != nil {
 		return zero, err
 	}
 	if request.Input, err = encode("input", in); err != nil {
 		return zero, err
 	}
-	request.Arrived = options.arrived
+	request.Arrived = options.Arrived
 
 	// Every function receives the stored form of the input, exactly as it would after a crash.
 	input := &storedInput[In]{data: request.Input}
@@ -159,7 +158,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	var d engine.Decision
 	backoff.Await(ctx, r.client.config.Clock, func() time.Duration {
 		d, err = r.engine.Do(ctx, request, call)
-		return r.engine.MaxWait(d, options.wait)
+		return r.engine.MaxWait(d, options.Wait)
 	})
 	if hook, ok := errors.AsType[*engine.HookError](err); ok && !d.Ran && retrytype.OutcomeOf(err) == retrytype.NotDone {
 		return zero, asInner(hook.Err)
@@ -167,7 +166,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	if err != nil {
 		return zero, asInner(err)
 	}
-	return r.result(ctx, d, options.info)
+	return r.result(ctx, d, info)
 }
 
 // Void makes sure that a request that has not begun never runs. If the idempotency key in scope has
@@ -198,9 +197,14 @@ func (r *Runner[Tx, In, Reply, Out]) ID(scope retrytype.Scope) retrytype.ID {
 	return retrytype.Derive("op", r.client.config.Service, r.name, scope.Endpoint, scope.Caller, string(scope.Key))
 }
 
-func (r *Runner[Tx, In, Reply, Out]) fingerprintOf(in In) (retrytype.Fingerprint, error) {
+// fingerprintOf returns the forms of a request's fingerprint. ofRequest, if set, is that of the HTTP
+// request, and is the one that is stored. The input's own still matches a record from [Runner.Restore].
+func (r *Runner[Tx, In, Reply, Out]) fingerprintOf(in In, ofRequest retrytype.Fingerprint) (retrytype.Fingerprint, error) {
 	f, err := fingerprintOf(in)
-	return r.client.keyring.Forms(f), err
+	if f = r.client.keyring.Forms(f); ofRequest != "" {
+		f = core.Either(r.client.keyring.Forms(ofRequest), f)
+	}
+	return f, err
 }
 
 func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope retrytype.Scope) (engine.Request, error) {

@@ -9,7 +9,7 @@ import (
 
 // Fingerprinter is implemented by a request's input type to choose which fields must match when an
 // idempotency key is reused, for example to ignore a client timestamp. For other input types, the
-// whole encoded input is compared.
+// whole input is compared, apart from the order of fields and fields that are zero.
 type Fingerprinter interface {
 	Fingerprint() retrytype.Fingerprint
 }
@@ -28,11 +28,15 @@ func fingerprintOf[In any](in In) (retrytype.Fingerprint, error) {
 	if err := checkType[In]("input"); err != nil {
 		return "", err
 	}
-	data, err := encode("input", in)
-	if err != nil {
+	if _, err := encode("input", in); err != nil {
 		return "", err
 	}
-	if err := codec.CheckUntyped(in); err != nil {
+	err := codec.CheckUntyped(in)
+	var data []byte
+	if err == nil {
+		data, err = codec.Canonical(in)
+	}
+	if err != nil {
 		return "", invalid("the input cannot be fingerprinted: %v", err)
 	}
 	return retrytype.FingerprintOf(retrytype.Text("input", string(data))), nil

@@ -50,7 +50,7 @@ func TestFingerprintSecrets_NoTableHoldsAnUnkeyedHash(t *testing.T) {
 			t.Errorf("statuses and runs: got %s, want %s", got, want)
 		}
 
-		if rows := w.dump(); unkeyed.MatchString(rows) || !strings.Contains(rows, "1=") {
+		if rows := w.dump(); unkeyed.MatchString(rows) || !strings.Contains(rows, "2=") {
 			t.Errorf("got %s, want only keyed fingerprints", rows)
 		}
 	})

@@ -31,3 +31,23 @@ func NewInstallationID(token string) retrytype.InstallationID {
 	digits := strings.TrimPrefix(string(retrytype.Derive("led", token)), "led_")
 	return retrytype.InstallationID("ins_" + digits[:16])
 }
+
+// WithValuesOf returns a context that ends when ctx does, but has the values of the given contexts
+// instead of those of ctx. Earlier ones take precedence.
+func WithValuesOf(ctx context.Context, sources ...context.Context) context.Context {
+	return &otherValues{ctx, sources}
+}
+
+type otherValues struct {
+	context.Context
+	sources []context.Context
+}
+
+func (c *otherValues) Value(key any) any {
+	for _, source := range c.sources {
+		if value := source.Value(key); value != nil {
+			return value
+		}
+	}
+	return nil
+}

@@ -4,6 +4,7 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base32"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -107,3 +108,18 @@ var ErrSecretMissing error = &retrytype.Error{
 	Message: "cannot compare this retry with the original request, which was hashed with a secret this server lacks",
 	Hint:    "retry with the same key; an operator must restore the missing secret to Config.FingerprintSecrets",
 }
+
+// Either returns a fingerprint that matches both a and b, and is stored as a.
+func Either(a, b retrytype.Fingerprint) retrytype.Fingerprint { return a + formSeparator + b }
+
+// shortHashLength is the number of base32 digits (40 bits) that [Shorten] keeps of each hash.
+const shortHashLength = 8
+
+// Shorten truncates the hashes in f, for a record that only decides which error a retry gets.
+func Shorten(f retrytype.Fingerprint) retrytype.Fingerprint {
+	return retrytype.Fingerprint(longHash.ReplaceAllStringFunc(string(f), func(hash string) string {
+		return hash[:shortHashLength]
+	}))
+}
+
+var longHash = regexp.MustCompile(`[0-9a-z]{32}`)

@@ -19,9 +19,9 @@ import (
 
 // A request body is hashed once for each of these formats that it can be parsed as. The constants
 // are the version numbers of those hashes in the fingerprint; two bodies are compared by the
-// highest version that both have.
+// highest version that both have. Version 1 is left to the fingerprint of a Go value.
 const (
-	asBytes = 1 + iota
+	asBytes = 2 + iota
 	asForm
 	asJSON
 )

@@ -1,0 +1,53 @@
+package core
+
+import (
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// Options are the settings of one call of retryproof.Once or Runner.Do. They are declared here so
+// that package idempotency can set those that applications cannot.
+type Options struct {
+	Info      any // a *retryproof.Info
+	Isolation int // a store.Isolation
+	Arrived   time.Time
+	Wait      time.Duration
+
+	// Fingerprint, if set, identifies the request in place of the default fingerprint of its input.
+	Fingerprint retrytype.Fingerprint
+
+	// Values, if set, supplies context values to an operation's Call that serves a live request.
+	Values context.Context
+}
+
+// Option changes [Options].
+type Option func(*Options)
+
+// OnceOption is an option that applies to retryproof.Once.
+type OnceOption interface{ onceOption() }
+
+// DoOption is an option that applies to retryproof.Runner.Do.
+type DoOption interface{ doOption() }
+
+func (Option) onceOption() {}
+func (Option) doOption()   {}
+
+// Apply returns the result of applying a list of [OnceOption] or [DoOption] values.
+func Apply[O any](list []O) (options Options) {
+	for _, o := range list {
+		any(o).(Option)(&options)
+	}
+	return options
+}
+
+// WithFingerprint sets Options.Fingerprint.
+func WithFingerprint(f retrytype.Fingerprint) Option {
+	return func(o *Options) { o.Fingerprint = f }
+}
+
+// WithValues sets Options.Values.
+func WithValues(ctx context.Context) Option {
+	return func(o *Options) { o.Values = ctx }
+}
