@@ -17,6 +17,7 @@ import (
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/kafka"
 	"github.com/retryproof/retryproof/queue/nats"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/postgres"
 )
 
@@ -31,8 +32,8 @@ func (t *trial) newClient(config retryproof.Config) (*retryproof.Client[pgx.Tx],
 	return retryproof.New(db, config)
 }
 
-func scope(key string) retryproof.Scope {
-	return retryproof.Scope{Endpoint: "insert", Caller: "bench", Key: retryproof.Key(key)}
+func scope(key string) retrytype.Scope {
+	return retrytype.Scope{Endpoint: "insert", Caller: "bench", Key: retrytype.Key(key)}
 }
 
 func retryproofOnce(t *trial) (requestFunc, error) {

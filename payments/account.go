@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -91,9 +91,9 @@ func (b binding) mismatch(given psp.Account, evidence string) error {
 	describe := func(id, mode string) string {
 		return fmt.Sprintf("%s (%s mode)", cmp.Or(id, "an unidentified account"), cmp.Or(mode, "unknown"))
 	}
-	return &retryproof.Error{
-		Outcome: retryproof.NotDone,
-		Code:    retryproof.CodeInvalid,
+	return &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeInvalid,
 		Message: "the database belongs to " + describe(b.id, b.mode) +
 			", but the processor's API key is for " + describe(given.ID, given.Mode) + evidence,
 		Hint: "use a key of the same processor account and mode, or a new database",
@@ -101,7 +101,7 @@ func (b binding) mismatch(given psp.Account, evidence string) error {
 }
 
 func unverified(cause error) error {
-	return retryproof.Reject(retryproof.CodeUnavailable, "cannot verify the account of a new processor API key", cause)
+	return retrytype.Reject(retrytype.CodeUnavailable, "cannot verify the account of a new processor API key", cause)
 }
 
 // checkCharges requires the processor to know one of the database's first charges. Any one is

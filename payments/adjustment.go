@@ -8,12 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -23,14 +23,14 @@ import (
 type Adjustment struct {
 	// ID is derived from Ref and Type. The adjustment's ledger entry and its outbox event have the
 	// same ID.
-	ID        retryproof.ID `json:"id"`
-	PaymentID retryproof.ID `json:"payment_id"`
+	ID        retrytype.ID `json:"id"`
+	PaymentID retrytype.ID `json:"payment_id"`
 	// Type is EventDisputed, EventDisputeReversed, EventRefundedExternally or EventRefundReversed.
 	Type string `json:"type"`
 	// Ref is the processor's ID of the dispute or refund.
 	Ref string `json:"processor_id"`
 	// RefundID is the ID of the reversed refund, if this service made it. It is otherwise empty.
-	RefundID retryproof.ID `json:"refund_id,omitempty"`
+	RefundID retrytype.ID `json:"refund_id,omitempty"`
 	// Amount is the change of the merchant's balance, in minor units of Currency.
 	Amount   int64  `json:"amount"`
 	Currency string `json:"currency"`
@@ -62,7 +62,7 @@ var AdjustmentsTable = store.NewTable("adjustments", func(a *Adjustment, c *stor
 const RefAdjustment = "adj"
 
 // Adjustments returns up to 10,000 adjustments of a payment, ordered by CreatedAt and Amount.
-func (r Reader) Adjustments(ctx context.Context, paymentID retryproof.ID) ([]Adjustment, error) {
+func (r Reader) Adjustments(ctx context.Context, paymentID retrytype.ID) ([]Adjustment, error) {
 	rows, err := AdjustmentsTable.Rows(ctx, r.db, store.List{Prefix: []store.Value{store.S(paymentID)}, Limit: 10_000})
 	slices.SortStableFunc(rows, func(a, b *Adjustment) int {
 		return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.Amount, b.Amount))
@@ -76,7 +76,7 @@ func (r Reader) Adjustments(ctx context.Context, paymentID retryproof.ID) ([]Adj
 type Movement struct {
 	// PaymentID is the payment that the adjustments belong to. It is empty if there is nothing to
 	// book, or if this installation did not make the charge.
-	PaymentID   retryproof.ID
+	PaymentID   retrytype.ID
 	Adjustments []Adjustment
 	// Foreign reports that another installation, with its own database, made the charge.
 	Foreign bool
@@ -90,7 +90,7 @@ func (m *Movement) add(eventType, ref string, amount int64, currency, reason str
 		return
 	}
 	m.Adjustments = append(m.Adjustments, Adjustment{
-		ID:       retryproof.Derive(RefAdjustment, ref, eventType),
+		ID:       retrytype.Derive(RefAdjustment, ref, eventType),
 		Type:     eventType,
 		Ref:      ref,
 		Amount:   eventSigns[eventType] * amount,
@@ -111,7 +111,7 @@ func (s *System) DisputeMovement(ctx context.Context, d psp.Dispute) (Movement, 
 // isExternal reports whether a refund was made outside this service, for example in the processor's
 // dashboard. Its Reference lacks the database ID prefix that this service puts on its own refunds.
 func isExternal(r psp.Refund) bool {
-	_, _, ours := retryproof.CutInstallation(r.Reference)
+	_, _, ours := retrytype.CutInstallation(r.Reference)
 	return r.ID != "" && !ours
 }
 
@@ -145,7 +145,7 @@ func (s *System) withoutOwnRefund(ctx context.Context, m Movement) (Movement, er
 
 	switch {
 	case own < 0:
-	case len(m.Adjustments) > 1 && refunds[own].State == retryproof.StateSucceeded:
+	case len(m.Adjustments) > 1 && refunds[own].State == retrytype.StateSucceeded:
 		reversal := m.Adjustments[1]
 		reversal.RefundID, reversal.Reason = refunds[own].ID, cmp.Or(reversal.Reason, "unknown")
 		m.Adjustments = []Adjustment{reversal}
@@ -159,12 +159,12 @@ func (s *System) withoutOwnRefund(ctx context.Context, m Movement) (Movement, er
 // recorded as successful and that the processor now reports as failed. For any other refund it
 // returns no adjustment.
 func (s *System) reversalOf(ctx context.Context, r psp.Refund) (Movement, error) {
-	installation, id, _ := retryproof.CutInstallation(r.Reference)
+	installation, id, _ := retrytype.CutInstallation(r.Reference)
 	if r.State != psp.Failed || installation != s.deps.DB.ID() || id == "" {
 		return Movement{}, nil
 	}
 	row, err := RefundsTable.Find(ctx, s.deps.DB, store.S(id))
-	if row == nil || row.State != retryproof.StateSucceeded || row.RefundID != r.ID {
+	if row == nil || row.State != retrytype.StateSucceeded || row.RefundID != r.ID {
 		return Movement{}, err
 	}
 
@@ -182,25 +182,25 @@ func (s *System) withPayment(ctx context.Context, m Movement) (Movement, error) 
 	}
 	charge, err := s.deps.PSP.Retrieve(ctx, m.chargeID)
 	if err != nil && !errs.IsNotFound(err) {
-		s.logProcessorError(ctx, retryproof.ID(m.chargeID), err)
+		s.logProcessorError(ctx, retrytype.ID(m.chargeID), err)
 		return m, processorUnavailable(err)
 	}
 
-	installation, id, ok := retryproof.CutInstallation(charge.Reference)
+	installation, id, ok := retrytype.CutInstallation(charge.Reference)
 	if installation == s.deps.DB.ID() {
-		m.PaymentID, m.charge = retryproof.ID(id), ChargeRecord(charge)
+		m.PaymentID, m.charge = retrytype.ID(id), ChargeRecord(charge)
 	}
 	m.Foreign = ok && m.PaymentID == ""
 	return m, nil
 }
 
 func processorUnavailable(cause error) error {
-	return &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the card processor is unavailable", Err: cause}
+	return &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the card processor is unavailable", Err: cause}
 }
 
 // ErrNotAdjustable means that a dispute or refund cannot be recorded on a payment, because the
 // payment has not succeeded or has a different charge or currency.
-var ErrNotAdjustable = retryproof.Reject(retryproof.CodeStateChanged,
+var ErrNotAdjustable = retrytype.Reject(retrytype.CodeStateChanged,
 	"payments: cannot record the dispute or refund: the payment has not succeeded, or has a different charge or currency", nil)
 
 // Book records those of m's adjustments that its payment does not have yet, and returns how many
@@ -240,7 +240,7 @@ func (s *System) book(ctx context.Context, m Movement, source string) (int, erro
 		if p == nil {
 			return ErrPaymentNotFound
 		}
-		if p.State != retryproof.StateSucceeded || m.chargeID != "" && p.ChargeID != m.chargeID {
+		if p.State != retrytype.StateSucceeded || m.chargeID != "" && p.ChargeID != m.chargeID {
 			return ErrNotAdjustable
 		}
 
@@ -249,7 +249,7 @@ func (s *System) book(ctx context.Context, m Movement, source string) (int, erro
 			if AdjustmentsTable.Get(tx, store.S(id), store.S(a.ID)) != nil {
 				continue
 			}
-			a.PaymentID, a.Source, a.CreatedAt = id, retryproof.EscapeID(source), s.deps.Clock.Now()
+			a.PaymentID, a.Source, a.CreatedAt = id, retrytype.EscapeID(source), s.deps.Clock.Now()
 			if err := s.applyAdjustment(ctx, tx, p, a); err != nil {
 				return err
 			}
@@ -294,7 +294,7 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, 
 
 	if a.RefundID != "" {
 		refund := RefundsTable.Get(tx, store.S(a.RefundID))
-		if refund == nil || refund.State != retryproof.StateSucceeded {
+		if refund == nil || refund.State != retrytype.StateSucceeded {
 			return ErrNotReadable // the database has failed over since reversalOf
 		}
 		refund.FailureCode, refund.UpdatedAt = a.Reason, a.CreatedAt

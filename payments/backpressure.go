@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const (
@@ -58,18 +59,18 @@ func (s *System) admit(t Transfer) error {
 
 	switch {
 	case p.full || p.lagging[allMerchants]:
-		return overloaded(retryproof.CodeUnavailable, "the service is overloaded")
+		return overloaded(retrytype.CodeUnavailable, "the service is overloaded")
 	case p.lagging[t.MerchantID]:
-		return overloaded(retryproof.CodeRateLimited,
+		return overloaded(retrytype.CodeRateLimited,
 			"this merchant has too many payments waiting to be credited to its balance")
 	}
 	p.admitted++
 	return nil
 }
 
-func overloaded(code retryproof.Code, message string) error {
-	return &retryproof.Error{
-		Outcome:    retryproof.NotDone,
+func overloaded(code retrytype.Code, message string) error {
+	return &retrytype.Error{
+		Outcome:    retrytype.NotDone,
 		Code:       code,
 		Message:    message,
 		Hint:       "nothing was charged; retry with the same idempotency key",

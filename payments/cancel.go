@@ -8,6 +8,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -28,7 +29,7 @@ func (s *System) Cancel(ctx context.Context, p Payment) (Payment, error) {
 }
 
 // recordCancellation sets CancelRequested, unless the payment is final by now, and returns the payment.
-func (s *System) recordCancellation(ctx context.Context, id retryproof.ID) (Payment, error) {
+func (s *System) recordCancellation(ctx context.Context, id retrytype.ID) (Payment, error) {
 	ctx, cancel := s.deps.Clock.WithTimeout(ctx, s.config.Deadline)
 	defer cancel()
 
@@ -45,12 +46,12 @@ func (s *System) recordCancellation(ctx context.Context, id retryproof.ID) (Paym
 		return *p, nil
 	})
 	if err != nil && !errs.IsNotFound(err) { // Unknown, because an earlier request may have recorded it
-		return p, &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the database is unavailable", Err: err}
+		return p, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database is unavailable", Err: err}
 	}
 	return p, err
 }
 
-func (s *System) cancelRequested(ctx context.Context, id retryproof.ID) (bool, error) {
+func (s *System) cancelRequested(ctx context.Context, id retrytype.ID) (bool, error) {
 	p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(id))
 	return p != nil && p.CancelRequested, err
 }
@@ -58,7 +59,7 @@ func (s *System) cancelRequested(ctx context.Context, id retryproof.ID) (bool, e
 // freeKey deletes a payment that the processor did not accept, so that its idempotency key can be
 // used again. It returns an error if the payment was canceled, because a retry would then be
 // charged as a new payment. Recovery later ends that payment as canceled.
-func freeKey(tx *store.Tx, id retryproof.ID) error {
+func freeKey(tx *store.Tx, id retrytype.ID) error {
 	if p := PaymentsTable.Get(tx, store.S(id)); p != nil && p.CancelRequested {
 		return errors.New("payments: cannot free the idempotency key of a canceled payment, " +
 			"because a retry would be charged as a new payment")
@@ -71,7 +72,7 @@ func freeKey(tx *store.Tx, id retryproof.ID) error {
 // since been canceled, it sets [psp.ChargeRequest].Unconfirmed, which uses up the idempotency key
 // without charging the card. If the processor reports that an earlier attempt already used the key,
 // it resends the original request to get that attempt's stored result.
-func (s *System) chargeUnlessCanceled(ctx context.Context, id retryproof.ID, r psp.ChargeRequest) (psp.Charge, error) {
+func (s *System) chargeUnlessCanceled(ctx context.Context, id retrytype.ID, r psp.ChargeRequest) (psp.Charge, error) {
 	if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Repeat {
 		var err error
 		if r.Unconfirmed, err = s.cancelRequested(ctx, id); err != nil {
@@ -80,7 +81,7 @@ func (s *System) chargeUnlessCanceled(ctx context.Context, id retryproof.ID, r p
 	}
 
 	charge, err := s.deps.PSP.Charge(ctx, r)
-	if r.Unconfirmed && retryproof.CodeOf(err) == retryproof.CodeKeyReused {
+	if r.Unconfirmed && retrytype.CodeOf(err) == retrytype.CodeKeyReused {
 		r.Unconfirmed = false
 		return s.deps.PSP.Charge(ctx, r)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -21,9 +22,9 @@ import (
 // 3-D Secure challenge.
 const stateRequiresAction = "REQUIRES_ACTION"
 
-var errChallengeOpen = &retryproof.Error{
-	Outcome: retryproof.NotDone,
-	Code:    retryproof.CodeStateChanged,
+var errChallengeOpen = &retrytype.Error{
+	Outcome: retrytype.NotDone,
+	Code:    retrytype.CodeStateChanged,
 	Message: "the buyer can still complete this payment's 3-D Secure challenge",
 	Hint:    "cancel the payment instead of resolving it manually",
 }
@@ -33,7 +34,7 @@ var errChallengeOpen = &retryproof.Error{
 // canceled, or if its 3-D Secure challenge has expired. While the challenge is open, it returns a
 // *retryproof.WaitError.
 func (s charging) advance(ctx context.Context, t Transfer, r Record) (Record, error) {
-	if r.State == retryproof.StateSucceeded || r.Ref == "" {
+	if r.State == retrytype.StateSucceeded || r.Ref == "" {
 		return r, nil
 	}
 
@@ -58,7 +59,7 @@ func (s charging) advance(ctx context.Context, t Transfer, r Record) (Record, er
 		if after.confirmable {
 			return r, errors.New("the card processor did not cancel the charge: it can still be completed")
 		}
-		if after.State != retryproof.StateFailed {
+		if after.State != retrytype.StateFailed {
 			return after, nil // the buyer completed the charge before it could be canceled
 		}
 		if r.confirmable {
@@ -104,19 +105,19 @@ func (s charging) reasonToCancel(ctx context.Context, t Transfer, r Record) (psp
 // CloseCharge cancels a declined charge at the processor, where the buyer could otherwise still
 // complete it with another card. It reports whether the payment can now safely be recorded as
 // FAILED.
-func (s *System) CloseCharge(ctx context.Context, id retryproof.ID, chargeID string) (bool, error) {
+func (s *System) CloseCharge(ctx context.Context, id retrytype.ID, chargeID string) (bool, error) {
 	ctx, cancel := s.deps.Clock.WithTimeout(ctx, RecoveryTimeout)
 	defer cancel()
 
-	declined := Record{Outcome: Outcome{State: retryproof.StateFailed, Ref: chargeID}, confirmable: true}
+	declined := Record{Outcome: Outcome{State: retrytype.StateFailed, Ref: chargeID}, confirmable: true}
 	r, err := s.Charges.advance(ctx, Transfer{PaymentID: id}, declined)
-	return err == nil && r.State == retryproof.StateFailed, err
+	return err == nil && r.State == retrytype.StateFailed, err
 }
 
 // setChallenge opens the 3-D Secure challenge of an unresolved payment by storing its charge ID and
 // client secret. An empty secret closes the challenge permanently. It returns the payment if this
 // call closed an open challenge, and otherwise nil.
-func (s *System) setChallenge(ctx context.Context, id retryproof.ID, chargeID, secret string) (*Payment, error) {
+func (s *System) setChallenge(ctx context.Context, id retrytype.ID, chargeID, secret string) (*Payment, error) {
 	db := store.Named(s.deps.DB, "payments.challenge")
 	return store.UpdateResult(ctx, db, s.deps.Clock.Now(), func(tx *store.Tx) (closed *Payment, _ error) {
 		p := PaymentsTable.Get(tx, store.S(id))

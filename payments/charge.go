@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -27,7 +28,7 @@ func (s *System) defineCharge() error {
 
 // PreparePayment returns the input with which Charges.Runner pays a valid order, under the
 // idempotency key in scope. Call it for every request, including retries.
-func (s *System) PreparePayment(ctx context.Context, scope retryproof.Scope, order Order) (Transfer, error) {
+func (s *System) PreparePayment(ctx context.Context, scope retrytype.Scope, order Order) (Transfer, error) {
 	t := Transfer{
 		PaymentID:    s.Charges.id(scope),
 		Buyer:        cmp.Or(order.Buyer, scope.Caller),
@@ -68,8 +69,8 @@ func (t Transfer) payment(o Outcome) Payment {
 // charges cards through the card processor and records the results in the payments table.
 type charging struct{ *System }
 
-func (charging) id(scope retryproof.Scope) retryproof.ID {
-	return retryproof.DeriveScoped("pay", scope)
+func (charging) id(scope retrytype.Scope) retrytype.ID {
+	return retrytype.DeriveScoped("pay", scope)
 }
 
 func (s charging) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome) error {
@@ -83,7 +84,7 @@ func (s charging) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome
 	row := t.payment(o)
 	row.IdempotencyKey, row.CreatedAt, row.UpdatedAt = a.Scope.Key, a.CreatedAt, s.deps.Clock.Now()
 	if old := currentRow(tx, PaymentsTable, a.ID, o.State); old != nil {
-		if old.ClientSecret != "" && o.State != retryproof.StateSucceeded {
+		if old.ClientSecret != "" && o.State != retrytype.StateSucceeded {
 			return errChallengeOpen
 		}
 		row.Refunded, row.Disputed, row.CancelRequested = old.Refunded, old.Disputed, old.CancelRequested

@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -27,7 +28,7 @@ const (
 // installation (a deployment with a separate database), so that it is redelivered to that
 // installation's workers. The code CodeUnavailable keeps this consumer from dead-lettering the
 // message for a day.
-var errOtherInstallation = retryproof.Reject(retryproof.CodeUnavailable,
+var errOtherInstallation = retrytype.Reject(retrytype.CodeUnavailable,
 	"payments: the message belongs to another installation (a separate database) that shares this queue", nil)
 
 // aroundCredit is the middleware of the subscription that credits merchants. It does the I/O that
@@ -99,7 +100,7 @@ func (s *System) decodeMessage(m retryproof.Message) (eventBody, error) {
 // malformed returns an error that makes the consumer dead-letter a malformed queue message without
 // retrying it.
 func malformed(message string, cause error) error {
-	return retryproof.Reject(retryproof.CodePermanent, "payments: "+message, cause)
+	return retrytype.Reject(retrytype.CodePermanent, "payments: "+message, cause)
 }
 
 // readEvent decodes an event body and checks that the required fields are set. It ignores unknown
@@ -177,7 +178,7 @@ func (s *System) outdated(ctx context.Context, n notify.Record) bool {
 	refunds, err := s.reader.Refunds(ctx, id)
 	returned := int64(0)
 	for _, r := range refunds {
-		if r.State == retryproof.StateSucceeded && !r.Reversed() {
+		if r.State == retrytype.StateSucceeded && !r.Reversed() {
 			returned += r.Amount
 		}
 	}
@@ -189,7 +190,7 @@ func (s *System) outdated(ctx context.Context, n notify.Record) bool {
 // missed with the event's time. It also sends the push notification if that is still pending.
 func (o *Operation) ReplayEvent(
 	ctx context.Context,
-	id retryproof.ID,
+	id retrytype.ID,
 	missed func(context.Context, time.Time) error,
 ) (applied bool, err error) {
 	eventID := id.Sub("SUCCEEDED")
@@ -217,7 +218,7 @@ func (s *System) finishNotification(ctx context.Context, eventID string) error {
 func (s *System) applyLostEvent(
 	ctx context.Context,
 	op *Operation,
-	id retryproof.ID,
+	id retrytype.ID,
 	missed func(context.Context, time.Time) error,
 ) error {
 	stored, err := op.Runner.Get(ctx, id)
@@ -227,7 +228,7 @@ func (s *System) applyLostEvent(
 
 	event := stored.Input.succeededAt(stored.UpdatedAt)
 	event.DuplicateOf, err = store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"), s.deps.Clock.Now(),
-		func(tx *store.Tx) (retryproof.ID, error) { return duplicateOf(tx, stored.Input) })
+		func(tx *store.Tx) (retrytype.ID, error) { return duplicateOf(tx, stored.Input) })
 	if err != nil {
 		return err
 	}

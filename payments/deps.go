@@ -18,7 +18,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// PSP is the payment service provider, or card processor. Its errors are *retryproof.Error, and
+// PSP is the payment service provider, or card processor. Its errors are *retrytype.Error, and
 // are NotDone only if the call certainly did not and will not move money.
 type PSP interface {
 	// Charge charges a card, or replays the result of an earlier call with the same key. A decline

@@ -8,6 +8,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/window"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -38,7 +39,7 @@ func (s *System) checkOrderWindow(ctx context.Context, t Transfer) error {
 func (s *System) orderIsTaken(ctx context.Context, t Transfer) bool {
 	orders := window.Window{DB: s.deps.Window, Clock: s.deps.Clock, Observe: s.observeWindow}
 	slot := window.Entry{
-		Key:     string(retryproof.Derive("order", string(s.deps.DB.ID()), t.Buyer, t.MerchantID, t.OrderID)),
+		Key:     string(retrytype.Derive("order", string(s.deps.DB.ID()), t.Buyer, t.MerchantID, t.OrderID)),
 		Request: string(t.PaymentID),
 		Length:  s.config.OrderWindow,
 	}
@@ -53,7 +54,7 @@ func (s *System) orderIsTaken(ctx context.Context, t Transfer) bool {
 		if err != nil {
 			return false
 		}
-		if p != nil && p.State != retryproof.StateFailed && p.State != retryproof.StateVoid && p.Refunded < p.Amount {
+		if p != nil && p.State != retrytype.StateFailed && p.State != retrytype.StateVoid && p.Refunded < p.Amount {
 			return true
 		}
 		orders.Leave(ctx, slot.Key, holders[0])
@@ -64,7 +65,7 @@ func (s *System) orderIsTaken(ctx context.Context, t Transfer) bool {
 // paidOrder is a row that links a buyer's order to a successful payment. An order has several rows
 // only if it was paid more than once. Each payment tries to insert the order's first row, so a key
 // conflict reveals a second payment without a separate query.
-type paidOrder struct{ order, payment retryproof.ID }
+type paidOrder struct{ order, payment retrytype.ID }
 
 var paidOrders = store.NewTable("paid_orders", func(o *paidOrder, c *store.Columns) {
 	store.Text(c, "order_key", &o.order)
@@ -80,7 +81,7 @@ const maxOrderSlots = 4
 
 // markOrderPaid records that t has paid its order, and returns the payment that paid the order
 // before t did, or "" if there is none.
-func markOrderPaid(tx *store.Tx, t Transfer) (retryproof.ID, error) {
+func markOrderPaid(tx *store.Tx, t Transfer) (retrytype.ID, error) {
 	if t.RefundID != "" {
 		return "", nil
 	}
@@ -88,8 +89,8 @@ func markOrderPaid(tx *store.Tx, t Transfer) (retryproof.ID, error) {
 		return otherLivePayment(tx, t)
 	}
 
-	var earlier, free retryproof.ID // free is the first unused slot after all live payments
-	key := retryproof.Derive("order", t.Buyer, t.MerchantID, t.OrderID)
+	var earlier, free retrytype.ID // free is the first unused slot after all live payments
+	key := retrytype.Derive("order", t.Buyer, t.MerchantID, t.OrderID)
 
 	for range maxOrderSlots {
 		slot := paidOrders.GetFresh(tx, store.S(key))
@@ -108,7 +109,7 @@ func markOrderPaid(tx *store.Tx, t Transfer) (retryproof.ID, error) {
 		default:
 			earlier, free = cmp.Or(earlier, slot.payment), ""
 		}
-		key = retryproof.Derive("order", string(key))
+		key = retrytype.Derive("order", string(key))
 	}
 
 	if free != "" {
@@ -117,7 +118,7 @@ func markOrderPaid(tx *store.Tx, t Transfer) (retryproof.ID, error) {
 	return earlier, nil
 }
 
-func fullyRefunded(tx *store.Tx, id retryproof.ID) bool {
+func fullyRefunded(tx *store.Tx, id retrytype.ID) bool {
 	p := PaymentsTable.Get(tx, store.S(id))
 	return p != nil && p.Refunded >= p.Amount
 }
@@ -126,7 +127,7 @@ func fullyRefunded(tx *store.Tx, id retryproof.ID) bool {
 // or "" if there is none. It also returns "" if t was rebuilt from the processor's records after a
 // database restore, because the earlier payment may have a refund that is yet to be rebuilt;
 // [System.FlagIfDuplicate] checks t later.
-func duplicateOf(tx *store.Tx, t Transfer) (retryproof.ID, error) {
+func duplicateOf(tx *store.Tx, t Transfer) (retrytype.ID, error) {
 	first, err := markOrderPaid(tx, t)
 	if t.rebuilt() {
 		return "", err
@@ -136,7 +137,7 @@ func duplicateOf(tx *store.Tx, t Transfer) (retryproof.ID, error) {
 
 // FlagIfDuplicate flags a successful payment for an operator to review if it was rebuilt after a
 // database restore and its order was already paid. Call it once the lost refunds are rebuilt too.
-func (s *System) FlagIfDuplicate(ctx context.Context, id retryproof.ID) error {
+func (s *System) FlagIfDuplicate(ctx context.Context, id retrytype.ID) error {
 	stored, err := s.Charges.Runner.Get(ctx, id)
 	if errs.IsNotFound(err) {
 		return nil
@@ -146,7 +147,7 @@ func (s *System) FlagIfDuplicate(ctx context.Context, id retryproof.ID) error {
 	}
 
 	first, err := store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"), s.deps.Clock.Now(),
-		func(tx *store.Tx) (retryproof.ID, error) { return markOrderPaid(tx, stored.Input) })
+		func(tx *store.Tx) (retrytype.ID, error) { return markOrderPaid(tx, stored.Input) })
 	if err != nil {
 		return err
 	}

@@ -5,10 +5,10 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // escapingPSP escapes the identifiers that a PSP returns and unescapes those sent back to it.
@@ -25,32 +25,32 @@ func (h escapingPSP) VerifyHeader(header http.Header, now time.Time) error {
 }
 
 func escapeCharge(c psp.Charge) psp.Charge {
-	c.ID = retryproof.EscapeID(c.ID)
-	c.Reference = retryproof.EscapeID(c.Reference)
-	c.DeclineCode = retryproof.EscapeID(c.DeclineCode)
-	c.ClientSecret = retryproof.EscapeID(c.ClientSecret)
+	c.ID = retrytype.EscapeID(c.ID)
+	c.Reference = retrytype.EscapeID(c.Reference)
+	c.DeclineCode = retrytype.EscapeID(c.DeclineCode)
+	c.ClientSecret = retrytype.EscapeID(c.ClientSecret)
 	return c
 }
 
 func escapeRefund(r psp.Refund) psp.Refund {
-	r.ID = retryproof.EscapeID(r.ID)
-	r.Reference = retryproof.EscapeID(r.Reference)
-	r.Payment = retryproof.EscapeID(r.Payment)
-	r.ChargeID = retryproof.EscapeID(r.ChargeID)
-	r.FailureCode = retryproof.EscapeID(r.FailureCode)
+	r.ID = retrytype.EscapeID(r.ID)
+	r.Reference = retrytype.EscapeID(r.Reference)
+	r.Payment = retrytype.EscapeID(r.Payment)
+	r.ChargeID = retrytype.EscapeID(r.ChargeID)
+	r.FailureCode = retrytype.EscapeID(r.FailureCode)
 	return r
 }
 
 func escapeDispute(d psp.Dispute) psp.Dispute {
-	d.ID = retryproof.EscapeID(d.ID)
-	d.ChargeID = retryproof.EscapeID(d.ChargeID)
-	d.Reason = retryproof.EscapeID(d.Reason)
+	d.ID = retrytype.EscapeID(d.ID)
+	d.ChargeID = retrytype.EscapeID(d.ChargeID)
+	d.Reason = retrytype.EscapeID(d.Reason)
 	return d
 }
 
 // unescapeChargeID restores the processor's own form of a stored charge ID.
 func unescapeChargeID(chargeID string) (string, error) {
-	if id, ok := retryproof.UnescapeID(chargeID); ok {
+	if id, ok := retrytype.UnescapeID(chargeID); ok {
 		return id, nil
 	}
 	return "", errs.Invalid("the processor's charge ID was too long to store; " +
@@ -105,7 +105,7 @@ func (h escapingPSP) FindRefunds(ctx context.Context, reference, chargeID string
 
 func (h escapingPSP) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	e, err := h.PSP.Webhook(payload, header, now)
-	e.ID, e.Charge, e.Refund = retryproof.EscapeID(e.ID), escapeCharge(e.Charge), escapeRefund(e.Refund)
+	e.ID, e.Charge, e.Refund = retrytype.EscapeID(e.ID), escapeCharge(e.Charge), escapeRefund(e.Refund)
 	e.Dispute = escapeDispute(e.Dispute)
 	return e, err
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -70,10 +71,10 @@ func (s *System) publish(ctx context.Context, tx *store.Tx, eventType string, e 
 
 // paymentOf extracts the payment ID from the ID of a payment.succeeded event, which has the form
 // "pay_…:SUCCEEDED". It returns "" for other events.
-func paymentOf(eventID string) retryproof.ID {
+func paymentOf(eventID string) retrytype.ID {
 	id, what, _ := strings.Cut(eventID, ":")
 	if what != "SUCCEEDED" || !strings.HasPrefix(id, "pay_") {
 		return ""
 	}
-	return retryproof.ID(id)
+	return retrytype.ID(id)
 }

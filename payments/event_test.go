@@ -4,13 +4,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/lineartest"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestPaymentOf_IgnoresRefundEvents(t *testing.T) {
 	t.Parallel()
-	for event, want := range map[string]retryproof.ID{
+	for event, want := range map[string]retrytype.ID{
 		"pay_1:SUCCEEDED": "pay_1", "pay_1:cancel:SUCCEEDED": "", "ref_1:SUCCEEDED": "", "pay_1": "", "": "", strings.Repeat(":", 3): "",
 	} {
 		if got := paymentOf(event); got != want {

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const (
@@ -132,9 +132,9 @@ func (s *System) countDecline(t Transfer, charge psp.Charge) {
 
 func (s *System) limited(limit, message string, wait time.Duration) error {
 	s.deps.Metrics.Add("retryproof_rate_limited_total", 1, "limit", limit)
-	return &retryproof.Error{
-		Outcome:    retryproof.NotDone,
-		Code:       retryproof.CodeRateLimited,
+	return &retrytype.Error{
+		Outcome:    retrytype.NotDone,
+		Code:       retrytype.CodeRateLimited,
 		Message:    message,
 		Hint:       "nothing was changed; retry later with the same idempotency key",
 		RetryAfter: wait,

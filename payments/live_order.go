@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -36,7 +36,7 @@ var liveOrders = store.NewTable("live_orders", func(o *liveOrder, c *store.Colum
 // orderHolder is a payment that keeps a merchant's order from being paid again. An order's holders
 // are stored as a list, in which successful payments appear in the order of their commits.
 type orderHolder struct {
-	Payment retryproof.ID `json:"payment_id"`
+	Payment retrytype.ID `json:"payment_id"`
 	// Unrefunded is the payment's amount minus its successful refunds. Unlike Payment.Refunded, it
 	// ignores pending refunds, which may fail. It is temporarily negative if the bank reversed a
 	// refund and a second refund of that money was recorded before the reversal.
@@ -45,7 +45,7 @@ type orderHolder struct {
 
 type orderHolders []orderHolder
 
-func (h orderHolders) index(payment retryproof.ID) int {
+func (h orderHolders) index(payment retrytype.ID) int {
 	return slices.IndexFunc(h, func(holder orderHolder) bool { return holder.Payment == payment })
 }
 
@@ -77,13 +77,13 @@ func putHolders(tx *store.Tx, t Transfer, holders orderHolders) {
 // holdOrder reserves a merchant's order for a payment that is pending or has succeeded, and
 // releases it if the payment has failed or is being deleted (an empty state). It rejects a new
 // payment if another one holds the order.
-func holdOrder(tx *store.Tx, t Transfer, state retryproof.State) error {
+func holdOrder(tx *store.Tx, t Transfer, state retrytype.State) error {
 	if !t.ByMerchant {
 		return nil
 	}
 
 	get := liveOrders.Get
-	if state == retryproof.StatePending {
+	if state == retrytype.StatePending {
 		get = liveOrders.GetFresh
 	}
 	holders, err := holdersOf(get(tx, t.orderKey()...))
@@ -92,7 +92,7 @@ func holdOrder(tx *store.Tx, t Transfer, state retryproof.State) error {
 	}
 
 	others := slices.DeleteFunc(slices.Clone(holders), func(h orderHolder) bool { return h.Payment == t.PaymentID })
-	if state == retryproof.StatePending && !t.rebuilt() { // a rebuilt payment has already been charged
+	if state == retrytype.StatePending && !t.rebuilt() { // a rebuilt payment has already been charged
 		for _, other := range others {
 			if other.Unrefunded > 0 {
 				return orderTaken(other.Payment)
@@ -101,7 +101,7 @@ func holdOrder(tx *store.Tx, t Transfer, state retryproof.State) error {
 	}
 
 	next := others
-	if state == retryproof.StateSucceeded || state != "" && !state.Final() {
+	if state == retrytype.StateSucceeded || state != "" && !state.Final() {
 		next = append(next, orderHolder{t.PaymentID, t.Amount})
 	}
 	if !slices.Equal(next, holders) {
@@ -110,10 +110,10 @@ func holdOrder(tx *store.Tx, t Transfer, state retryproof.State) error {
 	return nil
 }
 
-func orderTaken(by retryproof.ID) error {
-	return &retryproof.Error{
-		Outcome: retryproof.NotDone,
-		Code:    retryproof.CodeStateChanged,
+func orderTaken(by retrytype.ID) error {
+	return &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeStateChanged,
 		Message: "the order is already paid, or being paid, by payment " + string(by),
 		Hint: "nothing was charged; " +
 			"the order can be paid again once its existing payment has failed or is fully refunded",
@@ -123,11 +123,11 @@ func orderTaken(by retryproof.ID) error {
 // otherLivePayment returns an earlier successful payment of the same order as the merchant-created
 // payment t, or "" if there is none or either payment is fully refunded. It writes nothing, because
 // [Operation.ReplayEvent] may call it after t has been refunded.
-func otherLivePayment(tx *store.Tx, t Transfer) (retryproof.ID, error) {
+func otherLivePayment(tx *store.Tx, t Transfer) (retrytype.ID, error) {
 	holders, err := holdersOf(liveOrders.Get(tx, t.orderKey()...))
 	for _, earlier := range holders[:max(0, holders.index(t.PaymentID))] {
 		p := PaymentsTable.Get(tx, store.S(earlier.Payment))
-		if earlier.Unrefunded > 0 && p != nil && p.State == retryproof.StateSucceeded {
+		if earlier.Unrefunded > 0 && p != nil && p.State == retrytype.StateSucceeded {
 			return p.ID, nil
 		}
 	}

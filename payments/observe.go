@@ -5,6 +5,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/hops"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // observer turns each [retryproof.Observation], such as a replayed request or a sent event, into
@@ -63,7 +64,7 @@ var (
 )
 
 func (s *System) observeOperation(o retryproof.Observation) {
-	payment := retryproof.ID(o.ID)
+	payment := retrytype.ID(o.ID)
 	requests, recoveries := "retryproof_payments_total", "retryproof_payment_recovery_total"
 	if o.Name == OperationRefund {
 		payment = "" // refunds have no hop table

@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -50,7 +51,7 @@ type Operation struct {
 // [charging] and [refunding] implement it.
 type direction interface {
 	// id derives the payment or refund ID from a request's endpoint, caller and idempotency key.
-	id(retryproof.Scope) retryproof.ID
+	id(retrytype.Scope) retrytype.ID
 	// save writes the payment's or refund's row with the given outcome, or deletes the row if the
 	// outcome's state is empty.
 	save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome) error
@@ -95,7 +96,7 @@ func (s *System) define(name string, o *Operation) (err error) {
 }
 
 // ID returns the ID of the payment or refund that is made under the idempotency key in scope.
-func (o *Operation) ID(scope retryproof.Scope) retryproof.ID { return o.id(scope) }
+func (o *Operation) ID(scope retrytype.Scope) retrytype.ID { return o.id(scope) }
 
 // Find searches the processor for the charges or refunds that carry t's ID as their reference. An
 // empty result does not prove that there is none, because the search index may lag.
@@ -109,7 +110,7 @@ func (o *Operation) prepare(ctx context.Context, tx *store.Tx, t Transfer) error
 	}
 
 	attempt, _ := retryproof.AttemptFromContext(ctx)
-	return o.save(tx, attempt, t, Outcome{State: retryproof.StatePending})
+	return o.save(tx, attempt, t, Outcome{State: retrytype.StatePending})
 }
 
 func (o *Operation) call(ctx context.Context, key string, t Transfer) (string, error) {
@@ -147,12 +148,12 @@ func (o *Operation) call(ctx context.Context, key string, t Transfer) (string, e
 // request becomes a final failure. Any other call that certainly had no effect becomes a retryable
 // error that leaves the idempotency key unused. An unknown outcome is returned unchanged.
 func (o *Operation) firstCallError(t Transfer, err error) error {
-	if retryproof.OutcomeOf(err) != retryproof.NotDone {
+	if retrytype.OutcomeOf(err) != retrytype.NotDone {
 		o.s.deps.Logger.Info("card processor call has an unknown outcome", o.Kind, t.ID(), "error", err)
 		return err
 	}
 
-	if code := retryproof.CodeOf(err); code == retryproof.CodeInvalid || code == retryproof.CodePermanent {
+	if code := retrytype.CodeOf(err); code == retrytype.CodeInvalid || code == retrytype.CodePermanent {
 		return &retryproof.Failure{Code: o.rejectedCode}
 	}
 
@@ -160,12 +161,12 @@ func (o *Operation) firstCallError(t Transfer, err error) error {
 
 	// NotDone frees the key. Otherwise recovery could charge a buyer who has given up.
 	retryAfter := time.Second
-	if e, ok := errors.AsType[*retryproof.Error](err); ok && e.RetryAfter > 0 {
+	if e, ok := errors.AsType[*retrytype.Error](err); ok && e.RetryAfter > 0 {
 		retryAfter = e.RetryAfter
 	}
-	return retryproof.NoEffect(&retryproof.Error{
-		Outcome:    retryproof.NotDone,
-		Code:       retryproof.CodeUnavailable,
+	return retryproof.NoEffect(&retrytype.Error{
+		Outcome:    retrytype.NotDone,
+		Code:       retrytype.CodeUnavailable,
 		Message:    "the card processor is unavailable",
 		Hint:       "no money was moved; retry with the same idempotency key",
 		RetryAfter: retryAfter,
@@ -183,7 +184,7 @@ func (o *Operation) lookup(ctx context.Context, _ string, t Transfer) (string, e
 		return "", err
 	}
 	succeeded := slices.DeleteFunc(slices.Clone(found), func(r Record) bool {
-		return r.State != retryproof.StateSucceeded
+		return r.State != retrytype.StateSucceeded
 	})
 
 	switch {
@@ -213,7 +214,7 @@ func (o *Operation) decide(ctx context.Context, t Transfer, r Record) (string, e
 		return "", err
 	}
 	if err != nil {
-		return "", &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the unfinished charge could not be canceled or prepared for 3-D Secure", Err: err}
+		return "", &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the unfinished charge could not be canceled or prepared for 3-D Secure", Err: err}
 	}
 	return o.verify(t, r)
 }
@@ -244,9 +245,9 @@ func (o *Operation) verify(t Transfer, r Record) (string, error) {
 // for a success, a *retryproof.Failure for a failure, and another error while it is pending.
 func (o Outcome) reply() (string, error) {
 	switch o.State {
-	case retryproof.StateSucceeded:
+	case retrytype.StateSucceeded:
 		return o.Ref, nil
-	case retryproof.StateFailed:
+	case retrytype.StateFailed:
 		return "", &retryproof.Failure{Code: o.Code, Reference: o.Ref}
 	}
 	return "", fmt.Errorf("charge or refund %s is still pending at the processor", o.Ref)
@@ -256,7 +257,7 @@ func (o Outcome) reply() (string, error) {
 // returns the HTTP response body.
 func (o *Operation) commit(ctx context.Context, tx *store.Tx, t Transfer, ref string) ([]byte, error) {
 	attempt, _ := retryproof.AttemptFromContext(ctx)
-	success := Outcome{State: retryproof.StateSucceeded, Ref: ref}
+	success := Outcome{State: retrytype.StateSucceeded, Ref: ref}
 	if err := o.save(tx, attempt, t, success); err != nil {
 		return nil, err
 	}
@@ -296,8 +297,8 @@ func (o *Operation) abort(ctx context.Context, tx *store.Tx, t Transfer, failure
 
 // Resolve records the outcome of an unresolved payment or refund, as determined by an operator or
 // by reconciliation with the processor's records.
-func (o *Operation) Resolve(ctx context.Context, id retryproof.ID, result Outcome, actor, reason string) error {
-	if result.State != retryproof.StateSucceeded {
+func (o *Operation) Resolve(ctx context.Context, id retrytype.ID, result Outcome, actor, reason string) error {
+	if result.State != retrytype.StateSucceeded {
 		// save enforces this, but its error would be reported as a failed transaction.
 		if p, _ := PaymentsTable.Find(ctx, o.s.deps.DB, store.S(id)); p != nil && p.ClientSecret != "" {
 			return errChallengeOpen
@@ -310,9 +311,9 @@ func (o *Operation) Resolve(ctx context.Context, id retryproof.ID, result Outcom
 		Reason: reason,
 	}
 	switch result.State {
-	case retryproof.StateSucceeded:
+	case retrytype.StateSucceeded:
 		resolution.Reply = result.Ref
-	case retryproof.StateFailed:
+	case retrytype.StateFailed:
 		resolution.Failure = &retryproof.Failure{Code: result.Code, Reference: result.Ref}
 	}
 	return o.Runner.Resolve(ctx, id, resolution)
@@ -320,13 +321,13 @@ func (o *Operation) Resolve(ctx context.Context, id retryproof.ID, result Outcom
 
 // Reference returns the identifier that is stored with a payment or refund at the processor: id,
 // prefixed with this database's ID so that several databases can share one processor account.
-func (s *System) Reference(id retryproof.ID) string { return s.deps.DB.ID().Name(string(id)) }
+func (s *System) Reference(id retrytype.ID) string { return s.deps.DB.ID().Name(string(id)) }
 
 // currentRow returns a payment's or refund's row before it is saved with the state next. If next is
 // PENDING, the row is expected to be new, so the read is skipped and the insert that follows
 // verifies that there was no row.
-func currentRow[T any](tx *store.Tx, table *store.Table[T], id retryproof.ID, next retryproof.State) *T {
-	if next == retryproof.StatePending {
+func currentRow[T any](tx *store.Tx, table *store.Table[T], id retrytype.ID, next retrytype.State) *T {
+	if next == retrytype.StatePending {
 		return table.GetFresh(tx, store.S(id))
 	}
 	return table.Get(tx, store.S(id))

@@ -1,8 +1,8 @@
 package payments
 
 import (
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Order holds the fields of a POST /payments body. Amount is in minor units of Currency.
@@ -24,26 +24,26 @@ type Order struct {
 }
 
 // Fingerprint hashes the order's fields, omitting optional ones that are empty. A field added in a
-// later release must be marked with the Since method of [retryproof.Field], so that a retry still
+// later release must be marked with the Since method of [retrytype.Field], so that a retry still
 // matches when old and new releases run together during a deployment.
-func (o Order) Fingerprint() retryproof.Fingerprint {
-	fields := []retryproof.Field{
-		retryproof.Text("order_id", o.OrderID),
-		retryproof.Int("amount", o.Amount),
-		retryproof.Text("currency", o.Currency),
-		retryproof.Text("payment_method", o.Method),
-		retryproof.Text("merchant_id", o.MerchantID),
+func (o Order) Fingerprint() retrytype.Fingerprint {
+	fields := []retrytype.Field{
+		retrytype.Text("order_id", o.OrderID),
+		retrytype.Int("amount", o.Amount),
+		retrytype.Text("currency", o.Currency),
+		retrytype.Text("payment_method", o.Method),
+		retrytype.Text("merchant_id", o.MerchantID),
 	}
 	optional := func(name, value string) {
 		if value != "" {
-			fields = append(fields, retryproof.Text(name, value))
+			fields = append(fields, retrytype.Text(name, value))
 		}
 	}
 	optional("buyer", o.Buyer)
 	optional("customer", o.Customer)
 	optional("description", o.Description)
 	optional("receipt_email", o.ReceiptEmail)
-	return retryproof.FingerprintOf(fields...)
+	return retrytype.FingerprintOf(fields...)
 }
 
 // ErrUnknownMerchant rejects an order for a merchant that does not accept payments.

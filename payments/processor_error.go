@@ -3,8 +3,8 @@ package payments
 import (
 	"context"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // FailureRejected is the failure code of a payment whose request the processor rejected as invalid.
@@ -15,10 +15,10 @@ const FailureRejected = "processor_rejected"
 // logProcessorError logs and counts an error response from the processor, whose text includes the
 // processor's request ID. It ignores errors that only mean that there is no result yet, such as
 // timeouts; recovery handles those and raises its own alerts.
-func (s *System) logProcessorError(ctx context.Context, id retryproof.ID, err error) {
-	switch code := retryproof.CodeOf(err); code {
-	case retryproof.CodeInvalid, retryproof.CodePermanent, retryproof.CodeNotFound, retryproof.CodeKeyReused,
-		retryproof.CodeUnauthorized, retryproof.CodeForbidden, retryproof.CodeRateLimited, retryproof.CodeUnknown:
+func (s *System) logProcessorError(ctx context.Context, id retrytype.ID, err error) {
+	switch code := retrytype.CodeOf(err); code {
+	case retrytype.CodeInvalid, retrytype.CodePermanent, retrytype.CodeNotFound, retrytype.CodeKeyReused,
+		retrytype.CodeUnauthorized, retrytype.CodeForbidden, retrytype.CodeRateLimited, retrytype.CodeUnknown:
 		s.deps.Metrics.Add("retryproof_psp_errors_total", 1, "code", string(code))
 		s.deps.Logger.ErrorContext(ctx, "card processor returned an error", "id", id, "error", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -38,7 +39,7 @@ var ErrPaymentNotFound = errs.NotFound("payment not found")
 // the same reads as a missing one, so that timing does not reveal that it exists. For an
 // idempotency key that was voided before its payment request arrived, it returns a VOID payment
 // without order fields.
-func (r Reader) Payment(ctx context.Context, id retryproof.ID, caller string) (Payment, error) {
+func (r Reader) Payment(ctx context.Context, id retrytype.ID, caller string) (Payment, error) {
 	p, err := PaymentsTable.Find(ctx, r.db, store.S(id))
 	if err != nil {
 		return Payment{}, err
@@ -53,14 +54,14 @@ func (r Reader) Payment(ctx context.Context, id retryproof.ID, caller string) (P
 
 // voidedPayment returns a VOID payment for an idempotency key that was voided before its request
 // arrived. Such a key has an operation record but no payments row. Any other ID is not found.
-func (r Reader) voidedPayment(ctx context.Context, id retryproof.ID, caller string) (Payment, error) {
+func (r Reader) voidedPayment(ctx context.Context, id retrytype.ID, caller string) (Payment, error) {
 	op, err := r.client.Record(ctx, id)
 	if err != nil && !errs.IsNotFound(err) {
 		return Payment{}, err
 	}
 
 	visible := caller == AnyCaller || op.Scope.Caller == caller
-	if !visible || op.Name != OperationCharge || op.State != retryproof.StateVoid {
+	if !visible || op.Name != OperationCharge || op.State != retrytype.StateVoid {
 		return Payment{}, ErrPaymentNotFound
 	}
 	return Payment{
@@ -78,7 +79,7 @@ func (r Reader) voidedPayment(ctx context.Context, id retryproof.ID, caller stri
 // row. Rows store an unknown outcome as PENDING, so it returns UNKNOWN if the retryproof library's
 // record of the request is UNKNOWN. Otherwise it returns stored, even if the request has finished
 // since the row was read, so that the state matches the row's other fields.
-func (r Reader) currentState(ctx context.Context, id retryproof.ID, stored retryproof.State) (retryproof.State, error) {
+func (r Reader) currentState(ctx context.Context, id retrytype.ID, stored retrytype.State) (retrytype.State, error) {
 	if stored.Final() {
 		return stored, nil
 	}
@@ -87,7 +88,7 @@ func (r Reader) currentState(ctx context.Context, id retryproof.ID, stored retry
 	if err != nil && !errs.IsNotFound(err) {
 		return stored, err
 	}
-	if op.State == retryproof.StateUnknown {
+	if op.State == retrytype.StateUnknown {
 		return op.State, nil
 	}
 	return stored, nil
@@ -160,7 +161,7 @@ func (r Reader) Payments(ctx context.Context, q Query) ([]Payment, error) {
 // position returns the key after which a page starts, in an index of the prefix columns followed by
 // created_at. The page starts at the time from, or after the row (afterTime, afterID) if that is
 // later.
-func position(prefix []store.Value, from, afterTime time.Time, afterID retryproof.ID) []store.Value {
+func position(prefix []store.Value, from, afterTime time.Time, afterID retrytype.ID) []store.Value {
 	switch {
 	case afterID != "" && !afterTime.Before(from):
 		return append(slices.Clip(prefix), store.N(afterTime.UnixMicro()), store.S(afterID))
@@ -171,7 +172,7 @@ func position(prefix []store.Value, from, afterTime time.Time, afterID retryproo
 }
 
 // Refund returns the stored row of a refund, or CodeNotFound.
-func (r Reader) Refund(ctx context.Context, id retryproof.ID) (Refund, error) {
+func (r Reader) Refund(ctx context.Context, id retrytype.ID) (Refund, error) {
 	row, err := RefundsTable.Find(ctx, r.db, store.S(id))
 	if row == nil {
 		return Refund{}, cmp.Or(err, errs.NotFound("refund not found"))
@@ -180,7 +181,7 @@ func (r Reader) Refund(ctx context.Context, id retryproof.ID) (Refund, error) {
 }
 
 // Refunds returns up to 10,000 refunds of a payment, ordered by CreatedAt and ID.
-func (r Reader) Refunds(ctx context.Context, paymentID retryproof.ID) ([]Refund, error) {
+func (r Reader) Refunds(ctx context.Context, paymentID retrytype.ID) ([]Refund, error) {
 	list := store.List{Index: "payments", Prefix: []store.Value{store.S(paymentID)}, Limit: 10_000}
 	return r.listRefunds(ctx, list, time.Time{})
 }

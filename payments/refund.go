@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -32,10 +33,10 @@ func (s *System) defineRefund() error {
 // PrepareRefund returns the input with which Refunds.Runner refunds amount from p, under the
 // idempotency key in scope. Call it for every request, including retries. It returns
 // CodeStateChanged unless p has succeeded.
-func (s *System) PrepareRefund(ctx context.Context, scope retryproof.Scope, p Payment, amount int64) (Transfer, error) {
-	if p.State != retryproof.StateSucceeded {
+func (s *System) PrepareRefund(ctx context.Context, scope retrytype.Scope, p Payment, amount int64) (Transfer, error) {
+	if p.State != retrytype.StateSucceeded {
 		message := "the payment is " + PublicState(p.State) + "; only a SUCCEEDED payment can be refunded"
-		return Transfer{}, retryproof.Reject(retryproof.CodeStateChanged, message, nil)
+		return Transfer{}, retrytype.Reject(retrytype.CodeStateChanged, message, nil)
 	}
 
 	refund := p.refundOf(s.Refunds.id(scope), amount)
@@ -45,7 +46,7 @@ func (s *System) PrepareRefund(ctx context.Context, scope retryproof.Scope, p Pa
 
 // refundOf returns the input of the operation that refunds amount from the payment, under the
 // refund ID id.
-func (p Payment) refundOf(id retryproof.ID, amount int64) Transfer {
+func (p Payment) refundOf(id retrytype.ID, amount int64) Transfer {
 	return Transfer{
 		RefundID:   id,
 		PaymentID:  p.ID,
@@ -78,8 +79,8 @@ func (t Transfer) refund(o Outcome) Refund {
 // requests refunds from the card processor and records them in the refunds table.
 type refunding struct{ *System }
 
-func (refunding) id(scope retryproof.Scope) retryproof.ID {
-	return retryproof.DeriveScoped("ref", scope)
+func (refunding) id(scope retrytype.Scope) retrytype.ID {
+	return retrytype.DeriveScoped("ref", scope)
 }
 
 func (s refunding) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome) error {
@@ -92,7 +93,7 @@ func (s refunding) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcom
 	row := t.refund(o)
 	row.Caller, row.CreatedAt, row.UpdatedAt = a.Scope.Caller, a.CreatedAt, s.deps.Clock.Now()
 	RefundsTable.Put(tx, &row)
-	if o.State == retryproof.StateSucceeded {
+	if o.State == retrytype.StateSucceeded {
 		if err := refundOrder(tx, t); err != nil {
 			return err
 		}
@@ -110,7 +111,7 @@ func reserve(tx *store.Tx, t Transfer, delta int64) error {
 	}
 
 	p := PaymentsTable.Get(tx, store.S(t.PaymentID))
-	refundable := p != nil && p.State == retryproof.StateSucceeded && p.Currency == t.Currency
+	refundable := p != nil && p.State == retrytype.StateSucceeded && p.Currency == t.Currency
 	if delta > 0 && (!refundable || delta > p.remaining() && !t.rebuilt()) {
 		return errExceeds
 	}
@@ -122,9 +123,9 @@ func reserve(tx *store.Tx, t Transfer, delta int64) error {
 	return nil
 }
 
-var errExceeds = &retryproof.Error{
-	Outcome: retryproof.NotDone,
-	Code:    retryproof.CodeLimitExceeded,
+var errExceeds = &retrytype.Error{
+	Outcome: retrytype.NotDone,
+	Code:    retrytype.CodeLimitExceeded,
 	Message: "the refund exceeds the remaining amount of the payment",
 	Hint:    "refund at most the amount not yet refunded",
 }

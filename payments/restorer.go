@@ -5,6 +5,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Restorer protects an [Operation] against a database that has lost commits, as after a restore or
@@ -13,9 +14,9 @@ import (
 type Restorer interface {
 	// BeforeClaim runs before the key of the request t is claimed. It restores an earlier request
 	// with that key if the database has lost one. An error rejects the request.
-	BeforeClaim(ctx context.Context, scope retryproof.Scope, t Transfer) error
+	BeforeClaim(ctx context.Context, scope retrytype.Scope, t Transfer) error
 	// BeforeVoid runs before the key of the request id is voided as unused. An error prevents that.
-	BeforeVoid(ctx context.Context, id retryproof.ID) error
+	BeforeVoid(ctx context.Context, id retrytype.ID) error
 	// Backup returns a copy of the request t for the processor to store, or "". It must return the
 	// same copy for every attempt.
 	Backup(ctx context.Context, t Transfer) (string, error)
@@ -29,11 +30,11 @@ type Restorer interface {
 
 type noRestorer struct{}
 
-func (noRestorer) BeforeClaim(context.Context, retryproof.Scope, Transfer) error { return nil }
-func (noRestorer) BeforeVoid(context.Context, retryproof.ID) error               { return nil }
-func (noRestorer) Backup(context.Context, Transfer) (string, error)              { return "", nil }
-func (noRestorer) AfterCall(context.Context, bool)                               {}
-func (noRestorer) Rebuild(context.Context, Record, string) (bool, error)         { return false, nil }
+func (noRestorer) BeforeClaim(context.Context, retrytype.Scope, Transfer) error { return nil }
+func (noRestorer) BeforeVoid(context.Context, retrytype.ID) error               { return nil }
+func (noRestorer) Backup(context.Context, Transfer) (string, error)             { return "", nil }
+func (noRestorer) AfterCall(context.Context, bool)                              {}
+func (noRestorer) Rebuild(context.Context, Record, string) (bool, error)        { return false, nil }
 
 // Apply copies the outcome of r, a charge or refund at the processor, to the matching payment or
 // refund in the database. If the database has lost that payment or refund, it is rebuilt.

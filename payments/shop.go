@@ -7,6 +7,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -17,15 +18,15 @@ const webhookRefunded = "payment.refunded"
 // webhookData is the "data" member of a webhook to a merchant. Merchants depend on this format,
 // unlike that of the internal queue events (eventBody).
 type webhookData struct {
-	PaymentID    retryproof.ID `json:"payment_id"`
-	MerchantID   string        `json:"merchant_id"`
-	OrderID      string        `json:"order_id"`
-	Buyer        string        `json:"buyer,omitempty"` // the merchant's ID for its customer, if the merchant created the payment
-	Amount       int64         `json:"amount"`
-	Currency     string        `json:"currency"`
-	RefundID     retryproof.ID `json:"refund_id,omitempty"`
-	AdjustmentID retryproof.ID `json:"adjustment_id,omitempty"`
-	Reason       string        `json:"reason,omitempty"`
+	PaymentID    retrytype.ID `json:"payment_id"`
+	MerchantID   string       `json:"merchant_id"`
+	OrderID      string       `json:"order_id"`
+	Buyer        string       `json:"buyer,omitempty"` // the merchant's ID for its customer, if the merchant created the payment
+	Amount       int64        `json:"amount"`
+	Currency     string       `json:"currency"`
+	RefundID     retrytype.ID `json:"refund_id,omitempty"`
+	AdjustmentID retrytype.ID `json:"adjustment_id,omitempty"`
+	Reason       string       `json:"reason,omitempty"`
 }
 
 func (s *System) initShopWebhooks() (err error) {

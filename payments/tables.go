@@ -12,21 +12,22 @@ import (
 	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
 // Payment is a row of the payments table.
 type Payment struct {
 	// ID is derived from the caller and the idempotency key.
-	ID retryproof.ID
+	ID retrytype.ID
 	// Installation is the random ID of the database that holds the payment. It prefixes the payment's
 	// keys in external systems; see [Payment.Key].
-	Installation retryproof.InstallationID
+	Installation retrytype.InstallationID
 	// Caller is the client that created the payment: a buyer's name, or a name such as "merchant m1".
 	Caller string
 	// Buyer is the merchant's own ID for its customer, if the merchant is the caller.
 	Buyer          string
-	IdempotencyKey retryproof.Key
+	IdempotencyKey retrytype.Key
 	OrderID        string
 	MerchantID     string
 	// Amount is in minor units of Currency. It is 0 if the idempotency key was voided (blocked from
@@ -38,7 +39,7 @@ type Payment struct {
 	Method string
 	// State is stored as PENDING until the payment has a final outcome. [Reader] returns UNKNOWN in
 	// place of PENDING if it is not known whether the card processor made the charge.
-	State retryproof.State
+	State retrytype.State
 	// ChargeID is the processor's ID of the charge, once it is known.
 	ChargeID string
 	// DeclineCode is the reason for a FAILED payment, such as "insufficient_funds".
@@ -72,15 +73,15 @@ func (p Payment) remaining() int64 { return p.Amount - p.Refunded - p.Disputed }
 // Refund is a row of the refunds table. Fields without a comment mean the same for the refund as
 // the fields of [Payment] do for a payment.
 type Refund struct {
-	ID           retryproof.ID
-	Installation retryproof.InstallationID
-	PaymentID    retryproof.ID
+	ID           retrytype.ID
+	Installation retrytype.InstallationID
+	PaymentID    retrytype.ID
 	// Caller is the client that requested the refund: the buyer's name, or a name such as "merchant
 	// m1" or "operator alice".
 	Caller   string
 	Amount   int64
 	Currency string
-	State    retryproof.State
+	State    retrytype.State
 	// RefundID is the processor's ID of the refund, once it is known.
 	RefundID string
 	// FailureCode is the reason that the refund FAILED, or that the bank returned it after it had
@@ -97,12 +98,12 @@ func (r Refund) Key(parts ...string) string { return r.Installation.Name(r.ID.Su
 
 // Reversed reports whether the bank returned the refund after it had succeeded. Its State stays
 // SUCCEEDED, and an [Adjustment] restores the merchant's balance.
-func (r Refund) Reversed() bool { return r.State == retryproof.StateSucceeded && r.FailureCode != "" }
+func (r Refund) Reversed() bool { return r.State == retrytype.StateSucceeded && r.FailureCode != "" }
 
 // Reserved returns the amount that r contributes to Payment.Refunded: r.Amount, or 0 if r is nil,
 // failed, voided or reversed.
 func (r *Refund) Reserved() int64 {
-	if r == nil || r.State == retryproof.StateFailed || r.State == retryproof.StateVoid || r.Reversed() {
+	if r == nil || r.State == retrytype.StateFailed || r.State == retrytype.StateVoid || r.Reversed() {
 		return 0
 	}
 	return r.Amount

@@ -4,10 +4,10 @@ import (
 	"context"
 	"maps"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Tracer creates spans for distributed tracing. The W3C traceparent of a request is stored with its
@@ -72,7 +72,7 @@ type tracedPush struct {
 func (p tracedPush) Send(ctx context.Context, n push.Notification) error {
 	parent := ""
 	if p.tracer.Parent(ctx) == "" {
-		if _, id, _ := retryproof.CutInstallation(n.ID); paymentOf(id) != "" {
+		if _, id, _ := retrytype.CutInstallation(n.ID); paymentOf(id) != "" {
 			payment, _ := p.reader.Payment(ctx, paymentOf(id), AnyCaller) // on error, start a new trace
 			parent = payment.Trace
 		}

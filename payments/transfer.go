@@ -5,26 +5,26 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Transfer is the stored input of a charge or a refund. It holds everything needed to call the card
 // processor and record the result, so that recovery can finish without the HTTP request. Later
 // releases must be able to decode it.
 type Transfer struct {
-	RefundID   retryproof.ID `json:"refund_id,omitempty"` // the ID of the refund, or empty for a charge
-	PaymentID  retryproof.ID `json:"payment_id"`
-	Buyer      string        `json:"buyer"`
-	OrderID    string        `json:"order_id"`
-	MerchantID string        `json:"merchant_id"`
-	Amount     int64         `json:"amount"`
-	Currency   string        `json:"currency"`
-	Method     string        `json:"payment_method,omitempty"` // the payment method; set only for a charge
-	ChargeID   string        `json:"charge_id,omitempty"`      // the processor's ID of the charge; set only for a refund
-	Trace      string        `json:"trace,omitempty"`
+	RefundID   retrytype.ID `json:"refund_id,omitempty"` // the ID of the refund, or empty for a charge
+	PaymentID  retrytype.ID `json:"payment_id"`
+	Buyer      string       `json:"buyer"`
+	OrderID    string       `json:"order_id"`
+	MerchantID string       `json:"merchant_id"`
+	Amount     int64        `json:"amount"`
+	Currency   string       `json:"currency"`
+	Method     string       `json:"payment_method,omitempty"` // the payment method; set only for a charge
+	ChargeID   string       `json:"charge_id,omitempty"`      // the processor's ID of the charge; set only for a refund
+	Trace      string       `json:"trace,omitempty"`
 
 	// RebuiltFrom is set only if the database lost this charge or refund, for example in a restore,
 	// and it was rebuilt from the card processor's record. It is that record's creation time.
@@ -60,7 +60,7 @@ func (t Transfer) namedBuyer() string {
 
 // ID returns the ID of the refund, or of the payment if t is a charge. The retryproof operation
 // that executes t has the same ID.
-func (t Transfer) ID() retryproof.ID { return cmp.Or(t.RefundID, t.PaymentID) }
+func (t Transfer) ID() retrytype.ID { return cmp.Or(t.RefundID, t.PaymentID) }
 
 // rebuilt reports whether t was recreated from the card processor's record after the database lost
 // it. The processor has already run such a charge or refund, so the service must not reject it.
@@ -68,11 +68,11 @@ func (t Transfer) rebuilt() bool { return !t.RebuiltFrom.IsZero() }
 
 // Fingerprint implements [retryproof.Fingerprinter]: it hashes the fields that a retry must repeat.
 // It leaves out Trace, which differs on retries.
-func (t Transfer) Fingerprint() retryproof.Fingerprint {
+func (t Transfer) Fingerprint() retrytype.Fingerprint {
 	if t.RefundID != "" {
-		return retryproof.FingerprintOf(
-			retryproof.Text("payment_id", string(t.PaymentID)),
-			retryproof.Int("amount", t.Amount),
+		return retrytype.FingerprintOf(
+			retrytype.Text("payment_id", string(t.PaymentID)),
+			retrytype.Int("amount", t.Amount),
 		)
 	}
 	return Order{
@@ -91,7 +91,7 @@ func (t Transfer) Fingerprint() retryproof.Fingerprint {
 // Outcome is the state of a charge or a refund, with its ID at the card processor and its failure
 // code.
 type Outcome struct {
-	State retryproof.State
+	State retrytype.State
 	Ref   string // the processor's ID of the charge or refund, if known
 	Code  string // the decline or failure code, such as "insufficient_funds"
 }
@@ -121,9 +121,9 @@ type Record struct {
 
 // LocalID returns the payment or refund ID in r.Reference, without the prefix that identifies this
 // database to the card processor.
-func (r Record) LocalID() retryproof.ID {
-	_, id, _ := retryproof.CutInstallation(r.Reference)
-	return retryproof.ID(id)
+func (r Record) LocalID() retrytype.ID {
+	_, id, _ := retrytype.CutInstallation(r.Reference)
+	return retrytype.ID(id)
 }
 
 // ChargeRecord returns the Record of a charge.
@@ -168,14 +168,14 @@ func RefundRecord(r psp.Refund) Record {
 	return out
 }
 
-func stateOf(s psp.State) retryproof.State {
+func stateOf(s psp.State) retrytype.State {
 	switch s {
 	case psp.Succeeded:
-		return retryproof.StateSucceeded
+		return retrytype.StateSucceeded
 	case psp.Declined, psp.Failed:
-		return retryproof.StateFailed
+		return retrytype.StateFailed
 	}
-	return retryproof.StateUnknown
+	return retrytype.StateUnknown
 }
 
 // The accounts of the double-entry ledger. A payment moves money from the card processor's account
@@ -217,29 +217,29 @@ const (
 // eventBody is the JSON body of the events that the service publishes about payments, refunds and
 // disputes.
 type eventBody struct {
-	RefundID   retryproof.ID `json:"refund_id,omitempty"`
-	PaymentID  retryproof.ID `json:"payment_id"`
-	Caller     string        `json:"caller"`
-	Buyer      string        `json:"buyer,omitempty"` // the merchant's ID for its customer, if the merchant created the payment
-	OrderID    string        `json:"order_id"`
-	MerchantID string        `json:"merchant_id"`
-	Amount     int64         `json:"amount"`
-	Currency   string        `json:"currency"`
+	RefundID   retrytype.ID `json:"refund_id,omitempty"`
+	PaymentID  retrytype.ID `json:"payment_id"`
+	Caller     string       `json:"caller"`
+	Buyer      string       `json:"buyer,omitempty"` // the merchant's ID for its customer, if the merchant created the payment
+	OrderID    string       `json:"order_id"`
+	MerchantID string       `json:"merchant_id"`
+	Amount     int64        `json:"amount"`
+	Currency   string       `json:"currency"`
 	// At is when the reported change happened, such as a payment's success. It determines which of the
 	// merchant's daily totals includes the amount, however late the event is handled.
 	At time.Time `json:"at"`
 	// DuplicateOf is the ID of an earlier successful payment for the same order, if any.
-	DuplicateOf retryproof.ID `json:"duplicate_of,omitempty"`
+	DuplicateOf retrytype.ID `json:"duplicate_of,omitempty"`
 	// AdjustmentID is set if the event reports an [Adjustment], such as a dispute. The Reason field
 	// holds that adjustment's reason, or the failure code of a failed payment or refund.
-	AdjustmentID retryproof.ID `json:"adjustment_id,omitempty"`
-	Reason       string        `json:"reason,omitempty"`
+	AdjustmentID retrytype.ID `json:"adjustment_id,omitempty"`
+	Reason       string       `json:"reason,omitempty"`
 
 	trace string
 }
 
 // subject returns the refund's ID if the event concerns a refund, and otherwise the payment's.
-func (e eventBody) subject() retryproof.ID { return cmp.Or(e.RefundID, e.PaymentID) }
+func (e eventBody) subject() retrytype.ID { return cmp.Or(e.RefundID, e.PaymentID) }
 
 // id returns the ID of the event that reports the success of the payment or refund.
 func (e eventBody) id() string { return e.subject().Sub("SUCCEEDED") }

@@ -1,13 +1,13 @@
 package payments
 
 import (
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // PublicState returns the state that API clients see. It reports both PENDING and UNKNOWN as
 // PROCESSING.
-func PublicState(state retryproof.State) string {
+func PublicState(state retrytype.State) string {
 	if state.Final() {
 		return string(state)
 	}
@@ -17,16 +17,16 @@ func PublicState(state retryproof.State) string {
 // PaymentView is the JSON form of a payment. For an idempotency key that was voided before its
 // request arrived, only ID and State are set.
 type PaymentView struct {
-	ID            retryproof.ID `json:"id"`
-	State         string        `json:"state"`
-	Amount        int64         `json:"amount,omitempty"`
-	Currency      string        `json:"currency,omitempty"`
-	OrderID       string        `json:"order_id,omitempty"`
-	MerchantID    string        `json:"merchant_id,omitempty"`
-	Buyer         string        `json:"buyer,omitempty"`
-	PaymentMethod string        `json:"payment_method,omitempty"`
-	DeclineCode   string        `json:"decline_code,omitempty"`
-	FailureCode   string        `json:"failure_code,omitempty"` // the reason for a failure that is not a card decline
+	ID            retrytype.ID `json:"id"`
+	State         string       `json:"state"`
+	Amount        int64        `json:"amount,omitempty"`
+	Currency      string       `json:"currency,omitempty"`
+	OrderID       string       `json:"order_id,omitempty"`
+	MerchantID    string       `json:"merchant_id,omitempty"`
+	Buyer         string       `json:"buyer,omitempty"`
+	PaymentMethod string       `json:"payment_method,omitempty"`
+	DeclineCode   string       `json:"decline_code,omitempty"`
+	FailureCode   string       `json:"failure_code,omitempty"` // the reason for a failure that is not a card decline
 }
 
 // View returns the payment as API clients see it.
@@ -54,12 +54,12 @@ func (p Payment) View() PaymentView {
 // RefundView is the JSON form of a refund. For an idempotency key that was voided before its
 // request arrived, only ID and State are set.
 type RefundView struct {
-	ID          retryproof.ID `json:"id"`
-	PaymentID   retryproof.ID `json:"payment_id,omitempty"`
-	State       string        `json:"state"`
-	Amount      int64         `json:"amount,omitempty"`
-	Currency    string        `json:"currency,omitempty"`
-	FailureCode string        `json:"failure_code,omitempty"`
+	ID          retrytype.ID `json:"id"`
+	PaymentID   retrytype.ID `json:"payment_id,omitempty"`
+	State       string       `json:"state"`
+	Amount      int64        `json:"amount,omitempty"`
+	Currency    string       `json:"currency,omitempty"`
+	FailureCode string       `json:"failure_code,omitempty"`
 }
 
 // View returns the refund as API clients see it.

@@ -6,12 +6,13 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Void checks the status of the idempotency key in scope. If the key was never used, it voids the
 // key, so that a delayed request with it can never run. It returns the ID and state of the key's
 // payment or refund, or CodeInProgress. See also Config.MaxVoids.
-func (o *Operation) Void(ctx context.Context, scope retryproof.Scope) (retryproof.Info, error) {
+func (o *Operation) Void(ctx context.Context, scope retrytype.Scope) (retryproof.Info, error) {
 	voids := &o.s.limits.voids
 	wait := voids.take(scope.Caller, o.s.deps.Clock.Now())
 	if wait > 0 { // a key that has a record is not voided, so it can always be checked
@@ -27,10 +28,10 @@ func (o *Operation) Void(ctx context.Context, scope retryproof.Scope) (retryproo
 	if err == nil {
 		_, info, err = o.Runner.Void(ctx, scope)
 	}
-	if wait == 0 && info.State != retryproof.StateVoid {
+	if wait == 0 && info.State != retrytype.StateVoid {
 		voids.use(scope.Caller, o.s.deps.Clock.Now(), -1)
 	}
-	if info.State != "" && retryproof.CodeOf(err) != retryproof.CodeInProgress {
+	if info.State != "" && retrytype.CodeOf(err) != retrytype.CodeInProgress {
 		err = nil // the error only describes the state, such as a decline
 	}
 	return info, err
@@ -40,8 +41,8 @@ func (o *Operation) Void(ctx context.Context, scope retryproof.Scope) (retryproo
 // refund row cannot be read: the read failed, or the row was just deleted to release the key for
 // reuse or has not been replicated to this region's database. It is returned instead of a 404,
 // which would wrongly suggest that nothing was charged.
-var ErrNotReadable = &retryproof.Error{
-	Code:       retryproof.CodeUnknown,
+var ErrNotReadable = &retrytype.Error{
+	Code:       retrytype.CodeUnknown,
 	Message:    "the payment or refund for this idempotency key is temporarily unavailable, so its outcome is unknown",
 	Hint:       "retry with the same key",
 	RetryAfter: time.Second,

@@ -10,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // The results of handling a card processor's webhook, in addition to "applied", "duplicate" and
@@ -51,12 +52,12 @@ func (s *System) ApplyWebhook(ctx context.Context, event psp.WebhookEvent) (stri
 	if reported.Reference == "" {
 		op, reported = s.Refunds, RefundRecord(event.Refund)
 	}
-	installation, id, _ := retryproof.CutInstallation(reported.Reference)
+	installation, id, _ := retrytype.CutInstallation(reported.Reference)
 	if installation != s.deps.DB.ID() || id == "" {
 		return WebhookOtherInstallation, nil
 	}
 
-	result, err := op.Report(ctx, retryproof.ID(id), retryproof.Report[string]{Source: "webhook", EventID: event.ID}, reported)
+	result, err := op.Report(ctx, retrytype.ID(id), retryproof.Report[string]{Source: "webhook", EventID: event.ID}, reported)
 	if errs.IsNotFound(err) {
 		var rebuilt bool
 		if rebuilt, err = op.Restorer.Rebuild(ctx, reported, "webhook"); rebuilt {
@@ -68,7 +69,7 @@ func (s *System) ApplyWebhook(ctx context.Context, event psp.WebhookEvent) (stri
 	if err != nil {
 		return "", err
 	}
-	s.hops.Count(retryproof.ID(id), hops.Webhook, result)
+	s.hops.Count(retrytype.ID(id), hops.Webhook, result)
 
 	// This follows the report, so that it also sees a success that has raced with the report.
 	reversal, err := s.reversalOf(ctx, event.Refund)
@@ -131,8 +132,8 @@ func (s *System) missingPayment(event psp.WebhookEvent, r Record) (string, error
 	}
 
 	s.deps.Metrics.Add("retryproof_webhooks_total", 1, "result", webhookEarly)
-	return "", &retryproof.Error{
-		Code:       retryproof.CodeUnavailable,
+	return "", &retrytype.Error{
+		Code:       retrytype.CodeUnavailable,
 		Message:    "the payment or refund that this webhook reports is not in the database yet",
 		RetryAfter: time.Minute,
 	}
@@ -143,7 +144,7 @@ func (s *System) missingPayment(event psp.WebhookEvent, r Record) (string, error
 // report.EventID is set, it is stored in the same transaction, to deduplicate redeliveries.
 func (o *Operation) Report(
 	ctx context.Context,
-	id retryproof.ID,
+	id retrytype.ID,
 	report retryproof.Report[string],
 	reported Record,
 ) (string, error) {
@@ -153,11 +154,11 @@ func (o *Operation) Report(
 	}
 
 	switch {
-	case stored.State == retryproof.StateVoid: // it may have no input, and any success is a conflict
+	case stored.State == retrytype.StateVoid: // it may have no input, and any success is a conflict
 		report.Reply, report.Err = reported.reply()
 	case !stored.State.Final():
 		report.Reply, report.Err = o.decide(ctx, stored.Input, reported)
-		if retryproof.CodeOf(report.Err) == retryproof.CodeUnavailable {
+		if retrytype.CodeOf(report.Err) == retrytype.CodeUnavailable {
 			return "", report.Err
 		}
 	default:
@@ -181,13 +182,13 @@ func (o *Operation) Report(
 // outcome for a legitimate reason, and so needs no operator review. A refund can succeed and later
 // fail at the processor, and a declined charge can stay open for another card.
 func (o *Operation) isExpectedChange(ctx context.Context, stored retryproof.Record[Transfer], r Record) (bool, error) {
-	ref, _ := retryproof.UnescapeID(stored.Reference) // the library escapes it a second time
+	ref, _ := retrytype.UnescapeID(stored.Reference) // the library escapes it a second time
 	switch {
 	case ref != r.Ref || !r.State.Final() || r.State == stored.State:
 		return false, nil
 	case stored.Input.RefundID == "":
 		return r.confirmable, nil
-	case r.State == retryproof.StateFailed:
+	case r.State == retrytype.StateFailed:
 		return true, nil
 	}
 
@@ -196,7 +197,7 @@ func (o *Operation) isExpectedChange(ctx context.Context, stored retryproof.Reco
 	if err != nil {
 		return false, processorUnavailable(err)
 	}
-	return current.State == retryproof.StateFailed, nil
+	return current.State == retrytype.StateFailed, nil
 }
 
 // HeaderVerifier is implemented by a card processor client ([PSP]) that can reject a webhook from

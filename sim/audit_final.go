@@ -3,10 +3,10 @@ package sim
 import (
 	"slices"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/repair"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -32,11 +32,11 @@ func (w *World) settled() bool {
 // inProgress reports whether the payment service still has work to do on the payment or refund t.
 func (a *auditor) inProgress(t *transfer) bool {
 	switch t.state {
-	case retryproof.StatePending:
+	case retrytype.StatePending:
 		return true
-	case retryproof.StateUnknown:
+	case retrytype.StateUnknown:
 		return a.w.hasOperator || !a.unprovable(t) || !t.has(engine.EvidenceAlert)
-	case retryproof.StateSucceeded:
+	case retrytype.StateSucceeded:
 		return t.credits == 0
 	}
 	return false
@@ -50,7 +50,7 @@ func (t *transfer) has(kind string) bool { return slices.Contains(t.evidence, ki
 // establish its outcome: the payment processor never executed it, and either replays an error for
 // its idempotency key or may have expired that key.
 func (a *auditor) unprovable(t *transfer) bool {
-	if t == nil || len(t.executions) > 0 || t.state != retryproof.StateUnknown {
+	if t == nil || len(t.executions) > 0 || t.state != retrytype.StateUnknown {
 		return false
 	}
 
@@ -112,17 +112,17 @@ func (a *auditor) checkLedger() {
 
 // stored returns the state and amount that the payment service reports for the payment or refund t.
 // The state is empty if the database has no row for t.
-func (a *auditor) stored(t *transfer) (retryproof.State, int64) {
+func (a *auditor) stored(t *transfer) (retrytype.State, int64) {
 	reader := payments.NewReader(a.w.home)
 	if !t.isRefund {
-		p, err := reader.Payment(background, retryproof.ID(t.id), payments.AnyCaller)
-		if err != nil && retryproof.CodeOf(err) != retryproof.CodeNotFound {
+		p, err := reader.Payment(background, retrytype.ID(t.id), payments.AnyCaller)
+		if err != nil && retrytype.CodeOf(err) != retrytype.CodeNotFound {
 			a.violate(ViolationStuck, "reading %s: %v", t.id, err)
 		}
 		return p.State, p.Amount
 	}
 
-	refunds, err := reader.Refunds(background, retryproof.ID(t.paymentID))
+	refunds, err := reader.Refunds(background, retrytype.ID(t.paymentID))
 	if err != nil {
 		a.violate(ViolationStuck, "reading %s: %v", t.id, err)
 	}
@@ -144,7 +144,7 @@ func (a *auditor) checkTransfer(t *transfer) {
 			"the payment processor executed payment or refund %s (processor ID %s), but the database has no row for it",
 			t.id, t.executions[0])
 	case state == "":
-	case (state == retryproof.StateFailed || state == retryproof.StateVoid) && executed:
+	case (state == retrytype.StateFailed || state == retrytype.StateVoid) && executed:
 		a.violate(ViolationLostEffect,
 			"payment or refund %s is %s in the database, but the payment processor executed it (processor ID %s)",
 			t.id, state, t.executions[0])
@@ -158,7 +158,7 @@ func (a *auditor) checkTransfer(t *transfer) {
 	case t.needsEvidence && !a.externalOnly && !t.has(engine.EvidenceResolution):
 		a.violate(ViolationNoEvidence,
 			"payment or refund %s was resolved as %s with no record of how its outcome was determined", t.id, state)
-	case state == retryproof.StateSucceeded:
+	case state == retrytype.StateSucceeded:
 		a.checkSucceeded(t, amount)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // A response that reports a request as not executed is a guarantee: the operation has not run, and
@@ -36,8 +36,8 @@ func requested(m Message) string {
 	case m.Path == "/payments":
 		return string(derivedID(m.Token, m.Key))
 	case strings.HasSuffix(m.Path, "/refunds"):
-		scope := retryproof.Scope{Endpoint: m.Path[1:], Caller: m.Token, Key: retryproof.Key(m.Key)}
-		return string(retryproof.DeriveScoped("ref", scope))
+		scope := retrytype.Scope{Endpoint: m.Path[1:], Caller: m.Token, Key: retrytype.Key(m.Key)}
+		return string(retrytype.DeriveScoped("ref", scope))
 	}
 	return ""
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // keyHistory summarizes the responses that one caller received for one idempotency key.
@@ -20,7 +20,7 @@ type keyHistory struct {
 func (a *auditor) responded(m Message, r Reply) {
 	switch {
 	case m.Method == http.MethodGet:
-	case m.Path == "/payments" && hasCode(r, retryproof.CodeVoid):
+	case m.Path == "/payments" && hasCode(r, retrytype.CodeVoid):
 		a.w.counts.VoidedKeyUses++
 		a.checkConsistent(m, string(derivedID(m.Token, m.Key)), "VOID", r.Began)
 	case m.Path == "/payments" && carriesState(r.Status):
@@ -62,8 +62,8 @@ func (a *auditor) checkPaymentResponse(m Message, r Reply) {
 func (a *auditor) checkRefundResponse(m Message, r Reply) {
 	paymentID, _, _ := strings.Cut(strings.TrimPrefix(m.Path, "/payments/"), "/")
 	t := a.byID[paymentID]
-	refundable := t != nil && t.settledAs == retryproof.StateSucceeded && t.settledAt < r.Began
-	if refundable && hasCode(r, retryproof.CodeStateChanged) {
+	refundable := t != nil && t.settledAs == retrytype.StateSucceeded && t.settledAt < r.Began
+	if refundable && hasCode(r, retrytype.CodeStateChanged) {
 		a.violate(ViolationContradictory,
 			"payment %s is SUCCEEDED, but a refund of it was rejected on the grounds that it is not", paymentID)
 	}
@@ -128,7 +128,7 @@ func (a *auditor) checkConsistent(m Message, id, state string, began time.Durati
 
 	t := a.transfer(id)
 	switch {
-	case retryproof.State(state).Final():
+	case retrytype.State(state).Final():
 		if history.final == "" {
 			history.final, history.finalAt = state, a.w.now
 		}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -60,7 +60,7 @@ func (a *auditor) mirror(key store.Key, row store.Row) {
 }
 
 func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
-	t.state = retryproof.State(stateOf(operationsTable, row))
+	t.state = retrytype.State(stateOf(operationsTable, row))
 	t.createdAt = timeColumn(operationsTable, row, "created_at")
 
 	a.unfinished = remove(a.unfinished, t)
@@ -90,7 +90,7 @@ func (a *auditor) transitioned(by *Process, row *Access) {
 
 // becomes records the first final state of the payment or refund t, and reports a violation if the
 // state changes after that.
-func (a *auditor) becomes(t *transfer, state retryproof.State) {
+func (a *auditor) becomes(t *transfer, state retrytype.State) {
 	switch {
 	case t.settledAs == "":
 		if state.Final() {
@@ -112,7 +112,7 @@ func (a *auditor) posted(row store.Row) {
 
 // anyUnknown reports whether any payment or refund is in state UNKNOWN.
 func (a *auditor) anyUnknown() bool {
-	return slices.ContainsFunc(a.unfinished, func(t *transfer) bool { return t.state == retryproof.StateUnknown })
+	return slices.ContainsFunc(a.unfinished, func(t *transfer) bool { return t.state == retrytype.StateUnknown })
 }
 
 // failover resets the auditor's copy of the database to match the promoted replica, which lacks the

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestAuditor_DetectsViolations(t *testing.T) {
@@ -17,7 +17,7 @@ func TestAuditor_DetectsViolations(t *testing.T) {
 	report := func(state string) step {
 		return func(a *auditor) { a.checkConsistent(payment("A1"), id, state, 1) }
 	}
-	commit := func(state retryproof.State) step {
+	commit := func(state retrytype.State) step {
 		return func(a *auditor) { a.becomes(a.transfer(id), state) }
 	}
 	respond := func(route, request string, status int, response string) step {

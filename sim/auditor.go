@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // The names of the invariant violations that a simulation reports in [Violation.Rule].
@@ -65,11 +65,11 @@ type transfer struct {
 
 	// The fields in this group mirror the payment service's database rows for the payment or refund.
 	caller, order string
-	state         retryproof.State // the stored state, or empty if there is no operation row
+	state         retrytype.State // the stored state, or empty if there is no operation row
 	createdAt     time.Time
-	due           time.Time        // when background recovery may take over the unfinished payment or refund
-	evidence      []string         // kinds of its audit trail rows, such as "alert" or "resolution"
-	settledAs     retryproof.State // first final state that was committed
+	due           time.Time       // when background recovery may take over the unfinished payment or refund
+	evidence      []string        // kinds of its audit trail rows, such as "alert" or "resolution"
+	settledAs     retrytype.State // first final state that was committed
 	settledAt     time.Duration
 	// needsEvidence is set if background recovery, a webhook or an operator made the state final. The
 	// audit trail (the evidence table) must then record how the outcome was determined.
@@ -165,7 +165,7 @@ func (i *Intent) order() string { return i.Buyer + " " + i.Order }
 // localID strips from an ID the prefix that identifies the database (the installation ID). The
 // prefix is random, so it would make the traces of identical simulations differ.
 func localID(name string) string {
-	if _, id, ok := retryproof.CutInstallation(name); ok {
+	if _, id, ok := retrytype.CutInstallation(name); ok {
 		return id
 	}
 	return name
@@ -280,7 +280,7 @@ func (a *auditor) sent(m queue.Message) {
 	t := a.transfer(m.ID)
 	t.published++
 	succeeded := !strings.Contains(m.ID, ":FAILED")
-	if (t.settledAs == "" || succeeded != (t.settledAs == retryproof.StateSucceeded)) && !t.rolledBack {
+	if (t.settledAs == "" || succeeded != (t.settledAs == retrytype.StateSucceeded)) && !t.rolledBack {
 		a.violate(ViolationContradictory,
 			"event %s was published, but the result that it reports is not committed; the operation "+
 				"is in state %q", m.ID, t.state)
@@ -350,7 +350,7 @@ func (a *auditor) notified(n push.Notification) *transfer {
 	_, order, _ := strings.Cut(n.Body, " for order ")
 	match := &transfer{pushes: 1}
 	for _, t := range a.transfers {
-		if t.settledAs != retryproof.StateSucceeded || t.isRefund != strings.HasPrefix(n.Title, "Refund") {
+		if t.settledAs != retrytype.StateSucceeded || t.isRefund != strings.HasPrefix(n.Title, "Refund") {
 			continue
 		}
 		payment := t

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Intent is an order that a buyer wants to pay exactly once.
@@ -188,7 +188,7 @@ func (b *Buyer) try(w *World, p *Process, i *Intent, try int) {
 	case 402:
 		i.Done = "FAILED"
 	case 409:
-		if hasCode(r, retryproof.CodeVoid) {
+		if hasCode(r, retrytype.CodeVoid) {
 			i.replaceVoidedKey()
 		}
 	case 422:

@@ -4,17 +4,17 @@ import (
 	"bytes"
 	"net/http"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // derivedID returns the payment ID that the service derives from a caller and an idempotency key. A
 // client can compute it even if it never received a response.
-func derivedID(caller, key string) retryproof.ID {
-	return retryproof.DeriveScoped("pay", paymentScope(caller, key))
+func derivedID(caller, key string) retrytype.ID {
+	return retrytype.DeriveScoped("pay", paymentScope(caller, key))
 }
 
-func paymentScope(caller, key string) retryproof.Scope {
-	return retryproof.Scope{Endpoint: "payments", Caller: caller, Key: retryproof.Key(key)}
+func paymentScope(caller, key string) retrytype.Scope {
+	return retrytype.Scope{Endpoint: "payments", Caller: caller, Key: retrytype.Key(key)}
 }
 
 // resolveKey builds the request that queries the status of an idempotency key. The server voids the
@@ -59,6 +59,6 @@ func (b *Buyer) applyStatus(w *World, p *Process, i *Intent, request Message) {
 }
 
 // hasCode reports whether r is a 409 with the given error code.
-func hasCode(r Reply, code retryproof.Code) bool {
+func hasCode(r Reply, code retrytype.Code) bool {
 	return r.Status == http.StatusConflict && bytes.Contains(r.Body, []byte(`"code":"`+string(code)+`"`))
 }

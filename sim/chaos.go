@@ -9,7 +9,7 @@ import (
 // database or another service. The zero value injects no faults.
 type Chaos struct {
 	// Reject is the probability that a call to a database or another service fails without taking
-	// effect, with outcome retryproof.NotDone.
+	// effect, with outcome retrytype.NotDone.
 	Reject float64
 	// Lose is the probability that a call takes effect but its response is lost, like an
 	// unacknowledged COMMIT.

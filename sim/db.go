@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/buffered"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -77,7 +77,7 @@ func (w *World) Connect(p *Process, db store.DB) *DB {
 }
 
 // ID implements store.DB: it returns the installation ID of the underlying database.
-func (d *DB) ID() retryproof.InstallationID { return d.db.ID() }
+func (d *DB) ID() retrytype.InstallationID { return d.db.ID() }
 
 // begin simulates sending a call to the database, including outages and lock conflicts, and returns
 // the faults chosen for the call. If it returns an error, the call must not be executed.

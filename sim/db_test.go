@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -54,15 +54,15 @@ func TestDB_InjectsFaults(t *testing.T) {
 
 	// Each case increments twice and faults the first commit.
 	type result struct {
-		first, second    retryproof.Code
+		first, second    retrytype.Code
 		soon, eventually int
 		crashed          bool
 	}
 	cases := map[string]result{
-		Reject:       {retryproof.CodeUnavailable, "", 1, 1, false},
-		LoseResponse: {retryproof.CodeUnknown, "", 2, 2, false},
-		CommitLate:   {retryproof.CodeUnknown, retryproof.CodeConflict, 0, 1, false},
-		Outage:       {retryproof.CodeUnknown, retryproof.CodeUnavailable, 1, 1, false},
+		Reject:       {retrytype.CodeUnavailable, "", 1, 1, false},
+		LoseResponse: {retrytype.CodeUnknown, "", 2, 2, false},
+		CommitLate:   {retrytype.CodeUnknown, retrytype.CodeConflict, 0, 1, false},
+		Outage:       {retrytype.CodeUnknown, retrytype.CodeUnavailable, 1, 1, false},
 		CrashBefore:  {"", "", 0, 0, true},
 		CrashAfter:   {"", "", 1, 1, true},
 	}
@@ -83,8 +83,8 @@ func TestDB_InjectsFaults(t *testing.T) {
 
 				var got result
 				w.Go(p, 0, func() {
-					got.first = retryproof.CodeOf(run(db))
-					got.second = retryproof.CodeOf(run(db))
+					got.first = retrytype.CodeOf(run(db))
+					got.second = retrytype.CodeOf(run(db))
 				})
 				w.Run(time.Second)
 				got.soon = counterValue(t, raw)
@@ -120,7 +120,7 @@ func TestDB_NeverLosesUpdates(t *testing.T) {
 			w.Go(p, w.upTo(3*time.Second), func() {
 				if err := run(w.Connect(p, raw)); err == nil {
 					acknowledged++
-				} else if retryproof.OutcomeOf(err) == retryproof.Unknown {
+				} else if retrytype.OutcomeOf(err) == retrytype.Unknown {
 					unknown++
 				}
 			})

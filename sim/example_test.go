@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
 )
@@ -91,7 +92,7 @@ func transferHandler(env sim.Env, b *bank, retryFor time.Duration) (http.Handler
 	}
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		scope := retryproof.Scope{Caller: "u1", Key: retryproof.Key(r.Header.Get("Idempotency-Key"))}
+		scope := retrytype.Scope{Caller: "u1", Key: retrytype.Key(r.Header.Get("Idempotency-Key"))}
 		if _, err := transfer.Do(r.Context(), scope, r.FormValue("invoice")); err != nil {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // background is the context for calls that have reached their server. They run to completion even
@@ -45,11 +45,11 @@ type Injection struct {
 }
 
 func rejectedError(op string) error {
-	return retryproof.Reject(retryproof.CodeUnavailable, op+": connection refused", nil)
+	return retrytype.Reject(retrytype.CodeUnavailable, op+": connection refused", nil)
 }
 
 func noResponseError(op string) error {
-	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: op + ": no response"}
+	return &retrytype.Error{Outcome: retrytype.Unknown, Code: retrytype.CodeUnknown, Message: op + ": no response"}
 }
 
 // callFaults holds the faults chosen for one call to an external system.
@@ -225,10 +225,10 @@ func outcomeOf(err error) string {
 	switch {
 	case err == nil:
 		return OutcomeOK
-	case retryproof.CodeOf(err) == retryproof.CodeConflict:
+	case retrytype.CodeOf(err) == retrytype.CodeConflict:
 		return OutcomeConflict
 	}
-	return retryproof.OutcomeOf(err).String()
+	return retrytype.OutcomeOf(err).String()
 }
 
 // latency returns the one-way latency for a kind of call, such as "store" or "psp", including

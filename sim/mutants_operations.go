@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -245,7 +245,7 @@ func assumeRollback(in *Incarnation) {
 	db := in.DB
 	in.DB = updateHook{db, opTransition, func(ctx context.Context, op store.Op) error {
 		err := db.Update(ctx, op)
-		if retryproof.CodeOf(err) != retryproof.CodeUnknown {
+		if retrytype.CodeOf(err) != retrytype.CodeUnknown {
 			return err
 		}
 
@@ -329,7 +329,7 @@ type timeoutAsDecline struct{ payments.PSP }
 
 func (t timeoutAsDecline) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	charge, err := t.PSP.Charge(ctx, r)
-	if err == nil || retryproof.OutcomeOf(err) != retryproof.Unknown {
+	if err == nil || retrytype.OutcomeOf(err) != retrytype.Unknown {
 		return charge, err
 	}
 

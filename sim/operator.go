@@ -8,11 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // The simulated operator resolves unknown outcomes correctly from the processor's records. An
@@ -82,7 +82,7 @@ func askConsole[T any](w *World, p *Process, request Message) []T {
 func (w *World) resolveUnknown(p *Process) {
 	list := Message{Label: "operator list", Method: http.MethodGet, Path: "/admin/unknown.json?limit=500"}
 	for _, o := range askConsole[admin.Request](w, p, list) {
-		if o.State != retryproof.StateUnknown {
+		if o.State != retrytype.StateUnknown {
 			continue
 		}
 		state, reference := w.resolution(o.Operation, string(o.ID))
@@ -116,22 +116,22 @@ func (w *World) resolveUnknown(p *Process) {
 
 // resolution returns the state and reference that the payment processor's records justify for an
 // unknown outcome. The state is empty if the operator cannot decide yet.
-func (w *World) resolution(operation, id string) (_ retryproof.State, reference string) {
+func (w *World) resolution(operation, id string) (_ retrytype.State, reference string) {
 	if operation == "refund" {
 		all := w.core.Refunds()
 		if at := slices.IndexFunc(all, func(r emulator.RefundRecord) bool { return localID(r.Reference) == id }); at >= 0 {
 			switch all[at].Status {
 			case "succeeded":
-				return retryproof.StateSucceeded, all[at].ID
+				return retrytype.StateSucceeded, all[at].ID
 			case "failed":
-				return retryproof.StateFailed, all[at].ID
+				return retrytype.StateFailed, all[at].ID
 			}
 			return "", ""
 		}
 	} else {
 		all := w.core.Charges()
 		if at := slices.IndexFunc(all, func(c emulator.ChargeRecord) bool { return localID(c.Reference) == id }); at >= 0 {
-			return retryproof.StateSucceeded, all[at].Intent
+			return retrytype.StateSucceeded, all[at].Intent
 		}
 	}
 
@@ -140,7 +140,7 @@ func (w *World) resolution(operation, id string) (_ retryproof.State, reference 
 	case !w.healed || w.now < w.healedAt+quietAfter || !w.audit.unprovable(t) || !t.has(engine.EvidenceAlert):
 		return "", ""
 	case w.rand.IntN(2) == 0:
-		return retryproof.StateFailed, ""
+		return retrytype.StateFailed, ""
 	}
-	return retryproof.StateVoid, ""
+	return retrytype.StateVoid, ""
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -108,8 +109,8 @@ func (a *orderAuditor) request(n int) Message {
 func (a *orderAuditor) served(m Message, r Reply) {
 	intent := a.byName[m.Label]
 	problem, _ := idempotency.ParseProblem(r.Body)
-	rolledBack := intent.publishes && r.Status >= 400 && problem.Code != retryproof.CodeUnknown
-	if rolledBack || r.Header.Get(headerOutcome) == retryproof.NotDone.String() {
+	rolledBack := intent.publishes && r.Status >= 400 && problem.Code != retrytype.CodeUnknown
+	if rolledBack || r.Header.Get(headerOutcome) == retrytype.NotDone.String() {
 		intent.notDone = append(intent.notDone, m.Header.Get(headerAttempt))
 	}
 	if !isFinal(r.Status) {

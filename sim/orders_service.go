@@ -8,6 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -50,7 +51,7 @@ var journalHeads = store.NewTable("journal_heads", func(h *journalHead, c *store
 })
 
 // headerOutcome is the response header in which a failed webhook handler tells the simulation's
-// auditor whether it may have taken effect. Its value is the retryproof.Outcome of the error.
+// auditor whether it may have taken effect. Its value is the retrytype.Outcome of the error.
 const headerOutcome = "Outcome"
 
 func newOrderService(env Env, cards *cardProcessor, observer retryproof.Observer) (http.Handler, error) {
@@ -98,7 +99,7 @@ func newOrderService(env Env, cards *cardProcessor, observer retryproof.Observer
 	mux.Handle("POST /webhooks/deposits", webhook(s.deposit))
 	mux.Handle("POST /webhooks/disputes", webhook(s.dispute))
 	mux.Handle("POST /top-ups", idempotency.Serve(keys, topUp, idempotency.Route[string, string]{
-		Decode: func(r *http.Request, _ retryproof.Scope, _ []byte) (string, error) {
+		Decode: func(r *http.Request, _ retrytype.Scope, _ []byte) (string, error) {
 			return entryFor(r).intent, nil
 		},
 	}))
@@ -118,7 +119,7 @@ func (s *orderService) external(
 ) func(context.Context, string, string) (string, error) {
 	return func(ctx context.Context, key, intent string) (string, error) {
 		err := s.env.External(ctx, name, func() error { return call(key, intent) })
-		if retryproof.OutcomeOf(err) == retryproof.NotDone { // the connection was refused
+		if retrytype.OutcomeOf(err) == retrytype.NotDone { // the connection was refused
 			err = retryproof.NoEffect(err)
 		}
 		return "charged", err
@@ -171,7 +172,7 @@ func (s *orderService) ship(ctx context.Context, tx store.DB, m retryproof.Messa
 
 func (s *orderService) deposit(r *http.Request) (string, error) {
 	entry := entryFor(r)
-	scope := retryproof.Scope{Endpoint: "deposit", Caller: "bank", Key: retryproof.Key(entry.intent)}
+	scope := retrytype.Scope{Endpoint: "deposit", Caller: "bank", Key: retrytype.Key(entry.intent)}
 
 	apply := func(ctx context.Context, tx store.DB) (string, error) { return s.write(ctx, tx, entry) }
 	return retryproof.Once(r.Context(), s.client, scope, entry.intent, apply)
@@ -182,7 +183,7 @@ func (s *orderService) deposit(r *http.Request) (string, error) {
 // attempt committed.
 func (s *orderService) dispute(r *http.Request) (string, error) {
 	entry := entryFor(r)
-	_, err := s.client.RecordConflict(r.Context(), retryproof.ID(entry.intent), "bank", entry.attempt)
+	_, err := s.client.RecordConflict(r.Context(), retrytype.ID(entry.intent), "bank", entry.attempt)
 	return "", err
 }
 
@@ -190,7 +191,7 @@ func webhook(apply func(*http.Request) (string, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		result, err := apply(r)
 		if err != nil {
-			w.Header().Set(headerOutcome, retryproof.OutcomeOf(err).String())
+			w.Header().Set(headerOutcome, retrytype.OutcomeOf(err).String())
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return
 		}

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -121,7 +121,7 @@ func (w *World) due(n *Node) (time.Duration, bool) {
 		w.backlog.eachSendable(consider)
 	case "resolver":
 		for _, t := range w.audit.unfinished {
-			if t.state == retryproof.StateUnknown || !w.options.Config.ResolveUnknownOnly {
+			if t.state == retrytype.StateUnknown || !w.options.Config.ResolveUnknownOnly {
 				consider(t.due)
 			}
 		}

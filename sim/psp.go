@@ -6,10 +6,10 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // faultyPSP injects faults between a process and the payment processor. A request that was sent
@@ -80,7 +80,7 @@ func (s faultyPSP) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge,
 		if err != nil || !c.Replayed {
 			w.auditCharges()
 		}
-		if retryproof.CodeOf(err) == retryproof.CodeUnknown {
+		if retrytype.CodeOf(err) == retrytype.CodeUnknown {
 			w.audit.transfer(r.Reference).storedError = true
 		}
 		if err == nil && c.State == psp.Declined && !c.Replayed {
@@ -112,7 +112,7 @@ func (s faultyPSP) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund,
 		action := w.drawRefundFaults()
 		got, err := s.in.Refund(background, r)
 		w.audit.checkRefunds(action)
-		if code := retryproof.CodeOf(err); code == retryproof.CodeUnknown || code == retryproof.CodePermanent || code == retryproof.CodeInvalid {
+		if code := retrytype.CodeOf(err); code == retrytype.CodeUnknown || code == retrytype.CodePermanent || code == retrytype.CodeInvalid {
 			w.audit.refund(r.Reference, r.Payment).storedError = true
 		}
 		w.pumpWebhooks()

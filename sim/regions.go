@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim/replicas"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -130,7 +130,7 @@ func (w *World) watchCredits() {
 	w.After(time.Minute, func() {
 		w.watchCredits()
 		n := w.Node("resolver R2")
-		missing := func(t *transfer) bool { return t.settledAs == retryproof.StateSucceeded && t.credits == 0 }
+		missing := func(t *transfer) bool { return t.settledAs == retrytype.StateSucceeded && t.credits == 0 }
 		if slices.ContainsFunc(w.audit.transfers, missing) && !n.p.dead {
 			w.Go(n.p, 0, func() {
 				// After an error, the next check replays again.

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/open"
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/repair"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // auditCommand checks that payments, ledger entries and notifications are consistent.
@@ -94,8 +94,8 @@ func report(a repair.AuditReport) auditReport {
 		Credits:               a.Credits,
 		CreditSum:             a.CreditSum,
 		Unbalanced:            a.Unbalanced,
-		Refunds:               a.RefundsByState[retryproof.StateSucceeded],
-		RefundsOpen:           a.RefundsByState[retryproof.StatePending] + a.RefundsByState[retryproof.StateUnknown],
+		Refunds:               a.RefundsByState[retrytype.StateSucceeded],
+		RefundsOpen:           a.RefundsByState[retrytype.StatePending] + a.RefundsByState[retrytype.StateUnknown],
 		RefundedSum:           a.RefundedSum,
 		Debits:                a.Debits,
 		DebitSum:              a.DebitSum,
@@ -111,11 +111,11 @@ func report(a repair.AuditReport) auditReport {
 		Disagreements:         []string{},
 	}
 
-	r.Payments.Pending = a.ByState[retryproof.StatePending]
-	r.Payments.Unknown = a.ByState[retryproof.StateUnknown]
-	r.Payments.Succeeded = a.ByState[retryproof.StateSucceeded]
-	r.Payments.Failed = a.ByState[retryproof.StateFailed]
-	r.Payments.Void = a.ByState[retryproof.StateVoid]
+	r.Payments.Pending = a.ByState[retrytype.StatePending]
+	r.Payments.Unknown = a.ByState[retrytype.StateUnknown]
+	r.Payments.Succeeded = a.ByState[retrytype.StateSucceeded]
+	r.Payments.Failed = a.ByState[retrytype.StateFailed]
+	r.Payments.Void = a.ByState[retrytype.StateVoid]
 	r.Outstanding.Credits = max(r.Payments.Succeeded-r.Credits, 0)
 	r.Outstanding.Debits = max(r.Refunds-r.Debits, 0)
 	disagree := func(when bool, format string, args ...any) {

@@ -5,17 +5,17 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/payments/repair"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestAudit_ReportsOutstandingCreditsAndDebits(t *testing.T) {
 	t.Parallel()
 	for want, a := range map[string]repair.AuditReport{
-		"1 credit outstanding (not in the ledger): its event is in the queue, or was lost\n": {ByState: map[retryproof.State]int64{retryproof.StateSucceeded: 1}},
+		"1 credit outstanding (not in the ledger): its event is in the queue, or was lost\n": {ByState: map[retrytype.State]int64{retrytype.StateSucceeded: 1}},
 		"2 debits outstanding (not in the ledger): their events are in the outbox, dead-lettered by the outbox relay, in the queue, or were lost\n": {
-			RefundsByState:    map[retryproof.State]int64{retryproof.StateSucceeded: 2},
+			RefundsByState:    map[retrytype.State]int64{retrytype.StateSucceeded: 2},
 			OutboxWaiting:     1,
 			OutboxDeadLetters: 1,
 		},
@@ -30,7 +30,7 @@ func TestAudit_ReportsOutstandingCreditsAndDebits(t *testing.T) {
 	}
 
 	if r := report(repair.AuditReport{
-		ByState:               map[retryproof.State]int64{retryproof.StateSucceeded: 3},
+		ByState:               map[retrytype.State]int64{retrytype.StateSucceeded: 3},
 		Credits:               3,
 		NotificationsSent:     1,
 		NotificationsPending:  1,

@@ -22,6 +22,7 @@ import (
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -183,7 +184,7 @@ func seedDeadLetters(t *testing.T, dir string) {
 	client, err := retryproof.New(store.Portable(db.DB), retryproof.Config{Service: "payments", Queue: q})
 	must(err)
 	must(client.Subscribe("merchant-credit", func(context.Context, *store.Tx, retryproof.Message) error {
-		return retryproof.Reject(retryproof.CodePermanent, "a fault\nof an old version", nil)
+		return retrytype.Reject(retrytype.CodePermanent, "a fault\nof an old version", nil)
 	}))
 
 	for id, body := range map[string]string{ // order: independent

@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/explore"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/postgres"
 )
 
@@ -139,7 +140,7 @@ func TestExplore_RejectsNonEmptyDatabase(t *testing.T) {
 
 	runs := 0
 	order := func() {
-		scope := retryproof.Scope{Endpoint: "orders", Caller: "ann", Key: "k1"}
+		scope := retrytype.Scope{Endpoint: "orders", Caller: "ann", Key: "k1"}
 		_, err := retryproof.Once(t.Context(), client, scope, "tea", func(context.Context, pgx.Tx) (int, error) {
 			runs++
 			return runs, nil

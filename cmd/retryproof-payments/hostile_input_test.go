@@ -26,6 +26,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/queue"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 	"github.com/retryproof/retryproof/store/postgres"
@@ -119,7 +120,7 @@ func (p *scriptedProvider) Send(context.Context, push.Notification) error {
 	if p.reason == "" {
 		return nil
 	}
-	return retryproof.Reject(retryproof.CodePermanent, p.reason, nil)
+	return retrytype.Reject(retrytype.CodePermanent, p.reason, nil)
 }
 
 // inputRig is the payment system on one store with a private queue.
@@ -240,10 +241,10 @@ func FuzzProviderStrings_StoredIdentically(f *testing.F) {
 
 			see(name, "the response", first)
 			see(name, "the retry", r.send(http.MethodPost, "/payments", key, order))
-			id := retryproof.DeriveScoped("pay", retryproof.Scope{
+			id := retrytype.DeriveScoped("pay", retrytype.Scope{
 				Endpoint: "payments",
 				Caller:   "u1",
-				Key:      retryproof.Key(key),
+				Key:      retrytype.Key(key),
 			})
 
 			see(name, "the payment", r.send(http.MethodGet, "/payments/"+string(id), "", ""))
@@ -298,7 +299,7 @@ func FuzzMessage_AppliedOrDeadLettered(f *testing.F) {
 
 			// Remove any dead letter with this ID left by an earlier input.
 			err := client.Discard(t.Context(), "merchant-credit", id)
-			if err != nil && retryproof.CodeOf(err) != retryproof.CodeNotFound {
+			if err != nil && retrytype.CodeOf(err) != retrytype.CodeNotFound {
 				t.Fatal(err)
 			}
 			before, err := client.Stats(t.Context())

@@ -22,6 +22,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	"github.com/retryproof/retryproof/cmd/internal/open"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -58,7 +59,7 @@ func newLibraryUser(t *testing.T, url string) *libraryUser {
 
 	u.must(u.client.Subscribe("billing", func(context.Context, *store.Tx, retryproof.Message) error {
 		if !u.fixed.Load() {
-			return retryproof.Reject(retryproof.CodePermanent, "bad\x1b[2J", nil)
+			return retrytype.Reject(retrytype.CodePermanent, "bad\x1b[2J", nil)
 		}
 		u.handled.Store(true)
 		return nil
@@ -72,7 +73,7 @@ func newLibraryUser(t *testing.T, url string) *libraryUser {
 	})
 	u.must(err)
 
-	u.pay = func() (string, error) { return op.Do(ctx, retryproof.Scope{Caller: "ann", Key: "k1"}, "tea") }
+	u.pay = func() (string, error) { return op.Do(ctx, retrytype.Scope{Caller: "ann", Key: "k1"}, "tea") }
 	_, _ = u.pay()
 	for range 2 {
 		for _, task := range u.client.Tasks() {
@@ -143,7 +144,7 @@ func TestAdmin_UsesTheAPIWithTheSameOutput(t *testing.T) {
 	u.api = server.URL + "/admin/"
 
 	id, letter := u.admin(0, "UNKNOWN", "unknown"), u.admin(0, "billing", "dead-letters")
-	_, err = u.client.RecordConflict(t.Context(), retryproof.ID(id), "test", "paid twice")
+	_, err = u.client.RecordConflict(t.Context(), retrytype.ID(id), "test", "paid twice")
 	u.must(err)
 	u.admin(2, "target", "redrive --reason r "+id)
 	u.admin(2, "--reply", "resolve --state SUCCEEDED --reply ch_1 --reason r "+id)

@@ -52,7 +52,7 @@ func TestRepository_ImportsPointOneWay(t *testing.T) {
 func TestRepository_PublicTypesAreNotAliases(t *testing.T) {
 	t.Parallel()
 	for _, f := range loadRepository(t).Files {
-		if f.Go == nil || f.Test || ast.IsGenerated(f.Go) || strings.Contains(f.Path, "internal/") || f.Path == "aliases.go" {
+		if f.Go == nil || f.Test || ast.IsGenerated(f.Go) || strings.Contains(f.Path, "internal/") {
 			continue
 		}
 		for node := range ast.Preorder(f.Go) {

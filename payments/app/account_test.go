@@ -8,9 +8,9 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -39,7 +39,7 @@ func (c credentials) Retrieve(ctx context.Context, id string) (psp.Charge, error
 
 func TestBindAccount_AcceptsOnlyTheDatabasesAccountAndMode(t *testing.T) {
 	t.Parallel()
-	const other, unverified = retryproof.CodeInvalid, retryproof.CodeUnavailable
+	const other, unverified = retrytype.CodeInvalid, retrytype.CodeUnavailable
 	named := &credentials{id: "acct_1", mode: "test", key: "a"}
 	unnamed := &credentials{mode: "test", key: "a"}
 
@@ -47,7 +47,7 @@ func TestBindAccount_AcceptsOnlyTheDatabasesAccountAndMode(t *testing.T) {
 		first  *credentials
 		unpaid bool
 		then   credentials
-		want   retryproof.Code
+		want   retrytype.Code
 	}{
 		"rotated key":         {first: named, then: credentials{id: "acct_1", mode: "test", key: "b"}},
 		"live key":            {first: named, then: credentials{id: "acct_1", mode: "live", key: "b"}, want: other},
@@ -93,7 +93,7 @@ func TestBindAccount_AcceptsOnlyTheDatabasesAccountAndMode(t *testing.T) {
 
 			before := identities()
 			err := bind(tt.then)
-			if retryproof.CodeOf(err) != tt.want || (err == nil) != (tt.want == "") {
+			if retrytype.CodeOf(err) != tt.want || (err == nil) != (tt.want == "") {
 				t.Fatalf("got %v, want code %q", err, tt.want)
 			}
 			if err != nil && identities() != before {

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify/delivery"
 	"github.com/retryproof/retryproof/patterns/push"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/payments/httpapi"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -22,7 +22,7 @@ type addressProvider struct{ got []string }
 
 func (p *addressProvider) Send(_ context.Context, n push.Notification) (push.Receipt, error) {
 	if n.To == "dead" {
-		return push.Receipt{}, retryproof.Reject(retryproof.CodePermanent, "410", push.ErrGone)
+		return push.Receipt{}, retrytype.Reject(retrytype.CodePermanent, "410", push.ErrGone)
 	}
 
 	p.got = append(p.got, n.To)
@@ -96,12 +96,12 @@ func TestAddress_RejectsInvalidInput(t *testing.T) {
 	t.Parallel()
 	w, _ := onDevices(t)
 	for _, body := range []string{"", "[]", `{"provider":"fcm"}`, `{"provider":"telex","address":"a"}`, `{"provider":"fcm","address":"a"} x`} {
-		want(t, w.address("PUT", "D1", body), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.address("PUT", "D1", body), http.StatusBadRequest, retrytype.CodeInvalid)
 	}
 
-	want(t, w.address("PUT", "a,b", `{"provider":"fcm","address":"a"}`), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, w.address("PUT", "a,b", `{"provider":"fcm","address":"a"}`), http.StatusBadRequest, retrytype.CodeInvalid)
 	want(t, newWorld(t).address("PUT", "D1", `{"provider":"fcm","address":"a"}`), http.StatusNotFound,
-		retryproof.CodeNotFound)
+		retrytype.CodeNotFound)
 }
 
 func TestNotification_SkippedAfterFullRefund(t *testing.T) {

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/repair"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func listing(w *world) { w.deps.Lister = w.psp.Direct }
@@ -143,12 +143,12 @@ func TestAdjustments_LimitLaterRefunds(t *testing.T) {
 	w.send(request{key: keyK1})
 	w.dashboardRefund(1000)
 	w.postWebhooks()
-	want(t, w.send(refundK1("a", "2001")), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
+	want(t, w.send(refundK1("a", "2001")), http.StatusUnprocessableEntity, retrytype.CodeLimitExceeded)
 
 	id := w.dispute(0)
 	w.postWebhooks()
 	wantFields(t, w.get(pathK1), http.StatusOK, map[string]any{"refunded": 1000.0, "disputed": 2000.0})
-	want(t, w.send(refundK1("a", "1")), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
+	want(t, w.send(refundK1("a", "1")), http.StatusUnprocessableEntity, retrytype.CodeLimitExceeded)
 	w.wantProcessorBalance(0)
 
 	w.closeDispute(id, true)
@@ -220,9 +220,9 @@ func TestAdjustments_DisputeBeforeTheOutcomeResolvesThePayment(t *testing.T) {
 	withdrawn := w.webhooks()[2]
 
 	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.Error500})
-	want(t, w.post(withdrawn), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	want(t, w.post(withdrawn), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 	wantWebhook(t, w.post(withdrawn), "applied")
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 	w.wantProcessorBalance(0)
 }
 
@@ -243,5 +243,5 @@ func TestAdjustments_PartialRefundKeepsTheOrder(t *testing.T) {
 	}
 
 	w.postWebhooks()
-	want(t, w.send(sale("b", "7", "pm_1")), http.StatusConflict, retryproof.CodeStateChanged)
+	want(t, w.send(sale("b", "7", "pm_1")), http.StatusConflict, retrytype.CodeStateChanged)
 }

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // The requested amount is also the amount that is charged, credited and shown to the buyer.
@@ -59,7 +59,7 @@ func TestAmount_UnsupportedIsRejectedBeforeClaim(t *testing.T) {
 		{"49", "JPY"},
 	} {
 		body := strings.NewReplacer("3000", c.amount, "USD", c.currency).Replace(order(3000))
-		want(t, w.send(request{key: keyK1, body: body}), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.send(request{key: keyK1, body: body}), http.StatusBadRequest, retrytype.CodeInvalid)
 	}
 
 	w.wantNothing()
@@ -99,11 +99,11 @@ func TestOrder_RejectsIDsUnusableInURLs(t *testing.T) {
 	}
 
 	for _, name := range []string{".", "..", "x/../y", "x/./y", "/", "//", "/x", "x/", "x//y", `x\y`, `..\x`, "x%2Fy", "%2e%2e", "%"} {
-		want(t, pay(keyK1, name, "42"), http.StatusBadRequest, retryproof.CodeInvalid)
-		want(t, pay(keyK1, "m1", name), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, pay(keyK1, name, "42"), http.StatusBadRequest, retrytype.CodeInvalid)
+		want(t, pay(keyK1, "m1", name), http.StatusBadRequest, retrytype.CodeInvalid)
 	}
 
-	want(t, pay(keyK1, "x/y", "42"), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, pay(keyK1, "x/y", "42"), http.StatusBadRequest, retrytype.CodeInvalid)
 	w.wantNothing()
 	for i, name := range []string{"m1", "...", ".x", "x..y", "a b", "café", "a?b=c", "a#b", "a;b", "a:b@c", "a+b&c", "~"} {
 		want(t, pay("key-"+strconv.Itoa(i), name, "2026/"+name), http.StatusCreated, "")

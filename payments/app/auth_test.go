@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestAuth_PermissionsByRole(t *testing.T) {
@@ -47,7 +47,7 @@ func TestAuth_PermissionsByRole(t *testing.T) {
 	w.at(3600)
 	want(t, w.send(request{path: paid + "/refunds", key: keyRa, body: part}), http.StatusCreated, "") // a retry after a lost response
 	want(t, w.send(request{path: paid + "/refunds", key: keyRb, body: part}), http.StatusForbidden,
-		retryproof.CodeForbidden)
+		retrytype.CodeForbidden)
 	want(t, w.send(request{path: paid + "/refunds", token: "t-m1", key: keyRb, body: part}), http.StatusCreated, "")
 	shown := w.asOperator(request{method: http.MethodGet, path: operatorPath()}).body
 	for _, who := range []string{`"caller":"u1"`, `"caller":"merchant m1"`, `"caller":"operator alice"`} {
@@ -64,14 +64,14 @@ func TestAuth_BuyersCannotRefundByDefault(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world) { w.config.API.BuyerRefunds = 0 })
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
-	want(t, w.refundAll(), http.StatusForbidden, retryproof.CodeForbidden)
+	want(t, w.refundAll(), http.StatusForbidden, retrytype.CodeForbidden)
 }
 
 func TestAuth_FailuresAreCountedAndLogsRateLimited(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	for range 20 {
-		want(t, w.send(request{key: keyK1, token: "guess"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+		want(t, w.send(request{key: keyK1, token: "guess"}), http.StatusUnauthorized, retrytype.CodeUnauthorized)
 		w.clock.Advance(time.Second)
 	}
 
@@ -139,5 +139,5 @@ func TestAuth_RejectsEmptyCaller(t *testing.T) {
 	w := paid(t)
 	w.tokens.caller["t-empty"] = ""
 	want(t, w.send(request{method: http.MethodGet, path: "/payments/" + string(idOf("u1", keyK1)), token: "t-empty"}),
-		http.StatusUnauthorized, retryproof.CodeUnauthorized)
+		http.StatusUnauthorized, retrytype.CodeUnauthorized)
 }

@@ -9,10 +9,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/patterns/push"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func (w *world) checkPressure() {
@@ -46,7 +46,7 @@ func TestBackpressure_FullBacklogRejectsOnlyNewPayments(t *testing.T) {
 		w.checkPressure()
 
 		rejected := w.payMerchant("m1", "b")
-		want(t, rejected, http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+		want(t, rejected, http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 		if got := rejected.header.Get("Retry-After"); got != "5" {
 			t.Errorf("got Retry-After %q, want 5", got)
 		}
@@ -57,7 +57,7 @@ func TestBackpressure_FullBacklogRejectsOnlyNewPayments(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.checkPressure()
-		want(t, w.payMerchant("m1", "b"), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+		want(t, w.payMerchant("m1", "b"), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 		w.wantCalls(1)
 
 		w.deliver()
@@ -85,12 +85,12 @@ func TestBackpressure_SustainedLagRejectsPayments(t *testing.T) {
 	if got := w.system.ConsumerLag(); got != 3*time.Second {
 		t.Errorf("got a lag of %v, want 3s", got)
 	}
-	want(t, w.payMerchant("m2", "d"), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	want(t, w.payMerchant("m2", "d"), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 
 	w.deliver() // m2's message is on time, so only m1 is behind
 	w.checkPressure()
 	want(t, w.payMerchant("m2", "d"), http.StatusCreated, "")
-	want(t, w.payMerchant("m1", "e"), http.StatusTooManyRequests, retryproof.CodeRateLimited)
+	want(t, w.payMerchant("m1", "e"), http.StatusTooManyRequests, retrytype.CodeRateLimited)
 
 	w.clock.Advance(6 * time.Second)
 	w.checkPressure()
@@ -177,9 +177,9 @@ func TestBackpressure_UnknownLagDoesNotReopen(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.checkPressure()
-	want(t, w.payMerchant("m1", "b"), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	want(t, w.payMerchant("m1", "b"), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 
 	broken = true
 	w.checkPressure()
-	want(t, w.payMerchant("m1", "b"), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	want(t, w.payMerchant("m1", "b"), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 }

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var cancelK1 = request{path: pathK1 + "/cancel", token: "t-m1", body: " "}
@@ -79,7 +79,7 @@ func TestCancel_NeverRefunds(t *testing.T) {
 			w := newWorld(t)
 			charge(w)
 
-			want(t, w.send(cancelK1), http.StatusConflict, retryproof.CodeStateChanged)
+			want(t, w.send(cancelK1), http.StatusConflict, retrytype.CodeStateChanged)
 			w.recoverFor(time.Minute)
 			w.deliver()
 

@@ -9,13 +9,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/httpapi"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // pathK1 is the URL of the default payment.
@@ -130,7 +130,7 @@ func TestChallenge_PassedIsFinishedByAnySource(t *testing.T) {
 			finish(w)
 
 			wantFields(t, w.send(withChallenge), http.StatusCreated, map[string]any{"client_secret": nil})
-			if p := w.wantState(keyK1, retryproof.StateSucceeded); p.ClientSecret != "" {
+			if p := w.wantState(keyK1, retrytype.StateSucceeded); p.ClientSecret != "" {
 				t.Error("the client secret is still stored")
 			}
 			w.deliver()
@@ -165,7 +165,7 @@ func TestChallenge_LostResponseIsRecovered(t *testing.T) {
 	w.recoverFor(10 * time.Second)
 	w.endChallenge(w.startChallenge(), true)
 	w.postWebhooks()
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 }
 
 func TestChallenge_FailureIsReportedOnlyAfterTheChargeIsCanceled(t *testing.T) {
@@ -177,9 +177,9 @@ func TestChallenge_FailureIsReportedOnlyAfterTheChargeIsCanceled(t *testing.T) {
 	w.fault(pspemulator.Fault{Operation: pspemulator.OperationCancel, Do: pspemulator.Error500, Always: true})
 	sent := w.webhooks()
 	failed := sent[len(sent)-1]
-	want(t, w.post(failed), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	want(t, w.post(failed), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 	w.recoverFor(time.Minute)
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 
 	w.core.ClearFaults()
 	wantWebhook(t, w.post(failed), "applied")
@@ -205,7 +205,7 @@ func TestChallenge_AnotherCardBeforeTheFailureArrivesSucceeds(t *testing.T) {
 	for _, payload := range append(sent, sent...) {
 		w.post(payload)
 	}
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 	w.wantConflicts(0)
 }
 
@@ -216,7 +216,7 @@ func TestChallenge_ExpiresWithoutAnAlert(t *testing.T) {
 	secret := w.startChallenge()
 
 	w.recoverFor(29 * time.Minute)
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	if status, err := admin.New(w.system.Client()).Status(t.Context()); err != nil || status.Unknown != 0 {
 		t.Errorf("unknown outcomes during a challenge: got %d (%v), want 0", status.Unknown, err)
 	}
@@ -242,7 +242,7 @@ func TestChallenge_AlertsIfItCannotBeCanceled(t *testing.T) {
 	w.fault(pspemulator.Fault{Operation: pspemulator.OperationCancel, Do: pspemulator.LoseRequest, Always: true})
 
 	w.recoverFor(time.Hour)
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	w.wantMetric("retryproof_unknown_alerts_total ", 1)
 }
 
@@ -257,7 +257,7 @@ func TestChallenge_OperatorCannotFailAnOpenOne(t *testing.T) {
 			t.Errorf("%s: got %+v", state, got)
 		}
 	}
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 }
 
 func TestProcessorError_IsLoggedAndIsNotADecline(t *testing.T) {

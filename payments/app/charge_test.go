@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/httpapi"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestCharge_DeclineIsFinalForItsKey(t *testing.T) {
@@ -58,22 +58,22 @@ func TestCharge_ClassifiesProcessorResults(t *testing.T) {
 		name   string
 		setup  func(*world)
 		status int
-		state  retryproof.State
+		state  retrytype.State
 	}{
-		{"invalid: it cannot ever be charged", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 424, retryproof.StateFailed},
-		{"permanent rejection", responses(psp.Charge{}, retryproof.Reject(retryproof.CodePermanent, "no", nil)), 424, retryproof.StateFailed},
-		{"invalid but unknown", responses(psp.Charge{}, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "?"}), 202, retryproof.StateUnknown},
-		{"connection refused", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "refused", nil)), 503, ""},
-		{"unauthorized: invalid API key", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, ""},
-		{"an error without a class", responses(psp.Charge{}, errors.New("reset by peer")), 202, retryproof.StateUnknown},
-		{"a charge of another amount", responses(psp.Charge{ID: "x", Reference: refOf("u1", keyK1), Amount: 1, Currency: "USD", State: psp.Succeeded}, nil), 202, retryproof.StateUnknown},
-		{"a charge for another payment", responses(psp.Charge{ID: "x", Reference: "pay_other", Amount: 3000, Currency: "USD", State: psp.Succeeded}, nil), 202, retryproof.StateUnknown},
-		{"an unrecognized state", responses(psp.Charge{ID: "x", State: "REVIEW"}, nil), 202, retryproof.StateUnknown},
+		{"invalid: it cannot ever be charged", responses(psp.Charge{}, retrytype.Reject(retrytype.CodeInvalid, "no", nil)), 424, retrytype.StateFailed},
+		{"permanent rejection", responses(psp.Charge{}, retrytype.Reject(retrytype.CodePermanent, "no", nil)), 424, retrytype.StateFailed},
+		{"invalid but unknown", responses(psp.Charge{}, &retrytype.Error{Code: retrytype.CodeInvalid, Message: "?"}), 202, retrytype.StateUnknown},
+		{"connection refused", responses(psp.Charge{}, retrytype.Reject(retrytype.CodeUnavailable, "refused", nil)), 503, ""},
+		{"unauthorized: invalid API key", responses(psp.Charge{}, retrytype.Reject(retrytype.CodeUnauthorized, "no", nil)), 503, ""},
+		{"an error without a class", responses(psp.Charge{}, errors.New("reset by peer")), 202, retrytype.StateUnknown},
+		{"a charge of another amount", responses(psp.Charge{ID: "x", Reference: refOf("u1", keyK1), Amount: 1, Currency: "USD", State: psp.Succeeded}, nil), 202, retrytype.StateUnknown},
+		{"a charge for another payment", responses(psp.Charge{ID: "x", Reference: "pay_other", Amount: 3000, Currency: "USD", State: psp.Succeeded}, nil), 202, retrytype.StateUnknown},
+		{"an unrecognized state", responses(psp.Charge{ID: "x", State: "REVIEW"}, nil), 202, retrytype.StateUnknown},
 		{"429", fault(pspemulator.Fault{Do: pspemulator.RateLimited}), 503, ""},
-		{"request lost", fault(pspemulator.Fault{Do: pspemulator.LoseRequest}), 202, retryproof.StateUnknown},
-		{"reply lost", fault(pspemulator.Fault{Do: pspemulator.LoseReply}), 202, retryproof.StateUnknown},
-		{"500, saved, after the charge", fault(pspemulator.Fault{Do: pspemulator.Error500, When: pspemulator.AfterEffect}), 202, retryproof.StateUnknown},
-		{"declined", fault(pspemulator.Fault{Do: pspemulator.Decline}), 402, retryproof.StateFailed},
+		{"request lost", fault(pspemulator.Fault{Do: pspemulator.LoseRequest}), 202, retrytype.StateUnknown},
+		{"reply lost", fault(pspemulator.Fault{Do: pspemulator.LoseReply}), 202, retrytype.StateUnknown},
+		{"500, saved, after the charge", fault(pspemulator.Fault{Do: pspemulator.Error500, When: pspemulator.AfterEffect}), 202, retrytype.StateUnknown},
+		{"declined", fault(pspemulator.Fault{Do: pspemulator.Decline}), 402, retrytype.StateFailed},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -81,7 +81,7 @@ func TestCharge_ClassifiesProcessorResults(t *testing.T) {
 			c.setup(w)
 			first := w.send(request{key: keyK1})
 			if c.state == "" { // NotDone releases the key
-				want(t, first, c.status, retryproof.CodeUnavailable)
+				want(t, first, c.status, retrytype.CodeUnavailable)
 				w.wantKeyUnused(keyK1)
 				w.psp.set(nil)
 				w.resolve(0)
@@ -89,12 +89,12 @@ func TestCharge_ClassifiesProcessorResults(t *testing.T) {
 				w.wantCharges(1)
 				return
 			}
-			want(t, first, c.status, map[int]retryproof.Code{424: httpapi.CodeProcessorRejected}[c.status])
+			want(t, first, c.status, map[int]retrytype.Code{424: httpapi.CodeProcessorRejected}[c.status])
 			w.wantState(keyK1, c.state)
 			w.psp.set(nil)
-			w.resolve(map[retryproof.State]int{retryproof.StateUnknown: 1}[c.state])
-			if c.state == retryproof.StateUnknown {
-				w.wantState(keyK1, retryproof.StateSucceeded)
+			w.resolve(map[retrytype.State]int{retrytype.StateUnknown: 1}[c.state])
+			if c.state == retrytype.StateUnknown {
+				w.wantState(keyK1, retrytype.StateSucceeded)
 				w.wantCharges(1)
 				want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 				return
@@ -111,7 +111,7 @@ func TestCharge_ClassifiesProcessorResults(t *testing.T) {
 func TestCharge_RejectedRetryIsNotFailure(t *testing.T) {
 	t.Parallel()
 	reject := func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
-		return psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "the account is closed", nil)
+		return psp.Charge{}, retrytype.Reject(retrytype.CodeInvalid, "the account is closed", nil)
 	}
 
 	t.Run("by recovery, charged", func(t *testing.T) {
@@ -121,7 +121,7 @@ func TestCharge_RejectedRetryIsNotFailure(t *testing.T) {
 		want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 		w.psp.set(reject)
 		w.resolve(1) // looked up
-		w.wantState(keyK1, retryproof.StateSucceeded)
+		w.wantState(keyK1, retrytype.StateSucceeded)
 	})
 	t.Run("by recovery, not found", func(t *testing.T) {
 		t.Parallel()
@@ -130,7 +130,7 @@ func TestCharge_RejectedRetryIsNotFailure(t *testing.T) {
 		want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 		w.psp.set(reject)
 		w.resolve(0)
-		w.wantState(keyK1, retryproof.StateUnknown)
+		w.wantState(keyK1, retrytype.StateUnknown)
 	})
 	t.Run("after a takeover", func(t *testing.T) {
 		t.Parallel()
@@ -146,7 +146,7 @@ func TestCharge_RejectedRetryIsNotFailure(t *testing.T) {
 		w.at(7)
 		want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 		w.resolve(1)
-		w.wantState(keyK1, retryproof.StateSucceeded)
+		w.wantState(keyK1, retrytype.StateSucceeded)
 		w.wantCharges(1)
 	})
 }
@@ -158,11 +158,11 @@ func TestRecovery_PollsProcessingCharge(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.Processing, By: time.Minute})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.resolve(0)
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	w.at(61)
 	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.LoseReply})
 	w.resolve(1) // the response is lost, so recovery falls back to a lookup
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 	w.wantCharges(1)
 	if got := w.psp.count("retrieve"); got != 2 {
 		t.Errorf("retrieve calls: got %d, want 2", got)
@@ -191,7 +191,7 @@ func TestRecovery_NotFoundIsNotProof(t *testing.T) {
 	w := newWorld(t)
 	stuck(t, w)
 	w.resolveFor(48 * time.Hour)
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	w.wantMetric("retryproof_unknown_alerts_total ", 1)
 	if got := w.log.lines(logUnresolved); got != 1 {
 		t.Errorf("alerts: got %d, want 1", got)
@@ -207,7 +207,7 @@ func TestRecovery_NotFoundIsNotProof(t *testing.T) {
 	}
 
 	w.resolveFor(time.Hour)
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 }
 
@@ -225,7 +225,7 @@ func TestRecovery_TwoChargesAreAConflict(t *testing.T) {
 	}
 
 	w.resolveFor(12 * time.Hour)
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	w.wantAlertedConflict(w.core.Charges()[0].Intent, w.core.Charges()[1].Intent)
 }
 
@@ -241,7 +241,7 @@ func TestRecovery_FoundChargeMustMatch(t *testing.T) {
 	}
 
 	w.resolve(0)
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
 }
 
@@ -265,7 +265,7 @@ func TestRecovery_RetriesOnlyWithinProcessorWindow(t *testing.T) {
 			want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 			w.clock.Advance(c.after)
 			w.resolve(1)
-			w.wantState(keyK1, retryproof.StateSucceeded)
+			w.wantState(keyK1, retrytype.StateSucceeded)
 			w.wantCalls(c.calls)
 			w.wantCharges(1)
 		})
@@ -280,7 +280,7 @@ func TestRecovery_EmptyLookupAfterWindowStaysUnknown(t *testing.T) {
 	w.clock.Advance(25 * time.Hour)
 	w.fault(pspemulator.Fault{Operation: pspemulator.OperationSearch, Do: pspemulator.LoseReply})
 	w.resolveFor(24 * time.Hour)
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	w.wantCalls(1)
 	w.wantCharges(0)
 }
@@ -301,7 +301,7 @@ func TestTakeover_AfterWindowOnlyLooksUp(t *testing.T) {
 	w.wantCalls(1)
 	w.resolve(1)
 	w.wantCharges(1)
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 }
 
 func TestRecovery_ProcessorOutageEndsInOneCharge(t *testing.T) {
@@ -316,11 +316,11 @@ func TestRecovery_ProcessorOutageEndsInOneCharge(t *testing.T) {
 
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.resolveFor(6 * time.Hour)
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	w.wantMetric("retryproof_unknown_alerts_total ", 1)
 	w.core.ClearFaults()
 	w.resolveFor(time.Hour)
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 	w.wantCharges(1)
 	w.deliver()
 	w.wantBalance(15_000)

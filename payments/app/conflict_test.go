@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // edited returns a webhook payload with the given old and new string pairs replaced.
@@ -60,15 +60,15 @@ func (w *world) wantConflicts(want int) []admin.Evidence {
 // change, and there must be one conflict and one alert.
 func TestConflict_RecordedOnceInEveryState(t *testing.T) {
 	t.Parallel()
-	for _, state := range []retryproof.State{retryproof.StateUnknown, retryproof.StateSucceeded, retryproof.StateFailed} {
+	for _, state := range []retrytype.State{retrytype.StateUnknown, retrytype.StateSucceeded, retrytype.StateFailed} {
 		t.Run(string(state), func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, withOperators)
 			w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
 			want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 			payload := w.webhooks()[0]
-			if state != retryproof.StateUnknown {
-				reference := map[bool]string{true: chargeID(t, w)}[state == retryproof.StateSucceeded]
+			if state != retrytype.StateUnknown {
+				reference := map[bool]string{true: chargeID(t, w)}[state == retrytype.StateSucceeded]
 				wantAction(t, w.resolveManually("", string(state), reference, "seen"), admin.Done)
 			}
 			evt9 := edited(t, payload, eventID(t, payload), "evt_9", `"amount":3000`, `"amount":2900`)
@@ -117,7 +117,7 @@ func TestConflict_SecondOneIsRecordedSeparately(t *testing.T) {
 		t.Errorf("alerts: got %d, want 2", got)
 	}
 
-	w.wantState(keyK1, retryproof.StateFailed)
+	w.wantState(keyK1, retrytype.StateFailed)
 	w.wantOutbox(1) // payment.failed
 }
 
@@ -137,7 +137,7 @@ func TestConflict_UnexpectedSuccess(t *testing.T) {
 		if e := w.wantConflicts(1); !strings.Contains(e[0].Detail, "VOID") {
 			t.Errorf("got %+v", e)
 		}
-		w.wantState(keyK1, retryproof.StateVoid)
+		w.wantState(keyK1, retrytype.StateVoid)
 	})
 	t.Run("another charge", func(t *testing.T) {
 		t.Parallel()
@@ -305,6 +305,6 @@ func TestRecovery_DeclineWithOtherAmountIsNotEvidence(t *testing.T) {
 	})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.resolve(0)
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	w.wantConflicts(1)
 }

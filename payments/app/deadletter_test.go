@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -24,7 +25,7 @@ func TestDeadLetter_OutboxListAndRedrive(t *testing.T) {
 	t.Parallel()
 	var q *flakyQueue
 	w := newWorld(t, withOperators, func(w *world) {
-		q = &flakyQueue{Queue: w.queue, failSend: retryproof.Reject(retryproof.CodePermanent, "too large", nil)}
+		q = &flakyQueue{Queue: w.queue, failSend: retrytype.Reject(retrytype.CodePermanent, "too large", nil)}
 		w.deps.Queue = q
 	})
 	if got := w.deadLetters(); len(got) != 0 {
@@ -104,7 +105,7 @@ func TestDeadLetter_PoisonMessageDoesNotBlockMerchant(t *testing.T) {
 		!strings.Contains(got[0].Reason, "JSON") {
 		t.Errorf("got %+v, want the message and its reason", got)
 	}
-	if a := w.audit(); a.InboxDeadLetters != 1 || a.ByState[retryproof.StateSucceeded] != 21 || a.Credits != 21 {
+	if a := w.audit(); a.InboxDeadLetters != 1 || a.ByState[retrytype.StateSucceeded] != 21 || a.Credits != 21 {
 		t.Errorf("got %+v, want one dead-lettered and every payment credited", a)
 	}
 
@@ -129,7 +130,7 @@ func TestDeadLetter_RedriveAppliesOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = faulty.Subscribe("merchant-credit", func(context.Context, store.DB, retryproof.Message) error {
-		return retryproof.Reject(retryproof.CodePermanent, "bug", nil)
+		return retrytype.Reject(retrytype.CodePermanent, "bug", nil)
 	})
 	if err != nil {
 		t.Fatal(err)

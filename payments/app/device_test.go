@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func numbered(key, device, action string) request {
@@ -35,13 +35,13 @@ func (w *world) lastAction(device, token string) response {
 func TestLastAction_ReturnsLatestPayment(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	want(t, w.lastAction("D1", ""), http.StatusNotFound, retryproof.CodeNotFound)
+	want(t, w.lastAction("D1", ""), http.StatusNotFound, retrytype.CodeNotFound)
 	want(t, w.send(numbered(keyK1, "D1", "41")), http.StatusCreated, "")
 	want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusCreated, "")
 	want(t, w.send(numbered(keyK1, "D1", "41")), http.StatusCreated, "") // a late copy
 	w.wantLast(42, 42, keyK2, "SUCCEEDED")
-	want(t, w.lastAction("D1", "t-u2"), http.StatusNotFound, retryproof.CodeNotFound) // another caller's D1
-	want(t, w.lastAction("D1", "invalid"), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.lastAction("D1", "t-u2"), http.StatusNotFound, retrytype.CodeNotFound) // another caller's D1
+	want(t, w.lastAction("D1", "invalid"), http.StatusUnauthorized, retrytype.CodeUnauthorized)
 }
 
 func TestLastAction_OlderNumberRunsButIsNotLast(t *testing.T) {
@@ -58,7 +58,7 @@ func TestDeviceAction_OlderNumberCannotBeReused(t *testing.T) {
 	w := newWorld(t)
 	want(t, w.send(numbered(keyK1, "D1", "41")), http.StatusCreated, "")
 	want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusCreated, "")
-	want(t, w.send(numbered("another", "D1", "41")), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, w.send(numbered("another", "D1", "41")), http.StatusBadRequest, retrytype.CodeInvalid)
 	want(t, w.send(numbered("another", "D2", "41")), http.StatusCreated, "") // another counter
 	w.wantCharges(3)
 	w.wantLast(42, 42, keyK2, "SUCCEEDED")
@@ -69,7 +69,7 @@ func (w *world) rejectCharges(keys ...string) {
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		for _, key := range keys {
 			if r.Reference == refOf("u1", key) {
-				return psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "connection refused", nil)
+				return psp.Charge{}, retrytype.Reject(retrytype.CodeUnavailable, "connection refused", nil)
 			}
 		}
 		return next(ctx, r)
@@ -82,12 +82,12 @@ func TestLastAction_SkipsReleasedPayment(t *testing.T) {
 	want(t, w.send(numbered(keyK1, "D1", "41")), http.StatusCreated, "")
 	w.rejectCharges(keyK2)
 	for range 2 {
-		want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+		want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 		w.wantLast(41, 42, keyK1, "SUCCEEDED")
 	}
 
 	w.psp.set(nil)
-	want(t, w.send(numbered("another", "D1", "42")), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, w.send(numbered("another", "D1", "42")), http.StatusBadRequest, retrytype.CodeInvalid)
 	w.wantLast(41, 42, keyK1, "SUCCEEDED")
 	want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusCreated, "")
 	w.wantLast(42, 42, keyK2, "SUCCEEDED")
@@ -99,7 +99,7 @@ func TestLastAction_SkipsVoidedButNotDeclined(t *testing.T) {
 	w := newWorld(t)
 	want(t, w.send(numbered(keyK1, "D1", "41")), http.StatusCreated, "")
 	w.rejectCharges(keyK2)
-	want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 	wantBodyState(t, w.resolveKey(keyK2), http.StatusOK, "VOID")
 	w.wantLast(41, 42, keyK1, "SUCCEEDED")
 	w.psp.set(nil)
@@ -118,7 +118,7 @@ func TestLastAction_PagesPastReleasedPayments(t *testing.T) {
 		}
 		w.rejectCharges(keys...)
 		for i, key := range keys {
-			want(t, w.send(numbered(key, "D1", fmt.Sprint(5+i))), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+			want(t, w.send(numbered(key, "D1", fmt.Sprint(5+i))), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 		}
 		got := w.lastAction("D1", "")
 		want(t, got, http.StatusOK, "")
@@ -130,7 +130,7 @@ func TestLastAction_PagesPastReleasedPayments(t *testing.T) {
 		) != text {
 			t.Errorf("%d: got %s, want %s", n, got.body, text)
 		}
-		want(t, w.lastAction("D1", "t-u2"), http.StatusNotFound, retryproof.CodeNotFound)
+		want(t, w.lastAction("D1", "t-u2"), http.StatusNotFound, retrytype.CodeNotFound)
 		w.wantCharges(0)
 		want(t, w.send(numbered(keyK1, "D1", "4")), http.StatusCreated, "")
 		w.wantLast(4, int64(4+n), keyK1, "SUCCEEDED")
@@ -148,10 +148,10 @@ func TestLastAction_ConcurrentActionIsReleased(t *testing.T) {
 		}
 		w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 			if r.Reference != refOf("u1", stays) {
-				return psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "connection refused", nil)
+				return psp.Charge{}, retrytype.Reject(retrytype.CodeUnavailable, "connection refused", nil)
 			}
 			want(t, w.send(numbered(rejected, "D1", fmt.Sprint(numbers[rejected]))), http.StatusServiceUnavailable,
-				retryproof.CodeUnavailable)
+				retrytype.CodeUnavailable)
 			w.wantLast(numbers[stays], max(numbers[stays], numbers[rejected]), stays, "PROCESSING")
 			return next(ctx, r)
 		})
@@ -232,10 +232,10 @@ func TestDeviceAction_ReusedNumberChargesNothing(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	want(t, w.send(numbered(keyK1, "D1", "41")), http.StatusCreated, "")
-	want(t, w.send(numbered(keyK2, "D1", "41")), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, w.send(numbered(keyK2, "D1", "41")), http.StatusBadRequest, retrytype.CodeInvalid)
 	w.wantCharges(1)
 	want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusCreated, "") // the key is still unused
-	w.wantState(keyK2, retryproof.StateSucceeded)
+	w.wantState(keyK2, retrytype.StateSucceeded)
 }
 
 func TestDeviceAction_InvalidHeadersClaimNothing(t *testing.T) {
@@ -244,7 +244,7 @@ func TestDeviceAction_InvalidHeadersClaimNothing(t *testing.T) {
 	for _, bad := range []request{numbered(keyK1, "D1", ""), numbered(keyK1, "", "41"), numbered(keyK1, "D1", "0"), numbered(keyK1, "D1", "-1"),
 		numbered(keyK1, "D1", "041"), numbered(keyK1, "D1", "x"), numbered(keyK1, "D 1", "1"), numbered(keyK1, strings.Repeat("D", 65), "1"),
 		numbered(keyK1, "D1", "9223372036854775808")} {
-		want(t, w.send(bad), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.send(bad), http.StatusBadRequest, retrytype.CodeInvalid)
 	}
 
 	w.wantKeyUnused(keyK1)
@@ -257,7 +257,7 @@ func TestDeviceAction_RejectedRequestUsesNoNumber(t *testing.T) {
 	want(t, w.send(numbered(keyK2, "D1", "2")), http.StatusCreated, "")
 	reused := numbered(keyK1, "D1", "3")
 	reused.amount = 3500
-	want(t, w.send(reused), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	want(t, w.send(reused), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
 	want(t, w.send(numbered(keyK1, "D1", "3")), http.StatusCreated, "") // a retry with another number
 	if got := w.lastAction(
 		"D1",

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -96,7 +96,7 @@ func TestDuplicateOrder_TakeoverIsNeverDeclined(t *testing.T) {
 	want(t, sendTo(t, second, request{key: keyK2}), 201, "")
 	w.clock.Advance(7 * time.Second)
 	want(t, sendTo(t, second, request{key: keyK1}), 201, "")
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 	w.wantCharges(2)
 }
 

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -107,7 +107,7 @@ func (p *processor) Find(ctx context.Context, reference string) ([]psp.Charge, e
 	return p.Direct.Find(ctx, reference)
 }
 
-var errNoResponse = &retryproof.Error{Code: pspemulator.CodeNoResponse, Message: "no response"}
+var errNoResponse = &retrytype.Error{Code: pspemulator.CodeNoResponse, Message: "no response"}
 
 // silence charges the card and never responds.
 func (w *world) silence(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {

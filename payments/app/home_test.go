@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // regions holds one process per Region, by name, and carries the requests between them.
@@ -88,7 +88,7 @@ func TestHome_RejectNamesHomeAndDoesNotRun(t *testing.T) {
 	w.move("r2")
 
 	got := sendTo(t, all["r1"], request{key: keyK1})
-	want(t, got, http.StatusConflict, retryproof.CodeOtherRegion)
+	want(t, got, http.StatusConflict, retrytype.CodeOtherRegion)
 	if !strings.Contains(got.body, `"home":"https://r2/payments"`) {
 		t.Errorf("got %s, want the URL in r2", got.body)
 	}
@@ -122,8 +122,8 @@ func TestHome_MoveFencesPaymentInFlight(t *testing.T) {
 		return next(ctx, r)
 	})
 
-	want(t, sendTo(t, all["r1"], request{key: keyK1}), http.StatusServiceUnavailable, retryproof.CodeUnknown)
-	w.wantState(keyK1, retryproof.StatePending)
+	want(t, sendTo(t, all["r1"], request{key: keyK1}), http.StatusServiceUnavailable, retrytype.CodeUnknown)
+	w.wantState(keyK1, retrytype.StatePending)
 
 	w.clock.Advance(time.Minute)
 	wantFrom(t, sendTo(t, all["r1"], request{key: keyK1}), http.StatusCreated, "r2")

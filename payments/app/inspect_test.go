@@ -8,6 +8,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -17,7 +18,7 @@ const (
 	logUnresolved = "manual resolution required"
 )
 
-func (w *world) evidence(id retryproof.ID) []admin.Evidence {
+func (w *world) evidence(id retrytype.ID) []admin.Evidence {
 	w.t.Helper()
 	trail, err := admin.New(w.system.Client()).Evidence(w.t.Context(), id)
 	if err != nil {
@@ -42,7 +43,7 @@ func columnIndex(table *store.Schema, name string) int {
 type claim struct {
 	State            string
 	Until, ExpiresAt time.Time
-	Result           retryproof.State // empty until the final result is cached
+	Result           retrytype.State // empty until the final result is cached
 }
 
 // claim returns the claim on one of u1's payment keys, or nil if it is absent, released or expired.
@@ -61,7 +62,7 @@ func (w *world) claim(key string) *claim {
 			State:     column("state").Text,
 			Until:     time.UnixMicro(column("lease_expires_at").Int),
 			ExpiresAt: time.UnixMicro(column("expires_at").Int),
-			Result:    retryproof.State(column("result_state").Text),
+			Result:    retrytype.State(column("result_state").Text),
 		}
 
 		live := c.State == "IN_PROGRESS" || c.State != "RELEASED" && !c.ExpiresAt.Before(w.clock.Now())
@@ -81,8 +82,8 @@ func (w *world) wantKeyUnused(key string) {
 
 	_, operationErr := w.system.Client().Record(w.t.Context(), idOf("u1", key))
 	_, paymentErr := payments.NewReader(w.store).Payment(w.t.Context(), idOf("u1", key), "u1")
-	if retryproof.CodeOf(operationErr) != retryproof.CodeNotFound ||
-		retryproof.CodeOf(paymentErr) != retryproof.CodeNotFound {
+	if retrytype.CodeOf(operationErr) != retrytype.CodeNotFound ||
+		retrytype.CodeOf(paymentErr) != retrytype.CodeNotFound {
 		w.t.Errorf("operation: %v; payment: %v; want neither to exist", operationErr, paymentErr)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -38,7 +38,7 @@ func (s *slowCommits) land() {
 // wantNotKnown checks for an unknown outcome that tells the client when to retry.
 func wantNotKnown(t *testing.T, got response) {
 	t.Helper()
-	want(t, got, http.StatusServiceUnavailable, retryproof.CodeUnknown)
+	want(t, got, http.StatusServiceUnavailable, retrytype.CodeUnknown)
 	if got.header.Get("Retry-After") == "" {
 		t.Errorf("got %s without Retry-After", got.body)
 	}

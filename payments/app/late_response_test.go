@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // duringNextCharge delays the next charge until its caller's lease has expired, calls do, and then
@@ -52,10 +52,10 @@ func TestConflict_RecoveryChargesAfterManualVoid(t *testing.T) {
 		wantAction(t, w.resolveManually("", "VOID", "", "confirmed by support"), admin.Done)
 	})
 	w.resolve(0)
-	w.wantState(keyK1, retryproof.StateVoid)
+	w.wantState(keyK1, retrytype.StateVoid)
 	w.wantCharges(1)
 	w.wantAlertedConflict(w.core.Charges()[0].Intent, "VOID")
-	want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeVoid)
+	want(t, w.send(request{key: keyK1}), http.StatusConflict, retrytype.CodeVoid)
 }
 
 func TestConflict_PausedRequestChargesAfterManualFailure(t *testing.T) {
@@ -70,7 +70,7 @@ func TestConflict_PausedRequestChargesAfterManualFailure(t *testing.T) {
 		wantAction(t, w.resolveManually("", "FAILED", "", "confirmed by support"), admin.Done)
 	})
 	want(t, w.send(request{key: keyK1}), http.StatusPaymentRequired, "")
-	w.wantState(keyK1, retryproof.StateFailed)
+	w.wantState(keyK1, retrytype.StateFailed)
 	w.wantCharges(1)
 	w.wantAlertedConflict(w.core.Charges()[0].Intent, "FAILED")
 }
@@ -87,7 +87,7 @@ func TestResolution_CannotFailPaymentDuringRecovery(t *testing.T) {
 		return next(ctx, r)
 	})
 	w.resolve(1)
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 }
 
 // A webhook has shown that a charge exists, so a NotDone error must not free the key.
@@ -101,13 +101,13 @@ func TestCharge_EvidencePreventsRelease(t *testing.T) {
 			return psp.Charge{}, err
 		}
 		wantWebhook(t, w.post(w.webhooks()[0]), "conflict")
-		return psp.Charge{}, retryproof.Reject(retryproof.CodeRateLimited, "slow down", nil)
+		return psp.Charge{}, retrytype.Reject(retrytype.CodeRateLimited, "slow down", nil)
 	})
 	if got := w.send(request{key: keyK1}); got.status/100 == 2 && got.status != http.StatusAccepted {
 		t.Errorf("got %d %s, want nothing final", got.status, got.body)
 	}
 
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	w.wantAlertedConflict(w.core.Charges()[0].Intent)
 	want(t, w.send(request{path: "/payments/resolve", key: keyK1, body: "{}"}), http.StatusAccepted, "")
 }
@@ -156,9 +156,9 @@ func TestCharge_LateResponseResolvesUnknown(t *testing.T) {
 		t.Errorf("got %d %s, want 2xx", got.status, got.body)
 	}
 
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 	w.wantCharges(1)
-	if c := w.claim(keyK1); c == nil || c.Result != retryproof.StateSucceeded {
+	if c := w.claim(keyK1); c == nil || c.Result != retrytype.StateSucceeded {
 		t.Errorf("the claim: got %+v, want the final response", c)
 	}
 
@@ -176,6 +176,6 @@ func TestConflict_MistypedManualReference(t *testing.T) {
 		return next(ctx, r)
 	})
 	w.resolve(0)
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 	w.wantAlertedConflict(w.core.Charges()[0].Intent, "ch_typo")
 }

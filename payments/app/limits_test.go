@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func declined(key string) request {
@@ -28,7 +28,7 @@ func TestDeclines_AreLimitedPerBuyer(t *testing.T) {
 	}
 
 	limited := w.send(request{key: keyK1})
-	want(t, limited, 429, retryproof.CodeRateLimited)
+	want(t, limited, 429, retrytype.CodeRateLimited)
 	if got := limited.header.Get("Retry-After"); got != "60" {
 		t.Errorf("Retry-After: got %q, want 60", got)
 	}
@@ -62,7 +62,7 @@ func TestDeclines_AreLimitedPerMerchantUnlessMostPaymentsSucceed(t *testing.T) {
 		want(t, w.send(saleTo(fmt.Sprint("b", i), i, "pm_declined")), 402, "")
 	}
 	next := saleTo("new", 250, "pm_declined")
-	want(t, w.send(next), 429, retryproof.CodeRateLimited)
+	want(t, w.send(next), 429, retrytype.CodeRateLimited)
 
 	next.token = "t-m2"
 	want(t, w.send(next), 402, "")
@@ -81,9 +81,9 @@ func TestVoids_AreLimitedButStatusChecksAreNot(t *testing.T) {
 		want(t, resolve("t-u1", fmt.Sprint("k", i)), 200, "")
 	}
 
-	want(t, resolve("t-u1", keyK2), 429, retryproof.CodeRateLimited)
+	want(t, resolve("t-u1", keyK2), 429, retrytype.CodeRateLimited)
 	refunds := "/payments/" + string(idOf("u1", keyK1)) + "/refunds/resolve"
-	want(t, w.send(request{path: refunds, key: keyK2}), 429, retryproof.CodeRateLimited)
+	want(t, w.send(request{path: refunds, key: keyK2}), 429, retrytype.CodeRateLimited)
 
 	want(t, resolve("t-u1", keyK1), 200, "")
 	want(t, resolve("t-u1", "k0"), 200, "")

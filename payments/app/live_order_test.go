@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const challengeCard = "pm_card_authenticationRequired"
@@ -22,7 +22,7 @@ func (w *world) refundSaleInDashboard(key string, amount int64) {
 
 func (w *world) wantOrderTaken() {
 	w.t.Helper()
-	want(w.t, w.send(sale("rejected", "42", "pm_1")), http.StatusConflict, retryproof.CodeStateChanged)
+	want(w.t, w.send(sale("rejected", "42", "pm_1")), http.StatusConflict, retrytype.CodeStateChanged)
 }
 
 func (w *world) wantOrderFree() {

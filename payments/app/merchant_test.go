@@ -10,9 +10,9 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // sale is a payment of 3000 that m1 creates for its customer ann. extra adds members to the body.
@@ -55,8 +55,8 @@ func TestMerchantPayment_BuyerIsUnrelatedToBuyerTokens(t *testing.T) {
 	want(t, w.send(payment), 201, "")
 	w.deliver()
 
-	want(t, w.get(salePath(keyK1)), 404, retryproof.CodeNotFound)
-	want(t, w.send(request{path: salePath(keyK1) + "/cancel"}), 404, retryproof.CodeNotFound)
+	want(t, w.get(salePath(keyK1)), 404, retrytype.CodeNotFound)
+	want(t, w.send(request{path: salePath(keyK1) + "/cancel"}), 404, retrytype.CodeNotFound)
 	w.wantScreen(0, 0)
 }
 
@@ -77,11 +77,11 @@ func TestMerchantPayment_PassesOnAndFingerprintsDetails(t *testing.T) {
 
 	for i := range details {
 		fewer := slices.Delete(slices.Clone(details), i, i+1)
-		want(t, w.send(sale(keyK1, "42", "pm_1", fewer...)), 422, retryproof.CodeKeyReused)
+		want(t, w.send(sale(keyK1, "42", "pm_1", fewer...)), 422, retrytype.CodeKeyReused)
 	}
 	other := sale(keyK1, "42", "pm_1", details...)
 	other.body = strings.Replace(other.body, `"ann"`, `"bob"`, 1)
-	want(t, w.send(other), 422, retryproof.CodeKeyReused)
+	want(t, w.send(other), 422, retrytype.CodeKeyReused)
 }
 
 func TestMerchantPayment_RejectsBadInputBeforeCharge(t *testing.T) {
@@ -93,14 +93,14 @@ func TestMerchantPayment_RejectsBadInputBeforeCharge(t *testing.T) {
 		`"customer":7`, `"receipt_email":"ann"`, `"receipt_email":"Ann <ann@example.com>"`,
 		`"description":"a\u0000"`, `"description":"` + strings.Repeat("x", 1001) + `"`,
 	} {
-		want(t, w.send(sale(keyK1, "42", "pm_1", member)), 400, retryproof.CodeInvalid)
+		want(t, w.send(sale(keyK1, "42", "pm_1", member)), 400, retrytype.CodeInvalid)
 	}
 
-	want(t, w.send(sale(keyK1, "42", "pm_1", `"merchant_id":"m2"`)), 403, retryproof.CodeForbidden)
-	want(t, w.send(request{token: "t-m1", key: keyK1}), 400, retryproof.CodeInvalid) // no buyer
+	want(t, w.send(sale(keyK1, "42", "pm_1", `"merchant_id":"m2"`)), 403, retrytype.CodeForbidden)
+	want(t, w.send(request{token: "t-m1", key: keyK1}), 400, retrytype.CodeInvalid) // no buyer
 	for _, member := range []string{`"buyer":"u2"`, `"customer":"cus_1"`, `"capture_method":"manual"`} {
 		body := strings.Replace(order(3000), "{", "{"+member+",", 1)
-		want(t, w.send(request{key: keyK1, body: body}), 400, retryproof.CodeInvalid)
+		want(t, w.send(request{key: keyK1, body: body}), 400, retrytype.CodeInvalid)
 	}
 	w.wantNothing()
 }
@@ -113,7 +113,7 @@ func TestPayment_UnknownMerchantIsRejectedButRetriesAreNot(t *testing.T) {
 
 	known = false
 	wantSame(t, w.send(request{key: keyK1}), first)
-	want(t, w.send(request{key: keyK2}), 400, retryproof.CodeInvalid)
+	want(t, w.send(request{key: keyK2}), 400, retrytype.CodeInvalid)
 	w.wantCalls(1)
 }
 
@@ -155,9 +155,9 @@ func TestLiveOrder_IsReleasedOnlyByAFinalOutcome(t *testing.T) {
 		}},
 		"never sent": {want: 201, first: func(t *testing.T, w *world) {
 			w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
-				return psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "refused", nil)
+				return psp.Charge{}, retrytype.Reject(retrytype.CodeUnavailable, "refused", nil)
 			})
-			want(t, w.send(sale(keyK1, "42", "pm_1")), 503, retryproof.CodeUnavailable)
+			want(t, w.send(sale(keyK1, "42", "pm_1")), 503, retrytype.CodeUnavailable)
 			w.psp.set(nil)
 		}},
 		"unknown": {want: 409, first: func(t *testing.T, w *world) {
@@ -204,7 +204,7 @@ func TestLiveOrder_IsReleasedOnlyByAFinalOutcome(t *testing.T) {
 			if got := w.send(sale(keyK2, "42", "pm_1")); got.status != c.want {
 				t.Errorf("second payment: got %d %s, want %d", got.status, got.body, c.want)
 			}
-			want(t, w.send(sale("third", "42", "pm_1")), 409, retryproof.CodeStateChanged)
+			want(t, w.send(sale("third", "42", "pm_1")), 409, retrytype.CodeStateChanged)
 		})
 	}
 }
@@ -263,6 +263,6 @@ func TestListPayments_PagesAndFilters(t *testing.T) {
 		"order=7", "order_id=", "order_id=%ff", "order_id=7&order_id=8", "limit=0", "limit=101", "cursor=x", "%zz",
 	} {
 		got := w.send(request{method: http.MethodGet, path: "/payments?" + query, token: "t-m1"})
-		want(t, got, 400, retryproof.CodeInvalid)
+		want(t, got, 400, retrytype.CodeInvalid)
 	}
 }

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestNotification_FailedSendIsRetried(t *testing.T) {
@@ -85,7 +85,7 @@ type gone struct{ notify.Sender }
 
 func (g gone) Send(ctx context.Context, n push.Notification) error {
 	if n.To == "u1" {
-		return retryproof.Reject(retryproof.CodePermanent, "410: u1 has no phone", nil)
+		return retrytype.Reject(retrytype.CodePermanent, "410: u1 has no phone", nil)
 	}
 	return g.Sender.Send(ctx, n)
 }

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments/app"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // withOperators configures the operators alice and bob.
@@ -133,7 +133,7 @@ func resolution(id, state, reference, reason string) admin.Command {
 	c := admin.Command{
 		Kind:    admin.Resolve,
 		Targets: []string{cmp.Or(id, string(idOf("u1", keyK1)))},
-		Outcome: retryproof.State(state),
+		Outcome: retrytype.State(state),
 		Reason:  reason,
 	}
 	if reference != "" {
@@ -170,13 +170,13 @@ func TestOperator_RequiresOperatorToken(t *testing.T) {
 	} {
 		for _, token := range []string{"t-u1", "t-m1", "none", "alice"} {
 			a.token = token
-			want(t, w.send(a), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+			want(t, w.send(a), http.StatusUnauthorized, retrytype.CodeUnauthorized)
 		}
 		a.token = "op-alice"
-		want(t, unconfigured.send(a), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+		want(t, unconfigured.send(a), http.StatusUnauthorized, retrytype.CodeUnauthorized)
 	}
 
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 }
 
 func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
@@ -184,13 +184,13 @@ func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
 	for _, c := range []struct {
 		state, reference string
 		status           int
-		code             retryproof.Code
+		code             retrytype.Code
 		balance          int64
 	}{
 		{"SUCCEEDED", "ch_by_hand", http.StatusCreated, "", 15_000},
 		{"FAILED", "", http.StatusPaymentRequired, "", 12_000},
 		{"FAILED", "ch_declined", http.StatusPaymentRequired, "", 12_000},
-		{"VOID", "", http.StatusConflict, retryproof.CodeVoid, 12_000},
+		{"VOID", "", http.StatusConflict, retrytype.CodeVoid, 12_000},
 	} {
 		t.Run(c.state, func(t *testing.T) {
 			t.Parallel()
@@ -253,7 +253,7 @@ func TestResolution_FinalStateIsKept(t *testing.T) {
 	none := newWorld(t, withOperators)
 	wantAction(t, none.resolveManually("", "FAILED", "", "x"), admin.Failed)
 	want(t, none.asOperator(request{method: http.MethodGet, path: operatorPath()}), http.StatusNotFound,
-		retryproof.CodeNotFound)
+		retrytype.CodeNotFound)
 }
 
 func TestResolution_RejectsInvalidFields(t *testing.T) {
@@ -270,7 +270,7 @@ func TestResolution_RejectsInvalidFields(t *testing.T) {
 	} {
 		body, _ := json.Marshal(c)
 		want(t, w.asOperator(request{path: "/admin/actions.json", body: string(body)}),
-			http.StatusBadRequest, retryproof.CodeInvalid)
+			http.StatusBadRequest, retrytype.CodeInvalid)
 	}
 
 	for _, reference := range []string{"ch é", "ch_1\u200b", "ch_1\n", long[:201]} {
@@ -278,7 +278,7 @@ func TestResolution_RejectsInvalidFields(t *testing.T) {
 		wantAction(t, w.resolveManually("", "FAILED", reference, "x"), admin.Failed)
 	}
 
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	if e := w.operatorView().Evidence; len(e) != 0 {
 		t.Errorf("got evidence %+v, want none", e)
 	}
@@ -298,7 +298,7 @@ func TestResolution_OfRefund(t *testing.T) {
 			for range 2 {
 				wantAction(t, w.resolveManually(id, state, reference, "seen in the dashboard"), admin.Done)
 			}
-			w.wantRefunds(refunded, map[retryproof.State]int64{retryproof.State(state): 1})
+			w.wantRefunds(refunded, map[retrytype.State]int64{retrytype.State(state): 1})
 			shown := w.operatorView()
 			if len(shown.Refunds) != 1 || shown.Refunds[0].State != state || len(shown.Refunds[0].Evidence) != 1 ||
 				shown.Refunds[0].Evidence[0].Actor != "operator alice" ||
@@ -375,7 +375,7 @@ func TestResolution_AfterRecoveryFails(t *testing.T) {
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.resolve(1)
 	wantAction(t, w.resolveManually("", "FAILED", "", "too late"), admin.Failed)
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 	shown := w.operatorView()
 	if len(shown.Evidence) != 1 || !strings.HasPrefix(shown.Evidence[0].Actor, "resolver-") ||
 		!strings.Contains(shown.Evidence[0].Detail, shown.ChargeID) {

@@ -9,26 +9,26 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // The key must also be usable as soon as the database is back.
 func TestOutage_DatabaseDownChargesNothing(t *testing.T) {
 	t.Parallel()
-	readOnly := retryproof.Reject(retryproof.CodeReadOnly, "read-only", nil)
-	down := retryproof.Reject(retryproof.CodeUnavailable, "connection refused", nil)
+	readOnly := retrytype.Reject(retrytype.CodeReadOnly, "read-only", nil)
+	down := retrytype.Reject(retrytype.CodeUnavailable, "connection refused", nil)
 	for _, c := range []struct {
 		name string
 		deps func(w *world, broken *bool)
 	}{
 		{"read-only", whileBroken(func(string) error { return readOnly }, nil)},
 		{"away", whileBroken(func(string) error { return down }, nil)},
-		{"locked", whileBroken(func(string) error { return retryproof.Reject(retryproof.CodeConflict, "locked", nil) }, nil)},
+		{"locked", whileBroken(func(string) error { return retrytype.Reject(retrytype.CodeConflict, "locked", nil) }, nil)},
 		{"acknowledgements lost, except for the release", whileBroken(nil, func(op string) error {
 			if op == opRelease || strings.HasPrefix(op, "read ") {
 				return nil
@@ -81,13 +81,13 @@ func TestOutage_KeyStoreDownFallsBackToDurableGuard(t *testing.T) {
 	down := true
 	w := newWorld(t, func(w *world) { w.useKeyStore(&down) })
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
-		want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
+		want(t, w.send(request{key: keyK1}), http.StatusConflict, retrytype.CodeInProgress)
 		return next(ctx, r)
 	})
 	first := w.send(request{key: keyK1})
 	want(t, first, http.StatusCreated, "")
 	wantSame(t, w.send(request{key: keyK1}), first)
-	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
 	w.psp.set(nil)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.send(request{key: keyK2}), http.StatusAccepted, "")
@@ -96,7 +96,7 @@ func TestOutage_KeyStoreDownFallsBackToDurableGuard(t *testing.T) {
 	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 	down = false
 	wantSame(t, w.send(request{key: keyK1}), first)
-	if c := w.claim(keyK1); c == nil || c.Result != retryproof.StateSucceeded {
+	if c := w.claim(keyK1); c == nil || c.Result != retrytype.StateSucceeded {
 		t.Errorf("the claim: got %+v, want the response again", c)
 	}
 
@@ -206,7 +206,7 @@ func TestOutbox_UnsendableEventIsDeadLettered(t *testing.T) {
 	t.Parallel()
 	var q *flakyQueue
 	w := newWorld(t, func(w *world) {
-		q = &flakyQueue{Queue: w.queue, failSend: retryproof.Reject(retryproof.CodePermanent, "too large", nil)}
+		q = &flakyQueue{Queue: w.queue, failSend: retrytype.Reject(retrytype.CodePermanent, "too large", nil)}
 		w.deps.Queue = q
 	})
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
@@ -275,14 +275,14 @@ func TestCommit_RollbackPublishesNothing(t *testing.T) {
 	}
 
 	w.wantCharges(1)
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	w.wantOutbox(0)
 }
 
 func TestReady_RequiresWritableDatabase(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world) { w.deps.DB = failing(w.store, "payments.ready", errDatabase) })
-	want(t, w.get("/readyz"), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	want(t, w.get("/readyz"), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 	want(t, w.get("/healthz"), http.StatusOK, "")
 }
 
@@ -352,10 +352,10 @@ func TestKeyStore_RecoveryDuringDuplicateBlocksNoKey(t *testing.T) {
 	w := newWorld(t, func(w *world) { w.useKeyStore(&down) })
 	w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
 		down = false
-		want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
-		return psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "connection refused", nil)
+		want(t, w.send(request{key: keyK1}), http.StatusConflict, retrytype.CodeInProgress)
+		return psp.Charge{}, retrytype.Reject(retrytype.CodeUnavailable, "connection refused", nil)
 	})
-	want(t, w.send(request{key: keyK1}), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	want(t, w.send(request{key: keyK1}), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 	w.psp.set(nil)
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 }

@@ -9,12 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/payments/httpapi"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestPayment_OneChargeCreditAndNotification(t *testing.T) {
@@ -56,7 +56,7 @@ func TestPayment_OneChargeCreditAndNotification(t *testing.T) {
 	}
 
 	a := w.audit()
-	if a.ByState[retryproof.StateSucceeded] != 1 || a.Credits != 1 || a.CreditSum != 3000 || a.SucceededSum != 3000 ||
+	if a.ByState[retrytype.StateSucceeded] != 1 || a.Credits != 1 || a.CreditSum != 3000 || a.SucceededSum != 3000 ||
 		a.NotificationsSent != 1 || a.NotificationsPending != 0 || a.Unbalanced != 0 || a.WrongBalance != 0 || a.ClaimsInProgress != 0 {
 		t.Errorf("the audit does not balance: %+v", a)
 	}
@@ -67,7 +67,7 @@ func TestPayment_KeyIsScopedToBuyerAndOrder(t *testing.T) {
 	w := newWorld(t)
 	first := w.send(request{key: keyK1})
 	want(t, first, http.StatusCreated, "")
-	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
 	w.wantCalls(1)
 	other := w.send(request{key: keyK1, token: "t-u2", amount: 3500})
 	want(t, other, http.StatusCreated, "")
@@ -94,7 +94,7 @@ func TestPayment_ConcurrentDuplicatesChargeOnce(t *testing.T) {
 		switch {
 		case a.status == http.StatusCreated && a.header.Get(idempotency.HeaderReplayed) == "":
 			fresh++
-		case a.status == http.StatusConflict && a.code == retryproof.CodeInProgress:
+		case a.status == http.StatusConflict && a.code == retrytype.CodeInProgress:
 			if a.header.Get("Retry-After") == "" {
 				t.Error("409 without Retry-After")
 			}
@@ -120,7 +120,7 @@ func hopsOf(t *testing.T, w *world, key string) map[string]httpapi.Hop {
 	got := w.get("/payments/" + string(idOf("u1", key)) + "/hops")
 	want(t, got, http.StatusOK, "")
 	var table struct {
-		PaymentID retryproof.ID `json:"payment_id"`
+		PaymentID retrytype.ID `json:"payment_id"`
 		State     string
 		Hops      []httpapi.Hop
 	}
@@ -149,7 +149,7 @@ func TestHops_CountsEachHop(t *testing.T) {
 			w := newWorld(t, func(w *world) { w.config.API.HopsQueryPSP = queryPSP })
 			want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 			want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
-			want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+			want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
 			w.deliver()
 			for range 2 {
 				for _, payload := range w.webhooks() {
@@ -212,15 +212,15 @@ func TestPayment_VisibleOnlyToItsBuyer(t *testing.T) {
 	resolve := request{path: "/payments/resolve", key: keyK1, body: "{}"}
 	want(t, w.send(resolve), http.StatusOK, "")
 	resolve.key = ""
-	want(t, w.send(resolve), http.StatusBadRequest, retryproof.CodeKeyMissing)
+	want(t, w.send(resolve), http.StatusBadRequest, retrytype.CodeKeyMissing)
 	for _, p := range []string{path, path + "/hops"} {
 		want(t, w.send(request{method: http.MethodGet, path: p, token: "t-u2"}), http.StatusNotFound,
-			retryproof.CodeNotFound)
+			retrytype.CodeNotFound)
 		want(t, w.send(request{method: http.MethodGet, path: p, token: "invalid"}), http.StatusUnauthorized,
-			retryproof.CodeUnauthorized)
+			retrytype.CodeUnauthorized)
 	}
 
-	want(t, w.get("/payments/pay_nothing"), http.StatusNotFound, retryproof.CodeNotFound)
+	want(t, w.get("/payments/pay_nothing"), http.StatusNotFound, retrytype.CodeNotFound)
 	other := w.send(request{path: "/payments/resolve", key: keyK1, token: "t-u2", body: "{}"}) // a separate scope
 	want(t, other, http.StatusOK, "")
 	if !strings.Contains(other.body, `"state":"VOID"`) || strings.Contains(other.body, string(idOf("u1", keyK1))) {
@@ -228,7 +228,7 @@ func TestPayment_VisibleOnlyToItsBuyer(t *testing.T) {
 	}
 
 	want(t, w.send(request{path: "/payments/resolve", key: keyK1, token: "invalid", body: "{}"}),
-		http.StatusUnauthorized, retryproof.CodeUnauthorized)
+		http.StatusUnauthorized, retrytype.CodeUnauthorized)
 }
 
 func TestBalance_ValidatesMerchantAndCurrency(t *testing.T) {
@@ -237,13 +237,13 @@ func TestBalance_ValidatesMerchantAndCurrency(t *testing.T) {
 	for _, c := range []struct {
 		path   string
 		status int
-		code   retryproof.Code
+		code   retrytype.Code
 		body   string
 	}{
 		{"/merchants/m1/balance", 200, "", `"balance":12000`},
 		{"/merchants/m1/balance?currency=EUR", 200, "", `"balance":0`},
-		{"/merchants/m1/balance?currency=usd", 400, retryproof.CodeInvalid, ""},
-		{"/merchants/m9/balance", 404, retryproof.CodeNotFound, ""},
+		{"/merchants/m1/balance?currency=usd", 400, retrytype.CodeInvalid, ""},
+		{"/merchants/m9/balance", 404, retrytype.CodeNotFound, ""},
 		{"/healthz", 200, "", "ok"}, {"/readyz", 200, "", "ready"},
 	} {
 		got := w.getAsOperator(c.path)
@@ -254,9 +254,9 @@ func TestBalance_ValidatesMerchantAndCurrency(t *testing.T) {
 	}
 
 	want(t, w.send(request{method: http.MethodGet, path: "/merchants/m1/balance", token: "invalid"}),
-		http.StatusUnauthorized, retryproof.CodeUnauthorized)
+		http.StatusUnauthorized, retrytype.CodeUnauthorized)
 	want(t, w.send(request{key: keyK2, body: strings.Replace(order(3000), "m1", "m9", 1)}),
-		http.StatusBadRequest, retryproof.CodeInvalid)
+		http.StatusBadRequest, retrytype.CodeInvalid)
 }
 
 func TestOpenMerchant_IsIdempotent(t *testing.T) {
@@ -303,7 +303,7 @@ func TestKeyReuse_ReportsFirstOutcome(t *testing.T) {
 
 	reused := func(got response, state string, words ...string) {
 		t.Helper()
-		want(t, got, http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+		want(t, got, http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
 		var p idempotency.Problem
 		if err := json.Unmarshal([]byte(got.body), &p); err != nil || string(p.FirstState) != state || p.Operation == "" {
 			t.Errorf("got %+v, %v, want the state %q", p, err, state)

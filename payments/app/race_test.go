@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/idempotency/client"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestPayment_TwoAmountsRaceForOneKey(t *testing.T) {
@@ -47,7 +47,7 @@ func TestPayment_TwoAmountsRaceForOneKey(t *testing.T) {
 
 	w.wantCharges(keys)
 	w.wantCalls(keys)
-	if a := w.audit(); a.ByState[retryproof.StateSucceeded] != keys || a.ClaimsInProgress != 0 {
+	if a := w.audit(); a.ByState[retrytype.StateSucceeded] != keys || a.ClaimsInProgress != 0 {
 		t.Errorf("got %+v, want %d payments", a, keys)
 	}
 }
@@ -111,7 +111,7 @@ func TestPayment_FailureAfterChargeKeepsKey(t *testing.T) {
 			want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 			w.at(20)
 			want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
-			w.wantState(keyK1, retryproof.StateSucceeded)
+			w.wantState(keyK1, retrytype.StateSucceeded)
 			w.wantCharges(1)
 			w.deliver()
 			w.wantBalance(15_000)
@@ -131,13 +131,13 @@ func TestRecovery_CommitsUnrecordedOutcome(t *testing.T) {
 		}}
 	})
 	got := w.send(request{key: keyK1})
-	want(t, got, http.StatusServiceUnavailable, retryproof.CodeUnknown)
+	want(t, got, http.StatusServiceUnavailable, retrytype.CodeUnknown)
 	if got.header.Get("Retry-After") == "" {
 		t.Error("503 without Retry-After")
 	}
 
 	broken = false
-	want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
+	want(t, w.send(request{key: keyK1}), http.StatusConflict, retrytype.CodeInProgress)
 	w.at(7)
 	w.resolve(1)
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
@@ -191,16 +191,16 @@ func TestPayment_ContinuesAfterClientDisconnects(t *testing.T) {
 			w.psp.set(w.roundTrip)
 			if lost {
 				w.wantTime(5.02)
-				w.wantState(keyK1, retryproof.StateUnknown)
+				w.wantState(keyK1, retrytype.StateUnknown)
 				w.at(11)
 				w.resolve(1)
 				w.wantTime(11.52)
 			}
-			w.wantState(keyK1, retryproof.StateSucceeded)
+			w.wantState(keyK1, retrytype.StateSucceeded)
 			w.wantOutbox(1)
 			want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 			w.wantCharges(1)
-			if a := w.audit(); a.ByState[retryproof.StatePending] != 0 || a.ClaimsInProgress != 0 {
+			if a := w.audit(); a.ByState[retrytype.StatePending] != 0 || a.ClaimsInProgress != 0 {
 				t.Errorf("got %+v, want nothing pending", a)
 			}
 		})
@@ -241,7 +241,7 @@ func TestPayment_CompletesDuringShutdown(t *testing.T) {
 		t.Errorf("shutdown: %v", err)
 	}
 
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 	w.wantOutbox(1)
 }
 

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/repair"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -65,12 +65,12 @@ func TestReader_RowsHoldRequestAndOutcome(t *testing.T) {
 		Amount:         3000,
 		Currency:       "USD",
 		Method:         "pm_1",
-		State:          retryproof.StateSucceeded,
+		State:          retrytype.StateSucceeded,
 		ChargeID:       chargeID(t, w),
 		CreatedAt:      second(0),
 		UpdatedAt:      second(1),
 	}
-	if got := w.wantState(keyK1, retryproof.StateSucceeded); got != wantPayment {
+	if got := w.wantState(keyK1, retrytype.StateSucceeded); got != wantPayment {
 		t.Errorf("got  %+v\nwant %+v", got, wantPayment)
 	}
 
@@ -81,7 +81,7 @@ func TestReader_RowsHoldRequestAndOutcome(t *testing.T) {
 		Caller:       "u1",
 		Amount:       3000,
 		Currency:     "USD",
-		State:        retryproof.StateFailed,
+		State:        retrytype.StateFailed,
 		RefundID:     "re_1",
 		FailureCode:  "expired_card",
 		CreatedAt:    second(2),
@@ -98,15 +98,15 @@ func TestReader_RowsHoldRequestAndOutcome(t *testing.T) {
 func TestRefund_ReservationRechecksPayment(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*payments.Payment){
-		"pending":   func(p *payments.Payment) { p.State = retryproof.StatePending },
-		"failed":    func(p *payments.Payment) { p.State = retryproof.StateFailed },
-		"void":      func(p *payments.Payment) { p.State = retryproof.StateVoid },
+		"pending":   func(p *payments.Payment) { p.State = retrytype.StatePending },
+		"failed":    func(p *payments.Payment) { p.State = retrytype.StateFailed },
+		"void":      func(p *payments.Payment) { p.State = retrytype.StateVoid },
 		"exhausted": func(p *payments.Payment) { p.Refunded = 2001 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := paid(t)
-			changed := w.wantState(keyK1, retryproof.StateSucceeded)
+			changed := w.wantState(keyK1, retrytype.StateSucceeded)
 			change(&changed)
 
 			w.deps.DB = faultyDB{DB: w.store, before: func(op string) error {
@@ -117,7 +117,7 @@ func TestRefund_ReservationRechecksPayment(t *testing.T) {
 			}}
 			w.system = w.process(w.deps)
 
-			want(t, w.refund(keyRa, 1000), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
+			want(t, w.refund(keyRa, 1000), http.StatusUnprocessableEntity, retrytype.CodeLimitExceeded)
 			w.wantProcessorRefunded(0)
 		})
 	}
@@ -128,15 +128,15 @@ func TestRefund_ReleasedKeyReservesAgain(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	w.refundFault(pspemulator.Fault{Do: pspemulator.RateLimited})
-	want(t, w.refund(keyRa, 2000), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	want(t, w.refund(keyRa, 2000), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 
-	want(t, w.refund(keyRa, 3001), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
+	want(t, w.refund(keyRa, 3001), http.StatusUnprocessableEntity, retrytype.CodeLimitExceeded)
 	want(t, w.refund(keyRa, 500), http.StatusCreated, "")
-	w.wantRefunds(500, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
+	w.wantRefunds(500, map[retrytype.State]int64{retrytype.StateSucceeded: 1})
 }
 
 // allPages joins the IDs of all pages of a list.
-func allPages[T any](t *testing.T, id func(T) retryproof.ID, next func(after T) ([]T, error)) string {
+func allPages[T any](t *testing.T, id func(T) retrytype.ID, next func(after T) ([]T, error)) string {
 	t.Helper()
 	var ids []string
 	var last T
@@ -159,7 +159,7 @@ func allPages[T any](t *testing.T, id func(T) retryproof.ID, next func(after T) 
 func listFixture(t *testing.T) payments.Reader {
 	t.Helper()
 	db := memory.New()
-	for id, at := range map[retryproof.ID]float64{"z": 1, "10": 2, "9": 2, "B": 2, "a": 2, "y": 2.000001, "c": 3, "x": 4} {
+	for id, at := range map[retrytype.ID]float64{"z": 1, "10": 2, "9": 2, "B": 2, "a": 2, "y": 2.000001, "c": 3, "x": 4} {
 		put(
 			t,
 			db,
@@ -181,8 +181,8 @@ func listFixture(t *testing.T) payments.Reader {
 func TestReader_PagesByCreationTimeAndID(t *testing.T) {
 	t.Parallel()
 	reader := listFixture(t)
-	paymentID := func(p payments.Payment) retryproof.ID { return p.ID }
-	refundID := func(r payments.Refund) retryproof.ID { return r.ID }
+	paymentID := func(p payments.Payment) retrytype.ID { return p.ID }
+	refundID := func(r payments.Refund) retrytype.ID { return r.ID }
 
 	for _, c := range []struct {
 		from, to float64
@@ -231,7 +231,7 @@ func TestReader_RejectsFilterThatItCannotApply(t *testing.T) {
 		{Limit: 1, Key: "k", Caller: "u1"},
 		{Limit: 1, Key: "k", OrderID: "7"},
 	} {
-		if _, err := reader.Payments(t.Context(), q); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+		if _, err := reader.Payments(t.Context(), q); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 			t.Errorf("%+v: got %v, want CodeInvalid", q, err)
 		}
 	}
@@ -244,7 +244,7 @@ func TestReader_RequiresLimit(t *testing.T) {
 	_, refundsErr := reader.RefundsBetween(t.Context(), start, start, payments.Refund{}, 0)
 
 	for _, err := range []error{paymentsErr, refundsErr} {
-		if retryproof.CodeOf(err) != retryproof.CodeInvalid {
+		if retrytype.CodeOf(err) != retrytype.CodeInvalid {
 			t.Errorf("got %v, want CodeInvalid", err)
 		}
 	}
@@ -292,10 +292,10 @@ func TestAudit_CountsAndDetectsCorruption(t *testing.T) {
 	w.open("unknown")
 	w.deliver()
 
-	type states = map[retryproof.State]int64
+	type states = map[retrytype.State]int64
 	clean := repair.AuditReport{
-		ByState:           states{retryproof.StateSucceeded: 1, retryproof.StateUnknown: 1},
-		RefundsByState:    states{retryproof.StateSucceeded: 1, retryproof.StatePending: 1},
+		ByState:           states{retrytype.StateSucceeded: 1, retrytype.StateUnknown: 1},
+		RefundsByState:    states{retrytype.StateSucceeded: 1, retrytype.StatePending: 1},
 		Credits:           1,
 		CreditSum:         3000,
 		Debits:            1,

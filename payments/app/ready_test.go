@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // The endpoint is unauthenticated, so it must not write on every request.
@@ -50,7 +50,7 @@ func TestReady_ReportsStalledEvents(t *testing.T) {
 	want(t, w.get("/readyz"), http.StatusOK, "")
 
 	w.clock.Advance(time.Minute)
-	want(t, w.get("/readyz"), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	want(t, w.get("/readyz"), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 	want(t, w.get("/readyz?exclude=events"), http.StatusOK, "")
 
 	q.failSend = nil

@@ -10,18 +10,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/repair"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func withLister(w *world) { w.deps.Lister = w.psp.Direct }
 
 // chargeDirectly creates a charge at the processor, bypassing the service.
-func (w *world) chargeDirectly(reference retryproof.ID, amount int64) {
+func (w *world) chargeDirectly(reference retrytype.ID, amount int64) {
 	w.t.Helper()
 	key, name := fmt.Sprintf("by hand %d", len(w.core.Charges())), idOne.Name(string(reference))
 	if _, err := w.psp.Direct.Charge(
@@ -33,7 +33,7 @@ func (w *world) chargeDirectly(reference retryproof.ID, amount int64) {
 }
 
 // open creates an UNKNOWN payment, for a separate order, that has no charge.
-func (w *world) open(key string) retryproof.ID {
+func (w *world) open(key string) retrytype.ID {
 	w.t.Helper()
 	w.fault(pspemulator.Fault{Do: pspemulator.Error500, When: pspemulator.BeforeEffect})
 	want(w.t, w.send(request{key: key, body: strings.Replace(order(3000), `"42"`, `"`+key+`"`, 1)}),
@@ -183,7 +183,7 @@ func TestReconcile_FindsEveryDifference(t *testing.T) {
 
 	w.clock.Advance(10 * time.Second)
 	w.resolve(1) // the unresolved refund, whose retry now succeeds
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 }
 
 func TestReconcile_ReadsAllPages(t *testing.T) {
@@ -221,7 +221,7 @@ func TestReconcile_OperatorEndpoint(t *testing.T) {
 		`{"day":"2026-03-04"}`, `{"reason":"x","day":"4 March"}`, `{"reason":"x","day":"2026-03-04","settle":"yes"}`,
 		`{"reason":"x","day":"2026-03-04","to":"2026-03-05T00:00:00Z"}`,
 	} {
-		want(t, w.asOperator(request{path: path, body: body}), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.asOperator(request{path: path, body: body}), http.StatusBadRequest, retrytype.CodeInvalid)
 	}
 
 	got := w.asOperator(
@@ -239,7 +239,7 @@ func TestReconcile_OperatorEndpoint(t *testing.T) {
 
 	without := newWorld(t, withOperators)
 	want(t, without.asOperator(request{path: path, body: `{"reason":"x","from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z"}`}),
-		http.StatusBadRequest, retryproof.CodeInvalid)
+		http.StatusBadRequest, retrytype.CodeInvalid)
 }
 
 func TestReconcile_ReportsSettleErrors(t *testing.T) {
@@ -249,7 +249,7 @@ func TestReconcile_ReportsSettleErrors(t *testing.T) {
 		w.deps.DB = faultyDB{DB: w.store, before: func(op string) error {
 			if op == opTransition && reject {
 				reject = false
-				return retryproof.Reject(retryproof.CodeInvalid, "no row like this", nil)
+				return retrytype.Reject(retrytype.CodeInvalid, "no row like this", nil)
 			}
 			return nil
 		}}

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // traffic is a clock that sends payments at a fixed interval while its caller sleeps.
@@ -91,7 +91,7 @@ func (h *outage) pass(d time.Duration) map[int]int {
 			h.w.t.Fatal(err)
 		}
 		if h.paid%100 == 0 {
-			if a := h.w.audit(); a.ByState[retryproof.StateFailed]+a.ByState[retryproof.StateVoid] != 0 {
+			if a := h.w.audit(); a.ByState[retrytype.StateFailed]+a.ByState[retrytype.StateVoid] != 0 {
 				h.w.t.Fatalf("at %v: got %v, want nothing guessed", h.clock.Now(), a.ByState)
 			}
 		}
@@ -123,7 +123,7 @@ func TestRecovery_HourLongProcessorOutage(t *testing.T) {
 	if n := h.paid - before; n < 895 || n > 905 {
 		t.Errorf("during: %d buyers paid, want 900: they waited for recovery", n)
 	}
-	if a := w.audit(); a.ByState[retryproof.StateUnknown] != int64(h.paid-before) || len(h.recoveries) < 3600 {
+	if a := w.audit(); a.ByState[retrytype.StateUnknown] != int64(h.paid-before) || len(h.recoveries) < 3600 {
 		t.Errorf("got %v after %d recovery attempts, want every payment of the hour UNKNOWN", a.ByState, len(h.recoveries))
 	}
 
@@ -138,7 +138,7 @@ func TestRecovery_HourLongProcessorOutage(t *testing.T) {
 	if h.live != h.paid {
 		t.Errorf("buyers' calls: got %d, want one for each of %d payments", h.live, h.paid)
 	}
-	if a := w.audit(); a.ByState[retryproof.StateSucceeded] != int64(h.paid) || len(a.ByState) != 1 ||
+	if a := w.audit(); a.ByState[retrytype.StateSucceeded] != int64(h.paid) || len(a.ByState) != 1 ||
 		a.ClaimsInProgress != 0 {
 		t.Errorf("got %v, want %d SUCCEEDED", a.ByState, h.paid)
 	}
@@ -166,10 +166,10 @@ func TestRefund_LostDeclineIsRecovered(t *testing.T) {
 	w.refundFault(pspemulator.Fault{Do: pspemulator.Decline})
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
-	w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
+	w.wantRefunds(1000, map[retrytype.State]int64{retrytype.StateUnknown: 1})
 	w.clock.Advance(10 * time.Second)
 	w.resolve(1)
-	w.wantRefunds(0, map[retryproof.State]int64{retryproof.StateFailed: 1})
+	w.wantRefunds(0, map[retrytype.State]int64{retrytype.StateFailed: 1})
 	if got := w.shownRefunds().Refunds[0]; got.State != "FAILED" || got.FailureCode != "charge_disputed" {
 		t.Errorf("got %+v, want FAILED with the processor's reason", got)
 	}
@@ -210,7 +210,7 @@ func TestRecovery_AlertsWithinAnHour(t *testing.T) {
 			}
 			w.resolveFor(83 * time.Hour) // past the processor's idempotency window
 			w.wantMetric("retryproof_unknown_alerts_total ", 1)
-			if a := w.audit(); a.RefundsByState[retryproof.StateUnknown]+a.ByState[retryproof.StateUnknown] != 1 {
+			if a := w.audit(); a.RefundsByState[retrytype.StateUnknown]+a.ByState[retrytype.StateUnknown] != 1 {
 				t.Errorf("got %+v, want it open", a)
 			}
 		})

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const keyRa, keyRb = "refund-a-0001", "refund-b-0001"
@@ -31,7 +31,7 @@ func paid(t testing.TB, tune ...func(*world)) *world {
 const keyAll = "refund-all"
 
 // idOfRefundAll is the ID of the refund that refundAll requests.
-var idOfRefundAll = retryproof.DeriveScoped("ref", retryproof.Scope{Endpoint: refundsPath()[1:], Caller: "u1", Key: keyAll})
+var idOfRefundAll = retrytype.DeriveScoped("ref", retrytype.Scope{Endpoint: refundsPath()[1:], Caller: "u1", Key: keyAll})
 
 func refundsPath() string { return "/payments/" + string(idOf("u1", keyK1)) + "/refunds" }
 
@@ -50,9 +50,9 @@ func (w *world) refundAll() response {
 }
 
 // wantRefunds checks the reserved amount, the number of refunds in each state and the audit.
-func (w *world) wantRefunds(refunded int64, states map[retryproof.State]int64) {
+func (w *world) wantRefunds(refunded int64, states map[retrytype.State]int64) {
 	w.t.Helper()
-	if p := w.wantState(keyK1, retryproof.StateSucceeded); p.Refunded != refunded {
+	if p := w.wantState(keyK1, retrytype.StateSucceeded); p.Refunded != refunded {
 		w.t.Errorf("refunded: got %d, want %d", p.Refunded, refunded)
 	}
 
@@ -100,8 +100,8 @@ func TestRefund_AppliesOnce(t *testing.T) {
 	wantSame(t, w.refund(keyRa, 1000), first)
 	w.clock.Advance(48 * time.Hour) // the claim has expired, so the durable record is replayed
 	wantSame(t, w.refund(keyRa, 1000), first)
-	want(t, w.refund(keyRa, 1001), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
-	w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
+	want(t, w.refund(keyRa, 1001), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
+	w.wantRefunds(1000, map[retrytype.State]int64{retrytype.StateSucceeded: 1})
 	w.wantProcessorRefunded(1000)
 	if got := w.psp.count("refund"); got != 1 {
 		t.Errorf("refund calls: got %d, want 1", got)
@@ -168,7 +168,7 @@ func TestRefund_RetryUsesOriginalProcessorKey(t *testing.T) {
 	w.clock.Advance(time.Second)
 	want(t, w.refund(keyRb, 1000), http.StatusCreated, "")
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "") // the retry does not call the processor
-	w.wantRefunds(2000, map[retryproof.State]int64{retryproof.StateSucceeded: 1, retryproof.StateUnknown: 1})
+	w.wantRefunds(2000, map[retrytype.State]int64{retrytype.StateSucceeded: 1, retrytype.StateUnknown: 1})
 	w.resolve(1)
 	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
 	sent := w.psp.refundRequests()
@@ -176,7 +176,7 @@ func TestRefund_RetryUsesOriginalProcessorKey(t *testing.T) {
 		t.Errorf("sent: got %+v, want the third to be the first", sent)
 	}
 
-	w.wantRefunds(2000, map[retryproof.State]int64{retryproof.StateSucceeded: 2})
+	w.wantRefunds(2000, map[retrytype.State]int64{retrytype.StateSucceeded: 2})
 	w.wantProcessorRefunded(2000)
 	if got := w.shownRefunds(); got.Refunded != 2000 || len(got.Refunds) != 2 || got.Refunds[0].State != "SUCCEEDED" ||
 		got.Refunds[0].Amount != 1000 {
@@ -190,7 +190,7 @@ func TestRefund_RetryUsesOriginalProcessorKey(t *testing.T) {
 func TestRefund_TakeoverUsesOriginalProcessorKey(t *testing.T) {
 	t.Parallel()
 	w := crashedAfterRefund(t)
-	want(t, w.refund(keyRa, 1000), http.StatusConflict, retryproof.CodeInProgress)
+	want(t, w.refund(keyRa, 1000), http.StatusConflict, retrytype.CodeInProgress)
 	w.clock.Advance(7 * time.Second)
 	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
 	if sent := w.psp.refundRequests(); len(sent) != 2 || sent[0] != sent[1] {
@@ -214,19 +214,19 @@ func TestRefund_ConcurrentRefundsNeverExceedCharge(t *testing.T) {
 			responses[0], responses[1] = responses[1], responses[0]
 		}
 		want(t, responses[0], http.StatusCreated, "")
-		want(t, responses[1], http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
-		w.wantRefunds(2000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
+		want(t, responses[1], http.StatusUnprocessableEntity, retrytype.CodeLimitExceeded)
+		w.wantRefunds(2000, map[retrytype.State]int64{retrytype.StateSucceeded: 1})
 		w.wantProcessorRefunded(2000)
 		// The rejected key can refund the remainder, because rejections are not stored.
 		for i, key := range []string{keyRa, keyRb} {
-			if got := w.refund(key, 1000); got.code != retryproof.CodeKeyReused {
+			if got := w.refund(key, 1000); got.code != retrytype.CodeKeyReused {
 				want(t, got, http.StatusCreated, "")
 			} else if i == 1 && w.psp.count("refund") != 2 {
 				t.Errorf("round %d: the remainder could not be refunded", round)
 			}
 		}
-		w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 2})
-		want(t, w.refund("refund-c-0001", 1), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
+		w.wantRefunds(3000, map[retrytype.State]int64{retrytype.StateSucceeded: 2})
+		want(t, w.refund("refund-c-0001", 1), http.StatusUnprocessableEntity, retrytype.CodeLimitExceeded)
 	}
 }
 
@@ -242,7 +242,7 @@ func TestRefund_UnknownOutcomeAlertsOnceAndKeepsKey(t *testing.T) {
 	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.LoseRequest, Always: true})
 	want(t, w.refundAll(), http.StatusAccepted, "")
 	w.resolveFor(12 * time.Hour)
-	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
+	w.wantRefunds(3000, map[retrytype.State]int64{retrytype.StateUnknown: 1})
 	w.wantMetric("retryproof_unknown_alerts_total ", 1)
 	if got := w.log.lines(logUnresolved); got != 1 {
 		t.Errorf("alerts: got %d, want 1", got)
@@ -260,7 +260,7 @@ func TestRefund_UnknownOutcomeAlertsOnceAndKeepsKey(t *testing.T) {
 	}
 
 	w.wantProcessorRefunded(3000)
-	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
+	w.wantRefunds(3000, map[retrytype.State]int64{retrytype.StateSucceeded: 1})
 	w.deliver()
 	w.wantBalance(12_000)
 }
@@ -280,17 +280,17 @@ func TestRefund_FailureReleasesReservation(t *testing.T) {
 		name   string
 		do     func(*world)
 		status int
-		state  retryproof.State
+		state  retrytype.State
 		code   string
 	}{
-		{"rejected", fault(pspemulator.Fault{Do: pspemulator.Decline}), 402, retryproof.StateFailed, "rejected"},
-		{"permanent", returns(retryproof.Reject(retryproof.CodePermanent, "no", nil)), 402, retryproof.StateFailed, "rejected"},
-		{"invalid", returns(retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 402, retryproof.StateFailed, "rejected"},
+		{"rejected", fault(pspemulator.Fault{Do: pspemulator.Decline}), 402, retrytype.StateFailed, "rejected"},
+		{"permanent", returns(retrytype.Reject(retrytype.CodePermanent, "no", nil)), 402, retrytype.StateFailed, "rejected"},
+		{"invalid", returns(retrytype.Reject(retrytype.CodeInvalid, "no", nil)), 402, retrytype.StateFailed, "rejected"},
 		{"429", fault(pspemulator.Fault{Do: pspemulator.RateLimited}), 503, "", ""},
-		{"invalid API key", returns(retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, "", ""},
-		{"permanent but unknown", returns(&retryproof.Error{Code: retryproof.CodePermanent}), 202, retryproof.StateUnknown, ""},
-		{"500", fault(pspemulator.Fault{Do: pspemulator.Error500}), 202, retryproof.StateUnknown, ""},
-		{"undecided", fault(pspemulator.Fault{Do: pspemulator.Processing, By: time.Hour}), 202, retryproof.StateUnknown, ""},
+		{"invalid API key", returns(retrytype.Reject(retrytype.CodeUnauthorized, "no", nil)), 503, "", ""},
+		{"permanent but unknown", returns(&retrytype.Error{Code: retrytype.CodePermanent}), 202, retrytype.StateUnknown, ""},
+		{"500", fault(pspemulator.Fault{Do: pspemulator.Error500}), 202, retrytype.StateUnknown, ""},
+		{"undecided", fault(pspemulator.Fault{Do: pspemulator.Processing, By: time.Hour}), 202, retrytype.StateUnknown, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -298,21 +298,21 @@ func TestRefund_FailureReleasesReservation(t *testing.T) {
 			c.do(w)
 			first := w.refund(keyRa, 3000)
 			if c.state == "" { // NotDone releases the key and the reservation
-				want(t, first, c.status, retryproof.CodeUnavailable)
-				w.wantRefunds(0, map[retryproof.State]int64{})
+				want(t, first, c.status, retrytype.CodeUnavailable)
+				w.wantRefunds(0, map[retrytype.State]int64{})
 				w.psp.setRefund(nil)
 				want(t, w.refund(keyRa, 3000), http.StatusCreated, "")
 				return
 			}
 			want(t, first, c.status, "")
 			w.psp.setRefund(nil)
-			if c.state == retryproof.StateUnknown {
-				w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
-				want(t, w.refund(keyRb, 1), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
+			if c.state == retrytype.StateUnknown {
+				w.wantRefunds(3000, map[retrytype.State]int64{retrytype.StateUnknown: 1})
+				want(t, w.refund(keyRb, 1), http.StatusUnprocessableEntity, retrytype.CodeLimitExceeded)
 				w.wantOutbox(0)
 				return
 			}
-			w.wantRefunds(0, map[retryproof.State]int64{retryproof.StateFailed: 1})
+			w.wantRefunds(0, map[retrytype.State]int64{retrytype.StateFailed: 1})
 			wantSame(t, w.refund(keyRa, 3000), first)
 			if got := w.shownRefunds(); got.Refunds[0].FailureCode != c.code {
 				t.Errorf("got %+v, want %s", got, c.code)
@@ -331,10 +331,10 @@ func TestRefund_RejectedRetryIsNotFailure(t *testing.T) {
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseRequest})
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
 	w.psp.setRefund(func(context.Context, psp.RefundRequest, refunding) (psp.Refund, error) {
-		return psp.Refund{}, retryproof.Reject(retryproof.CodePermanent, "charge_already_refunded", nil)
+		return psp.Refund{}, retrytype.Reject(retrytype.CodePermanent, "charge_already_refunded", nil)
 	})
 	w.resolveFor(48 * time.Hour) // inside the window and after it
-	w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
+	w.wantRefunds(1000, map[retrytype.State]int64{retrytype.StateUnknown: 1})
 	w.wantMetric("retryproof_unknown_alerts_total ", 1)
 }
 
@@ -342,12 +342,12 @@ func TestRecovery_PollsProcessingRefund(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		do       pspemulator.Action
-		state    retryproof.State
+		state    retrytype.State
 		refunded int64
 		status   int
 	}{
-		"succeeds": {pspemulator.Processing, retryproof.StateSucceeded, 1000, http.StatusCreated},
-		"fails":    {pspemulator.FailPending, retryproof.StateFailed, 0, http.StatusPaymentRequired},
+		"succeeds": {pspemulator.Processing, retrytype.StateSucceeded, 1000, http.StatusCreated},
+		"fails":    {pspemulator.FailPending, retrytype.StateFailed, 0, http.StatusPaymentRequired},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -355,10 +355,10 @@ func TestRecovery_PollsProcessingRefund(t *testing.T) {
 			w.refundFault(pspemulator.Fault{Do: c.do, By: time.Hour})
 			want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
 			w.resolve(0)
-			w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
+			w.wantRefunds(1000, map[retrytype.State]int64{retrytype.StateUnknown: 1})
 			w.clock.Advance(time.Hour + time.Second)
 			w.resolve(1)
-			w.wantRefunds(c.refunded, map[retryproof.State]int64{c.state: 1})
+			w.wantRefunds(c.refunded, map[retrytype.State]int64{c.state: 1})
 			want(t, w.refund(keyRa, 1000), c.status, "")
 		})
 	}
@@ -398,14 +398,14 @@ func TestWebhook_ResolvesRefund(t *testing.T) {
 
 	deliver("applied")
 	w.resolve(0)
-	w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
+	w.wantRefunds(1000, map[retrytype.State]int64{retrytype.StateSucceeded: 1})
 	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
 	w.deliver()
 	w.wantBalance(14_000)
 	w.clock.Advance(49 * time.Hour)
 	deliver("applied")
 	w.wantBalance(15_000)
-	w.wantRefunds(0, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
+	w.wantRefunds(0, map[retrytype.State]int64{retrytype.StateSucceeded: 1})
 }
 
 func TestRefund_MismatchedResponseIsAConflict(t *testing.T) {
@@ -430,7 +430,7 @@ func TestRefund_MismatchedResponseIsAConflict(t *testing.T) {
 			})
 			want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
 			w.resolve(0)
-			w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
+			w.wantRefunds(1000, map[retrytype.State]int64{retrytype.StateUnknown: 1})
 			w.wantMetric("retryproof_psp_conflicts_total ", 1)
 			if w.log.lines("re_x") == 0 {
 				t.Errorf("%s, %s: no alert for re_x", state, name)

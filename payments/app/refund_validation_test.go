@@ -6,16 +6,16 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestRefund_RequiresSucceededPayment(t *testing.T) {
 	t.Parallel()
 	moved := func(w *world) {
 		w.t.Helper()
-		want(w.t, w.refund(keyRa, 1000), http.StatusConflict, retryproof.CodeStateChanged)
+		want(w.t, w.refund(keyRa, 1000), http.StatusConflict, retrytype.CodeStateChanged)
 		if a := w.audit(); len(a.RefundsByState) != 0 || w.psp.count("refund") != 0 {
 			w.t.Errorf("got %+v, want no refund", a)
 		}
@@ -63,7 +63,7 @@ func TestRefund_PathEncodingDoesNotChangeID(t *testing.T) {
 	want(t, first, http.StatusCreated, "")
 	wantSame(t, refund(spelled, "/refunds"), first)
 	want(t, refund(spelled, "/refunds/resolve"), http.StatusOK, "")
-	w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
+	w.wantRefunds(1000, map[retrytype.State]int64{retrytype.StateSucceeded: 1})
 }
 
 func TestRefund_RequiresAuthorization(t *testing.T) {
@@ -72,18 +72,18 @@ func TestRefund_RequiresAuthorization(t *testing.T) {
 	for _, c := range []struct {
 		token  string
 		status int
-		code   retryproof.Code
-	}{{"t-u2", http.StatusNotFound, retryproof.CodeNotFound}, {"t-invalid", http.StatusUnauthorized, retryproof.CodeUnauthorized}} {
+		code   retrytype.Code
+	}{{"t-u2", http.StatusNotFound, retrytype.CodeNotFound}, {"t-invalid", http.StatusUnauthorized, retrytype.CodeUnauthorized}} {
 		want(t, w.send(request{path: refundsPath(), token: c.token, key: keyRa, body: `{"amount":1000}`}), c.status, c.code)
 		want(t, w.send(request{path: cancelPath(), token: c.token, body: " "}), c.status, c.code)
 		want(t, w.send(request{method: http.MethodGet, path: refundsPath(), token: c.token}), c.status, c.code)
 	}
 
 	want(t, w.send(request{path: "/payments/pay_missing/refunds", key: keyRa, body: `{"amount":1000}`}),
-		http.StatusNotFound, retryproof.CodeNotFound)
+		http.StatusNotFound, retrytype.CodeNotFound)
 	want(t, w.send(request{path: "/payments/pay_missing/cancel", body: " "}), http.StatusNotFound,
-		retryproof.CodeNotFound)
-	w.wantRefunds(0, map[retryproof.State]int64{})
+		retrytype.CodeNotFound)
+	w.wantRefunds(0, map[retrytype.State]int64{})
 	if got := w.shownRefunds(); got.Refunded != 0 || got.Refunds == nil || len(got.Refunds) != 0 {
 		t.Errorf("got %+v, want an empty list", got)
 	}
@@ -96,15 +96,15 @@ func TestRefund_RejectsInvalidRequests(t *testing.T) {
 		" ", "null", "[]", "1000", "{}", `{"amount":0}`, `{"amount":-1}`, `{"amount":-0}`, `{"amount":"1000"}`, `{"amount":1e3}`, `{"amount":1000.0}`,
 		`{"amount":100000000}`, `{"amount":9223372036854775808}`, `{"amount":1000,"amount":1000}`, `{"amount":1000}x`, `{"amount":null}`, `{"amount":true}`, "{\"a\":\"\xff\",\"amount\":1}",
 	} {
-		want(t, w.send(request{path: refundsPath(), key: keyRa, body: body}), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.send(request{path: refundsPath(), key: keyRa, body: body}), http.StatusBadRequest, retrytype.CodeInvalid)
 	}
 
 	want(t, w.send(request{path: refundsPath(), body: `{"amount":1000}`}), http.StatusBadRequest,
-		retryproof.CodeKeyMissing)
+		retrytype.CodeKeyMissing)
 	want(t, w.send(request{path: refundsPath() + "?dry=1", key: keyRa, body: `{"amount":1000}`}),
-		http.StatusBadRequest, retryproof.CodeInvalid)
-	want(t, w.refund(keyRa, 3001), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
-	w.wantRefunds(0, map[retryproof.State]int64{})
+		http.StatusBadRequest, retrytype.CodeInvalid)
+	want(t, w.refund(keyRa, 3001), http.StatusUnprocessableEntity, retrytype.CodeLimitExceeded)
+	w.wantRefunds(0, map[retrytype.State]int64{})
 	if got := w.psp.count("refund"); got != 0 {
 		t.Errorf("refund calls: got %d, want 0", got)
 	}

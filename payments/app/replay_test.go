@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // The queue acknowledged the events, so they are no longer in the outbox.
@@ -63,7 +63,7 @@ func TestReplay_AppliesEventsOfLostQueue(t *testing.T) {
 	w.wantScreen(3, 3)
 
 	w.clock.Advance(91 * 24 * time.Hour)
-	want(t, w.asOperator(replay), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, w.asOperator(replay), http.StatusBadRequest, retrytype.CodeInvalid)
 }
 
 // After a database restore the payment is made again, and the queue drops its event as a duplicate.

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -36,8 +36,8 @@ func TestResolve_VoidedKeyRejectsLateRequestForever(t *testing.T) {
 	for _, at := range []float64{12, 7200, 1e6, 1e8} {
 		w.at(at)
 		for range 2 {
-			want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeVoid)
-			want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusConflict, retryproof.CodeVoid)
+			want(t, w.send(request{key: keyK1}), http.StatusConflict, retrytype.CodeVoid)
+			want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusConflict, retrytype.CodeVoid)
 		}
 		wantBodyState(t, w.resolveKey(keyK1), http.StatusOK, "VOID")
 		w.resolve(0)
@@ -48,7 +48,7 @@ func TestResolve_VoidedKeyRejectsLateRequestForever(t *testing.T) {
 
 	w.wantCalls(0)
 	w.wantOutbox(0)
-	if a := w.audit(); a.ByState[retryproof.StateVoid] != 1 || len(a.ByState) != 1 || a.ClaimsInProgress != 0 {
+	if a := w.audit(); a.ByState[retrytype.StateVoid] != 1 || len(a.ByState) != 1 || a.ClaimsInProgress != 0 {
 		t.Errorf("got %+v, want one VOID", a)
 	}
 
@@ -62,7 +62,7 @@ func TestResolve_ReportsEveryState(t *testing.T) {
 	w := newWorld(t)
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		got := w.resolveKey(keyK1)
-		want(t, got, http.StatusConflict, retryproof.CodeInProgress)
+		want(t, got, http.StatusConflict, retrytype.CodeInProgress)
 		if got.header.Get("Retry-After") == "" {
 			t.Error("in progress: no Retry-After")
 		}
@@ -87,9 +87,9 @@ func TestResolve_ReportsEveryState(t *testing.T) {
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.wantCharges(1)
 
-	want(t, w.send(request{path: "/payments/resolve", body: " "}), http.StatusBadRequest, retryproof.CodeKeyMissing)
+	want(t, w.send(request{path: "/payments/resolve", body: " "}), http.StatusBadRequest, retrytype.CodeKeyMissing)
 	want(t, w.send(request{path: "/payments/resolve", key: keyK2, token: "t-invalid", body: " "}),
-		http.StatusUnauthorized, retryproof.CodeUnauthorized)
+		http.StatusUnauthorized, retrytype.CodeUnauthorized)
 }
 
 // The crashed owner may have charged the card.
@@ -104,7 +104,7 @@ func TestResolve_DoesNotVoidCrashedPayment(t *testing.T) {
 	})
 	dies(w, func() { sendTo(t, process, request{key: keyK1}) })
 	w.psp.set(nil)
-	want(t, w.resolveKey(keyK1), http.StatusConflict, retryproof.CodeInProgress)
+	want(t, w.resolveKey(keyK1), http.StatusConflict, retrytype.CodeInProgress)
 	w.at(7)
 	wantBodyState(t, w.resolveKey(keyK1), http.StatusAccepted, "PROCESSING")
 	w.resolve(1)
@@ -127,14 +127,14 @@ func TestResolve_RacesWithOriginalRequest(t *testing.T) {
 		both.Wait()
 		later := w.resolveKey(key)
 		switch {
-		case original.code == retryproof.CodeVoid:
+		case original.code == retrytype.CodeVoid:
 			voided++
 			wantBodyState(t, resolved, http.StatusOK, "VOID")
 			wantBodyState(t, later, http.StatusOK, "VOID")
-			want(t, w.send(request{key: key}), http.StatusConflict, retryproof.CodeVoid)
+			want(t, w.send(request{key: key}), http.StatusConflict, retrytype.CodeVoid)
 		default:
 			want(t, original, http.StatusCreated, "")
-			if resolved.code != retryproof.CodeInProgress {
+			if resolved.code != retrytype.CodeInProgress {
 				wantBodyState(t, resolved, http.StatusOK, "SUCCEEDED")
 			}
 			wantBodyState(t, later, http.StatusOK, "SUCCEEDED")
@@ -144,8 +144,8 @@ func TestResolve_RacesWithOriginalRequest(t *testing.T) {
 
 	w.wantCharges(rounds - voided)
 	w.wantCalls(rounds - voided)
-	if a := w.audit(); a.ByState[retryproof.StateVoid] != int64(voided) ||
-		a.ByState[retryproof.StateSucceeded] != int64(rounds-voided) ||
+	if a := w.audit(); a.ByState[retrytype.StateVoid] != int64(voided) ||
+		a.ByState[retrytype.StateSucceeded] != int64(rounds-voided) ||
 		a.ClaimsInProgress != 0 {
 		t.Errorf("got %+v, want %d VOID of %d", a, voided, rounds)
 	}
@@ -198,8 +198,8 @@ func TestResolve_LaterErrorDoesNotEraseUnknown(t *testing.T) {
 		}
 
 		got := sendTo(t, w.process(deps), request{path: path, key: keyK2, body: " "})
-		want(t, got, http.StatusServiceUnavailable, retryproof.CodeUnknown)
-		want(t, w.send(original), http.StatusConflict, retryproof.CodeVoid)
+		want(t, got, http.StatusServiceUnavailable, retrytype.CodeUnknown)
+		want(t, w.send(original), http.StatusConflict, retrytype.CodeVoid)
 	}
 }
 
@@ -227,8 +227,8 @@ func TestResolveRefund_ReturnsRefundOrVoidsKey(t *testing.T) {
 		t.Errorf("got %s, want VOID and nothing of an amount", voided.body)
 	}
 
-	want(t, w.refund(keyRa, 1000), http.StatusConflict, retryproof.CodeVoid) // the late original
-	w.wantRefunds(0, map[retryproof.State]int64{retryproof.StateVoid: 1})
+	want(t, w.refund(keyRa, 1000), http.StatusConflict, retrytype.CodeVoid) // the late original
+	w.wantRefunds(0, map[retrytype.State]int64{retrytype.StateVoid: 1})
 
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.refund(keyRb, 1000), http.StatusAccepted, "")
@@ -246,9 +246,9 @@ func TestResolveRefund_ReturnsRefundOrVoidsKey(t *testing.T) {
 	}
 
 	want(t, w.send(request{path: refundsPath() + "/resolve", body: " "}), http.StatusBadRequest,
-		retryproof.CodeKeyMissing)
+		retrytype.CodeKeyMissing)
 	want(t, w.send(request{path: refundsPath() + "/resolve", key: keyRb, body: " ", token: "t-u2"}),
-		http.StatusNotFound, retryproof.CodeNotFound)
+		http.StatusNotFound, retrytype.CodeNotFound)
 }
 
 func TestResolve_ShowsRefundedAmount(t *testing.T) {
@@ -262,7 +262,7 @@ func TestResolve_ShowsRefundedAmount(t *testing.T) {
 	}
 
 	over := w.refund(keyRa, 1)
-	want(t, over, http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
+	want(t, over, http.StatusUnprocessableEntity, retrytype.CodeLimitExceeded)
 	if !strings.Contains(over.body, "not yet refunded") {
 		t.Errorf("got %s, want a hint", over.body)
 	}

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // These tests lose changes to payments that the backup may already have.
@@ -97,7 +97,7 @@ func TestRestore_OrderStaysWithItsLatestPayment(t *testing.T) {
 
 			w.runTask("compare")
 			w.catchUp()
-			want(t, w.send(sale("c", "7", "pm_1")), http.StatusConflict, retryproof.CodeStateChanged)
+			want(t, w.send(sale("c", "7", "pm_1")), http.StatusConflict, retrytype.CodeStateChanged)
 			w.wantProcessorBalance(3000)
 			w.wantMetric("retryproof_duplicate_orders_total ", 0)
 		})
@@ -144,10 +144,10 @@ func TestRestore_LostCancellationStillEndsThePayment(t *testing.T) {
 
 	want(t, w.send(cancelK1), http.StatusAccepted, "")
 	w.recoverFor(time.Minute)
-	w.wantState(keyK1, retryproof.StateFailed)
+	w.wantState(keyK1, retrytype.StateFailed)
 	restore()
 
 	w.catchUp()
-	w.wantState(keyK1, retryproof.StateFailed)
+	w.wantState(keyK1, retrytype.StateFailed)
 	w.wantCharges(0)
 }

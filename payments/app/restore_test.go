@@ -9,13 +9,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/repair"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -94,7 +94,7 @@ func (w *world) wantRebuilt() {
 
 	w.wantCharges(1)
 	w.wantBalance(14_000)
-	p := w.wantState(keyK1, retryproof.StateSucceeded)
+	p := w.wantState(keyK1, retrytype.StateSucceeded)
 	if n := len(w.core.Refunds()); n != 1 || p.Refunded != 1000 || p.Caller != "u1" || p.OrderID != "42" {
 		w.t.Errorf("got %+v and %d refunds, want the original payment and one refund", p, n)
 	}
@@ -136,9 +136,9 @@ func TestRestore_NoVoidAndNoSecondCharge(t *testing.T) {
 			w.wantMetric("retryproof_rebuilt_total ", 2)
 
 			wantSame(t, w.send(request{key: keyK1}), payment)
-			want(t, w.send(request{key: keyK1, amount: 500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+			want(t, w.send(request{key: keyK1, amount: 500}), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
 			w.wantCalls(1)
-			if got := w.wantState(keyK1, retryproof.StateSucceeded).CreatedAt; !got.Equal(start) {
+			if got := w.wantState(keyK1, retrytype.StateSucceeded).CreatedAt; !got.Equal(start) {
 				t.Errorf("created at %v, want the original time %v", got, start)
 			}
 		})
@@ -189,7 +189,7 @@ func TestRestore_ReconciliationBooksEveryPage(t *testing.T) {
 
 		book(w)
 		w.deliver()
-		if got := w.audit().ByState[retryproof.StateSucceeded]; got != lost {
+		if got := w.audit().ByState[retrytype.StateSucceeded]; got != lost {
 			t.Errorf("%s: got %d payments, want %d", name, got, lost)
 		}
 		w.wantBalance(12_000 + lost*100)
@@ -214,7 +214,7 @@ func TestRestore_ProcessingChargeIsNotSentAgain(t *testing.T) {
 	w.clock.Advance(6 * time.Hour)
 	w.resolve(1)
 	w.wantCalls(1)
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 }
 
 func TestRestore_DeclineStaysFinal(t *testing.T) {
@@ -248,7 +248,7 @@ func TestRestore_WithoutBackupNeedsTheClientOrAnOperator(t *testing.T) {
 	}
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
 
-	want(t, w.send(request{path: "/payments/resolve", key: keyK1}), http.StatusServiceUnavailable, retryproof.CodeUnknown)
+	want(t, w.send(request{path: "/payments/resolve", key: keyK1}), http.StatusServiceUnavailable, retrytype.CodeUnknown)
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.wantCharges(3)
 }
@@ -271,7 +271,7 @@ func TestResolve_VoidsOnlyAfterCheckingTheProcessor(t *testing.T) {
 	down := true
 	w := newWorld(t, func(w *world) { w.deps.Lister = unlistable{w.psp.Direct, &down} })
 	resolve := request{path: "/payments/resolve", key: keyK1}
-	want(t, w.send(resolve), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	want(t, w.send(resolve), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 
 	down = false
 	if got := w.send(resolve); !strings.Contains(got.body, `"VOID"`) {
@@ -331,6 +331,6 @@ func TestReconcileOnce_RunsDailyInOneProcess(t *testing.T) {
 	w.clock.Advance(24 * time.Hour)
 	wantDays(other, 1)
 	wantDays(w.system, 0)
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
 }

@@ -4,14 +4,14 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestRoutes_UnknownPathOrMethodReturnsProblem(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	for _, path := range []string{"/", "/nothing", "/payments/x/y/z", "/operator"} {
-		want(t, w.get(path), http.StatusNotFound, retryproof.CodeNotFound)
+		want(t, w.get(path), http.StatusNotFound, retrytype.CodeNotFound)
 	}
 
 	for path, allow := range map[string]string{"/payments": "GET, POST", "/payments/x": "GET", "/payments/x/refunds": "GET, POST", "/readyz": "GET"} {

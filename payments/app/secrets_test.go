@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestSecrets_StayOutOfLogsMetricsAndEvidence(t *testing.T) {
@@ -34,8 +34,8 @@ func TestSecrets_StayOutOfLogsMetricsAndEvidence(t *testing.T) {
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
 	w.resolveFor(12 * time.Hour)
 	want(t, w.resolveKey(keyVoid), http.StatusOK, "")
-	want(t, w.send(request{key: keyVoid}), http.StatusConflict, retryproof.CodeVoid)
-	want(t, w.send(request{key: keyK1, amount: 100}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	want(t, w.send(request{key: keyVoid}), http.StatusConflict, retrytype.CodeVoid)
+	want(t, w.send(request{key: keyK1, amount: 100}), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
 	w.reconcile(true)
 	w.deliver()
 
@@ -52,8 +52,8 @@ func TestSecrets_StayOutOfLogsMetricsAndEvidence(t *testing.T) {
 	check("the log", w.log.text.String())
 	check("a metric", fmt.Sprint(w.seen.n))
 	kept := 0
-	refund := retryproof.ID(w.shownRefunds().Refunds[0].ID)
-	for _, id := range []retryproof.ID{idOf("u1", keyK1), idOf("u1", keyK2), idOf("u1", keyK5), refund} {
+	refund := retrytype.ID(w.shownRefunds().Refunds[0].ID)
+	for _, id := range []retrytype.ID{idOf("u1", keyK1), idOf("u1", keyK2), idOf("u1", keyK5), refund} {
 		evidence := w.evidence(id)
 		kept += len(evidence)
 		check("evidence", fmt.Sprintf("%+v", evidence))
@@ -62,5 +62,5 @@ func TestSecrets_StayOutOfLogsMetricsAndEvidence(t *testing.T) {
 		t.Errorf("got %d evidence and %d alerts, want every kind of them", kept, w.log.lines("level=ERROR"))
 	}
 
-	w.wantState(keyK2, retryproof.StateFailed)
+	w.wantState(keyK2, retrytype.StateFailed)
 }

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // oneWay is the network latency between the API and the processor.
@@ -42,13 +42,13 @@ func lostReply(t *testing.T, w *world) {
 		w.wantTime(0.28)
 		w.at(0.45)
 		busy := w.send(request{key: keyK1})
-		want(t, busy, http.StatusConflict, retryproof.CodeInProgress)
+		want(t, busy, http.StatusConflict, retrytype.CodeInProgress)
 		if got, want := busy.header.Get("Retry-After"), "1"; got != want { // the 0.43 s elapsed so far, rounded up
 			t.Errorf("Retry-After: got %s, want %s", got, want)
 		}
-		want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+		want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
 		// The card is charged, but the payment is PENDING and the client has no response.
-		w.wantState(keyK1, retryproof.StatePending)
+		w.wantState(keyK1, retrytype.StatePending)
 		w.wantCharges(1)
 		if c := w.claim(keyK1); c == nil || c.State != "IN_PROGRESS" || seconds(c.Until) != 5.02 {
 			t.Errorf("claim: got %+v, want IN_PROGRESS until 5.02", c)
@@ -77,12 +77,12 @@ func TestRecovery_RetriesLostResponseWithSameKey(t *testing.T) {
 	}
 
 	// A different amount is rejected in every state.
-	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
 	reordered := `{"client_time":"10:00","merchant_id":"m1","payment_method":"pm_1","currency":"USD","amount":3000,"order_id":"42"}`
 	want(t, w.send(request{key: keyK1, body: reordered}), http.StatusAccepted, "")
 	// None of the retries called the processor.
 	w.wantCalls(1)
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	if c := w.claim(keyK1); c == nil || c.State != "COMPLETE" || c.Result != "" || seconds(c.ExpiresAt) != 3605.02 {
 		t.Errorf("claim: got %+v, want a pending response until 3605.02", c)
 	}
@@ -90,14 +90,14 @@ func TestRecovery_RetriesLostResponseWithSameKey(t *testing.T) {
 	w.at(11)
 	w.resolve(1)
 	w.wantTime(11.52)
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 	w.wantCalls(2)
 	w.wantCharges(1)
 	w.wantOutbox(1)
 	if sent := w.psp.requests(); sent[0] != sent[1] {
 		t.Errorf("the retry differs: %+v, then %+v", sent[0], sent[1])
 	}
-	if c := w.claim(keyK1); c == nil || c.Result != retryproof.StateSucceeded || seconds(c.ExpiresAt) != 3605.02 {
+	if c := w.claim(keyK1); c == nil || c.Result != retrytype.StateSucceeded || seconds(c.ExpiresAt) != 3605.02 {
 		t.Errorf("claim after the settlement: got %+v, want the final 201 until 3605.02", c)
 	}
 
@@ -203,11 +203,11 @@ func TestPayment_ReplayedAfterClaimExpires(t *testing.T) {
 	wantSame(t, w.send(request{key: keyK1}), before)
 	w.wantCalls(calls)
 	w.wantCharges(1)
-	if c := w.claim(keyK1); c == nil || c.Result != retryproof.StateSucceeded || seconds(c.ExpiresAt) != 10800 {
+	if c := w.claim(keyK1); c == nil || c.Result != retrytype.StateSucceeded || seconds(c.ExpiresAt) != 10800 {
 		t.Errorf("the claim at 7200: got %+v, want the response until 10800", c)
 	}
 
-	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
 }
 
 func TestWebhook_ResolvesBeforeRecovery(t *testing.T) {
@@ -217,7 +217,7 @@ func TestWebhook_ResolvesBeforeRecovery(t *testing.T) {
 	evt := w.webhooks()
 	w.at(10.5)
 	wantWebhook(t, w.post(evt[0]), "applied")
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 	w.wantOutbox(1)
 	w.at(10.9)
 	wantWebhook(t, w.post(evt[0]), "duplicate")
@@ -243,7 +243,7 @@ func (w *world) crashable() (*app.App, func()) {
 	deps := w.deps
 	deps.DB = faultyDB{DB: w.store, before: func(string) error {
 		if dead.Load() {
-			return retryproof.Reject(retryproof.CodeUnavailable, "this process is dead", nil)
+			return retrytype.Reject(retrytype.CodeUnavailable, "this process is dead", nil)
 		}
 		return nil
 	}}
@@ -269,7 +269,7 @@ func TestTakeover_ClaimWithoutPayment(t *testing.T) {
 	crashing = false
 	w.wantCalls(0)
 	w.at(6.02) // no takeover at exactly lease + margin
-	want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
+	want(t, w.send(request{key: keyK1}), http.StatusConflict, retrytype.CodeInProgress)
 	w.clock.Advance(time.Microsecond)
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.wantCalls(1)
@@ -292,10 +292,10 @@ func TestTakeover_PendingPaymentOfCrashedOwner(t *testing.T) {
 			})
 			dies(w, func() { sendTo(t, process, request{key: keyK1}) })
 			w.psp.set(w.roundTrip)
-			w.wantState(keyK1, retryproof.StatePending)
+			w.wantState(keyK1, retrytype.StatePending)
 			w.at(6.02) // no takeover at exactly lease + margin
 			w.resolve(0)
-			want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
+			want(t, w.send(request{key: keyK1}), http.StatusConflict, retrytype.CodeInProgress)
 			w.at(7)
 			if unknownOnly {
 				w.resolve(0)
@@ -304,7 +304,7 @@ func TestTakeover_PendingPaymentOfCrashedOwner(t *testing.T) {
 			} else {
 				w.resolve(1)
 			}
-			w.wantState(keyK1, retryproof.StateSucceeded)
+			w.wantState(keyK1, retrytype.StateSucceeded)
 			w.wantCalls(2)
 			w.wantCharges(1)
 			w.deliver()
@@ -327,7 +327,7 @@ func TestTakeover_FencesPausedOwner(t *testing.T) {
 			return psp.Charge{}, errNoResponse
 		}},
 		{"rejected", func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
-			return psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "no", nil)
+			return psp.Charge{}, retrytype.Reject(retrytype.CodeInvalid, "no", nil)
 		}},
 	} {
 		t.Run(wakes.name, func(t *testing.T) {
@@ -347,7 +347,7 @@ func TestTakeover_FencesPausedOwner(t *testing.T) {
 			if first.status != second.status || first.body != second.body {
 				t.Errorf("the late owner: got %d %s, want %d %s", first.status, first.body, second.status, second.body)
 			}
-			w.wantState(keyK1, retryproof.StateSucceeded)
+			w.wantState(keyK1, retrytype.StateSucceeded)
 			w.wantCharges(1)
 			w.wantOutbox(1)
 			w.wantMetric("retryproof_payments_total result=fenced", 1)
@@ -363,7 +363,7 @@ func TestTakeover_NewOwnerKeepsClaim(t *testing.T) {
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		// B takes over; while it is at the processor, A wakes and fails.
 		w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
-			want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
+			want(t, w.send(request{key: keyK1}), http.StatusConflict, retrytype.CodeInProgress)
 			return next(ctx, r)
 		})
 		w.at(6.03)

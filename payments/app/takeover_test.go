@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // pausing is a clock that simulates a process pause right after the next timeout is set.
@@ -91,7 +91,7 @@ func TestTakeover_RetriesOnlyWithinProcessorWindow(t *testing.T) {
 			w.wantCalls(c.calls)
 			w.resolveFor(time.Hour)
 			w.wantCharges(1)
-			w.wantState(keyK1, retryproof.StateSucceeded)
+			w.wantState(keyK1, retrytype.StateSucceeded)
 
 			w = crashedAfterRefund(t)
 			w.clock.Advance(c.after)
@@ -101,7 +101,7 @@ func TestTakeover_RetriesOnlyWithinProcessorWindow(t *testing.T) {
 			}
 			w.resolveFor(time.Hour)
 			w.wantProcessorRefunded(1000)
-			w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
+			w.wantRefunds(1000, map[retrytype.State]int64{retrytype.StateSucceeded: 1})
 		})
 	}
 }
@@ -118,7 +118,7 @@ func crashedAfterRefund(t *testing.T) *world {
 	deps := w.deps
 	deps.DB = faultyDB{DB: w.store, before: func(op string) error {
 		if op == opTransition {
-			return retryproof.Reject(retryproof.CodeUnavailable, "this process is dead", nil)
+			return retrytype.Reject(retrytype.CodeUnavailable, "this process is dead", nil)
 		}
 		return nil
 	}}
@@ -132,8 +132,8 @@ func crashedAfterRefund(t *testing.T) *world {
 func TestRefund_RejectionAfterTakeoverIsNotFailure(t *testing.T) {
 	t.Parallel()
 	for name, rejection := range map[string]error{
-		"permanent": retryproof.Reject(retryproof.CodePermanent, "charge_already_refunded", nil),
-		"temporary": retryproof.Reject(retryproof.CodeUnavailable, "the processor cannot be reached", nil),
+		"permanent": retrytype.Reject(retrytype.CodePermanent, "charge_already_refunded", nil),
+		"temporary": retrytype.Reject(retrytype.CodeUnavailable, "the processor cannot be reached", nil),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -143,10 +143,10 @@ func TestRefund_RejectionAfterTakeoverIsNotFailure(t *testing.T) {
 				return psp.Refund{}, rejection
 			})
 			want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
-			w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
+			w.wantRefunds(1000, map[retrytype.State]int64{retrytype.StateUnknown: 1})
 			w.psp.setRefund(nil)
 			w.resolveFor(time.Hour)
-			w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
+			w.wantRefunds(1000, map[retrytype.State]int64{retrytype.StateSucceeded: 1})
 			w.wantProcessorRefunded(1000)
 		})
 	}

@@ -16,15 +16,16 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/payments/httpapi"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
 func TestValidation_CorrectedRequestReusesKey(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	want(t, w.send(request{key: keyK1, token: "expired"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
-	want(t, w.send(request{key: keyK1, body: `{"order_id":"42"}`}), http.StatusBadRequest, retryproof.CodeInvalid)
-	want(t, w.send(request{key: keyK1, path: "/payments?dry=1"}), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, w.send(request{key: keyK1, token: "expired"}), http.StatusUnauthorized, retrytype.CodeUnauthorized)
+	want(t, w.send(request{key: keyK1, body: `{"order_id":"42"}`}), http.StatusBadRequest, retrytype.CodeInvalid)
+	want(t, w.send(request{key: keyK1, path: "/payments?dry=1"}), http.StatusBadRequest, retrytype.CodeInvalid)
 	w.wantNothing()
 	w.wantKeyUnused(keyK1)
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
@@ -48,18 +49,18 @@ func TestValidation_MalformedKeysClaimNothing(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		keys []string
-		code retryproof.Code
+		code retrytype.Code
 	}{
-		{"missing", nil, retryproof.CodeKeyMissing},
-		{"empty", []string{""}, retryproof.CodeKeyMissing},
-		{"blanks", []string{"   "}, retryproof.CodeKeyMissing},
-		{"quoted empty", []string{`""`}, retryproof.CodeKeyMissing},
-		{"two lines", []string{"K1", "K2"}, retryproof.CodeKeyMalformed},
-		{"byte 0xff", []string{"K\xff"}, retryproof.CodeKeyMalformed},
-		{"256 bytes", []string{text(256)}, retryproof.CodeKeyMalformed},
-		{"4096 bytes", []string{text(4096)}, retryproof.CodeKeyMalformed},
-		{"16384 bytes", []string{text(16384)}, retryproof.CodeKeyMalformed},
-		{"an e-mail address", []string{"ann@example.org"}, retryproof.CodeKeyMalformed},
+		{"missing", nil, retrytype.CodeKeyMissing},
+		{"empty", []string{""}, retrytype.CodeKeyMissing},
+		{"blanks", []string{"   "}, retrytype.CodeKeyMissing},
+		{"quoted empty", []string{`""`}, retrytype.CodeKeyMissing},
+		{"two lines", []string{"K1", "K2"}, retrytype.CodeKeyMalformed},
+		{"byte 0xff", []string{"K\xff"}, retrytype.CodeKeyMalformed},
+		{"256 bytes", []string{text(256)}, retrytype.CodeKeyMalformed},
+		{"4096 bytes", []string{text(4096)}, retrytype.CodeKeyMalformed},
+		{"16384 bytes", []string{text(16384)}, retrytype.CodeKeyMalformed},
+		{"an e-mail address", []string{"ann@example.org"}, retrytype.CodeKeyMalformed},
 		{"255 bytes", []string{text(255)}, ""},
 	} {
 		for _, token := range []string{"t-u1", "t-u2"} {
@@ -121,7 +122,7 @@ func TestValidation_LimitsBodyWithoutContentLength(t *testing.T) {
 	r.Header.Set(idempotency.HeaderKey, keyK1)
 	rec := httptest.NewRecorder()
 	w.system.Handler().ServeHTTP(rec, r)
-	want(t, read(t, rec.Result()), http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge)
+	want(t, read(t, rec.Result()), http.StatusRequestEntityTooLarge, retrytype.CodeTooLarge)
 	if body.read > 128<<10 {
 		t.Errorf("read %d bytes of a body that may have 64 KiB", body.read)
 	}
@@ -156,7 +157,7 @@ func TestValidation_LimitsChunkedBody(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = resp.Body.Close() }()
-	want(t, read(t, resp), http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge)
+	want(t, read(t, resp), http.StatusRequestEntityTooLarge, retrytype.CodeTooLarge)
 	w.wantNothing()
 }
 
@@ -167,7 +168,7 @@ func TestAuth_RevokedBuyerGetsNoReplay(t *testing.T) {
 	want(t, first, http.StatusCreated, "")
 	w.tokens.set("t-u1", "")
 	rejected := w.send(request{key: keyK1})
-	want(t, rejected, http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, rejected, http.StatusUnauthorized, retrytype.CodeUnauthorized)
 	if strings.Contains(rejected.body, string(idOf("u1", keyK1))) {
 		t.Errorf("the rejection names the payment: %s", rejected.body)
 	}
@@ -209,10 +210,10 @@ func TestValidation_RejectsJoinedHeaders(t *testing.T) {
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	for _, keys := range [][]string{{keyK1 + "," + keyK1}, {keyK1 + ", " + keyK1}, {keyK1, keyK1}, {keyK1, keyK2}, {keyK2 + ","}} {
 		h := http.Header{idempotency.HeaderKey: keys}
-		want(t, w.send(request{header: h}), http.StatusBadRequest, retryproof.CodeKeyMalformed)
-		want(t, w.send(request{path: "/payments/resolve", header: h}), http.StatusBadRequest, retryproof.CodeKeyMalformed)
+		want(t, w.send(request{header: h}), http.StatusBadRequest, retrytype.CodeKeyMalformed)
+		want(t, w.send(request{path: "/payments/resolve", header: h}), http.StatusBadRequest, retrytype.CodeKeyMalformed)
 		want(t, w.send(request{path: "/payments/" + string(idOf("u1", keyK1)) + "/refunds", body: `{"amount":1000}`, header: h}),
-			http.StatusBadRequest, retryproof.CodeKeyMalformed)
+			http.StatusBadRequest, retrytype.CodeKeyMalformed)
 	}
 
 	for _, h := range []http.Header{
@@ -220,12 +221,12 @@ func TestValidation_RejectsJoinedHeaders(t *testing.T) {
 		{httpapi.HeaderDevice: {"D1"}, httpapi.HeaderDeviceAction: {"7,7"}},
 		{httpapi.HeaderDevice: {"D1", "D1"}, httpapi.HeaderDeviceAction: {"7"}},
 	} {
-		want(t, w.send(request{key: keyK2, header: h}), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.send(request{key: keyK2, header: h}), http.StatusBadRequest, retrytype.CodeInvalid)
 	}
 
 	for _, tokens := range [][]string{{"Bearer t-u1", "Bearer t-u2"}, {"Bearer t-u1, Bearer t-u2"}} {
 		want(t, w.send(request{key: keyK2, header: http.Header{"Authorization": tokens}}),
-			http.StatusUnauthorized, retryproof.CodeUnauthorized)
+			http.StatusUnauthorized, retrytype.CodeUnauthorized)
 	}
 
 	w.wantCharges(1)
@@ -239,12 +240,12 @@ func TestValidation_AmountsAreExact(t *testing.T) {
 		"9223372036854775807", "9223372036854775808", "18446744073709551616", strings.Repeat("9", 400),
 	} {
 		want(t, w.send(request{key: keyK1, body: strings.Replace(order(3000), "3000", amount, 1)}),
-			http.StatusBadRequest, retryproof.CodeInvalid)
+			http.StatusBadRequest, retrytype.CodeInvalid)
 	}
 
 	w.wantNothing()
 	want(t, w.send(request{key: keyK1, amount: 99_999_999}), http.StatusCreated, "")
-	want(t, w.send(request{key: keyK1, amount: 99_999_998}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	want(t, w.send(request{key: keyK1, amount: 99_999_998}), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
 	want(t, w.send(request{key: keyK2, amount: 50}), http.StatusCreated, "")
 	sent := w.psp.requests()
 	if len(sent) != 2 || sent[0].Amount != 99_999_999 || sent[1].Amount != 50 {
@@ -259,7 +260,7 @@ func TestValidation_TextIsComparedByteForByte(t *testing.T) {
 	for _, bad := range []string{
 		"A\xff", "A\xfe", `\ude00\ud83d`, `\ud83d`, `a\u0000b`, strings.Repeat("x", 201), "",
 	} {
-		want(t, w.send(request{key: keyK1, body: orderID(bad)}), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.send(request{key: keyK1, body: orderID(bad)}), http.StatusBadRequest, retrytype.CodeInvalid)
 	}
 
 	for _, body := range []string{
@@ -270,14 +271,14 @@ func TestValidation_TextIsComparedByteForByte(t *testing.T) {
 		if body == "" {
 			body = " "
 		}
-		want(t, w.send(request{key: keyK1, body: body}), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.send(request{key: keyK1, body: body}), http.StatusBadRequest, retrytype.CodeInvalid)
 	}
 
 	w.wantNothing()
 	const composed, decomposed = "caf\u00e9", "cafe\u0301"
 	want(t, w.send(request{key: keyK1, body: orderID(composed)}), http.StatusCreated, "")
 	want(t, w.send(request{key: keyK1, body: orderID(decomposed)}), http.StatusUnprocessableEntity,
-		retryproof.CodeKeyReused)
+		retrytype.CodeKeyReused)
 	want(t, w.send(request{key: keyK1, body: orderID(`caf\u00e9`)}), http.StatusCreated, "") // the same text, escaped
 	want(t, w.send(request{key: keyK2, body: orderID(decomposed)}), http.StatusCreated, "")
 	w.wantCharges(2)
@@ -285,24 +286,24 @@ func TestValidation_TextIsComparedByteForByte(t *testing.T) {
 
 // nextOrder is the input of a future release that fingerprints one more field.
 type nextOrder struct {
-	PaymentID  retryproof.ID `json:"payment_id"`
-	Buyer      string        `json:"buyer"`
-	OrderID    string        `json:"order_id"`
-	MerchantID string        `json:"merchant_id"`
-	Amount     int64         `json:"amount"`
-	Currency   string        `json:"currency"`
-	Method     string        `json:"payment_method"`
-	Capture    string        `json:"capture"`
+	PaymentID  retrytype.ID `json:"payment_id"`
+	Buyer      string       `json:"buyer"`
+	OrderID    string       `json:"order_id"`
+	MerchantID string       `json:"merchant_id"`
+	Amount     int64        `json:"amount"`
+	Currency   string       `json:"currency"`
+	Method     string       `json:"payment_method"`
+	Capture    string       `json:"capture"`
 }
 
-func (o nextOrder) Fingerprint() retryproof.Fingerprint {
-	return retryproof.FingerprintOf(
-		retryproof.Text("order_id", o.OrderID),
-		retryproof.Int("amount", o.Amount),
-		retryproof.Text("currency", o.Currency),
-		retryproof.Text("payment_method", o.Method),
-		retryproof.Text("merchant_id", o.MerchantID),
-		retryproof.Text("capture", o.Capture).Since(2),
+func (o nextOrder) Fingerprint() retrytype.Fingerprint {
+	return retrytype.FingerprintOf(
+		retrytype.Text("order_id", o.OrderID),
+		retrytype.Int("amount", o.Amount),
+		retrytype.Text("currency", o.Currency),
+		retrytype.Text("payment_method", o.Method),
+		retrytype.Text("merchant_id", o.MerchantID),
+		retrytype.Text("capture", o.Capture).Since(2),
 	)
 }
 
@@ -318,7 +319,7 @@ func TestFingerprint_NewFieldKeepsRetriesMatching(t *testing.T) {
 	}
 
 	next, err := retryproof.Define(client, "charge", retryproof.Operation[*store.Tx, nextOrder, []byte, []byte]{
-		ID:   func(s retryproof.Scope) retryproof.ID { return retryproof.DeriveScoped("pay", s) },
+		ID:   func(s retrytype.Scope) retrytype.ID { return retrytype.DeriveScoped("pay", s) },
 		Call: func(context.Context, string, nextOrder) ([]byte, error) { return nil, errNoResponse },
 	})
 	if err != nil {
@@ -328,21 +329,21 @@ func TestFingerprint_NewFieldKeepsRetriesMatching(t *testing.T) {
 	for _, c := range []struct {
 		key    string
 		amount int64
-		want   retryproof.Code
+		want   retrytype.Code
 	}{
 		{keyK1, 3000, ""},
-		{keyK1, 3500, retryproof.CodeKeyReused},
-		{keyK2, 3000, retryproof.CodeUnknown},
+		{keyK1, 3500, retrytype.CodeKeyReused},
+		{keyK2, 3000, retrytype.CodeUnknown},
 	} {
 		in := nextOrder{idOf("u1", c.key), "u1", "42", "m1", c.amount, "USD", "pm_1", "now"}
-		if _, err := next.Do(t.Context(), scopeOf("u1", c.key), in); retryproof.CodeOf(err) != c.want {
+		if _, err := next.Do(t.Context(), scopeOf("u1", c.key), in); retrytype.CodeOf(err) != c.want {
 			t.Errorf("next release, %+v: got %v", c, err)
 		}
 	}
 
 	// After a rollback, this release must match the payment that the next one began. It must not
 	// finish it, because it would charge without the new field.
-	want(t, w.send(request{key: keyK2, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	want(t, w.send(request{key: keyK2, amount: 3500}), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
 	want(t, w.send(request{key: keyK2}), http.StatusAccepted, "")
 	w.resolve(0)
 	w.wantCharges(1)

@@ -8,11 +8,11 @@ import (
 	"testing/iotest"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // alertHook calls then when the next conflict is counted.
@@ -59,7 +59,7 @@ func TestConflict_ConcurrentDeliveriesAlertOnce(t *testing.T) {
 				wantWebhook(t, w.post(again), "duplicate")
 			}
 			w.wantAlertedConflict()
-			w.wantState(keyK1, retryproof.StateUnknown)
+			w.wantState(keyK1, retrytype.StateUnknown)
 		})
 	}
 }
@@ -134,7 +134,7 @@ func TestConflict_PaymentFailsDuringWebhook(t *testing.T) {
 		t.Error("nothing came in between")
 	}
 
-	w.wantState(keyK1, retryproof.StateFailed)
+	w.wantState(keyK1, retrytype.StateFailed)
 	w.wantAlertedConflict()
 	w.wantOutbox(1) // payment.failed
 }
@@ -151,7 +151,7 @@ func TestWebhook_UnknownPaymentAlertsOnce(t *testing.T) {
 
 	payload := w.webhooks()[0]
 	for range 3 {
-		want(t, w.post(payload), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+		want(t, w.post(payload), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 		w.wantMetric("retryproof_psp_conflicts_total ", 1)
 	}
 	if got := w.log.lines(logConflict); got != 1 {
@@ -172,11 +172,11 @@ func TestWebhook_EarlyEventAppliesOnRedelivery(t *testing.T) {
 	}
 
 	payload := w.webhooks()[0]
-	want(t, w.post(payload), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	want(t, w.post(payload), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	wantWebhook(t, w.post(payload), "applied")
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 }
 
 func TestWebhook_SignedButMalformedReturns400(t *testing.T) {
@@ -184,7 +184,7 @@ func TestWebhook_SignedButMalformedReturns400(t *testing.T) {
 	w := newWorld(t)
 	unreadable := []string{`[`, `{"id":"evt_1","type":"refund.created","created":1,"data":{"object":{}}}`}
 	for _, payload := range unreadable {
-		want(t, w.post([]byte(payload)), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.post([]byte(payload)), http.StatusBadRequest, retrytype.CodeInvalid)
 	}
 
 	w.wantMetric("retryproof_webhooks_total result=malformed", float64(len(unreadable)))
@@ -204,5 +204,5 @@ func TestWebhook_TruncatedBodyIsInvalid(t *testing.T) {
 	rec := httptest.NewRecorder()
 	w.system.Handler().
 		ServeHTTP(rec, httptest.NewRequest(http.MethodPost, "/webhooks/psp", iotest.ErrReader(io.ErrUnexpectedEOF)))
-	want(t, read(t, rec.Result()), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, read(t, rec.Result()), http.StatusBadRequest, retrytype.CodeInvalid)
 }

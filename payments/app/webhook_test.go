@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // The webhook commits the payment, and the running request responds with the stored outcome.
@@ -34,7 +34,7 @@ func TestWebhook_ArrivesBeforeResponse(t *testing.T) {
 	first := w.send(request{key: keyK1})
 	want(t, first, http.StatusCreated, "")
 	wantSame(t, w.send(request{key: keyK1}), first)
-	if c := w.claim(keyK1); c == nil || c.Result != retryproof.StateSucceeded {
+	if c := w.claim(keyK1); c == nil || c.Result != retrytype.StateSucceeded {
 		t.Errorf("the claim: got %+v, want the final response", c)
 	}
 
@@ -52,7 +52,7 @@ func TestWebhook_DeclineIsFinal(t *testing.T) {
 	for _, payload := range w.webhooks() {
 		wantWebhook(t, w.post(payload), "applied")
 	}
-	if p := w.wantState(keyK1, retryproof.StateFailed); p.DeclineCode != "lost_card" {
+	if p := w.wantState(keyK1, retrytype.StateFailed); p.DeclineCode != "lost_card" {
 		t.Errorf("decline code: got %q, want lost_card", p.DeclineCode)
 	}
 
@@ -79,13 +79,13 @@ func TestWebhook_MismatchChangesNothing(t *testing.T) {
 			wantWebhook(t, w.post(wrong), "conflict")
 			wantWebhook(t, w.post(wrong), "duplicate") // no second alert
 			w.wantMetric("retryproof_psp_conflicts_total ", 1)
-			w.wantState(keyK1, retryproof.StateUnknown)
+			w.wantState(keyK1, retrytype.StateUnknown)
 			w.wantOutbox(0)
 			if w.log.lines(logConflict) == 0 {
 				t.Error("no alert was logged")
 			}
 			w.resolve(1) // recovery can still resolve it
-			w.wantState(keyK1, retryproof.StateSucceeded)
+			w.wantState(keyK1, retrytype.StateSucceeded)
 		})
 	}
 }
@@ -106,9 +106,9 @@ func TestWebhook_RequiresValidSignature(t *testing.T) {
 		}
 	}
 
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	w.wantMetric("retryproof_webhooks_total result=rejected", 5)
-	want(t, w.post(bytes.Repeat([]byte("x"), 1<<20+1)), http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge)
+	want(t, w.post(bytes.Repeat([]byte("x"), 1<<20+1)), http.StatusRequestEntityTooLarge, retrytype.CodeTooLarge)
 	wantWebhook(t, w.post(payload), "applied")
 }
 
@@ -146,7 +146,7 @@ func TestWebhook_WriteFailureReturns503(t *testing.T) {
 		if strings.HasPrefix(op, "read ") {
 			return nil
 		}
-		return retryproof.Reject(retryproof.CodeReadOnly, "read-only", nil)
+		return retrytype.Reject(retrytype.CodeReadOnly, "read-only", nil)
 	}}
 	healthy := w.system
 	w.system = w.process(broken)
@@ -163,7 +163,7 @@ func TestWebhook_WriteFailureReturns503(t *testing.T) {
 	w.system = healthy
 	wantWebhook(t, w.post(payload), "pending")
 	wantWebhook(t, w.post(final), "applied")
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 }
 
 // truncatedBody is the body of a request whose sender disconnects.
@@ -192,7 +192,7 @@ func TestCommit_ConcurrentSourcesApplyOnce(t *testing.T) {
 	}
 
 	a := w.audit()
-	if a.ByState[retryproof.StateSucceeded] != rounds || len(a.ByState) != 1 || a.OutboxWaiting != rounds ||
+	if a.ByState[retrytype.StateSucceeded] != rounds || len(a.ByState) != 1 || a.OutboxWaiting != rounds ||
 		a.SucceededSum != rounds*3000 {
 		t.Errorf("got %+v, want %d payments, each with one event", a, rounds)
 	}
@@ -254,7 +254,7 @@ func settleConcurrently(t *testing.T, w *world, other *app.App, key string, runn
 	})
 	settlers.Wait()
 	want(t, w.send(request{key: key}), http.StatusCreated, "")
-	w.wantState(key, retryproof.StateSucceeded)
+	w.wantState(key, retrytype.StateSucceeded)
 	w.clock.Advance(time.Second)
 }
 
@@ -273,11 +273,11 @@ func TestWebhook_IgnoresOtherAccountOrMode(t *testing.T) {
 		}
 	}
 
-	w.wantState(keyK1, retryproof.StateUnknown)
+	w.wantState(keyK1, retrytype.StateUnknown)
 	w.wantOutbox(0)
 	w.wantMetric("retryproof_webhooks_total result=other_account", 4)
 	wantWebhook(t, w.post(payload), "applied") // the foreign events did not use up this event ID
-	w.wantState(keyK1, retryproof.StateSucceeded)
+	w.wantState(keyK1, retrytype.StateSucceeded)
 }
 
 // strict is a PSP that rejects webhooks without a signature header.
@@ -285,7 +285,7 @@ type strict struct{ payments.PSP }
 
 func (strict) VerifyHeader(h http.Header, _ time.Time) error {
 	if h.Get("Stripe-Signature") == "" {
-		return retryproof.Reject(retryproof.CodeUnauthorized, "no signature", nil)
+		return retrytype.Reject(retrytype.CodeUnauthorized, "no signature", nil)
 	}
 	return nil
 }

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // principal is an authenticated client. Exactly one field is set.
@@ -90,9 +90,9 @@ func (s *Server) forMerchant(r *http.Request, merchant string) error {
 	case err != nil:
 		return err
 	case p.operator == "" && p.merchant != merchant:
-		return retryproof.Reject(retryproof.CodeForbidden,
+		return retrytype.Reject(retrytype.CodeForbidden,
 			"a bearer token for this merchant or for an operator is required", nil)
-	case checkMerchant(merchant, s.config.Merchants) != nil, retryproof.CheckText("merchant", merchant) != nil:
+	case checkMerchant(merchant, s.config.Merchants) != nil, retrytype.CheckText("merchant", merchant) != nil:
 		return errs.NotFound("merchant not found")
 	}
 	return nil
@@ -107,7 +107,7 @@ func (s *Server) authorizedPayment(r *http.Request) (payments.Payment, principal
 	}
 
 	// For merchants and operators, who.buyer is empty, which equals AnyCaller.
-	p, err := s.reader.Payment(r.Context(), retryproof.ID(r.PathValue("id")), who.buyer)
+	p, err := s.reader.Payment(r.Context(), retrytype.ID(r.PathValue("id")), who.buyer)
 	if err == nil && who.merchant != "" && p.MerchantID != who.merchant {
 		return payments.Payment{}, who, payments.ErrPaymentNotFound
 	}
@@ -117,14 +117,14 @@ func (s *Server) authorizedPayment(r *http.Request) (payments.Payment, principal
 // mayRefund rejects a buyer's refund once the payment is older than Config.BuyerRefunds. A retry of
 // a recorded refund is still allowed, because a rejection would wrongly imply that no money was
 // returned.
-func (s *Server) mayRefund(ctx context.Context, who principal, p payments.Payment, id retryproof.ID) error {
+func (s *Server) mayRefund(ctx context.Context, who principal, p payments.Payment, id retrytype.ID) error {
 	if who.buyer == "" || s.deps.Clock.Now().Sub(p.CreatedAt) < s.config.BuyerRefunds {
 		return nil
 	}
 	if _, err := s.reader.Refund(ctx, id); !errs.IsNotFound(err) {
 		return err
 	}
-	return retryproof.Reject(retryproof.CodeForbidden, "the buyer cannot refund this payment; contact the merchant", nil)
+	return retrytype.Reject(retrytype.CodeForbidden, "the buyer cannot refund this payment; contact the merchant", nil)
 }
 
 // unauthorizedLogInterval limits how often authentication failures are logged.
@@ -139,5 +139,5 @@ func (s *Server) unauthorized(r *http.Request, message string) error {
 		s.deps.Logger.Warn("request rejected: missing or invalid token (this log line is rate-limited)",
 			"from", r.RemoteAddr, "method", r.Method, "pattern", r.Pattern)
 	}
-	return retryproof.Reject(retryproof.CodeUnauthorized, message, nil)
+	return retrytype.Reject(retrytype.CodeUnauthorized, message, nil)
 }

@@ -6,16 +6,16 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // endpointPayments is the endpoint name that, with the caller, scopes a payment's idempotency key.
 const endpointPayments = "payments"
 
 // decodePayment validates a POST /payments request before its idempotency key is claimed.
-func (s *Server) decodePayment(r *http.Request, scope retryproof.Scope, body []byte) (payments.Transfer, error) {
+func (s *Server) decodePayment(r *http.Request, scope retrytype.Scope, body []byte) (payments.Transfer, error) {
 	if r.URL.RawQuery != "" {
 		// Query parameters are not fingerprinted, so a retry could change them unnoticed.
 		return payments.Transfer{}, errs.Invalid("POST /payments does not accept query parameters")
@@ -46,11 +46,11 @@ func (s *Server) decodePayment(r *http.Request, scope retryproof.Scope, body []b
 	return s.system.PreparePayment(r.Context(), scope, order)
 }
 
-func (s *Server) describePayment(ctx context.Context, id retryproof.ID) string {
+func (s *Server) describePayment(ctx context.Context, id retrytype.ID) string {
 	switch p, _ := s.reader.Payment(ctx, id, payments.AnyCaller); p.State {
-	case retryproof.StateSucceeded:
+	case retrytype.StateSucceeded:
 		return "the payment first sent with this idempotency key succeeded"
-	case retryproof.StateFailed:
+	case retrytype.StateFailed:
 		if p.DeclineCode == payments.FailureRejected {
 			return "the card processor rejected the first request with this idempotency key, and nothing was charged"
 		}
@@ -60,9 +60,9 @@ func (s *Server) describePayment(ctx context.Context, id retryproof.ID) string {
 	return ""
 }
 
-var errAlreadyPaid = &retryproof.Error{
-	Outcome: retryproof.NotDone,
-	Code:    retryproof.CodeStateChanged,
+var errAlreadyPaid = &retrytype.Error{
+	Outcome: retrytype.NotDone,
+	Code:    retrytype.CodeStateChanged,
 	Message: "the payment has succeeded and cannot be canceled",
 	Hint:    "fulfill the order, or refund it with POST /payments/{id}/refunds",
 }
@@ -78,7 +78,7 @@ func (s *Server) cancelPayment(r *http.Request) (any, error) {
 	switch p, err := s.system.Cancel(r.Context(), p); {
 	case err != nil:
 		return nil, err
-	case p.State == retryproof.StateSucceeded:
+	case p.State == retrytype.StateSucceeded:
 		return nil, errAlreadyPaid
 	case p.State.Final():
 		return p.View(), nil

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
@@ -17,6 +16,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/repair"
 	"github.com/retryproof/retryproof/payments/totals"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var (
@@ -63,13 +63,13 @@ func (formatter) Text(text string) string { return conv.Printable(text) }
 // which other clients both see as PROCESSING.
 type operatorPayment struct {
 	payments.PaymentView
-	State     retryproof.State `json:"state"`
-	Caller    string           `json:"caller"`
-	ChargeID  string           `json:"charge_id,omitempty"`
-	Refunded  int64            `json:"refunded"`
-	Disputed  int64            `json:"disputed,omitempty"`
-	CreatedAt time.Time        `json:"created_at"`
-	UpdatedAt time.Time        `json:"updated_at"`
+	State     retrytype.State `json:"state"`
+	Caller    string          `json:"caller"`
+	ChargeID  string          `json:"charge_id,omitempty"`
+	Refunded  int64           `json:"refunded"`
+	Disputed  int64           `json:"disputed,omitempty"`
+	CreatedAt time.Time       `json:"created_at"`
+	UpdatedAt time.Time       `json:"updated_at"`
 }
 
 func operatorPaymentOf(p payments.Payment) operatorPayment {
@@ -78,7 +78,7 @@ func operatorPaymentOf(p payments.Payment) operatorPayment {
 
 type operatorRefund struct {
 	payments.RefundView
-	State     retryproof.State `json:"state"`
+	State     retrytype.State  `json:"state"`
 	Caller    string           `json:"caller"`
 	RefundID  string           `json:"refund_id,omitempty"`
 	CreatedAt time.Time        `json:"created_at"`

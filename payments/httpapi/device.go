@@ -6,11 +6,11 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/sequence"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Optional headers of POST /payments that number a device's payments.
@@ -78,7 +78,7 @@ const deviceIDRule = "a device ID must have 1 to 64 visible ASCII characters and
 // acceptedAction records which payment was sent with a given Device-Action header, the sequence
 // number that a device gives each of its payments.
 type acceptedAction struct {
-	PaymentID retryproof.ID `json:"payment_id"`
+	PaymentID retrytype.ID `json:"payment_id"`
 }
 
 // recordAction links a device's sequence number to a payment. A number below the latest one is
@@ -88,7 +88,7 @@ type acceptedAction struct {
 // itself is the Subject and its entry is never replaced. With one entry per device, a number whose
 // payment was deleted would hide earlier numbers. With one per payment, a number could have two
 // payments.
-func (s *Server) recordAction(ctx context.Context, d deviceAction, id retryproof.ID, caller string) error {
+func (s *Server) recordAction(ctx context.Context, d deviceAction, id retrytype.ID, caller string) error {
 	if d.device == "" {
 		return nil
 	}
@@ -98,7 +98,7 @@ func (s *Server) recordAction(ctx context.Context, d deviceAction, id retryproof
 		return nil // a retry or a reused key; the first request recorded its number
 	}
 	if !errs.IsNotFound(err) {
-		return retryproof.Reject(retryproof.CodeUnavailable,
+		return retrytype.Reject(retrytype.CodeUnavailable,
 			"the database could not be checked for an earlier payment with this idempotency key", err)
 	}
 
@@ -116,7 +116,7 @@ func (s *Server) recordAction(ctx context.Context, d deviceAction, id retryproof
 	})
 	switch {
 	case err != nil:
-		return retryproof.Reject(retryproof.CodeUnavailable, "the Device-Action sequence number could not be stored", err)
+		return retrytype.Reject(retrytype.CodeUnavailable, "the Device-Action sequence number could not be stored", err)
 	case got.Status == sequence.Mismatch:
 		return errs.Invalid(HeaderDeviceAction + " was already used for another payment; " +
 			"send a number above the counter that GET /devices/{device}/last-action returns")
@@ -170,7 +170,7 @@ func (s *Server) findLastAction(ctx context.Context, counter sequence.CounterID)
 		}
 		for _, m := range marks {
 			body.Counter = max(body.Counter, m.Version)
-			p, found, err := s.acceptedPayment(ctx, retryproof.ID(m.Action), counter.Caller)
+			p, found, err := s.acceptedPayment(ctx, retrytype.ID(m.Action), counter.Caller)
 			if err != nil {
 				return body, err
 			}
@@ -195,7 +195,7 @@ func (s *Server) findLastAction(ctx context.Context, counter sequence.CounterID)
 // never stored, was deleted, or is only the placeholder for a voided idempotency key.
 func (s *Server) acceptedPayment(
 	ctx context.Context,
-	id retryproof.ID,
+	id retrytype.ID,
 	caller string,
 ) (p payments.Payment, found bool, err error) {
 	p, err = s.reader.Payment(ctx, id, caller)

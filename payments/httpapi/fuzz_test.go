@@ -6,8 +6,8 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // An accepted amount is within the limits, and every error is CodeInvalid.
@@ -21,7 +21,7 @@ func FuzzParseRefund(f *testing.F) {
 		switch {
 		case err == nil && (amount < 1 || amount > 99_999_999 || !utf8.Valid(body)):
 			t.Errorf("%q: got %d", body, amount)
-		case err != nil && (retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone):
+		case err != nil && (retrytype.CodeOf(err) != retrytype.CodeInvalid || retrytype.OutcomeOf(err) != retrytype.NotDone):
 			t.Errorf("%q: got %v, want it rejected", body, err)
 		}
 	})
@@ -38,7 +38,7 @@ func FuzzReadDevice(f *testing.F) {
 		switch {
 		case err == nil && (got.device != device || device == "" || len(device) > maxDevice || got.number < 1 || strconv.FormatInt(got.number, 10) != number):
 			t.Errorf("%q %q: got %+v", device, number, got)
-		case err != nil && (retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone):
+		case err != nil && (retrytype.CodeOf(err) != retrytype.CodeInvalid || retrytype.OutcomeOf(err) != retrytype.NotDone):
 			t.Errorf("%q %q: got %v, want it rejected", device, number, err)
 		}
 	})

@@ -6,12 +6,12 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify/delivery"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Hop is one row of GET /payments/{id}/hops: what one component knows about a payment.
@@ -172,7 +172,7 @@ func (s *Server) pushHop(ctx context.Context, p payments.Payment) (Hop, error) {
 // and otherwise from the payment's state. It reports false if the count is unknown.
 func (s *Server) chargesOf(ctx context.Context, p payments.Payment) (int64, bool) {
 	if !s.config.HopsQueryPSP {
-		if p.State == retryproof.StateSucceeded {
+		if p.State == retrytype.StateSucceeded {
 			return 1, true
 		}
 		return 0, p.State.Final()

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/internal/seal"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -29,9 +29,9 @@ type paymentList struct {
 // enough, because a payment that never reached the processor may be deleted before the next page is
 // read. The cursor is encrypted, because it names the buyer.
 type listCursor struct {
-	Caller    string        `json:"c"`
-	CreatedAt int64         `json:"t"` // the payment's creation time, in Unix microseconds
-	ID        retryproof.ID `json:"i"`
+	Caller    string       `json:"c"`
+	CreatedAt int64        `json:"t"` // the payment's creation time, in Unix microseconds
+	ID        retrytype.ID `json:"i"`
 }
 
 // cursorReference is the associated data with which the page cursors of GET /payments are
@@ -52,7 +52,7 @@ func (s *Server) listPayments(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if who.operator != "" {
-		return nil, retryproof.Reject(retryproof.CodeForbidden, "this endpoint is for buyers and merchants; operators search in the console", nil)
+		return nil, retrytype.Reject(retrytype.CodeForbidden, "this endpoint is for buyers and merchants; operators search in the console", nil)
 	}
 
 	key, err := s.keyring.Key(r.Context())
@@ -140,5 +140,5 @@ func parseListQuery(raw string, key *seal.Key) (listQuery, error) {
 			return query, err
 		}
 	}
-	return query, retryproof.CheckText("order_id", query.order)
+	return query, retrytype.CheckText("order_id", query.order)
 }

@@ -8,11 +8,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // maxFieldBytes is the maximum length of an order's string fields other than the description.
@@ -84,7 +84,7 @@ func checkSender(o payments.Order, merchant string) error {
 	case merchant == "":
 		return nil
 	case o.MerchantID != merchant:
-		return retryproof.Reject(retryproof.CodeForbidden,
+		return retrytype.Reject(retrytype.CodeForbidden,
 			"merchant_id does not match the merchant that the bearer token belongs to; omit merchant_id", nil)
 	case o.Buyer == "":
 		return errs.Invalid("buyer is missing; set it to the customer's ID in your system, or to a guest's session ID")

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/httpapi"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const validOrder = `{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`
@@ -27,9 +27,9 @@ func TestParseOrder_ReadsFields(t *testing.T) {
 	}
 	if _, err := httpapi.ParseOrder([]byte(validOrder), "", []string{"m0"},
 		psp.StripeCurrencies(),
-	); retryproof.CodeOf(
+	); retrytype.CodeOf(
 		err,
-	) != retryproof.CodeInvalid {
+	) != retrytype.CodeInvalid {
 		t.Errorf("unlisted merchant: got %v, want invalid", err)
 	}
 }
@@ -69,8 +69,8 @@ func FuzzParseOrder(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		o, err := httpapi.ParseOrder(body, "", nil, money)
 		if err != nil {
-			var e *retryproof.Error
-			if !errors.As(err, &e) || e.Outcome != retryproof.NotDone {
+			var e *retrytype.Error
+			if !errors.As(err, &e) || e.Outcome != retrytype.NotDone {
 				t.Errorf("got %v, want NotDone", err)
 			}
 			return

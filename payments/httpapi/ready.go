@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/internal/hops"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -43,9 +43,9 @@ func (s *Server) ready(r *http.Request) (any, error) {
 
 	switch {
 	case last.database != nil:
-		return nil, retryproof.Reject(retryproof.CodeUnavailable, "the database is not writable", last.database)
+		return nil, retrytype.Reject(retrytype.CodeUnavailable, "the database is not writable", last.database)
 	case last.claims != nil:
-		return nil, retryproof.Reject(retryproof.CodeUnavailable,
+		return nil, retrytype.Reject(retrytype.CodeUnavailable,
 			"the idempotency key store is unavailable or has no quorum", last.claims)
 	case last.events != nil && exclude == "":
 		return nil, last.events
@@ -84,7 +84,7 @@ func (s *Server) checkEvents(ctx context.Context, now time.Time) error {
 	const impact = "payments are accepted, but crediting them to merchants is delayed: "
 	for _, task := range s.client.FailingTasks(stalledAfter) {
 		if task == "relay" || strings.HasPrefix(task, "consume:") {
-			return retryproof.Reject(retryproof.CodeUnavailable, impact+"background task "+task+" keeps failing", nil)
+			return retrytype.Reject(retrytype.CodeUnavailable, impact+"background task "+task+" keeps failing", nil)
 		}
 	}
 	if !s.system.SendFailed() {
@@ -94,7 +94,7 @@ func (s *Server) checkEvents(ctx context.Context, now time.Time) error {
 	// Another process may have sent the events since.
 	stats, err := s.client.Stats(ctx)
 	if err != nil || stats.OutboxEvents > 0 && now.Sub(stats.OldestEventAt) >= stalledAfter {
-		return retryproof.Reject(retryproof.CodeUnavailable, impact+"events cannot be sent to the queue", err)
+		return retrytype.Reject(retrytype.CodeUnavailable, impact+"events cannot be sent to the queue", err)
 	}
 	return nil
 }

@@ -5,11 +5,11 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // refunder authenticates a refund request and returns who sent it: a buyer, merchant or operator.
@@ -22,7 +22,7 @@ func (s *Server) refunder(r *http.Request) (string, error) {
 func refundEndpoint(r *http.Request) string { return "payments/" + r.PathValue("id") + "/refunds" }
 
 // decodeRefund authorizes and validates a refund before its key is claimed.
-func (s *Server) decodeRefund(r *http.Request, scope retryproof.Scope, body []byte) (payments.Transfer, error) {
+func (s *Server) decodeRefund(r *http.Request, scope retrytype.Scope, body []byte) (payments.Transfer, error) {
 	if r.URL.RawQuery != "" {
 		// Query parameters are not fingerprinted, so a retry could change them unnoticed.
 		return payments.Transfer{}, errs.Invalid("a refund does not accept query parameters")
@@ -32,9 +32,9 @@ func (s *Server) decodeRefund(r *http.Request, scope retryproof.Scope, body []by
 	if err == nil {
 		err = s.mayRefund(r.Context(), who, p, s.system.Refunds.ID(scope))
 	}
-	if code := retryproof.CodeOf(err); err != nil && (code == "" || code == retryproof.CodeUnknown) {
+	if code := retrytype.CodeOf(err); err != nil && (code == "" || code == retrytype.CodeUnknown) {
 		// A failed read must not be reported as an invalid request.
-		err = retryproof.Reject(retryproof.CodeUnavailable, "the database is unavailable", err)
+		err = retrytype.Reject(retrytype.CodeUnavailable, "the database is unavailable", err)
 	}
 	if err != nil {
 		return payments.Transfer{}, err
@@ -60,11 +60,11 @@ func parseRefund(body []byte, currencies psp.Currencies, currency string) (int64
 	return amount, currencies.CheckRefund(amount, currency)
 }
 
-func (s *Server) describeRefund(ctx context.Context, id retryproof.ID) string {
+func (s *Server) describeRefund(ctx context.Context, id retrytype.ID) string {
 	switch r, _ := s.reader.Refund(ctx, id); r.State {
-	case retryproof.StateSucceeded:
+	case retrytype.StateSucceeded:
 		return "the refund first sent with this idempotency key succeeded"
-	case retryproof.StateFailed:
+	case retrytype.StateFailed:
 		return "the refund first sent with this idempotency key failed (" +
 			cmp.Or(r.FailureCode, "no reason given") + "), and nothing was refunded"
 	}

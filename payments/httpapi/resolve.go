@@ -7,16 +7,17 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
 // resolveKey checks the status of the request's idempotency key, and voids it if it was never used.
 func resolveKey(r *http.Request, op *payments.Operation, endpoint, caller string) (retryproof.Info, error) {
-	key, err := retryproof.KeyFromHeader(r.Header.Values(idempotency.HeaderKey))
+	key, err := retrytype.KeyFromHeader(r.Header.Values(idempotency.HeaderKey))
 	if err != nil {
 		return retryproof.Info{}, err
 	}
-	return op.Void(r.Context(), retryproof.Scope{Endpoint: endpoint, Caller: caller, Key: key})
+	return op.Void(r.Context(), retrytype.Scope{Endpoint: endpoint, Caller: caller, Key: key})
 }
 
 // resolvePayment serves POST /payments/resolve, which returns the payment made with an idempotency
@@ -33,7 +34,7 @@ func (s *Server) resolvePayment(r *http.Request) (any, error) {
 
 	p, err := payments.PaymentsTable.Find(r.Context(), s.deps.DB, store.S(info.ID))
 	switch {
-	case p == nil && info.State == retryproof.StateVoid:
+	case p == nil && info.State == retrytype.StateVoid:
 		return payments.Payment{ID: info.ID, State: info.State}.View(), nil
 	case p == nil:
 		return nil, errors.Join(payments.ErrNotReadable, err)
@@ -60,7 +61,7 @@ func (s *Server) resolveRefund(r *http.Request) (any, error) {
 
 	refund, err := payments.RefundsTable.Find(r.Context(), s.deps.DB, store.S(info.ID))
 	switch {
-	case refund == nil && info.State == retryproof.StateVoid:
+	case refund == nil && info.State == retrytype.StateVoid:
 		return payments.Refund{ID: info.ID, State: info.State}.View(), nil
 	case refund == nil:
 		return nil, errors.Join(payments.ErrNotReadable, err)

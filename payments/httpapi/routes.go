@@ -5,9 +5,9 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // routes builds the HTTP API.
@@ -115,8 +115,8 @@ func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // writeError writes err as problem details. An error without a retryproof code is assumed to come
 // from the database, and is reported as unavailable.
 func writeError(w http.ResponseWriter, err error) {
-	if retryproof.CodeOf(err) == "" {
-		err = &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the database is unavailable", Err: err}
+	if retrytype.CodeOf(err) == "" {
+		err = &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database is unavailable", Err: err}
 	}
 	idempotency.ProblemOf(err).Write(w)
 }

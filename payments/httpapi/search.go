@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // maxFound is the most payments that a search returns for each kind of match, such as by order ID or
@@ -58,7 +58,7 @@ func (s *Server) searchPayments(ctx context.Context, query url.Values) (any, err
 // If none is in the database it queries the processor, which also has the charges whose response
 // was lost.
 func (s *Server) search(ctx context.Context, name string, found func(by string, list ...payments.Payment)) error {
-	installation, id, _ := retryproof.CutInstallation(name)
+	installation, id, _ := retrytype.CutInstallation(name)
 	if strings.HasPrefix(name, "pay_") || strings.HasPrefix(name, "ref_") {
 		id = name
 	}
@@ -94,17 +94,17 @@ func (s *Server) search(ctx context.Context, name string, found func(by string, 
 	}
 
 	charge, err := s.deps.PSP.Retrieve(ctx, name)
-	switch code := retryproof.CodeOf(err); {
-	case code == retryproof.CodeNotFound || code == retryproof.CodeInvalid || code == retryproof.CodePermanent:
+	switch code := retrytype.CodeOf(err); {
+	case code == retrytype.CodeNotFound || code == retrytype.CodeInvalid || code == retrytype.CodePermanent:
 		return nil
 	case err != nil:
-		return retryproof.Reject(
-			retryproof.CodeUnavailable,
+		return retrytype.Reject(
+			retrytype.CodeUnavailable,
 			"no payment in the database matches, and the charge lookup at the processor failed",
 			err,
 		)
 	}
-	installation, id, _ = retryproof.CutInstallation(charge.Reference)
+	installation, id, _ = retrytype.CutInstallation(charge.Reference)
 	return s.searchID(ctx, installation, id, func(_ string, list ...payments.Payment) { found("charge", list...) })
 }
 
@@ -113,14 +113,14 @@ func (s *Server) search(ctx context.Context, name string, found func(by string, 
 // another installation (another database of this service) never matches, even if the ID is equal.
 func (s *Server) searchID(
 	ctx context.Context,
-	installation retryproof.InstallationID,
+	installation retrytype.InstallationID,
 	id string,
 	found func(by string, list ...payments.Payment),
 ) error {
 	id, _, _ = strings.Cut(id, ":")
 	by := "payment"
 	if strings.HasPrefix(id, "ref_") {
-		refund, err := s.reader.Refund(ctx, retryproof.ID(id))
+		refund, err := s.reader.Refund(ctx, retrytype.ID(id))
 		if errs.IsNotFound(err) {
 			return nil
 		}
@@ -130,7 +130,7 @@ func (s *Server) searchID(
 		by, id = "refund", string(refund.PaymentID)
 	}
 
-	p, err := s.reader.Payment(ctx, retryproof.ID(id), payments.AnyCaller)
+	p, err := s.reader.Payment(ctx, retrytype.ID(id), payments.AnyCaller)
 	switch {
 	case errs.IsNotFound(err):
 		return nil

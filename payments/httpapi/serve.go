@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -17,9 +18,9 @@ type route struct {
 	// endpoint and caller scope the request's idempotency key.
 	endpoint func(*http.Request) string
 	caller   func(*http.Request) (string, error)
-	decode   func(*http.Request, retryproof.Scope, []byte) (payments.Transfer, error)
+	decode   func(*http.Request, retrytype.Scope, []byte) (payments.Transfer, error)
 	// describe tells a client that has reused a key how the first request ended, or returns "".
-	describe func(context.Context, retryproof.ID) string
+	describe func(context.Context, retrytype.ID) string
 }
 
 // serve returns a handler that runs the operation once per idempotency key. It responds with 201 for
@@ -58,13 +59,13 @@ func response(t payments.Transfer, status int, body []byte) idempotency.Response
 
 // CodeProcessorRejected is the error code in the response to a payment that the processor rejected
 // as invalid. It is not a decline: the card was never tried.
-const CodeProcessorRejected retryproof.Code = "processor-rejected"
+const CodeProcessorRejected retrytype.Code = "processor-rejected"
 
 // failedResponse returns the response for a failed payment or refund: 424 if the processor rejected
 // a charge request as invalid, and otherwise 402.
 func failedResponse(t payments.Transfer, failure *retryproof.Failure) idempotency.Response {
 	if failure.Code != payments.FailureRejected {
-		body := t.Result(payments.Outcome{State: retryproof.StateFailed, Code: failure.Code})
+		body := t.Result(payments.Outcome{State: retrytype.StateFailed, Code: failure.Code})
 		return response(t, http.StatusPaymentRequired, body)
 	}
 
@@ -88,8 +89,8 @@ const challengeReadTimeout = time.Second
 
 // pendingResponse returns the 202 response for a payment or refund whose outcome is not yet known.
 // It includes the client secret if a 3-D Secure challenge is open.
-func (s *Server) pendingResponse(t payments.Transfer, _ retryproof.ID) idempotency.Response {
-	body := t.Result(payments.Outcome{State: retryproof.StateUnknown})
+func (s *Server) pendingResponse(t payments.Transfer, _ retrytype.ID) idempotency.Response {
+	body := t.Result(payments.Outcome{State: retrytype.StateUnknown})
 	if t.RefundID == "" {
 		ctx, cancel := s.deps.Clock.WithTimeout(context.Background(), challengeReadTimeout)
 		defer cancel()

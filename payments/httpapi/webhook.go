@@ -7,9 +7,9 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // webhook serves POST /webhooks/psp, which receives the card processor's events and applies each
@@ -45,7 +45,7 @@ func (s *Server) webhook(r *http.Request) (any, error) {
 // to respond with. If the webhook is correctly signed but malformed, it also logs err, because a
 // genuine event from the card processor is being dropped.
 func (s *Server) rejectWebhook(err error) error {
-	if retryproof.CodeOf(err) != retryproof.CodeInvalid {
+	if retrytype.CodeOf(err) != retrytype.CodeInvalid {
 		s.deps.Metrics.Add("retryproof_webhooks_total", 1, "result", "rejected")
 		return errs.Invalid("the webhook signature is missing, invalid or expired")
 	}
@@ -81,9 +81,9 @@ func (s *Server) readWebhook(r *http.Request) ([]byte, error) {
 	if err == nil {
 		defer s.largeWebhooks.Add(-1)
 		if s.largeWebhooks.Add(1) > maxLargeWebhooks {
-			return nil, &retryproof.Error{
-				Outcome:    retryproof.NotDone,
-				Code:       retryproof.CodeUnavailable,
+			return nil, &retrytype.Error{
+				Outcome:    retrytype.NotDone,
+				Code:       retrytype.CodeUnavailable,
 				Message:    "too many webhooks with large bodies are being received concurrently; retry later",
 				RetryAfter: time.Second,
 			}
@@ -92,7 +92,7 @@ func (s *Server) readWebhook(r *http.Request) ([]byte, error) {
 	}
 
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
-		return nil, retryproof.Reject(retryproof.CodeTooLarge, "the webhook body exceeds 1 MiB", nil)
+		return nil, retrytype.Reject(retrytype.CodeTooLarge, "the webhook body exceeds 1 MiB", nil)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, errs.Invalid("the webhook body is truncated or could not be read")

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -41,7 +41,7 @@ func moves(ref, from, to string, amount int64) []ledger.Posting {
 }
 
 // posts writes entries and returns the error code, if any. A rejected call writes nothing.
-func (j journal) posts(entries ...[]ledger.Posting) retryproof.Code {
+func (j journal) posts(entries ...[]ledger.Posting) retrytype.Code {
 	j.Helper()
 	var all []ledger.Posting
 	for _, e := range entries {
@@ -53,10 +53,10 @@ func (j journal) posts(entries ...[]ledger.Posting) retryproof.Code {
 		j.Context(),
 		store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, all, time.Unix(1, 0)) }},
 	)
-	if err != nil && (retryproof.OutcomeOf(err) != retryproof.NotDone || j.lines() != before) {
+	if err != nil && (retrytype.OutcomeOf(err) != retrytype.NotDone || j.lines() != before) {
 		j.Errorf("got %v and %d lines, want nothing written beside the %d", err, j.lines(), before)
 	}
-	return retryproof.CodeOf(err)
+	return retrytype.CodeOf(err)
 }
 
 func (j journal) lines() (n int) {
@@ -70,7 +70,7 @@ func (j journal) lines() (n int) {
 func (j journal) balance(account, currency string) any {
 	n, err := ledger.Balance(j.Context(), j.db, account, currency)
 	if err != nil {
-		return retryproof.CodeOf(err)
+		return retrytype.CodeOf(err)
 	}
 	return n
 }
@@ -91,12 +91,12 @@ func TestPost_OneEntryPerRef(t *testing.T) {
 		moves("r1", "transit", "merchant:m1", 99), moves("r1", "merchant:m1", "transit", 100), moves("r1", "transit", "merchant:m2", 100), moves("r1", "a", "z", 100),
 		append(moves("r1", "transit", "merchant:m1", 100), moves("r1", "y", "z", 1)...), long[:2], long[2:],
 	} {
-		j.is(j.posts(moves("new", "transit", "merchant:m1", 7), other), retryproof.CodeInvalid)
+		j.is(j.posts(moves("new", "transit", "merchant:m1", 7), other), retrytype.CodeInvalid)
 	}
 
 	euros := moves("r1", "transit", "merchant:m1", 100)
 	euros[0].Currency, euros[1].Currency = "EUR", "EUR"
-	j.is(j.posts(euros), retryproof.CodeInvalid)
+	j.is(j.posts(euros), retrytype.CodeInvalid)
 	j.is(j.balance("merchant:m1", "USD"), 105)
 	j.is(j.lines(), 8)
 }
@@ -107,12 +107,12 @@ func TestBalance_SumsByAccountAndCurrency(t *testing.T) {
 	j.is(j.posts(moves("r1", "a", "merchant:m1", math.MaxInt64)), "")
 	j.is(
 		j.posts(moves("r2", "b", "merchant:m1", 1)),
-		retryproof.CodeInvalid,
+		retrytype.CodeInvalid,
 	) // a running balance rejects an overflow when posting
 	j.is(j.posts(moves("r3", "a", "b", 1)), "")
 	j.is(j.balance("a", "USD"), math.MinInt64)
 	j.is(j.posts(moves("r4", "a", "b", 1)), "")
-	j.is(j.balance("a", "USD"), retryproof.CodeInvalid) // other balances are summed when read
+	j.is(j.balance("a", "USD"), retrytype.CodeInvalid) // other balances are summed when read
 	j.is(j.posts(moves("r5", "b", "a", 7)), "")
 	j.is(
 		fmt.Sprint(j.balance("a", "USD"), j.balance("b", "USD"), j.balance("a", "EUR"), j.balance("A", "USD")),

@@ -5,7 +5,7 @@ package ledger
 import (
 	"fmt"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -24,7 +24,7 @@ type Posting struct {
 }
 
 // Check validates postings. It returns NotDone with CodeInvalid if a field is empty or longer than
-// retryproof.MaxIDBytes, an amount is zero, an entry has the same account twice, or the postings
+// retrytype.MaxIDBytes, an amount is zero, an entry has the same account twice, or the postings
 // of an entry overflow int64 or do not sum to zero in each currency.
 func Check(postings []Posting) error {
 	type line struct{ ref, account string }
@@ -36,7 +36,7 @@ func Check(postings []Posting) error {
 		if p.Account == "" || p.Currency == "" || p.Ref == "" || p.Amount == 0 {
 			return store.Invalid(fmt.Sprintf("ledger: posting %d: Account, Currency, Ref and Amount are required", i))
 		}
-		if err := retryproof.CheckIDs("ledger: Account, Currency or Ref", p.Account, p.Currency, p.Ref); err != nil {
+		if err := retrytype.CheckIDs("ledger: Account, Currency or Ref", p.Account, p.Currency, p.Ref); err != nil {
 			return err
 		}
 

@@ -5,8 +5,8 @@ import (
 	"math/big"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func post(account, currency string, amount int64) ledger.Posting {
@@ -18,33 +18,33 @@ func TestCheck_RejectsInvalidEntries(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		postings []ledger.Posting
-		want     retryproof.Code
+		want     retrytype.Code
 	}{
 		{"none", nil, ""},
 		{"a credit", []ledger.Posting{post("merchant:m1", "USD", 3000), post("card", "USD", -3000)}, ""},
 		{"three lines", []ledger.Posting{post("a", "USD", 3), post("b", "USD", -1), post("c", "USD", -2)}, ""},
 		{"two currencies", []ledger.Posting{post("a", "USD", 3), post("c", "EUR", -2), post("d", "EUR", 2), post("b", "USD", -3)}, ""},
 		{"two refs", []ledger.Posting{post("a", "USD", 3), post("b", "USD", -3), {Account: "a", Currency: "USD", Amount: 2, Ref: "other"}, {Account: "b", Currency: "USD", Amount: -2, Ref: "other"}}, ""},
-		{"refs that only sum together", []ledger.Posting{post("a", "USD", 3), {Account: "b", Currency: "USD", Amount: -3, Ref: "other"}}, retryproof.CodeInvalid},
-		{"an account twice under one ref", []ledger.Posting{post("a", "USD", 3), post("a", "USD", 3), post("b", "USD", -6)}, retryproof.CodeInvalid},
+		{"refs that only sum together", []ledger.Posting{post("a", "USD", 3), {Account: "b", Currency: "USD", Amount: -3, Ref: "other"}}, retrytype.CodeInvalid},
+		{"an account twice under one ref", []ledger.Posting{post("a", "USD", 3), post("a", "USD", 3), post("b", "USD", -6)}, retrytype.CodeInvalid},
 		{"the limits", []ledger.Posting{post("a", "USD", math.MaxInt64), post("b", "USD", -math.MaxInt64)}, ""},
-		{"one line", []ledger.Posting{post("a", "USD", 3000)}, retryproof.CodeInvalid},
-		{"off by one", []ledger.Posting{post("a", "USD", 3000), post("b", "USD", -2999)}, retryproof.CodeInvalid},
-		{"currencies that only sum together", []ledger.Posting{post("a", "USD", 3000), post("b", "EUR", -3000)}, retryproof.CodeInvalid},
-		{"only the second currency is off", []ledger.Posting{post("a", "USD", 1), post("b", "USD", -1), post("c", "EUR", 1)}, retryproof.CodeInvalid},
-		{"zero", []ledger.Posting{post("a", "USD", 0), post("b", "USD", 0)}, retryproof.CodeInvalid},
-		{"no account", []ledger.Posting{post("", "USD", 1), post("b", "USD", -1)}, retryproof.CodeInvalid},
-		{"no currency", []ledger.Posting{post("a", "", 1), post("b", "", -1)}, retryproof.CodeInvalid},
-		{"no ref", []ledger.Posting{{Account: "a", Currency: "USD", Amount: 1}, post("b", "USD", -1)}, retryproof.CodeInvalid},
-		{"overflow to zero", []ledger.Posting{post("a", "USD", math.MinInt64), post("b", "USD", math.MinInt64)}, retryproof.CodeInvalid},
-		{"overflow upwards", []ledger.Posting{post("a", "USD", math.MaxInt64), post("b", "USD", 1), post("c", "USD", math.MinInt64)}, retryproof.CodeInvalid},
+		{"one line", []ledger.Posting{post("a", "USD", 3000)}, retrytype.CodeInvalid},
+		{"off by one", []ledger.Posting{post("a", "USD", 3000), post("b", "USD", -2999)}, retrytype.CodeInvalid},
+		{"currencies that only sum together", []ledger.Posting{post("a", "USD", 3000), post("b", "EUR", -3000)}, retrytype.CodeInvalid},
+		{"only the second currency is off", []ledger.Posting{post("a", "USD", 1), post("b", "USD", -1), post("c", "EUR", 1)}, retrytype.CodeInvalid},
+		{"zero", []ledger.Posting{post("a", "USD", 0), post("b", "USD", 0)}, retrytype.CodeInvalid},
+		{"no account", []ledger.Posting{post("", "USD", 1), post("b", "USD", -1)}, retrytype.CodeInvalid},
+		{"no currency", []ledger.Posting{post("a", "", 1), post("b", "", -1)}, retrytype.CodeInvalid},
+		{"no ref", []ledger.Posting{{Account: "a", Currency: "USD", Amount: 1}, post("b", "USD", -1)}, retrytype.CodeInvalid},
+		{"overflow to zero", []ledger.Posting{post("a", "USD", math.MinInt64), post("b", "USD", math.MinInt64)}, retrytype.CodeInvalid},
+		{"overflow upwards", []ledger.Posting{post("a", "USD", math.MaxInt64), post("b", "USD", 1), post("c", "USD", math.MinInt64)}, retrytype.CodeInvalid},
 	} {
 		err := ledger.Check(c.postings)
-		if got := retryproof.CodeOf(err); got != c.want {
+		if got := retrytype.CodeOf(err); got != c.want {
 			t.Errorf("%s: got %q (%v), want %q", c.name, got, err, c.want)
 		}
-		if err != nil && retryproof.OutcomeOf(err) != retryproof.NotDone {
-			t.Errorf("%s: got %v, want %v", c.name, retryproof.OutcomeOf(err), retryproof.NotDone)
+		if err != nil && retrytype.OutcomeOf(err) != retrytype.NotDone {
+			t.Errorf("%s: got %v, want %v", c.name, retrytype.OutcomeOf(err), retrytype.NotDone)
 		}
 	}
 }

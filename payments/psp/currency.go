@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Currency describes how a PSP represents amounts in one currency. Amounts use the PSP's
@@ -35,7 +35,7 @@ func CommonCurrencies() Currencies {
 	return out
 }
 
-// CheckCharge returns an error (NotDone, [retryproof.CodeInvalid]) if the PSP does not accept
+// CheckCharge returns an error (NotDone, [retrytype.CodeInvalid]) if the PSP does not accept
 // charges in this amount and currency.
 func (all Currencies) CheckCharge(amount int64, currency string) error {
 	c, ok := all[currency]
@@ -67,7 +67,7 @@ func (c Currency) checkStep(amount int64, currency string) error {
 }
 
 func invalidf(format string, args ...any) error {
-	return retryproof.Reject(retryproof.CodeInvalid, fmt.Sprintf(format, args...), nil)
+	return retrytype.Reject(retrytype.CodeInvalid, fmt.Sprintf(format, args...), nil)
 }
 
 // Format formats an amount for display: USD 30.00, JPY 3000, KWD 3.000. For an unsupported

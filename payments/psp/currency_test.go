@@ -3,8 +3,8 @@ package psp_test
 import (
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // The examples and special cases come from docs.stripe.com/currencies.
@@ -37,7 +37,7 @@ func TestCheckCharge_EnforcesCurrencyLimits(t *testing.T) {
 				c.Max - 1: c.Step == 1, c.Max: true, c.Max + 1: false, c.Max + c.Step: false, 0: false, -c.Min: false,
 			} {
 				err := all.CheckCharge(amount, code)
-				if (err == nil) != ok || err != nil && (retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone) {
+				if (err == nil) != ok || err != nil && (retrytype.CodeOf(err) != retrytype.CodeInvalid || retrytype.OutcomeOf(err) != retrytype.NotDone) {
 					t.Errorf("%s, %d %s: got %v, want accepted = %v", name, amount, code, err, ok)
 				}
 			}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Account identifies the PSP account that a client's credentials belong to.
@@ -174,7 +174,7 @@ func ceilSecond(t time.Time) int64 {
 func PageSize(limit int) (int, error) {
 	switch {
 	case limit < 0:
-		return 0, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "limit must not be negative"}
+		return 0, &retrytype.Error{Code: retrytype.CodeInvalid, Message: "limit must not be negative"}
 	case limit == 0:
 		return MaxPage, nil
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Stripe's length limits for an idempotency key (in bytes) and for the Reference field of a charge
@@ -43,7 +43,7 @@ type RefundRequest struct {
 }
 
 // Validate returns an error that lists any invalid fields. The error has the code
-// [retryproof.CodeInvalid] and the outcome NotDone.
+// [retrytype.CodeInvalid] and the outcome NotDone.
 func (r RefundRequest) Validate() error {
 	var errs []error
 	need := func(ok bool, problem string) {
@@ -63,7 +63,7 @@ func (r RefundRequest) Validate() error {
 	if len(errs) == 0 {
 		return nil
 	}
-	return retryproof.Reject(retryproof.CodeInvalid, "the refund was not sent because the request is invalid", errors.Join(errs...))
+	return retrytype.Reject(retrytype.CodeInvalid, "the refund was not sent because the request is invalid", errors.Join(errs...))
 }
 
 func validReference(s string) bool {

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func good() psp.RefundRequest {
@@ -38,7 +38,7 @@ func TestRefundRequest_ValidateReportsAllProblems(t *testing.T) {
 		r := good()
 		change(&r)
 		err := r.Validate()
-		if err == nil || !strings.Contains(err.Error(), word) || retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeInvalid {
+		if err == nil || !strings.Contains(err.Error(), word) || retrytype.OutcomeOf(err) != retrytype.NotDone || retrytype.CodeOf(err) != retrytype.CodeInvalid {
 			t.Errorf("%s: got %v, want NotDone, invalid and a mention of the field", word, err)
 		}
 		if all := (psp.RefundRequest{}).Validate().Error(); !strings.Contains(all, "the idempotency key") || !strings.Contains(all, "the currency") {
@@ -54,7 +54,7 @@ func TestPageSize_CappedAtMaxPage(t *testing.T) {
 			t.Errorf("%d: got %d %v, want %d", limit, got, err, want)
 		}
 	}
-	if _, err := psp.PageSize(-1); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+	if _, err := psp.PageSize(-1); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 		t.Errorf("got %v, want invalid", err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -18,14 +19,14 @@ import (
 type AuditReport struct {
 	// ByState counts payments by state. An idempotency key that was voided (permanently blocked)
 	// before its payment request arrived counts as a VOID payment.
-	ByState map[retryproof.State]int64
+	ByState map[retrytype.State]int64
 	// Credits and CreditSum are the number and sum of merchant credits for payments. Debits and
 	// DebitSum are the same for refunds, as positive numbers.
 	Credits, CreditSum, Debits, DebitSum int64
 	// SucceededSum is the sum of the SUCCEEDED payments.
 	SucceededSum int64
 	// RefundsByState counts refunds by state, and RefundedSum is the sum of the SUCCEEDED ones.
-	RefundsByState map[retryproof.State]int64
+	RefundsByState map[retrytype.State]int64
 	RefundedSum    int64
 
 	// AdjustmentSum is the signed sum of all [payments.Adjustment] amounts (disputes, external refunds and
@@ -69,7 +70,7 @@ func Audit(ctx context.Context, db store.DB) (AuditReport, error) {
 	}
 
 	r := auditor{db, client, admin.New(client)}
-	a := AuditReport{ByState: map[retryproof.State]int64{}, RefundsByState: map[retryproof.State]int64{}}
+	a := AuditReport{ByState: map[retrytype.State]int64{}, RefundsByState: map[retrytype.State]int64{}}
 	for _, step := range []func(context.Context, *AuditReport) error{
 		r.auditStates, r.auditAmounts, r.auditJournal, r.auditBacklog, r.auditMissingRecords,
 	} {
@@ -98,10 +99,10 @@ func (r auditor) auditStates(ctx context.Context, a *AuditReport) error {
 // auditAmounts sums the payments, refunds and adjustments (such as disputes), and checks each
 // payment's Refunded and Disputed fields against its refunds and adjustments.
 func (r auditor) auditAmounts(ctx context.Context, a *AuditReport) error {
-	reserved := map[retryproof.ID]int64{}
+	reserved := map[retrytype.ID]int64{}
 	err := payments.RefundsTable.Each(ctx, r.db, store.List{}, func(refund *payments.Refund) bool {
 		reserved[refund.PaymentID] += refund.Reserved()
-		if refund.State == retryproof.StateSucceeded {
+		if refund.State == retrytype.StateSucceeded {
 			a.RefundedSum += refund.Amount
 		}
 		return true
@@ -110,7 +111,7 @@ func (r auditor) auditAmounts(ctx context.Context, a *AuditReport) error {
 		return err
 	}
 
-	external, disputed := map[retryproof.ID]int64{}, map[retryproof.ID]int64{}
+	external, disputed := map[retrytype.ID]int64{}, map[retrytype.ID]int64{}
 	err = payments.AdjustmentsTable.Each(ctx, r.db, store.List{}, func(adjustment *payments.Adjustment) bool {
 		a.AdjustmentSum += adjustment.Amount
 		if adjustment.IsDispute() {
@@ -125,7 +126,7 @@ func (r auditor) auditAmounts(ctx context.Context, a *AuditReport) error {
 	}
 
 	return payments.PaymentsTable.Each(ctx, r.db, store.List{}, func(p *payments.Payment) bool {
-		if p.State == retryproof.StateSucceeded {
+		if p.State == retrytype.StateSucceeded {
 			a.SucceededSum += p.Amount
 		}
 		if p.Refunded != reserved[p.ID]+external[p.ID] || p.Disputed != disputed[p.ID] || reserved[p.ID] > p.Amount {

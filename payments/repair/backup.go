@@ -10,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/seal"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // backup is a copy of a payment or refund request that is stored in the processor's metadata, so
@@ -18,12 +19,12 @@ import (
 type backup struct {
 	Endpoint string            `json:"endpoint"`
 	Caller   string            `json:"caller"`
-	Key      retryproof.Key    `json:"key"`
+	Key      retrytype.Key     `json:"key"`
 	Transfer payments.Transfer `json:"transfer"`
 }
 
-func (b backup) scope() retryproof.Scope {
-	return retryproof.Scope{Endpoint: b.Endpoint, Caller: b.Caller, Key: b.Key}
+func (b backup) scope() retrytype.Scope {
+	return retrytype.Scope{Endpoint: b.Endpoint, Caller: b.Caller, Key: b.Key}
 }
 
 // Backup implements [payments.Restorer]. It returns the encrypted copy of the current request, or ""
@@ -34,7 +35,7 @@ func (o *operation) Backup(ctx context.Context, t payments.Transfer) (string, er
 	}
 	key, err := o.s.keyring.Key(ctx)
 	if err != nil {
-		return "", retryproof.Reject(retryproof.CodeUnavailable, "the encryption key for request backups cannot be read from the database", err)
+		return "", retrytype.Reject(retrytype.CodeUnavailable, "the encryption key for request backups cannot be read from the database", err)
 	}
 
 	// The processor rejects a retry with other parameters, so leave out what differs between them.

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/internal/seal"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -370,7 +370,7 @@ func (o *operation) replayLost(ctx context.Context, loss *comparison) error {
 	}
 
 	if o == o.s.charges {
-		flag := func(id retryproof.ID) error { return o.s.system.FlagIfDuplicate(ctx, id) }
+		flag := func(id retrytype.ID) error { return o.s.system.FlagIfDuplicate(ctx, id) }
 		if err := o.eachSuccess(ctx, loss.lostFrom.Add(-processorSkew), now.Add(processorSkew), flag); err != nil {
 			return err
 		}

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/lineartest"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // A cursor round-trips for any ID.
@@ -13,11 +13,11 @@ func FuzzCursor(f *testing.F) {
 	f.Add("pay_1:cancel", int64(1_772_600_767_000_000))
 	f.Add("x", int64(-1))
 	f.Fuzz(func(t *testing.T, id string, micros int64) {
-		if _, _, err := fromCursor(id); err != nil && retryproof.CodeOf(err) != retryproof.CodeInvalid {
+		if _, _, err := fromCursor(id); err != nil && retrytype.CodeOf(err) != retrytype.CodeInvalid {
 			t.Errorf("%q: got %v", id, err)
 		}
 		at := time.UnixMicro(micros).UTC()
-		gotID, gotAt, err := fromCursor(cursor(retryproof.ID(id), at))
+		gotID, gotAt, err := fromCursor(cursor(retrytype.ID(id), at))
 		if id == "" {
 			if err == nil {
 				t.Error("a cursor without an id was read")

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Reconciliation is the result of [Service.Reconcile].
@@ -104,7 +104,7 @@ func (b remoteBook) List(ctx context.Context, from, to time.Time, after string) 
 
 	var entries []reconcile.Entry
 	for _, r := range page {
-		installation, id, ok := retryproof.CutInstallation(r.Reference)
+		installation, id, ok := retrytype.CutInstallation(r.Reference)
 		if ok && installation != b.s.deps.DB.ID() {
 			*b.skipped++
 			continue
@@ -116,7 +116,7 @@ func (b remoteBook) List(ctx context.Context, from, to time.Time, after string) 
 			if !ok {
 				continue
 			}
-			r.State = retryproof.StateSucceeded // matches the row; the reversal is a separate adjustment
+			r.State = retrytype.StateSucceeded // matches the row; the reversal is a separate adjustment
 		}
 		entries = append(entries, b.s.entry(reconcile.Entry{
 			Reference: id, // empty for a record created outside the service, such as in the dashboard
@@ -152,7 +152,7 @@ func (b localBook) List(
 	page, err := b.listLocal(ctx, from, to, id, at)
 	if len(page) == pageOfRecords {
 		last := page[pageOfRecords-1]
-		next = cursor(retryproof.ID(last.Reference), last.At)
+		next = cursor(retrytype.ID(last.Reference), last.At)
 	}
 	return conv.Each(page, b.s.entry), next, err
 }
@@ -161,12 +161,12 @@ func (b localBook) List(
 // reads the retryproof library's record of the request, so it also finds voided idempotency keys,
 // which have no row in the payments or refunds table.
 func (b localBook) Get(ctx context.Context, reference string) (reconcile.Entry, bool, error) {
-	stored, err := b.Runner.Get(ctx, retryproof.ID(reference))
+	stored, err := b.Runner.Get(ctx, retrytype.ID(reference))
 	if errs.IsNotFound(err) {
 		return reconcile.Entry{}, false, nil
 	}
 
-	ref, _ := retryproof.UnescapeID(stored.Reference) // the library escapes it a second time
+	ref, _ := retrytype.UnescapeID(stored.Reference) // the library escapes it a second time
 	return b.s.entry(reconcile.Entry{
 		State:     stored.State,
 		Ref:       ref,
@@ -180,8 +180,8 @@ func (b localBook) Get(ctx context.Context, reference string) (reconcile.Entry, 
 // Settle implements [reconcile.Ledger]: it resolves an unknown outcome to the state that the
 // processor lists in remote, and reports whether this call resolved it.
 func (b localBook) Settle(ctx context.Context, reference string, remote reconcile.Entry) (bool, error) {
-	if b.operation == b.s.charges && remote.State == retryproof.StateFailed {
-		if closed, err := b.s.system.CloseCharge(ctx, retryproof.ID(reference), remote.Ref); !closed {
+	if b.operation == b.s.charges && remote.State == retrytype.StateFailed {
+		if closed, err := b.s.system.CloseCharge(ctx, retrytype.ID(reference), remote.Ref); !closed {
 			return false, err
 		}
 	}
@@ -190,20 +190,20 @@ func (b localBook) Settle(ctx context.Context, reference string, remote reconcil
 	reason := fmt.Sprintf("the processor lists %s with state %s and amount %s, created %s",
 		remote.Ref, remote.State, remote.Formatted, remote.At.UTC().Format(time.RFC3339))
 
-	err := b.Resolve(ctx, retryproof.ID(reference), result, b.actor, conv.Printable(reason))
-	switch retryproof.CodeOf(err) {
-	case retryproof.CodeStateChanged, retryproof.CodeInProgress, retryproof.CodeNotFound:
+	err := b.Resolve(ctx, retrytype.ID(reference), result, b.actor, conv.Printable(reason))
+	switch retrytype.CodeOf(err) {
+	case retrytype.CodeStateChanged, retrytype.CodeInProgress, retrytype.CodeNotFound:
 		return false, nil // a request or recovery is handling it, or already has
 	}
 	return err == nil, err
 }
 
 // cursor encodes a position in a list of payments or refunds.
-func cursor(id retryproof.ID, created time.Time) string {
+func cursor(id retrytype.ID, created time.Time) string {
 	return strconv.FormatInt(created.UnixMicro(), 10) + ":" + string(id)
 }
 
-func fromCursor(s string) (retryproof.ID, time.Time, error) {
+func fromCursor(s string) (retrytype.ID, time.Time, error) {
 	if s == "" {
 		return "", time.Time{}, nil
 	}
@@ -212,5 +212,5 @@ func fromCursor(s string) (retryproof.ID, time.Time, error) {
 	if err != nil || id == "" {
 		return "", time.Time{}, errs.Invalid("malformed list cursor")
 	}
-	return retryproof.ID(id), time.UnixMicro(at).UTC(), nil
+	return retrytype.ID(id), time.UnixMicro(at).UTC(), nil
 }

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -118,7 +118,7 @@ func (s *Service) flagDifference(ctx context.Context, d reconcile.Difference) er
 		return nil
 	}
 
-	id := retryproof.ID(d.Local.Reference)
+	id := retrytype.ID(d.Local.Reference)
 	return s.recordConflict(ctx, id, dailyActor, string(d.Kind)+": "+conv.Printable(d.Detail))
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/seal"
 	"github.com/retryproof/retryproof/payments/totals"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -84,7 +85,7 @@ type operation struct {
 	// listRemote returns one page of the processor's records created in [from, to), and listLocal
 	// one page of the database's, after the one with the given ID and creation time.
 	listRemote func(ctx context.Context, from, to time.Time, after string) (_ []payments.Record, next string, _ error)
-	listLocal  func(ctx context.Context, from, to time.Time, id retryproof.ID, at time.Time) ([]reconcile.Entry, error)
+	listLocal  func(ctx context.Context, from, to time.Time, id retrytype.ID, at time.Time) ([]reconcile.Entry, error)
 
 	calledAt atomic.Int64 // when the latest call to the processor ended, in Unix microseconds
 	cached   atomic.Pointer[cachedRow]
@@ -104,7 +105,7 @@ func (s *Service) remoteRefunds(ctx context.Context, from, to time.Time, after s
 func (s *Service) localPayments(
 	ctx context.Context,
 	from, to time.Time,
-	id retryproof.ID,
+	id retrytype.ID,
 	at time.Time,
 ) ([]reconcile.Entry, error) {
 	after := payments.Payment{ID: id, CreatedAt: at}
@@ -124,7 +125,7 @@ func (s *Service) localPayments(
 func (s *Service) localRefunds(
 	ctx context.Context,
 	from, to time.Time,
-	id retryproof.ID,
+	id retrytype.ID,
 	at time.Time,
 ) ([]reconcile.Entry, error) {
 	page, err := s.system.Reader().RefundsBetween(ctx, from, to, payments.Refund{ID: id, CreatedAt: at}, pageOfRecords)

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // An event is deleted from the outbox once the queue acknowledges it, so a lost queue loses events.
@@ -70,7 +70,7 @@ func (s *Service) Replay(ctx context.Context, from, to time.Time) (Replayed, err
 	}
 
 	for _, op := range []*operation{s.charges, s.refunds} {
-		err := op.eachSuccess(ctx, from, to, func(id retryproof.ID) error {
+		err := op.eachSuccess(ctx, from, to, func(id retrytype.ID) error {
 			applied, err := op.ReplayEvent(ctx, id, s.totals.MarkMissed)
 			result.Events++
 			if applied {
@@ -86,12 +86,12 @@ func (s *Service) Replay(ctx context.Context, from, to time.Time) (Replayed, err
 }
 
 // eachSuccess calls f for each successful payment or refund created in [from, to), until f fails.
-func (o *operation) eachSuccess(ctx context.Context, from, to time.Time, f func(retryproof.ID) error) error {
+func (o *operation) eachSuccess(ctx context.Context, from, to time.Time, f func(retrytype.ID) error) error {
 	for after, more := (reconcile.Entry{}), true; more; {
-		page, err := o.listLocal(ctx, from, to, retryproof.ID(after.Reference), after.At)
+		page, err := o.listLocal(ctx, from, to, retrytype.ID(after.Reference), after.At)
 		for _, r := range page {
-			if err == nil && r.State == retryproof.StateSucceeded {
-				err = f(retryproof.ID(r.Reference))
+			if err == nil && r.State == retrytype.StateSucceeded {
+				err = f(retrytype.ID(r.Reference))
 			}
 			after = r
 		}

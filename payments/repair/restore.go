@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -35,8 +36,8 @@ func (o *operation) Rebuild(ctx context.Context, r payments.Record, source strin
 	}
 
 	err = o.restore(ctx, b, r, source)
-	switch retryproof.CodeOf(err) {
-	case retryproof.CodeInvalid, retryproof.CodeLimitExceeded, retryproof.CodeNotFound:
+	switch retrytype.CodeOf(err) {
+	case retrytype.CodeInvalid, retrytype.CodeLimitExceeded, retrytype.CodeNotFound:
 		return false, o.recordMissing(ctx, r, source, err) // one bad record must not block the others
 	}
 	return err == nil, err
@@ -93,8 +94,8 @@ func (s *Service) ensureCharged(ctx context.Context, refund payments.Transfer, s
 // missingRecord is a charge or refund that the processor has, and that the database has lost and
 // could not rebuild.
 type missingRecord struct {
-	id    retryproof.ID
-	state retryproof.State // the state of the charge or refund at the processor
+	id    retrytype.ID
+	state retrytype.State // the state of the charge or refund at the processor
 }
 
 var missingRecords = store.NewTable("missing_records", func(m *missingRecord, c *store.Columns) {
@@ -110,11 +111,11 @@ var missingRecords = store.NewTable("missing_records", func(m *missingRecord, c 
 func (o *operation) recordMissing(ctx context.Context, r payments.Record, source string, cause error) error {
 	id := r.LocalID()
 	known, err := missingRecords.Find(ctx, o.s.deps.DB, store.S(id))
-	if err != nil || r.State == retryproof.StateFailed || known != nil && known.state.Final() {
+	if err != nil || r.State == retrytype.StateFailed || known != nil && known.state.Final() {
 		return err
 	}
 
-	if r.State == retryproof.StateSucceeded {
+	if r.State == retrytype.StateSucceeded {
 		detail := fmt.Sprintf("%s reported the charge or refund %s for %s, which is not in the database and cannot be rebuilt (%v); "+
 			"check whether the database was restored from a backup or copied",
 			source, r.Ref, o.s.deps.Currencies.Format(r.Amount, r.Currency), cause)
@@ -131,7 +132,7 @@ func (o *operation) recordMissing(ctx context.Context, r payments.Record, source
 
 // recordConflict flags for an operator that a payment or refund contradicts the processor's
 // records, and counts the conflict in the metrics if it is new.
-func (s *Service) recordConflict(ctx context.Context, id retryproof.ID, source, detail string) error {
+func (s *Service) recordConflict(ctx context.Context, id retrytype.ID, source, detail string) error {
 	isNew, err := s.system.Client().RecordConflict(ctx, id, source, detail)
 	if isNew {
 		s.deps.Metrics.Add("retryproof_psp_conflicts_total", 1)
@@ -141,7 +142,7 @@ func (s *Service) recordConflict(ctx context.Context, id retryproof.ID, source, 
 
 // BeforeClaim implements [payments.Restorer]. If the database may have lost an earlier request with
 // the same idempotency key, it looks for that request at the card processor and restores it.
-func (o *operation) BeforeClaim(ctx context.Context, scope retryproof.Scope, t payments.Transfer) error {
+func (o *operation) BeforeClaim(ctx context.Context, scope retrytype.Scope, t payments.Transfer) error {
 	if o.s.deps.Lister == nil {
 		return nil
 	}
@@ -190,7 +191,7 @@ func (o *operation) lookUpIfLost(ctx context.Context, request backup) error {
 func (o *operation) restoreFound(ctx context.Context, retry backup, found []payments.Record) error {
 	decisive := found[0]
 	for _, r := range found {
-		if r.State == retryproof.StateSucceeded {
+		if r.State == retrytype.StateSucceeded {
 			decisive = r
 		}
 	}
@@ -205,7 +206,7 @@ func (o *operation) restoreFound(ctx context.Context, retry backup, found []paym
 	return o.restore(ctx, retry, decisive, "lookup")
 }
 
-func (o *operation) isMissing(ctx context.Context, id retryproof.ID) (bool, error) {
+func (o *operation) isMissing(ctx context.Context, id retrytype.ID) (bool, error) {
 	m, err := missingRecords.Find(ctx, o.s.deps.DB, store.S(id))
 	return m != nil, err
 }
@@ -213,7 +214,7 @@ func (o *operation) isMissing(ctx context.Context, id retryproof.ID) (bool, erro
 // BeforeVoid implements [payments.Restorer]. It returns nil if the request is in the database, has
 // been rebuilt, or never reached the card processor. It lists the processor's charges or refunds
 // that have not been checked against the database yet, because a search may miss recent ones.
-func (o *operation) BeforeVoid(ctx context.Context, id retryproof.ID) error {
+func (o *operation) BeforeVoid(ctx context.Context, id retrytype.ID) error {
 	if o.s.deps.Lister == nil {
 		return nil
 	}
@@ -223,7 +224,7 @@ func (o *operation) BeforeVoid(ctx context.Context, id retryproof.ID) error {
 	return notChecked(o.checkUnused(ctx, id))
 }
 
-func (o *operation) checkUnused(ctx context.Context, id retryproof.ID) error {
+func (o *operation) checkUnused(ctx context.Context, id retrytype.ID) error {
 	if _, err := o.Runner.Get(ctx, id); !errs.IsNotFound(err) {
 		return err
 	}
@@ -256,7 +257,7 @@ const maxVoidPages = 50
 
 // findListed looks for the payment or refund id by listing the processor's records created since
 // from. It returns nil if there is no such record.
-func (o *operation) findListed(ctx context.Context, id retryproof.ID, from time.Time) (*payments.Record, error) {
+func (o *operation) findListed(ctx context.Context, id retrytype.ID, from time.Time) (*payments.Record, error) {
 	to, after := o.s.deps.Clock.Now().Add(processorSkew), ""
 	for range maxVoidPages {
 		page, next, err := o.listRemote(ctx, from, to, after)
@@ -274,8 +275,8 @@ func (o *operation) findListed(ctx context.Context, id retryproof.ID, from time.
 		"the list has too many pages; retry later")
 }
 
-var errMissingRecord = &retryproof.Error{
-	Code:       retryproof.CodeUnknown,
+var errMissingRecord = &retrytype.Error{
+	Code:       retrytype.CodeUnknown,
 	Message:    "the card processor has a charge or refund for this idempotency key, but the database has lost it",
 	Hint:       "send the original request again with the same key",
 	RetryAfter: time.Minute,
@@ -288,8 +289,8 @@ func notChecked(err error) error {
 	if err == nil || errors.Is(err, errMissingRecord) {
 		return err
 	}
-	return &retryproof.Error{
-		Code:       retryproof.CodeUnavailable,
+	return &retrytype.Error{
+		Code:       retrytype.CodeUnavailable,
 		Message:    "could not check whether this idempotency key was used before",
 		Hint:       "retry with the same key",
 		RetryAfter: time.Second,

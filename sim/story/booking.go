@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
 )
@@ -20,8 +21,8 @@ import (
 const sagaWriteTimeout = time.Second
 
 // bookingID is the saga's ID, derived from the client's idempotency key.
-var bookingID = retryproof.DeriveScoped("book",
-	retryproof.Scope{Endpoint: "bookings", Caller: buyer, Key: keyK1})
+var bookingID = retrytype.DeriveScoped("book",
+	retrytype.Scope{Endpoint: "bookings", Caller: buyer, Key: keyK1})
 
 // flight is a booking saga that reserves a seat and charges a card.
 type flight struct {

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/sim/topic"
 )
@@ -108,7 +108,7 @@ func twoPhases(n *naive) func(server) error {
 // sagaWithKeys returns the handler of a saga whose ID and step keys are derived from the client's
 // idempotency key, so that a retry resumes it.
 func sagaWithKeys(n *naive) func(server) error {
-	id := retryproof.DeriveScoped("saga", scopeK1)
+	id := retrytype.DeriveScoped("saga", scopeK1)
 	return func(s server) error {
 		return n.saga(s, id, func(c saga.Call) error { return n.chargeAs(s, c.Key, string(id)) })
 	}
@@ -118,10 +118,10 @@ func sagaWithKeys(n *naive) func(server) error {
 // saga. It treats a timed-out charge as failed and therefore does not refund it.
 func sagaWithoutKeys(n *naive) func(server) error {
 	return func(s server) error {
-		id := retryproof.ID("saga-" + entropy.Token(s.d.Rand)[:8])
+		id := retrytype.ID("saga-" + entropy.Token(s.d.Rand)[:8])
 		return n.saga(s, id, func(c saga.Call) error {
 			if err := n.charge(s, c.Key); err != nil {
-				return retryproof.Reject("timeout", "the charge timed out", err)
+				return retrytype.Reject("timeout", "the charge timed out", err)
 			}
 			return nil
 		})
@@ -129,7 +129,7 @@ func sagaWithoutKeys(n *naive) func(server) error {
 }
 
 // saga runs a two-step order saga: reserve, then charge.
-func (n *naive) saga(s server, id retryproof.ID, charge func(saga.Call) error) error {
+func (n *naive) saga(s server, id retrytype.ID, charge func(saga.Call) error) error {
 	nothing := func(context.Context, saga.Call) ([]byte, error) { return nil, nil }
 	r, err := saga.New(n.st.sagaClient(n.st.store, s.d), saga.Config{
 		CallTimeout: n.st.p.Deadline,

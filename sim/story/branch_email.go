@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify/delivery"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -23,9 +23,9 @@ type mailProvider struct {
 	mails        int
 }
 
-var errMailTimeout = &retryproof.Error{
-	Outcome: retryproof.Unknown,
-	Code:    retryproof.CodeUnknown,
+var errMailTimeout = &retrytype.Error{
+	Outcome: retrytype.Unknown,
+	Code:    retrytype.CodeUnknown,
 	Message: "the email provider timed out",
 }
 

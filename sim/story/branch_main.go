@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 )
 
@@ -211,7 +211,7 @@ func expectSettlement(p Params, r *Result, c *checks, q prediction) {
 			timeList([]time.Duration{p.ResolveAt}))
 	}
 
-	c.given("pay_7 is derived from the scope", r.id("pay_7"), retryproof.DeriveScoped("pay", scopeK1))
+	c.given("pay_7 is derived from the scope", r.id("pay_7"), retrytype.DeriveScoped("pay", scopeK1))
 	c.chosen("invariant violation", r.Violation, "none")
 }
 

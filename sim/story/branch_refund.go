@@ -6,11 +6,11 @@ import (
 	"math"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 )
 
@@ -57,7 +57,7 @@ func (st *stage) refundRows() []Refund {
 	return out
 }
 
-func (st *stage) refundState(id retryproof.ID) string {
+func (st *stage) refundState(id retrytype.ID) string {
 	for _, paid := range st.ids {
 		list, err := st.reader().Refunds(background, paid)
 		st.recordErr(err)

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/patterns/window"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -24,7 +24,7 @@ const capLength = 7 * 24 * time.Hour
 // unreachableDB is a database whose every call fails.
 type unreachableDB struct{ store.DB }
 
-var errUnreachable = retryproof.Reject(retryproof.CodeUnavailable, "the simulated database is unreachable", nil)
+var errUnreachable = retrytype.Reject(retrytype.CodeUnavailable, "the simulated database is unreachable", nil)
 
 func (unreachableDB) Update(context.Context, store.Op) error { return errUnreachable }
 

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 )
 
@@ -149,14 +149,14 @@ func (st *stage) recordBegin(call sim.StoreCall) {
 		return
 	}
 	name := st.operationName(op.row)
-	if op.state() != retryproof.StatePending {
+	if op.state() != retrytype.StatePending {
 		st.from[tag] = cmp.Or(st.from[tag], fromLedgerRow)
 	}
 
 	switch {
 	case !op.written:
 		st.addLine("ledger", tag, "row", fmt.Sprintf("%s is %s", name, op.state()))
-	case op.state() == retryproof.StateVoid:
+	case op.state() == retrytype.StateVoid:
 		st.addOperation(op.row, tag)
 		st.addLine("ledger", tag, "void", name+" VOID: it has not run and never will")
 	default:
@@ -191,7 +191,7 @@ func (st *stage) recordTakeover(call sim.StoreCall) {
 	tag, name := st.tag(), st.operationName(op.row)
 
 	// A retry keeps the operation PENDING. Recovery marks it UNKNOWN.
-	if op.state() == retryproof.StateUnknown {
+	if op.state() == retrytype.StateUnknown {
 		st.addLine(call.Process.Name, tag, "adopt", fmt.Sprintf(
 			"takes over %s, UNKNOWN, and calls the PSP again with key %s:%s", name, name, op.text("name")))
 		return
@@ -223,7 +223,7 @@ func (st *stage) recordTransition(call sim.StoreCall) {
 	case webhook.exists():
 		delivery = "dropped"
 		st.addLine("webhook", tag, "settle", "evt_1 is a duplicate: dropped")
-	case op.written && op.state() == retryproof.StateUnknown:
+	case op.written && op.state() == retrytype.StateUnknown:
 		st.addLine("ledger", tag, "unknown", name+" stays UNKNOWN")
 	default:
 		st.addLine("ledger", tag, "settle", "the write is rejected: "+name+" has a different owner")
@@ -257,7 +257,7 @@ func (st *stage) recordStateChange(call sim.StoreCall, op access) {
 			ID:        name + " " + string(p.State),
 			Merchant:  p.MerchantID,
 			Amount:    p.Amount,
-			Succeeded: p.State == retryproof.StateSucceeded,
+			Succeeded: p.State == retrytype.StateSucceeded,
 			At:        st.w.Now(),
 		})
 	}

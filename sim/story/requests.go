@@ -9,10 +9,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/deadline"
 	"github.com/retryproof/retryproof/payments/httpapi"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 )
 
@@ -24,7 +24,7 @@ func (s step) isRequest() bool {
 // message returns the step's HTTP request and its description for the timeline.
 func (st *stage) message(s step) (sim.Message, string) {
 	s.key = cmp.Or(s.key, keyK1)
-	id := retryproof.DeriveScoped("pay", scopeOf(s.key))
+	id := retrytype.DeriveScoped("pay", scopeOf(s.key))
 	m := sim.Message{Label: s.tag, Path: "/payments", Token: buyer, Queued: s.queued}
 	switch s.do {
 	case doGet:
@@ -40,9 +40,9 @@ func (st *stage) message(s step) (sim.Message, string) {
 	case doRefund:
 		m.Path, m.Key = "/payments/"+string(id)+"/refunds", "cancel"
 		m.Body = fmt.Appendf(nil, `{"amount":%d}`, st.p.Amount)
-		scope := retryproof.Scope{Endpoint: m.Path[1:], Caller: buyer, Key: retryproof.Key(m.Key)}
+		scope := retrytype.Scope{Endpoint: m.Path[1:], Caller: buyer, Key: retrytype.Key(m.Key)}
 		paid := st.names.payment(string(id))
-		st.names.register(paid+":"+m.Key, string(retryproof.DeriveScoped("ref", scope)))
+		st.names.register(paid+":"+m.Key, string(retrytype.DeriveScoped("ref", scope)))
 		return m, "cancels the order with a full refund: POST /payments/" + paid + "/refunds"
 	}
 
@@ -166,7 +166,7 @@ func (st *stage) handleResponse(s step, where string, m sim.Message, r sim.Reply
 		a.Fingerprint = st.names.fingerprint(string(o.Fingerprint()))
 	}
 
-	if r.Status/100 != 2 && retryproof.Code(body.Code) != retryproof.CodeVoid {
+	if r.Status/100 != 2 && retrytype.Code(body.Code) != retrytype.CodeVoid {
 		a.From = ""
 	}
 

@@ -3,7 +3,7 @@ package story
 import (
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
 )
@@ -61,10 +61,10 @@ func (r row) time(column string) Seconds { return at(time.UnixMicro(r.column(col
 
 // id, key, state and isRefund read the columns of a row of the operations table. key also works on
 // a row of the claims table.
-func (r row) id() retryproof.ID       { return retryproof.ID(r.text("id")) }
-func (r row) key() retryproof.Key     { return retryproof.Key(r.text("idempotency_key")) }
-func (r row) state() retryproof.State { return retryproof.State(r.text("state")) }
-func (r row) isRefund() bool          { return r.text("name") == "refund" }
+func (r row) id() retrytype.ID       { return retrytype.ID(r.text("id")) }
+func (r row) key() retrytype.Key     { return retrytype.Key(r.text("idempotency_key")) }
+func (r row) state() retrytype.State { return retrytype.State(r.text("state")) }
+func (r row) isRefund() bool         { return r.text("name") == "refund" }
 
 // access is a row that a database call read or wrote. The embedded row is its value after the call,
 // and the field before is its earlier value.

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 )
 
@@ -115,7 +115,7 @@ type step struct {
 	lost   bool
 	held   bool
 	// key is the request's idempotency key. Defaults to keyK1.
-	key retryproof.Key
+	key retrytype.Key
 	// queued is how long the request waits between the load balancer and its handler.
 	queued time.Duration
 	// ifUnused and ifPending are the steps that may follow a status check. ifUnused runs

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/repair"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -190,7 +190,7 @@ func (st *stage) result() Result {
 
 // payments returns the payments in the ledger.
 func (st *stage) payments() []Payment {
-	return mapSlice(st.ids, func(id retryproof.ID) Payment {
+	return mapSlice(st.ids, func(id retrytype.ID) Payment {
 		p, err := st.reader().Payment(background, id, payments.AnyCaller)
 		st.recordErr(err)
 		return Payment{

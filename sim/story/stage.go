@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/sequence"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -28,12 +28,12 @@ const (
 
 var scopeK1 = scopeOf(keyK1)
 
-func scopeOf(k retryproof.Key) retryproof.Scope {
-	return retryproof.Scope{Endpoint: "payments", Caller: buyer, Key: k}
+func scopeOf(k retrytype.Key) retrytype.Scope {
+	return retrytype.Scope{Endpoint: "payments", Caller: buyer, Key: k}
 }
 
 // keyName returns the display name of an idempotency key: "K1" or "K2".
-func keyName(k retryproof.Key) string {
+func keyName(k retrytype.Key) string {
 	if k == keyK2 {
 		return "K2"
 	}
@@ -65,8 +65,8 @@ type stage struct {
 	from        map[string]string // maps a request's label, such as "A1", to its Response.From
 	responses   []Response
 	credits     []Credit
-	transitions map[retryproof.ID][]Transition
-	ids         []retryproof.ID // IDs of the payments, in order of creation
+	transitions map[retrytype.ID][]Transition
+	ids         []retrytype.ID // IDs of the payments, in order of creation
 	snaps       map[string]*Snapshot
 	changes     []change // ledger changes for the stream job to read
 	hooks       []Webhook
@@ -76,7 +76,7 @@ type stage struct {
 	variants     []Variant
 	baseline     *Result
 	lastResponse string
-	refunds      []retryproof.ID // IDs of the refunds, in order of creation
+	refunds      []retrytype.ID // IDs of the refunds, in order of creation
 	finals       []Final
 	// declineNext is set while the provider is due to decline the next charge.
 	declineNext bool
@@ -103,7 +103,7 @@ func (s scenario) run(p Params) (Result, error) {
 		tasks:        map[any]string{},
 		owners:       map[string]string{},
 		from:         map[string]string{},
-		transitions:  map[retryproof.ID][]Transition{},
+		transitions:  map[retrytype.ID][]Transition{},
 		responses:    []Response{},
 		credits:      []Credit{},
 		snaps:        map[string]*Snapshot{},
@@ -119,8 +119,8 @@ func (s scenario) run(p Params) (Result, error) {
 	st.names.prefix = st.store.ID().Name("")
 	if st.env.twoKeys {
 		st.names.second = true
-		for _, k := range []retryproof.Key{keyK1, keyK2} {
-			st.names.payment(string(retryproof.DeriveScoped("pay", scopeOf(k))))
+		for _, k := range []retrytype.Key{keyK1, keyK2} {
+			st.names.payment(string(retrytype.DeriveScoped("pay", scopeOf(k))))
 		}
 	}
 

@@ -20,6 +20,7 @@ import (
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/idempotency"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -68,7 +69,7 @@ func newShop(t *testing.T) *shop {
 	s.must(err)
 	s.must(s.client.Subscribe("shipping", func(context.Context, store.DB, retryproof.Message) error {
 		if s.broken.Load() {
-			return retryproof.Reject(retryproof.CodePermanent, "no warehouse stocks <script>alert(1)</script>", nil)
+			return retrytype.Reject(retrytype.CodePermanent, "no warehouse stocks <script>alert(1)</script>", nil)
 		}
 		s.shipped.Add(1)
 		return nil
@@ -138,9 +139,9 @@ func TestAdmin_ResolvesUnknownOutcomeAndDeadLetter(t *testing.T) {
 	s.shipped.Store(0)
 
 	topUp := func() (cardCharge, error) {
-		return s.topUp.Do(t.Context(), retryproof.Scope{Caller: "ann", Key: "k1"}, map[string]int{"cents": 2500})
+		return s.topUp.Do(t.Context(), retrytype.Scope{Caller: "ann", Key: "k1"}, map[string]int{"cents": 2500})
 	}
-	if _, err := topUp(); retryproof.CodeOf(err) != retryproof.CodeUnknown {
+	if _, err := topUp(); retrytype.CodeOf(err) != retrytype.CodeUnknown {
 		t.Fatalf("got %v, want an unknown outcome", err)
 	}
 

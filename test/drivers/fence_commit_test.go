@@ -9,9 +9,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/postgres"
 )
@@ -53,7 +53,7 @@ func TestFenced_LeaveCannotOvertakeApplicationTransaction(t *testing.T) {
 	homes := region.Homes{Regions: []string{"R1"}}
 	fence := region.NewFenced(hooked, region.Fence{Here: "R1", Homes: homes})
 	hooked.hook = func() {
-		if err := fence.Leave(t.Context(), "ann", "R2"); retryproof.CodeOf(err) != retryproof.CodeConflict {
+		if err := fence.Leave(t.Context(), "ann", "R2"); retrytype.CodeOf(err) != retrytype.CodeConflict {
 			t.Errorf("Leave before COMMIT: got %v, want CodeConflict", err)
 		}
 	}

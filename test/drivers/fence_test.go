@@ -11,10 +11,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/postgres"
 )
@@ -89,7 +89,7 @@ func retryConflicts(ctx context.Context, try func() error) error {
 	defer cancel()
 	for {
 		err := try()
-		if retryproof.CodeOf(err) != retryproof.CodeConflict || clock.System().Sleep(ctx, 5*time.Millisecond) != nil {
+		if retrytype.CodeOf(err) != retrytype.CodeConflict || clock.System().Sleep(ctx, 5*time.Millisecond) != nil {
 			return err
 		}
 	}
@@ -118,7 +118,7 @@ func TestFence_MoveKeepsAcceptedRequests(t *testing.T) {
 					return err
 				})
 				if err != nil || late {
-					wantNotDone(t, err, retryproof.CodeUnavailable)
+					wantNotDone(t, err, retrytype.CodeUnavailable)
 					return
 				}
 				if accepted.Add(1); n == 3 {
@@ -137,9 +137,9 @@ func TestFence_MoveKeepsAcceptedRequests(t *testing.T) {
 	}
 
 	// R2 has not replicated anything yet.
-	wantNotDone(t, next.Enter(ctx, "ann"), retryproof.CodeConflict)
+	wantNotDone(t, next.Enter(ctx, "ann"), retrytype.CodeConflict)
 	_, err = claimFor(ctx, next, "ann", "0-0", "second")
-	wantNotDone(t, err, retryproof.CodeOtherRegion)
+	wantNotDone(t, err, retrytype.CodeOtherRegion)
 
 	runStatement(t, next.url, "CREATE SUBSCRIPTION "+old.name+" CONNECTION '"+old.url+
 		"' PUBLICATION everything WITH (create_slot = false, copy_data = false)")
@@ -163,7 +163,7 @@ func TestFence_OpenTransactionBlocksLeave(t *testing.T) {
 	for _, key := range []string{"makes-the-callers-row", "only-reads-it"} {
 		err := old.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx pgx.Tx) error {
 			_, err := claimFor(ctx, old.Within(tx), "ann", key, "first")
-			wantNotDone(t, old.Leave(ctx, "ann", "R2"), retryproof.CodeConflict)
+			wantNotDone(t, old.Leave(ctx, "ann", "R2"), retrytype.CodeConflict)
 			return err
 		})
 		if err != nil {
@@ -179,7 +179,7 @@ func TestFence_OpenTransactionBlocksLeave(t *testing.T) {
 		_, err := claimFor(ctx, old.Within(tx), "ann", "late", "first")
 		return err
 	})
-	wantNotDone(t, err, retryproof.CodeUnavailable)
+	wantNotDone(t, err, retrytype.CodeUnavailable)
 	if got := old.requests(t); got != 2 {
 		t.Errorf("got %d requests, want 2", got)
 	}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func must(t testing.TB, err error) {
@@ -21,9 +21,9 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func wantNotDone(t testing.TB, err error, code retryproof.Code) {
+func wantNotDone(t testing.TB, err error, code retrytype.Code) {
 	t.Helper()
-	if retryproof.CodeOf(err) != code || retryproof.OutcomeOf(err) != retryproof.NotDone {
+	if retrytype.CodeOf(err) != code || retrytype.OutcomeOf(err) != retrytype.NotDone {
 		t.Errorf("got %v, want the code %s and the outcome NotDone", err, code)
 	}
 }

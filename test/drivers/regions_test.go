@@ -18,6 +18,7 @@ import (
 	"github.com/retryproof/retryproof/internal/etcdtest"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/etcd"
 	"github.com/retryproof/retryproof/store/memory"
@@ -155,7 +156,7 @@ func BenchmarkRegions(b *testing.B) {
 		keys := engine.Records{DB: db}
 		b.Run("strong-claim/"+name, func(b *testing.B) {
 			median(b, func() error {
-				s := retryproof.Scope{Endpoint: "orders", Caller: "ann", Key: retryproof.Key(entropy.Token(entropy.System()))}
+				s := retrytype.Scope{Endpoint: "orders", Caller: "ann", Key: retrytype.Key(entropy.Token(entropy.System()))}
 				_, err := keys.ClaimKey(b.Context(), claimParams(s, "a"))
 				return err
 			})
@@ -166,11 +167,11 @@ func BenchmarkRegions(b *testing.B) {
 	}
 }
 
-func claimParams(scope retryproof.Scope, owner string) engine.BeginParams {
+func claimParams(scope retrytype.Scope, owner string) engine.BeginParams {
 	now := time.Now()
 	return engine.BeginParams{
 		Scope:   scope,
-		GuardID: retryproof.ID(scope.Key),
+		GuardID: retrytype.ID(scope.Key),
 		Owner:   owner,
 		Now:     now,
 		Until:   now.Add(time.Hour),

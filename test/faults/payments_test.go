@@ -13,8 +13,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // paymentService is retryproof-payments serve in demo mode. Charges and notifications are counted in the
@@ -110,7 +110,7 @@ func (s paymentService) verifyProviders(ctx context.Context, orders []order) err
 
 	charged := map[string]int64{}
 	for _, charge := range got.Charges {
-		_, id, _ := retryproof.CutInstallation(charge.Reference)
+		_, id, _ := retrytype.CutInstallation(charge.Reference)
 		charged[id] += charge.Amount
 	}
 

@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
 	retryclient "github.com/retryproof/retryproof/idempotency/client"
@@ -25,6 +24,7 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/repair"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 	"github.com/retryproof/retryproof/store/valkey"
@@ -229,7 +229,7 @@ func (s *shop) settled(orders int) {
 		if err != nil {
 			s.Fatal(err)
 		}
-		got := []int64{int64(len(s.core.Charges())), a.ByState[retryproof.StateSucceeded], a.Credits, s.push.Totals().Shown}
+		got := []int64{int64(len(s.core.Charges())), a.ByState[retrytype.StateSucceeded], a.Credits, s.push.Totals().Shown}
 		want := []int64{int64(orders), int64(orders), int64(orders), int64(orders)}
 		if fmt.Sprint(got) == fmt.Sprint(want) && len(a.ByState) == 1 {
 			return

@@ -14,10 +14,10 @@ import (
 	"os"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // TokenVariable names the environment variable that holds the operator's bearer token. A flag would
@@ -126,9 +126,9 @@ func (c *Client) failure(response *http.Response, body []byte) error {
 		return fmt.Errorf("%s redirects to %s: set --api to the final URL", c.base, to)
 	case json.Unmarshal(body, &p) != nil || p.Code == "":
 		return fmt.Errorf("%s returned %s", c.base, response.Status)
-	case p.Code == retryproof.CodeUnauthorized:
+	case p.Code == retrytype.CodeUnauthorized:
 		return fmt.Errorf("%s rejected the token in %s", c.base, TokenVariable)
-	case p.Code == retryproof.CodeInvalid:
+	case p.Code == retrytype.CodeInvalid:
 		return cli.Misusef("%s", p.Detail)
 	}
 	return fmt.Errorf("%s: %s", p.Code, p.Detail)

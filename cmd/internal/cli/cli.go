@@ -17,9 +17,9 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Output holds a command's output streams.
@@ -155,6 +155,6 @@ func ParseDuration(text string) (time.Duration, error) {
 }
 
 // Reject writes a problem+json error response.
-func Reject(w http.ResponseWriter, code retryproof.Code, why string) {
-	idempotency.ProblemOf(retryproof.Reject(code, why, nil)).Write(w)
+func Reject(w http.ResponseWriter, code retrytype.Code, why string) {
+	idempotency.ProblemOf(retrytype.Reject(code, why, nil)).Write(w)
 }

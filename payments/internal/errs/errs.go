@@ -1,13 +1,15 @@
 // Package errs has shorthands for the error codes that the payment service uses most.
 package errs
 
-import "github.com/retryproof/retryproof"
+import (
+	"github.com/retryproof/retryproof/retrytype"
+)
 
 // Invalid returns an error with CodeInvalid, for a request that had no effect.
-func Invalid(message string) error { return retryproof.Reject(retryproof.CodeInvalid, message, nil) }
+func Invalid(message string) error { return retrytype.Reject(retrytype.CodeInvalid, message, nil) }
 
 // NotFound returns an error with CodeNotFound, for a request that had no effect.
-func NotFound(message string) error { return retryproof.Reject(retryproof.CodeNotFound, message, nil) }
+func NotFound(message string) error { return retrytype.Reject(retrytype.CodeNotFound, message, nil) }
 
 // IsNotFound reports whether err has CodeNotFound.
-func IsNotFound(err error) bool { return retryproof.CodeOf(err) == retryproof.CodeNotFound }
+func IsNotFound(err error) bool { return retrytype.CodeOf(err) == retrytype.CodeNotFound }

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -39,7 +39,7 @@ const batchSize = 500
 
 // increment is one increment of a diagnostic counter that GET /payments/{id}/hops shows.
 type increment struct {
-	paymentID    retryproof.ID
+	paymentID    retrytype.ID
 	hop, counter string
 	at           time.Time
 }
@@ -55,7 +55,7 @@ type Recorder struct {
 }
 
 // Count increments one of a payment's counters. It does nothing if id or counter is empty.
-func (r *Recorder) Count(id retryproof.ID, hop, counter string) {
+func (r *Recorder) Count(id retrytype.ID, hop, counter string) {
 	if id == "" || counter == "" {
 		return
 	}
@@ -91,7 +91,7 @@ func Probe(ctx context.Context, db store.DB, now time.Time) error {
 }
 
 // Read returns the stored counters of a payment.
-func Read(ctx context.Context, db store.DB, id retryproof.ID) (Counters, error) {
+func Read(ctx context.Context, db store.DB, id retrytype.ID) (Counters, error) {
 	row, err := Table.Find(ctx, db, store.S(id))
 	if err != nil {
 		return nil, err
@@ -102,7 +102,7 @@ func Read(ctx context.Context, db store.DB, id retryproof.ID) (Counters, error) 
 // paymentRow stores all diagnostic counters of a payment in one row, because they are always read
 // together.
 type paymentRow struct {
-	paymentID retryproof.ID
+	paymentID retrytype.ID
 	createdAt time.Time
 	counters  []byte // a Counters value, encoded as JSON
 }
@@ -125,7 +125,7 @@ var Table = store.NewTable("hop_counts", func(h *paymentRow, c *store.Columns) {
 // write adds increments to the stored per-payment counters in one transaction, which is
 // labeled with name.
 func write(ctx context.Context, db store.DB, name string, now time.Time, events []increment) error {
-	byPayment := map[retryproof.ID][]increment{}
+	byPayment := map[retrytype.ID][]increment{}
 	for _, e := range events {
 		byPayment[e.paymentID] = append(byPayment[e.paymentID], e)
 	}

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // This file lets a test act as a cardholder, a bank or a user of the dashboard.
@@ -117,7 +117,7 @@ func (c *Core) intentOf(payment string) string {
 
 	for n := len(c.intentOrder) - 1; n >= 0 && c.intents[payment] == nil; n-- {
 		i := c.intents[c.intentOrder[n].id]
-		if _, id, _ := retryproof.CutInstallation(i.Metadata[referenceKey]); payment != "" &&
+		if _, id, _ := retrytype.CutInstallation(i.Metadata[referenceKey]); payment != "" &&
 			(payment == id || payment == i.Metadata[referenceKey]) {
 			return i.ID
 		}

@@ -11,13 +11,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // CodeNoResponse is the error code of a request that got no response, and so may or may not have
 // run. Retry with the same idempotency key. The Stripe adapter uses the same code.
-const CodeNoResponse retryproof.Code = "no-response"
+const CodeNoResponse retrytype.Code = "no-response"
 
 // referenceKey is the metadata key that stores psp.ChargeRequest.Reference.
 const referenceKey = "payment_id"
@@ -136,7 +136,7 @@ func (d Direct) Cancel(ctx context.Context, id string, reason psp.CancelReason) 
 // Acknowledge such events with a 2xx status and ignore them.
 func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	if err := verify(d.Core.cfg.WebhookSecret, payload, header.Get(SignatureHeader), now); err != nil {
-		return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeUnauthorized, "invalid webhook signature", err)
+		return psp.WebhookEvent{}, retrytype.Reject(retrytype.CodeUnauthorized, "invalid webhook signature", err)
 	}
 	var e struct {
 		ID       string `json:"id"`
@@ -158,7 +158,7 @@ func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.
 	ours, refund := slices.Contains(chargeEvents, e.Type), slices.Contains(refundEvents, e.Type)
 	disputed := strings.HasPrefix(e.Type, "charge.dispute.")
 	if other := (*json.UnmarshalTypeError)(nil); err != nil && (ours || refund || disputed || !errors.As(err, &other)) {
-		return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeInvalid, "webhook payload is not a valid event", err)
+		return psp.WebhookEvent{}, retrytype.Reject(retrytype.CodeInvalid, "webhook payload is not a valid event", err)
 	}
 
 	object := &e.Data.Object
@@ -167,13 +167,13 @@ func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.
 	}
 	if refund {
 		if object.ID == "" {
-			return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeInvalid, "the refund webhook does not contain a valid refund object", nil)
+			return psp.WebhookEvent{}, retrytype.Reject(retrytype.CodeInvalid, "the refund webhook does not contain a valid refund object", nil)
 		}
 		out.Refund = object.refund(false)
 	}
 	if disputed {
 		if object.ID == "" {
-			return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeInvalid, "the dispute webhook does not contain a valid dispute object", nil)
+			return psp.WebhookEvent{}, retrytype.Reject(retrytype.CodeInvalid, "the dispute webhook does not contain a valid dispute object", nil)
 		}
 		out.Dispute = object.dispute(false)
 	}
@@ -221,8 +221,8 @@ func (d Direct) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, er
 	}
 
 	out := a.writeError()
-	if out.Code == retryproof.CodeInvalid && slices.Contains(permanentRefundCodes, a.Error.Code) {
-		out.Code, out.Hint = retryproof.CodePermanent, "an earlier attempt may have created the refund: look it up by reference"
+	if out.Code == retrytype.CodeInvalid && slices.Contains(permanentRefundCodes, a.Error.Code) {
+		out.Code, out.Hint = retrytype.CodePermanent, "an earlier attempt may have created the refund: look it up by reference"
 	}
 	return psp.Refund{}, out
 }
@@ -230,7 +230,7 @@ func (d Direct) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, er
 // RetrieveRefund returns the current state of the refund with the given ID.
 func (d Direct) RetrieveRefund(ctx context.Context, id string) (psp.Refund, error) {
 	if id == "" {
-		return psp.Refund{}, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "refund ID is required"}
+		return psp.Refund{}, &retrytype.Error{Code: retrytype.CodeInvalid, Message: "refund ID is required"}
 	}
 	a, err := d.get(ctx, "/v1/refunds/"+url.PathEscape(id), nil)
 	if err != nil {
@@ -244,7 +244,7 @@ func (d Direct) RetrieveRefund(ctx context.Context, id string) (psp.Refund, erro
 // proves nothing while a request is in flight.
 func (d Direct) FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error) {
 	if reference == "" || chargeID == "" {
-		return nil, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "reference and charge ID are required"}
+		return nil, &retrytype.Error{Code: retrytype.CodeInvalid, Message: "reference and charge ID are required"}
 	}
 	form := url.Values{"payment_intent": {chargeID}}
 	var out []psp.Refund

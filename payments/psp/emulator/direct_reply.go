@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // apiObject holds the PaymentIntent, refund and dispute fields that Direct uses.
@@ -57,7 +57,7 @@ type reply struct {
 func (d Direct) send(ctx context.Context, r Request) (reply, error) {
 	resp, err := d.Core.Do(ctx, r)
 	if err != nil {
-		return reply{}, &retryproof.Error{
+		return reply{}, &retrytype.Error{
 			Code:    CodeNoResponse,
 			Message: "no response from the PSP",
 			Hint:    "retry with the same idempotency key",
@@ -66,8 +66,8 @@ func (d Direct) send(ctx context.Context, r Request) (reply, error) {
 	}
 	a := reply{status: resp.Status, replayed: resp.Replayed, requestID: resp.ID}
 	if err := json.Unmarshal(resp.Body, &a); err != nil {
-		return reply{}, &retryproof.Error{
-			Code:    retryproof.CodeUnknown,
+		return reply{}, &retrytype.Error{
+			Code:    retrytype.CodeUnknown,
 			Message: "cannot decode the PSP response",
 			Err:     err,
 		}
@@ -93,44 +93,44 @@ func (a reply) replayedRejection() string {
 }
 
 // writeError classifies an error response to a charge or refund request.
-func (a reply) writeError() *retryproof.Error {
+func (a reply) writeError() *retrytype.Error {
 	e := a.Error
-	out := &retryproof.Error{
-		Outcome: retryproof.NotDone,
-		Code:    retryproof.CodeInvalid,
+	out := &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeInvalid,
 		Message: "the PSP returned " + strconv.Itoa(a.status) + " " + e.Type + " " + e.Code + " request " + a.requestID,
 	}
 
 	switch {
 	case e.Type == "idempotency_error" && a.status == http.StatusConflict:
-		out.Outcome, out.Code, out.RetryAfter = retryproof.Unknown, retryproof.CodeInProgress, time.Second
+		out.Outcome, out.Code, out.RetryAfter = retrytype.Unknown, retrytype.CodeInProgress, time.Second
 	case e.Type == "idempotency_error":
-		out.Outcome, out.Code = retryproof.Unknown, retryproof.CodeKeyReused
+		out.Outcome, out.Code = retrytype.Unknown, retrytype.CodeKeyReused
 	case a.status == http.StatusNotFound:
-		out.Code = retryproof.CodeNotFound
+		out.Code = retrytype.CodeNotFound
 	case a.status == http.StatusTooManyRequests && e.Code == "lock_timeout":
-		out.Outcome, out.Code, out.RetryAfter = retryproof.Unknown, retryproof.CodeConflict, time.Second
+		out.Outcome, out.Code, out.RetryAfter = retrytype.Unknown, retrytype.CodeConflict, time.Second
 	case a.status == http.StatusTooManyRequests:
-		out.Code, out.RetryAfter = retryproof.CodeRateLimited, time.Second
+		out.Code, out.RetryAfter = retrytype.CodeRateLimited, time.Second
 	case a.status >= 500:
-		out.Outcome, out.Code = retryproof.Unknown, retryproof.CodeUnknown
+		out.Outcome, out.Code = retrytype.Unknown, retrytype.CodeUnknown
 		out.Hint = "the PSP replays this error for every retry with the same idempotency key: " +
 			"look up the outcome by the payment's or refund's reference"
 	}
 	return out
 }
 
-// lookupError converts the error response to a read or cancel request into a *retryproof.Error. Its
+// lookupError converts the error response to a read or cancel request into a *retrytype.Error. Its
 // outcome is always Unknown, because the failure does not show whether the card was charged.
 func (a reply) lookupError() error {
-	out := &retryproof.Error{Code: retryproof.CodeInvalid, Message: "the PSP returned " + strconv.Itoa(a.status) + " to request " + a.requestID}
+	out := &retrytype.Error{Code: retrytype.CodeInvalid, Message: "the PSP returned " + strconv.Itoa(a.status) + " to request " + a.requestID}
 	switch {
 	case a.status == http.StatusNotFound:
-		out.Code = retryproof.CodeNotFound
+		out.Code = retrytype.CodeNotFound
 	case a.status == http.StatusTooManyRequests:
-		out.Code, out.RetryAfter = retryproof.CodeRateLimited, time.Second
+		out.Code, out.RetryAfter = retrytype.CodeRateLimited, time.Second
 	case a.status >= 500:
-		out.Code = retryproof.CodeUnknown
+		out.Code = retrytype.CodeUnknown
 	}
 	return out
 }

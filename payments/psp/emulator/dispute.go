@@ -3,7 +3,7 @@ package emulator
 import (
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Dispute statuses, as Stripe names them. An inquiry, unlike an open dispute, withholds no funds.
@@ -72,7 +72,7 @@ func (i *intent) renderDispute() *disputeJSON {
 
 	move := func(name string, amount int64) {
 		j.BalanceTransactions = append(j.BalanceTransactions, balanceTransactionJSON{
-			ID:       string(retryproof.Derive("txn", d.ID, name)),
+			ID:       string(retrytype.Derive("txn", d.ID, name)),
 			Object:   "balance_transaction",
 			Amount:   amount,
 			Currency: i.Currency,
@@ -91,7 +91,7 @@ func (i *intent) renderDispute() *disputeJSON {
 // c.mu must be held.
 func (c *Core) openDispute(k *call, w *writeRecord, d dispute) {
 	i := w.Intent
-	d.ID, d.Seq = string(retryproof.Derive("dp", i.ID)), c.nextSeq()
+	d.ID, d.Seq = string(retrytype.Derive("dp", i.ID)), c.nextSeq()
 	i.Dispute = &d
 
 	c.queueEvent(k, w, "charge.dispute.created", i.renderDispute(), d.Created)

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func parseCreate(c *Core, k *call) (*form, *failure) {
@@ -255,7 +255,7 @@ func (c *Core) authorize(k *call, w *writeRecord, now time.Time) {
 	}
 
 	i.Status, i.Declined, i.ChargedAt = statusSucceeded, nil, now
-	i.ChargeID = string(retryproof.Derive("ch", i.ID, strconv.Itoa(i.Attempts)))
+	i.ChargeID = string(retrytype.Derive("ch", i.ID, strconv.Itoa(i.Attempts)))
 	if fault := c.take(k.route.operation, Processing, ""); fault != nil {
 		i.ChargedAt = now.Add(fault.By)
 		c.queueEvent(k, w, "payment_intent.processing", i.render(now, false), now)

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestList_AdjacentWindowsReturnEachChargeOnce(t *testing.T) {
@@ -62,10 +62,10 @@ func TestList_InvalidRangeIsEmptyOrError(t *testing.T) {
 	}
 
 	_, _, err := d.List(context.Background(), now, now.Add(time.Hour), "pi_none", 0)
-	if retryproof.CodeOf(err) != retryproof.CodeNotFound || retryproof.OutcomeOf(err) != retryproof.Unknown {
+	if retrytype.CodeOf(err) != retrytype.CodeNotFound || retrytype.OutcomeOf(err) != retrytype.Unknown {
 		t.Errorf("got %v, want Unknown not-found", err)
 	}
-	if _, _, err := d.List(context.Background(), now, now.Add(time.Hour), "", -1); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+	if _, _, err := d.List(context.Background(), now, now.Add(time.Hour), "", -1); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 		t.Errorf("got %v, want invalid", err)
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestListAndSearch_PaginateNewestFirst(t *testing.T) {
@@ -90,17 +90,17 @@ func TestDirect_ClassifiesErrors(t *testing.T) {
 	ask := psp.ChargeRequest{Key: "k", Reference: "pay_7", Amount: 3000, Currency: "USD", Method: "pm_1"}
 	for _, c := range []struct {
 		do   emulator.Action
-		out  retryproof.Outcome
-		code retryproof.Code
+		out  retrytype.Outcome
+		code retrytype.Code
 	}{
-		{emulator.RateLimited, retryproof.NotDone, retryproof.CodeRateLimited},
-		{emulator.LoseRequest, retryproof.Unknown, emulator.CodeNoResponse},
-		{emulator.LoseReply, retryproof.Unknown, emulator.CodeNoResponse},
+		{emulator.RateLimited, retrytype.NotDone, retrytype.CodeRateLimited},
+		{emulator.LoseRequest, retrytype.Unknown, emulator.CodeNoResponse},
+		{emulator.LoseReply, retrytype.Unknown, emulator.CodeNoResponse},
 	} {
 		w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: c.do})
 		_, err := d.Charge(context.Background(), ask)
-		if retryproof.OutcomeOf(err) != c.out || retryproof.CodeOf(err) != c.code {
-			t.Errorf("%s: got %v %s, want %v %s", c.do, retryproof.OutcomeOf(err), retryproof.CodeOf(err), c.out, c.code)
+		if retrytype.OutcomeOf(err) != c.out || retrytype.CodeOf(err) != c.code {
+			t.Errorf("%s: got %v %s, want %v %s", c.do, retrytype.OutcomeOf(err), retrytype.CodeOf(err), c.out, c.code)
 		}
 	}
 
@@ -110,13 +110,13 @@ func TestDirect_ClassifiesErrors(t *testing.T) {
 	}
 
 	ask.Amount = 1
-	if _, err := d.Charge(context.Background(), ask); retryproof.OutcomeOf(err) != retryproof.Unknown || retryproof.CodeOf(err) != retryproof.CodeKeyReused {
+	if _, err := d.Charge(context.Background(), ask); retrytype.OutcomeOf(err) != retrytype.Unknown || retrytype.CodeOf(err) != retrytype.CodeKeyReused {
 		t.Errorf("other amount: got %v, want Unknown key-reused", err)
 	}
-	if _, err := d.Retrieve(context.Background(), "pi_none"); retryproof.OutcomeOf(err) != retryproof.Unknown || retryproof.CodeOf(err) != retryproof.CodeNotFound {
+	if _, err := d.Retrieve(context.Background(), "pi_none"); retrytype.OutcomeOf(err) != retrytype.Unknown || retrytype.CodeOf(err) != retrytype.CodeNotFound {
 		t.Errorf("lookup: got %v, want Unknown not-found", err)
 	}
-	if _, err := d.Webhook([]byte("{}"), http.Header{}, w.clock.Now()); retryproof.CodeOf(err) != retryproof.CodeUnauthorized {
+	if _, err := d.Webhook([]byte("{}"), http.Header{}, w.clock.Now()); retrytype.CodeOf(err) != retrytype.CodeUnauthorized {
 		t.Errorf("unsigned webhook: got %v, want unauthorized", err)
 	}
 }

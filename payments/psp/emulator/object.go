@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Supported PaymentIntent statuses.
@@ -76,7 +76,7 @@ type decline struct {
 const codeAuthenticationFailure = "payment_intent_authentication_failure"
 
 func (i *intent) clientSecret() string {
-	return i.ID + "_secret_" + strings.TrimPrefix(string(retryproof.Derive("s", i.ID)), "s_")
+	return i.ID + "_secret_" + strings.TrimPrefix(string(retrytype.Derive("s", i.ID)), "s_")
 }
 
 // status is the PaymentIntent's status at the given time.
@@ -103,9 +103,9 @@ func (i *intent) refunded(now time.Time) int64 {
 // request. Without a key, it derives the ID from seq and at.
 func newID(kind, key string, generation int, seq int64, at time.Time) string {
 	if key != "" {
-		return string(retryproof.Derive(kind, "key", key, strconv.Itoa(generation)))
+		return string(retrytype.Derive(kind, "key", key, strconv.Itoa(generation)))
 	}
-	return string(retryproof.Derive(kind, "number", strconv.FormatInt(seq, 10), strconv.FormatInt(at.UnixMicro(), 10)))
+	return string(retrytype.Derive(kind, "number", strconv.FormatInt(seq, 10), strconv.FormatInt(at.UnixMicro(), 10)))
 }
 
 type intentJSON struct {

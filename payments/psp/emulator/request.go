@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Errors that represent a dropped connection. A real client cannot distinguish them, but a
@@ -46,11 +46,11 @@ type Response struct {
 
 // fingerprint is a hash of a request, used to detect an idempotency key that is reused with
 // different parameters.
-type fingerprint = retryproof.Fingerprint
+type fingerprint = retrytype.Fingerprint
 
 func fingerprintOf(r Request) fingerprint {
-	return retryproof.FingerprintOf(
-		retryproof.Text("method", r.Method), retryproof.Text("path", r.Path), retryproof.Text("form", r.Form.Encode()))
+	return retrytype.FingerprintOf(
+		retrytype.Text("method", r.Method), retrytype.Text("path", r.Path), retrytype.Text("form", r.Form.Encode()))
 }
 
 // call holds the state of a request in progress.

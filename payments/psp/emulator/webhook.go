@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // SignatureHeader is the header that carries a webhook's signature.
@@ -151,7 +151,7 @@ func (c *Core) queueEvent(k *call, w *writeRecord, kind string, object any, due 
 	e := event{Seq: c.nextSeq(), Type: kind, Due: due, Times: 1}
 	// Attempts or Refunded changes with every write, which makes the ID unique per write while
 	// a retry after a journal error derives the same ID.
-	e.ID = string(retryproof.Derive("evt", kind, w.Intent.ID, strconv.Itoa(w.Intent.Attempts),
+	e.ID = string(retrytype.Derive("evt", kind, w.Intent.ID, strconv.Itoa(w.Intent.Attempts),
 		strconv.FormatInt(w.Intent.Refunded, 10)))
 	j := eventJSON{
 		ID:              e.ID,

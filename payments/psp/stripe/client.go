@@ -14,8 +14,8 @@ import (
 
 	stripesdk "github.com/stripe/stripe-go/v85"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // DefaultTolerance is the default for [Config].Tolerance, the most by which a webhook's timestamp
@@ -277,9 +277,9 @@ var currencies = psp.StripeCurrencies()
 // check returns a NotDone error if ctx is done or the request is invalid.
 func check(ctx context.Context, r psp.ChargeRequest) error {
 	if cause := context.Cause(ctx); cause != nil {
-		return &retryproof.Error{
-			Outcome: retryproof.NotDone,
-			Code:    retryproof.CodeTooLate,
+		return &retrytype.Error{
+			Outcome: retrytype.NotDone,
+			Code:    retrytype.CodeTooLate,
 			Message: "the deadline passed before the request was sent",
 			Err:     cause,
 		}
@@ -297,9 +297,9 @@ func check(ctx context.Context, r psp.ChargeRequest) error {
 	default:
 		return currencies.CheckCharge(r.Amount, r.Currency)
 	}
-	return &retryproof.Error{
-		Outcome: retryproof.NotDone,
-		Code:    retryproof.CodeInvalid,
+	return &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeInvalid,
 		Message: "the charge was not sent: " + problem,
 	}
 }
@@ -332,7 +332,7 @@ func quote(value string) string {
 }
 
 // Retrieve returns the current state of the charge with the given PaymentIntent ID. Errors have
-// the outcome Unknown, with [retryproof.CodeNotFound] if the charge does not exist.
+// the outcome Unknown, with [retrytype.CodeNotFound] if the charge does not exist.
 func (c *Client) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
 	if err := checkLookup(ctx, id, "charge ID is required"); err != nil {
 		return psp.Charge{}, err

@@ -15,18 +15,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/psp/stripe"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
-func wantError(t *testing.T, what string, err error, outcome retryproof.Outcome, code retryproof.Code) {
+func wantError(t *testing.T, what string, err error, outcome retrytype.Outcome, code retrytype.Code) {
 	t.Helper()
-	var e *retryproof.Error
+	var e *retrytype.Error
 	if !errors.As(err, &e) || e.Outcome != outcome || e.Code != code {
-		t.Errorf("%s: got %v %q (%v), want %v %q", what, retryproof.OutcomeOf(err),
-			retryproof.CodeOf(err), err, outcome, code)
+		t.Errorf("%s: got %v %q (%v), want %v %q", what, retrytype.OutcomeOf(err),
+			retrytype.CodeOf(err), err, outcome, code)
 	}
 	for _, text := range []string{fmt.Sprint(err), fmt.Sprintf("%+v", err), fmt.Sprintf("%#v", err)} {
 		if strings.Contains(text, "do_not_tell") || strings.Contains(text, "_secret_") {
@@ -63,7 +63,7 @@ func TestCharge_RetryAfterLostReplyIsReplayed(t *testing.T) {
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.LoseReply})
 	c := w.adapter()
 	_, err := c.Charge(context.Background(), request("k"))
-	wantError(t, "lost reply", err, retryproof.Unknown, stripe.CodeNoResponse)
+	wantError(t, "lost reply", err, retrytype.Unknown, stripe.CodeNoResponse)
 	w.restart()
 	got, err := c.Charge(context.Background(), request("k"))
 	if err != nil || !got.Replayed || len(w.charges()) != 1 || got.ID != w.charges()[0].Intent {
@@ -142,17 +142,17 @@ func TestCharge_NoAutomaticRetries(t *testing.T) {
 
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.LoseReply})
 	_, err := c.Charge(context.Background(), request("k"))
-	wantError(t, "cut on a reused connection", err, retryproof.Unknown, stripe.CodeNoResponse)
+	wantError(t, "cut on a reused connection", err, retrytype.Unknown, stripe.CodeNoResponse)
 	if got := w.charges()[1].Requests; got != 1 {
 		t.Errorf("requests with the key: got %d, want 1", got)
 	}
 
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.Error500})
 	_, err = c.Charge(context.Background(), request("k5"))
-	wantError(t, "500", err, retryproof.Unknown, retryproof.CodeUnknown)
+	wantError(t, "500", err, retrytype.Unknown, retrytype.CodeUnknown)
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.RateLimited})
 	_, err = c.Charge(context.Background(), request("k6"))
-	wantError(t, "429", err, retryproof.NotDone, retryproof.CodeRateLimited)
+	wantError(t, "429", err, retrytype.NotDone, retrytype.CodeRateLimited)
 	if got := len(w.core.Faults()); got != 0 {
 		t.Errorf("faults left: got %d, want 0", got)
 	}
@@ -199,7 +199,7 @@ func TestCharge_Stored500IsResolvedByLookup(t *testing.T) {
 	c := w.adapter()
 	for range 2 {
 		_, err := c.Charge(context.Background(), request("k"))
-		wantError(t, "500", err, retryproof.Unknown, retryproof.CodeUnknown)
+		wantError(t, "500", err, retrytype.Unknown, retrytype.CodeUnknown)
 		w.restart()
 	}
 	found, err := c.Find(context.Background(), "pay_7")
@@ -241,11 +241,11 @@ func TestCharge_ReusedOrBusyKeyIsUnknown(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	wantError(t, "in use", during, retryproof.Unknown, retryproof.CodeInProgress)
+	wantError(t, "in use", during, retrytype.Unknown, retrytype.CodeInProgress)
 	r := request("k")
 	r.Amount = 3500
 	_, err := c.Charge(context.Background(), r)
-	wantError(t, "other amount", err, retryproof.Unknown, retryproof.CodeKeyReused)
+	wantError(t, "other amount", err, retrytype.Unknown, retrytype.CodeKeyReused)
 	if got := len(w.charges()); got != 1 {
 		t.Errorf("charges: got %d, want 1", got)
 	}
@@ -262,16 +262,16 @@ func TestCharge_NotDoneWhenNotSent(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err = c.Charge(context.Background(), request("k"))
-		wantError(t, what, err, retryproof.NotDone, retryproof.CodeUnavailable)
+		wantError(t, what, err, retrytype.NotDone, retrytype.CodeUnavailable)
 		_, err = c.Retrieve(context.Background(), "pi_1")
-		wantError(t, what+", lookup", err, retryproof.Unknown, retryproof.CodeUnavailable)
+		wantError(t, what+", lookup", err, retrytype.Unknown, retrytype.CodeUnavailable)
 	}
 
 	w := newWorld(t)
 	dead, cancel := context.WithCancelCause(context.Background())
 	cancel(errors.New("shutting down"))
 	_, err := w.adapter().Charge(dead, request("k"))
-	wantError(t, "dead context", err, retryproof.NotDone, retryproof.CodeTooLate)
+	wantError(t, "dead context", err, retrytype.NotDone, retrytype.CodeTooLate)
 	for what, change := range map[string]func(*psp.ChargeRequest){
 		"no key":       func(r *psp.ChargeRequest) { r.Key = "" },
 		"long key":     func(r *psp.ChargeRequest) { r.Key = strings.Repeat("k", 256) },
@@ -286,7 +286,7 @@ func TestCharge_NotDoneWhenNotSent(t *testing.T) {
 		r := request("k")
 		change(&r)
 		_, err := w.adapter().Charge(context.Background(), r)
-		wantError(t, what, err, retryproof.NotDone, retryproof.CodeInvalid)
+		wantError(t, what, err, retrytype.NotDone, retrytype.CodeInvalid)
 	}
 	if got := len(w.charges()); got != 0 {
 		t.Errorf("charges: got %d, want 0", got)
@@ -311,7 +311,7 @@ func TestCharge_WrapsContextCause(t *testing.T) {
 	late := errors.New("the deadline of the payment")
 	go func() { <-arrived; cancel(late) }()
 	_, err = c.Charge(ctx, request("k"))
-	wantError(t, "deadline", err, retryproof.Unknown, stripe.CodeNoResponse)
+	wantError(t, "deadline", err, retrytype.Unknown, stripe.CodeNoResponse)
 	if !errors.Is(err, late) {
 		t.Errorf("got %v, want the cause %v in it", err, late)
 	}
@@ -326,23 +326,23 @@ func TestCharge_ClassifiesResponses(t *testing.T) {
 	for _, c := range []struct {
 		status  int
 		body    string
-		outcome retryproof.Outcome
-		code    retryproof.Code
+		outcome retrytype.Outcome
+		code    retrytype.Code
 	}{
-		{400, problem("invalid_request_error", "parameter_missing"), retryproof.NotDone, retryproof.CodeInvalid},
-		{400, problem("something_new", ""), retryproof.Unknown, retryproof.CodeUnknown},
-		{401, problem("invalid_request_error", ""), retryproof.NotDone, retryproof.CodeUnauthorized},
-		{402, problem("invalid_request_error", ""), retryproof.Unknown, retryproof.CodeUnknown},
-		{403, problem("invalid_request_error", ""), retryproof.NotDone, retryproof.CodeForbidden},
-		{404, problem("invalid_request_error", "resource_missing"), retryproof.NotDone, retryproof.CodeNotFound},
-		{409, problem("idempotency_error", "idempotency_key_in_use"), retryproof.Unknown, retryproof.CodeInProgress},
-		{409, problem("invalid_request_error", ""), retryproof.Unknown, retryproof.CodeUnknown},
-		{429, problem("invalid_request_error", "rate_limit"), retryproof.NotDone, retryproof.CodeRateLimited},
-		{429, problem("invalid_request_error", "lock_timeout"), retryproof.Unknown, retryproof.CodeConflict},
-		{500, problem("api_error", ""), retryproof.Unknown, retryproof.CodeUnknown},
-		{503, "<html>pi_1_secret_x busy</html>", retryproof.Unknown, stripe.CodeNoResponse},
-		{307, "", retryproof.Unknown, stripe.CodeNoResponse},
-		{200, `{"id":"pi_1","client_secret":"pi_1_secret_x`, retryproof.Unknown, stripe.CodeNoResponse},
+		{400, problem("invalid_request_error", "parameter_missing"), retrytype.NotDone, retrytype.CodeInvalid},
+		{400, problem("something_new", ""), retrytype.Unknown, retrytype.CodeUnknown},
+		{401, problem("invalid_request_error", ""), retrytype.NotDone, retrytype.CodeUnauthorized},
+		{402, problem("invalid_request_error", ""), retrytype.Unknown, retrytype.CodeUnknown},
+		{403, problem("invalid_request_error", ""), retrytype.NotDone, retrytype.CodeForbidden},
+		{404, problem("invalid_request_error", "resource_missing"), retrytype.NotDone, retrytype.CodeNotFound},
+		{409, problem("idempotency_error", "idempotency_key_in_use"), retrytype.Unknown, retrytype.CodeInProgress},
+		{409, problem("invalid_request_error", ""), retrytype.Unknown, retrytype.CodeUnknown},
+		{429, problem("invalid_request_error", "rate_limit"), retrytype.NotDone, retrytype.CodeRateLimited},
+		{429, problem("invalid_request_error", "lock_timeout"), retrytype.Unknown, retrytype.CodeConflict},
+		{500, problem("api_error", ""), retrytype.Unknown, retrytype.CodeUnknown},
+		{503, "<html>pi_1_secret_x busy</html>", retrytype.Unknown, stripe.CodeNoResponse},
+		{307, "", retrytype.Unknown, stripe.CodeNoResponse},
+		{200, `{"id":"pi_1","client_secret":"pi_1_secret_x`, retrytype.Unknown, stripe.CodeNoResponse},
 	} {
 		var sends atomic.Int32
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -359,7 +359,7 @@ func TestCharge_ClassifiesResponses(t *testing.T) {
 		what := fmt.Sprintf("%d %.60s", c.status, c.body)
 		_, err = client.Charge(context.Background(), request("k"))
 		wantError(t, what, err, c.outcome, c.code)
-		var e *retryproof.Error
+		var e *retrytype.Error
 		if errors.As(err, &e); c.status == 429 && e.RetryAfter != 7*time.Second {
 			t.Errorf("%s: retry after: got %s, want 7s", what, e.RetryAfter)
 		}
@@ -367,7 +367,7 @@ func TestCharge_ClassifiesResponses(t *testing.T) {
 			t.Errorf("%s: sends: got %d, want 1", what, got)
 		}
 		_, err = client.Find(context.Background(), "pay_7")
-		if retryproof.OutcomeOf(err) != retryproof.Unknown {
+		if retrytype.OutcomeOf(err) != retrytype.Unknown {
 			t.Errorf("%s: a lookup: got %v, want Unknown", what, err)
 		}
 		s.Close()
@@ -440,8 +440,8 @@ func TestClient_OnlyReplayedRejectionIsFinal(t *testing.T) {
 		charge, chargeErr := client.Charge(t.Context(), request("k"))
 		refund, refundErr := client.Refund(t.Context(), refundRequest("pi_1", "k"))
 		if !saved {
-			wantError(t, "a fresh rejection", chargeErr, retryproof.NotDone, retryproof.CodeInvalid)
-			wantError(t, "a fresh rejection", refundErr, retryproof.NotDone, retryproof.CodeInvalid)
+			wantError(t, "a fresh rejection", chargeErr, retrytype.NotDone, retrytype.CodeInvalid)
+			wantError(t, "a fresh rejection", refundErr, retrytype.NotDone, retrytype.CodeInvalid)
 		} else if chargeErr != nil || charge.State != psp.Failed || charge.DeclineCode != "payment_method_unactivated" || charge.Reference != "pay_7" ||
 			refundErr != nil || refund.State != psp.Failed || refund.FailureCode != "payment_method_unactivated" || refund.Payment != "pay_7" {
 			t.Errorf("got %+v, %v and %+v, %v, want final failures", charge, chargeErr, refund, refundErr)

@@ -10,7 +10,7 @@
 //   - A decline is returned as a result with a nil error.
 //   - A card that requires 3-D Secure is returned as RequiresAction, with its client secret.
 //   - The message of an error response includes Stripe's request ID.
-//   - Every API error is a *retryproof.Error. The outcome is NotDone only if this request
+//   - Every API error is a *retrytype.Error. The outcome is NotDone only if this request
 //     certainly had no effect, and Unknown otherwise.
 //   - Secrets never appear in errors or in a formatted Config.
 //

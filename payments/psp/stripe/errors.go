@@ -15,13 +15,13 @@ import (
 
 	stripesdk "github.com/stripe/stripe-go/v85"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // CodeNoResponse is the error code of a request that got no response, and so may have run or may
 // still be running. The outcome is Unknown. Retry with the same idempotency key.
-const CodeNoResponse retryproof.Code = "no-response"
+const CodeNoResponse retrytype.Code = "no-response"
 
 // declineOf converts Stripe's card error to a declined Charge, and returns false for any other
 // error. If the PaymentIntent attached to the error has succeeded, is processing or awaits capture,
@@ -59,11 +59,11 @@ func declineOf(err error, r psp.ChargeRequest) (psp.Charge, bool) {
 func declineCode(e *stripesdk.Error) string { return cmp.Or(string(e.DeclineCode), string(e.Code)) }
 
 // classify maps the error from a charge or refund request to an outcome and code.
-func classify(ctx context.Context, err error) *retryproof.Error {
+func classify(ctx context.Context, err error) *retrytype.Error {
 	if e, ok := errors.AsType[*stripesdk.Error](err); ok {
 		return classifyResponse(e)
 	}
-	out := &retryproof.Error{
+	out := &retrytype.Error{
 		Code:    CodeNoResponse,
 		Message: "no response from the PSP",
 		Hint:    "retry with the same idempotency key",
@@ -73,7 +73,7 @@ func classify(ctx context.Context, err error) *retryproof.Error {
 		out.Message, out.Err = "deadline exceeded while waiting for the PSP", cause
 	}
 	if neverSent(err) {
-		out.Outcome, out.Code = retryproof.NotDone, retryproof.CodeUnavailable
+		out.Outcome, out.Code = retrytype.NotDone, retrytype.CodeUnavailable
 		out.Message, out.Hint = "the PSP cannot be reached", "the request was not sent, so it is safe to retry"
 	}
 	return out
@@ -102,30 +102,30 @@ func redact(err error) error {
 
 // classifyResponse classifies an error response from Stripe. It does not wrap e, whose text includes the
 // PaymentIntent's client secret.
-func classifyResponse(e *stripesdk.Error) *retryproof.Error {
-	out := &retryproof.Error{Code: retryproof.CodeUnknown, Message: describe(e)}
-	notDone := func(code retryproof.Code) { out.Outcome, out.Code = retryproof.NotDone, code }
+func classifyResponse(e *stripesdk.Error) *retrytype.Error {
+	out := &retrytype.Error{Code: retrytype.CodeUnknown, Message: describe(e)}
+	notDone := func(code retrytype.Code) { out.Outcome, out.Code = retrytype.NotDone, code }
 	switch status := e.HTTPStatusCode; {
 	case status == http.StatusConflict && e.Code == stripesdk.ErrorCodeIdempotencyKeyInUse:
-		out.Code, out.RetryAfter = retryproof.CodeInProgress, retryAfter(e)
+		out.Code, out.RetryAfter = retrytype.CodeInProgress, retryAfter(e)
 	case e.Type == stripesdk.ErrorTypeIdempotency:
-		out.Code = retryproof.CodeKeyReused
+		out.Code = retrytype.CodeKeyReused
 		out.Hint = "the idempotency key was first used with different parameters: " +
 			"look up the earlier charge or refund by its reference"
 	case status == http.StatusTooManyRequests && e.Code == stripesdk.ErrorCodeLockTimeout:
-		out.Code, out.RetryAfter = retryproof.CodeConflict, retryAfter(e)
+		out.Code, out.RetryAfter = retrytype.CodeConflict, retryAfter(e)
 	case status == http.StatusTooManyRequests:
-		notDone(retryproof.CodeRateLimited)
+		notDone(retrytype.CodeRateLimited)
 		out.RetryAfter = retryAfter(e)
 	case status == http.StatusUnauthorized:
-		notDone(retryproof.CodeUnauthorized)
+		notDone(retrytype.CodeUnauthorized)
 		out.Hint = "check the API key"
 	case status == http.StatusForbidden:
-		notDone(retryproof.CodeForbidden)
+		notDone(retrytype.CodeForbidden)
 	case status == http.StatusNotFound:
-		notDone(retryproof.CodeNotFound)
+		notDone(retrytype.CodeNotFound)
 	case status == http.StatusBadRequest && e.Type == stripesdk.ErrorTypeInvalidRequest:
-		notDone(retryproof.CodeInvalid)
+		notDone(retrytype.CodeInvalid)
 	case status >= 500:
 		out.Hint = "the PSP replays this error for every retry with the same idempotency key: " +
 			"look up the outcome by the payment's or refund's reference"
@@ -174,9 +174,9 @@ func retryAfter(e *stripesdk.Error) time.Duration {
 
 // lookupError sets the outcome of e, the error from reading a charge or refund, to Unknown. A
 // failed read does not show whether the charge or refund happened.
-func lookupError(e *retryproof.Error) error {
-	e.Outcome = retryproof.Unknown
-	if e.Code == CodeNoResponse || e.Code == retryproof.CodeUnavailable {
+func lookupError(e *retrytype.Error) error {
+	e.Outcome = retrytype.Unknown
+	if e.Code == CodeNoResponse || e.Code == retrytype.CodeUnavailable {
 		e.Hint = "retry the lookup of the charge or refund; it has no side effects"
 	}
 	return e

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/psp/stripe"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // stripe-mock validates paths and parameters against Stripe's OpenAPI document. It has no state and
@@ -53,7 +53,7 @@ func TestStripeMock_AcceptsEveryCall(t *testing.T) {
 		}
 	}
 
-	if _, err := c.Cancel(ctx, "pi_1", "bored"); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+	if _, err := c.Cancel(ctx, "pi_1", "bored"); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 		t.Errorf("an invalid parameter: got %v, want stripe-mock to reject it", err)
 	}
 }
@@ -148,7 +148,7 @@ func (b behavior) charge(t *testing.T) {
 	}
 
 	r.Unconfirmed = true
-	if _, err := b.Charge(t.Context(), r); retryproof.CodeOf(err) != retryproof.CodeKeyReused {
+	if _, err := b.Charge(t.Context(), r); retrytype.CodeOf(err) != retrytype.CodeKeyReused {
 		t.Errorf("the key with other parameters: got %v", err)
 	}
 	if got, err := b.Cancel(t.Context(), first.ID, psp.Requested); err != nil || got.State != psp.Succeeded {
@@ -175,7 +175,7 @@ func (b behavior) decline(t *testing.T) {
 
 func (b behavior) rejection(t *testing.T) {
 	_, err := b.Charge(t.Context(), uniqueRequest("pm_card_nonesuch"))
-	if retryproof.OutcomeOf(err) != retryproof.NotDone || !strings.Contains(err.Error(), "request req_") {
+	if retrytype.OutcomeOf(err) != retrytype.NotDone || !strings.Contains(err.Error(), "request req_") {
 		t.Errorf("got %v, want a rejection with its request ID", err)
 	}
 }
@@ -200,7 +200,7 @@ func (b behavior) unconfirmed(t *testing.T) {
 	created := b.mustCharge(t, r, psp.Processing)
 
 	r.Unconfirmed = false
-	if _, err := b.Charge(t.Context(), r); retryproof.CodeOf(err) != retryproof.CodeKeyReused {
+	if _, err := b.Charge(t.Context(), r); retrytype.CodeOf(err) != retrytype.CodeKeyReused {
 		t.Errorf("the delayed request: got %v", err)
 	}
 	if got, err := b.Cancel(t.Context(), created.ID, psp.Requested); err != nil || got.DeclineCode != "canceled" {
@@ -222,7 +222,7 @@ func (b behavior) refund(t *testing.T) {
 	if found, err := b.FindRefunds(t.Context(), r.Reference, charge.ID); err != nil || len(found) != 1 {
 		t.Errorf("found %+v (%v), want one refund", found, err)
 	}
-	if _, err := b.Refund(t.Context(), uniqueRefund(charge, 2001)); retryproof.CodeOf(err) != retryproof.CodePermanent {
+	if _, err := b.Refund(t.Context(), uniqueRefund(charge, 2001)); retrytype.CodeOf(err) != retrytype.CodePermanent {
 		t.Errorf("more than the remainder: got %v", err)
 	}
 }
@@ -252,7 +252,7 @@ func (b behavior) dispute(t *testing.T) {
 		return false
 	})
 
-	if _, err := b.Refund(t.Context(), uniqueRefund(charge, 1)); retryproof.CodeOf(err) != retryproof.CodePermanent {
+	if _, err := b.Refund(t.Context(), uniqueRefund(charge, 1)); retrytype.CodeOf(err) != retrytype.CodePermanent {
 		t.Errorf("refunding a disputed charge: got %v", err)
 	}
 }

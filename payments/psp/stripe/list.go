@@ -17,7 +17,7 @@ import (
 // consistent: results for a past interval are complete, and an interval that is still open can
 // only gain entries ahead of the first page.
 //
-// Errors have the outcome Unknown, with [retryproof.CodeNotFound] for an invalid cursor.
+// Errors have the outcome Unknown, with [retrytype.CodeNotFound] for an invalid cursor.
 func (c *Client) List(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Charge, string, error) {
 	params, window, err := listParams(ctx, from, to, after, limit)
 	if err != nil || window == nil {

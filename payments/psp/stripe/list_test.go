@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestList_AdjacentWindowsReturnEachChargeOnce(t *testing.T) {
@@ -62,11 +62,11 @@ func TestList_InvalidRangeIsEmptyOrError(t *testing.T) {
 	}
 
 	_, _, err := c.List(ctx, now, now.Add(time.Hour), "pi_none", 0)
-	wantError(t, "no such cursor", err, retryproof.Unknown, retryproof.CodeNotFound)
+	wantError(t, "no such cursor", err, retrytype.Unknown, retrytype.CodeNotFound)
 	_, _, err = c.ListRefunds(ctx, now, now.Add(time.Hour), "", -1)
-	wantError(t, "negative limit", err, retryproof.Unknown, retryproof.CodeInvalid)
+	wantError(t, "negative limit", err, retrytype.Unknown, retrytype.CodeInvalid)
 	dead, cancel := context.WithCancel(ctx)
 	cancel()
 	_, _, err = c.List(dead, now, now.Add(time.Hour), "", 0)
-	wantError(t, "dead context", err, retryproof.Unknown, retryproof.CodeTooLate)
+	wantError(t, "dead context", err, retrytype.Unknown, retrytype.CodeTooLate)
 }

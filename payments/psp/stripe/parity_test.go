@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/psp/stripe"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // caller is the API shared by emulator.Direct and stripe.Client.
@@ -34,14 +34,14 @@ func TestParity_Charges(t *testing.T) {
 		c := pick(w)
 		var results []any
 		note := func(charge psp.Charge, err error) {
-			results = append(results, charge, retryproof.OutcomeOf(err), retryproof.CodeOf(err))
+			results = append(results, charge, retrytype.OutcomeOf(err), retrytype.CodeOf(err))
 		}
 		call := func(key, method string) { // charges, then looks up the result
 			r := request(key)
 			r.Method = method
 			note(c.Charge(context.Background(), r))
 			found, err := c.Find(context.Background(), "pay_7")
-			results = append(results, len(found), retryproof.CodeOf(err))
+			results = append(results, len(found), retrytype.CodeOf(err))
 		}
 		for _, f := range []emulator.Fault{
 			{Do: emulator.LoseRequest}, {Do: emulator.LoseReply}, {Do: emulator.RateLimited}, {Do: emulator.Error500},
@@ -63,7 +63,7 @@ func TestParity_Charges(t *testing.T) {
 				emulator.Fault{Operation: emulator.OperationSearch, Do: do})
 			note(c.Retrieve(context.Background(), "pi_none"))
 			found, err := c.Find(context.Background(), "pay_7")
-			results = append(results, len(found), retryproof.OutcomeOf(err), retryproof.CodeOf(err))
+			results = append(results, len(found), retrytype.OutcomeOf(err), retrytype.CodeOf(err))
 		}
 		for _, made := range w.charges() {
 			note(c.Retrieve(context.Background(), made.Intent))
@@ -123,7 +123,7 @@ func TestParity_RefundsListsAndWebhooks(t *testing.T) {
 		c, start := pick(w), w.clock.Now()
 		var results []any
 		say := func(err error, what ...any) {
-			results = append(append(results, what...), retryproof.OutcomeOf(err), retryproof.CodeOf(err))
+			results = append(append(results, what...), retrytype.OutcomeOf(err), retrytype.CodeOf(err))
 		}
 		many := func(got []psp.Refund, err error) {
 			for _, r := range got {

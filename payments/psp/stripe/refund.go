@@ -11,8 +11,8 @@ import (
 
 	stripesdk "github.com/stripe/stripe-go/v85"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // refundKey is the metadata key that stores psp.RefundRequest.Reference. The payment ID is stored
@@ -29,7 +29,7 @@ var permanentRefundCodes = []stripesdk.ErrorCode{
 // Refund refunds all or part of a charge in one request. See the package documentation for errors.
 //
 // If the charge is already refunded, is disputed or has too little remaining, the error is NotDone
-// with [retryproof.CodePermanent] and covers only this attempt. When Stripe replays that rejection,
+// with [retrytype.CodePermanent] and covers only this attempt. When Stripe replays that rejection,
 // the result is a Refund with State Failed. If an earlier attempt has an unknown outcome or the key
 // has expired, "already refunded" may refer to this same refund; check with [Client.FindRefunds].
 //
@@ -37,9 +37,9 @@ var permanentRefundCodes = []stripesdk.ErrorCode{
 // [Client.RetrieveRefund] report that, but a retry with the same key does not.
 func (c *Client) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
 	if cause := context.Cause(ctx); cause != nil {
-		return psp.Refund{}, &retryproof.Error{
-			Outcome: retryproof.NotDone,
-			Code:    retryproof.CodeTooLate,
+		return psp.Refund{}, &retrytype.Error{
+			Outcome: retrytype.NotDone,
+			Code:    retrytype.CodeTooLate,
 			Message: "the deadline passed before the request was sent",
 			Err:     cause,
 		}
@@ -68,17 +68,17 @@ func (c *Client) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, e
 
 // classifyRefund maps the error from a refund request to an outcome and code. A refund that the
 // charge's state rules out gets CodePermanent.
-func classifyRefund(ctx context.Context, err error) *retryproof.Error {
+func classifyRefund(ctx context.Context, err error) *retrytype.Error {
 	out := classify(ctx, err)
-	if e, ok := errors.AsType[*stripesdk.Error](err); ok && out.Code == retryproof.CodeInvalid && e.HTTPStatusCode == http.StatusBadRequest &&
+	if e, ok := errors.AsType[*stripesdk.Error](err); ok && out.Code == retrytype.CodeInvalid && e.HTTPStatusCode == http.StatusBadRequest &&
 		(slices.Contains(permanentRefundCodes, e.Code) || e.Param == "amount") {
-		out.Code, out.Hint = retryproof.CodePermanent, "an earlier attempt may have created the refund: look it up by reference"
+		out.Code, out.Hint = retrytype.CodePermanent, "an earlier attempt may have created the refund: look it up by reference"
 	}
 	return out
 }
 
 // RetrieveRefund returns the current state of the refund with the given ID. Errors have the
-// outcome Unknown, with [retryproof.CodeNotFound] if the refund does not exist.
+// outcome Unknown, with [retrytype.CodeNotFound] if the refund does not exist.
 func (c *Client) RetrieveRefund(ctx context.Context, id string) (psp.Refund, error) {
 	if err := checkLookup(ctx, id, "refund ID is required"); err != nil {
 		return psp.Refund{}, err
@@ -94,13 +94,13 @@ func (c *Client) RetrieveRefund(ctx context.Context, id string) (psp.Refund, err
 // are not searchable, so it lists them and compares metadata. Stripe documents read-after-write
 // consistency for lists, but an empty result proves nothing while a request may be in flight.
 //
-// Errors have the outcome Unknown, with [retryproof.CodeNotFound] if the charge does not exist.
+// Errors have the outcome Unknown, with [retrytype.CodeNotFound] if the charge does not exist.
 func (c *Client) FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error) {
 	if err := checkLookup(ctx, chargeID, "charge ID is required"); err != nil {
 		return nil, err
 	}
 	if reference == "" {
-		return nil, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "a refund reference is required to search for refunds"}
+		return nil, &retrytype.Error{Code: retrytype.CodeInvalid, Message: "a refund reference is required to search for refunds"}
 	}
 
 	p := &stripesdk.RefundListParams{PaymentIntent: new(chargeID)}
@@ -121,14 +121,14 @@ func (c *Client) FindRefunds(ctx context.Context, reference, chargeID string) ([
 // done, or one with the message problem if id is empty.
 func checkLookup(ctx context.Context, id, problem string) error {
 	if cause := context.Cause(ctx); cause != nil {
-		return &retryproof.Error{
-			Code:    retryproof.CodeTooLate,
+		return &retrytype.Error{
+			Code:    retrytype.CodeTooLate,
 			Message: "the deadline passed before the request was sent",
 			Err:     cause,
 		}
 	}
 	if id == "" {
-		return &retryproof.Error{Code: retryproof.CodeInvalid, Message: problem}
+		return &retrytype.Error{Code: retrytype.CodeInvalid, Message: problem}
 	}
 	return nil
 }

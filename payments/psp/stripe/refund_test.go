@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/psp/stripe"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func refundRequest(chargeID, key string) psp.RefundRequest {
@@ -36,7 +36,7 @@ func TestRefund_RetryRefundsOnce(t *testing.T) {
 	charge := paid(t, c)
 	w.faults(emulator.Fault{Operation: emulator.OperationRefund, Do: emulator.LoseReply})
 	_, err := c.Refund(ctx, refundRequest(charge.ID, "a"))
-	wantError(t, "lost reply", err, retryproof.Unknown, stripe.CodeNoResponse)
+	wantError(t, "lost reply", err, retrytype.Unknown, stripe.CodeNoResponse)
 	other, err := c.Refund(ctx, refundRequest(charge.ID, "b"))
 	if err != nil || other.Replayed {
 		t.Fatalf("another refund: got %+v %v", other, err)
@@ -76,22 +76,22 @@ func TestRefund_ClassifiesRejections(t *testing.T) {
 		return err
 	}
 
-	wantError(t, "more than is left", call("a", 3001), retryproof.NotDone, retryproof.CodePermanent)
+	wantError(t, "more than is left", call("a", 3001), retrytype.NotDone, retrytype.CodePermanent)
 	if err := call("b", 3000); err != nil {
 		t.Fatal(err)
 	}
 
-	wantError(t, "all refunded", call("c", 1), retryproof.NotDone, retryproof.CodePermanent)
-	wantError(t, "the key with another amount", call("b", 2000), retryproof.Unknown, retryproof.CodeKeyReused)
+	wantError(t, "all refunded", call("c", 1), retrytype.NotDone, retrytype.CodePermanent)
+	wantError(t, "the key with another amount", call("b", 2000), retrytype.Unknown, retrytype.CodeKeyReused)
 	_, err := c.Refund(ctx, refundRequest("pi_none", "d"))
-	wantError(t, "no such charge", err, retryproof.NotDone, retryproof.CodeNotFound)
+	wantError(t, "no such charge", err, retrytype.NotDone, retrytype.CodeNotFound)
 	for do, want := range map[emulator.Action]struct {
-		outcome retryproof.Outcome
-		code    retryproof.Code
+		outcome retrytype.Outcome
+		code    retrytype.Code
 	}{
-		emulator.RateLimited: {retryproof.NotDone, retryproof.CodeRateLimited},
-		emulator.Error500:    {retryproof.Unknown, retryproof.CodeUnknown},
-		emulator.LoseRequest: {retryproof.Unknown, stripe.CodeNoResponse},
+		emulator.RateLimited: {retrytype.NotDone, retrytype.CodeRateLimited},
+		emulator.Error500:    {retrytype.Unknown, retrytype.CodeUnknown},
+		emulator.LoseRequest: {retrytype.Unknown, stripe.CodeNoResponse},
 	} {
 		w.faults(emulator.Fault{Operation: emulator.OperationRefund, Do: do})
 		wantError(t, string(do), call("e"+string(do), 1), want.outcome, want.code)
@@ -100,13 +100,13 @@ func TestRefund_ClassifiesRejections(t *testing.T) {
 	dead, cancel := context.WithCancelCause(ctx)
 	cancel(errors.New("shutting down"))
 	_, err = c.Refund(dead, refundRequest(charge.ID, "f"))
-	wantError(t, "dead context", err, retryproof.NotDone, retryproof.CodeTooLate)
+	wantError(t, "dead context", err, retrytype.NotDone, retrytype.CodeTooLate)
 	_, err = c.Refund(ctx, psp.RefundRequest{})
-	wantError(t, "empty", err, retryproof.NotDone, retryproof.CodeInvalid)
+	wantError(t, "empty", err, retrytype.NotDone, retrytype.CodeInvalid)
 	_, err = c.FindRefunds(ctx, "ref_a", "pi_none")
-	wantError(t, "refunds of no charge", err, retryproof.Unknown, retryproof.CodeNotFound)
+	wantError(t, "refunds of no charge", err, retrytype.Unknown, retrytype.CodeNotFound)
 	_, err = c.RetrieveRefund(ctx, "re_none")
-	wantError(t, "no such refund", err, retryproof.Unknown, retryproof.CodeNotFound)
+	wantError(t, "no such refund", err, retrytype.Unknown, retrytype.CodeNotFound)
 	if got := w.core.Refunds(); len(got) != 1 {
 		t.Errorf("refunds: got %+v, want the one of b", got)
 	}
@@ -123,7 +123,7 @@ func TestRefund_InProgressIsUnknown(t *testing.T) {
 	if _, err := c.Refund(ctx, refundRequest(charge.ID, "r")); err != nil {
 		t.Fatal(err)
 	}
-	wantError(t, "in use", during, retryproof.Unknown, retryproof.CodeInProgress)
+	wantError(t, "in use", during, retrytype.Unknown, retrytype.CodeInProgress)
 	if got := len(w.core.Refunds()); got != 1 {
 		t.Errorf("refunds: got %d, want 1", got)
 	}
@@ -165,19 +165,19 @@ func TestRefund_ClassifiesResponses(t *testing.T) {
 	for _, c := range []struct {
 		status  int
 		body    string
-		outcome retryproof.Outcome
-		code    retryproof.Code
+		outcome retrytype.Outcome
+		code    retrytype.Code
 	}{
-		{400, problem("charge_already_refunded", ""), retryproof.NotDone, retryproof.CodePermanent},
-		{400, problem("charge_disputed", ""), retryproof.NotDone, retryproof.CodePermanent},
-		{400, problem("", "amount"), retryproof.NotDone, retryproof.CodePermanent},
-		{400, problem("balance_insufficient", ""), retryproof.NotDone, retryproof.CodeInvalid},
-		{400, `{"error":{"type":"idempotency_error","param":"amount"}}`, retryproof.Unknown, retryproof.CodeKeyReused},
-		{402, problem("charge_disputed", ""), retryproof.Unknown, retryproof.CodeUnknown},
-		{409, problem("charge_already_refunded", ""), retryproof.Unknown, retryproof.CodeUnknown},
-		{429, problem("lock_timeout", ""), retryproof.Unknown, retryproof.CodeConflict},
-		{500, problem("charge_already_refunded", ""), retryproof.Unknown, retryproof.CodeUnknown},
-		{200, `{"id":"re_1"`, retryproof.Unknown, stripe.CodeNoResponse},
+		{400, problem("charge_already_refunded", ""), retrytype.NotDone, retrytype.CodePermanent},
+		{400, problem("charge_disputed", ""), retrytype.NotDone, retrytype.CodePermanent},
+		{400, problem("", "amount"), retrytype.NotDone, retrytype.CodePermanent},
+		{400, problem("balance_insufficient", ""), retrytype.NotDone, retrytype.CodeInvalid},
+		{400, `{"error":{"type":"idempotency_error","param":"amount"}}`, retrytype.Unknown, retrytype.CodeKeyReused},
+		{402, problem("charge_disputed", ""), retrytype.Unknown, retrytype.CodeUnknown},
+		{409, problem("charge_already_refunded", ""), retrytype.Unknown, retrytype.CodeUnknown},
+		{429, problem("lock_timeout", ""), retrytype.Unknown, retrytype.CodeConflict},
+		{500, problem("charge_already_refunded", ""), retrytype.Unknown, retrytype.CodeUnknown},
+		{200, `{"id":"re_1"`, retrytype.Unknown, stripe.CodeNoResponse},
 	} {
 		var sends atomic.Int32
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -202,7 +202,7 @@ func TestRefund_ClassifiesResponses(t *testing.T) {
 				return err
 			},
 		} {
-			if err := call(); err == nil || retryproof.OutcomeOf(err) != retryproof.Unknown {
+			if err := call(); err == nil || retrytype.OutcomeOf(err) != retrytype.Unknown {
 				t.Errorf("%s, %s: got %v, want Unknown", c.body, what, err)
 			}
 		}

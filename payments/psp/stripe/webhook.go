@@ -10,8 +10,8 @@ import (
 
 	stripesdk "github.com/stripe/stripe-go/v85"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // signatureHeader is the HTTP header that carries a webhook's signature.
@@ -31,8 +31,8 @@ const signatureHeader = "Stripe-Signature"
 // connected accounts, and both test and live mode. Events for another account or mode are marked
 // Foreign. Lookups need no such check, because an API key is scoped to one account and mode.
 //
-// Errors are NotDone, with [retryproof.CodeUnauthorized] for a bad signature or
-// [retryproof.CodeInvalid] for a signed but malformed payload.
+// Errors are NotDone, with [retrytype.CodeUnauthorized] for a bad signature or
+// [retrytype.CodeInvalid] for a signed but malformed payload.
 func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	if err := c.VerifyHeader(header, now); err != nil {
 		return psp.WebhookEvent{}, err
@@ -98,7 +98,7 @@ func readObject(raw json.RawMessage, into any) error {
 }
 
 func invalidEvent(message string) error {
-	return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeInvalid, Message: message}
+	return &retrytype.Error{Outcome: retrytype.NotDone, Code: retrytype.CodeInvalid, Message: message}
 }
 
 // createdAt parses an event timestamp: Unix seconds, or RFC 3339 in newer event types.
@@ -142,7 +142,7 @@ func (c *Client) VerifyHeader(header http.Header, now time.Time) error {
 }
 
 func signatureError(err error) error {
-	return retryproof.Reject(retryproof.CodeUnauthorized, "invalid webhook signature", err)
+	return retrytype.Reject(retrytype.CodeUnauthorized, "invalid webhook signature", err)
 }
 
 // signedAt returns the timestamp of a signature header, which must contain exactly one.

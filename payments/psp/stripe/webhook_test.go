@@ -10,10 +10,10 @@ import (
 
 	stripesdk "github.com/stripe/stripe-go/v85"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/psp/stripe"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestWebhook_DeliveredAfterRestart(t *testing.T) {
@@ -51,7 +51,7 @@ func TestWebhook_DeliveredAfterRestart(t *testing.T) {
 
 	later := w.clock.Now().Add(5*time.Minute + time.Second)
 	_, err = c.Webhook(w.hooks.payloads[0], w.hooks.headers[0], later)
-	wantError(t, "too old", err, retryproof.NotDone, retryproof.CodeUnauthorized)
+	wantError(t, "too old", err, retrytype.NotDone, retrytype.CodeUnauthorized)
 }
 
 func TestWebhook_RequiresValidSignature(t *testing.T) {
@@ -90,7 +90,7 @@ func TestWebhook_RequiresValidSignature(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = none.Webhook(body, http.Header{"Stripe-Signature": {emulator.Sign("", body, now)}}, now)
-	wantError(t, "no secret configured", err, retryproof.NotDone, retryproof.CodeUnauthorized)
+	wantError(t, "no secret configured", err, retrytype.NotDone, retrytype.CodeUnauthorized)
 }
 
 func TestWebhook_IgnoresUnrelatedEvents(t *testing.T) {
@@ -120,7 +120,7 @@ func TestWebhook_IgnoresUnrelatedEvents(t *testing.T) {
 	for _, body := range []string{``, `{}`, `x`, `{"id":"evt_1","type":"payment_intent.succeeded"}`} {
 		header := http.Header{"Stripe-Signature": {emulator.Sign(webhookSecret, []byte(body), now)}}
 		_, err := c.Webhook([]byte(body), header, now)
-		wantError(t, body, err, retryproof.NotDone, retryproof.CodeInvalid)
+		wantError(t, body, err, retrytype.NotDone, retrytype.CodeInvalid)
 	}
 }
 
@@ -172,7 +172,7 @@ func TestWebhook_ManualRefundHasNoReference(t *testing.T) {
 
 	for _, body := range []string{`{"id":"evt_1","type":"refund.created"}`, `{"id":"evt_1","type":"refund.failed","data":{"object":{}}}`, `{"id":"evt_1","type":"refund.failed","data":{"object":7}}`} {
 		_, err := read(body)
-		wantError(t, body, err, retryproof.NotDone, retryproof.CodeInvalid)
+		wantError(t, body, err, retrytype.NotDone, retrytype.CodeInvalid)
 	}
 }
 
@@ -194,7 +194,7 @@ func FuzzWebhook(f *testing.F) {
 		}
 		signed := emulator.Sign(webhookSecret, body, now)
 		e, err := c.Webhook(body, http.Header{"Stripe-Signature": {signed}}, now)
-		if retryproof.CodeOf(err) == retryproof.CodeUnauthorized {
+		if retrytype.CodeOf(err) == retrytype.CodeUnauthorized {
 			t.Errorf("a good signature: %v", err)
 		}
 		if (e.Refund.ID == "") != (e.Refund.State == "") || (e.Charge.State != "" && e.Charge.Reference == "") {
@@ -203,7 +203,7 @@ func FuzzWebhook(f *testing.F) {
 		both := signed + "," + extra
 		_, err = c.Webhook(body, http.Header{"Stripe-Signature": {both}}, now)
 		theirs := stripesdk.ValidatePayload(body, both, webhookSecret, stripesdk.WithIgnoreTolerance())
-		if retryproof.CodeOf(err) != retryproof.CodeUnauthorized && theirs != nil {
+		if retrytype.CodeOf(err) != retrytype.CodeUnauthorized && theirs != nil {
 			t.Errorf("%q: accepted, but stripe-go rejects it: %v", both, theirs)
 		}
 	})
@@ -264,13 +264,13 @@ func TestVerifyHeader_RejectsWithoutBody(t *testing.T) {
 	for _, w := range []struct {
 		header http.Header
 		at     time.Time
-		want   retryproof.Code
+		want   retrytype.Code
 	}{
-		{http.Header{"Stripe-Signature": {signed}}, now, ""}, {http.Header{}, now, retryproof.CodeUnauthorized},
-		{http.Header{"Stripe-Signature": {signed, signed}}, now, retryproof.CodeUnauthorized}, {http.Header{"Stripe-Signature": {"v1=00"}}, now, retryproof.CodeUnauthorized},
-		{http.Header{"Stripe-Signature": {signed}}, now.Add(time.Hour), retryproof.CodeUnauthorized},
+		{http.Header{"Stripe-Signature": {signed}}, now, ""}, {http.Header{}, now, retrytype.CodeUnauthorized},
+		{http.Header{"Stripe-Signature": {signed, signed}}, now, retrytype.CodeUnauthorized}, {http.Header{"Stripe-Signature": {"v1=00"}}, now, retrytype.CodeUnauthorized},
+		{http.Header{"Stripe-Signature": {signed}}, now.Add(time.Hour), retrytype.CodeUnauthorized},
 	} {
-		if got := retryproof.CodeOf(c.VerifyHeader(w.header, w.at)); got != w.want {
+		if got := retrytype.CodeOf(c.VerifyHeader(w.header, w.at)); got != w.want {
 			t.Errorf("%v at %v: got %q, want %q", w.header, w.at, got, w.want)
 		}
 	}

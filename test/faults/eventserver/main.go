@@ -27,6 +27,7 @@ import (
 	"github.com/retryproof/retryproof/queue/nats"
 	"github.com/retryproof/retryproof/queue/rabbitmq"
 	"github.com/retryproof/retryproof/queue/sqs"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/postgres"
 )
 
@@ -146,7 +147,7 @@ func logEvent(subscription string) func(context.Context, pgx.Tx, retryproof.Mess
 	return func(ctx context.Context, tx pgx.Tx, m retryproof.Message) error {
 		n, err := strconv.Atoi(m.Headers["number"])
 		if err != nil {
-			return retryproof.Reject(retryproof.CodePermanent, `the event's "number" header is missing or invalid`, err)
+			return retrytype.Reject(retrytype.CodePermanent, `the event's "number" header is missing or invalid`, err)
 		}
 
 		const insert = "INSERT INTO applied (subscription, name, number) VALUES ($1, $2, $3)"

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/open"
@@ -18,6 +17,7 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Command holds the subcommands of "retryproof-payments regions" and their shared --store flag.
@@ -48,7 +48,7 @@ func withDirectory(ctx context.Context, url string, fn func(region.Directory) er
 	defer func() { _ = db.Close() }()
 
 	err = fn(region.Directory{DB: db.DB})
-	if retryproof.CodeOf(err) == retryproof.CodeInvalid {
+	if retrytype.CodeOf(err) == retrytype.CodeInvalid {
 		return cli.Misuse(err)
 	}
 	return err
@@ -161,7 +161,7 @@ func (c *removeCommand) Run(ctx context.Context, parent *Command, out cli.Output
 		}
 
 		err = d.Remove(ctx, c.Name)
-		if retryproof.CodeOf(err) == retryproof.CodeStateChanged {
+		if retrytype.CodeOf(err) == retrytype.CodeStateChanged {
 			return fmt.Errorf("%w: run retryproof-payments regions move --from %s --to REGION first", err, c.Name)
 		}
 		if err == nil {
@@ -183,7 +183,7 @@ func (c *moveCommand) Run(ctx context.Context, parent *Command, out cli.Output) 
 		return cli.Misusef("--from and --to must be different Regions")
 	}
 	for _, merchant := range c.Merchant {
-		if merchant == "" || retryproof.CheckText("merchant", merchant) != nil {
+		if merchant == "" || retrytype.CheckText("merchant", merchant) != nil {
 			return cli.Misusef("--merchant %q is not a merchant ID", merchant)
 		}
 	}

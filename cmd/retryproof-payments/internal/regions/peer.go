@@ -11,9 +11,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Path is the URL path at which a Region reports its name, installation ID and settings to the
@@ -27,9 +27,9 @@ type Settings map[string]string
 // description is the JSON that a Region (one deployment of the service) serves at [Path], so that
 // other Regions can check that it uses the same database and settings.
 type description struct {
-	Region       string                    `json:"region"`
-	Installation retryproof.InstallationID `json:"installation"`
-	Settings     Settings                  `json:"settings"`
+	Region       string                   `json:"region"`
+	Installation retrytype.InstallationID `json:"installation"`
+	Settings     Settings                 `json:"settings"`
 	// Heartbeat is a timestamp that the reporting Region wrote to its database moments ago. If
 	// another Region finds an older one in its own database, the two are using separate copies.
 	Heartbeat time.Time `json:"heartbeat,omitzero"`
@@ -85,7 +85,7 @@ func fetch(ctx context.Context, transport http.RoundTripper, m region.Member) (d
 
 // is checks that d, a server's report about itself, came from the expected server. It returns an
 // error unless d has the name of Region m and the installation (database) ID id.
-func (d description) is(m region.Member, id retryproof.InstallationID) error {
+func (d description) is(m region.Member, id retrytype.InstallationID) error {
 	switch {
 	case d.Installation != id:
 		return fmt.Errorf("the deployment in Region %s at %s uses a different database (ID %s) "+

@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/stream"
 	pglog "github.com/retryproof/retryproof/patterns/stream/postgres"
 	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -118,7 +119,7 @@ func (d *walSource) Seek(ctx context.Context, at stream.Position) error {
 	d.at = at
 	d.rescan()
 	err := d.source.Seek(ctx, at)
-	if err == nil || retryproof.CodeOf(err) != retryproof.CodePermanent {
+	if err == nil || retrytype.CodeOf(err) != retrytype.CodePermanent {
 		return err
 	}
 

@@ -8,13 +8,13 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/server"
 	"github.com/retryproof/retryproof/idempotency"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/web"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // demoOpening holds the demo merchants' opening balances in cents.
@@ -50,7 +50,7 @@ func (s *service) mountDemo(mux *http.ServeMux) {
 func requireSameOrigin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !cli.Loopback((&url.URL{Host: r.Host}).Hostname()) || isCrossSite(r) {
-			cli.Reject(w, retryproof.CodeForbidden,
+			cli.Reject(w, retrytype.CodeForbidden,
 				"the demo accepts only same-origin requests on a loopback address")
 			return
 		}
@@ -81,9 +81,9 @@ func (t *tokens) ownScreen(next http.Handler) http.Handler {
 		switch to := r.URL.Query().Get("to"); {
 		case !known || who.Role != server.Buyer:
 			w.Header().Set("WWW-Authenticate", "Bearer")
-			cli.Reject(w, retryproof.CodeUnauthorized, "a valid bearer token is required")
+			cli.Reject(w, retrytype.CodeUnauthorized, "a valid bearer token is required")
 		case to != who.Name && to != "": // next reports a missing parameter
-			cli.Reject(w, retryproof.CodeForbidden,
+			cli.Reject(w, retrytype.CodeForbidden,
 				"this demo phone belongs to another buyer; the \"to\" parameter must name the authenticated buyer")
 		default:
 			next.ServeHTTP(w, r)
@@ -110,13 +110,13 @@ func (s *service) serveFaults(core *pspemulator.Core) http.Handler {
 			body.DisallowUnknownFields()
 			err := body.Decode(&f)
 			if _, more := body.Token(); err != nil || !errors.Is(more, io.EOF) {
-				cli.Reject(w, retryproof.CodeInvalid,
+				cli.Reject(w, retrytype.CodeInvalid,
 					"expected a JSON object with the boolean fields lose_psp_reply and slow")
 				return
 			}
 
 			if err := setFaults(core, f, s.flags.Deadline); err != nil {
-				cli.Reject(w, retryproof.CodeInvalid, err.Error())
+				cli.Reject(w, retrytype.CodeInvalid, err.Error())
 				return
 			}
 		}

@@ -6,11 +6,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/worker"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // emulators holds the embedded payment and push provider emulators. Each stores its state in a
@@ -119,9 +119,9 @@ func (c *loader[T]) handler(newHandler func(T) http.Handler, fallback http.Handl
 // stillLoading responds with a retryable problem+json error, in place of an emulator that has not
 // finished loading its saved state.
 func stillLoading(w http.ResponseWriter, _ *http.Request) {
-	idempotency.ProblemOf(&retryproof.Error{
-		Outcome:    retryproof.NotDone,
-		Code:       retryproof.CodeUnavailable,
+	idempotency.ProblemOf(&retrytype.Error{
+		Outcome:    retrytype.NotDone,
+		Code:       retrytype.CodeUnavailable,
 		RetryAfter: time.Second,
 		Message:    "the provider emulator is still loading its saved state",
 	}).Write(w)

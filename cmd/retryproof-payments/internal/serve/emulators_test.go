@@ -10,11 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/psp/stripe"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestEmulator_RejectsRequestsWhileLoading(t *testing.T) {
@@ -97,7 +97,7 @@ func TestEmulator_LoadingIsNotDone(t *testing.T) {
 		Currency:  "USD",
 		Method:    "pm_1",
 	})
-	if got := retryproof.OutcomeOf(err); err == nil || got != retryproof.NotDone {
+	if got := retrytype.OutcomeOf(err); err == nil || got != retrytype.NotDone {
 		t.Errorf("got %v (%v), want NotDone", got, err)
 	}
 }

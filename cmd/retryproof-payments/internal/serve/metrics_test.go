@@ -16,6 +16,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/internal/server"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -104,7 +105,7 @@ func libraryMetrics(t *testing.T) []string {
 	}
 
 	nothing := func(context.Context, store.DB) (int, error) { return 0, nil }
-	if _, err := retryproof.Once(t.Context(), client, retryproof.Scope{Endpoint: "e", Key: "k"}, 0, nothing); err != nil {
+	if _, err := retryproof.Once(t.Context(), client, retrytype.Scope{Endpoint: "e", Key: "k"}, 0, nothing); err != nil {
 		t.Fatal(err)
 	}
 

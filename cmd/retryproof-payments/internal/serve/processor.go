@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/internal/entropy"
@@ -17,6 +16,7 @@ import (
 	"github.com/retryproof/retryproof/payments"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/psp/stripe"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
@@ -156,7 +156,7 @@ func (s *service) bindEmulator(ctx context.Context, core *pspemulator.Core) erro
 
 func (s *service) bindAccount(ctx context.Context, client *stripe.Client) error {
 	err := payments.BindAccount(ctx, s.store.DB, client)
-	if retryproof.CodeOf(err) == retryproof.CodeInvalid {
+	if retrytype.CodeOf(err) == retrytype.CodeInvalid {
 		return cli.Misusef("--psp: %w", err)
 	}
 	return err

@@ -5,11 +5,11 @@ import (
 	"path"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/server"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/payments/web"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // routes returns the handler for --listen and starts the --admin-listen server, if configured.
@@ -93,7 +93,7 @@ func onlyCleanPaths(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if p := r.URL.Path; p != "/" &&
 			(!strings.HasPrefix(p, "/") || path.Clean(p) != strings.TrimSuffix(p, "/")) {
-			cli.Reject(w, retryproof.CodeNotFound, "endpoint not found")
+			cli.Reject(w, retrytype.CodeNotFound, "endpoint not found")
 			return
 		}
 		next.ServeHTTP(w, r)
@@ -148,11 +148,11 @@ func (p *problemWriter) WriteHeader(status int) {
 	case status == http.StatusNotFound && plain || status < 400 && h.Get("Location") != "":
 		p.replaced = true
 		h.Del("Location")
-		cli.Reject(p.ResponseWriter, retryproof.CodeNotFound, "endpoint not found")
+		cli.Reject(p.ResponseWriter, retrytype.CodeNotFound, "endpoint not found")
 
 	case status == http.StatusMethodNotAllowed && plain:
 		p.replaced = true
-		code := retryproof.Code("method-not-allowed")
+		code := retrytype.Code("method-not-allowed")
 		idempotency.Problem{
 			Type:   idempotency.ProblemBase + string(code),
 			Title:  "Method not allowed",

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim/story"
 )
 
@@ -88,7 +88,7 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 	case v.turn <- struct{}{}:
 		defer func() { <-v.turn }()
 	case <-time.After(v.timeout):
-		cli.Reject(w, retryproof.CodeRateLimited, "another simulation is still running; retry shortly")
+		cli.Reject(w, retrytype.CodeRateLimited, "another simulation is still running; retry shortly")
 		return
 	case <-r.Context().Done():
 		return // the client disconnected
@@ -157,12 +157,12 @@ func storyBranches() []storyBranch {
 // writeStoryError writes a problem+json error for GET /story/run. It lists the failure scenarios
 // and parameters that can be simulated.
 func writeStoryError(w http.ResponseWriter, status int, detail string) {
-	code := retryproof.CodeInvalid
+	code := retrytype.CodeInvalid
 	if status >= http.StatusInternalServerError {
-		code = retryproof.CodePermanent
+		code = retrytype.CodePermanent
 	}
 
-	p := storyProblem{Problem: idempotency.ProblemOf(retryproof.Reject(code, detail, nil))}
+	p := storyProblem{Problem: idempotency.ProblemOf(retrytype.Reject(code, detail, nil))}
 	p.Status = status
 	for _, b := range story.List() {
 		p.Branches = append(p.Branches, b.ID)

@@ -11,11 +11,11 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/internal/adminapi"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // actionCommand implements the subcommands that submit an operator action: retry, dismiss, redrive,
@@ -40,14 +40,14 @@ func (x *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 	if x.Reply != "" && !json.Valid([]byte(x.Reply)) {
 		return cli.Misusef(`--reply is not JSON; write a plain ID as '"ch_42"'`)
 	}
-	return x.submit(ctx, c, out, admin.Command{Kind: admin.Resolve, Outcome: retryproof.State(x.State), Reply: []byte(x.Reply)})
+	return x.submit(ctx, c, out, admin.Command{Kind: admin.Resolve, Outcome: retrytype.State(x.State), Reply: []byte(x.Reply)})
 }
 
 // submit submits command as one action per target, waits up to --wait for the results and prints
 // them. It returns an error if any action failed, is unconfirmed or is still queued.
 func (x *actionCommand) submit(ctx context.Context, c *Command, out cli.Output, command admin.Command) error {
 	command.Targets, command.Reason = x.Targets, x.Reason
-	if err := retryproof.CheckText("a target", x.Targets...); err != nil {
+	if err := retrytype.CheckText("a target", x.Targets...); err != nil {
 		return cli.Misuse(err) // JSON would change it into another target
 	}
 	if c.API == "" && c.Store != "" && c.By == "" {

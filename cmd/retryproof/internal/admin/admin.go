@@ -10,12 +10,12 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/cmd/internal/adminapi"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/open"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Command holds the subcommands of "retryproof admin" and the flags that they share.
@@ -71,7 +71,7 @@ func (c *Command) serve(ctx context.Context, config admin.Config, fn func(http.H
 	defer func() { _ = db.Close() }()
 
 	a, err := admin.Open(ctx, db.DB, c.Service)
-	if retryproof.CodeOf(err) == retryproof.CodeInvalid {
+	if retrytype.CodeOf(err) == retrytype.CodeInvalid {
 		return cli.Misusef("--service: %w", err)
 	}
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // attempt is one try at forwarding a request on a deduplicated route, made while this process holds
@@ -272,7 +273,7 @@ func (a *attempt) handleError(w http.ResponseWriter, r *http.Request, cause erro
 
 		a.report(rejected)
 		const message = "the upstream is unreachable; the request was not sent"
-		idempotency.ProblemOf(retryproof.Reject(retryproof.CodeUnavailable, message, nil)).Write(w)
+		idempotency.ProblemOf(retrytype.Reject(retrytype.CodeUnavailable, message, nil)).Write(w)
 		return
 	}
 
@@ -329,8 +330,8 @@ func (a *attempt) writeUnknown(w http.ResponseWriter, reason string, cause error
 	a.report(unknown)
 
 	// Clients have few retries, so the delay grows with the time that remains.
-	problem := idempotency.ProblemOf(&retryproof.Error{
-		Code:       retryproof.CodeUnknown,
+	problem := idempotency.ProblemOf(&retrytype.Error{
+		Code:       retrytype.CodeUnknown,
 		Message:    "the request may have taken effect",
 		Hint:       "retry with the same key",
 		RetryAfter: time.Until(a.busyUntil) / 2,

@@ -19,7 +19,7 @@ import (
 	"github.com/theory/jsonpath"
 	"golang.org/x/time/rate"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // An identifier returns the ID of the caller that sent a request, or "" if the request has no
@@ -36,13 +36,13 @@ const (
 )
 
 func unauthorized(message string, cause error) error {
-	return retryproof.Reject(retryproof.CodeUnauthorized, message, cause)
+	return retrytype.Reject(retrytype.CodeUnauthorized, message, cause)
 }
 
 // cannotIdentify returns the 503 error for credentials that cannot be checked because of an outage.
 // It is not a 401, which would make clients discard valid credentials.
 func cannotIdentify(cause error) error {
-	return retryproof.Reject(retryproof.CodeUnavailable,
+	return retrytype.Reject(retrytype.CodeUnavailable,
 		"the credentials cannot be verified now; the request was not executed and can be retried", cause)
 }
 

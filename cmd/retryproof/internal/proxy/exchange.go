@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // exchange holds the state of one client request on a deduplicated route. It also wraps the
@@ -63,7 +63,7 @@ func (x *exchange) authenticate() (err error) {
 	x.caller = anonymousCaller
 	if key := x.request.Header.Get(idempotency.HeaderKey); key != "" && len(key) < minAnonymousKey {
 		message := fmt.Sprintf("an anonymous caller's Idempotency-Key must have at least %d characters; send a UUID", minAnonymousKey)
-		return retryproof.Reject(retryproof.CodeKeyMalformed, message, nil)
+		return retrytype.Reject(retrytype.CodeKeyMalformed, message, nil)
 	}
 	return nil
 }
@@ -72,9 +72,9 @@ func (x *exchange) reject(err error) {
 	p, problem := x.proxy, idempotency.ProblemOf(err)
 
 	switch problem.Code {
-	case retryproof.CodeUnavailable:
+	case retrytype.CodeUnavailable:
 		p.warn("cannot verify callers' credentials; their requests get 503", "route", x.text, "error", err)
-	case retryproof.CodeUnauthorized:
+	case retrytype.CodeUnauthorized:
 		p.count(metricUnauthorized)
 		p.log.Debug("rejected a request with missing or invalid credentials", "route", x.text, "error", err)
 		if p.config.Caller.JWT != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/internal/server"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -226,7 +227,7 @@ func (p *Proxy) handleError(w http.ResponseWriter, r *http.Request, err error) {
 	}
 
 	// There is no Retry-After, because the request has no key and may have taken effect.
-	problem := idempotency.ProblemOf(&retryproof.Error{Message: "the upstream did not respond"})
+	problem := idempotency.ProblemOf(&retrytype.Error{Message: "the upstream did not respond"})
 	problem.Status, problem.RetryAfter = http.StatusBadGateway, 0
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) {
 		problem.Status = http.StatusGatewayTimeout
