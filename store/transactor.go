@@ -44,6 +44,11 @@ type TxOptions struct {
 	// or just before it, and serve later reads from that result.
 	Reads []Key
 
+	// ForUpdate declares that the transaction will change rows in Reads. A driver may then lock those
+	// that exist as it fetches them, waiting for other transactions, and send their changes together
+	// with COMMIT, as described at [Op.Deferred].
+	ForUpdate bool
+
 	// Now is the caller's current time. Updates in the transaction use it as the default for [Op.Now],
 	// the lower bound of their timestamps and row versions.
 	Now time.Time

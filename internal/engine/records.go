@@ -200,7 +200,7 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 
 	var result TransitionResult
 	var ran atomic.Bool // the store may call the function below on another goroutine
-	opts := store.TxOptions{Name: t.op, Lock: string(s.ID), Now: s.Now, Reads: t.reads()}
+	opts := store.TxOptions{Name: t.op, Lock: string(s.ID), Now: s.Now, Reads: t.reads(), ForUpdate: true}
 	err = r.Transact(ctx, opts, func(ctx context.Context, db store.DB) (err error) {
 		ran.Store(true)
 		within := r

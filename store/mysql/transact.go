@@ -57,6 +57,14 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	if err := c.begin(starting, config.Isolation); err != nil {
 		return err
 	}
+
+	if opts.ForUpdate && !missing { // Locking an absent row would lock the gap around it.
+		config.Stale, config.Locked = false, true
+		if config.Rows, err = c.lock(starting, config.Keys); err != nil {
+			_, _ = c.Rollback(ctx, nil)
+			return err
+		}
+	}
 	return s.pool.Run(ctx, config, c.raw, f)
 }
 

@@ -14,6 +14,9 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/postgres"
 )
 
@@ -92,5 +95,67 @@ func TestKeysTx_RoundTrips(t *testing.T) {
 		if got := p.roundTrips.Load(); got != 2 || replay != first {
 			t.Errorf("%s: replay returned %s in %d round trips, want %s in 2", name, replay, got, first)
 		}
+	}
+}
+
+// defineCharge defines an operation whose Commit runs the statements in before and inserts one order.
+func defineCharge(t *testing.T, s *postgres.Store, before string) (do func(id int)) {
+	client, err := retryproof.New(s, retryproof.Config{Service: "orders"})
+	must(t, err)
+	op, err := retryproof.Define(client, "charge", retryproof.Operation[pgx.Tx, int, int, int]{
+		Call: func(_ context.Context, _ string, id int) (int, error) { return id, nil },
+		Commit: func(ctx context.Context, tx pgx.Tx, id, _ int) (int, error) {
+			_, err := tx.Exec(ctx, before+txtest.Insert(id))
+			return id, err
+		},
+	})
+	must(t, err)
+
+	return func(id int) {
+		got, err := op.Do(t.Context(), retrytype.Scope{Key: retrytype.Key(fmt.Sprint(id))}, id)
+		if got != id || err != nil {
+			t.Fatalf("Do returned %d, %v, want %d", got, err, id)
+		}
+	}
+}
+
+func TestDo_RoundTrips(t *testing.T) {
+	t.Parallel()
+	address := application(t)
+	p := newProxy(t, address)
+	do := defineCharge(t, newStore(t, p.url(t, address), testConfig(t)), "")
+
+	do(1) // pgx prepares each statement once per connection.
+	p.roundTrips.Store(0)
+	do(2)
+	if got := p.roundTrips.Load(); got != 4 {
+		t.Errorf("Do took %d round trips, want 4", got)
+	}
+}
+
+func TestDo_CommitsOnceWithAnySessionState(t *testing.T) {
+	t.Parallel()
+	role, admin := uniqueName(), testservice.Postgres(t)
+	runStatement(t, admin, "CREATE ROLE "+role)
+	t.Cleanup(func() { runStatement(t, admin, "DROP ROLE "+role) })
+
+	for name, c := range map[string]struct{ isolation, before string }{
+		"serializable": {"serializable", ""},
+		"savepoint":    {"", "SAVEPOINT a; "},
+		"role":         {"", "SET LOCAL ROLE " + role + "; "},
+		"hidden role":  {"", "DO $$ BEGIN SET LOCAL ROLE " + role + "; END $$; "},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var params []string
+			if c.isolation != "" {
+				params = []string{"default_transaction_isolation", c.isolation}
+			}
+			fx := pgxFixture(t, application(t, params...))
+			do := defineCharge(t, fx.DB.(*postgres.Store), c.before)
+			do(1)
+			do(1)
+			fx.Want(t, "[1]", "[]")
+		})
 	}
 }

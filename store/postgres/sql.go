@@ -201,7 +201,7 @@ func (c *sqlConn) begin(ctx context.Context, config apptx.Config, lock string) (
 		return nil, notDone(err)
 	}
 	if !config.Stale {
-		if rows, err = c.Read(ctx, config.Keys); err != nil {
+		if rows, err = c.DB.Read(ctx, c.conn, config.Keys, config.Locked); err != nil {
 			return nil, err
 		}
 	}

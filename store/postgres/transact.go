@@ -45,8 +45,8 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 // Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx
 // may come from Transact or be a transaction that you began yourself on the same database, whose
 // current role must then have access to the store's tables. Each update runs under a savepoint, so
-// a duplicate key does not abort tx. The exception is an update that [store.Op.Deferred] postpones
-// until COMMIT.
+// a duplicate key does not abort tx. The exception is an update that [store.Op.Deferred] or
+// [store.TxOptions.ForUpdate] postpones until COMMIT.
 func (s *Store) Within(tx pgx.Tx) store.DB {
 	switch tx := tx.(type) {
 	case nil:
@@ -74,6 +74,9 @@ func (d *database) txConfig(conn apptx.Conn, opts store.TxOptions) apptx.Config 
 		// which conflicts with inserts of unrelated keys. Under REPEATABLE READ, the snapshot
 		// predates the advisory lock, so a lookup inside the transaction could be stale as well.
 		Stale: isolation > store.ReadCommitted && len(keys) > 0,
+
+		// At the higher levels, the same predicate lock would be held while the application runs.
+		Locked: opts.ForUpdate && isolation == store.ReadCommitted,
 	}
 }
 
@@ -158,7 +161,7 @@ func (c *pgxConn) begin(ctx context.Context, config apptx.Config, lock string) (
 	})
 	if !config.Stale {
 		// A separate statement has a new snapshot, which includes the previous lock holder's commit.
-		rows = c.db.queueRead(b, config.Keys, false)
+		rows = c.db.queueRead(b, config.Keys, config.Locked)
 	}
 
 	if err := send(ctx, c.conn, b); err != nil {

@@ -31,6 +31,7 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 			Isolation: store.Serializable,
 			Now:       opts.Now,
 			Keys:      store.SortedKeys(opts.Reads),
+			Locked:    opts.ForUpdate,
 		}
 		if config.Rows, err = tx.Read(ctx, config.Keys); err != nil {
 			session.Abort(ctx)

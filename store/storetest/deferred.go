@@ -127,6 +127,27 @@ func incrementOnce(ctx context.Context, tx store.DB, name string) error {
 	return tx.Update(ctx, deferredInsert(&thing{kind: name}))
 }
 
+// forUpdateRace tests that transactions with TxOptions.ForUpdate see their own changes and lose none
+// of each other's, whether or not the driver locks early and holds the changes back until COMMIT.
+func forUpdateRace(fx *fixture) {
+	for round, isolation := range []store.Isolation{0, store.Serializable} {
+		name := fmt.Sprint("locked", round)
+		fx.mustUpdate(putAll(&thing{kind: name}))
+		opts := store.TxOptions{Reads: []store.Key{key(name)}, ForUpdate: true, Isolation: isolation}
+		increment := op(func(tx *store.Tx) { grow(tx, name) })
+
+		concurrently(fx, 6, func(ctx context.Context, i int, db Database) (bool, error) {
+			return true, db.withOptions(ctx, opts, func(tx store.DB) error {
+				if err := tx.Update(ctx, increment); err != nil || i%2 == 0 {
+					return err
+				}
+				return tx.Update(ctx, increment)
+			})
+		})
+		check(fx, name+": increments", fx.thing(name, 0).size, 9)
+	}
+}
+
 func canceledTransaction(fx *fixture) {
 	ctx, cancel := context.WithCancel(fx.Context())
 	defer cancel()

@@ -59,20 +59,17 @@ func (s *Scope) List(ctx context.Context, l store.List) (rows []store.Row, err e
 	return rows, err
 }
 
-// Update implements store.DB: it runs op inside the transaction. If op.Deferred is set, its inserts
-// may be held back and sent together with COMMIT.
+// Update implements store.DB: it runs op inside the transaction. Its changes to locked rows and, if
+// op.Deferred is set, its inserts may be held back and sent together with COMMIT.
 func (s *Scope) Update(ctx context.Context, op store.Op) error {
 	if op.Now.IsZero() {
 		op.Now = s.tx.Now
 	}
 
 	return s.locked(ctx, func(t *transaction) error {
-		// Inside a savepoint, writes are sent immediately so that a rollback undoes them.
-		deferrable := op.Deferred && len(t.scopes) == 1 && !t.untracked && !t.roleSet
-
 		return t.asStoreRole(ctx, func() error {
 			return store.Run(ctx, t.Instance, op, func(context.Context) (store.Session, error) {
-				return &lazySession{tx: t, deferrable: deferrable}, t.failure
+				return &lazySession{tx: t, deferInserts: op.Deferred}, t.failure
 			})
 		})
 	})
@@ -134,24 +131,29 @@ func (t *transaction) takeDeferred() []store.Write {
 	return writes
 }
 
-// canDefer reports whether writes may be held back until COMMIT: they must fit within maxDeferred
-// and only insert rows that are not known to exist.
-func (t *transaction) canDefer(writes []store.Write) bool {
-	if len(t.deferred)+len(writes) > maxDeferred {
+// canDefer reports whether writes may be held back until COMMIT. They must fit within maxDeferred,
+// and each must either change a locked row, which cannot race, or, if inserts is set, insert a row
+// that is not known to exist.
+func (t *transaction) canDefer(writes []store.Write, inserts bool) bool {
+	// Inside a savepoint, writes are sent immediately so that a rollback undoes them.
+	if len(t.scopes) > 1 || t.untracked || t.roleSet || len(t.deferred)+len(writes) > maxDeferred {
 		return false
 	}
 	return !slices.ContainsFunc(writes, func(w store.Write) bool {
-		return !w.Insert || t.existing[w.Key]
+		if w.Insert {
+			return !inserts || t.existing[w.Key]
+		}
+		return w.Add || !t.Locked || t.prefetched[w.Key] == nil
 	})
 }
 
 // lazySession is a store.Session that opens a database session only when it must read or write.
-// This saves all round trips for an update that reads only rows already known to be absent and
-// whose inserts are held back until COMMIT.
+// This saves all round trips for an update that reads only rows already known to be absent or
+// locked, and whose writes are held back until COMMIT.
 type lazySession struct {
-	tx         *transaction
-	deferrable bool
-	session    store.Session // the real session; nil until the database is needed
+	tx           *transaction
+	deferInserts bool
+	session      store.Session // the real session; nil until the database is needed
 }
 
 func (l *lazySession) open(ctx context.Context) error {
@@ -172,7 +174,7 @@ func (l *lazySession) open(ctx context.Context) error {
 func (l *lazySession) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	// Existing rows must be locked. Absent rows cannot be, so reading them again gains nothing.
 	rows, ok := l.tx.cached(keys)
-	if ok && !slices.ContainsFunc(rows, func(row store.Row) bool { return row != nil }) {
+	if ok && (l.tx.Locked || !slices.ContainsFunc(rows, func(row store.Row) bool { return row != nil })) {
 		return rows, nil
 	}
 
@@ -186,7 +188,7 @@ func (l *lazySession) Read(ctx context.Context, keys []store.Key) ([]store.Row, 
 
 func (l *lazySession) Write(ctx context.Context, writes []store.Write) error {
 	t := l.tx
-	deferred := l.deferrable && l.session == nil && t.canDefer(writes)
+	deferred := l.session == nil && t.canDefer(writes, l.deferInserts)
 	for _, w := range writes {
 		delete(t.prefetched, w.Key)
 		t.existing[w.Key] = true

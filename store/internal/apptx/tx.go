@@ -61,6 +61,9 @@ type Config struct {
 	// they may have changed since.
 	Stale bool
 
+	// Locked is true if the transaction holds the locks of the prefetched rows that exist.
+	Locked bool
+
 	// HiddenRoles is a flag shared by all transactions of a store. It is set once the application has
 	// switched database roles in a way that statement text does not reveal, such as inside an SQL
 	// function. The store then always restores its own role for its statements. It is nil for a

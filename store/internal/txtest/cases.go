@@ -26,6 +26,7 @@ func Run(t *testing.T, open func(*testing.T) Fixture) {
 		{"Savepoint_UnfinishedPreventsCommit", unfinishedSavepoint},
 		{"Savepoint_NeverDiscardsOtherWrites", savepointWithOtherWrites},
 		{"Savepoint_AllowsOtherReads", savepointWithOtherReads},
+		{"Savepoint_UndoesOnlyItsChangeToLockedRow", savepointWithLockedRow},
 		{"Commit_IsPostponed", commitPostponed},
 		{"Commit_DeferredConstraintIsNotConflict", deferredConstraint},
 		{"Transact_CannotBeEndedEarly", endedEarly},
@@ -198,6 +199,33 @@ func savepointWithOtherReads(t *testing.T, fx Fixture) {
 		return nested.Rollback(ctx)
 	}))
 	fx.Want(t, "[1]", "[]")
+}
+
+func savepointWithLockedRow(t *testing.T, fx Fixture) {
+	remove := func(id int) store.Op {
+		return store.Op{Decide: func(tx *store.Tx) error {
+			Events.Delete(tx, store.N(id))
+			return nil
+		}}
+	}
+	opts := store.TxOptions{ForUpdate: true}
+	for id := range 4 {
+		Must(t, Publish(t.Context(), fx.DB, id))
+		opts.Reads = append(opts.Reads, Events.At(store.N(id)))
+	}
+
+	Must(t, fx.Transact(t.Context(), opts, func(ctx context.Context, tx Tx) error {
+		Must(t, tx.Update(ctx, remove(0)))
+		nested, err := fx.Begin(ctx, false)
+		Must(t, err, tx.Update(ctx, remove(1)), nested.Rollback(ctx))
+		return errors.Join(
+			tx.Update(ctx, remove(2)),
+			tx.Exec(ctx, "SAVEPOINT a"),
+			tx.Update(ctx, remove(3)),
+			tx.Exec(ctx, "ROLLBACK TO a"),
+		)
+	}))
+	fx.Want(t, "[]", "[1 3]")
 }
 
 func commitPostponed(t *testing.T, fx Fixture) {
