@@ -165,10 +165,8 @@ func TestClient_WritesFailInTransactionAndOutage(t *testing.T) {
 	u.wantUnknown(u.doWith(errBoom))
 
 	writes := func(ctx context.Context) []error {
-		_, _, voidOnce := retryproof.VoidOnce[int](ctx, u.Client, scope)
 		_, _, void := u.op.Void(ctx, scope)
 		return []error{
-			voidOnce,
 			void,
 			errOf(u.op.Report(ctx, u.id, retryproof.Report[string]{Source: "webhook"})),
 			errOf(u.RecordConflict(ctx, u.id, "ann", "paid twice")),

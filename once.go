@@ -31,15 +31,14 @@ import (
 // The codes of other errors include:
 //   - [retrytype.CodeInProgress]: another attempt is running. Retry later.
 //   - [retrytype.CodeKeyReused]: the key was used with a different input.
-//   - [retrytype.CodeVoid]: the key was voided with [VoidOnce].
+//   - [retrytype.CodeVoid]: an HTTP client's status check voided the key.
 //   - [retrytype.CodeUnknown]: the transaction may have committed. Retry with the same key.
 func Once[Tx, In, Out any](
 	ctx context.Context, c *Client[Tx], scope retrytype.Scope, in In,
 	fn func(ctx context.Context, tx Tx) (Out, error), opts ...OnceOption,
 ) (_ Out, err error) {
 	var zero Out
-	call := c.newOnceCall(scope)
-	call.options = core.Apply(opts)
+	call := &onceCall[Tx]{options: core.Apply(opts), client: c, id: engine.OnceID(c.config.Service, scope), caller: scope.Caller}
 	call.info = infoOf(call.options)
 	*call.info = Info{ID: call.id}
 
@@ -71,36 +70,13 @@ func Once[Tx, In, Out any](
 	return decodeResult[Out](row.Result)
 }
 
-// VoidOnce returns the stored result of a [Once] call. If there is none, it voids the key and
-// returns [retrytype.CodeVoid]: a delayed request with that key can then never run, so the client may safely
-// start over. Use it only within Config.Retention of the first attempt, because an expired key
-// looks unused.
-func VoidOnce[Out, Tx any](ctx context.Context, c *Client[Tx], scope retrytype.Scope) (Out, Info, error) {
-	var out Out
-	call := c.newOnceCall(scope)
-	if err := cmp.Or(scope.Valid(), CheckExternalCall(ctx)); err != nil {
-		return out, *call.info, err
-	}
-
-	row, err := call.block(ctx, retrytype.StateVoid)
-	if err != nil {
-		return out, *call.info, &retrytype.Error{Code: retrytype.CodeUnknown, Message: "the idempotency key's status could not be determined", Hint: "retry", Err: err}
-	}
-
-	call.fingerprint, call.duplicate = row.Fingerprint, true
-	if err = call.check(row); err == nil {
-		out, err = decodeResult[Out](row.Result)
-	}
-	return out, *call.info, err
-}
-
 // keyExists is the error that ends the transaction of a Once call when its idempotency key is
 // already recorded. It carries the existing row.
 type keyExists struct{ row *engine.OnceKey }
 
 func (*keyExists) Error() string { return "retryproof: the idempotency key is already recorded" }
 
-// onceCall holds the state of one call of [Once] or [VoidOnce].
+// onceCall holds the state of one call of [Once].
 type onceCall[Tx any] struct {
 	options     core.Options
 	info        *Info
@@ -118,22 +94,16 @@ type onceCall[Tx any] struct {
 	fnFailed atomic.Bool
 }
 
-func (c *Client[Tx]) newOnceCall(s retrytype.Scope) *onceCall[Tx] {
-	id := engine.OnceID(c.config.Service, s)
-	return &onceCall[Tx]{
-		info:   &Info{ID: id},
-		client: c,
-		id:     id,
-		caller: s.Caller,
-	}
-}
-
 // onceFunc is the function passed to [Once], wrapped to return its result in encoded form.
 type onceFunc[Tx any] func(context.Context, Tx) ([]byte, error)
 
 var errInProgress = engine.Decision{Action: engine.Busy, RetryAfter: time.Second}.Err()
 
 func (o *onceCall[Tx]) runOrWait(ctx context.Context, fn onceFunc[Tx]) (row *engine.OnceKey, err error) {
+	if o.options.Void {
+		return o.void(ctx)
+	}
+
 	busy := false
 	backoff.Await(ctx, o.client.config.Clock, func() time.Duration {
 		row, err = o.run(ctx, fn)
@@ -271,6 +241,17 @@ func (o *onceCall[Tx]) readBack(ctx context.Context, cause error) (*engine.OnceK
 		return nil, cause
 	}
 	o.duplicate = true
+	return row, nil
+}
+
+// void returns the idempotency key's row, whichever request it belongs to. If there is none, it
+// stores the key as VOID.
+func (o *onceCall[Tx]) void(ctx context.Context) (*engine.OnceKey, error) {
+	row, err := o.block(ctx, retrytype.StateVoid)
+	if err != nil {
+		return nil, &retrytype.Error{Code: retrytype.CodeUnknown, Message: "the idempotency key's status could not be determined", Hint: "retry", Err: err}
+	}
+	o.fingerprint, o.duplicate = row.Fingerprint, true
 	return row, nil
 }
 

@@ -206,25 +206,6 @@ func TestOnce_RejectsValuesThatWouldLoseFields(t *testing.T) {
 	a.wantError(err, retrytype.NotDone, retrytype.CodeInvalid)
 }
 
-func TestVoidOnce_BlocksLateRequestOrReturnsResult(t *testing.T) {
-	t.Parallel()
-	a := newApp(t)
-	_, _, err := retryproof.VoidOnce[int](t.Context(), a.Client, scope)
-	a.wantError(err, retrytype.NotDone, retrytype.CodeVoid)
-	a.clock.Advance(2 * month)
-	a.wantError(a.deposit10(), retrytype.NotDone, retrytype.CodeVoid)
-
-	b := newApp(t)
-	b.must(b.deposit10())
-	got, _, err := retryproof.VoidOnce[int](t.Context(), b.Client, scope)
-	b.must(err)
-	equal(t, "result", got, 10)
-
-	b.db.fail()
-	_, _, err = retryproof.VoidOnce[int](t.Context(), b.Client, scope)
-	b.wantError(err, retrytype.Unknown, retrytype.CodeUnknown)
-}
-
 func TestOnce_FunctionErrorIsNotMistakenForKeyState(t *testing.T) {
 	t.Parallel()
 	for _, code := range []retrytype.Code{retrytype.CodeInProgress, retrytype.CodeUnknown} {

@@ -11,18 +11,14 @@ import (
 
 // attempt is one run of a handler that a [Middleware] wraps.
 type attempt struct {
-	rerun   bool // an earlier attempt may have taken effect
-	key     string
-	request *middlewareRequest
-	outer   *attempt // the attempt of another Middleware that wraps this one, if any
+	rerun bool // an earlier attempt may have taken effect
+	key   string
 
 	// keyUsed reports that the handler has called DerivedKey to get an idempotency key for an
-	// external service, and so may have called that service. It and the following fields are atomic
+	// external service, and so may have called that service. It and reported are atomic
 	// because a handler can outlive its request, as under http.TimeoutHandler.
 	keyUsed  atomic.Bool
-	finished atomic.Bool
 	reported atomic.Pointer[outcome] // whether the request took effect, if the handler called Report
-	nested   atomic.Pointer[outcome] // whether a nested idempotent handler, if any, took effect
 }
 
 type attemptKey struct{}
@@ -74,21 +70,20 @@ func Report(ctx context.Context, err error) {
 	a.reported.Store(&result)
 }
 
-// outcome determines whether the request took effect, once its handler has returned. It uses the
-// first available of: the outcome that the handler passed to Report, the outcome of a nested
-// idempotent handler, and the response in rec.
-func (a *attempt) outcome(rec *recorder, trustRejections bool) outcome {
+// outcome determines whether the request took effect, once its handler has returned: as the handler
+// passed to Report, or else from its response.
+func (a *attempt) outcome(x *middlewareRequest) outcome {
 	if reported := a.reported.Load(); reported != nil {
 		return *reported
 	}
 
 	sideEffect := a.rerun || a.keyUsed.Load()
-	if nested := a.nested.Load(); nested != nil {
-		return unknownIf(sideEffect && !nested.final(), *nested)
+	if x.wrapsRoute.Load() && x.rec.status == http.StatusInternalServerError {
+		return unknownIf(sideEffect, outcomeNotDone)
 	}
 
-	trusted := trustRejections && !a.rerun && rec.status >= http.StatusTemporaryRedirect
-	return classify(rec, sideEffect && !trusted)
+	trusted := x.middleware.external.TrustRejections && !a.rerun && x.rec.status >= http.StatusTemporaryRedirect
+	return classify(x.rec, sideEffect && !trusted)
 }
 
 // defaultStatus returns the HTTP status for a handler that returns without writing a response: 503

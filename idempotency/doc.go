@@ -31,7 +31,7 @@
 //	400 invalid, 413 too-large       the body is malformed, incomplete or too large
 //	401 unauthorized, 403 forbidden  Config.Caller rejected the request
 //	409 in-progress                  the first request is running; "Prefer: wait=N" waits for it
-//	409 void                         the key was voided; see [VoidHandler]
+//	409 void                         the key was voided; see [WithStatusCheck]
 //	422 key-reused                   the key was used for a different request
 //	500 permanent                    the route is misconfigured; the log has the details
 //	503 unavailable, conflict        this attempt had no effect; retry with the same key
@@ -52,12 +52,6 @@
 //
 // # Nesting
 //
-// Any route may be inside [Keys.Middleware]; the inner route then decides the outcome. After a crash,
-// a retry reaches a transactional route if only an [net/http.ServeMux] lies between the two and neither
-// uses [WithKey] or [WithEndpoint]. Otherwise the outer key stays unknown, because the code in between
-// may have had side effects. With other routers, put the two kinds of routes in separate groups.
-//
-// A transactional route inside another joins its transaction, and cannot raise the isolation level or
-// change the fingerprint. [Serve] and [Keys.Middleware] respond with 500 inside a transaction, because
-// it could not roll back their external calls.
+// An idempotent route inside another, or inside a transaction, responds with 500 and runs nothing.
+// Put routes of different kinds in separate groups of the router.
 package idempotency

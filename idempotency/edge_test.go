@@ -136,37 +136,6 @@ func TestTx_ErrorBehindServerErrorIsLogged(t *testing.T) {
 	w.wantLog("ERROR", errUnknown.Error())
 }
 
-func TestNesting_FinalInnerOutcomeCountsAfterSideEffect(t *testing.T) {
-	t.Parallel()
-	for status, state := range map[int]retrytype.State{201: retrytype.StateSucceeded, 402: retrytype.StateFailed} {
-		w := newTx(t, respondWith(status, nil))
-		inner := w.next
-		w.next = modeMiddleware.wrap(w, "outer", http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-			derivedKey(r)
-			inner.ServeHTTP(rw, r)
-		}))
-		wantStored(t, w.send(req{key: "K1"}), status, false)
-
-		if got, info, err := w.mw.Void(t.Context(), firstScope); got.Status != status || info.State != state || err != nil {
-			t.Errorf("Void: got %d, %s, %v, want %d, %s", got.Status, info.State, err, status, state)
-		}
-	}
-}
-
-func TestVoidHandler_OutageInsideMiddlewareIsRetryable(t *testing.T) {
-	t.Parallel()
-	w := newBase(t, newDB(), idempotency.Config{})
-	w.next = modeMiddleware.wrap(w, "outer", idempotency.VoidHandler(w.keys, w.keys.Void))
-
-	for _, err := range []error{errNotDone, nil} {
-		w.db.fail("once.", err)
-		resp := w.send(req{key: "K1", url: "/payments/resolve"})
-		if resp.StatusCode != pick(err == nil, 200, 503) || resp.Header.Get("Cache-Control") != "no-store" {
-			t.Errorf("with error %v: got %d %v", err, resp.StatusCode, resp.Header)
-		}
-	}
-}
-
 func TestLookup_InconclusiveResultKeepsOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	for _, found := range []*idempotency.Response{nil, {Status: 102}} {
@@ -208,18 +177,6 @@ func TestServe_KeyReusedWithoutDescribe(t *testing.T) {
 	w, _ := newCharges(t, chargeRoute{})
 	w.send(req{key: "K1"})
 	wantResponse(t, w.send(req{key: "K1", body: `{"amount":1}`}), 422, retrytype.CodeKeyReused)
-}
-
-func TestNesting_InnerMiddlewareKeepsItsOwnPolicy(t *testing.T) {
-	t.Parallel()
-	status := 500
-	w := newExternal(t, rerun, func(rw http.ResponseWriter, _ *http.Request) { rw.WriteHeader(status) })
-	w.next = modeMiddleware.wrap(w, "outer", w.next)
-	w.send(req{key: "K1"})
-
-	status = 201
-	w.clock.Advance(time.Minute)
-	wantStored(t, w.send(req{key: "K1"}), 201, false)
 }
 
 func TestTx_MissingKeyRunsNothing(t *testing.T) {

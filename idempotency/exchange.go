@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -31,28 +31,26 @@ type exchange struct {
 	arrived time.Time
 	input   handlerInput
 	info    retryproof.Info
-	final   bool // the response sent to the client reports a final, stored outcome
+
+	statusCheck bool        // the request only asks for the outcome of an earlier one
+	wrapsRoute  atomic.Bool // the handler passed this request to another idempotent route, which rejected it
 }
+
+// exchangeKey is the context key under which a handler's request carries its route's exchange.
+type exchangeKey struct{}
 
 // handlerInput stands for an HTTP request as the input of retryproof.Once or Runner.Do. It holds
 // only the request's fingerprint, because the request itself may contain credentials.
 type handlerInput retrytype.Fingerprint
 
-// Fingerprint implements retryproof.Fingerprinter. It returns the request's fingerprint without
-// transactionalMark, the suffix that marks a request to a transactional route.
-func (in handlerInput) Fingerprint() retrytype.Fingerprint {
-	return retrytype.Fingerprint(strings.TrimSuffix(string(in), transactionalMark))
-}
+// Fingerprint implements retryproof.Fingerprinter.
+func (in handlerInput) Fingerprint() retrytype.Fingerprint { return retrytype.Fingerprint(in) }
 
 // MarshalText encodes the request's fingerprint for storage. In memory, the fingerprint has one
 // form for each secret in retryproof.Config.FingerprintSecrets. Only the first form is stored; the
 // others are for comparison with older records.
 func (in handlerInput) MarshalText() ([]byte, error) {
-	text := string(core.StoredForm(in.Fingerprint()))
-	if in.transactional() {
-		text += transactionalMark
-	}
-	return []byte(text), nil
+	return []byte(core.StoredForm(in.Fingerprint())), nil
 }
 
 // UnmarshalText restores an input that MarshalText encoded.
@@ -61,7 +59,43 @@ func (in *handlerInput) UnmarshalText(text []byte) error {
 	return nil
 }
 
-func (in handlerInput) transactional() bool { return strings.HasSuffix(string(in), transactionalMark) }
+// admit reads the request and reports whether the route should run it. Otherwise it has responded,
+// with an error or to a status check. void must look up x.scope where the route records its keys,
+// void it if it is unused, and set x.info.
+func (x *exchange) admit(void func() error) bool {
+	err := x.checkNesting()
+	if err == nil {
+		err = x.read()
+	}
+	if err == nil && x.statusCheck {
+		x.checkStatus(void)
+		return false
+	}
+
+	if err == nil {
+		err = x.readFingerprint()
+	}
+	if err != nil {
+		x.fail(err)
+	}
+	return err == nil
+}
+
+// checkNesting rejects a request inside another idempotent route or a transaction. Two routes would
+// keep two records of one request, which can disagree, and a transaction could roll back after the
+// response has been sent.
+func (x *exchange) checkNesting() error {
+	outer, nested := x.r.Context().Value(exchangeKey{}).(*exchange)
+	if !nested && !core.InTransaction(x.r.Context()) {
+		return nil
+	}
+
+	// A request for another endpoint comes from a handler that has begun its work.
+	if nested && fingerprint.Endpoint(outer.r) == fingerprint.Endpoint(x.r) {
+		outer.wrapsRoute.Store(true)
+	}
+	return misconfigured("the route is nested inside another idempotent route or a transaction; move it outside")
+}
 
 // read determines the request's caller, endpoint and idempotency key, and reads its body. It
 // authenticates first, so that an unauthorized caller cannot learn whether a key exists.
@@ -81,6 +115,7 @@ func (x *exchange) read() (err error) {
 		}
 	}
 
+	x.r, x.statusCheck = cutStatusParameter(x.r)
 	x.scope.Endpoint = x.options.endpoint(x.r)
 	if x.scope.Key, err = x.readKey(); err != nil || x.keyless() {
 		return err
@@ -127,16 +162,12 @@ func (x *exchange) readKey() (retrytype.Key, error) {
 	return retrytype.ParseKey(key)
 }
 
-// readForHandler calls read and then stores the request's fingerprint in x.input. It is for routes
-// that wrap an HTTP handler, which have no decoded input to fingerprint.
-func (x *exchange) readForHandler() error {
-	err := x.read()
-	if err != nil {
-		return err
-	}
-
+// readFingerprint stores the request's fingerprint in x.input.
+func (x *exchange) readFingerprint() (err error) {
 	var sum retrytype.Fingerprint
 	switch {
+	case x.options.ownFingerprint:
+		return nil
 	case x.keyless():
 		sum = retrytype.FingerprintOf()
 	case x.options.fingerprint != nil:
@@ -155,9 +186,9 @@ func (x *exchange) readForHandler() error {
 	return nil
 }
 
-// request returns a copy of the request with an unread body.
+// request returns a copy of the request with an unread body, for the application's code.
 func (x *exchange) request(ctx context.Context) *http.Request {
-	r := x.r.WithContext(ctx)
+	r := x.r.WithContext(context.WithValue(ctx, exchangeKey{}, x))
 	r.Body, r.ContentLength, r.TransferEncoding = http.NoBody, int64(len(x.body)), nil
 	if len(x.body) > 0 {
 		r.Body = io.NopCloser(bytes.NewReader(x.body))

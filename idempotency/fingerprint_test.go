@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
 	"github.com/retryproof/retryproof/retrytype"
@@ -262,7 +261,7 @@ func TestFingerprint_MalformedJSONIsRejected(t *testing.T) {
 }
 
 // byAmount fingerprints the amount as encoding/json decodes it, followed by extra fields.
-func byAmount(extra ...retryproof.Field) idempotency.HandlerOption {
+func byAmount(extra ...retrytype.Field) idempotency.HandlerOption {
 	return idempotency.WithFingerprint(func(_ *http.Request, body []byte) (retrytype.Fingerprint, error) {
 		var order struct{ Amount int64 }
 		err := json.Unmarshal(body, &order)

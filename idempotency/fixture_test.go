@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -143,7 +144,7 @@ func newTx(t testing.TB, handle txHandler, opts ...idempotency.TxOption) *fixtur
 
 func (w *fixture) middleware(name string, external idempotency.External, opts ...idempotency.HandlerOption) *idempotency.Middleware {
 	var err error
-	if w.mw, err = w.keys.Middleware(name, external, opts...); err != nil {
+	if w.mw, err = w.keys.Middleware(name, external, append(opts, idempotency.WithStatusCheck())...); err != nil {
 		w.t.Fatal(err)
 	}
 	return w.mw
@@ -330,16 +331,47 @@ func (w *fixture) wantLog(texts ...string) {
 // firstScope is the scope of req{key: "K1"}.
 var firstScope = scopeOf("POST /payments", "u1", "K1")
 
+// checkStatus sends a status check for r. It returns the HTTP status, and the ID and state of r.
+func (w *fixture) checkStatus(r req) (int, retrytype.ID, retrytype.State) {
+	w.t.Helper()
+	r.url = cmp.Or(r.url, "/payments")
+	r.url += pick(strings.Contains(r.url, "?"), "&", "?") + "idempotency=resolve"
+	r.body = "-"
+	resp := w.send(r)
+
+	var body struct {
+		ID    retrytype.ID
+		State retrytype.State
+	}
+	if err := json.NewDecoder(resp.Body).Decode(&body); err != nil {
+		w.t.Fatal(err)
+	}
+	return resp.StatusCode, body.ID, body.State
+}
+
+// record returns the middleware's ID and state for firstScope. It voids an unused key.
+func (w *fixture) record() (retrytype.ID, retrytype.State) {
+	w.t.Helper()
+	records, _ := w.mw.Unresolved(w.t.Context(), 100)
+	for _, r := range records {
+		if r.Scope == firstScope {
+			return r.ID, r.State
+		}
+	}
+	_, id, state := w.checkStatus(req{key: "K1"})
+	return id, state
+}
+
 // id returns the middleware's ID for firstScope, which must be in use.
 func (w *fixture) id() retrytype.ID {
-	_, info, _ := w.mw.Void(w.t.Context(), firstScope)
-	return info.ID
+	id, _ := w.record()
+	return id
 }
 
 // wantState checks the middleware's state for firstScope. "" means unused; the key is then voided.
 func (w *fixture) wantState(want retrytype.State) {
 	w.t.Helper()
-	if _, info, err := w.mw.Void(w.t.Context(), firstScope); info.State != cmp.Or(want, retrytype.StateVoid) {
-		w.t.Errorf("got state %q (%v), want %q", info.State, err, want)
+	if _, got := w.record(); got != cmp.Or(want, retrytype.StateVoid) {
+		w.t.Errorf("got state %q, want %q", got, want)
 	}
 }

@@ -52,7 +52,7 @@ type Config struct {
 	PrivateHeaders []string
 
 	// PerRequestHeaders sets headers on the responses that do not come directly from a wrapped
-	// handler: replays, errors and all responses of [Serve] and [VoidHandler]. It must not write a
+	// handler: replays, errors, status checks and all responses of [Serve]. It must not write a
 	// status or body. If CORS middleware runs inside the idempotent route, set this field to that
 	// middleware wrapped around an empty handler. Middleware outside the route does not need it.
 	PerRequestHeaders http.Handler
@@ -105,19 +105,6 @@ func New[Tx any](client *retryproof.Client[Tx], config Config) *Keys[Tx] {
 		privateHeaders: newHeaderSet(config.PrivateHeaders...),
 	}
 	return &Keys[Tx]{client: client, server: s}
-}
-
-// Scope authenticates r and returns its endpoint, caller and idempotency key, as a route with the
-// given options would. It reads and restores r.Body. Use [ProblemOf] to send a returned error to
-// the client.
-func (k *Keys[Tx]) Scope(r *http.Request, opts ...Option) (retrytype.Scope, error) {
-	x := &exchange{server: k.server, options: newOptions(opts), r: r}
-	if err := x.read(); err != nil {
-		return retrytype.Scope{}, err
-	}
-
-	r.Body = x.request(r.Context()).Body
-	return x.scope, nil
 }
 
 // randomKey returns a unique idempotency key for a request that has none.

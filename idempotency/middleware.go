@@ -81,8 +81,6 @@ type Middleware struct {
 type handlerRunner interface {
 	Do(context.Context, retrytype.Scope, handlerInput, ...retryproof.DoOption) (storedResponse, error)
 	Void(context.Context, retrytype.Scope) (storedResponse, retryproof.Info, error)
-	Get(context.Context, retrytype.ID) (retryproof.Record[handlerInput], error)
-	Report(context.Context, retrytype.ID, retryproof.Report[storedResponse]) (retryproof.ReportResult, error)
 	Unresolved(context.Context, int) ([]retryproof.Record[handlerInput], error)
 	Resolve(context.Context, retrytype.ID, retryproof.Resolution[storedResponse]) error
 }
@@ -149,52 +147,28 @@ var (
 )
 
 func (x *middlewareRequest) serve() {
-	ctx := x.r.Context()
-	err := cmp.Or(x.readForHandler(), retryproof.CheckExternalCall(ctx))
-
-	switch {
-	case err != nil:
-		x.reject(err)
-
-	case x.alreadyClaimed():
-		x.next.ServeHTTP(x.w, x.request(ctx))
-
-	case x.keyless():
-		attempt := &attempt{key: string(x.randomKey()), request: x, outer: attemptFrom(ctx)}
-		attempt.finished.Store(true) // without a key, there is nothing to claim
-		x.next.ServeHTTP(x.w, x.request(context.WithValue(ctx, attemptKey{}, attempt)))
-
-	default:
-		defer x.reportToOuter()
-		if x.reachesOnlyTransaction() {
-			x.input += transactionalMark
-		}
-
-		var stored storedResponse
-		err := x.run(func(ctx context.Context) (err error) {
-			ctx = context.WithValue(ctx, middlewareRequestKey{}, x)
-			stored, err = x.middleware.runner.Do(ctx, x.scope, x.input,
-				retryproof.WithInfo(&x.info), retryproof.WithArrival(x.arrived))
-			return err
-		})
-		if x.mayForward(err) {
-			x.forward()
-			return
-		}
-		x.respond(finalResponse(stored, err))
+	if !x.admit(x.void) {
+		return
 	}
+	if x.keyless() { // there is nothing to claim
+		ctx := context.WithValue(x.r.Context(), attemptKey{}, &attempt{key: string(x.randomKey())})
+		x.next.ServeHTTP(x.w, x.request(ctx))
+		return
+	}
+
+	var stored storedResponse
+	err := x.run(func(ctx context.Context) (err error) {
+		ctx = context.WithValue(ctx, middlewareRequestKey{}, x)
+		stored, err = x.middleware.runner.Do(ctx, x.scope, x.input,
+			retryproof.WithInfo(&x.info), retryproof.WithArrival(x.arrived))
+		return err
+	})
+	x.respond(finalResponse(stored, err))
 }
 
-// alreadyClaimed reports whether the same Middleware appears earlier in this request's handler
-// chain and already holds its key. Claiming the key a second time would always fail as
-// "in-progress".
-func (x *middlewareRequest) alreadyClaimed() bool {
-	for a := attemptFrom(x.r.Context()); a != nil; a = a.outer {
-		if a.request.middleware == x.middleware && a.request.scope == x.scope && !a.finished.Load() {
-			return true
-		}
-	}
-	return false
+func (x *middlewareRequest) void() (err error) {
+	_, x.info, err = x.middleware.runner.Void(x.r.Context(), x.scope)
+	return err
 }
 
 // call runs the wrapped HTTP handler for the request in ctx, as the retryproof.Operation.Call of
@@ -207,8 +181,7 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 	}
 
 	current, _ := retryproof.AttemptFromContext(ctx)
-	attempt := &attempt{rerun: current.Repeat, key: key, request: x, outer: attemptFrom(ctx)}
-	defer attempt.finished.Store(true)
+	attempt := &attempt{rerun: current.Repeat, key: key}
 	ctx = context.WithValue(ctx, attemptKey{}, attempt)
 
 	x.rec = newRecorder(x.w, x.config.MaxResponse)
@@ -217,7 +190,7 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 	x.rec.record(func(w http.ResponseWriter) { x.next.ServeHTTP(w, x.request(ctx)) })
 	x.inferred = attempt.reported.Load() == nil
 
-	result := attempt.outcome(x.rec, m.external.TrustRejections)
+	result := attempt.outcome(x)
 	switch result {
 	case outcomeUnknown:
 		return storedResponse{}, errInconclusive

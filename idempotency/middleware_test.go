@@ -145,11 +145,7 @@ func TestMiddleware_StaleContextDoesNotBypassKey(t *testing.T) {
 	var kept context.Context
 	w := newFixture(t, idempotency.Config{}, func(_ http.ResponseWriter, r *http.Request) { kept = r.Context() })
 	wantResponse(t, w.send(req{key: "K1"}), 200, "")
-	resp := w.send(req{key: "K1", ctx: context.WithoutCancel(kept)})
-	if got := resp.Header.Get(idempotency.HeaderReplayed); got != "true" {
-		t.Errorf("got %d %v, want a replay", resp.StatusCode, resp.Header)
-	}
-
+	wantResponse(t, w.send(req{key: "K1", ctx: context.WithoutCancel(kept)}), 500, retrytype.CodePermanent)
 	w.wantRuns(1)
 }
 

@@ -19,7 +19,7 @@ type HandlerOption interface {
 	handlerOption()
 }
 
-// Option configures any kind of idempotent route, including those of [Serve] and [VoidHandler].
+// Option configures any kind of idempotent route.
 type Option interface {
 	HandlerOption
 	routeOption()
@@ -29,9 +29,12 @@ type options struct {
 	endpoint    func(*http.Request) string
 	key         func(*http.Request, []byte) (string, error)
 	keyOptional bool
+	statusCheck bool
 	fingerprint func(*http.Request, []byte) (retrytype.Fingerprint, error)
 	ignore      []string
 	isolation   store.Isolation
+
+	ownFingerprint bool // the operation's input defines the fingerprint, so the request needs none
 
 	given []string // the names of the options that were applied
 }
@@ -124,7 +127,7 @@ func WithKey(key func(r *http.Request, body []byte) (string, error)) Option {
 
 // OptionalKey accepts requests without an idempotency key and runs each of them, with no
 // deduplication. Config.Caller and Config.MaxBody still apply, and an empty Idempotency-Key header
-// is still an error. [VoidHandler] panics if given this option.
+// is still an error.
 func OptionalKey() Option {
 	return optionFunc(func(o *options) { o.keyOptional = true })
 }

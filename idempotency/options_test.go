@@ -96,7 +96,7 @@ func pick[T any](condition bool, yes, no T) T {
 	return no
 }
 
-func TestOptions_EveryCombinationAloneAndNested(t *testing.T) {
+func TestOptions_EveryCombination(t *testing.T) {
 	t.Parallel()
 	eachMode(t, func(t *testing.T, inner mode) {
 		for bits := range 1 << 5 {
@@ -105,104 +105,8 @@ func TestOptions_EveryCombinationAloneAndNested(t *testing.T) {
 				continue // rejected at construction or by the compiler
 			}
 			s.check(t, inner.fixture(t, idempotency.Config{}, ok("done"), s.options()...))
-
-			for _, outer := range []mode{modeTx, modeTxMiddleware, modeMiddleware} {
-				w := inner.fixture(t, idempotency.Config{}, ok("done"), s.options()...)
-				w.next = outer.wrap(w, "outer", w.next, s.options()...)
-				if inner.transactional() || !outer.transactional() {
-					s.check(t, w)
-					continue
-				}
-
-				resp := w.send(req{key: "K1", header: http.Header{"Delivery": {"K1"}}})
-				wantResponse(t, resp, 500, retrytype.CodePermanent)
-				w.wantRuns(0)
-				w.wantNothingStored()
-			}
 		}
 	})
-}
-
-func TestNesting_InnerRollbackReleasesOuterKey(t *testing.T) {
-	t.Parallel()
-	eachHandlerMode(t, func(t *testing.T, outer mode) {
-		for status, want := range map[int]int{200: 503, 303: 503, 404: 404, 500: 500} {
-			handle := respondWith(status, errors.New("failed"))
-			w := newTx(t, func(rw http.ResponseWriter, r *http.Request, tx store.DB) error { return handle(rw, r, tx) })
-			w.next = outer.wrap(w, "outer", w.next)
-
-			if got := w.send(req{key: "K1"}).StatusCode; got != want {
-				t.Errorf("%d with an error: got %d, want %d", status, got, want)
-			}
-			w.wantEvents(0)
-
-			handle = respondWith(303, nil)
-			wantStored(t, w.send(req{key: "K1"}), 303, false)
-			wantStored(t, w.send(req{key: "K1"}), 303, true)
-			w.wantEvents(1)
-		}
-	})
-}
-
-func TestNesting_InnerFailureIsFinal(t *testing.T) {
-	t.Parallel()
-	w := newTx(t, respondWith(402, nil))
-	w.next = modeMiddleware.wrap(w, "outer", w.next)
-
-	wantStored(t, w.send(req{key: "K1"}), 402, false)
-	w.wantState(retrytype.StateFailed)
-}
-
-func TestNesting_OuterSideEffectKeepsKey(t *testing.T) {
-	t.Parallel()
-	for name, request := range map[string]func(*http.Request) *http.Request{
-		"derived key": func(r *http.Request) *http.Request { derivedKey(r); return r },
-		"sub-request": func(r *http.Request) *http.Request { return req{url: "/item", key: "K2", ctx: r.Context()}.request() },
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			w := newTx(t, respondWith(500, nil))
-			inner := w.next
-			w.next = modeMiddleware.wrap(w, "outer", http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-				inner.ServeHTTP(rw, request(r))
-			}))
-
-			w.send(req{key: "K1"})
-			w.wantState(retrytype.StateUnknown)
-		})
-	}
-}
-
-func TestNesting_SubRequestHasOwnKey(t *testing.T) {
-	t.Parallel()
-	eachHandlerMode(t, func(t *testing.T, m mode) {
-		var w *fixture
-		w = m.fixture(t, idempotency.Config{}, func(_ http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == "/batch" {
-				wantResponse(t, w.send(req{key: "K2", ctx: r.Context()}), 200, "")
-			}
-		})
-
-		w.send(req{url: "/batch", key: "K1"})
-		wantStored(t, w.send(req{key: "K2"}), 200, true)
-		w.wantRuns(2)
-	})
-}
-
-func TestNesting_InnerTxOptionsAreNotDropped(t *testing.T) {
-	t.Parallel()
-	for _, opt := range []idempotency.TxOption{idempotency.Serializable, byAmount()} {
-		w := newTx(t, respondWith(201, nil), opt)
-		inner := w.next
-
-		w.next = w.keys.TxMiddleware()(inner)
-		wantResponse(t, w.send(req{key: "K1"}), 500, retrytype.CodePermanent)
-		w.wantRuns(0)
-		w.wantLog("ERROR", "nested")
-
-		w.next = w.keys.TxMiddleware(opt)(inner)
-		wantStored(t, w.send(req{key: "K1"}), 201, false)
-	}
 }
 
 func TestOptionalKey_KeylessRequestsAreIndependent(t *testing.T) {
@@ -287,7 +191,6 @@ func TestConstructors_PanicNamesMistake(t *testing.T) {
 		"WithKey":         func() { w.keys.TxMiddleware(deliveryKey, deliveryKey) },
 		"WithEndpoint":    func() { idempotency.WithEndpoint(nil) },
 		"WithFingerprint": func() { idempotency.WithFingerprint(nil) },
-		"OptionalKey":     func() { idempotency.VoidHandler(w.keys, w.keys.Void, idempotency.OptionalKey()) },
 		"Route.Decode":    func() { idempotency.Serve(w.keys, new(chargeRunner), chargeRoute{}) },
 	} {
 		func() {
@@ -311,13 +214,4 @@ func TestCaller_EmptyOrFailedIs401(t *testing.T) {
 		config := idempotency.Config{Caller: func(*http.Request) (string, error) { return caller, err }}
 		wantResponse(t, newFixture(t, config, ok("")).send(req{key: "K1"}), 401, retrytype.CodeUnauthorized)
 	}
-}
-
-func TestNesting_KeylessInnerRouteKeepsOuterKey(t *testing.T) {
-	t.Parallel()
-	w := modeServe.fixture(t, idempotency.Config{}, withStatus(500), deliveryKey, idempotency.OptionalKey())
-	w.next = modeMiddleware.wrap(w, "outer", w.next)
-
-	w.send(req{key: "K1"})
-	w.wantState(retrytype.StateUnknown)
 }

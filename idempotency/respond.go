@@ -24,7 +24,6 @@ func (s *server) toStore(response storedResponse, failed bool) storedResponse {
 // deliverStored sends the response that the handler has just produced, after it has been stored.
 // Unlike a replay, it includes the headers that are never stored, such as cookies.
 func (x *exchange) deliverStored(rec *recorder) {
-	x.final = true
 	if x.hasExpiry() {
 		rec.setExpires(x.info.ExpiresAt)
 	}
@@ -53,7 +52,6 @@ func (x *exchange) writeFinal(response Response) {
 }
 
 func (x *exchange) markFinal() {
-	x.final = true
 	if x.info.Replayed {
 		x.w.Header().Set(HeaderReplayed, "true")
 	}

@@ -52,14 +52,17 @@ func Serve[Tx, In, Reply, Out any](
 	require(keys != nil && op != nil, "Serve requires non-nil keys and op arguments")
 	require(route.Decode != nil, "Route.Decode is required")
 	options := newOptions(opts)
+	options.ownFingerprint = true
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		x := &exchange{server: keys.server, options: options, w: w, r: r}
-		if err := x.read(); err != nil {
-			x.reject(err)
+		void := func() (err error) {
+			_, x.info, err = op.Void(r.Context(), x.scope)
+			return err
+		}
+		if !x.admit(void) {
 			return
 		}
-		defer x.reportToOuter()
 
 		scope := x.runScope()
 		in, err := route.Decode(x.request(r.Context()), scope, x.body)

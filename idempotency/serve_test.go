@@ -51,7 +51,7 @@ func newCharges(t *testing.T, route chargeRoute, errs ...error) (*fixture, *char
 		err = json.Unmarshal(body, &in)
 		return in, err
 	}
-	w.next = idempotency.Serve(w.keys, op, route)
+	w.next = idempotency.Serve(w.keys, op, route, idempotency.WithStatusCheck())
 	return w, op
 }
 
@@ -59,18 +59,14 @@ func TestServe_RecoveryGivesSameResponse(t *testing.T) {
 	t.Parallel()
 	direct, _ := newCharges(t, chargeRoute{})
 	recovered, op := newCharges(t, chargeRoute{}, errUnknown)
-	nested, _ := newCharges(t, chargeRoute{}, errUnknown)
-	nested.next = modeMiddleware.wrap(nested, "outer", nested.next)
 
-	for _, w := range []*fixture{recovered, nested} {
-		p := problemOf(t, w.send(req{key: "K1"}))
-		if p.Status != 503 || p.Code != retrytype.CodeUnknown || p.Operation != op.ID(firstScope) {
-			t.Errorf("before recovery: got %+v, want 503 unknown with the operation's ID", p)
-		}
-		w.runTasks(time.Minute)
+	p := problemOf(t, recovered.send(req{key: "K1"}))
+	if p.Status != 503 || p.Code != retrytype.CodeUnknown || p.Operation != op.ID(firstScope) {
+		t.Errorf("before recovery: got %+v, want 503 unknown with the operation's ID", p)
 	}
+	recovered.runTasks(time.Minute)
 
-	for _, w := range []*fixture{direct, recovered, nested} {
+	for _, w := range []*fixture{direct, recovered} {
 		resp := w.send(req{key: "K1"})
 		wantStored(t, resp, 200, w != direct)
 		if got := bodyOf(t, resp); got != `{"Paid":3000}`+"\n" ||

@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/httpx"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -34,8 +35,7 @@ func (k *Keys[Tx]) Tx(
 	handle func(w http.ResponseWriter, r *http.Request, tx Tx) error, opts ...TxOption,
 ) http.Handler {
 	require(handle != nil, "Keys.Tx requires a handler")
-	route := &txRoute[Tx]{keys: k, options: newOptions(opts), handle: handle}
-	return transactional{route, k.server, route.options}
+	return &txRoute[Tx]{keys: k, options: newOptions(opts), handle: handle}
 }
 
 // TxMiddleware is [Keys.Tx] as middleware for ordinary handlers, which are treated as if they had
@@ -52,7 +52,7 @@ func (k *Keys[Tx]) TxMiddleware(opts ...TxOption) func(http.Handler) http.Handle
 	options := newOptions(opts)
 
 	return func(next http.Handler) http.Handler {
-		handler := skipSafeMethods(next, &txRoute[Tx]{
+		return skipSafeMethods(next, &txRoute[Tx]{
 			keys:       k,
 			options:    options,
 			middleware: true,
@@ -61,7 +61,6 @@ func (k *Keys[Tx]) TxMiddleware(opts ...TxOption) func(http.Handler) http.Handle
 				return nil
 			},
 		})
-		return transactional{handler, k.server, options}
 	}
 }
 
@@ -95,13 +94,6 @@ type txRequest[Tx any] struct {
 	stored  storedResponse
 }
 
-// txRequestKey is the context key under which a transactional route stores its exchange. A nested
-// route uses it to detect that the outer route already holds the same idempotency key.
-type txRequestKey struct {
-	client any
-	scope  retrytype.Scope
-}
-
 var (
 	errRollback = errors.New("the handler responded with an error status that is not stored for replay, " +
 		"so the transaction must roll back")
@@ -116,24 +108,16 @@ func (route *txRoute[Tx]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if httpx.SafeMethod(r.Method) {
 		t.options = route.options.withoutKey()
 	}
-	if err := t.readForHandler(); err != nil {
-		t.reject(err)
-		return
+	if t.admit(t.void) {
+		t.respond(t.run(t.transact))
 	}
-
-	if outer, nested := r.Context().Value(t.contextKey()).(*exchange); nested {
-		if outer.input != t.input {
-			t.fail(misconfigured("nested transactional routes must have the same WithFingerprint and IgnoreFields options"))
-			return
-		}
-		t.scope.Key = "" // the outer route holds the key; only join its transaction
-	}
-
-	defer t.reportToOuter()
-	t.respond(t.run(t.transact))
 }
 
-func (t *txRequest[Tx]) contextKey() txRequestKey { return txRequestKey{t.route.keys.client, t.scope} }
+func (t *txRequest[Tx]) void() error {
+	_, err := retryproof.Once(t.r.Context(), t.route.keys.client, t.scope, struct{}{}, t.attempt,
+		retryproof.WithInfo(&t.info), core.WithVoid())
+	return err
+}
 
 // transact runs the handler in a transaction or, for a duplicate request, loads the stored response
 // into t.stored.
@@ -163,9 +147,6 @@ func (t *txRequest[Tx]) attempt(ctx context.Context, tx Tx) (storedResponse, err
 	singleRun := t.route.middleware && t.options.isolation == 0
 	if t.rec != nil && (singleRun || t.rec.sent) {
 		return storedResponse{}, rollback(errNoRerun)
-	}
-	if !t.keyless() {
-		ctx = context.WithValue(ctx, t.contextKey(), &t.exchange)
 	}
 
 	var handlerErr error

@@ -175,3 +175,12 @@ test('a custom classifyResolve cannot reject an intent', async () => {
   assert.equal((await client.resolve(key)).outcome, 'pending');
   assert.deepEqual(classifyResolve({ status: 0 }), { disposition: 'keep', then: 'retry' });
 });
+
+test("a route's own status check repeats the method and headers of the request", async () => {
+  const { client, sent } = setup([network(), voided], { resolveUrl: (entry) => `${entry.url}?idempotency=resolve`, maxAttempts: 1 });
+  const { key } = await client.send({ ...request, method: 'PUT', headers: { 'X-Tenant': 'a' } });
+  assert.equal((await client.resolve(key)).outcome, 'void');
+  assert.equal(sent[1].init.method, 'PUT');
+  assert.equal(new Headers(sent[1].init.headers).get('X-Tenant'), 'a');
+  assert.equal(sent[1].body, undefined);
+});

@@ -519,7 +519,7 @@ export class Client {
     } : undefined);
     const opened = statusUrl ? existing : await this.#journal('update', key, begin);
     if (!opened || !sendable(opened)) return { entry: opened ?? existing };
-    const outgoing = statusUrl ? { key, url: statusUrl(structuredClone(opened)), method: 'POST', headers: {} } : opened;
+    const outgoing = statusUrl ? statusRequest(opened, statusUrl(structuredClone(opened))) : opened;
     if (!outgoing.url) throw missingResolveUrl();
     this.#emit(statusUrl ? 'resolving' : 'sending', opened);
 
@@ -643,6 +643,11 @@ function checkLimits(options) {
   for (const name of LIMITS) {
     if (options[name] !== undefined && !(options[name] > 0)) throw new RangeError(`retryproof: ${name} must be greater than 0`);
   }
+}
+
+// A route's own status check must match the request it asks about; a separate endpoint takes a POST.
+function statusRequest({ key, method, headers }, url) {
+  return /[?&]idempotency=resolve(&|$)/.test(url) ? { key, url, method, headers } : { key, url, method: 'POST', headers: {} };
 }
 
 function missingResolveUrl() {

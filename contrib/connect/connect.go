@@ -87,9 +87,10 @@ func Do[T, In, Reply, Out any](
 var errNoCall = retrytype.Reject(retrytype.CodePermanent,
 	"retryconnect: the context is not from a Connect RPC; pass the Connect handler's context", nil)
 
-// Scope returns the scope of the current RPC: the method, idempotency key and caller that together
-// identify the request. caller must be the authenticated user or tenant ID. Any error is an RPC
-// error that can be returned to the client unchanged.
+// Scope returns the idempotency key of the current RPC together with caller, which must be the
+// authenticated user or tenant ID. It leaves the endpoint to the operation, so that
+// [retryproof.Runner.Void] in one method finds the request that [Do] ran in another. Any error is an
+// RPC error that can be returned to the client unchanged.
 func Scope(ctx context.Context, caller string) (retrytype.Scope, error) {
 	call, ok := connect.CallInfoForHandlerContext(ctx)
 	if !ok {

@@ -52,8 +52,8 @@ func Middleware(m *idempotency.Middleware) echo.MiddlewareFunc {
 }
 
 // Handler is like echo.WrapHandler, but also lets a [Caller] function read the authenticated user
-// from the echo context. Use it for the handlers returned by [idempotency.Serve] and
-// [idempotency.VoidHandler]. Route parameters are available from Request.PathValue.
+// from the echo context. Use it for the handler returned by [idempotency.Serve]. Route parameters
+// are available from Request.PathValue.
 func Handler(h http.Handler) echo.HandlerFunc {
 	return func(c *echo.Context) error { return serve(c, h, nil) }
 }

@@ -96,7 +96,11 @@ func TestTx_CommitsOnlyWithoutError(t *testing.T) {
 					f.write(c.Request().Context())
 					return tc.handler(c)
 				}, retryecho.Tx(f.keys))
-				f.postTwice(router, tc.status, tc.writes)
+				if nested {
+					f.postTwice(router, 500, 0)
+				} else {
+					f.postTwice(router, tc.status, tc.writes)
+				}
 			}
 		})
 	}

@@ -100,8 +100,8 @@ func safeMethod(c *gin.Context) bool {
 }
 
 // Handler is like gin.WrapH, but also lets a [Caller] function read the authenticated user from the
-// gin context. Use it for the handlers returned by [idempotency.Serve] and
-// [idempotency.VoidHandler]. Route parameters are available from Request.PathValue.
+// gin context. Use it for the handler returned by [idempotency.Serve]. Route parameters are
+// available from Request.PathValue.
 func Handler(h http.Handler) gin.HandlerFunc {
 	return func(c *gin.Context) { serve(c, h) }
 }
@@ -133,9 +133,6 @@ func Caller(router *gin.Engine, caller func(c *gin.Context) (string, error)) fun
 type request struct {
 	original *gin.Context
 	lastRun  *gin.Context // the gin.Context copy on which the route's handlers last ran, or nil
-
-	completed      bool // the route's handlers ended their last run without an error or abort
-	innerCompleted bool // nested retrygin middleware, which always calls c.Abort, succeeded
 }
 
 type requestKey struct{}
@@ -170,11 +167,6 @@ func serve(c *gin.Context, h http.Handler) {
 		c.Keys = run.Copy().Keys
 		c.Errors = run.Errors
 	}
-
-	// An enclosing adapter must not mistake the Abort above for a handler's.
-	if outer, nested := c.Request.Context().Value(requestKey{}).(*request); nested {
-		outer.innerCompleted = c.Writer.Status() < http.StatusBadRequest || state.completed
-	}
 }
 
 // runHandlers runs the rest of gin's handler chain on a copy of the gin.Context, and returns that
@@ -188,17 +180,16 @@ func runHandlers(w http.ResponseWriter, r *http.Request) (*gin.Context, error) {
 	// Earlier middleware may have bound a repository to the original, as in db.WithContext(c).
 	defer state.use(r)()
 
-	state.lastRun, state.completed, state.innerCompleted = run, false, false
+	state.lastRun = run
 	run.Next()
 
 	var err error
 	switch {
 	case len(run.Errors) > len(state.original.Errors):
 		err = run.Errors.Last()
-	case run.IsAborted() && !state.innerCompleted:
+	case run.IsAborted():
 		err = errAborted
 	default:
-		state.completed = true
 		return run, nil
 	}
 

@@ -95,7 +95,11 @@ func TestTx_CommitsOnlyWithoutError(t *testing.T) {
 					router.Use(retrygin.Tx(f.keys))
 				}
 				router.POST("/:user", retrygin.Tx(f.keys), func(c *gin.Context) { f.write(c) }, tc.handler)
-				f.postTwice(router, tc.status, tc.writes)
+				if nested {
+					f.postTwice(router, 500, 0)
+				} else {
+					f.postTwice(router, tc.status, tc.writes)
+				}
 			}
 		})
 	}

@@ -39,9 +39,9 @@ type Resolution struct {
 // that request again. intent is the name given to [WithIntent], or an Entry.Intent from
 // [Transport.Pending].
 //
-// query is an authenticated request to the server's resolve endpoint, such as POST
-// /payments/resolve; Resolve adds the intent's key. The endpoint must void a key that it has not
-// seen, so that a delayed request cannot run later. A read-only status endpoint is not safe here.
+// query is an authenticated status check, such as POST /orders?idempotency=resolve for a route with
+// [idempotency.WithStatusCheck]; Resolve adds the intent's key. The server must void a key that it has
+// not seen, so that a delayed request cannot run later. A read-only status endpoint is not safe here.
 //
 //	200 SUCCEEDED                             Done
 //	200 FAILED, DECLINED or VOID; 409 "void"  NotDone; the key is released

@@ -18,6 +18,9 @@ type Options struct {
 	// Fingerprint, if set, identifies the request in place of the default fingerprint of its input.
 	Fingerprint retrytype.Fingerprint
 
+	// Void makes Once void an unused key instead of running its function.
+	Void bool
+
 	// Values, if set, supplies context values to an operation's Call that serves a live request.
 	Values context.Context
 }
@@ -45,6 +48,11 @@ func Apply[O any](list []O) (options Options) {
 // WithFingerprint sets Options.Fingerprint.
 func WithFingerprint(f retrytype.Fingerprint) Option {
 	return func(o *Options) { o.Fingerprint = f }
+}
+
+// WithVoid sets Options.Void.
+func WithVoid() Option {
+	return func(o *Options) { o.Void = true }
 }
 
 // WithValues sets Options.Values.

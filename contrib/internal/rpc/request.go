@@ -23,15 +23,15 @@ type Request struct {
 	Header func(name string) []string // returns the values of a metadata key, ignoring case
 }
 
-// Scope returns the request's method and idempotency key, together with caller, as a
-// retrytype.Scope. It fails if caller is empty or the key is missing or malformed.
+// Scope returns the request's idempotency key, together with caller, as a retrytype.Scope without an
+// endpoint. It fails if caller is empty or the key is missing or malformed.
 func (r Request) Scope(caller string) (retrytype.Scope, error) {
 	if caller == "" {
 		return retrytype.Scope{}, errUnauthenticated
 	}
 
 	key, err := retrytype.KeyFromHeader(r.Header(idempotency.HeaderKey))
-	return retrytype.Scope{Endpoint: r.Method, Caller: caller, Key: key}, err
+	return retrytype.Scope{Caller: caller, Key: key}, err
 }
 
 var errUnauthenticated = retrytype.Reject(retrytype.CodeUnauthorized, "the caller could not be authenticated", nil)

@@ -144,6 +144,7 @@ func (s *Server[Tx]) scope(ctx context.Context, r Request) (retrytype.Scope, err
 	}
 
 	scope, err := r.Scope(caller)
+	scope.Endpoint = r.Method
 	if caller != "" && s.config.OptionalKey && len(r.Header(idempotency.HeaderKey)) == 0 {
 		random := s.client.Config().Rand
 		scope.Key = retrytype.Key(fmt.Sprintf("%016x%016x", random.Uint64(), random.Uint64()))
