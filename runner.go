@@ -166,7 +166,24 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	if err != nil {
 		return zero, asInner(err)
 	}
+	r.readFirstInput(ctx, d, info.ID, input, options)
 	return r.result(ctx, d, info)
+}
+
+// readFirstInput sets options.FirstInput. A replay from the key store costs no extra read if the
+// input has its own fingerprint, which then defines what a retry must repeat.
+func (r *Runner[Tx, In, Reply, Out]) readFirstInput(ctx context.Context, d engine.Decision, id retrytype.ID, input *storedInput[In], options core.Options) {
+	first, wanted := options.FirstInput.(*In)
+	g := d.Guard
+	if wanted && g == nil && d.Action == engine.Replay && options.Fingerprint != "" {
+		g, _ = r.find(ctx, id)
+	}
+	if !wanted || g == nil || g.Input == nil {
+		return
+	}
+	if in, err := input.of(*g); err == nil {
+		*first = in
+	}
 }
 
 // Void makes sure that a request that has not begun never runs. If the idempotency key in scope has

@@ -2,7 +2,6 @@ package idempotency_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -63,11 +62,11 @@ func ExampleServe() {
 		},
 	})
 
-	handler := idempotency.Serve(keys, topUp, idempotency.Route[TopUp, string]{
-		Decode: func(_ *http.Request, _ retrytype.Scope, body []byte) (in TopUp, err error) {
-			err = json.Unmarshal(body, &in)
-			return in, err
-		},
+	handler := idempotency.Serve(keys, topUp, func(_ *http.Request, _ retrytype.Scope, body TopUp) (TopUp, error) {
+		if body.Amount <= 0 {
+			return body, retrytype.Reject(retrytype.CodeInvalid, "the amount must be positive", nil)
+		}
+		return body, nil
 	})
 
 	postTwice(handler, `{"amount":3000}`)

@@ -261,7 +261,7 @@ func TestFingerprint_MalformedJSONIsRejected(t *testing.T) {
 }
 
 // byAmount fingerprints the amount as encoding/json decodes it, followed by extra fields.
-func byAmount(extra ...retrytype.Field) idempotency.HandlerOption {
+func byAmount(extra ...retrytype.Field) idempotency.Option {
 	return idempotency.WithFingerprint(func(_ *http.Request, body []byte) (retrytype.Fingerprint, error) {
 		var order struct{ Amount int64 }
 		err := json.Unmarshal(body, &order)
@@ -288,7 +288,7 @@ func TestWithFingerprint_NewFieldDoesNotBreakRetries(t *testing.T) {
 	t.Parallel()
 	v1, v2 := byAmount(), byAmount(retrytype.Int("tip", 0).Since(2))
 
-	for _, releases := range [][2]idempotency.HandlerOption{{v1, v2}, {v2, v1}} {
+	for _, releases := range [][2]idempotency.Option{{v1, v2}, {v2, v1}} {
 		w := newTx(t, func(http.ResponseWriter, *http.Request, store.DB) error { return nil }, releases[0])
 		wantStored(t, w.send(req{key: "K1"}), 200, false)
 

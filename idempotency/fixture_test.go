@@ -90,6 +90,8 @@ type fixture struct {
 	mw    *idempotency.Middleware // the last one created
 	next  http.Handler            // what send calls
 	runs  atomic.Int64
+
+	callErr error // what the provider of serveInput returns
 }
 
 // newBase returns a fixture without a route.
@@ -116,7 +118,7 @@ func newBase(t testing.TB, db *faultyDB, config idempotency.Config) *fixture {
 }
 
 // newFixture serves handler under a Middleware.
-func newFixture(t testing.TB, config idempotency.Config, handler http.HandlerFunc, opts ...idempotency.HandlerOption) *fixture {
+func newFixture(t testing.TB, config idempotency.Config, handler http.HandlerFunc, opts ...idempotency.Option) *fixture {
 	t.Helper()
 	return modeMiddleware.fixture(t, config, handler, opts...)
 }
@@ -142,7 +144,7 @@ func newTx(t testing.TB, handle txHandler, opts ...idempotency.TxOption) *fixtur
 	return w
 }
 
-func (w *fixture) middleware(name string, external idempotency.External, opts ...idempotency.HandlerOption) *idempotency.Middleware {
+func (w *fixture) middleware(name string, external idempotency.External, opts ...idempotency.Option) *idempotency.Middleware {
 	var err error
 	if w.mw, err = w.keys.Middleware(name, external, append(opts, idempotency.WithStatusCheck())...); err != nil {
 		w.t.Fatal(err)
@@ -187,14 +189,14 @@ func eachMode(t *testing.T, test func(*testing.T, mode)) {
 	modeServe.run(t, test)
 }
 
-func (m mode) fixture(t testing.TB, config idempotency.Config, handler http.HandlerFunc, opts ...idempotency.HandlerOption) *fixture {
+func (m mode) fixture(t testing.TB, config idempotency.Config, handler http.HandlerFunc, opts ...idempotency.Option) *fixture {
 	t.Helper()
 	w := newBase(t, newDB(), config)
 	w.next = m.wrap(w, "test", w.counted(handler), opts...)
 	return w
 }
 
-func (m mode) wrap(w *fixture, name string, next http.Handler, opts ...idempotency.HandlerOption) http.Handler {
+func (m mode) wrap(w *fixture, name string, next http.Handler, opts ...idempotency.Option) http.Handler {
 	switch m {
 	case modeTx:
 		return w.keys.Tx(func(rw http.ResponseWriter, r *http.Request, _ store.DB) error {
@@ -222,13 +224,13 @@ func (m mode) wrap(w *fixture, name string, next http.Handler, opts ...idempoten
 		w.t.Fatal(err)
 	}
 
-	return idempotency.Serve(w.keys, op, idempotency.Route[string, response]{
-		Decode: func(_ *http.Request, _ retrytype.Scope, body []byte) (string, error) { return string(body), nil },
-		Render: func(_ string, out response) response { return out },
-	}, convert[idempotency.Option](opts)...)
+	decode := func(_ *http.Request, _ retrytype.Scope, body []byte) (string, error) { return string(body), nil }
+	route := idempotency.Serve(w.keys, op, decode, opts...)
+	route.Render = func(_ string, out response) response { return out }
+	return route
 }
 
-func convert[To any](opts []idempotency.HandlerOption) (out []To) {
+func convert[To any](opts []idempotency.Option) (out []To) {
 	for _, opt := range opts {
 		out = append(out, opt.(To))
 	}

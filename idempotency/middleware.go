@@ -79,8 +79,7 @@ type Middleware struct {
 // handlerRunner holds the methods of retryproof.Runner that a Middleware uses, so that Middleware
 // needs no type parameter for the transaction.
 type handlerRunner interface {
-	Do(context.Context, retrytype.Scope, handlerInput, ...retryproof.DoOption) (storedResponse, error)
-	Void(context.Context, retrytype.Scope) (storedResponse, retryproof.Info, error)
+	runner[handlerInput, storedResponse]
 	Unresolved(context.Context, int) ([]retryproof.Record[handlerInput], error)
 	Resolve(context.Context, retrytype.ID, retryproof.Resolution[storedResponse]) error
 }
@@ -90,7 +89,7 @@ type handlerRunner interface {
 // same errors as [retryproof.Define].
 //
 // Prefer [Keys.Tx] or [Serve] where possible: they recover from a crash automatically.
-func (k *Keys[Tx]) Middleware(name string, external External, opts ...HandlerOption) (*Middleware, error) {
+func (k *Keys[Tx]) Middleware(name string, external External, opts ...Option) (*Middleware, error) {
 	m := &Middleware{server: k.server, options: newOptions(opts), external: external}
 
 	op := retryproof.Operation[Tx, handlerInput, storedResponse, storedResponse]{

@@ -9,19 +9,12 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// TxOption configures a route of [Keys.Tx] or [Keys.TxMiddleware]. Every [HandlerOption] and
-// [Option] is also a TxOption.
+// TxOption configures a route of [Keys.Tx] or [Keys.TxMiddleware]. Every [Option] is also a TxOption.
 type TxOption interface{ apply(*options) }
-
-// HandlerOption configures a route of [Keys.Tx], [Keys.TxMiddleware] or [Keys.Middleware].
-type HandlerOption interface {
-	TxOption
-	handlerOption()
-}
 
 // Option configures any kind of idempotent route.
 type Option interface {
-	HandlerOption
+	TxOption
 	routeOption()
 }
 
@@ -75,7 +68,6 @@ func require(ok bool, problem string) {
 type optionFunc func(*options)
 
 func (f optionFunc) apply(o *options) { f(o) }
-func (optionFunc) handlerOption()     {}
 func (optionFunc) routeOption()       {}
 
 type isolation store.Isolation
@@ -135,7 +127,7 @@ func OptionalKey() Option {
 // IgnoreFields excludes members of a JSON body from the default fingerprint, so that they may differ
 // between retries. Each is a top-level name, or a JSON Pointer (RFC 6901) such as "/meta/sent_at"
 // that does not traverse an array.
-func IgnoreFields(names ...string) HandlerOption {
+func IgnoreFields(names ...string) Option {
 	return optionFunc(func(o *options) { o.ignore = append(o.ignore, names...) })
 }
 
@@ -145,7 +137,7 @@ func IgnoreFields(names ...string) HandlerOption {
 // The default covers the query and the body. It compares JSON by value, with exact numbers and
 // case-sensitive names; forms by their fields; and anything else byte for byte. It first decompresses
 // gzip and deflate. A body that is declared as JSON but is malformed or ambiguous results in 400.
-func WithFingerprint(f func(r *http.Request, body []byte) (retrytype.Fingerprint, error)) HandlerOption {
+func WithFingerprint(f func(r *http.Request, body []byte) (retrytype.Fingerprint, error)) Option {
 	require(f != nil, "WithFingerprint requires a function")
 	return optionFunc(func(o *options) {
 		o.setOnce("WithFingerprint")

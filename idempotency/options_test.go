@@ -48,8 +48,8 @@ var deliveryKey = idempotency.WithKey(func(r *http.Request, _ []byte) (string, e
 	return r.Header.Get("Delivery"), nil
 })
 
-func (s optionSet) options() (opts []idempotency.HandlerOption) {
-	add := func(on bool, opt idempotency.HandlerOption) {
+func (s optionSet) options() (opts []idempotency.Option) {
+	add := func(on bool, opt idempotency.Option) {
 		if on {
 			opts = append(opts, opt)
 		}
@@ -101,8 +101,8 @@ func TestOptions_EveryCombination(t *testing.T) {
 	eachMode(t, func(t *testing.T, inner mode) {
 		for bits := range 1 << 5 {
 			s := optionSet{bits&1 != 0, bits&2 != 0, bits&4 != 0, bits&8 != 0, bits&16 != 0}
-			if s.ignore && s.fingerprint || inner == modeServe && (s.ignore || s.fingerprint) {
-				continue // rejected at construction or by the compiler
+			if s.ignore && s.fingerprint {
+				continue // rejected at construction
 			}
 			s.check(t, inner.fixture(t, idempotency.Config{}, ok("done"), s.options()...))
 		}
@@ -159,12 +159,8 @@ func TestWithKey_FailedWebhookIsNeverAcknowledged(t *testing.T) {
 
 func TestOptions_InapplicableOptionsDoNotCompile(t *testing.T) {
 	t.Parallel()
-	handlerOption := reflect.TypeFor[idempotency.HandlerOption]()
-	if reflect.TypeOf(idempotency.Serializable).AssignableTo(handlerOption) {
-		t.Error("Middleware accepts an isolation level")
-	}
-	if handlerOption.AssignableTo(reflect.TypeFor[idempotency.Option]()) {
-		t.Error("Serve accepts fingerprint options")
+	if reflect.TypeOf(idempotency.Serializable).AssignableTo(reflect.TypeFor[idempotency.Option]()) {
+		t.Error("Middleware and Serve accept an isolation level")
 	}
 }
 
@@ -191,7 +187,8 @@ func TestConstructors_PanicNamesMistake(t *testing.T) {
 		"WithKey":         func() { w.keys.TxMiddleware(deliveryKey, deliveryKey) },
 		"WithEndpoint":    func() { idempotency.WithEndpoint(nil) },
 		"WithFingerprint": func() { idempotency.WithFingerprint(nil) },
-		"Route.Decode":    func() { idempotency.Serve(w.keys, new(chargeRunner), chargeRoute{}) },
+		"decode":          func() { idempotency.Serve[store.DB, []byte](w.keys, new(chargeRunner), nil) },
+		"Fingerprinter":   func() { serveInput(w, func(charge) ownCharge { return ownCharge{} }, byAmount()) },
 	} {
 		func() {
 			defer func() {

@@ -6,22 +6,20 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
+	"reflect"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// Route converts between HTTP and the input and result of an operation. Only Decode is required.
+// Route is the handler that [Serve] returns. Its fields are optional, and must be set before it
+// serves a request.
 //
 // The operation's result is stored, not the HTTP response, so Render and Failed run for every retry
-// and should be deterministic. They receive the input of the current request, which has the same
-// fingerprint as the first.
+// and should be deterministic. They receive the first request's stored input or, if that is not
+// available, the current request's.
 type Route[In, Out any] struct {
-	// Decode validates the request and returns the operation's input, which is also what is
-	// fingerprinted. It runs after authentication and before anything is stored. An error results in
-	// 400, or the status for its [retrytype.Code].
-	Decode func(r *http.Request, scope retrytype.Scope, body []byte) (In, error)
-
 	// Render returns the response for a successful operation. Its status defaults to 200. If Render
 	// is nil, the response body is the result encoded as JSON.
 	Render func(in In, out Out) Response
@@ -39,52 +37,96 @@ type Route[In, Out any] struct {
 	// id. The phrase appears in the error sent to a client that reuses that operation's idempotency
 	// key for a different request. An empty string selects a generic phrase.
 	Describe func(ctx context.Context, id retrytype.ID) string
+
+	server  *server
+	options *options
+	decode  func(*exchange, retrytype.Scope) (In, error)
+	runner  runner[In, Out]
+}
+
+// runner holds the methods of retryproof.Runner that do not depend on its transaction and reply types.
+type runner[In, Out any] interface {
+	Do(context.Context, retrytype.Scope, In, ...retryproof.DoOption) (Out, error)
+	Void(context.Context, retrytype.Scope) (Out, retryproof.Info, error)
 }
 
 // Serve returns a handler that runs op once per key. The response is the same whether the first
 // request, a retry or background recovery completed the operation.
 //
+// decode validates the request and returns the operation's input. It receives the body decoded from
+// JSON or, if Body is []byte, unchanged. It runs after authentication and before anything is stored.
+// An error results in 400, or the status for its [retrytype.Code].
+//
+// A retry is compared with the first request by its query and body, as described at
+// [WithFingerprint], so the input may hold values such as the current time. If In implements
+// [retryproof.Fingerprinter], that is used instead.
+//
 // The handler always runs op, so it requires a key for every method, unless [OptionalKey] is given.
 // An error from Operation.Prepare or a rejection from Operation.Call is sent with [ProblemOf].
-func Serve[Tx, In, Reply, Out any](
-	keys *Keys[Tx], op *retryproof.Runner[Tx, In, Reply, Out], route Route[In, Out], opts ...Option,
-) http.Handler {
-	require(keys != nil && op != nil, "Serve requires non-nil keys and op arguments")
-	require(route.Decode != nil, "Route.Decode is required")
+func Serve[Tx, Body, In, Reply, Out any](
+	keys *Keys[Tx], op *retryproof.Runner[Tx, In, Reply, Out],
+	decode func(r *http.Request, scope retrytype.Scope, body Body) (In, error), opts ...Option,
+) *Route[In, Out] {
+	require(keys != nil && op != nil && decode != nil, "Serve requires non-nil keys, op and decode arguments")
+
 	options := newOptions(opts)
-	options.ownFingerprint = true
+	in, fingerprinter := reflect.TypeFor[In](), reflect.TypeFor[retryproof.Fingerprinter]()
+	options.ownFingerprint = in.Implements(fingerprinter) || reflect.PointerTo(in).Implements(fingerprinter)
+	require(!options.ownFingerprint || options.fingerprint == nil && options.ignore == nil,
+		"WithFingerprint and IgnoreFields do not apply to an input that implements retryproof.Fingerprinter")
 
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		x := &exchange{server: keys.server, options: options, w: w, r: r}
-		void := func() (err error) {
-			_, x.info, err = op.Void(r.Context(), x.scope)
-			return err
+	route := &Route[In, Out]{server: keys.server, options: options, runner: op}
+	route.decode = func(x *exchange, scope retrytype.Scope) (in In, err error) {
+		var body Body
+		if raw, ok := any(&body).(*[]byte); ok {
+			*raw = x.body
+		} else if err := json.Unmarshal(x.body, &body); err != nil {
+			return in, err
 		}
-		if !x.admit(void) {
-			return
-		}
-
-		scope := x.runScope()
-		in, err := route.Decode(x.request(r.Context()), scope, x.body)
-		if err != nil {
-			x.fail(withCode(err, retrytype.CodeInvalid, "the request could not be parsed"))
-			return
-		}
-
-		var out Out
-		err = x.run(func(ctx context.Context) (err error) {
-			out, err = op.Do(ctx, scope, in, retryproof.WithInfo(&x.info), retryproof.WithArrival(x.arrived))
-			return err
-		})
-		if err != nil {
-			route.respondToError(x, in, err)
-		} else {
-			route.respond(x, in, out)
-		}
-	})
+		return decode(x.request(x.r.Context()), scope, body)
+	}
+	return route
 }
 
-func (route Route[In, Out]) respond(x *exchange, in In, out Out) {
+// ServeHTTP runs the operation for the request, or replays its result.
+func (route *Route[In, Out]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	x := &exchange{server: route.server, options: route.options, w: w, r: r}
+	void := func() (err error) {
+		_, x.info, err = route.runner.Void(r.Context(), x.scope)
+		return err
+	}
+	if !x.admit(void) {
+		return
+	}
+
+	scope := x.runScope()
+	in, err := route.decode(x, scope)
+	if err != nil {
+		x.fail(withCode(err, retrytype.CodeInvalid, "the request could not be parsed"))
+		return
+	}
+
+	first := in
+	opts := []retryproof.DoOption{
+		retryproof.WithInfo(&x.info), retryproof.WithArrival(x.arrived), core.WithFingerprint(x.input.Fingerprint()),
+	}
+	if route.Render != nil || route.Failed != nil || route.Pending != nil {
+		opts = append(opts, core.WithFirstInput(&first))
+	}
+
+	var out Out
+	err = x.run(func(ctx context.Context) (err error) {
+		out, err = route.runner.Do(ctx, scope, in, opts...)
+		return err
+	})
+	if err != nil {
+		route.respondToError(x, first, err)
+	} else {
+		route.respond(x, first, out)
+	}
+}
+
+func (route *Route[In, Out]) respond(x *exchange, in In, out Out) {
 	if route.Render != nil {
 		x.writeFinal(route.Render(in, out).orStatus(http.StatusOK))
 		return
@@ -99,7 +141,7 @@ func (route Route[In, Out]) respond(x *exchange, in In, out Out) {
 	x.writeFinal(jsonResponse(http.StatusOK, json.RawMessage(body)))
 }
 
-func (route Route[In, Out]) respondToError(x *exchange, in In, err error) {
+func (route *Route[In, Out]) respondToError(x *exchange, in In, err error) {
 	code, failure := retrytype.CodeOf(err), failureOf(err)
 	failed := failure != nil && x.info.State == retrytype.StateFailed // a Failure from Prepare is not stored
 

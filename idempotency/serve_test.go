@@ -2,7 +2,6 @@ package idempotency_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
@@ -44,14 +43,14 @@ func newCharges(t *testing.T, route chargeRoute, errs ...error) (*fixture, *char
 		t.Fatal(err)
 	}
 
-	route.Decode = func(_ *http.Request, scope retrytype.Scope, body []byte) (in charge, err error) {
+	served := idempotency.Serve(w.keys, op, func(_ *http.Request, scope retrytype.Scope, body charge) (charge, error) {
 		if scope != firstScope {
-			t.Errorf("Decode got scope %v, want %v", scope, firstScope)
+			t.Errorf("decode got scope %v, want %v", scope, firstScope)
 		}
-		err = json.Unmarshal(body, &in)
-		return in, err
-	}
-	w.next = idempotency.Serve(w.keys, op, route, idempotency.WithStatusCheck())
+		return body, nil
+	}, idempotency.WithStatusCheck())
+	served.Failed, served.Pending, served.Describe = route.Failed, route.Pending, route.Describe
+	w.next = served
 	return w, op
 }
 
@@ -137,4 +136,90 @@ func TestServe_RejectionIsNeverSuccess(t *testing.T) {
 	t.Parallel()
 	w, _ := newCharges(t, chargeRoute{}, retryproof.NoEffect(retrytype.Reject(retrytype.CodeResultExpired, "the quote expired", nil)))
 	wantResponse(t, w.send(req{key: "K1"}), 410, retrytype.CodeResultExpired)
+}
+
+// serveInput serves an operation with the input that convert makes, and responds with that input.
+// The provider returns w.callErr.
+func serveInput[In any](w *fixture, convert func(charge) In, opts ...idempotency.Option) {
+	op, err := retryproof.Define(w.rp, "charge", retryproof.Operation[store.DB, In, int64, int64]{
+		RetryFor: time.Hour,
+		Call:     func(context.Context, string, In) (int64, error) { return w.runs.Add(1), w.callErr },
+	})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+
+	decode := func(_ *http.Request, _ retrytype.Scope, body charge) (In, error) { return convert(body), nil }
+	show := func(in In) idempotency.Response { return idempotency.Response{Body: fmt.Append(nil, in)} }
+
+	route := idempotency.Serve(w.keys, op, decode, opts...)
+	route.Render = func(in In, _ int64) idempotency.Response { return show(in) }
+	route.Failed = func(in In, _ *retryproof.Failure) idempotency.Response { return show(in) }
+	route.Pending = func(in In, _ retrytype.ID) idempotency.Response { return show(in) }
+	w.next = route
+}
+
+func TestServe_ValueThatServerAddsDoesNotChangeReplay(t *testing.T) {
+	t.Parallel()
+	type stamped struct {
+		Amount int64
+		At     time.Time
+	}
+
+	for status, err := range map[int]error{200: nil, 422: errDeclined, 202: errUnknown} {
+		w := newBase(t, newDB(), idempotency.Config{})
+		w.callErr = err
+		serveInput(w, func(c charge) stamped { return stamped{c.Amount, w.clock.Now()} })
+		first := bodyOf(t, w.send(req{key: "K1"}))
+
+		w.clock.Advance(time.Minute)
+		retry := w.send(req{key: "K1"})
+		if got := bodyOf(t, retry); retry.StatusCode != status || got != first {
+			t.Errorf("got %d %s, want %d %s", retry.StatusCode, got, status, first)
+		}
+		w.wantRuns(1)
+	}
+}
+
+func TestServe_RetryIsReplayedAfterInputTypeChanges(t *testing.T) {
+	t.Parallel()
+	type v2 struct {
+		Currency string
+		Amount   int64
+	}
+	db := newDB()
+	before, after := newBase(t, db, idempotency.Config{}), newBase(t, db, idempotency.Config{})
+	serveInput(before, func(c charge) charge { return c })
+	serveInput(after, func(c charge) v2 { return v2{"USD", c.Amount} })
+
+	wantStored(t, before.send(req{key: "K1"}), 200, false)
+	wantStored(t, after.send(req{key: "K1"}), 200, true)
+	wantStored(t, after.send(req{key: "K2"}), 200, false)
+	wantStored(t, before.send(req{key: "K2"}), 200, true)
+}
+
+func TestServe_ZeroDiffersFromAbsent(t *testing.T) {
+	t.Parallel()
+	w, _ := newCharges(t, chargeRoute{})
+	wantStored(t, w.send(req{key: "K1", body: `{"amount":1,"a":1}`}), 200, false)
+	wantStored(t, w.send(req{key: "K1", body: `{"a":1.0, "amount":1}`}), 200, true)
+	for _, body := range []string{`{"amount":1,"a":1,"tip":0}`, `{"amount":1,"a":1,"capture":false}`} {
+		wantResponse(t, w.send(req{key: "K1", body: body}), 422, retrytype.CodeKeyReused)
+	}
+}
+
+type ownCharge charge
+
+func (c *ownCharge) Fingerprint() retrytype.Fingerprint {
+	return retrytype.FingerprintOf(retrytype.Int("amount", c.Amount))
+}
+
+func TestServe_FingerprinterDefinesRequest(t *testing.T) {
+	t.Parallel()
+	w := newBase(t, newDB(), idempotency.Config{})
+	serveInput(w, func(c charge) ownCharge { return ownCharge(c) })
+
+	wantStored(t, w.send(req{key: "K1", body: `{"amount":1,"try":1}`}), 200, false)
+	wantStored(t, w.send(req{key: "K1", body: `{"amount":1,"try":2}`}), 200, true)
+	wantResponse(t, w.send(req{key: "K1", body: `{"amount":2,"try":1}`}), 422, retrytype.CodeKeyReused)
 }

@@ -19,7 +19,7 @@ func (w *fixture) wantStatus(r req, status int, state retrytype.State) {
 func TestStatusCheck_FindsRequestWhateverTheRouteAndOptions(t *testing.T) {
 	t.Parallel()
 	eachMode(t, func(t *testing.T, m mode) {
-		for _, option := range []idempotency.HandlerOption{
+		for _, option := range []idempotency.Option{
 			idempotency.OptionalKey(),
 			deliveryKey,
 			idempotency.WithEndpoint(func(r *http.Request) string { return r.URL.String() }),

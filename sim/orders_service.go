@@ -98,10 +98,8 @@ func newOrderService(env Env, cards *cardProcessor, observer retryproof.Observer
 	mux.Handle("DELETE /orders/{id}", keys.Tx(s.changeOrder(http.StatusOK)))
 	mux.Handle("POST /webhooks/deposits", webhook(s.deposit))
 	mux.Handle("POST /webhooks/disputes", webhook(s.dispute))
-	mux.Handle("POST /top-ups", idempotency.Serve(keys, topUp, idempotency.Route[string, string]{
-		Decode: func(r *http.Request, _ retrytype.Scope, _ []byte) (string, error) {
-			return entryFor(r).intent, nil
-		},
+	mux.Handle("POST /top-ups", idempotency.Serve(keys, topUp, func(r *http.Request, _ retrytype.Scope, _ []byte) (string, error) {
+		return entryFor(r).intent, nil
 	}))
 	return mux, nil
 }

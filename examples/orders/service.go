@@ -2,7 +2,7 @@
 //
 //	orders.go    an idempotent HTTP handler that publishes an event
 //	shipping.go  a subscriber that applies each event once
-//	topup.go     an external call with crash recovery
+//	topup.go     the input of an external call with crash recovery, which New defines
 //	deposits.go  an incoming webhook
 //	invoices.go  a scheduled job
 //
@@ -47,8 +47,8 @@ type Config struct {
 type Service struct {
 	client   *retryproof.Client[pgx.Tx]
 	config   Config
-	topUp    *topUpRunner
 	webhooks *standardwebhooks.Webhook
+	mux      *http.ServeMux
 }
 
 // New returns a Service and registers its background work with client.
@@ -61,11 +61,26 @@ func New(client *retryproof.Client[pgx.Tx], config Config) (*Service, error) {
 		return nil, fmt.Errorf("orders: Config.WebhookSecret: %w", err)
 	}
 
-	topUp, err := defineTopUp(client, config.Cards)
+	topUp, err := retryproof.Define(client, "top-up", retryproof.Operation[pgx.Tx, TopUp, Charge, Receipt]{
+		Call:     config.Cards.Charge,
+		RetryFor: 23 * time.Hour, // the processor deduplicates for 24 hours
+		Lookup:   config.Cards.Find,
+		Commit: func(ctx context.Context, tx pgx.Tx, in TopUp, charge Charge) (Receipt, error) {
+			balance, err := credit(ctx, tx, in.Account, in.Amount)
+			return Receipt{Charge: charge.ID, Balance: balance}, err
+		},
+	})
 	if err != nil {
 		return nil, err
 	}
-	s := &Service{client: client, config: config, topUp: topUp, webhooks: webhooks}
+
+	mux := http.NewServeMux()
+	s := &Service{client: client, config: config, webhooks: webhooks, mux: mux}
+
+	keys := idempotency.New(client, idempotency.Config{Caller: config.Authenticate})
+	mux.Handle("POST /orders", keys.Tx(s.createOrder))
+	mux.Handle("POST /top-ups", idempotency.Serve(keys, topUp, decodeTopUp))
+	mux.HandleFunc("POST /webhooks/deposits", s.receiveDeposit)
 
 	if err := client.Subscribe("shipping", ship); err != nil {
 		return nil, err
@@ -79,15 +94,7 @@ func New(client *retryproof.Client[pgx.Tx], config Config) (*Service, error) {
 }
 
 // Handler returns the service's HTTP API.
-func (s *Service) Handler() http.Handler {
-	keys := idempotency.New(s.client, idempotency.Config{Caller: s.config.Authenticate})
-
-	mux := http.NewServeMux()
-	mux.Handle("POST /orders", keys.Tx(s.createOrder))
-	mux.Handle("POST /top-ups", idempotency.Serve(keys, s.topUp, topUpRoute))
-	mux.HandleFunc("POST /webhooks/deposits", s.receiveDeposit)
-	return mux
-}
+func (s *Service) Handler() http.Handler { return s.mux }
 
 // credit adds cents to an account and returns its new balance. It fails if there is no such account.
 func credit(ctx context.Context, tx pgx.Tx, account string, cents int64) (balance int64, err error) {

@@ -18,6 +18,10 @@ type Options struct {
 	// Fingerprint, if set, identifies the request in place of the default fingerprint of its input.
 	Fingerprint retrytype.Fingerprint
 
+	// FirstInput, if set, points to the variable in which Runner.Do stores the input of the first
+	// request with the key. The variable is unchanged if that input is not available.
+	FirstInput any
+
 	// Void makes Once void an unused key instead of running its function.
 	Void bool
 
@@ -48,6 +52,11 @@ func Apply[O any](list []O) (options Options) {
 // WithFingerprint sets Options.Fingerprint.
 func WithFingerprint(f retrytype.Fingerprint) Option {
 	return func(o *Options) { o.Fingerprint = f }
+}
+
+// WithFirstInput sets Options.FirstInput.
+func WithFirstInput[In any](in *In) Option {
+	return func(o *Options) { o.FirstInput = in }
 }
 
 // WithVoid sets Options.Void.

@@ -33,15 +33,12 @@ func (s *Server) serve(op *payments.Operation, route route) http.Handler {
 		MaxBody: s.config.MaxBody,
 	})
 
-	return idempotency.Serve(keys, op.Runner, idempotency.Route[payments.Transfer, []byte]{
-		Decode: route.decode,
-		Render: func(t payments.Transfer, body []byte) idempotency.Response {
-			return response(t, http.StatusCreated, body)
-		},
-		Failed:   failedResponse,
-		Pending:  s.pendingResponse,
-		Describe: route.describe,
-	}, idempotency.WithEndpoint(route.endpoint))
+	handler := idempotency.Serve(keys, op.Runner, route.decode, idempotency.WithEndpoint(route.endpoint))
+	handler.Render = func(t payments.Transfer, body []byte) idempotency.Response {
+		return response(t, http.StatusCreated, body)
+	}
+	handler.Failed, handler.Pending, handler.Describe = failedResponse, s.pendingResponse, route.describe
+	return handler
 }
 
 // response returns a response about t, with the URL at which a client can poll it.
