@@ -15,6 +15,7 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // intent is the request or message under test, which the test delivers repeatedly to simulate
@@ -59,9 +60,7 @@ func newIntent[Tx any](c Case[Tx]) (i *intent, err error) {
 	r.Header.Set("Idempotency-Key", cmp.Or(r.Header.Get("Idempotency-Key"), key))
 
 	i = &intent{request: r, wantStatus: c.Status, sameReplay: !c.AllowDifferentReplay}
-	if r.Body != nil {
-		i.body, err = io.ReadAll(r.Body)
-	}
+	i.body, err = readBody(r.Body)
 	return i, err
 }
 
@@ -88,7 +87,7 @@ func (i *intent) deliver(to *replica) (final bool) {
 		return false
 	}
 
-	to.world.fail(i.check(got))
+	to.world.fail(i.check(got, len(to.world.plan) > 0))
 	return true
 }
 
@@ -137,16 +136,27 @@ func (i *intent) retryable(r *httptest.ResponseRecorder) bool {
 
 // check returns an error if a final response has an unexpected status or, unless
 // Case.AllowDifferentReplay is set, differs from the first final response.
-func (i *intent) check(got response) error {
+func (i *intent) check(got response, faulted bool) error {
 	i.first.CompareAndSwap(nil, &got)
+
+	hint := "if this response is expected, set Case.Status"
+	if problem, _ := idempotency.ParseProblem([]byte(got.body)); problem.Code == retrytype.CodeKeyReused {
+		hint = "an identical retry had another input; keep the time, random values and request IDs out of it"
+	} else if faulted {
+		hint = "a fault must not become a final response; return a Failure only if the provider has declined, " +
+			"never from a Lookup that finds nothing, and respond to other errors with a 5xx"
+	} else if got != *i.first.Load() {
+		hint = "an identical retry must get the stored response; keep the time and random values out of the input"
+	}
 
 	switch first := *i.first.Load(); {
 	case i.wantStatus != 0 && got.status != i.wantStatus:
-		return fmt.Errorf("the final response is %v, want %d", got, i.wantStatus)
+		return hinted(fmt.Errorf("the final response is %v, want %d", got, i.wantStatus), hint)
 	case i.wantStatus == 0 && got.status >= http.StatusBadRequest:
-		return fmt.Errorf("the final response is %v, want 2xx or 3xx", got)
+		return hinted(fmt.Errorf("the final response is %v, want 2xx or 3xx", got), hint)
 	case i.sameReplay && got != first:
-		return fmt.Errorf("a retry returned %v, want the first response, %v", got, first)
+		return hinted(fmt.Errorf("a retry returned %v, want the first response, %v", got, first),
+			"build the response from the stored result, or set Case.AllowDifferentReplay")
 	}
 	return nil
 }

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -29,11 +31,25 @@ type Process[Tx any] struct {
 }
 
 // Call runs call as an external call, into which the test injects faults. Use it to wrap a client
-// that does not use HTTP, or an in-memory fake. name identifies the call in failure reports. The
-// test fails if ctx carries a transaction.
-func (p *Process[Tx]) Call(ctx context.Context, name string, call func() error) error {
-	p.replica.forbidInTransaction(ctx, name)
-	return p.replica.do(step{name: name}, errRefused, errTimeout, call)
+// that does not use HTTP, or an in-memory fake. name identifies the call in failure reports. args
+// are the key and parameters that call sends; their JSON must be the same whenever an
+// Operation.Call is repeated. The test fails if ctx carries a transaction.
+func (p *Process[Tx]) Call(ctx context.Context, name string, call func() error, args ...any) error {
+	r := p.replica
+	r.forbidInTransaction(ctx, name)
+
+	request := fields{}
+	for i, arg := range args {
+		data, err := json.Marshal(arg)
+		r.world.fail(err)
+		request.addJSON(fmt.Sprintf("args[%d]", i), data)
+	}
+
+	f, err := r.beforeCall(ctx, step{name: name, external: true, faults: callFaults}, request)
+	if err != nil {
+		return err
+	}
+	return r.after(f, call(), errTimeout)
 }
 
 // Transport wraps base so that the test injects faults into its requests, for applications that
@@ -46,9 +62,10 @@ func (p *Process[Tx]) Transport(base http.RoundTripper) http.RoundTripper {
 // These are the errors that faults inject. The network errors have the same types as real ones,
 // because applications may inspect the type.
 var (
-	errRefused = &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")}
-	errTimeout = &net.OpError{Op: "read", Net: "tcp", Err: os.ErrDeadlineExceeded}
-	errCrashed = errors.New("retrytest: simulated process crash")
+	errRefused  = &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")}
+	errTimeout  = &net.OpError{Op: "read", Net: "tcp", Err: os.ErrDeadlineExceeded}
+	errInternal = errors.New("internal error at the provider")
+	errCrashed  = errors.New("retrytest: simulated process crash")
 )
 
 // replica is one simulated process of the application, which can crash. It holds the part of a
@@ -59,6 +76,8 @@ type replica struct {
 	tasks   func() []retryproof.Task
 	stats   func(context.Context) (retryproof.Stats, error)
 	second  bool // set on the extra replica that handles a concurrent duplicate request without faults
+
+	attempts []*attempt // the runs of Operation.Call in progress; world.mu guards it
 
 	ctx   context.Context //nolint:containedctx // the lifetime of the process
 	crash context.CancelFunc
@@ -79,13 +98,13 @@ func (r *replica) note(line string) {
 // Write receives the replica's log output and adds each record to the scenario's failure report.
 func (r *replica) Write(record []byte) (int, error) {
 	_, message, _ := strings.Cut(string(record), " msg=")
-	r.note("log: " + strings.TrimSpace(message))
+	r.note(fmt.Sprintf("log: %.300s", strings.TrimSpace(message)))
 	return len(record), nil
 }
 
 func (r *replica) forbidInTransaction(ctx context.Context, name string) {
 	if retryproof.CheckExternalCall(ctx) != nil {
-		r.world.fail(errors.New(name + " runs inside a transaction, but a rollback cannot undo it; " +
+		r.world.fail(hinted(errors.New(name+" runs inside a transaction, but a rollback cannot undo it"),
 			"make the external call in a retryproof.Operation"))
 	}
 }
@@ -110,7 +129,7 @@ func (r *replica) before(s step, notDone error) (f fault, err error) {
 	case crashBefore:
 		r.crash()
 		return f, errCrashed
-	case connectionFails:
+	case connectionFails, status503:
 		return f, notDone
 	case conflict:
 		return f, store.Conflict(nil)
@@ -123,8 +142,7 @@ func (r *replica) before(s step, notDone error) (f fault, err error) {
 
 // after injects fault f if it belongs just after a commit or external call, such as a lost
 // response. err is the real result of that commit or call. It returns the error that the
-// application should see: errCrashed for a crash, the unknown parameter for a lost response, and
-// otherwise err.
+// application should see, which is the unknown parameter for a lost response.
 func (r *replica) after(f fault, err, unknown error) error {
 	switch f {
 	case crashAfter:
@@ -132,6 +150,10 @@ func (r *replica) after(f fault, err, unknown error) error {
 		return errCrashed
 	case responseLost:
 		return unknown
+	case timesOut:
+		return context.DeadlineExceeded
+	case providerError:
+		return errInternal
 	case duplicateAfter:
 		r.world.race(f)
 	default:
@@ -139,14 +161,14 @@ func (r *replica) after(f fault, err, unknown error) error {
 	return err
 }
 
-// do runs one commit or external call with its planned fault, if any. notDone is the error to
-// inject for a failed connection, and unknown the error for a lost response.
-func (r *replica) do(s step, notDone, unknown error, run func() error) error {
-	f, err := r.before(s, notDone)
+// beforeCall is before for an external call with the given request, which is nil for a mere read.
+func (r *replica) beforeCall(ctx context.Context, s step, request fields) (fault, error) {
+	f, err := r.before(s, errRefused)
 	if err != nil {
-		return err
+		request = nil // the provider never sees it
 	}
-	return r.after(f, run(), unknown)
+	r.track(ctx, s.name, f, request)
+	return f, err
 }
 
 type transport struct {
@@ -155,31 +177,49 @@ type transport struct {
 }
 
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	sent, err := readBody(r.Body)
+	if err != nil {
+		return nil, err
+	}
+	if r = r.Clone(r.Context()); len(sent) > 0 {
+		r.Body = io.NopCloser(bytes.NewReader(sent))
+	} else {
+		r.Body = http.NoBody
+	}
+
+	var request fields
 	name := "call " + r.Method + " " + r.URL.Path
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		t.replica.forbidInTransaction(r.Context(), name)
+		request = httpFields(r, sent)
 	}
-
-	f, err := t.replica.before(step{name: name}, errRefused)
+	f, err := t.replica.beforeCall(r.Context(), step{name: name, external: true, faults: httpFaults}, request)
+	if f == status503 {
+		return f.garble(&http.Response{Request: r}, "")
+	}
 	if err != nil {
-		if r.Body != nil {
-			_ = r.Body.Close()
-		}
 		return nil, err
 	}
 
 	// Reading the body ensures that the provider has finished before the fault occurs.
+	var received []byte
 	response, err := t.base.RoundTrip(r)
 	if err == nil {
-		var body []byte
-		body, err = io.ReadAll(response.Body)
-		_ = response.Body.Close()
-		response.Body = io.NopCloser(bytes.NewReader(body))
+		received, err = readBody(response.Body)
 	}
 	if err := t.replica.after(f, err, errTimeout); err != nil {
 		return nil, err
 	}
-	return response, nil
+	return f.garble(response, string(received))
+}
+
+// readBody reads and closes body, which may be nil.
+func readBody(body io.ReadCloser) ([]byte, error) {
+	if body == nil {
+		return nil, nil
+	}
+	defer func() { _ = body.Close() }()
+	return io.ReadAll(body)
 }
 
 // database wraps a real database driver and injects faults just before and after its commits.
@@ -202,15 +242,18 @@ func (d database[Tx]) Read(ctx context.Context, keys ...store.Key) ([]store.Row,
 }
 
 func (d database[Tx]) Update(ctx context.Context, op store.Op) error {
-	update := func() error { return d.Transactor.Update(ctx, op) }
-
-	switch {
-	case d.replica.crashed():
+	if d.replica.crashed() {
 		return errDetached
-	case strings.HasPrefix(op.Name, "operation."):
-		return d.replica.do(step{name: commitName(op.Name)}, errRolledBack, errUnconfirmed, update)
 	}
-	return update() // the relay's and consumer's bookkeeping can at most cause a redelivery
+	if !strings.HasPrefix(op.Name, "operation.") || op.Name == "operation.define" {
+		return d.Transactor.Update(ctx, op) // failed bookkeeping can at most cause a retry or redelivery
+	}
+
+	f, err := d.replica.before(step{name: commitName(op.Name)}, errRolledBack)
+	if err != nil {
+		return err
+	}
+	return d.replica.after(f, d.Transactor.Update(ctx, op), errUnconfirmed)
 }
 
 func (d database[Tx]) Transact(ctx context.Context, opts store.TxOptions, fn func(context.Context, Tx) error) error {
@@ -221,7 +264,7 @@ func (d database[Tx]) Transact(ctx context.Context, opts store.TxOptions, fn fun
 	// A driver may run fn several times for one commit, and on another goroutine.
 	injected := make(chan fault, 1)
 	beforeCommit := sync.OnceValue(func() error {
-		f, err := d.replica.before(step{name: commitName(opts.Name), transaction: true}, errRolledBack)
+		f, err := d.replica.before(step{name: commitName(opts.Name), faults: []fault{conflict}}, errRolledBack)
 		injected <- f
 		return err
 	})

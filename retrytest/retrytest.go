@@ -9,10 +9,18 @@
 // # Faults
 //
 // Each commit and external call is subjected to a crash before it, a crash after it, a connection
-// failure and a lost response. Transactions also get a serialization failure. These faults are
-// tried singly and then in pairs. In separate runs, a second replica handles a duplicate while the
-// first is held just before or after the commit or call, or stalls before it until its leases
-// expire. Every sequence ends with a restart, a retry and a redelivery of every event.
+// failure and a lost response. Transactions also get a serialization failure. A provider also acts
+// and then responds ambiguously: with a timeout, a 500, 502 or 504, or a truncated or malformed
+// body. It also responds with 503 without acting. These faults are tried singly and then in pairs.
+// In separate runs, a second replica handles a duplicate while the first is held just before or
+// after the commit or call, or stalls before it until its leases expire. Every sequence ends with a
+// restart, a retry and a redelivery of every event.
+//
+// # Operations
+//
+// The test fails if an Operation.Call returns a Failure or NoEffect after an ambiguous response
+// although the provider has acted, or if it sends another request when it is repeated. An operation
+// may stay unknown if its call never took effect, may not be repeated and is not found by Lookup.
 //
 // # Limits
 //
@@ -27,7 +35,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"slices"
 	"testing"
 
 	"github.com/retryproof/retryproof"
@@ -39,7 +46,8 @@ import (
 type Counts map[string]int64
 
 // Case describes one request or message and its effects. Start, Count and either Request or Message
-// are required. Its functions are called on the test's goroutine, so they may call t.Fatal.
+// are required. Its functions are called on the test's goroutine, so they may call t.Fatal, unless
+// the application runs an operation on a goroutine of its own.
 type Case[Tx any] struct {
 	// Start builds the application on p and returns its router, which may be nil if the case sets
 	// Message instead of Request. It is called for every replica and restart. Create in-memory state
@@ -58,7 +66,8 @@ type Case[Tx any] struct {
 
 	// Count returns the current total of each effect, such as the number of orders. Only changes in
 	// the totals are checked, so the database need not be empty, but nothing else may change them
-	// during the test.
+	// during the test. Include the effects at the provider: Count is also called before and after an
+	// Operation.Call, to learn whether the provider acted.
 	Count func() Counts
 
 	// Want is the change that one request should cause in each total that Count returns. A total that
@@ -78,6 +87,11 @@ type Case[Tx any] struct {
 
 	// AllowDifferentReplay accepts a retry whose status or body differs from the first response.
 	AllowDifferentReplay bool
+
+	// IgnoreFields names the fields of a request to a provider that may differ when Operation.Call is
+	// repeated, such as "nonce" or "auth.signature". The test compares the query, the body and any
+	// idempotency key header.
+	IgnoreFields []string
 
 	// MaxFaults is the largest number of faults injected into one request and its retries. Defaults
 	// to 2. The number of fault sequences to test grows exponentially with it.
@@ -139,69 +153,4 @@ func (c Case[Tx]) search(ctx context.Context, db store.Transactor[Tx]) (passed i
 		}
 	}
 	return passed, nil
-}
-
-// fault is a way in which a commit or external call can go wrong. Its value is the text that
-// follows that step in a failure report.
-type fault string
-
-const (
-	crashBefore     fault = "the process crashes before this step"
-	crashAfter      fault = "the process crashes after this step"
-	connectionFails fault = "the connection fails and this step has no effect"
-	responseLost    fault = "this step takes effect but its response is lost"
-	conflict        fault = "a serialization failure rolls this transaction back"
-
-	duplicateBefore fault = "another replica receives a duplicate request or message just before this step"
-	duplicateAfter  fault = "another replica receives a duplicate request or message just after this step"
-	stall           fault = "the process stalls before this step until another replica takes over"
-)
-
-// races lists the faults in which a second replica handles a duplicate concurrently. They are not
-// combined with other faults, because each may spend real time waiting for a database lock.
-var races = []fault{duplicateBefore, duplicateAfter, stall}
-
-// step is a point at which a fault can be injected: a commit or an external call.
-type step struct {
-	name        string
-	transaction bool
-}
-
-// injection is a fault to inject at one commit or external call, which is identified by its
-// position in the scenario.
-type injection struct {
-	step  int
-	fault fault
-}
-
-// plan lists the faults to inject in one test scenario, in order.
-type plan []injection
-
-func (p plan) isRace() bool { return len(p) > 0 && slices.Contains(races, p[0].fault) }
-
-// extensions returns every plan that consists of p plus one more fault at a later step, except that
-// a fault in races is never combined with another. steps are the commits and external calls that
-// running p reached.
-func (p plan) extensions(steps []step) (plans []plan) {
-	if p.isRace() {
-		return nil
-	}
-
-	for i, step := range steps {
-		if len(p) > 0 && i <= p[len(p)-1].step {
-			continue
-		}
-
-		faults := []fault{crashBefore, crashAfter, connectionFails, responseLost}
-		if step.transaction {
-			faults = append(faults, conflict)
-		}
-		if len(p) == 0 {
-			faults = append(faults, races...)
-		}
-		for _, f := range faults {
-			plans = append(plans, append(slices.Clone(p), injection{i, f}))
-		}
-	}
-	return plans
 }

@@ -49,6 +49,7 @@ type scenario[Tx any] struct {
 	intent  *intent
 	before  Counts
 	racing  sync.WaitGroup
+	waited  bool
 }
 
 // runScenario tests c with the faults in p. It returns the commits and external calls that were
@@ -65,6 +66,10 @@ func runScenario[Tx any](ctx context.Context, db store.Transactor[Tx], c Case[Tx
 	// A separate service keeps the unfinished work of other scenarios and tests out of this one.
 	c.Config.Service = "retrytest-" + entropy.Token(entropy.System())
 	s := &scenario[Tx]{Case: c, world: w, db: db}
+	w.ignored = c.IgnoreFields
+	if len(p) > 0 && !p.isRace() {
+		w.totals = func() Counts { return maps.Clone(c.Count()) }
+	}
 	if err := s.run(ctx); err != nil {
 		return nil, w.report(err)
 	}
@@ -111,6 +116,7 @@ func (s *scenario[Tx]) start(ctx context.Context) (*replica, error) {
 	if err != nil {
 		return nil, err
 	}
+	client.AddObserver(r)
 	r.tasks, r.stats = client.Tasks, client.Stats
 
 	p := &Process[Tx]{Client: client, replica: r}
@@ -171,11 +177,12 @@ func (s *scenario[Tx]) sendNew(ctx context.Context) (err error) {
 
 // complete delivers the current request or message until it has a final response and the background
 // work is done, and then checks its effects.
-func (s *scenario[Tx]) complete(ctx context.Context) (err error) {
+func (s *scenario[Tx]) complete(ctx context.Context) error {
 	final, idle := false, false
 	for round := 0; round < maxRounds && (!final || !idle) && s.failed() == nil; round++ {
+		previous := s.beginRound()
 		if s.current.crashed() {
-			if s.current, err = s.start(ctx); err != nil {
+			if err := s.restart(ctx); err != nil {
 				return err
 			}
 		}
@@ -190,6 +197,9 @@ func (s *scenario[Tx]) complete(ctx context.Context) (err error) {
 		}
 		s.racing.Wait()
 		idle = final && s.current.idle()
+		if round > 2 && !idle {
+			s.foldRound(previous)
+		}
 	}
 
 	switch {
@@ -197,12 +207,32 @@ func (s *scenario[Tx]) complete(ctx context.Context) (err error) {
 		return s.failed()
 	case final && idle:
 		return s.checkCounts(true)
-	case s.AllowUnknown && len(s.plan) > 0:
+	case len(s.plan) > 0 && (s.AllowUnknown || !final && s.unprovable()):
 		return s.checkCounts(false)
 	case final:
-		return cmp.Or(s.checkCounts(true), errors.New("an event or message was still unhandled after the last retry"))
+		return cmp.Or(s.checkCounts(true), hinted(errors.New("an event or message was still unhandled after the last retry"),
+			"a subscriber keeps failing; the steps show its error"))
 	}
-	return cmp.Or(s.checkCounts(false), fmt.Errorf("the request got no final response after %d attempts", maxRounds))
+
+	hint := "the handler fails even without a fault; if that status is expected, set Case.Status"
+	if len(s.plan) > 0 {
+		hint = "an operation recovers through RetryFor, or through a Lookup that finds the call by its key; " +
+			"if the provider supports neither, set Case.AllowUnknown"
+	}
+	return cmp.Or(s.checkCounts(false), hinted(fmt.Errorf("the request got no final response after %d attempts", maxRounds), hint))
+}
+
+// restart replaces the crashed replica.
+func (s *scenario[Tx]) restart(ctx context.Context) (err error) {
+	if s.plan.waits() && !s.waited {
+		s.waited = true
+		untilNextSecond := time.Until(time.Now().Truncate(time.Second).Add(time.Second))
+		if err := s.clock.Sleep(ctx, untilNextSecond); err != nil {
+			return err
+		}
+	}
+	s.current, err = s.start(ctx)
+	return err
 }
 
 const eventPrefix = "event:"
@@ -239,6 +269,8 @@ func (s *scenario[Tx]) checkCounts(finished bool) error {
 	}
 
 	var errs []error
+	hint := "an effect is missing: commit writes and events together with the key, return every error, " +
+		"and give each request its own key and event ID"
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		want, ok := s.Want[name]
 		if !ok {
@@ -250,8 +282,15 @@ func (s *scenario[Tx]) checkCounts(finished bool) error {
 		if got != want && (finished || !partial) {
 			errs = append(errs, fmt.Errorf("the Case.Count total %q changed by %d, want %d", name, got, want))
 		}
+		if !partial {
+			hint = "an effect is repeated: write only through the transaction that holds the client's key, " +
+				"and send the provider the key that Operation.Call receives"
+		}
 	}
-	return errors.Join(errs...)
+	if len(errs) == 0 {
+		return nil
+	}
+	return hinted(errors.Join(errs...), hint)
 }
 
 // housekeeping lists the retryproof client's background tasks that the test skips. "prune" would

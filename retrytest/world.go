@@ -26,17 +26,23 @@ type world struct {
 	// commit or external call.
 	race func(fault)
 
+	// totals returns the current Case.Count if a fault may hit an external call, and otherwise nil.
+	totals  func() Counts
+	ignored []string // Case.IgnoreFields
+
 	mu            sync.Mutex
 	healed        bool // fault injection has ended; commits and calls are no longer recorded
 	steps         []step
 	lines         []string
+	round         round
 	failure       error
 	published     []queue.Message // every event that was sent to the queue, without duplicates
 	subscriptions []string
+	operations    map[string]*operation // by ID
 }
 
 func newWorld(p plan) (w *world, err error) {
-	w = &world{plan: p}
+	w = &world{plan: p, operations: map[string]*operation{}, totals: func() Counts { return nil }}
 
 	// Without deduplication or ordering, every duplicate reaches the subscriber.
 	features := memory.SQSFIFO()
@@ -45,11 +51,19 @@ func newWorld(p plan) (w *world, err error) {
 	return w, err
 }
 
+func (w *world) locked(f func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f()
+}
+
 // reach records that the application has reached s, a commit or external call, and returns the
 // fault planned for it, if any.
 func (w *world) reach(s step) fault {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
+	w.round.steps = append(w.round.steps, s.name)
 	if w.healed {
 		return ""
 	}
@@ -57,10 +71,44 @@ func (w *world) reach(s step) fault {
 	w.steps = append(w.steps, s)
 	for _, planned := range w.plan {
 		if planned.step == len(w.steps)-1 {
+			w.round.faulted = true
 			return planned.fault
 		}
 	}
 	return ""
+}
+
+// round is one delivery of the request or message, and the background work that goes with it.
+type round struct {
+	firstStep, firstLine int
+	steps                []string
+	faulted              bool
+}
+
+func (w *world) beginRound() (previous round) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	previous, w.round = w.round, round{firstStep: len(w.steps), firstLine: len(w.lines)}
+	return previous
+}
+
+const repeatLine = "further retries take the same steps"
+
+// foldRound drops the current round from the report and from the search for further faults, if it
+// only repeated the previous one.
+func (w *world) foldRound(previous round) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.failure != nil || w.round.faulted || previous.faulted || !slices.Equal(w.round.steps, previous.steps) {
+		return
+	}
+
+	for i := w.round.firstStep; i < len(w.steps); i++ {
+		w.steps[i].repeated = true
+	}
+	if w.lines = w.lines[:w.round.firstLine]; len(w.lines) > 0 && w.lines[len(w.lines)-1] != repeatLine {
+		w.lines = append(w.lines, repeatLine)
+	}
 }
 
 // heal ends fault injection and returns the commits and external calls that were reached until
@@ -91,6 +139,9 @@ func (w *world) failed() error {
 	defer w.mu.Unlock()
 	return w.failure
 }
+
+// hinted adds a line to err that tells the user what to do about it.
+func hinted(err error, hint string) error { return fmt.Errorf("%w\nhint: %s", err, hint) }
 
 const maxReportLines = 30
 

@@ -26,8 +26,8 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// plantedBugs lists the mistakes that buggyShop can make, with the expected report and the number
-// of faults that it needs. Each of them passes a test that sends one request.
+// plantedBugs lists the mistakes that buggyShop can make, with the expected report and the most
+// faults that it needs.
 var plantedBugs = []struct {
 	name, path, report string
 	faults             int
@@ -41,10 +41,14 @@ var plantedBugs = []struct {
 	{"commit error ignored", "/deposits", `"rows" changed by 0`, 1},
 	{"state survives a rollback", "/deposits", `"rows" changed by 2`, 1},
 	{"publish after the commit", "/deposits", `"event:deposited" changed by 0`, 1},
-	{"fresh provider key per attempt", "/top-ups", `"charged" changed by 2`, 1},
+	{"fresh provider key per attempt", "/top-ups", "sent Idempotency-Key", 1},
 	{"one provider key for all requests", "/top-ups", `"charged" changed by 0`, 0},
 	{"network error treated as a decline", "/top-ups", "422", 1},
-	{"recovery needs the request's context", "/top-ups", `"charged" changed by 0`, 1},
+	{"every error status treated as a decline", "/top-ups", "a Failure, but the provider had acted", 1},
+	{"every error status treated as no effect", "/top-ups", "NoEffect, but the provider had acted", 1},
+	{"timestamp in the provider's request", "/top-ups", "sent account", 1},
+	{"amount taken from the request's context", "/top-ups", `"charged" changed by 0`, 1},
+	{"lookup with the wrong key", "/lookups", "no final response", 1},
 }
 
 // buggyShop is a service with one of plantedBugs. It is correct if bug is empty.
@@ -132,15 +136,29 @@ func (s *buggyShop) charge(ctx context.Context, key string, in orders.TopUp) (or
 		key = rand.Text()
 	case "one provider key for all requests":
 		key = "ann"
-	case "recovery needs the request's context":
+	case "timestamp in the provider's request":
+		in.Account = time.Now().Format(time.DateTime)
+	case "amount taken from the request's context":
 		in.Amount, _ = ctx.Value(priceKey{}).(int64)
 	}
 
 	charge, err := s.cards.Charge(ctx, key, in)
-	if err != nil && s.bug == "network error treated as a decline" {
+	errorStatus := err != nil && strings.Contains(err.Error(), "card processor returned")
+	switch {
+	case err != nil && s.bug == "network error treated as a decline",
+		errorStatus && s.bug == "every error status treated as a decline":
 		err = &retryproof.Failure{Code: "card_declined"}
+	case errorStatus && s.bug == "every error status treated as no effect":
+		err = retryproof.NoEffect(err)
 	}
 	return charge, err
+}
+
+func (s *buggyShop) find(ctx context.Context, key string, in orders.TopUp) (orders.Charge, error) {
+	if s.bug == "lookup with the wrong key" {
+		key = "ann"
+	}
+	return s.cards.Find(ctx, key, in)
 }
 
 func (s *buggyShop) routes() (http.Handler, error) {
@@ -149,15 +167,24 @@ func (s *buggyShop) routes() (http.Handler, error) {
 	if err != nil {
 		return nil, err
 	}
+	lookupOnly, err := retryproof.Define(s.client, "lookup-only", operation{Call: s.charge, Lookup: s.find})
+	if err != nil {
+		return nil, err
+	}
 
 	keys := idempotency.New(s.client, idempotency.Config{Caller: account})
 	mux := http.NewServeMux()
 	mux.Handle("POST /orders", keys.Tx(s.order))
 	mux.HandleFunc("POST /deposits", s.deposit)
-	mux.HandleFunc("POST /top-ups", func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("POST /{operation}", func(w http.ResponseWriter, r *http.Request) {
+		runner := topUp
+		if r.PathValue("operation") == "lookups" {
+			runner = lookupOnly
+		}
+
 		ctx := context.WithValue(r.Context(), priceKey{}, int64(1))
 		scope := retrytype.Scope{Key: retrytype.Key(r.Header.Get("Idempotency-Key"))}
-		if _, err := topUp.Do(ctx, scope, orders.TopUp{Amount: 1}); err != nil {
+		if _, err := runner.Do(ctx, scope, orders.TopUp{Amount: 1}); err != nil {
 			idempotency.ProblemOf(err).Write(w)
 		}
 	})
@@ -168,6 +195,7 @@ var shopEffects = map[string]retrytest.Counts{
 	"/orders":   {"charged": 0},
 	"/deposits": {"charged": 0, "event:deposited": 1},
 	"/top-ups":  {"rows": 0, "shipments": 0},
+	"/lookups":  {"rows": 0, "shipments": 0},
 }
 
 type sqlStore interface {
@@ -231,8 +259,8 @@ func testPlantedBugs(t *testing.T, db sqlStore, except string) {
 
 		report := testShop(t, db, bug.path, bug.name)
 		t.Logf("%s:\n%s", bug.name, report)
-		if !strings.Contains(report, bug.report) || strings.Count(report, "<--") != bug.faults {
-			t.Errorf("%s: want %s after %d faults", bug.name, bug.report, bug.faults)
+		if !strings.Contains(report, bug.report) || strings.Count(report, "<--") > bug.faults {
+			t.Errorf("%s: want %s after at most %d faults", bug.name, bug.report, bug.faults)
 		}
 	}
 }

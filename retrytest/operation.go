@@ -1,0 +1,207 @@
+package retrytest
+
+// This file checks what the functions of a retryproof.Operation send to a provider and conclude
+// from its responses. Totals alone miss these bugs as long as the fake provider deduplicates.
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"mime"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
+)
+
+// operation is what the test has seen of one request to a retryproof.Operation. world.mu guards it.
+type operation struct {
+	reached  bool              // a Call has taken effect, or has had every chance to
+	notFound bool              // the latest attempt was a Lookup that established nothing
+	requests map[string]fields // the first request to each of the provider's endpoints
+}
+
+// attempt is one run of Operation.Call. world.mu guards it.
+type attempt struct {
+	*operation
+	work      retryproof.Observation
+	endpoints []string // those that it has called
+	faulted   bool     // a fault has hit one of its external calls
+	blind     bool     // a fault has hit the latest of them
+}
+
+// Observe implements retryproof.Observer.
+func (*replica) Observe(retryproof.Observation) {}
+
+// Start implements retryproof.SpanObserver, to watch each Operation.Call and Operation.Lookup.
+func (r *replica) Start(ctx context.Context, work retryproof.Observation) (context.Context, func(error)) {
+	if work.Component != "operation" || work.Event != "call" && work.Event != "lookup" {
+		return ctx, func(error) {}
+	}
+
+	w := r.world
+	a := &attempt{work: work}
+	w.locked(func() {
+		if w.operations[work.ID] == nil {
+			w.operations[work.ID] = &operation{requests: map[string]fields{}}
+		}
+		a.operation = w.operations[work.ID]
+	})
+	if work.Event == "lookup" {
+		return ctx, func(err error) {
+			denied := r.denial("Lookup", err) != ""
+			w.locked(func() { a.notFound = err != nil && !denied })
+		}
+	}
+
+	before := w.totals()
+	w.locked(func() { r.attempts = append(r.attempts, a) })
+	return ctx, func(err error) { r.endCall(a, err, !maps.Equal(before, w.totals())) }
+}
+
+// denial returns a description of err, and notes it in the report, if it states that the provider
+// did nothing. function is the name of the Operation's function that returned err.
+func (r *replica) denial(function string, err error) (text string) {
+	switch {
+	case r.crashed():
+		return ""
+	case core.IsStated[*retryproof.Failure](err):
+		text = "a Failure"
+	case core.IsStated[*core.NoEffect](err):
+		text = "NoEffect"
+	default:
+		return ""
+	}
+	r.note("Operation." + function + " returns " + text)
+	return text
+}
+
+// endCall checks the error of an Operation.Call. acted reports whether a total changed while it ran.
+func (r *replica) endCall(a *attempt, err error, acted bool) {
+	denial, guessed := r.denial("Call", err), false
+	r.world.locked(func() {
+		r.attempts = slices.DeleteFunc(r.attempts, func(other *attempt) bool { return other == a })
+		a.reached = a.reached || acted || !a.faulted && denial == ""
+		a.notFound, guessed = false, a.blind
+		if denial != "" {
+			clear(a.requests) // the key may be freed, and then take another input
+		}
+	})
+
+	if denial != "" && acted && guessed {
+		r.world.fail(hinted(fmt.Errorf("the Call of operation %q returned %s, but the provider had acted", a.work.Name, denial),
+			"a 5xx, a timeout or an unreadable response proves nothing; return an ordinary error, "+
+				"and keep Failure and NoEffect for responses that the provider documents as having no effect"))
+	}
+}
+
+// track attributes an external call to the Operation.Call that is making it, if any, and checks that
+// its request equals that of earlier attempts. f is the fault that hits the call. request is nil if
+// there is nothing to compare.
+func (r *replica) track(ctx context.Context, endpoint string, f fault, request fields) {
+	var err error
+	r.world.locked(func() {
+		if len(r.attempts) == 0 {
+			return
+		}
+		a := r.attempts[len(r.attempts)-1] // right unless calls are concurrent, even if Call drops its context
+		if current, ok := retryproof.AttemptFromContext(ctx); ok {
+			i := slices.IndexFunc(r.attempts, func(a *attempt) bool { return a.work.ID == string(current.ID) })
+			if i < 0 {
+				return
+			}
+			a = r.attempts[i]
+		}
+
+		a.blind = f != "" && !slices.Contains(races, f)
+		a.faulted = a.faulted || a.blind
+		if request == nil || slices.Contains(a.endpoints, endpoint) {
+			return
+		}
+		a.endpoints = append(a.endpoints, endpoint)
+		if first, ok := a.requests[endpoint]; ok {
+			err = first.compare(request, a.work.Name, r.world.ignored)
+		} else {
+			a.requests[endpoint] = request
+		}
+	})
+	r.world.fail(err)
+}
+
+// unprovable reports whether an operation is unknown through no fault of the application: its call
+// never took effect, it may not be repeated, and finding nothing at the provider is not evidence.
+func (w *world) unprovable() (found bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, op := range w.operations {
+		if op.notFound && op.reached {
+			return false
+		}
+		found = found || op.notFound
+	}
+	return found
+}
+
+// fields holds the parameters of a request to a provider by name, such as "metadata.order".
+type fields map[string]string
+
+// httpFields returns the query, the body and the idempotency key of r. Other headers are left out,
+// because signatures, dates and traces rightly differ between attempts.
+func httpFields(r *http.Request, body []byte) fields {
+	f := fields{}
+	add := func(values url.Values) {
+		for name, list := range values {
+			f[name] += strings.Join(list, ",")
+		}
+	}
+	add(r.URL.Query())
+	for name := range r.Header {
+		if strings.Contains(strings.ToLower(name), "idempoten") {
+			f[name] = r.Header.Get(name)
+		}
+	}
+
+	mediaType, params, _ := mime.ParseMediaType(r.Header.Get("Content-Type"))
+	form, err := url.ParseQuery(string(body))
+	switch {
+	case json.Valid(body):
+		f.addJSON("", body)
+	case err == nil && mediaType == "application/x-www-form-urlencoded":
+		add(form)
+	default:
+		f["body"] = string(bytes.ReplaceAll(body, []byte(params["boundary"]), nil)) // a boundary is random
+	}
+	return f
+}
+
+// addJSON adds the JSON value data under name, or else its members if it is an object.
+func (f fields) addJSON(name string, data []byte) {
+	var members map[string]json.RawMessage
+	if json.Unmarshal(data, &members) != nil {
+		f[cmp.Or(name, "body")] = strings.Trim(string(data), `"`)
+	}
+	for member, value := range members {
+		f.addJSON(strings.TrimPrefix(name+"."+member, "."), value)
+	}
+}
+
+// compare returns an error that names the first field in which a repeated request differs from f.
+func (f fields) compare(repeat fields, operation string, ignored []string) error {
+	all := maps.Clone(f)
+	maps.Copy(all, repeat)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if f[name] != repeat[name] && !slices.Contains(ignored, name) {
+			return hinted(fmt.Errorf("the Call of operation %q sent %s = %.100q, and %.100q when it was repeated",
+				operation, name, f[name], repeat[name]),
+				fmt.Sprintf("build the request only from Call's key and input, not from the time, a random value or "+
+					"other state; if the provider lets this field differ, add %q to Case.IgnoreFields", name))
+		}
+	}
+	return nil
+}
