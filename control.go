@@ -3,6 +3,7 @@ package retryproof
 import (
 	"context"
 	"encoding/json"
+	"reflect"
 	"regexp"
 	"time"
 
@@ -34,8 +35,11 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 	return &control.Operation{
 		ID:       r.ID,
 		RetryFor: r.op.RetryFor,
-		Retry:    r.resolver.RetryNow,
-		Resolve:  r.resolveAction,
+		Types: map[string]reflect.Type{
+			"input": reflect.TypeFor[In](), "reply": reflect.TypeFor[Reply](), "result": reflect.TypeFor[Out](),
+		},
+		Retry:   r.resolver.RetryNow,
+		Resolve: r.resolveAction,
 		ReplyTemplate: func() string {
 			text, _ := json.Marshal(new(Reply)) // empty if Reply has no JSON form
 			return string(text)

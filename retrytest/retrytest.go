@@ -6,6 +6,8 @@
 // checks that the request took effect exactly once. If a check fails, it reports the steps of the
 // failing run with the fewest faults.
 //
+// [CheckTypes] verifies that the application can still read what its earlier releases stored.
+//
 // # Faults
 //
 // Each commit and external call is subjected to a crash before it, a crash after it, a connection

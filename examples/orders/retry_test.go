@@ -11,6 +11,7 @@ import (
 
 	"github.com/retryproof/retryproof/examples/orders"
 	"github.com/retryproof/retryproof/examples/orders/internal/testbed"
+	"github.com/retryproof/retryproof/examples/orders/repository"
 	"github.com/retryproof/retryproof/retrytest"
 )
 
@@ -71,5 +72,16 @@ func TestTopUp_SafeToRetry(t *testing.T) {
 			return retrytest.Counts{"charged": processor.Charged(), "balance": queryInt(t, pool, annBalance)}
 		},
 		Want: retrytest.Counts{"charged": 500, "balance": 500},
+	})
+}
+
+func TestStoredTypes_StayReadable(t *testing.T) {
+	t.Parallel()
+	client := newReplica(t, newPool(t), &testbed.Processor{}).client
+
+	retrytest.CheckTypes(t, client, "testdata/stored.txt", map[string]any{
+		"order.placed":   repository.Order{},
+		"deposit result": int64(0),
+		"invoice result": int64(0),
 	})
 }

@@ -13,7 +13,10 @@ import (
 
 // Check returns an error if encoding a value of type T would silently drop a field, or if the
 // result could not be decoded again.
-func Check[T any]() error { return shapeOf(reflect.TypeFor[T]()).err }
+func Check[T any]() error { return CheckType(reflect.TypeFor[T]()) }
+
+// CheckType is [Check] for the type t.
+func CheckType(t reflect.Type) error { return shapeOf(t).err }
 
 // CheckUntyped returns an error if a value that v holds in a field of type any could not be encoded
 // without loss. [Check] cannot detect this from the type alone. v must not be cyclic.

@@ -19,16 +19,19 @@ type binary interface {
 
 // Encode returns the bytes to store for v. They are never nil on success, because a stored nil
 // means that there is no value.
-func Encode[T any](v T) (data []byte, err error) {
-	switch p := any(&v).(type) {
+func Encode[T any](v T) ([]byte, error) { return EncodeFrom(&v) }
+
+// EncodeFrom is [Encode] for the value that pointer points to.
+func EncodeFrom(pointer any) (data []byte, err error) {
+	switch p := pointer.(type) {
 	case binary:
 		data, err = p.MarshalBinary()
 	case *[]byte:
 		data = bytes.Clone(*p)
 	default:
 		data, err = json.Marshal(p)
-		if err == nil && shapeOf(reflect.TypeFor[T]()).custom {
-			_, err = Decode[T](data) // reject now what could never be read back
+		if t := reflect.TypeOf(p).Elem(); err == nil && shapeOf(t).custom {
+			err = DecodeInto(data, reflect.New(t).Interface()) // reject now what could never be read back
 		}
 	}
 	if err == nil && data == nil {
@@ -40,17 +43,23 @@ func Encode[T any](v T) (data []byte, err error) {
 // Decode reverses [Encode]. Stored data outlives the type that wrote it, so Decode fails if T cannot
 // hold all of it, other than zero values.
 func Decode[T any](data []byte) (v T, err error) {
-	switch p := any(&v).(type) {
+	err = DecodeInto(data, &v)
+	return v, err
+}
+
+// DecodeInto is [Decode] into the zero value that pointer points to.
+func DecodeInto(data []byte, pointer any) (err error) {
+	switch p := pointer.(type) {
 	case binary:
 		err = p.UnmarshalBinary(data)
 	case *[]byte:
 		*p = bytes.Clone(data)
 	default:
-		if err = unmarshal(data, p, shapeOf(reflect.TypeFor[T]()).untyped); err == nil {
+		if err = unmarshal(data, p, shapeOf(reflect.TypeOf(p).Elem()).untyped); err == nil {
 			err = checkLossless(data, p)
 		}
 	}
-	return v, err
+	return err
 }
 
 // unmarshal decodes JSON into v. If untyped is set, numbers in fields of type any become

@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -48,6 +49,8 @@ type Service struct {
 // Operation holds the functions with which operator actions retry or manually resolve requests of
 // one retryproof.Runner. Unlike the Runner, it has no type parameters.
 type Operation struct {
+	Types map[string]reflect.Type // of the "input", "reply" and "result", for package retrytest
+
 	RetryFor      time.Duration
 	ID            func(retrytype.Scope) retrytype.ID
 	Retry         func(ctx context.Context, id retrytype.ID, actor string) error
