@@ -31,6 +31,7 @@ type operation struct {
 type attempt struct {
 	*operation
 	work      retryproof.Observation
+	firstStep int      // in the current round
 	endpoints []string // those that it has called
 	faulted   bool     // a fault has hit one of its external calls
 	blind     bool     // a fault has hit the latest of them
@@ -61,7 +62,7 @@ func (r *replica) Start(ctx context.Context, work retryproof.Observation) (conte
 	}
 
 	before := w.totals()
-	w.locked(func() { r.attempts = append(r.attempts, a) })
+	w.locked(func() { r.attempts, a.firstStep = append(r.attempts, a), len(w.round.steps) })
 	return ctx, func(err error) { r.endCall(a, err, !maps.Equal(before, w.totals())) }
 }
 
@@ -84,16 +85,21 @@ func (r *replica) denial(function string, err error) (text string) {
 
 // endCall checks the error of an Operation.Call. acted reports whether a total changed while it ran.
 func (r *replica) endCall(a *attempt, err error, acted bool) {
-	denial, guessed := r.denial("Call", err), false
+	denial := r.denial("Call", err)
+	var guessed, bypassed bool
 	r.world.locked(func() {
 		r.attempts = slices.DeleteFunc(r.attempts, func(other *attempt) bool { return other == a })
 		a.reached = a.reached || acted || !a.faulted && denial == ""
-		a.notFound, guessed = false, a.blind
+		a.notFound, guessed, bypassed = false, a.blind, a.firstStep == len(r.world.round.steps)
 		if denial != "" {
 			clear(a.requests) // the key may be freed, and then take another input
 		}
 	})
 
+	if bypassed && acted {
+		r.world.fail(hinted(fmt.Errorf("the Call of operation %q reached its provider where no fault can be injected", a.work.Name),
+			"give the provider's client Process.HTTP or Process.Transport, or wrap the call in Process.Call"))
+	}
 	if denial != "" && acted && guessed {
 		r.world.fail(hinted(fmt.Errorf("the Call of operation %q returned %s, but the provider had acted", a.work.Name, denial),
 			"a 5xx, a timeout or an unreadable response proves nothing; return an ordinary error, "+

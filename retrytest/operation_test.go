@@ -189,12 +189,17 @@ func TestRun_AmbiguousResponses(t *testing.T) {
 		e, ok := errors.AsType[*net.OpError](err)
 		return ok && e.Op == "dial"
 	}
+	bypass := func(_ context.Context, s sdk, key string) (string, error) {
+		s.provider.charges.Store(key, true)
+		return "ch", nil
+	}
 	notNetwork := func(err error) bool { return !isA[net.Error](err) }
 	acted := func(verdict, fault string) []string { return []string{verdict + ", but the provider had acted", fault} }
 
 	testCharges(t, map[string]chargeCase{
 		"correct":                  {call: charge},
 		"correct without HTTP":     {call: direct},
+		"provider out of reach":    {call: bypass, want: []string{"Process.Call"}},
 		"refusal as no effect":     {call: mapping(charge, refused, noEffect)},
 		"no token as no effect":    {call: chargeWithToken},
 		"any status as a decline":  {call: mapping(charge, isA[statusError], declined), want: acted("Failure", "500")},

@@ -27,9 +27,10 @@
 // # Limits
 //
 // Faults are injected only into calls made through a [Process]. Writes that bypass it are detected
-// by their effect on the totals that Case.Count returns. A crash cancels the request's context,
-// fails all further calls of the Process and discards the response, but it cannot stop goroutines
-// or reset global variables. Events pass through an in-memory queue.
+// by their effect on the totals that Case.Count returns, and an Operation.Call that bypasses it
+// fails the test. A crash cancels the request's context, fails all further calls of the Process and
+// discards the response, but it cannot stop goroutines or reset global variables. Events pass
+// through an in-memory queue. time.Now advances by only a second between attempts.
 package retrytest
 
 import (

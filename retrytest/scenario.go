@@ -67,7 +67,7 @@ func runScenario[Tx any](ctx context.Context, db store.Transactor[Tx], c Case[Tx
 	c.Config.Service = "retrytest-" + entropy.Token(entropy.System())
 	s := &scenario[Tx]{Case: c, world: w, db: db}
 	w.ignored = c.IgnoreFields
-	if len(p) > 0 && !p.isRace() {
+	if !p.isRace() {
 		w.totals = func() Counts { return maps.Clone(c.Count()) }
 	}
 	if err := s.run(ctx); err != nil {
