@@ -19,6 +19,9 @@ type Transactor[T any] interface {
 	// A serialization failure or deadlock, whether reported to f or at COMMIT, is NotDone with
 	// CodeConflict, and running the transaction again may succeed. A COMMIT that was not
 	// acknowledged is Unknown.
+	//
+	// When ctx ends, the SQL drivers roll back and free the connection within about 100 ms, even if f
+	// has not returned. Later use of tx fails, and Transact returns when f does.
 	Transact(ctx context.Context, opts TxOptions, f func(ctx context.Context, tx T) error) error
 
 	// Within returns a DB whose reads and updates are part of tx.

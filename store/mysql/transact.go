@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/retryproof/retryproof/retrytype"
@@ -28,7 +29,8 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	if err != nil {
 		return err
 	}
-	defer c.release(ctx)
+	release := sync.OnceFunc(func() { c.release(ctx) })
+	defer release()
 
 	config := apptx.Config{
 		Conn:      c,
@@ -65,7 +67,7 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 			return err
 		}
 	}
-	return s.pool.Run(ctx, config, c.raw, f)
+	return s.pool.Run(ctx, config, c.raw, release, f)
 }
 
 var errInProgress = &retrytype.Error{

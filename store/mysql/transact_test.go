@@ -53,6 +53,16 @@ func TestTransact_IgnoredDeadlockCommitsNothing(t *testing.T) {
 	fx.Want(t, fmt.Sprint([]int{0, 1, 10 + winner}), fmt.Sprint([]int{winner}))
 }
 
+func TestTransact_FreesConnectionAtDeadline(t *testing.T) {
+	t.Parallel()
+	txtest.RunDeadline[*sql.Tx](t, "SELECT SLEEP(300)", func(t *testing.T) txtest.Fixture {
+		handle := connect(t, newDSN(t))
+		handle.SetMaxOpenConns(1)
+		s := newStore(t, handle, mysql.Config{Tables: []*store.Schema{txtest.Events.Schema}})
+		return txtest.FromSQL(s, s.Pool())
+	})
+}
+
 func TestTransact_AbsentRowsTakeNoGapLocks(t *testing.T) {
 	t.Parallel()
 	fx := newFixture(t, connect(t, newDSN(t)))

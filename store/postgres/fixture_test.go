@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/url"
+	"strings"
 	"testing"
 	"time"
 
@@ -103,7 +104,10 @@ func open(t testing.TB, config postgres.Config) *postgres.Store {
 
 func newStore(t testing.TB, address string, config postgres.Config) *postgres.Store {
 	t.Helper()
-	pool, err := pgxpool.New(t.Context(), withParams(t, address, "pool_max_conns", "8"))
+	if !strings.Contains(address, "pool_max_conns") {
+		address = withParams(t, address, "pool_max_conns", "8")
+	}
+	pool, err := pgxpool.New(t.Context(), address)
 	must(t, err)
 	t.Cleanup(pool.Close)
 

@@ -175,7 +175,7 @@ func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx con
 		_, _ = conn.Rollback(ctx, nil)
 		return err
 	}
-	return s.pool.Run(ctx, config, raw, f)
+	return s.pool.Run(ctx, config, raw, func() { _ = raw.Close() }, f)
 }
 
 // sqlConn implements apptx.Conn on a database/sql connection. It sends BEGIN and COMMIT as

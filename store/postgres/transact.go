@@ -25,9 +25,18 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	if err != nil {
 		return err
 	}
-	defer func() { s.db.release(ctx, pooled, err) }()
-
 	conn := &pgxConn{txRows: txRows{s.db, pooled.Conn()}, conn: pooled.Conn()}
+
+	// f can use the connection without a lock, through a batch or Tx.Conn, so only its socket is safe
+	// to touch here. Closing that makes the server roll back, and the pool replaces the connection.
+	stop := apptx.Watch(ctx, func() { _ = pooled.Hijack().PgConn().Conn().Close() })
+	defer func() {
+		if evicted := stop(); evicted {
+			s.db.observe(ctx, err)
+		} else {
+			s.db.release(ctx, pooled, err)
+		}
+	}()
 	defer conn.closeLargeObjects(ctx)
 
 	config := s.db.txConfig(conn, opts)

@@ -40,6 +40,28 @@ func TestTransact_Conformance(t *testing.T) {
 	})
 }
 
+func TestTransact_FreesConnectionAtDeadline(t *testing.T) {
+	t.Parallel()
+	const slow = "SELECT pg_sleep(300)"
+	t.Run("pgx", func(t *testing.T) {
+		t.Parallel()
+		txtest.RunDeadline[pgx.Tx](t, slow, func(t *testing.T) txtest.Fixture {
+			return pgxFixture(t, withParams(t, application(t), "pool_max_conns", "1"))
+		})
+	})
+	t.Run("sql", func(t *testing.T) {
+		t.Parallel()
+		txtest.RunDeadline[*sql.Tx](t, slow, func(t *testing.T) txtest.Fixture {
+			handle := newHandle(t, application(t))
+			handle.SetMaxOpenConns(1)
+			s, err := postgres.NewSQL(t.Context(), handle, testConfig(t))
+			must(t, err)
+			t.Cleanup(func() { _ = s.Close() })
+			return txtest.FromSQL(s, s.Pool())
+		})
+	})
+}
+
 func TestTransact_LockRejectsDuplicatesButNotReplays(t *testing.T) {
 	t.Parallel()
 	eachDriver(t, func(t *testing.T, open openFixture) {

@@ -20,7 +20,7 @@ type managedTx struct {
 }
 
 func (t *managedTx) do(ctx context.Context, run func(*pgx.Conn) error, statements ...string) error {
-	err := t.scope.Do(ctx, func() error { return run(t.conn.conn) }, statements...)
+	err := t.scope.Do(ctx, func(context.Context) error { return run(t.conn.conn) }, statements...)
 	if errors.Is(err, apptx.ErrClosed) {
 		return errTxClosed
 	}

@@ -92,12 +92,16 @@ func (d *database) withWriter(ctx context.Context, f func(conn *sql.Conn, tx sql
 		return err
 	}
 	defer release()
+	return f(conn, d.tablesOn(conn))
+}
 
+// tablesOn returns a helper that reads and writes the store's tables on the write connection conn.
+func (d *database) tablesOn(conn *sql.Conn) sqltable.Tx {
 	tx := sqltable.Tx{DB: &d.DB, Query: conn}
 	if d.prepared != nil {
 		tx.Query = d.prepared
 	}
-	return f(conn, tx)
+	return tx
 }
 
 func (d *database) closeWriter() error {

@@ -3,6 +3,7 @@ package sqlite
 import (
 	"context"
 	"database/sql"
+	"sync"
 
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
@@ -17,28 +18,33 @@ import (
 // and COMMIT and ROLLBACK statements are rejected. Calling Update or Transact on the store from f
 // would deadlock and fails with CodeInvalid; use [Store.Within].
 func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx *sql.Tx) error) error {
-	return s.db.withWriter(ctx, func(conn *sql.Conn, tx sqltable.Tx) error {
-		defer s.db.reentry.enter()()
+	conn, release, err := s.db.acquireWriter(ctx)
+	if err != nil {
+		return err
+	}
+	release = sync.OnceFunc(release)
+	defer release()
+	defer s.db.reentry.enter()()
 
-		session, err := s.db.begin(ctx, tx)
-		if err != nil {
-			return err
-		}
+	tx := s.db.tablesOn(conn)
+	session, err := s.db.begin(ctx, tx)
+	if err != nil {
+		return err
+	}
 
-		config := apptx.Config{
-			Conn:      txConn{tx, conn},
-			Instance:  &s.db.Instance,
-			Isolation: store.Serializable,
-			Now:       opts.Now,
-			Keys:      store.SortedKeys(opts.Reads),
-			Locked:    opts.ForUpdate,
-		}
-		if config.Rows, err = tx.Read(ctx, config.Keys); err != nil {
-			session.Abort(ctx)
-			return err
-		}
-		return s.pool.Run(ctx, config, conn, f)
-	})
+	config := apptx.Config{
+		Conn:      txConn{tx, conn},
+		Instance:  &s.db.Instance,
+		Isolation: store.Serializable,
+		Now:       opts.Now,
+		Keys:      store.SortedKeys(opts.Reads),
+		Locked:    opts.ForUpdate,
+	}
+	if config.Rows, err = tx.Read(ctx, config.Keys); err != nil {
+		session.Abort(ctx)
+		return err
+	}
+	return s.pool.Run(ctx, config, conn, release, f)
 }
 
 // Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx

@@ -32,6 +32,14 @@ func TestTransact_Conformance(t *testing.T) {
 	})
 }
 
+func TestTransact_FreesConnectionAtDeadline(t *testing.T) {
+	t.Parallel()
+	const slow = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 300000000) SELECT max(i) FROM n"
+	eachMode(t, func(t *testing.T, m mode) {
+		txtest.RunDeadline[*sql.Tx](t, slow, func(t *testing.T) txtest.Fixture { return m.fixture(t, time.Minute) })
+	})
+}
+
 func TestTransact_DetectsAutomaticRollback(t *testing.T) {
 	t.Parallel()
 	eachMode(t, func(t *testing.T, m mode) {

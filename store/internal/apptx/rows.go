@@ -30,7 +30,7 @@ func (s *Scope) ID() retrytype.InstallationID { return s.tx.Instance.ID() }
 // Read implements store.DB: it reads the rows inside the transaction, or returns them from memory
 // if all were fetched when the transaction began and are unchanged.
 func (s *Scope) Read(ctx context.Context, keys ...store.Key) (rows []store.Row, err error) {
-	err = s.locked(ctx, func(t *transaction) error {
+	err = s.locked(ctx, func(ctx context.Context, t *transaction) error {
 		var ok bool
 		if rows, ok = t.cached(keys); ok {
 			return nil
@@ -50,7 +50,7 @@ func (s *Scope) Read(ctx context.Context, keys ...store.Key) (rows []store.Row, 
 // List implements store.DB: it runs the range query inside the transaction, after sending any
 // writes that were held back for COMMIT.
 func (s *Scope) List(ctx context.Context, l store.List) (rows []store.Row, err error) {
-	err = s.locked(ctx, func(t *transaction) error {
+	err = s.locked(ctx, func(ctx context.Context, t *transaction) error {
 		return t.query(ctx, func() error {
 			rows, err = t.Conn.List(ctx, l)
 			return err
@@ -66,7 +66,7 @@ func (s *Scope) Update(ctx context.Context, op store.Op) error {
 		op.Now = s.tx.Now
 	}
 
-	return s.locked(ctx, func(t *transaction) error {
+	return s.locked(ctx, func(ctx context.Context, t *transaction) error {
 		return t.asStoreRole(ctx, func() error {
 			return store.Run(ctx, t.Instance, op, func(context.Context) (store.Session, error) {
 				return &lazySession{tx: t, deferInserts: op.Deferred}, t.failure

@@ -39,7 +39,7 @@ func (t *transaction) noteWrite(s *Scope) {
 
 // locked runs f with exclusive use of the transaction's connection. It returns an error instead if
 // the scope has ended or the transaction has failed.
-func (s *Scope) locked(ctx context.Context, f func(t *transaction) error) error {
+func (s *Scope) locked(ctx context.Context, f func(context.Context, *transaction) error) error {
 	t := s.tx
 	if ctx.Err() != nil {
 		return store.Unavailable(context.Cause(ctx))
@@ -54,17 +54,23 @@ func (s *Scope) locked(ctx context.Context, f func(t *transaction) error) error 
 	if !slices.Contains(t.scopes, s) {
 		return ErrClosed
 	}
+	if t.ctx.Err() != nil {
+		return store.Unavailable(context.Cause(t.ctx))
+	}
 	if t.check(ctx); t.failure != nil {
 		return t.failure
 	}
-	return t.observe(f(t))
+
+	ctx, cancel := t.bound(ctx)
+	defer cancel()
+	return t.observe(f(ctx, t))
 }
 
 // Do calls run, which sends the given application statements. It rejects statements that would end
 // the transaction.
-func (s *Scope) Do(ctx context.Context, run func() error, statements ...string) error {
-	return s.locked(ctx, func(t *transaction) error {
-		if err := t.send(ctx, run, statements); err != nil {
+func (s *Scope) Do(ctx context.Context, run func(context.Context) error, statements ...string) error {
+	return s.locked(ctx, func(ctx context.Context, t *transaction) error {
+		if err := t.send(ctx, func() error { return run(ctx) }, statements); err != nil {
 			return err
 		}
 
@@ -106,7 +112,7 @@ func (t *transaction) intercept(ctx context.Context, statement string, run func(
 // [Scope.Do]. It sends the writes that were buffered to be sent with COMMIT, and from then on
 // assumes that the application may set savepoints and switch roles.
 func (s *Scope) Expose(ctx context.Context) error {
-	return s.locked(ctx, func(t *transaction) error { return t.admit(ctx, setsSavepoint|setsRole) })
+	return s.locked(ctx, func(ctx context.Context, t *transaction) error { return t.admit(ctx, setsSavepoint|setsRole) })
 }
 
 func (t *transaction) admit(ctx context.Context, found traits) error {
@@ -148,7 +154,7 @@ func (s *Scope) Begin(ctx context.Context, isolation store.Isolation) (*Scope, e
 	}
 
 	nested := &Scope{tx: s.tx, parent: s}
-	err := s.locked(ctx, func(t *transaction) error {
+	err := s.locked(ctx, func(ctx context.Context, t *transaction) error {
 		// Writes deferred so far must survive a rollback to the new savepoint.
 		if err := t.flush(ctx); err != nil {
 			return err
@@ -172,7 +178,7 @@ func (s *Scope) Begin(ctx context.Context, isolation store.Isolation) (*Scope, e
 // rather than a savepoint, Commit only disables a later Rollback: the store sends the real COMMIT
 // later, after its own remaining writes.
 func (s *Scope) Commit(ctx context.Context) error {
-	err := s.locked(ctx, func(t *transaction) error {
+	err := s.locked(ctx, func(ctx context.Context, t *transaction) error {
 		if s.savepoint == "" {
 			s.committed = true
 			return nil
@@ -203,7 +209,7 @@ func (s *Scope) Commit(ctx context.Context) error {
 // scope with [Scope.Do]. Writes made with [Scope.Update] are simply undone.
 func (s *Scope) Rollback(ctx context.Context) error {
 	// A rollback must take effect even if ctx is canceled.
-	return s.locked(context.WithoutCancel(ctx), func(t *transaction) error {
+	return s.locked(context.WithoutCancel(ctx), func(ctx context.Context, t *transaction) error {
 		if s.committed {
 			return ErrClosed
 		}
@@ -233,5 +239,5 @@ func (s *Scope) Rollback(ctx context.Context) error {
 
 // abort marks the whole transaction as failed with err, so that it can only roll back.
 func (s *Scope) abort(err error) error {
-	return s.locked(context.Background(), func(t *transaction) error { return t.fail(err) })
+	return s.locked(context.Background(), func(_ context.Context, t *transaction) error { return t.fail(err) })
 }

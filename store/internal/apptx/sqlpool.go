@@ -64,7 +64,10 @@ func NewSQLPool(owner store.DB, tables *sqltable.DB, acquire Acquire) *SQLPool {
 
 // Run calls f and then commits or rolls back the transaction that config describes, like the
 // package-level [Run]. It passes f a *sql.Tx whose statements go to conn.
-func (p *SQLPool) Run(ctx context.Context, config Config, conn sqltable.Query, f func(context.Context, *sql.Tx) error) error {
+//
+// If f is still running shortly after ctx has ended, Run rolls back and calls release, which must
+// give up conn, from another goroutine. It still waits for f, whose later statements fail.
+func (p *SQLPool) Run(ctx context.Context, config Config, conn sqltable.Query, release func(), f func(context.Context, *sql.Tx) error) error {
 	var tx *sql.Tx
 	defer func() {
 		if tx != nil {
@@ -86,6 +89,8 @@ func (p *SQLPool) Run(ctx context.Context, config Config, conn sqltable.Query, f
 		}
 
 		p.running.Store(tx, root)
+		stop := Watch(ctx, func() { scope.tx.evict(release) })
+		defer stop()
 		return f(store.ContextWithTx(ctx, p.owner, tx), tx)
 	})
 }
@@ -199,7 +204,7 @@ func (c *virtualConn) ExecContext(ctx context.Context, query string, args []driv
 	}
 
 	var result sql.Result
-	err = scope.Do(ctx, func() error {
+	err = scope.Do(ctx, func(ctx context.Context) error {
 		result, err = target.ExecContext(ctx, query, arguments(args)...)
 		return err
 	}, query)
@@ -218,7 +223,7 @@ func (c *virtualConn) QueryContext(ctx context.Context, query string, args []dri
 	// Code written for a pool may run a statement while it iterates over rows. A transaction has
 	// only one connection, so the result is read completely.
 	var rows *sqlRows
-	err = scope.Do(ctx, func() error {
+	err = scope.Do(ctx, func(ctx context.Context) error {
 		if rows, err = queryRows(ctx, target, query, args); err != nil {
 			return err
 		}

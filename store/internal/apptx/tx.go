@@ -6,6 +6,7 @@
 package apptx
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -120,6 +121,7 @@ func IsConflict(err error) bool {
 // transaction is the state shared by a root Scope and its savepoints.
 type transaction struct {
 	Config
+	ctx context.Context // the transaction can commit only until this context ends
 
 	// mutex guards the connection (Conn) and the transaction's mutable state. It is a channel so that
 	// waiting can be canceled.
@@ -128,6 +130,7 @@ type transaction struct {
 	scopes     []*Scope // open scopes, root first; empty once the transaction has ended
 	savepoints int      // number of savepoints set so far, used to name the next one
 	failure    error    // if set, the transaction must roll back
+	evicted    error    // the result of the transaction, if it was ended while its function ran
 	conflicted bool     // a statement hit a serialization failure or deadlock
 
 	// unchecked is true if a statement has failed since Conn.Check last verified that the transaction
@@ -153,6 +156,7 @@ type transaction struct {
 func Run(ctx context.Context, config Config, f func(*Scope) error) (err error) {
 	t := &transaction{
 		Config:  config,
+		ctx:     ctx,
 		mutex:   make(chan struct{}, 1),
 		roleSet: config.HiddenRoles != nil && config.HiddenRoles.Load(),
 	}
@@ -164,7 +168,11 @@ func Run(ctx context.Context, config Config, f func(*Scope) error) (err error) {
 		t.mutex <- struct{}{}
 		defer t.unlock()
 
-		err = t.finish(ctx, err)
+		if t.evicted != nil {
+			err = cmp.Or(err, t.evicted)
+			return
+		}
+		err = t.finish(err)
 		t.scopes = nil
 	}()
 
@@ -175,7 +183,8 @@ func Run(ctx context.Context, config Config, f func(*Scope) error) (err error) {
 // finish commits the transaction if err, the result of the application's function, is nil and the
 // transaction has not failed. Otherwise it rolls back. It returns the error to report to the
 // caller.
-func (t *transaction) finish(ctx context.Context, err error) error {
+func (t *transaction) finish(err error) error {
+	ctx := t.ctx
 	t.check(ctx)
 	if errors.Is(t.failure, store.ErrEnded) {
 		_, _ = t.Conn.Rollback(ctx, nil)
