@@ -82,7 +82,7 @@ func TestOperation_CommitThatEndsTransactionIsRepeatedOnlyByOperator(t *testing.
 	runs := 0
 	u.db.intercept = func(name string, call func() error) error {
 		err := call()
-		if errors.Is(err, errBoom) { // as a driver reports a stored procedure that commits
+		if errors.Is(err, errBoom) { // as a driver reports a COMMIT on the raw connection
 			runs++
 			return store.Ended(nil)
 		}

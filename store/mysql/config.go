@@ -46,6 +46,11 @@ type Config struct {
 	// it finds such a variable or table that is not listed.
 	AllowUnsafe []string
 
+	// DisableXA is for servers and proxies that reject XA statements, such as Vitess. It saves two
+	// round trips per [Store.Transact], which then rejects CALL, EXECUTE, SET and every other statement
+	// that could end the transaction unnoticed.
+	DisableXA bool
+
 	// LockTimeout limits how long Update waits for a lock before failing with CodeConflict. It is
 	// rounded up to whole seconds. Defaults to 10 seconds.
 	LockTimeout time.Duration

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 	"github.com/retryproof/retryproof/store/internal/sweep"
@@ -25,6 +27,7 @@ type conn struct {
 	pending []string // session variable assignments that begin sends in one SET statement
 	undo    []string // assignments that restore the session variables on release
 	open    bool     // a transaction may be open, so release must discard the connection
+	xid     string   // the quoted ID of the XA transaction; empty for an ordinary transaction
 }
 
 func (d *database) acquire(ctx context.Context) (*conn, error) {
@@ -131,6 +134,30 @@ func (c *conn) begin(ctx context.Context, isolation store.Isolation) error {
 	return notDone(err)
 }
 
+// beginGuarded starts a transaction that only [conn.Commit] and [conn.Rollback] can end. Inside an
+// XA transaction, the server rejects every other statement that would, even in a stored procedure.
+// It is never prepared, so it ends with its connection like an ordinary transaction.
+func (c *conn) beginGuarded(ctx context.Context, isolation store.Isolation) error {
+	if c.db.config.DisableXA {
+		return c.begin(ctx, isolation)
+	}
+
+	if c.db.settings.variables["xa_detach_on_prepare"] == "ON" { // MySQL then rejects temporary tables.
+		c.pending = append(c.pending, "xa_detach_on_prepare = OFF")
+		c.undo = append(c.undo, "xa_detach_on_prepare = ON")
+	}
+	if err := c.begin(ctx, isolation); err != nil {
+		return err
+	}
+
+	c.xid = "'" + entropy.Token(entropy.System()) + "'"
+	err := c.Exec(ctx, "XA START "+c.xid)
+	if number(err) != 0 {
+		return retrytype.Reject(retrytype.CodeUnavailable, "mysql: XA START failed; if the server lacks XA, set Config.DisableXA", err)
+	}
+	return notDone(err)
+}
+
 func (c *conn) Commit(ctx context.Context, writes []store.Write) error {
 	ctx, cancel := c.db.bound(ctx, c.db.config.LockTimeout) // The writes may wait for locks.
 	defer cancel()
@@ -140,7 +167,15 @@ func (c *conn) Commit(ctx context.Context, writes []store.Write) error {
 	}
 
 	// NO CHAIN NO RELEASE overrides the server's completion_type setting.
-	err := c.Exec(ctx, "COMMIT AND NO CHAIN NO RELEASE")
+	commit := "COMMIT AND NO CHAIN NO RELEASE"
+	if c.xid != "" {
+		if err := c.Exec(ctx, "XA END "+c.xid); err != nil {
+			return notDone(err)
+		}
+		commit = "XA COMMIT " + c.xid + " ONE PHASE"
+	}
+
+	err := c.Exec(ctx, commit)
 	c.open = err != nil
 	return commitError(err)
 }
@@ -149,7 +184,13 @@ func (c *conn) Rollback(ctx context.Context, keys []store.Key) ([]store.Row, err
 	ctx, cancel := sqltable.CleanupContext(ctx)
 	defer cancel()
 
-	if err := c.Exec(ctx, "ROLLBACK AND NO CHAIN NO RELEASE"); err != nil {
+	rollback := "ROLLBACK AND NO CHAIN NO RELEASE"
+	if c.xid != "" {
+		_ = c.Exec(ctx, "XA END "+c.xid) // Fails after a deadlock, when it is not needed.
+		rollback = "XA ROLLBACK " + c.xid
+	}
+
+	if err := c.Exec(ctx, rollback); err != nil {
 		return nil, notDone(err)
 	}
 	c.open = false

@@ -11,6 +11,7 @@ import (
 
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
 )
 
 // Error numbers that MySQL and MariaDB servers return.
@@ -26,6 +27,8 @@ const (
 	erNoSuchSavepoint = 1305
 	erNoDefault       = 1364
 	erIncorrectValue  = 1366
+	erXAState         = 1399 // the statement is not allowed in the current state of an XA transaction
+	erXADeadlock      = 1614
 	erOutOfRange      = 1690
 	erReadOnlyTx      = 1792
 	erReadOnlyMode    = 1836
@@ -39,6 +42,9 @@ var errReadOnly = &retrytype.Error{
 	Message: "mysql: the server has read_only or innodb_read_only set",
 	Hint:    "connect to the primary, not to a replica",
 }
+
+var errEndsTransaction = apptx.Aborted("a statement or stored procedure would end the transaction; " +
+	"COMMIT, ROLLBACK, START TRANSACTION, LOCK TABLES and schema changes must run outside it")
 
 // number returns the server's error number, or 0 if err did not come from the server.
 func number(err error) uint16 {
@@ -81,8 +87,12 @@ func notDone(err error) error {
 	switch number(err) {
 	case erDuplicateKey:
 		return store.ErrRaced
-	case erDeadlock, erLockTimeout, erRecordChanged:
+	case erDeadlock, erXADeadlock, erLockTimeout, erRecordChanged:
 		return store.Conflict(redact(err))
+	case erXAState:
+		return errEndsTransaction
+	case erNoSuchSavepoint:
+		return apptx.ErrRolledBack
 	case erOptionPrevents, erReadOnlyTx, erReadOnlyMode:
 		return errReadOnly
 	case erOutOfRange:

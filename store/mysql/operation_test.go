@@ -4,14 +4,16 @@ import (
 	"context"
 	"database/sql"
 	"log/slog"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/mysql"
 )
 
-func TestOperation_ProcedureThatCommitsIsNotRepeated(t *testing.T) {
+func TestOperation_ProcedureThatCommitsWritesNothing(t *testing.T) {
 	t.Parallel()
 	handle := connect(t, newDSN(t))
 	execute(t, handle, "CREATE TABLE credits (amount int)",
@@ -35,7 +37,55 @@ func TestOperation_ProcedureThatCommitsIsNotRepeated(t *testing.T) {
 
 	var credits int
 	must(t, handle.QueryRow("SELECT count(*) FROM credits").Scan(&credits))
-	if credits != 1 || doErr == nil || reportErr == nil {
-		t.Errorf("got %d credits, %v and %v; want 1 and two errors", credits, doErr, reportErr)
+	if credits != 0 || doErr == nil || reportErr == nil {
+		t.Errorf("got %d credits, %v and %v; want 0 and two errors", credits, doErr, reportErr)
+	}
+}
+
+func TestSubscribe_ProcedureThatCommitsAffectsNoOtherMessage(t *testing.T) {
+	t.Parallel()
+	for name, config := range map[string]mysql.Config{"XA": {}, "plain": {DisableXA: true}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			subscribeWithProcedure(t, config)
+		})
+	}
+}
+
+func subscribeWithProcedure(t *testing.T, config mysql.Config) {
+	handle := connect(t, newDSN(t))
+	execute(t, handle, "CREATE TABLE credits (amount int)",
+		"CREATE PROCEDURE credit() BEGIN START TRANSACTION; INSERT INTO credits VALUES (1000); COMMIT; END")
+
+	client, err := retryproof.New(newStore(t, handle, config), retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
+	must(t, err)
+	must(t, client.Subscribe("billing", func(ctx context.Context, tx *sql.Tx, m retryproof.Message) error {
+		statement := "INSERT INTO credits VALUES (1)"
+		if m.Type == "procedure" {
+			statement = "CALL credit()"
+		}
+		_, err := tx.ExecContext(ctx, statement)
+		return err
+	}, retryproof.WithMaxAttempts(1)))
+
+	const others = 20
+	events := slices.Repeat([]retryproof.Event{{Type: "plain"}}, others+1)
+	events[others/2].Type = "procedure"
+	must(t, client.Transact(t.Context(), func(ctx context.Context, tx *sql.Tx) error { return client.Publish(ctx, tx, events...) }))
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	var total int
+	var dead []retryproof.DeadLetter
+	for total < others || len(dead) == 0 {
+		for _, task := range client.Tasks() {
+			_, _ = task.RunOnce(ctx)
+		}
+		dead, err = client.DeadLetters(ctx, "billing", nil, 2)
+		must(t, err, handle.QueryRow("SELECT coalesce(sum(amount), 0) FROM credits").Scan(&total))
+		if total > others {
+			t.Fatalf("credited %d, want %d", total, others)
+		}
 	}
 }

@@ -37,7 +37,8 @@ func effectOf(words []string) effect {
 	}
 
 	switch words[0] {
-	case "SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH", "DO", "SHOW", "SAVEPOINT", "RELEASE":
+	case "SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH", "DO", "SHOW", "EXPLAIN", "DESCRIBE",
+		"SAVEPOINT", "RELEASE":
 		return keepsTransaction
 	case "ALTER", "ANALYZE", "BEGIN", "CHECK", "COMMIT", "FLUSH", "GRANT", "LOCK", "OPTIMIZE",
 		"RENAME", "REPAIR", "RESET", "REVOKE", "START", "TRUNCATE", "USE", "XA":

@@ -108,7 +108,9 @@ func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 		return nil, err
 	}
 
-	s.pool = apptx.NewSQLPool(s, nil, apptx.From(handle))
+	s.pool = apptx.NewSQLPool(s, &d.Instance, apptx.From(handle), func(tx *sql.Tx) apptx.Rows {
+		return ownTx{&executor{db: d, target: tx, avoidGaps: true}}
+	})
 	ctx, s.stopSweeps = context.WithCancel(context.WithoutCancel(ctx))
 	go d.sweepOnRequest(ctx)
 	return s, nil

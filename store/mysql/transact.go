@@ -10,14 +10,14 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
-	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
 // Transact implements [store.Transactor]: it runs f in a transaction and commits if f returns nil.
 //
 // If f calls tx.Commit, the commit takes effect when f returns nil. Statements that would end the
 // transaction are rejected, including those that commit implicitly, such as TRUNCATE, ALTER and
-// LOCK TABLES. If a stored procedure commits, the outcome is Unknown.
+// LOCK TABLES. The transaction is a one-phase XA transaction, so the server also rejects a stored
+// procedure's START TRANSACTION, COMMIT and ROLLBACK. Nothing is written in either case.
 //
 // A constraint violation leaves the transaction usable. After a deadlock, later statements and
 // Transact fail with CodeConflict, even if f ignores the error.
@@ -56,7 +56,7 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 		// way saves a round trip for reading the result.
 		c.pending = append(c.pending, "@retryproof = ~0 + (GET_LOCK("+c.userLock(opts.Lock)+", 0) = 0)")
 	}
-	if err := c.begin(starting, config.Isolation); err != nil {
+	if err := c.beginGuarded(starting, config.Isolation); err != nil {
 		return err
 	}
 
@@ -79,50 +79,35 @@ var errInProgress = &retrytype.Error{
 }
 
 // Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx
-// may also be a transaction that you began yourself on the same database. Roll that back after
-// CodeConflict, because the server may already have undone it.
-func (s *Store) Within(tx *sql.Tx) store.DB {
-	if tx == nil {
-		return apptx.Unmanaged(&s.db.Instance, nil)
+// may also be a transaction that you began yourself on the same database. Each update then first
+// checks, in two round trips, that the server has not ended it, as it does after a deadlock.
+func (s *Store) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
+
+// ownTx implements apptx.Rows for a transaction that the application began.
+type ownTx struct{ *executor }
+
+// Session fails if the transaction has ended, because each write would then commit by itself. MySQL
+// has no query for this, but it keeps a savepoint only inside a transaction.
+func (t ownTx) Session(ctx context.Context) (store.Session, error) {
+	if err := t.execAll(ctx, []string{"SAVEPOINT retryproof", "RELEASE SAVEPOINT retryproof"}); err != nil {
+		return nil, err
 	}
-	if scope, ok := s.pool.Scope(tx); ok {
-		return scope
-	}
-	return apptx.Unmanaged(&s.db.Instance, &executor{db: s.db, target: tx, avoidGaps: true})
+	return t.executor.Session(ctx)
 }
 
 // intercept implements apptx.Config.Intercept. It rejects an application statement that would end
 // the transaction, and otherwise sends it by calling run.
-func (c *conn) intercept(ctx context.Context, statement string, run func() error) error {
-	switch classify(statement, c.db.settings.variables["sql_mode"]) {
-	case endsTransaction:
-		c.failure = apptx.Aborted("the statement would end the transaction; " +
-			"COMMIT, ROLLBACK, BEGIN, LOCK TABLES and schema changes must run outside it")
-		return c.failure
-	case mayEndTransaction:
-		return c.runWatched(ctx, run)
+func (c *conn) intercept(_ context.Context, statement string, run func() error) error {
+	switch effect := classify(statement, c.db.settings.variables["sql_mode"]); {
+	case effect == endsTransaction:
+		c.failure = errEndsTransaction
+	case effect == mayEndTransaction && c.xid == "":
+		c.failure = apptx.Aborted("with Config.DisableXA, a transaction cannot run CALL, EXECUTE, SET " +
+			"or another statement that could commit")
 	default:
-		return c.observe(run())
+		if err := c.observe(run()); number(err) != erXAState {
+			return err
+		}
 	}
-}
-
-// runWatched calls run for a statement that may end the transaction, such as CALL. It sets a
-// savepoint first. If that is gone afterwards, the transaction has ended, and c.failure records it.
-func (c *conn) runWatched(ctx context.Context, run func() error) error {
-	if err := c.Exec(ctx, "SAVEPOINT retryproof_watch"); err != nil {
-		return err
-	}
-	err := c.observe(run())
-	if c.failure != nil {
-		return err
-	}
-
-	ctx, cancel := sqltable.CleanupContext(ctx)
-	defer cancel()
-
-	released := c.Exec(ctx, "RELEASE SAVEPOINT retryproof_watch")
-	if c.failure = notDone(released); number(released) == erNoSuchSavepoint {
-		c.failure = store.Ended(nil)
-	}
-	return err
+	return c.failure
 }

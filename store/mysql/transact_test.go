@@ -100,20 +100,25 @@ func TestTransact_UpdateFindsRowNewerThanSnapshot(t *testing.T) {
 	}
 }
 
-func TestTransact_ImplicitCommitIsRejectedOrUnknown(t *testing.T) {
+func TestTransact_NoStatementCanEndIt(t *testing.T) {
 	t.Parallel()
 	handle := connect(t, newDSN(t))
 	fx := newFixture(t, handle)
-	execute(t, handle, "CREATE PROCEDURE commits() COMMIT", "CREATE PROCEDURE harmless() DO 1")
+	execute(t, handle,
+		"CREATE PROCEDURE commits() COMMIT",
+		"CREATE PROCEDURE restarts() BEGIN ROLLBACK; START TRANSACTION; END",
+		"CREATE PROCEDURE harmless() BEGIN CREATE TEMPORARY TABLE scratch (a int); DROP TEMPORARY TABLE scratch; END")
 
 	for id, c := range []struct {
 		statement string
 		want      error
 	}{
+		{"CALL harmless()", nil},
 		{"TRUNCATE orders", store.ErrAborted},
 		{"SET autocommit = 1", store.ErrAborted},
-		{"CALL harmless()", nil},
-		{"CALL commits()", store.ErrEnded},
+		{"SET @a = 1, @b = 2, autocommit = 1", store.ErrAborted},
+		{"CALL commits()", store.ErrAborted},
+		{"CALL restarts()", store.ErrAborted},
 	} {
 		err := fx.Run(t, func(ctx context.Context, tx txtest.Tx) error {
 			must(t, tx.Exec(ctx, txtest.Insert(id)), txtest.Publish(ctx, tx, id))
@@ -124,7 +129,59 @@ func TestTransact_ImplicitCommitIsRejectedOrUnknown(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", c.statement, err, c.want)
 		}
 	}
-	fx.Want(t, "[2 3]", "[2]")
+	fx.Want(t, "[0]", "[0]")
+}
+
+func TestTransact_DeadlockHiddenByProcedureCommitsNothing(t *testing.T) {
+	t.Parallel()
+	handle := connect(t, newDSN(t))
+	fx := newFixture(t, handle)
+	execute(t, handle, `CREATE PROCEDURE quietly(n int) BEGIN
+		DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END; INSERT INTO orders VALUES (n); END`)
+
+	errs := overlap(t, fx, func(ctx context.Context, tx txtest.Tx, i int, meet func()) error {
+		_ = tx.Exec(ctx, txtest.Insert(i))
+		meet()
+		_ = tx.Exec(ctx, fmt.Sprintf("CALL quietly(%d)", 1-i))
+		_ = tx.Exec(ctx, txtest.Insert(10+i))
+		return txtest.Publish(ctx, tx, i)
+	})
+
+	winner := 0
+	if errs[0] != nil {
+		winner = 1
+	}
+	if retrytype.OutcomeOf(errs[1-winner]) != retrytype.NotDone {
+		t.Errorf("got %v, want one transaction to be NotDone", errs)
+	}
+	fx.Want(t, fmt.Sprint([]int{0, 1, 10 + winner}), fmt.Sprint([]int{winner}))
+}
+
+func TestWithin_RejectsTransactionThatDeadlockRolledBack(t *testing.T) {
+	t.Parallel()
+	fx := newFixture(t, connect(t, newDSN(t)))
+	own := fx
+	own.Transact = func(ctx context.Context, _ store.TxOptions, f func(context.Context, txtest.Tx) error) error {
+		tx, err := fx.Begin(ctx, false)
+		if err != nil {
+			return err
+		}
+		return errors.Join(f(ctx, tx), tx.Commit(ctx))
+	}
+
+	errs := overlap(t, own, func(ctx context.Context, tx txtest.Tx, i int, meet func()) error {
+		_ = tx.Exec(ctx, txtest.Insert(i))
+		meet()
+		_ = tx.Exec(ctx, txtest.Insert(1-i))
+		return txtest.Publish(ctx, tx, i)
+	})
+
+	winner := 0
+	if errs[0] != nil {
+		winner = 1
+	}
+	wantNotDone(t, errs[1-winner], retrytype.CodePermanent)
+	fx.Want(t, "[0 1]", fmt.Sprint([]int{winner}))
 }
 
 func TestTransact_LockRejectsOnlyConcurrentDuplicates(t *testing.T) {

@@ -119,6 +119,8 @@ func notDone(err error) error {
 		return errFormerPrimary
 	case state == "22P02": // primary.check
 		return errReplica
+	case state == "25P01": // SAVEPOINT outside a transaction
+		return apptx.ErrRolledBack
 	case state == "25P02":
 		return errAborted
 	case state == "25006":

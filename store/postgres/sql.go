@@ -54,7 +54,9 @@ func NewSQL(ctx context.Context, db *sql.DB, config Config) (*SQL, error) {
 	}
 
 	s := &SQL{DB: base.DB, base: base, db: base.db, handle: db}
-	s.pool = apptx.NewSQLPool(s, &s.db.DB, apptx.From(db))
+	s.pool = apptx.NewSQLPool(s, &s.db.Instance, apptx.From(db), func(tx *sql.Tx) apptx.Rows {
+		return sqltable.Tx{DB: &s.db.DB, Query: tx}
+	})
 	s.db.startMonitor(ctx, func(ctx context.Context) { sweep.Idle(ctx, db, s.db.pingStatement()) })
 
 	if err := s.inspectHandle(ctx); err != nil {

@@ -109,7 +109,9 @@ func newStore(config Config) *Store {
 		WriteSpeculative: d.writeSpeculative,
 	})
 	s.DB = sqltable.Partial(grouped, d.config.Tables, d.exists)
-	s.pool = apptx.NewSQLPool(s, &d.DB, d.acquireApp)
+	s.pool = apptx.NewSQLPool(s, &d.Instance, d.acquireApp, func(tx *sql.Tx) apptx.Rows {
+		return ownTx{sqltable.Tx{DB: &d.DB, Query: tx}}
+	})
 	s.closers = append(s.closers, s.pool.DB.Close)
 	return s
 }

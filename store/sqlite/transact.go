@@ -53,6 +53,19 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 // [store.Op.Deferred] postpones until COMMIT.
 func (s *Store) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
 
+// ownTx implements apptx.Rows for a transaction that the application began.
+type ownTx struct{ sqltable.Tx }
+
+// Session fails if SQLite has rolled back the transaction, because the session's savepoint would
+// then commit by itself. BEGIN succeeds only outside a transaction.
+func (t ownTx) Session(ctx context.Context) (store.Session, error) {
+	if t.Exec(ctx, "BEGIN") == nil {
+		_ = t.Exec(ctx, "ROLLBACK")
+		return nil, apptx.ErrRolledBack
+	}
+	return t.Tx.Session(ctx)
+}
+
 // Pool returns a handle for the application's tables that joins the transaction in the context, if
 // there is one. Pass it to sqlc, sqlx.NewDb or GORM. Only calls that receive the context can join:
 // use ExecContext, BeginTx, or GORM's WithContext.

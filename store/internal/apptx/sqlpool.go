@@ -30,10 +30,11 @@ func From(db *sql.DB) Acquire {
 type SQLPool struct {
 	DB *sql.DB
 
-	owner   store.DB
-	tables  *sqltable.DB
-	acquire Acquire
-	running sync.Map // maps each *sql.Tx that was passed to the application to its *joined
+	owner    store.DB
+	instance *store.Instance
+	own      func(*sql.Tx) Rows
+	acquire  Acquire
+	running  sync.Map // maps each *sql.Tx that was passed to the application to its *joined
 }
 
 // joined is a running transaction or savepoint that calls on an [SQLPool] take part in, together
@@ -54,10 +55,10 @@ var errLimited = misuse(
 
 // NewSQLPool returns an [SQLPool] for the store owner. A call on the pool runs in that store's
 // transaction if its context carries one, and otherwise on a connection from acquire.
-// [SQLPool.Within] uses tables to access the store's tables in transactions that the application
+// [SQLPool.Within] uses own to access the store's tables in transactions that the application
 // began itself.
-func NewSQLPool(owner store.DB, tables *sqltable.DB, acquire Acquire) *SQLPool {
-	p := &SQLPool{owner: owner, tables: tables, acquire: acquire}
+func NewSQLPool(owner store.DB, instance *store.Instance, acquire Acquire, own func(*sql.Tx) Rows) *SQLPool {
+	p := &SQLPool{owner: owner, instance: instance, own: own, acquire: acquire}
 	p.DB = sql.OpenDB(connector{p})
 	return p
 }
@@ -99,22 +100,12 @@ func (p *SQLPool) Run(ctx context.Context, config Config, conn sqltable.Query, r
 // [SQLPool.Run] or from the application. Drivers use it to implement store.Transactor.
 func (p *SQLPool) Within(tx *sql.Tx) store.DB {
 	if tx == nil {
-		return Unmanaged(&p.tables.Instance, nil)
+		return Unmanaged(p.instance, nil)
 	}
-	if scope, ok := p.Scope(tx); ok {
-		return scope
+	if root, ok := p.running.Load(tx); ok {
+		return root.(*joined).scope
 	}
-	return Unmanaged(&p.tables.Instance, sqltable.Tx{DB: p.tables, Query: tx})
-}
-
-// Scope returns the outermost [Scope] of tx. It returns false unless tx is an open transaction that
-// [SQLPool.Run] passed to the application.
-func (p *SQLPool) Scope(tx *sql.Tx) (*Scope, bool) {
-	root, ok := p.running.Load(tx)
-	if !ok {
-		return nil, false
-	}
-	return root.(*joined).scope, true
+	return Unmanaged(p.instance, p.own(tx))
 }
 
 // fromContext returns the transaction that ctx carries, or nil if there is none.

@@ -82,6 +82,13 @@ var ErrClosed = misuse(
 	"for work that outlives the transaction, use a context that is not derived from the handler's",
 )
 
+// ErrRolledBack is returned for an update in a transaction that the application began, if the server
+// no longer has that transaction.
+var ErrRolledBack = misuse(
+	"store: the transaction has ended on the server; nothing was written",
+	"check the error of every earlier statement, and after one roll back and begin again",
+)
+
 // ErrForeign is returned by a store's connection pool (Store.Pool) when the context carries a
 // transaction of a type that the pool cannot run statements in, such as a pgx.Tx for a database/sql
 // pool.

@@ -30,6 +30,7 @@ func Run(t *testing.T, open func(*testing.T) Fixture) {
 		{"Commit_IsPostponed", commitPostponed},
 		{"Commit_DeferredConstraintIsNotConflict", deferredConstraint},
 		{"Transact_CannotBeEndedEarly", endedEarly},
+		{"Within_RejectsTransactionThatEnded", ownTransactionEnded},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -276,4 +277,17 @@ func endedEarly(t *testing.T, fx Fixture) {
 		WantNotDone(t, err, retrytype.CodePermanent)
 		fx.Want(t, "[]", "[]")
 	}
+}
+
+// ownTransactionEnded tests a transaction that the application began and that the server has rolled
+// back without the client library noticing. A write would then commit by itself.
+func ownTransactionEnded(t *testing.T, fx Fixture) {
+	ctx := t.Context()
+	tx, err := fx.Begin(ctx, false)
+	Must(t, err)
+	Must(t, tx.Exec(ctx, Insert(1)), Publish(ctx, tx, 1), tx.Exec(ctx, "ROLLBACK"))
+
+	WantNotDone(t, Publish(ctx, tx, 2), retrytype.CodePermanent)
+	_ = tx.Rollback(ctx)
+	fx.Want(t, "[]", "[]")
 }
