@@ -5,3 +5,6 @@ package store
 type RowCache = rowCache
 
 var NewBatch = newBatch
+
+// Format is the version of the stored format.
+const Format = format

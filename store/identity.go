@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"time"
@@ -29,18 +30,73 @@ func (i *identity) text() string {
 // that [Identify] and [LoadID] use. Every driver must create it.
 var Identities = identities.Schema
 
+// format is the version of the library's stored data. It rises when this version and the previous
+// one cannot share a database. It is stored beside the installation ID, in a table that never changes.
+const format = "1"
+
+// The names of the rows of [Identities] that [LoadID] writes.
+const (
+	installationName = "installation"
+	formatName       = "format"
+)
+
 // LoadID reads the installation ID, the random ID that permanently identifies a database, from db
-// into instance. It generates and stores the ID on first use. Replicas and restored backups have
-// the same ID. If r is nil, crypto/rand is used.
+// into instance. On first use it generates the ID and stores it with the current format version.
+// Replicas and restored backups have the same ID. If r is nil, crypto/rand is used.
+//
+// It fails like [CheckFormat] if db has another format.
 func LoadID(ctx context.Context, db DB, instance *Instance, r rand.Source) error {
 	if r == nil {
 		r = entropy.System()
 	}
+	generated := string(core.NewInstallationID(entropy.Token(r)))
 
-	generated := core.NewInstallationID(entropy.Token(r))
-	id, err := Identify(ctx, db, "installation", string(generated))
+	// Read first, because the database may be read-only.
+	id, err := readID(ctx, db)
+	if err == nil && id == "" {
+		id, err = UpdateResult(ctx, db, time.Time{}, func(tx *Tx) (string, error) {
+			if known := identities.Get(tx, S(installationName)); known != nil {
+				return known.value, nil
+			}
+			identities.Put(tx, &identity{installationName, generated})
+			identities.Put(tx, &identity{formatName, format})
+			return generated, nil
+		}, identities.At(S(installationName)), identities.At(S(formatName)))
+
+		if err == nil && id != generated { // The process that was first may be another version.
+			err = CheckFormat(ctx, db)
+		}
+	}
 	instance.SetID(retrytype.InstallationID(id))
 	return err
+}
+
+// CheckFormat returns an error with CodePermanent if db was first opened by a version of the library
+// with an incompatible stored format. It only reads [Identities], which must exist. A driver calls
+// it before it migrates a database or reports missing tables.
+func CheckFormat(ctx context.Context, db DB) error {
+	_, err := readID(ctx, db)
+	return err
+}
+
+// readID returns the installation ID, or "" for a new database, and checks the format version.
+func readID(ctx context.Context, db DB) (string, error) {
+	// The ID is read first: once it exists, so does the version that was committed with it.
+	id, err := Identity(ctx, db, installationName)
+	if err != nil || id == "" {
+		return "", err
+	}
+	stored, err := Identity(ctx, db, formatName)
+	if err != nil || stored == format {
+		return id, err
+	}
+
+	return "", &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodePermanent,
+		Message: "store: the database has format version " + cmp.Or(stored, "0") + ", but this build requires " + format,
+		Hint:    "run the version of retryproof that created the database, or use a new database; there is no migration",
+	}
 }
 
 // Identity returns the value that [Identify] stored under name, or "" if there is none.

@@ -39,23 +39,32 @@ func Open(path string, tables ...*store.Schema) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
-	err = db.Update(func(tx *bbolt.Tx) error {
-		for _, t := range slices.Concat(retryproof.Tables(), tables, []*store.Schema{store.Identities}) {
+	f := &file{db: db, writeToken: make(chan struct{}, 1)}
+	f.writeToken <- struct{}{}
+	if err := f.initialize(slices.Concat(retryproof.Tables(), tables)); err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return &Store{DB: store.GroupCommit(f, store.GroupConfig{}), file: f}, nil
+}
+
+// initialize loads the installation ID, which rejects a file in another format, and only then creates
+// the missing tables and indexes.
+func (f *file) initialize(tables []*store.Schema) error {
+	if err := f.db.Update(func(tx *bbolt.Tx) error { return prepare(tx, store.Identities) }); err != nil {
+		return err
+	}
+	if err := store.LoadID(context.Background(), f, &f.Instance, nil); err != nil {
+		return err
+	}
+
+	return f.db.Update(func(tx *bbolt.Tx) error {
+		for _, t := range tables {
 			if err := prepare(tx, t); err != nil {
 				return fmt.Errorf("prepare %s: %w", t.Name, err)
 			}
 		}
 		return nil
 	})
-	if err != nil {
-		return nil, errors.Join(err, db.Close())
-	}
-	f := &file{db: db, writeToken: make(chan struct{}, 1)}
-	f.writeToken <- struct{}{}
-	if err := store.LoadID(context.Background(), f, &f.Instance, nil); err != nil {
-		return nil, errors.Join(err, db.Close())
-	}
-	return &Store{DB: store.GroupCommit(f, store.GroupConfig{}), file: f}, nil
 }
 
 // Close waits for open transactions and closes the file.

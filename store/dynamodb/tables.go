@@ -148,7 +148,7 @@ func (d *database) create(ctx context.Context) error {
 
 // layout returns the names of the fully built indexes from the table's metadata item, which it
 // creates on first use. It also loads the stored partition count, which overrides the configuration
-// because it determines where existing rows are.
+// because it determines where existing rows are. It fails if the rows have another format.
 func (d *database) layout(ctx context.Context) (indexes []string, err error) {
 	metadata, err := d.get(ctx, 0, []itemKey{layoutKey})
 	if err == nil && len(metadata[0]) == 0 {
@@ -168,7 +168,7 @@ func (d *database) layout(ctx context.Context) (indexes []string, err error) {
 	if d.partitions < 1 {
 		return nil, store.Invalid("dynamodb: table " + d.config.Table + " has no partition count in its metadata item (retryproof/layout)")
 	}
-	return indexes, nil
+	return indexes, store.CheckFormat(ctx, d)
 }
 
 // initLayout creates the metadata item of an empty table. It records the partition count and marks

@@ -15,11 +15,14 @@ import (
 )
 
 // Tables returns the migration steps for the store's tables and whether each has been applied. It
-// fails if an existing column has the wrong type.
+// fails if an existing column has the wrong type, or the database another format ([store.CheckFormat]).
 func (s *Store) Tables(ctx context.Context) ([]store.MigrationStep, error) {
 	const filter = " WHERE table_schema = DATABASE()"
 	d := s.db
 
+	if err := sqltable.CheckFormat(ctx, d, d.exists); err != nil {
+		return nil, err
+	}
 	columns, err := d.catalog(ctx, "SELECT table_name, column_name, column_type FROM information_schema.columns"+filter)
 	if err != nil {
 		return nil, err

@@ -40,3 +40,17 @@ func TestSchema_GeneratedMigrationsApply(t *testing.T) {
 		}
 	})
 }
+
+func TestSchema_RejectsOtherFormats(t *testing.T) {
+	t.Parallel()
+	schematest.Format(t, func(t *testing.T) schematest.Opener {
+		address, schema := application(t), newSchema(t)
+		return func(migrate bool, tables ...*store.Schema) (store.DB, error) {
+			s, err := postgres.Open(t.Context(), postgres.Config{URL: address, Schema: schema, Tables: tables, Migrate: migrate})
+			if err == nil {
+				t.Cleanup(func() { _ = s.Close() })
+			}
+			return s, err
+		}
+	})
+}

@@ -13,11 +13,15 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Tables returns the migration steps for the store's tables and whether each has been applied.
+// Tables returns the migration steps for the store's tables and whether each has been applied. It
+// fails if the database has another format; see [store.CheckFormat].
 func (s *Store) Tables(ctx context.Context) (out []store.MigrationStep, err error) {
 	ctx, cancel := s.db.config.boundSetup(ctx)
 	defer cancel()
 
+	if err := sqltable.CheckFormat(ctx, s.db, s.db.exists); err != nil {
+		return nil, err
+	}
 	err = s.db.inTx(ctx, func(tx pgx.Tx) error {
 		out, err = s.db.steps(ctx, tx)
 		return err

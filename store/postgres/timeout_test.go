@@ -266,7 +266,7 @@ func TestMigrate_BuildsIndexWhileOldVersionWrites(t *testing.T) {
 	invalid := "EXISTS (SELECT FROM pg_index WHERE indrelid = '" + table + "'::regclass AND NOT indisvalid)"
 	observer.until(invalid)
 	mustClaim(t, running, "k", "a")
-	open(t, postgres.Config{URL: address}) // Another service can still migrate its schema.
+	open(t, postgres.Config{URL: address, Schema: newSchema(t)}) // Another service can still migrate its schema.
 	observer.do("SELECT pg_terminate_backend(pid) FROM pg_stat_progress_create_index WHERE relid = '" + table + "'::regclass")
 	interrupt()
 	if err := <-migrated; err == nil {

@@ -33,3 +33,17 @@ func TestSchema_GeneratedMigrationsApply(t *testing.T) {
 		}
 	})
 }
+
+func TestSchema_RejectsOtherFormats(t *testing.T) {
+	t.Parallel()
+	schematest.Format(t, func(t *testing.T) schematest.Opener {
+		path := mode{}.newPath(t)
+		return func(migrate bool, tables ...*store.Schema) (store.DB, error) {
+			s, err := sqlite.Open(t.Context(), sqlite.Config{Path: path, Tables: tables, Migrate: migrate})
+			if err == nil {
+				t.Cleanup(func() { _ = s.Close() })
+			}
+			return s, err
+		}
+	})
+}

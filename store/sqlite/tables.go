@@ -10,8 +10,12 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Tables returns the migration steps for the store's tables and whether each has been applied.
+// Tables returns the migration steps for the store's tables and whether each has been applied. It
+// fails if the database has another format; see [store.CheckFormat].
 func (s *Store) Tables(ctx context.Context) (out []store.MigrationStep, err error) {
+	if err := sqltable.CheckFormat(ctx, s.db, s.db.exists); err != nil {
+		return nil, err
+	}
 	err = s.db.read(ctx, func(q sqltable.Query) error {
 		out, err = s.db.steps(ctx, q)
 		return err
@@ -22,6 +26,9 @@ func (s *Store) Tables(ctx context.Context) (out []store.MigrationStep, err erro
 // Migrate creates missing tables, columns and indexes in one transaction. Several processes may
 // call it concurrently.
 func (s *Store) Migrate(ctx context.Context) error {
+	if err := sqltable.CheckFormat(ctx, s.db, s.db.exists); err != nil {
+		return err
+	}
 	return s.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx *sql.Tx) error {
 		steps, err := s.db.steps(ctx, tx)
 		if err == nil {

@@ -52,6 +52,14 @@ func Select(features []store.Feature, extra []*store.Schema) []*store.Schema {
 // Exists reports whether a table is in the database's catalog.
 type Exists func(context.Context, *store.Schema) (bool, error)
 
+// CheckFormat is like store.CheckFormat, but also accepts a database that has no tables yet.
+func CheckFormat(ctx context.Context, db store.DB, exists Exists) error {
+	if found, err := exists(ctx, store.Identities); err != nil || !found {
+		return err
+	}
+	return store.CheckFormat(ctx, db)
+}
+
 // Partial returns a view of db in which any of the library's tables reads as empty if it is neither
 // in selected nor in the database. Pruning and statistics visit every table, and this lets them
 // work when only some tables were created. Writing to such a table still fails.
