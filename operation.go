@@ -34,6 +34,10 @@ type Operation[Tx, In, Reply, Out any] struct {
 	// another Operation, [Once] or a store always leaves the outcome unknown.
 	Call func(ctx context.Context, key string, in In) (Reply, error)
 
+	// KeyFormat is the form of the key that Call and Lookup receive. Defaults to 26 letters and
+	// digits; set [retrytype.KeyUUID] if the provider requires a UUID.
+	KeyFormat retrytype.KeyFormat
+
 	// RetryFor is how long after the first attempt Call may be repeated. Set it somewhat below the
 	// time for which the provider remembers idempotency keys: 23 hours for Stripe, which keeps them
 	// for 24. Zero means that Call is never repeated.
@@ -126,6 +130,7 @@ func (o *Operation[Tx, In, Reply, Out]) validate() error {
 		require(o.Call != nil, "Operation.Call is required"),
 		require(o.Commit != nil || replyIsResult, "Operation.Commit is required unless Reply and Out are the same type"),
 		require(!o.Recovery.RetryInline || o.RetryFor > 0, "Operation.Recovery.RetryInline requires RetryFor"),
+		require(o.KeyFormat == retrytype.KeyCompact || o.KeyFormat == retrytype.KeyUUID, "Operation.KeyFormat must be KeyCompact or KeyUUID"),
 		notNegative("Operation.RetryFor", o.RetryFor),
 		notNegative("Operation.Timeout", o.Timeout),
 		notNegative("Operation.Recovery.Interval", o.Recovery.Interval),

@@ -41,6 +41,11 @@ func decodeInput[In any](data []byte) (In, error) {
 	return in, err
 }
 
+// providerKey returns the idempotency key that Operation.Call and Lookup receive for a request.
+func (r *Runner[Tx, In, Reply, Out]) providerKey(id retrytype.ID) string {
+	return r.op.KeyFormat.Derive(r.client.db.ID().Name(id.Sub(r.name)))
+}
+
 var errNoRepeat = errors.New("the provider call cannot be repeated safely because Operation.RetryFor " +
 	"is zero or has elapsed, or Recovery.RetryInline is set")
 
@@ -60,7 +65,7 @@ func (r *Runner[Tx, In, Reply, Out]) call(ctx context.Context, g engine.Guard, i
 		return engine.Finding{}, err
 	}
 	ctx, end := r.startSpan(ctx, "call", g.ID)
-	reply, err := r.op.Call(withAttempt(ctx, g, g.State, repeat), g.Key(r.name), in)
+	reply, err := r.op.Call(withAttempt(ctx, g, g.State, repeat), r.providerKey(g.ID), in)
 	end(err)
 	return r.finding("call", input, reply, err)
 }
@@ -92,7 +97,7 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 		return engine.Finding{}, err
 	}
 	ctx, end := r.startSpan(ctx, "lookup", g.ID)
-	reply, err := r.op.Lookup(withAttempt(ctx, g, g.State, true), g.Key(r.name), in)
+	reply, err := r.op.Lookup(withAttempt(ctx, g, g.State, true), r.providerKey(g.ID), in)
 	end(err)
 	f, err := r.finding("lookup", nil, reply, err)
 	if err != nil {

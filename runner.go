@@ -43,7 +43,7 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 	c.operations[name] = true
 
 	r := &Runner[Tx, In, Reply, Out]{client: c, name: name, op: op, records: c.records(name)}
-	r.records.Timeout = op.Timeout
+	r.records.Timeout, r.records.KeyFormat = op.Timeout, op.KeyFormat
 	if !op.KeepForever {
 		r.records.Retention = c.config.OperationRetention
 	}

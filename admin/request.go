@@ -74,7 +74,7 @@ func requestOfGuard(g *engine.Guard) Request {
 		Operation:     g.Name,
 		Endpoint:      g.Scope.Endpoint,
 		Key:           g.Scope.Key,
-		ProviderKey:   g.Key(g.Name),
+		ProviderKey:   g.ProviderKey(),
 		Reference:     g.Reference,
 		Attempts:      g.Tries,
 		LastError:     g.LastError,
@@ -133,7 +133,7 @@ func (a *Admin) onceRequest(ctx context.Context, id retrytype.ID) (Request, erro
 
 // Search holds the criteria for [Admin.Find]. Key or Caller is required.
 type Search struct {
-	Key      string // an idempotency key or a request ID
+	Key      string // an idempotency key, a request ID or the key sent to the provider
 	Caller   string
 	Endpoint string // the request's endpoint, such as "POST /orders"
 	After    string // Page.Next of the previous page; empty for the first page
@@ -187,7 +187,8 @@ func (a *Admin) candidates(q Search) []retrytype.ID {
 func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
 	page := Page[Request]{Items: []Request{}, Next: q.After}
 	add := func(r Request) {
-		if optional(q.Key, string(r.Key)) && optional(q.Caller, r.Caller) && optional(q.Endpoint, r.Endpoint) {
+		key := optional(q.Key, string(r.Key)) || q.Key == r.ProviderKey
+		if key && optional(q.Caller, r.Caller) && optional(q.Endpoint, r.Endpoint) {
 			page.Items = append(page.Items, r)
 		}
 	}

@@ -29,8 +29,9 @@ func attemptFrom(ctx context.Context) *attempt {
 }
 
 // DerivedKey returns the idempotency key to send to an external service. It is the same for every
-// attempt of the request. For several calls, append a different suffix for each. It panics unless
-// ctx belongs to a request that a [Middleware] handles; GET, HEAD, OPTIONS and TRACE bypass it.
+// attempt of the request. For several calls, derive a key for each from it with
+// [retrytype.KeyFormat.Derive]. It panics unless ctx belongs to a request that a [Middleware]
+// handles; GET, HEAD, OPTIONS and TRACE bypass it.
 //
 // Once DerivedKey has been called, the middleware assumes that an external call was made. A
 // response such as 400 then leaves the outcome unknown instead of freeing the client's idempotency

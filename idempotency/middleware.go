@@ -23,6 +23,9 @@ type External struct {
 	// its database writes, is deduplicated by [DerivedKey] for at least as long.
 	RetryFor time.Duration
 
+	// KeyFormat is the form of [DerivedKey]. Defaults to 26 letters and digits.
+	KeyFormat retrytype.KeyFormat
+
 	// Lookup finds the outcome of an earlier attempt without side effects. [retryproof.Client.Run]
 	// calls it with the request's [DerivedKey] and endpoint. It returns the response to
 	// replay to retries; a 4xx status records a final failure. The status defaults to 200.
@@ -93,9 +96,10 @@ func (k *Keys[Tx]) Middleware(name string, external External, opts ...Option) (*
 	m := &Middleware{server: k.server, options: newOptions(opts), external: external}
 
 	op := retryproof.Operation[Tx, handlerInput, storedResponse, storedResponse]{
-		Call:     m.call,
-		RetryFor: external.RetryFor,
-		Recovery: retryproof.RecoveryConfig{RetryInline: external.RetryFor > 0},
+		Call:      m.call,
+		RetryFor:  external.RetryFor,
+		KeyFormat: external.KeyFormat,
+		Recovery:  retryproof.RecoveryConfig{RetryInline: external.RetryFor > 0},
 	}
 	if external.Lookup != nil {
 		op.Lookup = m.lookup
@@ -150,7 +154,8 @@ func (x *middlewareRequest) serve() {
 		return
 	}
 	if x.keyless() { // there is nothing to claim
-		ctx := context.WithValue(x.r.Context(), attemptKey{}, &attempt{key: string(x.randomKey())})
+		key := x.middleware.external.KeyFormat.Derive(string(x.randomKey()))
+		ctx := context.WithValue(x.r.Context(), attemptKey{}, &attempt{key: key})
 		x.next.ServeHTTP(x.w, x.request(ctx))
 		return
 	}

@@ -64,7 +64,7 @@ type Payment struct {
 }
 
 // Key returns a key that identifies the payment in external systems. Key() is the reference stored
-// with the charge at the card processor, and Key("charge") is the charge request's idempotency key.
+// with the charge at the card processor, and Key("charge") is hashed into its idempotency key.
 func (p Payment) Key(parts ...string) string { return p.Installation.Name(p.ID.Sub(parts...)) }
 
 // remaining returns the amount that can still be refunded.
@@ -93,7 +93,7 @@ type Refund struct {
 }
 
 // Key returns a key that identifies the refund in external systems. Key() is the reference stored
-// with the refund at the card processor, and Key("refund") is the refund request's idempotency key.
+// with the refund at the card processor, and Key("refund") is hashed into its idempotency key.
 func (r Refund) Key(parts ...string) string { return r.Installation.Name(r.ID.Sub(parts...)) }
 
 // Reversed reports whether the bank returned the refund after it had succeeded. Its State stays

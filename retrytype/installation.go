@@ -7,7 +7,8 @@ import "strings"
 //
 // Two databases derive the same IDs from the same request, so a shared provider or queue would
 // treat the second as a duplicate. [InstallationID.Name] therefore prefixes every ID that is sent
-// out. A replica or restored backup keeps the identifier, so its retries are still deduplicated.
+// out or hashed into a provider's key. A replica or restored backup keeps the identifier, so
+// its retries are still deduplicated.
 type InstallationID string
 
 // An [InstallationID], which identifies one database, is "ins_" followed by 16 base32 digits (80

@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -195,7 +196,7 @@ func TestProxy_DeduplicatesRetries(t *testing.T) {
 		}
 	}
 
-	if key := s.all()[0].Key; key == "k1" || !strings.HasPrefix(key, "ins_") {
+	if key := s.all()[0].Key; len(key) != 26 {
 		t.Errorf("the service's key: got %q, want a derived one", key)
 	}
 }
@@ -206,12 +207,13 @@ func TestProxy_ManualResolution(t *testing.T) {
 	proxy, store := startProxy(t, shopServer(t, s), "--route", "POST /orders")
 	order(t, proxy, "k1", "tea")
 
-	id, list := strings.Split(s.all()[0].Key, ":")[1], ""
-	for !strings.Contains(list, id) { // the proxy registers its name in the background
-		var code int
-		if code, list, _ = runHere(t, "admin", "--store", store, "unknown"); code == cli.ExitOK && !strings.Contains(list, id) {
-			t.Fatalf("the list lacks %s:\n%s", id, list)
-		}
+	code, list := -1, ""
+	for code != cli.ExitOK { // the proxy registers its name in the background
+		code, list, _ = runHere(t, "admin", "--store", store, "find", s.all()[0].Key)
+	}
+	id := regexp.MustCompile(`op_\w{32}`).FindString(list)
+	if _, list, _ = runHere(t, "admin", "--store", store, "unknown"); id == "" || !strings.Contains(list, id) {
+		t.Fatalf("the list lacks %q:\n%s", id, list)
 	}
 
 	if code, out, errs := runHere(t, "admin", "--store", store, "resolve", id, "--state", "SUCCEEDED",

@@ -131,7 +131,7 @@ func (p *pair) ensureGuard(b BeginParams) error {
 	claims.Put(p.tx, p.row)
 
 	g := newGuard(b)
-	g.Timeout = p.records.Timeout
+	g.Timeout, g.KeyFormat = p.records.Timeout, p.records.KeyFormat
 	g.Installation, g.Service, g.Name = p.records.DB.ID(), p.records.Service, p.records.Name
 	p.putGuard(&guardRow{guard: g})
 	p.hooked = &p.guard.guard

@@ -21,6 +21,9 @@ type Records struct {
 	// Timeout is the configured time limit of the external call. It is stored in each new [Guard].
 	Timeout time.Duration
 
+	// KeyFormat is the form of the provider's key. It is stored in each new [Guard].
+	KeyFormat retrytype.KeyFormat
+
 	// Retention is how long a finished operation keeps its input and result. Zero means forever.
 	Retention time.Duration
 

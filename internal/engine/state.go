@@ -92,6 +92,7 @@ type Guard struct {
 	Input        []byte
 	CreatedAt    time.Time
 	Timeout      time.Duration // time limit of the external call, as configured for the first attempt
+	KeyFormat    retrytype.KeyFormat
 
 	State     retrytype.State
 	UpdatedAt time.Time
@@ -135,8 +136,9 @@ const waitGrace = 5 * time.Minute
 // attention.
 func (g *Guard) Waiting(now time.Time) bool { return now.Before(g.WaitUntil.Add(waitGrace)) }
 
-// Key derives the idempotency key that is sent to the provider. It is the same for every attempt.
-func (g Guard) Key(parts ...string) string { return g.Installation.Name(g.ID.Sub(parts...)) }
+// ProviderKey derives the idempotency key that is sent to the provider. It is the same for every
+// attempt.
+func (g Guard) ProviderKey() string { return g.KeyFormat.Derive(g.Installation.Name(g.ID.Sub(g.Name))) }
 
 // Format prints only the ID and state, so that neither the key nor the input reaches a log.
 func (g Guard) Format(s fmt.State, _ rune) { _, _ = fmt.Fprintf(s, "%s (%s)", g.ID, g.State) }

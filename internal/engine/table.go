@@ -93,6 +93,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	store.Text(c, "fingerprint", &g.Fingerprint)
 	c.Time("created_at", &g.CreatedAt)
 	store.Int(c, "timeout_ns", &g.Timeout)
+	store.Text(c, "key_format", &g.KeyFormat)
 
 	c.Changes()
 	c.Bytes("input", &g.Input)

@@ -137,8 +137,8 @@ func (r *Runner) act(
 func (r *Runner) call(ctx context.Context, s Step, rec Record, e Entry) (result []byte, err error) {
 	clone := rec.Clone() // the call may modify its arguments
 	c := Call{
-		Key:         rec.Installation.Name(e.Key),
-		OriginalKey: rec.Installation.Name(s.ActionKey(rec.ID)),
+		Key:         retrytype.KeyCompact.Derive(rec.Installation.Name(e.Key)),
+		OriginalKey: retrytype.KeyCompact.Derive(rec.Installation.Name(s.ActionKey(rec.ID))),
 		SagaID:      rec.ID,
 		Saga:        rec.Name,
 		Step:        s.Name,

@@ -25,7 +25,7 @@ func TestCompensation_RetriesAcrossRestarts(t *testing.T) {
 				return nil, &retryproof.Failure{Message: "the order could not be stored"}
 			},
 			Cancel: func(_ context.Context, c saga.Call) ([]byte, error) {
-				refunds = append(refunds, stripInstallation(c.Key))
+				refunds = append(refunds, nameOf(c.Key))
 				switch {
 				case down && c.Attempt == 2: // a rejection does not prove the refund
 					return nil, &retryproof.Failure{Message: "no such charge"}

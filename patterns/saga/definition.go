@@ -34,7 +34,8 @@ type Func func(ctx context.Context, c Call) (result []byte, err error)
 
 // Call holds the arguments passed to a step's action or compensation (a [Func]).
 type Call struct {
-	// Key is the idempotency key for the called service. It is the same on every attempt.
+	// Key is the idempotency key for the called service: 26 letters and digits, the same on every
+	// attempt. If the service requires a UUID, send retrytype.KeyUUID.Derive(Key).
 	Key string
 
 	// OriginalKey is the idempotency key of the action that a compensation must undo or block. In an
@@ -101,13 +102,11 @@ type Step struct {
 	MaxAttempts int
 }
 
-// ActionKey returns the idempotency key of the step's action in the saga with the given ID.
-// Call.Key is this key prefixed with the ID of the database that stores the saga; see
-// [retrytype.InstallationID.Name].
+// ActionKey returns the name of the step's action in the saga with the given ID. Call.Key is a hash
+// of the installation ID and this name; see [retrytype.KeyFormat.Derive].
 func (s Step) ActionKey(id retrytype.ID) string { return id.Sub(s.Name) }
 
-// CancelKey returns the idempotency key of the step's compensation in the saga with the given ID.
-// Call.Key is this key prefixed with the ID of the database that stores the saga.
+// CancelKey is like [Step.ActionKey] for the step's compensation.
 func (s Step) CancelKey(id retrytype.ID) string { return id.Sub(cancelPart, s.cancelName()) }
 
 func (s Step) cancelName() string { return cmp.Or(s.CancelName, s.Name) }

@@ -55,7 +55,7 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T) *fixture {
-	m := memory.New()
+	m := memory.NewFrom(&counter{})
 	return &fixture{t: t, clock: clocktest.New(start), memory: m, store: m, rand: &counter{}}
 }
 
@@ -134,11 +134,16 @@ func (l *fixture) settle(id retrytype.ID, d saga.Definition) saga.Record {
 	return saga.Record{}
 }
 
-// stripInstallation strips the installation prefix that every key must have.
-func stripInstallation(key string) string {
-	_, key, ok := retrytype.CutInstallation(key)
-	if !ok {
-		panic("the key has no installation prefix")
+var installation = memory.NewFrom(&counter{}).ID()
+
+// nameOf returns the name that was hashed into key, if tests refer to it, and otherwise key.
+func nameOf(key string) string {
+	for _, id := range []string{"o_1:", "pay_7:"} {
+		for _, call := range []string{"seat", "charge", "cancel:seat", "cancel:refund"} {
+			if key == retrytype.KeyCompact.Derive(installation.Name(id+call)) {
+				return id + call
+			}
+		}
 	}
 	return key
 }
@@ -154,7 +159,7 @@ func newCallee() *callee { return &callee{outcomes: map[string]string{}, net: ma
 
 // do applies an effect once per key.
 func (c *callee) do(key, kind string, amount int64) string {
-	key = stripInstallation(key)
+	key = nameOf(key)
 	c.calls = append(c.calls, key)
 	if r, known := c.outcomes[key]; known {
 		return r

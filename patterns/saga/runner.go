@@ -18,10 +18,6 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// maxKeyBytes is the longest idempotency key allowed for an action or compensation. It equals
-// Stripe's limit (docs.stripe.com/api/idempotent_requests).
-const maxKeyBytes = 255
-
 // Runner executes stored sagas, calling their actions and compensations in order. It is safe for
 // concurrent use; several runners may share a database.
 type Runner struct {
@@ -84,8 +80,7 @@ func (r *Runner) logAlarm(ctx context.Context, a Alarm) {
 // An ID that contains ':' is rejected with CodeInvalid, because step "refund" of saga
 // "pay_7:cancel" would share its idempotency key with compensation "refund" of saga "pay_7".
 func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
-	d, known := r.definitions[s.Name]
-	if !known {
+	if _, known := r.definitions[s.Name]; !known {
 		return Record{}, store.Invalid(fmt.Sprintf("saga: no definition named %q; pass it to New",
 			s.Name))
 	}
@@ -101,16 +96,6 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 	}
 	if strings.Contains(string(s.ID), ":") {
 		return Record{}, store.Invalid("saga: Start.ID must not contain ':', the separator in the steps' idempotency keys")
-	}
-
-	room := maxKeyBytes - len("ins_0123456789abcdef:")
-	for _, step := range d.Steps {
-		if len(step.ActionKey(s.ID)) > room ||
-			step.Cancel != nil && len(step.CancelKey(s.ID)) > room {
-			return Record{}, store.Invalid(fmt.Sprintf(
-				"saga: Start.ID is too long: the idempotency key derived from it for step %q exceeds %d bytes",
-				step.Name, maxKeyBytes))
-		}
 	}
 
 	var rec Record

@@ -41,7 +41,7 @@ func (s *shop) definition() saga.Definition {
 				return []byte(s.seat.do(c.Key, "held", 1)), arrives(c)
 			},
 			Cancel: func(_ context.Context, c saga.Call) ([]byte, error) {
-				if s.seat.outcomes[stripInstallation(c.OriginalKey)] != "" {
+				if s.seat.outcomes[nameOf(c.OriginalKey)] != "" {
 					s.seat.do(c.Key, "held", -1)
 				}
 				return nil, arrives(c)
@@ -66,7 +66,7 @@ func (s *shop) definition() saga.Definition {
 						return nil, err
 					}
 				}
-				if s.psp.outcomes[stripInstallation(c.OriginalKey)] != "" {
+				if s.psp.outcomes[nameOf(c.OriginalKey)] != "" {
 					s.psp.do(c.Key, "charged", -3000)
 				}
 				return nil, nil
@@ -121,10 +121,10 @@ func TestStart_IsIdempotentAndValidates(t *testing.T) {
 	}
 
 	for what, bad := range map[string]saga.Start{ // order: independent
-		"no id":             {Name: "order"},
-		"an unknown kind":   {ID: "o_2", Name: "?"},
-		"a large input":     {ID: "o_2", Name: "order", Input: make([]byte, saga.MaxInputBytes+1)},
-		"too long for keys": {ID: retrytype.ID(strings.Repeat("o", 250)), Name: "order"},
+		"no id":           {Name: "order"},
+		"an unknown kind": {ID: "o_2", Name: "?"},
+		"a large input":   {ID: "o_2", Name: "order", Input: make([]byte, saga.MaxInputBytes+1)},
+		"too long":        {ID: retrytype.ID(strings.Repeat("o", retrytype.MaxIDBytes+1)), Name: "order"},
 	} {
 		_, err := r.Start(t.Context(), bad)
 		check(t, what, retrytype.CodeOf(err), retrytype.CodeInvalid)

@@ -47,8 +47,7 @@ type Entry struct {
 	Step   string `json:"step"`
 	Cancel bool   `json:"cancel,omitempty"`
 
-	// Key is the idempotency key of the action or compensation. Call.Key is this key prefixed with the
-	// ID of the database that stores the saga.
+	// Key names the action or compensation. Call.Key is a hash of the installation ID and this name.
 	Key   string     `json:"key"`
 	State EntryState `json:"state"`
 

@@ -254,7 +254,7 @@ func TestRefund_UnknownOutcomeAlertsOnceAndKeepsKey(t *testing.T) {
 	w.resolveFor(time.Hour)
 	want(t, w.refundAll(), http.StatusCreated, "")
 	for _, r := range w.psp.refundRequests() {
-		if want := idOne.Name(idOfRefundAll.Sub("refund")); r.Key != want {
+		if want := retrytype.KeyCompact.Derive(idOne.Name(idOfRefundAll.Sub("refund"))); r.Key != want {
 			t.Errorf("key: got %s, want %s", r.Key, want)
 		}
 	}

@@ -235,7 +235,7 @@ func TestRestore_WithoutBackupNeedsTheClientOrAnOperator(t *testing.T) {
 	w := newWorld(t, withLister)
 	w.backUp()
 	id := refOf("u1", keyK1)
-	r := psp.ChargeRequest{Key: id + ":charge", Reference: id, Amount: 3000, Currency: "USD", Method: "pm_1"}
+	r := psp.ChargeRequest{Key: retrytype.KeyCompact.Derive(id + ":charge"), Reference: id, Amount: 3000, Currency: "USD", Method: "pm_1"}
 	if _, err := w.psp.Direct.Charge(t.Context(), r); err != nil {
 		t.Fatal(err)
 	}

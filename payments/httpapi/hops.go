@@ -116,13 +116,13 @@ func (s *Server) describeHops(p payments.Payment) []Hop {
 		State:     string(p.State),
 	}, {
 		Hop:       hops.PSP,
-		ID:        p.Key(payments.OperationCharge),
+		ID:        retrytype.KeyCompact.Derive(p.Key(payments.OperationCharge)),
 		Guard:     "the idempotency key sent to the processor, then a search for the charge by payment reference",
 		Retention: formatDuration(s.system.Config().PSPWindow),
 		State:     p.ChargeID,
 	}, {
 		Hop:       hops.Recovery,
-		ID:        p.Key(payments.OperationCharge),
+		ID:        p.Key(),
 		Guard:     "compare-and-set on the payment's state and lease",
 		Retention: permanent,
 	}, {

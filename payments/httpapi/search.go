@@ -109,7 +109,7 @@ func (s *Server) search(ctx context.Context, name string, found func(by string, 
 }
 
 // searchID finds a payment by its ID, the ID of one of its refunds, or an identifier derived from
-// either, such as the idempotency key sent to the processor. An identifier whose prefix names
+// either, such as the reference stored at the processor. An identifier whose prefix names
 // another installation (another database of this service) never matches, even if the ID is equal.
 func (s *Server) searchID(
 	ctx context.Context,

@@ -174,7 +174,7 @@ func (f *flight) hold(
 		p, there := f.st.w.AddProcess("airline")
 		f.st.w.Go(p, f.st.p.LateAt-f.st.w.Now(), func() {
 			f.st.addLine("airline", "late", "arrive",
-				"the delayed original arrives, key "+f.st.names.show(c.Key))
+				"the delayed original arrives, key "+f.st.names.key(c.Key))
 			_, err := saga.NewParticipant(f.st.sagaClient(f.st.store, there)).Do(background, c, hold)
 			what := "done"
 			if err != nil {
@@ -203,7 +203,7 @@ func (f *flight) release(
 		err := airline.Cancel(background, c, held, free)
 		if before == f.seat {
 			f.st.addLine("airline", tag, "mark",
-				"no seat is held: writes a CANCELLED barrier for "+f.st.names.show(c.OriginalKey))
+				"no seat is held: writes a CANCELLED barrier for "+f.st.names.key(c.OriginalKey))
 		}
 		return nil, err
 	})
@@ -278,7 +278,7 @@ func (f *flight) recordFinals() {
 	var back []string
 	for _, r := range f.st.w.Processor().Refunds() {
 		back = append(back,
-			fmt.Sprintf("%s (%s) %s at %s", f.st.names.refund(r.ID), f.st.names.show(r.Key),
+			fmt.Sprintf("%s (%s) %s at %s", f.st.names.refund(r.ID), f.st.names.key(r.Key),
 				amount(r.Amount), at(r.At)))
 	}
 

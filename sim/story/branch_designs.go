@@ -130,6 +130,7 @@ func sagaWithoutKeys(n *naive) func(server) error {
 
 // saga runs a two-step order saga: reserve, then charge.
 func (n *naive) saga(s server, id retrytype.ID, charge func(saga.Call) error) error {
+	n.st.names.register(string(id), string(id))
 	nothing := func(context.Context, saga.Call) ([]byte, error) { return nil, nil }
 	r, err := saga.New(n.st.sagaClient(n.st.store, s.d), saga.Config{
 		CallTimeout: n.st.p.Deadline,

@@ -29,7 +29,7 @@ func (st *stage) describeRefund(at time.Duration) (op, what string) {
 	for _, r := range st.w.Processor().Refunds() {
 		if r.At.Sub(sim.Epoch) == at {
 			return "charge", fmt.Sprintf("refunds %s, %s, key %s", st.names.refund(r.ID),
-				amount(r.Amount), st.names.show(r.Key))
+				amount(r.Amount), st.names.key(r.Key))
 		}
 	}
 	return "replay", "duplicate key: replays its response, no new refund"
@@ -47,7 +47,7 @@ func (st *stage) refundRows() []Refund {
 		}
 		for _, made := range st.w.Processor().Refunds() {
 			if made.Reference == st.names.prefix+string(id) {
-				r.PSPID, r.Key = st.names.refund(made.ID), st.names.show(made.Key)
+				r.PSPID, r.Key = st.names.refund(made.ID), st.names.key(made.Key)
 				r.Amount, r.At, r.Requests = made.Amount, at(made.At), made.Requests
 			}
 		}

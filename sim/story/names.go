@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // names assigns short display names to the long IDs in a scenario's output, in order of appearance:
@@ -79,6 +81,19 @@ func (n *names) show(text string) string {
 		text = strings.ReplaceAll(text, k.ID, k.Name)
 	}
 	return text
+}
+
+// key returns the display form of a provider's idempotency key: the name that was hashed into it,
+// such as pay_7:charge.
+func (n *names) key(key string) string {
+	for _, k := range n.known {
+		for _, call := range []string{":charge", ":refund", ":seat", ":cancel:refund"} {
+			if key == retrytype.KeyCompact.Derive(n.prefix+k.ID+call) {
+				return k.Name + call
+			}
+		}
+	}
+	return n.show(key)
 }
 
 func (n Name) isPayment() bool {

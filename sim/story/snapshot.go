@@ -124,7 +124,7 @@ func (st *stage) charges() []Charge {
 	for _, c := range st.w.Processor().Charges() {
 		out = append(out, Charge{
 			ID:       st.names.charge(c.ID),
-			Key:      st.names.show(c.Key),
+			Key:      st.names.key(c.Key),
 			At:       at(c.At),
 			Amount:   c.Amount,
 			Requests: c.Requests,

@@ -15,6 +15,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/server"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/yamlfile"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Config is the proxy's validated configuration. docs/reference/proxy.md describes each setting.
@@ -76,6 +77,7 @@ type upstreamSettings struct {
 	Host        string        `yaml:"host"`
 	CAFile      string        `yaml:"ca_file"`
 	KeyHeader   string        `yaml:"key_header"`
+	KeyFormat   string        `yaml:"key_format"`
 	KeysPerHost bool          `yaml:"keys_per_host"`
 }
 
@@ -206,6 +208,7 @@ func (c *Config) validateUpstream() {
 		"expected 1 to 58 letters, digits, '.', '_' or '-'; stored idempotency keys are looked up under this name, so it must never change")
 	require(u.Deadline >= 100*time.Millisecond && u.Deadline <= time.Hour, "upstream.deadline", "must be 100ms to 1h")
 	require(headerName.MatchString(u.KeyHeader), "upstream.key_header", "%q is not a header name", u.KeyHeader)
+	require(u.KeyFormat == "" || u.KeyFormat == string(retrytype.KeyUUID), "upstream.key_format", "must be uuid or omitted")
 	require(!strings.ContainsAny(u.Host, "/ \t\r\n"), "upstream.host", "expected a host name, got %q", u.Host)
 	require(u.CAFile == "" || c.upstream.Scheme == "https", "upstream.ca_file", "requires an https URL")
 }

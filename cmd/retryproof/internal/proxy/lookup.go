@@ -238,14 +238,12 @@ func (s search) run(ctx context.Context) (*idempotency.Response, absence, error)
 }
 
 // decoy returns an idempotency key that was never sent, to test that the upstream really filters by
-// key when it is queried for a request's outcome. It randomizes only the last characters of the
-// request ID within key, so it also exposes an upstream that compares only a prefix.
+// key when it is queried for a request's outcome. It randomizes only the last 12 characters of key,
+// so it keeps the key's format and also exposes an upstream that compares only a prefix.
 func decoy(key string) string {
 	var noise [6]byte
 	_, _ = rand.Read(noise[:]) // never fails
-
-	end := len(strings.TrimSuffix(key, ":"+operationName))
-	return key[:max(end-2*len(noise), 0)] + hex.EncodeToString(noise[:]) + key[end:]
+	return key[:len(key)-2*len(noise)] + hex.EncodeToString(noise[:])
 }
 
 // poll queries the upstream repeatedly, with backoff, until it finds the upstream's record of the

@@ -144,6 +144,7 @@ func (p *Proxy) protect() (err error) {
 	external := idempotency.External{
 		RetryFor:        c.Retention,
 		Lookup:          p.recoverInBackground,
+		KeyFormat:       retrytype.KeyFormat(c.Upstream.KeyFormat),
 		TrustRejections: true,
 	}
 	endpoint := func(r *http.Request) string { return exchangeOf(r).endpoint() }

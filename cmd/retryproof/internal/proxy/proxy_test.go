@@ -211,3 +211,14 @@ func TestProxy_UnfinishedBodiesAreClosed(t *testing.T) {
 		}
 	}
 }
+
+func TestProxy_KeyFormat(t *testing.T) {
+	t.Parallel()
+	for setting, length := range map[string]int{"": 26, ", key_format: uuid": 36} {
+		s := newShop(t)
+		s.on("POST", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("Idempotency-Key")) })
+		if key := start(t, s.URL+setting, byAPIKey+plainRoute).order("k1").body; len(key) != length {
+			t.Errorf("with %q, the upstream got the key %q, want %d characters", setting, key, length)
+		}
+	}
+}

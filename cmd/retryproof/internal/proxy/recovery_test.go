@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -158,7 +159,7 @@ func TestRecovery_BrokenLookupIsNeverEvidence(t *testing.T) {
 			lookup: "{path: '/orders?key={key}'}",
 			get: func(s *shop) http.HandlerFunc {
 				return func(w http.ResponseWriter, r *http.Request) {
-					if !strings.HasPrefix(r.FormValue("key"), s.all()[0].Key[:20]) {
+					if !strings.HasPrefix(r.FormValue("key"), s.all()[0].Key[:8]) {
 						w.WriteHeader(http.StatusNotFound)
 					}
 					fmt.Fprint(w, `{"id":1}`)
@@ -307,7 +308,8 @@ func TestRecovery_OperatorResolvesInTheConsole(t *testing.T) {
 	p.want(p.order("k1"), 503)
 	p.want(p.do("GET", p.admin+"/admin/unknown.json", ""), 401)
 
-	id := strings.Split(s.all()[0].Key, ":")[1]
+	found := p.do("GET", p.admin+"/admin/find.json?key="+s.all()[0].Key, "", "Authorization", "Bearer token-of-olga-001")
+	id := regexp.MustCompile(`op_\w{32}`).FindString(found.body)
 	resolve := `{"kind": "resolve", "targets": ["` + id + `"], "outcome": "SUCCEEDED", "reason": "order 1 exists",
 		"reply": {"status": 201, "body": "order 1"}}`
 	result := p.do("POST", p.admin+"/admin/actions.json", resolve,

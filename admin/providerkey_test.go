@@ -1,0 +1,39 @@
+package admin_test
+
+import (
+	"context"
+	"regexp"
+	"testing"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+func TestRequest_ShowsAndFindsTheKeyThatTheProviderGot(t *testing.T) {
+	t.Parallel()
+	for format, shape := range map[retrytype.KeyFormat]string{
+		retrytype.KeyCompact: `^[0-9a-z]{26}$`,
+		retrytype.KeyUUID:    `^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`,
+	} {
+		var sent string
+		s := newShop(t, func(_ *retryproof.Config, op *operation) {
+			op.KeyFormat = format
+			op.Call = func(_ context.Context, key, _ string) (charge, error) {
+				sent = key
+				return charge{}, errTimeout
+			}
+		})
+		s.unknown("bob", "k0")
+		id := retrytype.ID(s.unknown("ann", "k1"))
+		if !regexp.MustCompile(shape).MatchString(sent) {
+			t.Errorf("the provider's key: got %q, want %s", sent, shape)
+		}
+
+		tool := s.tool() // has only the database, not the operation's definition
+		equal(t, "the key shown", must(tool.Request(t.Context(), id)).ProviderKey, sent)
+		if found := must(tool.Find(t.Context(), admin.Search{Key: sent})).Items; len(found) != 1 || found[0].ID != id {
+			t.Errorf("a search for %s: got %+v, want only %s", sent, found, id)
+		}
+	}
+}
