@@ -78,7 +78,7 @@ func TestExplore_PrintsReproductionCommand(t *testing.T) {
 		}
 		shown = shown[at:]
 	}
-	_, command, ok := strings.Cut(strings.TrimSpace(stderr.String()), "reproduce with: retryproof ")
+	_, command, ok := strings.Cut(strings.TrimSpace(stderr.String()), "reproduce with: retryproof-payments ")
 	if !ok || !strings.Contains(stdout.String(), "double-credit") {
 		t.Fatalf("got %s\n%s", stdout.String(), stderr.String())
 	}
