@@ -169,7 +169,7 @@ func (w *World) reconcile(after time.Duration) (done *bool) {
 		p := w.NewProcess("reconciler")
 		p.region = w.nodes[at].region
 		in := w.incarnate(p)
-		in.Lister = faultyLister{faultyPSP{x: in.link}, emulator.Direct{Core: w.core}}
+		in.Lister = faultyLister{faultyPSP{x: in.link}, w.stripe}
 		system, err := app.New(*in.Deps, app.Config{Config: w.options.Config, API: in.API})
 		must(err)
 

@@ -15,6 +15,7 @@ import (
 	"github.com/retryproof/retryproof/payments/httpapi"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/payments/psp/stripe"
 	"github.com/retryproof/retryproof/payments/repair"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/sim/replicas"
@@ -122,6 +123,7 @@ type World struct {
 	// that are not part of the payment service. Those processes never crash, and of their clocks only
 	// the load balancer's can be skewed.
 	core                         *emulator.Core
+	stripe                       *stripe.Client // the production adapter, calling core
 	phones                       *pushemulator.Emulator
 	processor, outside, balancer *Process
 	pumping                      bool // a simulated goroutine is delivering the processor's webhooks
@@ -206,6 +208,7 @@ func NewWorld(o Options) (*World, error) {
 	if err != nil {
 		return nil, err
 	}
+	w.stripe = w.core.Client()
 	w.phones, err = pushemulator.New(background, pushemulator.Config{Clock: w.outside.Clock()})
 	return w, err
 }
@@ -232,7 +235,7 @@ func (w *World) incarnate(p *Process) *Incarnation {
 	deps := &payments.Deps{
 		DB:         conn,
 		Queue:      w.queueOf(x),
-		PSP:        faultyPSP{x, emulator.Direct{Core: w.core}},
+		PSP:        faultyPSP{x, w.stripe},
 		Push:       faultyPush{x, w.phones},
 		Clock:      scriptedClock{p.Clock(), x},
 		Rand:       w.rand,
@@ -241,7 +244,7 @@ func (w *World) incarnate(p *Process) *Incarnation {
 		Metrics:    &metrics{w},
 	}
 	if w.options.ListRecords {
-		deps.Lister = faultyLister{faultyPSP{x: x}, emulator.Direct{Core: w.core}}
+		deps.Lister = faultyLister{faultyPSP{x: x}, w.stripe}
 	}
 	for _, filter := range w.filters {
 		deps.DB = filter.Wrap(deps.DB)

@@ -76,8 +76,8 @@ func (m *sharedProviders) shop(db store.DB) *shop {
 	s.system, err = app.New(payments.Deps{
 		DB:     db,
 		Queue:  m.queue,
-		PSP:    pspemulator.Direct{Core: m.core},
-		Lister: pspemulator.Direct{Core: m.core},
+		PSP:    m.core.Client(),
+		Lister: m.core.Client(),
 		Push:   m.phones,
 		Clock:  m.clock,
 		Logger: slog.New(slog.NewTextHandler(&s.logs, nil)),

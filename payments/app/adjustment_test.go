@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-func listing(w *world) { w.deps.Lister = w.psp.Direct }
+func listing(w *world) { w.deps.Lister = w.psp.Client }
 
 func (w *world) dispute(amount int64) string {
 	w.t.Helper()

@@ -39,7 +39,7 @@ func TestCancel_BeforeAnUnsentChargePreventsIt(t *testing.T) {
 	wantFields(t, w.send(request{key: keyK1}), http.StatusPaymentRequired, map[string]any{"decline_code": "canceled"})
 
 	// The lost request arrives after all.
-	if _, err := w.psp.Direct.Charge(t.Context(), w.psp.requests()[0]); err == nil {
+	if _, err := w.psp.Client.Charge(t.Context(), w.psp.requests()[0]); err == nil {
 		t.Error("the delayed request was accepted")
 	}
 	w.wantCharges(0)

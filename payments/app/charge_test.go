@@ -199,7 +199,7 @@ func TestRecovery_NotFoundIsNotProof(t *testing.T) {
 
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	// Late evidence still settles it.
-	if _, err := w.psp.Direct.Charge(
+	if _, err := w.psp.Client.Charge(
 		t.Context(),
 		psp.ChargeRequest{Key: "by hand", Reference: refOf("u1", keyK1), Amount: 3000, Currency: "USD", Method: "pm_1"},
 	); err != nil {
@@ -216,7 +216,7 @@ func TestRecovery_TwoChargesAreAConflict(t *testing.T) {
 	w := newWorld(t)
 	stuck(t, w)
 	for _, key := range []string{"a", "b"} {
-		if _, err := w.psp.Direct.Charge(
+		if _, err := w.psp.Client.Charge(
 			t.Context(),
 			psp.ChargeRequest{Key: key, Reference: refOf("u1", keyK1), Amount: 3000, Currency: "USD", Method: "pm_1"},
 		); err != nil {
@@ -233,7 +233,7 @@ func TestRecovery_FoundChargeMustMatch(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	stuck(t, w)
-	if _, err := w.psp.Direct.Charge(
+	if _, err := w.psp.Client.Charge(
 		t.Context(),
 		psp.ChargeRequest{Key: "a", Reference: refOf("u1", keyK1), Amount: 2900, Currency: "USD", Method: "pm_1"},
 	); err != nil {

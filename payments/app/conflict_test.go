@@ -95,7 +95,7 @@ func TestConflict_RecordedOnceInEveryState(t *testing.T) {
 
 func chargeID(t *testing.T, w *world) string {
 	t.Helper()
-	found, err := w.psp.Direct.Find(t.Context(), refOf("u1", keyK1))
+	found, err := w.psp.Client.Find(t.Context(), refOf("u1", keyK1))
 	if err != nil || len(found) != 1 {
 		t.Fatalf("got %+v, %v, want one charge", found, err)
 	}
@@ -127,7 +127,7 @@ func TestConflict_UnexpectedSuccess(t *testing.T) {
 		t.Parallel()
 		w := newWorld(t)
 		wantBodyState(t, w.resolveKey(keyK1), http.StatusOK, "VOID")
-		if _, err := w.psp.Direct.Charge(
+		if _, err := w.psp.Client.Charge(
 			t.Context(),
 			psp.ChargeRequest{Key: "k", Reference: refOf("u1", keyK1), Amount: 3000, Currency: "USD", Method: "pm_1"},
 		); err != nil {
@@ -142,7 +142,7 @@ func TestConflict_UnexpectedSuccess(t *testing.T) {
 	t.Run("another charge", func(t *testing.T) {
 		t.Parallel()
 		w := paid(t)
-		if _, err := w.psp.Direct.Charge(
+		if _, err := w.psp.Client.Charge(
 			t.Context(),
 			psp.ChargeRequest{Key: "k", Reference: refOf("u1", keyK1), Amount: 3000, Currency: "USD", Method: "pm_1"},
 		); err != nil {

@@ -21,7 +21,7 @@ func Example() {
 	phones, _ := pushemulator.New(ctx, pushemulator.Config{})
 	queue, _ := queuememory.New(clock.System(), queuememory.Config{})
 	system, err := app.New(payments.Deps{
-		DB: memory.New(), Queue: queue, PSP: pspemulator.Direct{Core: core}, Push: phones,
+		DB: memory.New(), Queue: queue, PSP: core.Client(), Push: phones,
 	}, app.Config{API: httpapi.Config{
 		Authenticate: func(token string) (string, bool) { return "u1", token == "secret" },
 	}})

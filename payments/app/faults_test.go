@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/payments/psp"
-	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/payments/psp/stripe"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -19,7 +19,7 @@ type charging func(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error)
 
 // processor wraps the emulator. It counts calls, and tests can intercept charges and refunds.
 type processor struct {
-	pspemulator.Direct
+	*stripe.Client
 	mu     sync.Mutex
 	calls  map[string]int
 	sent   []psp.ChargeRequest
@@ -51,7 +51,7 @@ func (p *processor) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund
 	around := p.aroundRefund
 	p.mu.Unlock()
 	next := func(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
-		return p.Direct.Refund(context.WithoutCancel(ctx), r)
+		return p.Client.Refund(context.WithoutCancel(ctx), r)
 	}
 	if around == nil {
 		return next(ctx, r)
@@ -85,7 +85,7 @@ func (p *processor) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge
 	p.mu.Unlock()
 	// The processor completes a charge even if its caller disconnects.
 	next := func(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
-		return p.Direct.Charge(context.WithoutCancel(ctx), r)
+		return p.Client.Charge(context.WithoutCancel(ctx), r)
 	}
 	if around == nil {
 		return next(ctx, r)
@@ -97,17 +97,17 @@ func (p *processor) Retrieve(ctx context.Context, id string) (psp.Charge, error)
 	p.mu.Lock()
 	p.calls["retrieve"]++
 	p.mu.Unlock()
-	return p.Direct.Retrieve(ctx, id)
+	return p.Client.Retrieve(ctx, id)
 }
 
 func (p *processor) Find(ctx context.Context, reference string) ([]psp.Charge, error) {
 	p.mu.Lock()
 	p.calls["find"]++
 	p.mu.Unlock()
-	return p.Direct.Find(ctx, reference)
+	return p.Client.Find(ctx, reference)
 }
 
-var errNoResponse = &retrytype.Error{Code: pspemulator.CodeNoResponse, Message: "no response"}
+var errNoResponse = &retrytype.Error{Code: stripe.CodeNoResponse, Message: "no response"}
 
 // silence charges the card and never responds.
 func (w *world) silence(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {

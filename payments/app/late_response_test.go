@@ -115,7 +115,7 @@ func TestCharge_EvidencePreventsRelease(t *testing.T) {
 func TestWebhook_UnknownPaymentRaisesAlert(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
-	if _, err := w.psp.Direct.Charge(
+	if _, err := w.psp.Client.Charge(
 		t.Context(),
 		psp.ChargeRequest{
 			Key:       "by hand",

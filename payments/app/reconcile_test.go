@@ -18,13 +18,13 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-func withLister(w *world) { w.deps.Lister = w.psp.Direct }
+func withLister(w *world) { w.deps.Lister = w.psp.Client }
 
 // chargeDirectly creates a charge at the processor, bypassing the service.
 func (w *world) chargeDirectly(reference retrytype.ID, amount int64) {
 	w.t.Helper()
 	key, name := fmt.Sprintf("by hand %d", len(w.core.Charges())), idOne.Name(string(reference))
-	if _, err := w.psp.Direct.Charge(
+	if _, err := w.psp.Client.Charge(
 		w.t.Context(),
 		psp.ChargeRequest{Key: key, Reference: name, Amount: amount, Currency: "USD", Method: "pm_1"},
 	); err != nil {

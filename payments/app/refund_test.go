@@ -66,7 +66,7 @@ func (w *world) wantRefunds(refunded int64, states map[retrytype.State]int64) {
 // wantProcessorRefunded checks the sum of successful refunds at the processor.
 func (w *world) wantProcessorRefunded(want int64) {
 	w.t.Helper()
-	list, _, err := w.psp.Direct.ListRefunds(w.t.Context(), start.Add(-time.Hour), w.clock.Now().Add(time.Hour), "", 0)
+	list, _, err := w.psp.Client.ListRefunds(w.t.Context(), start.Add(-time.Hour), w.clock.Now().Add(time.Hour), "", 0)
 	if err != nil {
 		w.t.Fatal(err)
 	}

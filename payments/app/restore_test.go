@@ -236,7 +236,7 @@ func TestRestore_WithoutBackupNeedsTheClientOrAnOperator(t *testing.T) {
 	w.backUp()
 	id := refOf("u1", keyK1)
 	r := psp.ChargeRequest{Key: id + ":charge", Reference: id, Amount: 3000, Currency: "USD", Method: "pm_1"}
-	if _, err := w.psp.Direct.Charge(t.Context(), r); err != nil {
+	if _, err := w.psp.Client.Charge(t.Context(), r); err != nil {
 		t.Fatal(err)
 	}
 
@@ -269,7 +269,7 @@ func (l unlistable) List(ctx context.Context, from, to time.Time, after string, 
 func TestResolve_VoidsOnlyAfterCheckingTheProcessor(t *testing.T) {
 	t.Parallel()
 	down := true
-	w := newWorld(t, func(w *world) { w.deps.Lister = unlistable{w.psp.Direct, &down} })
+	w := newWorld(t, func(w *world) { w.deps.Lister = unlistable{w.psp.Client, &down} })
 	resolve := request{path: "/payments/resolve", key: keyK1}
 	want(t, w.send(resolve), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
 
@@ -297,7 +297,7 @@ func TestBackup_HidesTheBuyerAndIsBoundToItsCharge(t *testing.T) {
 
 	forged := psp.ChargeRequest{Key: "k", Reference: refOf("u1", keyK2), Amount: 3000, Currency: "USD", Method: "pm_1"}
 	forged.Backup = charges[0].Backup
-	if _, err := w.psp.Direct.Charge(t.Context(), forged); err != nil {
+	if _, err := w.psp.Client.Charge(t.Context(), forged); err != nil {
 		t.Fatal(err)
 	}
 	w.runTask("compare")
@@ -320,7 +320,7 @@ func TestReconcileOnce_RunsDailyInOneProcess(t *testing.T) {
 	// One payment is lost, and another is charged a second time behind the service's back.
 	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 	again := psp.ChargeRequest{Key: "k", Reference: refOf("u1", keyK2), Amount: 3000, Currency: "USD", Method: "pm_1"}
-	if _, err := w.psp.Direct.Charge(t.Context(), again); err != nil {
+	if _, err := w.psp.Client.Charge(t.Context(), again); err != nil {
 		t.Fatal(err)
 	}
 	restore := w.backUp()

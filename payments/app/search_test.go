@@ -52,7 +52,7 @@ func TestSearch_ByEveryIdentifier(t *testing.T) {
 	refundID := strings.Split(refund.body, `"`)[3]
 	one, two := string(idOf("u1", keyK1)), string(idOf("u2", keyK2))
 	other := core.NewInstallationID("another installation, where u1 has paid with the same key")
-	theirs, err := w.psp.Direct.Charge(
+	theirs, err := w.psp.Client.Charge(
 		t.Context(),
 		psp.ChargeRequest{Key: "theirs", Reference: other.Name(one), Amount: 3000, Currency: "USD", Method: "pm_1"},
 	)

@@ -142,7 +142,7 @@ func TestConflict_PaymentFailsDuringWebhook(t *testing.T) {
 func TestWebhook_UnknownPaymentAlertsOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	if _, err := w.psp.Direct.Charge(
+	if _, err := w.psp.Client.Charge(
 		t.Context(),
 		psp.ChargeRequest{Key: "k", Reference: idOne.Name("pay_elsewhere"), Amount: 500, Currency: "USD", Method: "pm_1"},
 	); err != nil {
@@ -164,7 +164,7 @@ func TestWebhook_EarlyEventAppliesOnRedelivery(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	id := refOf("u1", keyK1)
-	if _, err := w.psp.Direct.Charge(
+	if _, err := w.psp.Client.Charge(
 		t.Context(),
 		psp.ChargeRequest{Key: id + ":charge", Reference: id, Amount: 3000, Currency: "USD", Method: "pm_1"},
 	); err != nil {

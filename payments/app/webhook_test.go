@@ -116,7 +116,7 @@ func TestWebhook_RequiresValidSignature(t *testing.T) {
 func TestWebhook_AcknowledgesUnrelatedEvents(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	if _, err := w.psp.Direct.Charge(
+	if _, err := w.psp.Client.Charge(
 		t.Context(),
 		psp.ChargeRequest{Key: "k", Reference: idOne.Name("pay_elsewhere"), Amount: 500, Currency: "USD", Method: "pm_1"},
 	); err != nil {
@@ -320,9 +320,10 @@ func TestWebhook_LimitsConcurrentLargeBodies(t *testing.T) {
 	const most = 16
 	w := newWorld(t)
 	post := func(body io.Reader) int {
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/webhooks/psp", body)
+		r.Header.Set(pspemulator.SignatureHeader, pspemulator.Sign("forged", nil, start)) // plausible, so the body is read
 		response := httptest.NewRecorder()
-		w.system.Handler().
-			ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/webhooks/psp", body))
+		w.system.Handler().ServeHTTP(response, r)
 		return response.Code
 	}
 

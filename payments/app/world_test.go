@@ -82,7 +82,7 @@ func newWorld(t testing.TB, tune ...func(*world)) *world {
 		t.Fatal(err)
 	}
 
-	w.psp = &processor{Direct: pspemulator.Direct{Core: w.core}, calls: map[string]int{}}
+	w.psp = &processor{Client: w.core.Client(), calls: map[string]int{}}
 	w.config.API = httpapi.Config{
 		Authenticate: w.tokens.authenticate,
 		Merchant:     merchantOf,

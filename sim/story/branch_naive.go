@@ -34,7 +34,13 @@ type naive struct {
 	ordered bool
 	// records is the number of records in the Kafka-like log of the "exactly-once broker" design.
 	records int
+	// calls is the number of charge requests that were sent without a key.
+	calls int
 }
+
+// throwawayKey starts the key of a charge that the story shows as having none. The Stripe adapter
+// requires a key, and one that is never used again has the same effect as none.
+const throwawayKey = "throwaway-"
 
 func newNaive(st *stage) *naive {
 	n := &naive{st: st}
@@ -58,6 +64,11 @@ func (n *naive) charge(s server, key string) error {
 // chargeAs charges the card like [naive.charge], but labels the charge with the given order
 // reference instead of a random one.
 func (n *naive) chargeAs(s server, key, reference string) error {
+	if key == "" {
+		n.calls++
+		key = fmt.Sprint(throwawayKey, n.calls)
+	}
+
 	ctx, cancel := s.d.Clock.WithTimeout(context.Background(), n.st.p.Deadline)
 	defer cancel()
 	c, err := s.d.PSP.Charge(ctx, psp.ChargeRequest{

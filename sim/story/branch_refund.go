@@ -9,7 +9,6 @@ import (
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/app"
-	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 )
@@ -81,7 +80,7 @@ func (st *stage) reconcile(ctx context.Context, n *sim.Node) (int, error) {
 	// database calls are not part of the story's timing.
 	in := st.deps[n.Name]
 	deps := *in.Deps
-	deps.Lister = emulator.Direct{Core: st.w.Processor()}
+	deps.Lister = st.w.Processor().Client()
 	system, err := app.New(deps, app.Config{API: in.API})
 	if err != nil {
 		return 0, err

@@ -3,6 +3,7 @@ package story
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/patterns/notify"
@@ -122,6 +123,9 @@ func (st *stage) queue() Queue {
 func (st *stage) charges() []Charge {
 	out := []Charge{}
 	for _, c := range st.w.Processor().Charges() {
+		if strings.HasPrefix(c.Key, throwawayKey) {
+			c.Key = ""
+		}
 		out = append(out, Charge{
 			ID:       st.names.charge(c.ID),
 			Key:      st.names.show(c.Key),

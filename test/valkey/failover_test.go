@@ -63,7 +63,7 @@ func newShop(t *testing.T, keys *valkey.DB) *shop {
 		KeyStore: keys,
 		Window:   keys,
 		Queue:    queue,
-		PSP:      pspemulator.Direct{Core: s.core},
+		PSP:      s.core.Client(),
 		Push:     s.push,
 		Logger:   slog.New(slog.DiscardHandler),
 	}, app.Config{API: httpapi.Config{

@@ -92,11 +92,17 @@ func (c *Core) DashboardRefund(ctx context.Context, payment string, amount int64
 		form.Set("amount", strconv.FormatInt(amount, 10))
 	}
 
-	got, err := Direct{c}.send(ctx, Request{Method: http.MethodPost, Path: "/v1/refunds", Form: form})
-	if err == nil && got.status != http.StatusOK {
-		err = got.writeError()
+	resp, err := c.Do(ctx, Request{Method: http.MethodPost, Path: "/v1/refunds", Form: form})
+	if err != nil {
+		return "", err
 	}
-	return got.ID, err
+	if resp.Status != http.StatusOK {
+		return "", fmt.Errorf("emulator: the refund was rejected with status %d: %s", resp.Status, resp.Body)
+	}
+
+	var refund struct{ ID string }
+	err = json.Unmarshal(resp.Body, &refund)
+	return refund.ID, err
 }
 
 // Balance returns the charges minus the refunds and the disputed funds, in minor units by upper-case

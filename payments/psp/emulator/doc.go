@@ -41,7 +41,7 @@
 // # Usage
 //
 // [Core] is deterministic: it uses an injected clock, derives IDs from keys, starts no goroutines
-// and holds no lock while waiting. Call it in process with [Direct] or over HTTP with
+// and holds no lock while waiting. Call it in process with [Core.Client] or over HTTP with
 // [NewHandler]. Call [Core.RunOnce] periodically to deliver webhooks.
 //
 // Sources: Stripe's API reference on idempotent requests, errors, PaymentIntents,

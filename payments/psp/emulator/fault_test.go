@@ -76,7 +76,7 @@ func TestFault_ProcessingSettlesButReplayIsStale(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.Processing, By: time.Hour})
-	d := emulator.Direct{Core: w.core}
+	d := w.core.Client()
 	ask := psp.ChargeRequest{Key: "k", Reference: "pay_7", Amount: 3000, Currency: "USD", Method: "pm_1"}
 	made, err := d.Charge(context.Background(), ask)
 	if err != nil || made.State != psp.Processing || len(w.core.Charges()) != 0 {
@@ -85,7 +85,7 @@ func TestFault_ProcessingSettlesButReplayIsStale(t *testing.T) {
 
 	w.clock.advance(time.Hour)
 	w.restart()
-	d.Core = w.core
+	d = w.core.Client()
 	again, _ := d.Charge(context.Background(), ask)
 	now, _ := d.Retrieve(context.Background(), made.ID)
 	if again.State != psp.Processing || now.State != psp.Succeeded || len(w.core.Charges()) != 1 {
@@ -236,10 +236,10 @@ func TestNew_RejectsCorruptJournal(t *testing.T) {
 	}
 }
 
-func TestDirect_VerifiesWebhookSignature(t *testing.T) {
+func TestClient_VerifiesWebhookSignature(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	d := emulator.Direct{Core: w.core}
+	d := w.core.Client()
 	now := w.clock.Now()
 	payload := []byte(`{"id":"evt_1","type":"payment_intent.succeeded","created":1,"data":{"object":{"id":"pi_1","amount":3000,"currency":"usd","status":"succeeded","metadata":{"payment_id":"pay_7"}}}}`)
 	header := func(s string) http.Header { return http.Header{"Stripe-Signature": {s}} }

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/url"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 )
@@ -62,7 +63,7 @@ func FuzzParseQuery(f *testing.F) {
 			t.Error("a query without clauses was accepted")
 		}
 		// Quoting and parsing must round-trip.
-		back, err := parseQuery("metadata['a']:" + QuoteSearch(q))
+		back, err := parseQuery("metadata['a']:" + "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(q) + "'")
 		if err != nil || len(back) != 1 || back[0].value != q {
 			t.Errorf("got %v %v, want %q", back, err, q)
 		}
@@ -85,20 +86,6 @@ func FuzzParseFaults(f *testing.F) {
 		again, err := ParseFaults(out)
 		if err != nil || (len(faults) > 0 && !reflect.DeepEqual(faults, again)) {
 			t.Errorf("got %v %v, want %v", again, err, faults)
-		}
-	})
-}
-
-func FuzzVerifySignature(f *testing.F) {
-	now := time.Unix(1_700_000_000, 0)
-	f.Add("t=1700000000,v1=00", []byte("x"))
-	f.Add(Sign("wrong", []byte("x"), now), []byte("x"))
-	f.Fuzz(func(t *testing.T, header string, payload []byte) {
-		if verify("the secret", payload, header, now) == nil {
-			t.Errorf("%q was accepted", header)
-		}
-		if err := verify("the secret", payload, Sign("the secret", payload, now), now); err != nil {
-			t.Errorf("a good signature: %v", err)
 		}
 	})
 }
@@ -164,9 +151,9 @@ func FuzzRefund(f *testing.F) {
 	})
 }
 
-// FuzzDirectWebhook checks that any signed payload is parsed or rejected, and that a parsed
+// FuzzClientWebhook checks that any signed payload is parsed or rejected, and that a parsed
 // refund has an ID.
-func FuzzDirectWebhook(f *testing.F) {
+func FuzzClientWebhook(f *testing.F) {
 	f.Add([]byte(`{"id":"evt_1","type":"refund.created","data":{"object":{"id":"re_1","payment_intent":"pi_1","status":"pending"}}}`))
 	f.Add([]byte(`{"id":"evt_1","type":"refund.failed","data":{"object":{}}}`))
 	f.Add([]byte(`{"id":"evt_1","type":"charge.refunded","data":{"object":{"id":"ch_1","payment_intent":{}}}}`))
@@ -175,10 +162,10 @@ func FuzzDirectWebhook(f *testing.F) {
 		f.Fatal(err)
 	}
 
-	now := time.Unix(1_700_000_000, 0)
+	client, now := c.Client(), time.Unix(1_700_000_000, 0)
 	f.Fuzz(func(t *testing.T, body []byte) {
 		header := http.Header{SignatureHeader: {Sign(DefaultWebhookSecret, body, now)}}
-		e, err := (Direct{Core: c}).Webhook(body, header, now)
+		e, err := client.Webhook(body, header, now)
 		if err == nil && (e.Refund.ID == "") != (e.Refund.State == "") {
 			t.Errorf("got %+v", e)
 		}

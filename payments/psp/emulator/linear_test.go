@@ -3,7 +3,6 @@ package emulator
 import (
 	"net/url"
 	"testing"
-	"time"
 
 	"github.com/retryproof/retryproof/internal/lineartest"
 )
@@ -14,14 +13,12 @@ func hardest() []lineartest.Case {
 			_, _ = parseForm(in, createParams...)
 		}
 	}
-	verify := func(text string) { _ = verify("the secret", nil, text, time.Unix(1_700_000_000, 0)) }
 	return []lineartest.Case{
 		{Name: "metadata", Parse: form, Input: lineartest.Count("", "metadata[%d]=1&", "")},
 		{Name: "list", Parse: form, Input: lineartest.Repeat("", "expand[]=latest_charge&", "")},
 		{Name: "search", Parse: func(text string) { _, _ = parseQuery(text) }, Input: lineartest.Repeat("", "status:'a' AND ", "status:'a'")},
 		{Name: "quoted", Parse: func(text string) { _, _ = parseQuery(text) }, Input: lineartest.Repeat("status:'", `\'`, "'")},
 		{Name: "faults", Parse: func(text string) { _, _ = ParseFaults([]byte(text)) }, Input: lineartest.Repeat("[", `{"do":"lose_reply"},`, `{"do":"lose_reply"}]`)},
-		{Name: "signature", Parse: verify, Input: lineartest.Repeat("t=1700000000", ",v1=00", "")},
 	}
 }
 

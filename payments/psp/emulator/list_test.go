@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/payments/psp"
-	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -24,7 +23,7 @@ func TestList_AdjacentWindowsReturnEachChargeOnce(t *testing.T) {
 
 	slices.Reverse(want)
 	w.restart()
-	d := emulator.Direct{Core: w.core}
+	d := w.core.Client()
 	var got []string
 	pages := 0
 	for _, bounds := range [][2]time.Duration{{5500 * time.Millisecond, time.Minute}, {1, 5500 * time.Millisecond}, {0, 1}} {
@@ -51,7 +50,7 @@ func TestList_InvalidRangeIsEmptyOrError(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.do(charge("k"))
-	d, now := emulator.Direct{Core: w.core}, w.clock.Now()
+	d, now := w.core.Client(), w.clock.Now()
 	for _, bounds := range [][2]time.Time{{now, now}, {now.Add(time.Hour), now}, {now.Add(time.Second), now.Add(time.Hour)}, {time.Time{}, time.Time{}}} {
 		if got, next, err := d.List(context.Background(), bounds[0], bounds[1], "", 0); len(got) != 0 || next != "" || err != nil {
 			t.Errorf("%v: got %v %q %v, want nothing", bounds, got, next, err)
@@ -81,7 +80,7 @@ func TestListRefunds_IncludesManualRefunds(t *testing.T) {
 	byHand.Form.Del("metadata[refund_id]")
 	byHand.Form.Del("metadata[payment_id]")
 	w.do(byHand)
-	got, next, err := emulator.Direct{Core: w.core}.ListRefunds(context.Background(), start,
+	got, next, err := w.core.Client().ListRefunds(context.Background(), start,
 		start.Add(time.Minute), "", 0)
 	if err != nil || next != "" || len(got) != 2 {
 		t.Fatalf("got %v %q %v, want two refunds", got, next, err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/payments/psp/stripe"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -64,7 +65,7 @@ func TestSearch_LagsBehindRetrieve(t *testing.T) {
 	w := newWorld(t)
 	w.cfg.SearchLag = time.Minute
 	w.restart()
-	d := emulator.Direct{Core: w.core}
+	d := w.core.Client()
 	made, err := d.Charge(context.Background(),
 		psp.ChargeRequest{Key: "k", Reference: "it's \\ 7", Amount: 100, Currency: "USD", Method: "pm_1"})
 	if err != nil {
@@ -83,10 +84,10 @@ func TestSearch_LagsBehindRetrieve(t *testing.T) {
 	}
 }
 
-func TestDirect_ClassifiesErrors(t *testing.T) {
+func TestClient_ClassifiesErrors(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	d := emulator.Direct{Core: w.core}
+	d := w.core.Client()
 	ask := psp.ChargeRequest{Key: "k", Reference: "pay_7", Amount: 3000, Currency: "USD", Method: "pm_1"}
 	for _, c := range []struct {
 		do   emulator.Action
@@ -94,8 +95,8 @@ func TestDirect_ClassifiesErrors(t *testing.T) {
 		code retrytype.Code
 	}{
 		{emulator.RateLimited, retrytype.NotDone, retrytype.CodeRateLimited},
-		{emulator.LoseRequest, retrytype.Unknown, emulator.CodeNoResponse},
-		{emulator.LoseReply, retrytype.Unknown, emulator.CodeNoResponse},
+		{emulator.LoseRequest, retrytype.Unknown, stripe.CodeNoResponse},
+		{emulator.LoseReply, retrytype.Unknown, stripe.CodeNoResponse},
 	} {
 		w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: c.do})
 		_, err := d.Charge(context.Background(), ask)
@@ -109,7 +110,7 @@ func TestDirect_ClassifiesErrors(t *testing.T) {
 		t.Errorf("got %+v %v, want a replayed success", got, err)
 	}
 
-	ask.Amount = 1
+	ask.Amount = 50
 	if _, err := d.Charge(context.Background(), ask); retrytype.OutcomeOf(err) != retrytype.Unknown || retrytype.CodeOf(err) != retrytype.CodeKeyReused {
 		t.Errorf("other amount: got %v, want Unknown key-reused", err)
 	}

@@ -91,10 +91,3 @@ func parseQuoted(s string) (text, tail string, err error) {
 	}
 	return "", "", errors.New("unterminated string")
 }
-
-var searchQuotes = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
-
-// QuoteSearch quotes a value for a search query.
-func QuoteSearch(value string) string {
-	return "'" + searchQuotes.Replace(value) + "'"
-}

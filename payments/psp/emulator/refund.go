@@ -14,8 +14,11 @@ const (
 	statusFailed  = "failed"
 )
 
-// refundKey is the metadata key that stores psp.RefundRequest.Reference.
-const refundKey = "refund_id"
+// The metadata keys in which the Stripe adapter stores the Reference of a charge and of a refund.
+const (
+	referenceKey = "payment_id"
+	refundKey    = "refund_id"
+)
 
 // The error codes of a refund that an injected fault rejects immediately (defaultRejection) or
 // fails later (defaultFailure), unless Fault.DeclineCode sets another.

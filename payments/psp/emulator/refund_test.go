@@ -142,7 +142,7 @@ func TestRefund_ReplaysRejectionAnd500(t *testing.T) {
 		if first.Status != c.status || read(t, first).Error.Code != c.code || !again.Replayed || string(again.Body) != string(first.Body) {
 			t.Errorf("%s: got %d %s, then %s replayed %v", name, first.Status, first.Body, again.Body, again.Replayed)
 		}
-		found, err := emulator.Direct{Core: w.core}.FindRefunds(context.Background(), "ref_r", intent)
+		found, err := w.core.Client().FindRefunds(context.Background(), "ref_r", intent)
 		if err != nil || len(found) != c.refunds || len(w.core.Refunds()) != c.refunds {
 			t.Errorf("%s: found %v %v, want %d", name, found, err, c.refunds)
 		}
@@ -236,7 +236,7 @@ func TestListRefunds_MissingChargeIsError(t *testing.T) {
 		}
 	}
 
-	d := emulator.Direct{Core: w.core}
+	d := w.core.Client()
 	for _, args := range [][2]string{{"", "pi_1"}, {"ref", ""}, {"ref", "pi_1"}} {
 		if found, err := d.FindRefunds(context.Background(), args[0], args[1]); err == nil || found != nil {
 			t.Errorf("%v: got %v %v, want an error", args, found, err)

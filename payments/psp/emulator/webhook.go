@@ -13,7 +13,6 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/retrytype"
@@ -76,39 +75,6 @@ func mac(secret, t string, payload []byte) []byte {
 	m.Write([]byte(t + "."))
 	m.Write(payload)
 	return m.Sum(nil)
-}
-
-// webhookTolerance is the maximum difference between a signature's timestamp and the current time.
-const webhookTolerance = 5 * time.Minute
-
-// verify checks that header has exactly one timestamp (t) and a matching signature (v1).
-func verify(secret string, payload []byte, header string, now time.Time) error {
-	t, times := "", 0
-	for part := range strings.SplitSeq(header, ",") {
-		if value, ok := strings.CutPrefix(part, "t="); ok {
-			t, times = value, times+1
-		}
-	}
-	if times > 1 {
-		return errors.New("signature header has multiple timestamps")
-	}
-
-	seconds, err := strconv.ParseInt(t, 10, 64)
-	if err != nil {
-		return errors.New("signature header has no valid timestamp")
-	}
-	if age := now.Sub(time.Unix(seconds, 0)); age > webhookTolerance || age < -webhookTolerance {
-		return errors.New("signature timestamp differs from the current time by more than 5 minutes")
-	}
-
-	want := mac(secret, t, payload)
-	for part := range strings.SplitSeq(header, ",") {
-		value, ok := strings.CutPrefix(part, "v1=")
-		if sum, err := hex.DecodeString(value); ok && err == nil && hmac.Equal(sum, want) {
-			return nil
-		}
-	}
-	return errors.New("no signature in the header matches the payload and the webhook secret")
 }
 
 // event is a webhook and its delivery state. Only the exported fields are journaled.

@@ -215,8 +215,10 @@ type noRetryTransport struct {
 // Idempotency-Key header in lower case, so that net/http does not retry it.
 func (t noRetryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	sent := r.Clone(r.Context())
-	if keys, ok := sent.Header["Idempotency-Key"]; ok {
-		delete(sent.Header, "Idempotency-Key")
+	keys := sent.Header["Idempotency-Key"]
+	delete(sent.Header, "Idempotency-Key")
+	// Cancel has no key. The random one that stripe-go adds would make requests irreproducible.
+	if keys != nil && !strings.HasSuffix(r.URL.Path, "/cancel") {
 		sent.Header["idempotency-key"] = keys
 	}
 	if t.prefix != "" {

@@ -13,23 +13,10 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// caller is the API shared by emulator.Direct and stripe.Client.
-type caller interface {
-	Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error)
-	Find(ctx context.Context, reference string) ([]psp.Charge, error)
-	Retrieve(ctx context.Context, id string) (psp.Charge, error)
-	Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error)
-	Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error)
-	RetrieveRefund(ctx context.Context, id string) (psp.Refund, error)
-	FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error)
-	List(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Charge, string, error)
-	ListRefunds(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Refund, string, error)
-}
-
-// Simulations apply to production only if both clients return the same results.
+// Simulations apply to production only if both transports return the same results.
 func TestParity_Charges(t *testing.T) {
 	t.Parallel()
-	run := func(pick func(*world) caller) []any {
+	run := func(pick func(*world) *stripe.Client) []any {
 		w := newWorld(t)
 		c := pick(w)
 		var results []any
@@ -72,16 +59,13 @@ func TestParity_Charges(t *testing.T) {
 	}
 
 	assertParity(t, run)
-	if got, want := emulator.CodeNoResponse, stripe.CodeNoResponse; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
 }
 
 func TestParity_Backup(t *testing.T) {
 	t.Parallel()
 	backup := strings.Repeat("0123456789", 120) // needs three metadata values
 
-	assertParity(t, func(pick func(*world) caller) []any {
+	assertParity(t, func(pick func(*world) *stripe.Client) []any {
 		c, r := pick(newWorld(t)), request("k")
 		r.Backup = backup
 		charge, chargeErr := c.Charge(t.Context(), r)
@@ -97,20 +81,20 @@ func TestParity_Backup(t *testing.T) {
 	})
 }
 
-// assertParity runs the same calls through emulator.Direct and stripe.Client and compares the results.
-func assertParity(t *testing.T, run func(pick func(*world) caller) []any) {
+// assertParity runs the same calls in process and over HTTP, and compares the results.
+func assertParity(t *testing.T, run func(pick func(*world) *stripe.Client) []any) {
 	t.Helper()
-	direct := run(func(w *world) caller { return emulator.Direct{Core: w.core} })
-	adapter := run(func(w *world) caller {
+	inProcess := run(func(w *world) *stripe.Client { return w.core.Client() })
+	overHTTP := run(func(w *world) *stripe.Client {
 		// Disable connection reuse, which would let net/http retry a failed lookup.
 		return w.adapterWith(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}})
 	})
-	if len(direct) != len(adapter) {
-		t.Fatalf("got %d and %d results", len(direct), len(adapter))
+	if len(inProcess) != len(overHTTP) {
+		t.Fatalf("got %d and %d results", len(inProcess), len(overHTTP))
 	}
-	for i := range direct {
-		if got, want := direct[i], adapter[i]; got != want {
-			t.Errorf("%d: directly %+v, adapter %+v", i, got, want)
+	for i := range inProcess {
+		if got, want := inProcess[i], overHTTP[i]; got != want {
+			t.Errorf("%d: in process %+v, over HTTP %+v", i, got, want)
 		}
 	}
 }
@@ -118,7 +102,7 @@ func assertParity(t *testing.T, run func(pick func(*world) caller) []any) {
 func TestParity_RefundsListsAndWebhooks(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()
-	assertParity(t, func(pick func(*world) caller) []any {
+	assertParity(t, func(pick func(*world) *stripe.Client) []any {
 		w := newWorld(t)
 		c, start := pick(w), w.clock.Now()
 		var results []any

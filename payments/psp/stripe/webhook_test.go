@@ -212,7 +212,6 @@ func FuzzWebhook(f *testing.F) {
 // A signature authenticates the sender but not the account that the event belongs to.
 func TestWebhook_OtherAccountOrModeIsForeign(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
 	now := time.Unix(1_700_000_000, 0)
 	client := func(c stripe.Config) *stripe.Client {
 		c.WebhookSecret = webhookSecret
@@ -227,12 +226,12 @@ func TestWebhook_OtherAccountOrModeIsForeign(t *testing.T) {
 	connected := client(stripe.Config{APIKey: "sk_test_1", Account: "acct_2"})
 	for _, c := range []struct {
 		whose string
-		ours  []caller // all other clients must report Foreign
+		ours  []*stripe.Client // all other clients must report Foreign
 	}{
-		{`"livemode":false`, []caller{test, emulator.Direct{Core: w.core}}},
-		{`"livemode":false,"account":null`, []caller{test, emulator.Direct{Core: w.core}}},
-		{`"livemode":true`, []caller{live}},
-		{`"livemode":false,"account":"acct_2"`, []caller{connected}},
+		{`"livemode":false`, []*stripe.Client{test}},
+		{`"livemode":false,"account":null`, []*stripe.Client{test}},
+		{`"livemode":true`, []*stripe.Client{live}},
+		{`"livemode":false,"account":"acct_2"`, []*stripe.Client{connected}},
 		{`"livemode":false,"account":"acct_3"`, nil},
 		{`"livemode":true,"account":"acct_2"`, nil},
 	} {
@@ -241,7 +240,7 @@ func TestWebhook_OtherAccountOrModeIsForeign(t *testing.T) {
 			`"type":"refund.failed","data":{"object":{"id":"re_1","status":"failed","metadata":{"payment_id":"pay_7","refund_id":"ref_7"}}}`,
 		} {
 			body := []byte(`{"id":"evt_1","object":"event","created":1,` + c.whose + "," + object + "}")
-			for _, client := range []caller{test, live, connected, emulator.Direct{Core: w.core}} {
+			for _, client := range []*stripe.Client{test, live, connected} {
 				header := http.Header{"Stripe-Signature": {emulator.Sign(webhookSecret, body, now)}}
 				got, err := client.Webhook(body, header, now)
 				if ours := slices.Contains(c.ours, client); err != nil || got.Foreign == ours || stripe.Ignored(got) == ours || got.ID != "evt_1" {

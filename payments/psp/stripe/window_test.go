@@ -143,21 +143,18 @@ func TestFindRefunds_Paginates(t *testing.T) {
 	w, ctx := newWorld(t), context.Background()
 	c := w.adapter()
 	charge := paid(t, c)
-	direct := emulator.Direct{Core: w.core}
 	for i := range psp.MaxPage + 2 {
 		r := refundRequest(charge.ID, "k"+string(rune('A'+i/26))+string(rune('a'+i%26)))
 		r.Amount = 1
 		if i == 0 {
 			r.Reference = "ref_first"
 		}
-		if _, err := direct.Refund(ctx, r); err != nil {
+		if _, err := c.Refund(ctx, r); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	for name, find := range map[string]func(context.Context, string, string) ([]psp.Refund, error){"adapter": c.FindRefunds, "direct": direct.FindRefunds} {
-		if got, err := find(ctx, "ref_first", charge.ID); err != nil || len(got) != 1 {
-			t.Errorf("%s: got %v %v, want the first refund", name, got, err)
-		}
+	if got, err := c.FindRefunds(ctx, "ref_first", charge.ID); err != nil || len(got) != 1 {
+		t.Errorf("got %v %v, want the first refund", got, err)
 	}
 }

@@ -143,11 +143,7 @@ func (s *service) bindEmulator(ctx context.Context, core *pspemulator.Core) erro
 	}
 
 	// The service's own client cannot reach the emulator until this check has passed.
-	client, err := stripe.New(stripe.Config{APIKey: pspemulator.DefaultAPIKey, HTTPClient: &http.Client{Transport: core}})
-	if err == nil {
-		err = s.bindAccount(ctx, client)
-	}
-	if err != nil {
+	if err := s.bindAccount(ctx, core.Client()); err != nil {
 		return fmt.Errorf("%w; if the emulator's state file psp.db was lost from --data %s, restore it; "+
 			"if another server runs the emulator, set --psp http://HOST:PORT", err, s.flags.Data)
 	}
