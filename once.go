@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
@@ -24,7 +23,8 @@ import (
 // documentation describes how values are encoded.
 //
 // If fn returns an error, the transaction rolls back, the key stays free and Once returns that
-// error. fn runs again after a serialization failure, so it must have no effect outside tx, and it
+// error. If it describes another request, as that of an inner Once does, Once wraps it in an error with
+// the outcome NotDone. fn runs again after a serialization failure, so it must have no effect outside tx, and it
 // must not commit or roll back tx. If ctx has no deadline, Config.Timeout applies. If ctx carries
 // a transaction, Once joins it as [Client.Transact] does.
 //
@@ -70,6 +70,21 @@ func Once[Tx, In, Out any](
 	return decodeResult[Out](row.Result)
 }
 
+// rolledBack returns err, with which the application's function rolled back a transaction. If err
+// reports a success or the state of a key, it is about another request, so it is wrapped in a rejection.
+func rolledBack(err error) error {
+	code := retrytype.CodeOf(err)
+	if errors.Is(err, store.ErrEnded) || !core.DescribesKey(code) && retrytype.OutcomeOf(err) != retrytype.Done {
+		return err
+	}
+
+	own := retrytype.CodePermanent
+	if code == retrytype.CodeInProgress || code == retrytype.CodeUnknown || code == retrytype.CodeUnavailable {
+		own = retrytype.CodeUnavailable
+	}
+	return retrytype.Reject(own, "the transaction rolled back after an error in another request", err)
+}
+
 // keyExists is the error that ends the transaction of a Once call when its idempotency key is
 // already recorded. It carries the existing row.
 type keyExists struct{ row *engine.OnceKey }
@@ -87,11 +102,6 @@ type onceCall[Tx any] struct {
 	redacted    []byte // redacted copy of the result, kept if the caller's data is erased
 	failed      bool   // the result reports a final failure
 	duplicate   bool   // the idempotency key's row was read from storage, as in a replay
-
-	// fnFailed is set when the function passed to Once itself returned a CodeInProgress or
-	// CodeUnknown error, which must not be mistaken for the status of this call's idempotency key. It
-	// is atomic because some drivers run the function on another goroutine.
-	fnFailed atomic.Bool
 }
 
 // onceFunc is the function passed to [Once], wrapped to return its result in encoded form.
@@ -107,7 +117,7 @@ func (o *onceCall[Tx]) runOrWait(ctx context.Context, fn onceFunc[Tx]) (row *eng
 	busy := false
 	backoff.Await(ctx, o.client.config.Clock, func() time.Duration {
 		row, err = o.run(ctx, fn)
-		if busy = !o.fnFailed.Load() && errors.Is(err, errInProgress); busy {
+		if busy = retrytype.CodeOf(err) == retrytype.CodeInProgress; busy {
 			return o.options.Wait
 		}
 		return 0
@@ -140,8 +150,6 @@ func (o *onceCall[Tx]) run(ctx context.Context, fn onceFunc[Tx]) (*engine.OnceKe
 		if _, blockErr := o.block(ctx, retrytype.StateUnknown); blockErr != nil {
 			o.client.config.Logger.Error("cannot record an unknown outcome after a Once function ended its own transaction; a retry may run twice", "id", o.id, "error", blockErr)
 		}
-	case o.fnFailed.Load():
-		return nil, err
 	case retrytype.CodeOf(err) == retrytype.CodeInProgress:
 		// The key's lock may be held by another duplicate while the first request has already committed.
 		return o.readBack(ctx, errInProgress)
@@ -164,7 +172,6 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*engine.O
 	row.ExpiresAt = now.Add(c.config.Retention)
 
 	attempt := func(ctx context.Context, tx Tx) error {
-		o.fnFailed.Store(false)
 		db := c.db.Within(tx)
 		existing, err := engine.OnceKeys.Find(ctx, db, store.S(o.id))
 		if err != nil {
@@ -175,8 +182,7 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*engine.O
 		}
 
 		if row.Result, err = fn(ctx, tx); err != nil {
-			o.fnFailed.Store(retrytype.CodeOf(err) == retrytype.CodeInProgress || retrytype.CodeOf(err) == retrytype.CodeUnknown)
-			return err
+			return rolledBack(err)
 		}
 		row.State, row.Redacted = engine.Succeeded, o.redacted
 		if o.failed {

@@ -206,15 +206,50 @@ func TestOnce_RejectsValuesThatWouldLoseFields(t *testing.T) {
 	a.wantError(err, retrytype.NotDone, retrytype.CodeInvalid)
 }
 
+// keyErrors are errors about another request's key, with the code that the outer request gets.
+var keyErrors = map[*retrytype.Error]retrytype.Code{
+	{Code: retrytype.CodeInProgress}:                             retrytype.CodeUnavailable,
+	{Code: retrytype.CodeUnknown}:                                retrytype.CodeUnavailable,
+	{Code: retrytype.CodeUnavailable, Outcome: retrytype.Done}:   retrytype.CodeUnavailable,
+	{Code: retrytype.CodeResultExpired, Outcome: retrytype.Done}: retrytype.CodePermanent,
+	{Code: retrytype.CodeVoid, Outcome: retrytype.NotDone}:       retrytype.CodePermanent,
+	{Code: retrytype.CodeKeyReused, Outcome: retrytype.NotDone}:  retrytype.CodePermanent,
+}
+
 func TestOnce_FunctionErrorIsNotMistakenForKeyState(t *testing.T) {
 	t.Parallel()
-	for _, code := range []retrytype.Code{retrytype.CodeInProgress, retrytype.CodeUnknown} {
+	for inner, want := range keyErrors {
 		a := newApp(t)
-		var want error = &retrytype.Error{Code: code}
-		_, err := a.deposit(t.Context(), scope, 10, func(context.Context) error { return want }, retryproof.WithWait(time.Second))
-		equal(t, "error", err, want)
+		_, err := a.deposit(t.Context(), scope, 10, func(context.Context) error { return inner }, retryproof.WithWait(time.Second))
+		a.wantError(err, retrytype.NotDone, want)
+		equal(t, "has the cause", errors.Is(err, inner), true)
 		equal(t, "observations", len(a.events), 0)
+
+		a.must(a.deposit10())
+		a.wantBalance("ann", 10)
 	}
+}
+
+func TestPrepare_ErrorIsNotMistakenForKeyState(t *testing.T) {
+	t.Parallel()
+	for inner, want := range keyErrors {
+		a := newApp(t)
+		op, err := retryproof.Define(a.Client, "op", retryproof.Operation[store.DB, int, int, int]{
+			Prepare: func(context.Context, store.DB, int) error { return inner },
+			Call:    func(context.Context, string, int) (int, error) { return 1, nil },
+		})
+		a.must(err)
+		a.wantError(errOf(op.Do(t.Context(), scope, 1)), retrytype.NotDone, want)
+	}
+}
+
+func TestTransact_RollbackIsNeverDone(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	err := a.Transact(t.Context(), func(context.Context, store.DB) error {
+		return &retrytype.Error{Code: retrytype.CodeResultExpired, Outcome: retrytype.Done}
+	})
+	a.wantError(err, retrytype.NotDone, retrytype.CodePermanent)
 }
 
 func TestOnce_LockedKeyIsBusyOrReplayed(t *testing.T) {

@@ -161,7 +161,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 		return r.engine.MaxWait(d, options.Wait)
 	})
 	if hook, ok := errors.AsType[*engine.HookError](err); ok && !d.Ran && retrytype.OutcomeOf(err) == retrytype.NotDone {
-		return zero, asInner(hook.Err)
+		return zero, asInner(rolledBack(hook.Err))
 	}
 	if err != nil {
 		return zero, asInner(err)

@@ -21,7 +21,12 @@ import (
 func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, tx Tx) error) error {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
-	return asInner(c.transactWithRetry(ctx, store.TxOptions{Name: "transact"}, fn))
+
+	err := c.transactWithRetry(ctx, store.TxOptions{Name: "transact"}, fn)
+	if err != nil && retrytype.OutcomeOf(err) == retrytype.Done {
+		err = rolledBack(err)
+	}
+	return asInner(err)
 }
 
 // Tx returns the transaction that ctx carries, for handlers that do not receive it as an argument.

@@ -237,9 +237,10 @@ func (x *exchange) reauthenticate() error {
 }
 
 // withCode wraps an error from an application's callback in a rejection with the given code and
-// message. An error that already has a code other than CodeUnknown is returned unchanged.
+// message. An error that already has a code is returned unchanged, unless the client would take
+// that code for the state of its key.
 func withCode(err error, code retrytype.Code, message string) error {
-	if own := retrytype.CodeOf(err); own != "" && own != retrytype.CodeUnknown {
+	if own := retrytype.CodeOf(err); own != "" && !core.DescribesKey(own) {
 		return err
 	}
 	return retrytype.Reject(code, message, err)

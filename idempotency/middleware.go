@@ -62,8 +62,8 @@ type External struct {
 //	anything else, including 408 and 5xx   unknown          unknown
 //
 // A 202, or a status listed as "failed", leaves the outcome unknown if the response has Retry-After
-// or the problem code "in-progress". A redirect alone does not prove success, because it may lead
-// to a login page.
+// or is a [Problem] about a key, such as "in-progress". A redirect alone does not prove success, because
+// it may lead to a login page.
 //
 // For an unknown outcome, the first client gets the handler's 5xx or 300 to 303. Any other response
 // is replaced, because a 2xx would claim success and a 4xx would make the client abandon its key.

@@ -78,3 +78,30 @@ func TestNesting_OuterSideEffectKeepsKey(t *testing.T) {
 		}
 	}
 }
+
+var keyCodes = []retrytype.Code{
+	retrytype.CodeInProgress, retrytype.CodeKeyReused, retrytype.CodeVoid, retrytype.CodeResultExpired,
+}
+
+func TestInnerError_InResponseIsNotTheKeyState(t *testing.T) {
+	t.Parallel()
+	eachHandlerMode(t, func(t *testing.T, m mode) {
+		for _, code := range keyCodes {
+			w := m.fixture(t, idempotency.Config{}, func(rw http.ResponseWriter, _ *http.Request) {
+				idempotency.ProblemOf(&retrytype.Error{Code: code}).Write(rw)
+			})
+			wantResponse(t, w.send(req{key: "K1"}), 503, pick(m.transactional(), retrytype.CodeUnavailable, retrytype.CodeUnknown))
+		}
+	})
+}
+
+func TestInnerError_FromCallbackIsNotTheKeyState(t *testing.T) {
+	t.Parallel()
+	eachMode(t, func(t *testing.T, m mode) {
+		for _, code := range keyCodes {
+			key := func(*http.Request, []byte) (string, error) { return "", &retrytype.Error{Code: code} }
+			w := m.fixture(t, idempotency.Config{}, ok("done"), idempotency.WithKey(key))
+			wantResponse(t, w.send(req{key: "K1"}), 400, retrytype.CodeInvalid)
+		}
+	})
+}

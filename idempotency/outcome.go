@@ -3,8 +3,8 @@ package idempotency
 import (
 	"net/http"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/httpx"
-	"github.com/retryproof/retryproof/retrytype"
 )
 
 // outcome classifies a handler's response, and determines whether the response is stored and
@@ -66,17 +66,19 @@ func unknownIf(doubt bool, otherwise outcome) outcome {
 	return otherwise
 }
 
-// temporary reports whether a response asks the client to retry, with Retry-After or the problem
-// code "in-progress". Such a response is not final: an upstream service may even be reporting that
-// an earlier copy of this request is still running.
+// temporary reports whether a response is not final, because it asks the client to retry or describes
+// another idempotency key. An upstream service may even be reporting that an earlier copy of this
+// request is running or has succeeded.
 func temporary(rec *recorder) bool {
-	if rec.snapshot.Get("Retry-After") != "" {
-		return true
-	}
+	return rec.snapshot.Get("Retry-After") != "" || describesKey(rec)
+}
+
+// describesKey reports whether a handler's response is a problem such as "void" or "result-expired".
+func describesKey(rec *recorder) bool {
 	if httpx.MediaType(rec.snapshot) != ProblemType {
 		return false
 	}
 
 	problem, _ := ParseProblem(rec.body)
-	return problem.Code == retrytype.CodeInProgress
+	return core.DescribesKey(problem.Code)
 }

@@ -25,6 +25,7 @@ import (
 //	an error        4xx, 5xx                     rolls back   the response     runs again
 //	an error        none, 2xx, 3xx               rolls back   503              runs again
 //
+// A [Problem] about a key, such as "void" from an inner Once, rolls back and becomes 503.
 // Errors are logged and never shown to the client. If a failed statement has aborted the transaction,
 // as a unique violation does in PostgreSQL, a 4xx is still sent, but it is not stored.
 //
@@ -220,7 +221,7 @@ func (t *txRequest[Tx]) respond(err error) {
 // should be sent to the client. It reports false after a transaction conflict, which the handler
 // may have mistaken for another error.
 func (t *txRequest[Tx]) handlerRejected(err error) bool {
-	return t.rec != nil && t.rec.status >= http.StatusBadRequest &&
+	return t.rec != nil && t.rec.status >= http.StatusBadRequest && !describesKey(t.rec) &&
 		retrytype.OutcomeOf(err) == retrytype.NotDone && !conflicted(err) && !aboutRequest(err)
 }
 

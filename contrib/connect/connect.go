@@ -149,6 +149,7 @@ func (i interceptor[T]) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 				run.Message = out.Any()
 				move(out.Header(), run.Header)
 			}
+			run.Details = detailsOf(run.Err)
 			return run
 		})
 		if err != nil {
@@ -163,6 +164,16 @@ func (i interceptor[T]) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		}
 		return out, response.Err
 	}
+}
+
+func detailsOf(err error) (details []any) {
+	if e, ok := errors.AsType[*connect.Error](err); ok {
+		for _, detail := range e.Details() {
+			value, _ := detail.Value() // nil for a type that is not linked
+			details = append(details, value)
+		}
+	}
+	return details
 }
 
 // replayed wraps the stored response message of a duplicate call, because connect.NewResponse needs

@@ -70,7 +70,7 @@ func Tx[T any](client *retryproof.Client[T], config Config) (grpc.UnaryServerInt
 		response, err := server.Serve(ctx, request, in, func(ctx context.Context) rpc.Response {
 			stream := &bufferedStream{method: info.FullMethod, header: http.Header{}, trailer: http.Header{}}
 			out, err := next(grpc.NewContextWithServerTransportStream(ctx, stream), in)
-			return rpc.Response{Message: out, Header: stream.header, Trailer: stream.trailer, Err: err}
+			return rpc.Response{Message: out, Header: stream.header, Trailer: stream.trailer, Err: err, Details: status.Convert(err).Details()}
 		})
 		if err != nil {
 			return nil, Error(err)

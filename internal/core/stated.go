@@ -48,3 +48,13 @@ func IsStated[T error](err error) bool {
 	_, ok := Stated[T](err)
 	return ok
 }
+
+// DescribesKey reports whether code tells a client what became of its idempotency key. In an error
+// from the application's code, it is about another key, and must not be passed on.
+func DescribesKey(code retrytype.Code) bool {
+	switch code {
+	case retrytype.CodeInProgress, retrytype.CodeUnknown, retrytype.CodeKeyReused, retrytype.CodeVoid, retrytype.CodeResultExpired:
+		return true
+	}
+	return false
+}

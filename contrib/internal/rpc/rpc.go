@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -57,6 +58,7 @@ type Response struct {
 	Message         any
 	Header, Trailer http.Header
 	Err             error
+	Details         []any // the decoded details of Err
 	Replayed        bool
 }
 
@@ -89,7 +91,7 @@ func (s *Server[Tx]) Serve(ctx context.Context, r Request, input any, method fun
 
 	fingerprint, err := canonical(message)
 	if err != nil {
-		return Response{}, retrytype.Reject(retrytype.CodeInvalid, "the request message cannot be encoded as JSON for comparison with its retries", err)
+		return Response{}, retrytype.Reject(retrytype.CodeInvalid, "the request message cannot be encoded for comparison with its retries", err)
 	}
 
 	var last Response
@@ -109,7 +111,7 @@ func (s *Server[Tx]) Serve(ctx context.Context, r Request, input any, method fun
 		retryproof.WithInfo(&info), retryproof.WithIsolation(s.config.Isolation), r.Wait())
 
 	switch {
-	case rolledBackByMethod(err):
+	case rolledBackByMethod(err) && !slices.ContainsFunc(last.Details, describesKey):
 		return last, nil
 	case err != nil:
 		return Response{}, s.publicError(ctx, r, info.ID, err)

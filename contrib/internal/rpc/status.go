@@ -14,6 +14,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -42,11 +43,20 @@ var statusCodes = map[retrytype.Code]code.Code{
 	retrytype.CodePermanent:     code.Code_INTERNAL,
 }
 
+const domain = "github.com/retryproof/retryproof"
+
+// describesKey reports whether detail, from a method's own error, is one that a client would take for
+// the state of its idempotency key.
+func describesKey(detail any) bool {
+	info, _ := detail.(*errdetails.ErrorInfo)
+	return info.GetDomain() == domain && core.DescribesKey(retrytype.Code(info.GetReason()))
+}
+
 // Status converts an error of package retryproof to a google.rpc.Status, whose ErrorInfo holds the
 // error code. It does not reveal the error's cause.
 func Status(err error) *status.Status {
 	problem := idempotency.ProblemOf(err)
-	info := &errdetails.ErrorInfo{Reason: string(problem.Code), Domain: "github.com/retryproof/retryproof"}
+	info := &errdetails.ErrorInfo{Reason: string(problem.Code), Domain: domain}
 	if failure, ok := errors.AsType[*retryproof.Failure](err); ok && problem.Code == retrytype.CodeFailed {
 		info.Metadata = map[string]string{"failure_code": failure.Code}
 	}
