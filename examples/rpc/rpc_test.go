@@ -2,15 +2,20 @@ package rpc_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 
+	"connectrpc.com/connect"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/retryproof/retryproof"
+	retryconnect "github.com/retryproof/retryproof/contrib/connect"
 	retrygrpc "github.com/retryproof/retryproof/contrib/grpc"
 	"github.com/retryproof/retryproof/examples/rpc/shop"
 	"github.com/retryproof/retryproof/retrytype"
@@ -243,5 +248,72 @@ func TestConfig_WholeServiceWithOptionalKey(t *testing.T) {
 	}
 	if transactions != 2 {
 		t.Errorf("got %d transactions, want one for each Place and none for Find", transactions)
+	}
+}
+
+// methodStream names the RPC method of a context.
+type methodStream struct {
+	grpc.ServerTransportStream
+	method string
+}
+
+func (s methodStream) Method() string { return s.method }
+
+func TestScope_VoidInAnotherMethodFindsTheRequest(t *testing.T) {
+	each(t, func(t *testing.T, o *orders, call client) {
+		paid := call(t.Context(), "Pay", "k", tea)
+
+		ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs("idempotency-key", "k"))
+		scope, err := retrygrpc.Scope(grpc.NewContextWithServerTransportStream(ctx, methodStream{method: service + "Find"}), "ann")
+		check(t, err)
+		if id, _, err := o.Charge.Void(ctx, scope); err != nil || id != paid.receipt.GetId() {
+			t.Errorf("got %d, %v, want the result of %+v", id, err, paid)
+		}
+	})
+}
+
+func TestTx_InnerErrorIsNotTheKeyState(t *testing.T) {
+	each(t, func(t *testing.T, o *orders, call client) {
+		inner := &retrytype.Error{Code: retrytype.CodeResultExpired, Outcome: retrytype.Done}
+		o.work = func(ctx context.Context, _ *shop.Order) error {
+			if _, ok := connect.CallInfoForHandlerContext(ctx); ok {
+				return retryconnect.Error(inner)
+			}
+			return retrygrpc.Error(inner)
+		}
+		if got := call(t.Context(), "Place", "k", tea); got.reason != "unavailable" || o.events(t) != 0 {
+			t.Errorf("got %+v and %d events, want unavailable and none", got, o.events(t))
+		}
+	})
+}
+
+// A replica of an older release sees a new field as unknown.
+func TestTx_RetryMatchesWhetherOrNotItsFieldsAreKnown(t *testing.T) {
+	t.Parallel()
+	o := newOrders(t)
+	interceptor, err := retrygrpc.Tx(o.client, retrygrpc.Config{
+		Caller:  func(context.Context) (string, error) { return "ann", nil },
+		Methods: []string{service + "Place"},
+	})
+	check(t, err)
+
+	send := func(order *shop.Order, as proto.Message) codes.Code {
+		wire, err := proto.Marshal(order)
+		check(t, errors.Join(err, proto.Unmarshal(wire, as)))
+		ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs("idempotency-key", "k"))
+		_, err = interceptor(ctx, as, &grpc.UnaryServerInfo{FullMethod: service + "Place"}, func(context.Context, any) (any, error) {
+			return &shop.Receipt{Id: o.runs.Add(1)}, nil
+		})
+		return status.Code(err)
+	}
+
+	// Release 1 has only field 1, under another name, and shop.Receipt knows neither field's type.
+	for _, release := range []proto.Message{&wrapperspb.StringValue{}, &shop.Order{}, &shop.Receipt{}} {
+		if code := send(tea, release); code != codes.OK || o.runs.Load() != 1 {
+			t.Errorf("%T: got %v and %d runs, want OK and 1", release, code, o.runs.Load())
+		}
+	}
+	if code := send(&shop.Order{Item: "tea", Quantity: 3}, &wrapperspb.StringValue{}); code != codes.FailedPrecondition {
+		t.Errorf("another unknown value: got %v, want FailedPrecondition", code)
 	}
 }

@@ -1,16 +1,17 @@
 package rpc
 
 import (
-	"bytes"
-	"encoding/json"
+	"maps"
 	"net/http"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
@@ -67,21 +68,35 @@ func ResultHeader(info retryproof.Info, err error) http.Header {
 	return header
 }
 
-// canonical returns m as JSON with sorted members, for fingerprinting. Neither the wire format nor
-// the output of protojson is stable between builds, and a retry may reach a newer build.
+// canonical returns m in the wire format with its fields in numeric order, for fingerprinting. A retry
+// may reach another release, so the result depends neither on the names of fields nor on which of
+// them this release knows.
 func canonical(m proto.Message) ([]byte, error) {
-	text, err := protojson.Marshal(m)
-	if err != nil {
-		return nil, err
+	wire, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	if err == nil {
+		sortFields(wire, m.ProtoReflect().Descriptor())
+	}
+	return wire, err
+}
+
+// sortFields orders the fields of an encoded message, and of the messages within it, in place.
+func sortFields(wire []byte, message protoreflect.MessageDescriptor) {
+	fields := map[protowire.Number][]byte{}
+	for rest := wire; len(rest) > 0; {
+		number, kind, size := protowire.ConsumeField(rest)
+		if size < 0 {
+			return
+		}
+		if known := message.Fields().ByNumber(number); known != nil && known.Message() != nil && kind == protowire.BytesType {
+			inner, _ := protowire.ConsumeBytes(rest[protowire.SizeTag(number):])
+			sortFields(inner, known.Message())
+		}
+		fields[number], rest = append(fields[number], rest[:size]...), rest[size:]
 	}
 
-	var value any
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.UseNumber()
-	if err := decoder.Decode(&value); err != nil {
-		return nil, err
+	for _, number := range slices.Sorted(maps.Keys(fields)) {
+		wire = wire[copy(wire, fields[number]):]
 	}
-	return json.Marshal(value)
 }
 
 // AddAll appends the values of src to dst under canonical header names, such as "Content-Type".
