@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // routed returns a mux with the middleware on each pattern.
@@ -264,5 +265,29 @@ func TestScope_SeparatesEndpointsAndCallers(t *testing.T) {
 		if got, want := bodyOf(t, again), bodyOf(t, resp); got != want {
 			t.Errorf("the order of query names counts: got %q, want %q", got, want)
 		}
+	})
+}
+
+func TestWithEndpoint_PathParametersAreStillCompared(t *testing.T) {
+	t.Parallel()
+	eachMode(t, func(t *testing.T, m mode) {
+		w := m.fixture(t, idempotency.Config{}, ok("done"), idempotency.WithEndpoint(func(*http.Request) string { return "pay" }))
+		mux := http.NewServeMux()
+		mux.Handle("POST /orders/{id}/pay/{$}", w.next)
+		mux.Handle("POST /v2/pay/{order...}", w.next)
+		w.next = mux
+
+		wantStored(t, w.send(req{key: "K1", url: "/orders/1/pay/"}), 200, false)
+		wantStored(t, w.send(req{key: "K1", url: "/v2/pay/1"}), 200, true)
+		wantResponse(t, w.send(req{key: "K1", url: "/orders/2/pay/"}), 422, retrytype.CodeKeyReused)
+	})
+}
+
+func TestCaller_JWTIsRejected(t *testing.T) {
+	t.Parallel()
+	eachMode(t, func(t *testing.T, m mode) {
+		w := m.fixture(t, idempotency.Config{}, ok("done"))
+		wantResponse(t, w.send(req{key: "K1", user: "eyJhbGciOiJub25lIn0.eyJzdWIiOiJhbm4ifQ.c2ln"}), 400, retrytype.CodeInvalid)
+		w.wantRuns(0)
 	})
 }

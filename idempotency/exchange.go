@@ -176,7 +176,7 @@ func (x *exchange) readFingerprint() (err error) {
 			return misconfigured("the function given to WithFingerprint must build its result with retrytype.FingerprintOf")
 		}
 	default:
-		sum, err = fingerprint.Request(x.r, x.body, x.config.MaxBody, x.options.ignore)
+		sum, err = fingerprint.Request(x.r, x.body, x.config.MaxBody, x.options.ignore, x.options.customEndpoint)
 	}
 	if err != nil {
 		return withCode(err, retrytype.CodeInvalid, "the request could not be parsed")

@@ -27,6 +27,7 @@ type options struct {
 	ignore      []string
 	isolation   store.Isolation
 
+	customEndpoint bool // the endpoint may omit path parameters, so the fingerprint covers them
 	ownFingerprint bool // the operation's input defines the fingerprint, so the request needs none
 
 	given []string // the names of the options that were applied
@@ -92,13 +93,14 @@ func (level isolation) apply(o *options) {
 // trailing slashes. It also ignores the host, because a retry may use another host name.
 //
 // Set it if host names identify different tenants, or if the router has other aliases for a route,
-// such as case-insensitive paths. Include the path parameters, unless the fingerprint covers them.
-// If you change the endpoint of a live route, retries of earlier requests run again.
+// such as case-insensitive paths. The default fingerprint then covers the wildcards of Request.Pattern;
+// if the router does not set that, include the path parameters in the endpoint. If you change the
+// endpoint of a live route, retries of earlier requests run again.
 func WithEndpoint(endpoint func(*http.Request) string) Option {
 	require(endpoint != nil, "WithEndpoint requires a function")
 	return optionFunc(func(o *options) {
 		o.setOnce("WithEndpoint")
-		o.endpoint = endpoint
+		o.endpoint, o.customEndpoint = endpoint, true
 	})
 }
 

@@ -5,6 +5,9 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
+	"reflect"
+	"runtime"
+	"strings"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/core"
@@ -67,6 +70,7 @@ func (k *Keys[Tx]) TxMiddleware(opts ...TxOption) func(http.Handler) http.Handle
 
 func skipSafeMethods(next, protected http.Handler) http.Handler {
 	require(next != nil, "the middleware requires a handler")
+	require(!wrappedByEcho(next), "echo.WrapMiddleware hides a handler's error, which would be stored as a success; use contrib/echo")
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if httpx.SafeMethod(r.Method) {
@@ -75,6 +79,18 @@ func skipSafeMethods(next, protected http.Handler) http.Handler {
 			protected.ServeHTTP(w, r)
 		}
 	})
+}
+
+// wrappedByEcho reports whether h is the handler that echo.WrapMiddleware passes to middleware. Only
+// its source file identifies it: a failure there looks like an empty 200 response.
+func wrappedByEcho(h http.Handler) bool {
+	f, ok := h.(http.HandlerFunc)
+	if !ok || f == nil {
+		return false
+	}
+	pc := reflect.ValueOf(f).Pointer()
+	file, _ := runtime.FuncForPC(pc).FileLine(pc)
+	return strings.Contains(file, "github.com/labstack/echo")
 }
 
 type txRoute[Tx any] struct {

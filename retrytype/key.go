@@ -158,7 +158,7 @@ func (s Scope) ID() ID {
 }
 
 // Valid returns an error for the first field that is missing, too long or not valid text. Caller
-// may be empty. The code is [CodeInvalid] or, for the key, [CodeKeyMissing] or [CodeKeyMalformed].
+// may be empty, but not a JWT. The code is [CodeInvalid] or, for the key, [CodeKeyMissing] or [CodeKeyMalformed].
 func (s Scope) Valid() error {
 	switch {
 	case s.Endpoint == "":
@@ -172,6 +172,9 @@ func (s Scope) Valid() error {
 	case len(s.Caller) > maxCallerBytes:
 		return &Error{Outcome: NotDone, Code: CodeInvalid,
 			Message: fmt.Sprintf("the name that identifies the caller is longer than %d bytes", maxCallerBytes)}
+	case strings.HasPrefix(strings.TrimPrefix(s.Caller, "Bearer "), "eyJ") && strings.Contains(s.Caller, ".eyJ"):
+		return keyError(CodeInvalid, "the caller is identified by a JWT, so a retry with a refreshed one would run again",
+			"identify the caller by the verified subject")
 	case len(s.Key) > MaxKeyBytes:
 		return keyError(CodeKeyMalformed, "the idempotency key in Scope.Key is longer than 255 bytes",
 			"use a UUID or a hash as the key")

@@ -174,3 +174,21 @@ func TestHandler_ProvidesCallerAndRouteParameters(t *testing.T) {
 	})))
 	f.postTwice(router, http.StatusCreated, 1)
 }
+
+// WrapMiddleware hides the handler's error, so the transaction would commit.
+func TestWrapMiddleware_IsRejected(t *testing.T) {
+	t.Parallel()
+	f, router := newFixture(t), echo.New()
+	keys := idempotency.New(f.client, idempotency.Config{Caller: func(*http.Request) (string, error) { return "ann", nil }})
+	router.POST("/:user", func(c *echo.Context) error {
+		f.write(c.Request().Context())
+		return errOther
+	}, echo.WrapMiddleware(keys.TxMiddleware()))
+
+	defer func() {
+		if recover() == nil {
+			t.Error("the middleware accepted the handler")
+		}
+	}()
+	f.postTwice(router, 500, 0)
+}

@@ -4,8 +4,8 @@
 //	keys := idempotency.New(client, idempotency.Config{Caller: retryecho.Caller(userID)})
 //	e.POST("/orders", createOrder, authenticate, retryecho.Tx(keys))
 //
-// Do not use echo.WrapMiddleware instead. It hides a handler's error from the transaction, which
-// would then commit and store an empty 200 response.
+// Package idempotency panics under echo.WrapMiddleware, which would hide a handler's error from the
+// transaction.
 package retryecho
 
 import (

@@ -59,6 +59,18 @@ func AppendQuery(fields []retrytype.Field, u *url.URL) []retrytype.Field {
 	return fields
 }
 
+// appendWildcards appends a fingerprint field for the value of each wildcard in r.Pattern. It leaves
+// out their names, which may differ between aliases of a route.
+func appendWildcards(fields []retrytype.Field, r *http.Request) []retrytype.Field {
+	for _, rest := range strings.Split(r.Pattern, "{")[1:] {
+		name := rest[:max(strings.IndexAny(rest, "}.:"), 0)] // {name}, {name...} or chi's {name:regexp}
+		if value := r.PathValue(name); value != "" {
+			fields = append(fields, retrytype.Text("wildcard", value))
+		}
+	}
+	return fields
+}
+
 // normalizeQuery re-encodes the parameters and sorts them by name. A parameter that cannot be
 // parsed is kept verbatim.
 func normalizeQuery(raw string) string {
