@@ -241,10 +241,6 @@ type Attempt struct {
 	Scope     retrytype.Scope
 	CreatedAt time.Time // when the operation's input was first stored
 
-	// FirstTimeout is the Operation.Timeout that applied to the first attempt. It can differ from
-	// the current one if that attempt ran in a process with another configuration.
-	FirstTimeout time.Duration
-
 	// Repeat reports whether an earlier attempt may have reached the provider. It is meaningful only
 	// in Operation.Call and Operation.Lookup.
 	Repeat bool
@@ -265,12 +261,11 @@ func AttemptFromContext(ctx context.Context) (Attempt, bool) {
 }
 
 func withAttempt(ctx context.Context, g engine.Guard, state retrytype.State, repeat bool) context.Context {
-	return context.WithValue(ctx, attemptKey{}, Attempt{
-		ID:           g.ID,
-		Scope:        g.Scope,
-		CreatedAt:    g.CreatedAt,
-		FirstTimeout: g.Timeout,
-		Repeat:       repeat,
-		State:        state,
+	return context.WithValue(core.WithFirstTimeout(ctx, g.Timeout), attemptKey{}, Attempt{
+		ID:        g.ID,
+		Scope:     g.Scope,
+		CreatedAt: g.CreatedAt,
+		Repeat:    repeat,
+		State:     state,
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"sync/atomic"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/core"
@@ -42,6 +43,11 @@ func DerivedKey(ctx context.Context) string {
 	a.keyUsed.Store(true)
 	return a.key
 }
+
+// FirstTimeout returns the retryproof.Config.Timeout that applied to the first attempt of the request
+// that a [Middleware] is handling, which may have run in a process with another configuration. A
+// reverse proxy needs it to know for how long the upstream may work on that attempt.
+func FirstTimeout(ctx context.Context) time.Duration { return core.FirstTimeout(ctx) }
 
 // Report states whether the request took effect, which the [Middleware] otherwise infers from the
 // response status. err follows the convention of [retryproof.Operation].Call:

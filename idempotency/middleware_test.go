@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -305,5 +306,28 @@ func TestMiddleware_StoreCallsPerRequest(t *testing.T) {
 		if got := strings.Join(calls, " "); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestFirstTimeout_IsThatOfTheFirstAttempt(t *testing.T) {
+	t.Parallel()
+	w := newExternal(t, rerun, withStatus(500))
+	w.send(req{key: "K1"})
+	w.clock.Advance(time.Minute)
+
+	config := w.rp.Config()
+	config.Timeout = 2 * timeout
+	client, err := retryproof.New(w.db, config)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var got time.Duration
+	w.keys = idempotency.New(client, idempotency.Config{Caller: bearer})
+	w.next = w.middleware("test", rerun).Handler(w.counted(func(_ http.ResponseWriter, r *http.Request) {
+		got = idempotency.FirstTimeout(r.Context())
+	}))
+	if w.send(req{key: "K1"}); got != timeout {
+		t.Errorf("got %v, want %v", got, timeout)
 	}
 }

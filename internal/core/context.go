@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"time"
 
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -20,6 +21,19 @@ func MarkTransaction(ctx context.Context) context.Context {
 // inside a database transaction.
 func InTransaction(ctx context.Context) bool {
 	return ctx.Value(transactionKey{}) != nil
+}
+
+type firstTimeoutKey struct{}
+
+// WithFirstTimeout returns a copy of ctx that carries the timeout of an operation's first attempt.
+func WithFirstTimeout(ctx context.Context, d time.Duration) context.Context {
+	return context.WithValue(ctx, firstTimeoutKey{}, d)
+}
+
+// FirstTimeout returns the duration that [WithFirstTimeout] stored in ctx, or 0.
+func FirstTimeout(ctx context.Context) time.Duration {
+	d, _ := ctx.Value(firstTimeoutKey{}).(time.Duration)
+	return d
 }
 
 // ErrEnded reports that application code committed or rolled back a transaction that the library

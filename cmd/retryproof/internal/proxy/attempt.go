@@ -54,7 +54,7 @@ func serveAttempt(w http.ResponseWriter, r *http.Request) {
 	a := &attempt{exchange: x, claim: current}
 	a.report = func(o outcome) { idempotency.Report(r.Context(), reports[o]) }
 	a.search = search{proxy: x.proxy, match: x.match, from: x.request, key: idempotency.DerivedKey(r.Context())}
-	a.busyUntil = current.CreatedAt.Add(max(current.FirstTimeout, x.proxy.config.lease()))
+	a.busyUntil = current.CreatedAt.Add(max(idempotency.FirstTimeout(r.Context()), x.proxy.config.lease()))
 
 	if !a.claim.Repeat || a.recover(w, r) {
 		a.send(w, r)
