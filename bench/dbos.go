@@ -9,7 +9,7 @@ import (
 )
 
 // dbosWorkflow runs one workflow per request, with the idempotency key as its ID.
-func dbosWorkflow(withCall bool) func(*trial) (requestFunc, error) {
+func dbosWorkflow(withCall bool) setUpFunc {
 	return func(t *trial) (requestFunc, error) {
 		app, err := dbos.NewContext(t.ctx, dbos.Config{AppName: "bench", SystemDBPool: t.pool, Logger: slog.Default()})
 		if err != nil {
@@ -22,21 +22,22 @@ func dbosWorkflow(withCall bool) func(*trial) (requestFunc, error) {
 			return nil, err
 		}
 
-		workflow := func(ctx dbos.Context, id int64) (int64, error) {
+		workflow := func(ctx dbos.Context, in charge) (int64, error) {
 			if withCall {
-				if _, err := dbos.RunAsStep(ctx, func(context.Context) (int64, error) { return id, nil }); err != nil {
+				call := func(ctx context.Context) (int64, error) { return callProvider(ctx, "", in) }
+				if _, err := dbos.RunAsStep(ctx, call); err != nil {
 					return 0, err
 				}
 			}
 			return dbos.RunAsTransaction(ctx, source, func(ctx context.Context, tx dbos.Tx) (int64, error) {
-				_, err := tx.Exec(ctx, insertApplied, id, "")
-				return id, err
+				_, err := tx.Exec(ctx, insertApplied, in.ID, "")
+				return in.ID, err
 			})
 		}
 		dbos.RegisterWorkflow(app, workflow)
 
 		return func(key string, id int64) error {
-			handle, err := dbos.RunWorkflow(app, workflow, id, dbos.WithWorkflowID(key))
+			handle, err := dbos.RunWorkflow(app, workflow, chargeOf(id), dbos.WithWorkflowID(key))
 			if err == nil {
 				_, err = handle.GetResult()
 			}

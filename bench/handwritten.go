@@ -12,22 +12,25 @@ import (
 // retries, expiry or dead letters.
 
 const (
-	createKeys = "CREATE TABLE keys (key text PRIMARY KEY, input bigint NOT NULL, result bigint)"
+	handwritten = "hand-written"
+
+	createKeys = "CREATE TABLE keys (key text PRIMARY KEY, input json NOT NULL, result bigint)"
 	insertKey  = "INSERT INTO keys (key, input) VALUES ($1, $2) ON CONFLICT DO NOTHING"
+	updateKey  = "UPDATE keys SET result = $2 WHERE key = $1"
 )
 
 func (t *trial) storeResult(tx pgx.Tx, key string, id int64) error {
 	if _, err := tx.Exec(t.ctx, insertApplied, id, ""); err != nil {
 		return err
 	}
-	_, err := tx.Exec(t.ctx, "UPDATE keys SET result = $2 WHERE key = $1", key, id)
+	_, err := tx.Exec(t.ctx, updateKey, key, id)
 	return err
 }
 
 func handwrittenOnce(t *trial) (requestFunc, error) {
 	return func(key string, id int64) error {
 		return pgx.BeginFunc(t.ctx, t.pool, func(tx pgx.Tx) error {
-			if tag, err := tx.Exec(t.ctx, insertKey, key, id); err != nil || tag.RowsAffected() == 0 {
+			if tag, err := tx.Exec(t.ctx, insertKey, key, chargeOf(id)); err != nil || tag.RowsAffected() == 0 {
 				return err
 			}
 			return t.storeResult(tx, key, id)
@@ -35,13 +38,34 @@ func handwrittenOnce(t *trial) (requestFunc, error) {
 	}, t.exec(createKeys)
 }
 
-func handwrittenCall(t *trial) (requestFunc, error) {
-	return func(key string, id int64) error {
-		if tag, err := t.pool.Exec(t.ctx, insertKey, key, id); err != nil || tag.RowsAffected() == 0 {
-			return err
-		}
-		return pgx.BeginFunc(t.ctx, t.pool, func(tx pgx.Tx) error { return t.storeResult(tx, key, id) })
-	}, t.exec(createKeys)
+// handwrittenCall inserts the key, calls the provider, and commits the outcome with store.
+func handwrittenCall(store func(t *trial, key string, id int64) error) setUpFunc {
+	return func(t *trial) (requestFunc, error) {
+		return func(key string, id int64) error {
+			in := chargeOf(id)
+			if tag, err := t.pool.Exec(t.ctx, insertKey, key, in); err != nil || tag.RowsAffected() == 0 {
+				return err
+			}
+			reply, err := callProvider(t.ctx, key, in)
+			if err != nil {
+				return err
+			}
+			return store(t, key, reply)
+		}, t.exec(createKeys)
+	}
+}
+
+func (t *trial) storeInTransaction(key string, id int64) error {
+	return pgx.BeginFunc(t.ctx, t.pool, func(tx pgx.Tx) error { return t.storeResult(tx, key, id) })
+}
+
+// storeInBatch commits in one round trip, which is possible only if no statement depends on the
+// result of another.
+func (t *trial) storeInBatch(key string, id int64) error {
+	var batch pgx.Batch
+	batch.Queue(insertApplied, id, "")
+	batch.Queue(updateKey, key, id)
+	return t.pool.SendBatch(t.ctx, &batch).Close()
 }
 
 // sendFunc sends messages to a broker without waiting between them, and then waits for all

@@ -64,7 +64,7 @@ func main() {
 	flag.StringVar(&o.out, "out", "results", "path of the report files to update, without the extensions .md, .svg and .json")
 	flag.StringVar(&o.note, "note", "", "description of the machine and its load, to include in the report")
 	flag.IntVar(&o.rounds, "rounds", 3, "number of measurements of each implementation in a scenario")
-	flag.IntVar(&o.events, "events", 4000, "number of events to publish in each throughput measurement")
+	flag.IntVar(&o.events, "events", 4000, "number of events in each throughput measurement, and of requests in each storage measurement")
 	flag.IntVar(&o.backlog, "backlog", 1_000_000, "number of unsent outbox events in the backlog scenario")
 	flag.IntVar(&o.rate, "rate", 0, "payments to send per second (default: as fast as the service responds)")
 	flag.DurationVar(&o.duration, "duration", 4*time.Second, "how long each time-limited measurement runs")

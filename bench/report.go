@@ -47,7 +47,9 @@ func report(out string, r results) string {
 func (c *contender) values(unit int) []float64 {
 	var values []float64
 	for _, round := range c.rounds {
-		values = append(values, round[unit])
+		if unit < len(round) { // a saved round may predate the metric
+			values = append(values, round[unit])
+		}
 	}
 	return values
 }
@@ -68,7 +70,7 @@ func number(v float64) string {
 // index is unit. It divides round by round, because the results of one benchmark round were
 // measured under the same conditions.
 func ratio(first, c *contender, unit int) string {
-	if first == c || first.err != nil {
+	if first == c || first.err != nil || c.err != nil {
 		return ""
 	}
 
@@ -81,18 +83,27 @@ func ratio(first, c *contender, unit int) string {
 
 func table(done []scenario) string {
 	var b strings.Builder
-	b.WriteString("| Scenario | Contender | Median | Range | First contender ÷ this one |\n|---|---|--:|--:|--:|\n")
+	b.WriteString("| Scenario | Contender | Median | Range | First contender ÷ this one | This one ÷ hand-written |\n")
+	b.WriteString("|---|---|--:|--:|--:|--:|\n")
 
 	for _, s := range done {
+		baseline := slices.IndexFunc(s.contenders, func(c *contender) bool { return c.name == handwritten })
 		for unit, name := range s.units {
 			label := s.title + ": " + name
 			for _, c := range s.contenders {
 				cells := "failed | |"
 				if v := c.values(unit); c.err == nil {
+					if len(v) == 0 {
+						continue
+					}
 					cells = fmt.Sprintf("%s | %s–%s | %s", number(median(v)),
 						number(slices.Min(v)), number(slices.Max(v)), ratio(s.contenders[0], c, unit))
 				}
-				fmt.Fprintf(&b, "| %s | %s | %s |\n", label, c.name, cells)
+				relative := ""
+				if baseline >= 0 {
+					relative = ratio(c, s.contenders[baseline], unit)
+				}
+				fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", label, c.name, cells, relative)
 				label = ""
 			}
 		}

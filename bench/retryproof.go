@@ -39,7 +39,7 @@ func scope(key string) retrytype.Scope {
 func retryproofOnce(t *trial) (requestFunc, error) {
 	client, err := t.newClient(retryproof.Config{})
 	return func(key string, id int64) error {
-		_, err := retryproof.Once(t.ctx, client, scope(key), id, func(ctx context.Context, tx pgx.Tx) (int64, error) {
+		_, err := retryproof.Once(t.ctx, client, scope(key), chargeOf(id), func(ctx context.Context, tx pgx.Tx) (int64, error) {
 			_, err := tx.Exec(ctx, insertApplied, id, "")
 			return id, err
 		})
@@ -53,16 +53,16 @@ func retryproofCall(t *trial) (requestFunc, error) {
 		return nil, err
 	}
 
-	runner, err := retryproof.Define(client, "call", retryproof.Operation[pgx.Tx, int64, int64, int64]{
-		Call:     func(_ context.Context, _ string, id int64) (int64, error) { return id, nil },
+	runner, err := retryproof.Define(client, "call", retryproof.Operation[pgx.Tx, charge, int64, int64]{
+		Call:     callProvider,
 		RetryFor: time.Hour,
-		Commit: func(ctx context.Context, tx pgx.Tx, id, _ int64) (int64, error) {
+		Commit: func(ctx context.Context, tx pgx.Tx, _ charge, id int64) (int64, error) {
 			_, err := tx.Exec(ctx, insertApplied, id, "")
 			return id, err
 		},
 	})
 	return func(key string, id int64) error {
-		_, err := runner.Do(t.ctx, scope(key), id)
+		_, err := runner.Do(t.ctx, scope(key), chargeOf(id))
 		return err
 	}, err
 }

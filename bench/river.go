@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -14,7 +16,11 @@ import (
 // Kind implements river.JobArgs: it returns the name of the job type.
 func (event) Kind() string { return "insert" }
 
-func riverPipeline(t *trial, _ broker) (publishFunc, error) {
+// startRiver starts a client that runs one kind of job. It looks for jobs at least once per poll,
+// or at River's default interval if poll is 0.
+func startRiver[T river.JobArgs](
+	t *trial, poll time.Duration, work func(context.Context, *river.Job[T]) error,
+) (*river.Client[pgx.Tx], error) {
 	driver := riverpgxv5.New(t.pool)
 	migrator, err := rivermigrate.New(driver, nil)
 	if err != nil {
@@ -25,14 +31,13 @@ func riverPipeline(t *trial, _ broker) (publishFunc, error) {
 	}
 
 	workers := river.NewWorkers()
-	river.AddWorker(workers, river.WorkFunc(func(_ context.Context, job *river.Job[event]) error {
-		return t.exec(insertApplied, job.Args.ID, job.Args.Group)
-	}))
+	river.AddWorker(workers, river.WorkFunc(work))
 	client, err := river.NewClient(driver, &river.Config{
-		Queues:        map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: 100}},
-		FetchCooldown: 5 * time.Millisecond, // the default of 100 ms limits 100 workers to 1,000 jobs/s
-		Workers:       workers,
-		Logger:        slog.New(slog.DiscardHandler),
+		Queues:            map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: 100}},
+		FetchPollInterval: poll,
+		FetchCooldown:     cmp.Or(poll, 5*time.Millisecond), // the default of 100 ms limits 100 workers to 1,000 jobs/s
+		Workers:           workers,
+		Logger:            slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return nil, err
@@ -41,7 +46,13 @@ func riverPipeline(t *trial, _ broker) (publishFunc, error) {
 		return nil, err
 	}
 	t.cleanup(func() { <-client.Stopped() })
+	return client, nil
+}
 
+func riverPipeline(t *trial, _ broker) (publishFunc, error) {
+	client, err := startRiver(t, 0, func(_ context.Context, job *river.Job[event]) error {
+		return t.exec(insertApplied, job.Args.ID, job.Args.Group)
+	})
 	return func(events ...event) error {
 		jobs := make([]river.InsertManyParams, len(events))
 		for i, e := range events {
@@ -51,5 +62,54 @@ func riverPipeline(t *trial, _ broker) (publishFunc, error) {
 			_, err := client.InsertManyTx(t.ctx, tx, jobs)
 			return err
 		})
-	}, nil
+	}, err
+}
+
+// callJob is an external call that is unique by its key for as long as River keeps the job.
+type callJob struct {
+	Key   string `json:"key" river:"unique"`
+	Input charge `json:"input"`
+}
+
+// Kind implements river.JobArgs.
+func (callJob) Kind() string { return "call" }
+
+// riverCall runs each request as a job that completes in the transaction of its INSERT. The request
+// waits on a channel, which is the fastest way, but works only within one process.
+func riverCall(t *trial) (requestFunc, error) {
+	var waiting sync.Map
+	client, err := startRiver(t, time.Millisecond, func(ctx context.Context, job *river.Job[callJob]) error {
+		id, err := callProvider(ctx, job.Args.Key, job.Args.Input)
+		if err == nil {
+			err = pgx.BeginFunc(ctx, t.pool, func(tx pgx.Tx) error {
+				if _, err := tx.Exec(ctx, insertApplied, id, ""); err != nil {
+					return err
+				}
+				_, err := river.JobCompleteTx[*riverpgxv5.Driver](ctx, tx, job)
+				return err
+			})
+		}
+		if done, ok := waiting.Load(job.Args.Key); ok {
+			done.(chan error) <- err
+		}
+		return err
+	})
+
+	unique := &river.InsertOpts{UniqueOpts: river.UniqueOpts{ByArgs: true}}
+	return func(key string, id int64) error {
+		done := make(chan error, 1)
+		waiting.Store(key, done)
+		defer waiting.Delete(key)
+
+		inserted, err := client.Insert(t.ctx, callJob{key, chargeOf(id)}, unique)
+		if err != nil || inserted.UniqueSkippedAsDuplicate {
+			return err
+		}
+		select {
+		case err := <-done:
+			return err
+		case <-t.ctx.Done():
+			return t.ctx.Err()
+		}
+	}, err
 }

@@ -8,17 +8,20 @@ import (
 
 func scenarios() []scenario {
 	const eventRate, latency = "events/s", "ms, median (lower is better)"
+	const size = "bytes (lower is better)"
+	requestUnits := []string{"requests/s", "µs of CPU per request (lower is better)"}
 
 	all := []scenario{
-		{"once", "Idempotent INSERT", []string{"requests/s"}, []*contender{
+		{"once", "Idempotent INSERT", requestUnits, []*contender{
 			{name: "retryproof", run: requests(retryproofOnce)},
-			{name: "hand-written", run: requests(handwrittenOnce)},
+			{name: handwritten, run: requests(handwrittenOnce)},
 			{name: "DBOS", run: requests(dbosWorkflow(false))},
 		}},
-		{"call", "Recoverable external call, then INSERT", []string{"requests/s"}, []*contender{
-			{name: "retryproof", run: requests(retryproofCall)},
-			{name: "hand-written", run: requests(handwrittenCall)},
-			{name: "DBOS", run: requests(dbosWorkflow(true))},
+		{"call", "Recoverable external call, then INSERT", requestUnits, callContenders(requests)},
+		{"call-bytes", "Storage of an external call", []string{size},
+			callContenders(func(setUp setUpFunc) workload { return storage(setUp) })},
+		{"call-retained", "Storage of an external call after retention", []string{size}, []*contender{
+			{name: "retryproof", run: storage(retryproofCall, pruneNextYear)},
 		}},
 	}
 
@@ -70,7 +73,7 @@ func (b broker) contenders(measure func(*trial, publishFunc) (float64, error)) [
 		return &contender{name: name, run: eventWorkload(b, start, ordered, measure)}
 	}
 
-	third := with("hand-written", handwrittenPipeline, true)
+	third := with(handwritten, handwrittenPipeline, true)
 	if b == viaDatabase {
 		third = with("River (unordered)", riverPipeline, false)
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -15,10 +16,18 @@ import (
 // a request with the same key has already completed.
 type requestFunc func(key string, id int64) error
 
-// requests returns a workload that measures requests per second from concurrent clients, each
-// request with a new key. It also verifies that a retry does not run again.
-func requests(setUp func(*trial) (requestFunc, error)) workload {
+// setUpFunc prepares one implementation of a request.
+type setUpFunc func(*trial) (requestFunc, error)
+
+// requests returns a workload in which concurrent clients send requests, each with a new key. It
+// measures requests per second, and the CPU time of this process and PostgreSQL per request. It also
+// verifies that a retry does not run again.
+func requests(setUp setUpFunc) workload {
 	return func(t *trial) ([]float64, error) {
+		postmaster, err := t.postmaster()
+		if err != nil {
+			return nil, err
+		}
 		do, err := setUp(t)
 		if err != nil {
 			return nil, err
@@ -33,9 +42,9 @@ func requests(setUp func(*trial) (requestFunc, error)) workload {
 		}
 
 		var next atomic.Int64
-		var rate float64
+		var rate, cpu float64
 		for _, d := range []time.Duration{t.duration / 8, t.duration} { // the first pass is a warm-up
-			began := time.Now()
+			used, began := cpuTime(os.Getpid(), postmaster), time.Now()
 			calls, err := hammer(clients, d, func() error {
 				return do(strconv.FormatUint(rand.Uint64(), 36), next.Add(1))
 			})
@@ -43,8 +52,9 @@ func requests(setUp func(*trial) (requestFunc, error)) workload {
 				return nil, err
 			}
 			rate = float64(calls) / time.Since(began).Seconds()
+			cpu = float64((cpuTime(os.Getpid(), postmaster) - used).Microseconds()) / float64(calls)
 		}
-		return []float64{rate}, t.awaitApplied(next.Load())
+		return []float64{rate, cpu}, t.awaitApplied(next.Load())
 	}
 }
 
