@@ -41,12 +41,14 @@ type Client[Tx any] struct {
 	// destination, so that the warning repeats only after another Publish.
 	published atomic.Bool
 
+	checked atomic.Int64 // the number of subscriptions that rejectUndeclaredRename has accepted
+
 	wakeRelay worker.Signal
 	local     *outbox.Queue // database-backed queue for subscriptions if Config.Queue is nil
 
 	mu         sync.Mutex
 	operations map[string]bool
-	consumers  map[string]*inbox.Consumer
+	consumers  map[string]*inbox.Consumer // by name and by former name
 }
 
 // New returns a client on db, which comes from a driver such as store/postgres or store/sqlite.
@@ -67,6 +69,7 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 	c.AddObserver(config.Observer)
 	c.initControl()
 	c.tasks.Add(worker.Loop{Name: "prune", Idle: time.Minute, MinBatch: minPruned, Step: c.prune})
+	c.tasks.Add(worker.Loop{Name: "subscriptions", Idle: time.Minute, Step: c.checkSubscriptions})
 
 	if config.Queue == nil {
 		c.local = c.databaseQueue()
@@ -103,6 +106,7 @@ type Task struct {
 	//
 	//	admin                   runs the actions that operators have queued
 	//	prune                   deletes expired rows
+	//	subscriptions           marks subscriptions as live, and reports abandoned ones
 	//	relay                   sends outbox events
 	//	recover:<operation>     finishes interrupted operations and resolves unknown outcomes
 	//	consume:<subscription>  handles messages

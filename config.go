@@ -29,6 +29,11 @@ type Config struct {
 	// service's own subscriptions through the database.
 	Queue Sender
 
+	// OtherSubscriptions names the service's subscriptions that this process does not define, because
+	// another program does or they are being removed. A process that adds a subscription and lacks an
+	// unlisted one neither sends nor handles events, since that may be an undeclared rename.
+	OtherSubscriptions []string
+
 	// Retention is how long results are stored for replay. It must exceed the longest time for
 	// which clients retry, because [Once] treats an expired key as new and runs again. An
 	// [Operation] never runs again, even after its result has expired. Defaults to 30 days.
@@ -40,8 +45,8 @@ type Config struct {
 	// Defaults to 90 days, or to Retention if that is longer.
 	OperationRetention time.Duration
 
-	// InboxRetention is how long the IDs of handled messages are stored. It must exceed the time for
-	// which the broker may redeliver them. Defaults to 30 days.
+	// InboxRetention is how long the IDs of handled messages are stored. A message that the queue
+	// accepted longer ago may be a duplicate, so it is dead-lettered. Defaults to 30 days.
 	InboxRetention time.Duration
 
 	// Timeout limits each transaction whose context has no deadline. It is also the default of

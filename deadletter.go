@@ -210,10 +210,11 @@ func (c *Client[Tx]) maxLag(ctx context.Context) (largest int64) {
 	}
 
 	if c.local != nil {
-		var err error
-		if names, err = c.local.Subscriptions(ctx); err != nil {
+		stored, err := c.local.Subscriptions(ctx)
+		if err != nil {
 			return -1
 		}
+		names = stored.Names()
 	} else {
 		var cancel context.CancelFunc
 		ctx, cancel = c.config.Clock.WithTimeout(ctx, lagTimeout)

@@ -68,7 +68,7 @@ func TestSubscribe_DatabaseKeepsEventsUntilUnsubscribed(t *testing.T) {
 	old.must(old.Subscribe("mail", counting("mail")))
 	old.drain()
 
-	a := old.replica()
+	a := old.replica(func(c *retryproof.Config) { c.OtherSubscriptions = []string{"mail"} })
 	a.must(a.Subscribe("billing", counting("billing")))
 	a.must(a.publish(nil, numbered(150, "g")...))
 	a.drain()
@@ -79,6 +79,7 @@ func TestSubscribe_DatabaseKeepsEventsUntilUnsubscribed(t *testing.T) {
 	equal(t, "largest lag", a.stats().ConsumerLag, 149)
 
 	a.wantInvalid(a.Unsubscribe(t.Context(), "billing"), "Subscribe call")
+	a.clock.Advance(10 * time.Minute)
 	a.must(a.Unsubscribe(t.Context(), "mail"))
 	a.must(a.publish(nil, retryproof.Event{}))
 	a.drain()

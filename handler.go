@@ -32,6 +32,12 @@ var (
 		Message: "the message has no ID, so its duplicates cannot be detected",
 		Hint:    "send the CloudEvents id as a header, or subscribe with WithMessageID",
 	}
+	errTooOld = &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodePermanent,
+		Message: "the message is older than Config.InboxRetention, so it may have been handled already",
+		Hint:    "check its effect, then redrive or discard it",
+	}
 	errSkipped = errors.New("message not handled: subscriber middleware skipped another message in the same batch")
 )
 
@@ -161,6 +167,9 @@ func (b *batchCall[Tx]) handleNew(ctx context.Context, tx Tx, first []bool) erro
 			own = messageContext{b.contexts[i], ctx}
 		}
 		b.blame(i)
+		if b.tooOld(m) {
+			return errTooOld
+		}
 		if err := b.handle(own, tx, m); err != nil {
 			return err
 		}
@@ -171,6 +180,12 @@ func (b *batchCall[Tx]) handleNew(ctx context.Context, tx Tx, first []bool) erro
 		}
 	}
 	return nil
+}
+
+// tooOld reports whether the inbox may have forgotten m. An operator's redrive is never too old.
+func (b *batchCall[Tx]) tooOld(m Message) bool {
+	config := &b.client.config
+	return b.batch.FallbackID == "" && !m.SentAt.IsZero() && config.Clock.Now().Sub(m.SentAt) > config.InboxRetention
 }
 
 // messageContext is the context that a handler receives for one message of a batch. Values that the

@@ -1,6 +1,7 @@
 package retryproof
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -64,12 +65,20 @@ type SubscribeOption func(*subscription)
 
 type subscription struct {
 	consumer    string // the subscription's full name at the broker and in the inbox
+	formerName  string
 	concurrency int
 	batchSize   int
 	identify    func(Message) (string, error)
 	maxAttempts int
 	timeout     time.Duration
 	middleware  []func(context.Context, Message, func(context.Context) error) error
+}
+
+// RenamedFrom declares that the subscription was renamed. Its waiting messages, handled IDs and
+// dead letters stay under the name it first had, so old and new releases can run together. Keep the
+// option for as long as the subscription exists. Methods of [Client] accept either name.
+func RenamedFrom(name string) SubscribeOption {
+	return func(s *subscription) { s.formerName = name }
 }
 
 // WithConcurrency sets how many transactions each process runs concurrently for the subscription.
@@ -118,8 +127,10 @@ func WithMiddleware(m func(ctx context.Context, m Message, next func(context.Con
 // Config.InboxRetention has no effect.
 //
 // Every subscription receives every message, and the replicas of a service share the work. name has
-// the same syntax as Config.Service and must not change. Subscribe to all names before calling Run:
-// a new subscription may not receive events that were sent before it existed.
+// the same syntax as Config.Service. Subscribe to all names before calling Run: a new subscription
+// may not receive events that were sent before it existed. To rename one, use [RenamedFrom], and
+// to remove one, [Client.Unsubscribe]. A subscription that no process has defined for 10 minutes is
+// reported as a conflict in package admin.
 //
 // Messages come from Config.Queue. Without one, they are the service's own events, which are then
 // queued in the database.
@@ -129,16 +140,20 @@ func WithMiddleware(m func(ctx context.Context, m Message, next func(context.Con
 // must have no effect outside tx, which may roll back because of another message; see
 // [WithBatchSize].
 func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx Tx, m Message) error, opts ...SubscribeOption) error {
-	s := newSubscription(c.inbox(name).Name(), opts)
+	s := newSubscription(opts)
+	stored := cmp.Or(s.formerName, name)
+	records := inbox.Records{DB: c.db, Service: c.config.Service, Subscription: stored}
+	s.consumer = records.Name()
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	err := errors.Join(
 		checkName("the subscription's name", name),
+		checkName("the subscription's former name", cmp.Or(s.formerName, "none")),
 		require(handle != nil, "Subscribe requires a handler"),
 		require(c.source() != nil, "cannot subscribe: the value in Config.Queue has no methods for receiving messages; "+
 			"set it to a full queue.Queue, or to nil to deliver events through the database"),
-		require(c.consumers[name] == nil, "Subscribe was already called with this name; use a unique name"),
+		require(c.consumers[name] == nil && c.consumers[stored] == nil, "Subscribe was already called with this name; use a unique name"),
 		require(s.concurrency > 0, "the argument of WithConcurrency must be positive"),
 		notNegative("WithBatchSize", s.batchSize),
 		notNegative("WithMaxAttempts", s.maxAttempts),
@@ -164,11 +179,11 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 			c.observe("inbox", name, event, retrytype.EscapeID(newMessage(d.Message, d.Attempt).ID))
 		},
 	}
-	consumer, err := inbox.New(c.source(), c.inbox(name), apply, config)
+	consumer, err := inbox.New(c.source(), records, apply, config)
 	switch {
 	case err != nil:
 	case c.local == nil:
-		err = c.addDrain(name, apply, config)
+		err = c.addDrain(name, records, apply, config)
 	case len(c.consumers) == 0:
 		err = c.addRelays(c.local)
 	}
@@ -181,8 +196,8 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 // addDrain adds a background task that handles the messages that were queued in the database before
 // the service switched to a broker (Config.Queue). The task keeps polling, because replicas that
 // have not switched yet may add more during a deployment.
-func (c *Client[Tx]) addDrain(name string, apply inbox.Handler, config inbox.Config) error {
-	consumer, err := inbox.New(c.databaseQueue(), c.inbox(name), apply, config)
+func (c *Client[Tx]) addDrain(name string, records inbox.Records, apply inbox.Handler, config inbox.Config) error {
+	consumer, err := inbox.New(c.databaseQueue(), records, apply, config)
 	if err == nil {
 		c.tasks.Add(worker.Loop{Name: "drain:" + name, Idle: time.Minute, MaxBackoff: time.Minute, Step: consumer.RunOnce})
 	}
@@ -193,8 +208,8 @@ func (c *Client[Tx]) databaseQueue() *outbox.Queue {
 	return &outbox.Queue{DB: c.db, Service: c.config.Service, Clock: c.config.Clock, Rand: c.config.Rand}
 }
 
-func newSubscription(consumer string, opts []SubscribeOption) *subscription {
-	s := &subscription{consumer: consumer, concurrency: 4}
+func newSubscription(opts []SubscribeOption) *subscription {
+	s := &subscription{concurrency: 4}
 	for _, opt := range opts {
 		opt(s)
 	}
@@ -222,7 +237,7 @@ func (c *Client[Tx]) addConsumer(name string, s *subscription, consumer *inbox.C
 		loop.Polls = true
 	}
 
-	c.consumers[name] = consumer
+	c.consumers[name], c.consumers[consumer.Records().Subscription] = consumer, consumer
 	c.tasks.Add(loop)
 	if s.timeout > 0 {
 		c.tasks.Add(worker.Loop{Name: "extend:" + name, Idle: 100 * time.Millisecond, Step: consumer.ExtendOnce})
@@ -234,6 +249,9 @@ func (c *Client[Tx]) addConsumer(name string, s *subscription, consumer *inbox.C
 // sent in the meantime.
 func (c *Client[Tx]) afterSubscribing(step func(context.Context) (int, error)) func(context.Context) (int, error) {
 	return func(ctx context.Context) (int, error) {
+		if err := c.rejectUndeclaredRename(ctx); err != nil {
+			return 0, err
+		}
 		for _, name := range c.subscriptions() {
 			if err := c.consumer(name).Subscribe(ctx); err != nil {
 				return 0, err
@@ -243,13 +261,43 @@ func (c *Client[Tx]) afterSubscribing(step func(context.Context) (int, error)) f
 	}
 }
 
+// rejectUndeclaredRename returns an error if this client has a new subscription and lacks a stored
+// one. If that is a rename, both would apply the same events. It reads the database only until it
+// has succeeded.
+func (c *Client[Tx]) rejectUndeclaredRename(ctx context.Context) error {
+	names := c.subscriptions()
+	if int(c.checked.Load()) == len(names) {
+		return nil
+	}
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+
+	missing, err := c.databaseQueue().Subscriptions(ctx)
+	if err != nil {
+		return err
+	}
+	added := slices.IndexFunc(names, func(name string) bool { return missing[c.inbox(name).Name()].IsZero() })
+	for _, name := range slices.Concat(names, c.config.OtherSubscriptions) {
+		delete(missing, c.inbox(name).Name())
+	}
+
+	if added >= 0 && len(missing) > 0 {
+		return invalid("subscription %q is new and %q is no longer defined; pass RenamedFrom to Subscribe, "+
+			"or list the old name in Config.OtherSubscriptions", names[added], missing.Names()[0])
+	}
+	c.checked.Store(int64(len(names)))
+	return nil
+}
+
 // Unsubscribe deletes a subscription that the service no longer consumes, and its waiting messages,
 // from the database. A subscription keeps collecting events until it is deleted. If Config.Queue is
-// set, delete the subscription at the broker instead. After an error, call Unsubscribe again.
+// set, delete it at the broker afterwards.
+//
+// It returns [retrytype.CodeInProgress] until no process has run the subscription for 10 minutes, because a
+// deployment that removes it may still be aborted. After any other error, call Unsubscribe again.
 func (c *Client[Tx]) Unsubscribe(ctx context.Context, name string) error {
 	err := errors.Join(
 		checkName("the subscription's name", name),
-		require(c.local != nil, "cannot unsubscribe when Config.Queue is set; delete the subscription at the broker"),
 		require(c.consumer(name) == nil, "cannot delete a subscription that this Client consumes; "+
 			"remove its Subscribe call first"),
 	)
@@ -259,7 +307,34 @@ func (c *Client[Tx]) Unsubscribe(ctx context.Context, name string) error {
 
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
-	return c.local.Unsubscribe(ctx, c.inbox(name).Name())
+	return c.databaseQueue().Unsubscribe(ctx, c.inbox(name).Name())
+}
+
+// checkSubscriptions marks this client's subscriptions as live, and records a conflict for each
+// stored one that is not.
+func (c *Client[Tx]) checkSubscriptions(ctx context.Context) (int, error) {
+	if err := c.rejectUndeclaredRename(ctx); err != nil {
+		return 0, err
+	}
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+
+	registry := c.databaseQueue()
+	for _, name := range c.subscriptions() {
+		if err := registry.Subscribe(ctx, c.inbox(name).Name()); err != nil {
+			return 0, err
+		}
+	}
+
+	stored, err := registry.Subscriptions(ctx)
+	for _, name := range stored.Names() {
+		if !stored.Live(name, c.config.Clock.Now()) {
+			_, failed := c.control.ReportStranded(ctx, "subscription "+name,
+				"no process consumes it; restore it, declare its rename with RenamedFrom, or call Unsubscribe")
+			err = errors.Join(err, failed)
+		}
+	}
+	return 0, err
 }
 
 // wrap runs apply inside the subscription's middleware chain, starting with the middleware at index
@@ -282,6 +357,9 @@ func (c *Client[Tx]) source() queue.Queue {
 }
 
 func (c *Client[Tx]) inbox(subscription string) inbox.Records {
+	if consumer := c.consumer(subscription); consumer != nil {
+		return consumer.Records() // it may have a former name
+	}
 	return inbox.Records{DB: c.db, Service: c.config.Service, Subscription: subscription}
 }
 

@@ -328,7 +328,7 @@ func TestSubscribe_RejectsMisuse(t *testing.T) {
 	s.must(s.Subscribe("a", s.handle, retryproof.WithHandlerTimeout(29*time.Second)))
 	s.wantInvalid(s.Subscribe("a", s.handle), "already")
 	s.wantInvalid(s.Subscribe("b", s.handle, retryproof.WithBatchSize(-1)), "WithBatchSize")
-	s.wantInvalid(s.Unsubscribe(t.Context(), "b"), "Config.Queue")
+	s.wantInvalid(s.Subscribe("b", s.handle, retryproof.RenamedFrom("a")), "already")
 	s.wantInvalid(newApp(t, new(sender).use).Subscribe("a", s.handle), "Config.Queue")
 }
 

@@ -248,7 +248,8 @@ func (a *Admin) unknown(g *engine.Guard) bool {
 // Conflict reports that a provider's evidence contradicts an operation's record: for example, a
 // call succeeded after it had been recorded as failed. The stored state does not change. Conflicts
 // also come from [retryproof.Client.RecordConflict], and from a Commit function that ends its
-// transaction itself. An operator corrects the difference and then submits [Dismiss].
+// transaction itself. A subscription or saga that no process can run is a conflict too, with an ID
+// such as "saga booking". An operator corrects the cause and then submits [Dismiss].
 type Conflict struct {
 	ID retrytype.ID `json:"id"`
 

@@ -84,7 +84,7 @@ func newOrderService(env Env, cards *cardProcessor, observer retryproof.Observer
 		return nil, err
 	}
 	for _, task := range client.Tasks() {
-		if task.Name == "admin" {
+		if task.Name == "admin" || task.Name == "subscriptions" {
 			continue // the workload has no operator
 		}
 		env.Poll(max(task.Interval, time.Second), task.RunOnce) // idle polls dominate a run's cost

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -104,6 +105,17 @@ func (s *Service) OperationNames() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Sorted(maps.Keys(s.operations))
+}
+
+// ReportStranded logs that the work under a stored name, such as "saga booking", cannot proceed, and
+// opens a conflict with that name as its ID. While the conflict is open, it does nothing.
+func (s *Service) ReportStranded(ctx context.Context, name, problem string) (added bool, err error) {
+	evidence := engine.NewEvidence(engine.EvidenceConflict, "stranded", s.Name, problem, s.Clock.Now())
+	added, err = engine.AddConflict(ctx, s.DB, s.Name, retrytype.ID(name), evidence)
+	if added || err != nil { // the database may have no table for conflicts
+		s.Logger.Error("unfinished work cannot proceed", "name", name, "problem", problem)
+	}
+	return added, err
 }
 
 // Tables returns the schemas of the tables that hold operator actions and service names.

@@ -179,6 +179,9 @@ func New(source queue.Queue, records Records, handle Handler, config Config) (*C
 	return &Consumer{source: source, features: features, records: records, handle: handle, config: config, size: 1}, nil
 }
 
+// Records identifies the consumer's subscription and stores its dead letters.
+func (c *Consumer) Records() Records { return c.records }
+
 func (c *Consumer) bound(ctx context.Context) (context.Context, context.CancelFunc) {
 	return c.config.Clock.WithTimeout(ctx, callTimeout)
 }

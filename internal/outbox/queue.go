@@ -75,77 +75,21 @@ func (*Queue) Features() queue.Features {
 	return queue.Features{Order: queue.FIFO, MaxNackDelay: time.Hour, Visibility: visibility, ExtendsVisibility: true}
 }
 
-// updateTopic replaces the service's list of subscription names with the result of change, and
-// returns the new list. Send also calls it to rewrite the list's row, so that new messages get
-// higher sequence numbers than those of earlier sends from any host.
-func (q *Queue) updateTopic(ctx context.Context, op string, change func(*store.Tx, []string) []string) ([]string, error) {
-	key := store.S(q.Service)
-	return store.UpdateResult(ctx, store.Named(q.DB, op), q.Clock.Now(), func(tx *store.Tx) (names []string, _ error) {
-		if t := topics.Get(tx, key); t != nil {
-			names = strings.Fields(t.names)
-		}
-		names = change(tx, names)
-		topics.Put(tx, &topic{q.Service, strings.Join(names, " ")})
-		return names, nil
-	}, topics.At(key))
-}
-
-// Subscribe implements queue.Queue: it adds name to the service's stored subscriptions, unless it
-// is already there.
-func (q *Queue) Subscribe(ctx context.Context, name string) error {
-	_, err := q.updateTopic(ctx, "queue.subscribe", func(_ *store.Tx, names []string) []string {
-		if slices.Contains(names, name) {
-			return names
-		}
-		return append(names, name)
-	})
-	return err
-}
-
-// Subscriptions returns the stored subscriptions, including those that have no running consumer.
-func (q *Queue) Subscriptions(ctx context.Context) ([]string, error) {
-	t, err := topics.Find(ctx, q.DB, store.S(q.Service))
-	if t == nil {
-		return nil, err
-	}
-	return strings.Fields(t.names), nil
-}
-
-// Unsubscribe deletes a subscription and its messages. After an error, call it again.
-func (q *Queue) Unsubscribe(ctx context.Context, name string) error {
-	_, err := q.updateTopic(ctx, "queue.unsubscribe", func(_ *store.Tx, names []string) []string {
-		return slices.DeleteFunc(names, func(other string) bool { return other == name })
-	})
-
-	list := store.List{Prefix: []store.Value{store.S(name)}, Limit: maxDeliveries, MaxBlob: 1}
-	for err == nil {
-		var rows []*Row
-		if rows, err = queued.Rows(ctx, q.DB, list); len(rows) == 0 {
-			break
-		}
-		err = q.DB.Update(ctx, store.Op{Name: "queue.unsubscribe", Decide: func(tx *store.Tx) error {
-			for _, row := range rows {
-				queued.Drop(tx, row.key()...)
-			}
-			return nil
-		}})
-	}
-	return err
-}
-
 // Send implements queue.Queue: it inserts one row per message and subscription. It fails with
 // CodeUnavailable if the service has no subscription.
 func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	now := q.Clock.Now()
 	return store.InParts(messages, func(part []queue.Message) error {
-		names, err := q.updateTopic(ctx, "queue.send", func(tx *store.Tx, names []string) []string {
+		var names []string
+		err := q.updateTopic(ctx, "queue.send", func(tx *store.Tx, seen Subscriptions) error {
+			names = seen.Names()
 			for _, name := range names {
 				for _, m := range part {
 					e := core.Event{ID: q.local(m.ID), Type: m.Type, Group: q.local(m.Group), Headers: m.Headers, Body: m.Body, At: now}
 					queued.Insert(tx, newRow(tx, name, e))
 				}
 			}
-			return names
+			return nil
 		})
 		if err == nil && len(names) == 0 {
 			return retrytype.Reject(retrytype.CodeUnavailable, "the service has no subscription to deliver events to; call Client.Subscribe", nil)

@@ -110,19 +110,6 @@ var queued = store.NewTable("queue_messages", func(r *Row, c *store.Columns) {
 	store.Text(c, "receipt", &r.receipt)
 })
 
-// topic is a table row that lists the subscriptions to which [Queue] delivers a service's messages.
-type topic struct {
-	service string
-	names   string // the subscription names, separated by spaces
-}
-
-var topics = store.NewTable("queue_subscriptions", func(t *topic, c *store.Columns) {
-	store.Text(c, "service", &t.service)
-	c.Key()
-	c.Changes()
-	store.Text(c, "subscriptions", &t.names)
-})
-
 // Tables returns the tables of the outbox and of [Queue].
 func Tables() []*store.Schema {
 	return []*store.Schema{events.Schema, leases.Schema, deadLetters.Schema, queued.Schema, topics.Schema}

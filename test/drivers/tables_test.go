@@ -33,7 +33,7 @@ func TestTables_MessageKeysHoldTheWholeIdentity(t *testing.T) {
 		"outbox_slots":            "service slot",
 		"outbox_dead_letters":     "service id",
 		"queue_messages":          "subscription slot group_key seq event_id",
-		"queue_subscriptions":     "service",
+		"inbox_subscriptions":     "service",
 		"inbox":                   "consumer source event_id type",
 		"inbox_attempts":          "digest",
 		"inbox_dead_letters":      "service subscription digest",

@@ -59,6 +59,23 @@ func RunClient[T any](t *testing.T, fx Fixture, table string) {
 	t.Run("Do_KeepsReplyIfTransactionFails", s.keepsReply)
 	t.Run("Report_RacingCallCommitsOnce", s.racingReports)
 	t.Run("Subscribe_AppliesOnlyWhatCommits", s.subscription)
+	t.Run("Unsubscribe_RejectedWhileLive", s.liveSubscription)
+}
+
+func (s service[T]) liveSubscription(t *testing.T) {
+	config := retryproof.Config{Service: "live", Timeout: patience}
+	old, err := retryproof.New(s.Client.DB(), config)
+	Must(t, err, old.Subscribe("mail", func(context.Context, T, retryproof.Message) error { return nil }))
+	for _, task := range old.Tasks() {
+		_, err := task.RunOnce(t.Context())
+		Must(t, err)
+	}
+
+	next, err := retryproof.New(s.Client.DB(), config)
+	Must(t, err)
+	if err := next.Unsubscribe(t.Context(), "mail"); retrytype.CodeOf(err) != retrytype.CodeInProgress {
+		t.Errorf("got %v, want CodeInProgress", err)
+	}
 }
 
 func (s service[T]) insert(ctx context.Context, id int) error {

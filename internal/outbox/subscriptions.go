@@ -1,0 +1,118 @@
+package outbox
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Subscriptions maps each subscription of a service to when a running process last defined it.
+type Subscriptions map[string]time.Time
+
+// Names returns the names in order.
+func (s Subscriptions) Names() []string { return slices.Sorted(maps.Keys(s)) }
+
+// Live reports whether a process has defined the subscription in the last 10 minutes. Running
+// processes call [Queue.Subscribe] every minute.
+func (s Subscriptions) Live(name string, now time.Time) bool {
+	return now.Sub(s[name]) < 10*time.Minute
+}
+
+// topic is the row that lists a service's subscriptions. Services with a broker have one too, so
+// that a subscription which no process defines is noticed.
+type topic struct {
+	service string
+	seen    string // Subscriptions as JSON
+}
+
+var topics = store.NewTable("inbox_subscriptions", func(t *topic, c *store.Columns) {
+	store.Text(c, "service", &t.service)
+	c.Key()
+	c.Changes()
+	store.Text(c, "subscriptions", &t.seen)
+})
+
+func (t *topic) decode() (seen Subscriptions, err error) {
+	if t == nil {
+		return Subscriptions{}, nil
+	}
+	err = json.Unmarshal([]byte(t.seen), &seen)
+	return seen, err
+}
+
+// updateTopic lets change modify the service's subscriptions. Send also calls it to rewrite the
+// row, so that new messages get higher sequence numbers than those of earlier sends from any host.
+func (q *Queue) updateTopic(ctx context.Context, op string, change func(*store.Tx, Subscriptions) error) error {
+	key := store.S(q.Service)
+	return q.DB.Update(ctx, store.Op{Name: op, Now: q.Clock.Now(), Reads: []store.Key{topics.At(key)}, Decide: func(tx *store.Tx) error {
+		seen, err := topics.Get(tx, key).decode()
+		if err != nil {
+			return err
+		}
+		if err := change(tx, seen); err != nil {
+			return err
+		}
+
+		text, err := json.Marshal(seen)
+		topics.Put(tx, &topic{q.Service, string(text)})
+		return err
+	}})
+}
+
+// Subscribe implements queue.Queue: it stores the subscription and marks it as live.
+func (q *Queue) Subscribe(ctx context.Context, name string) error {
+	now := q.Clock.Now().UTC()
+	return q.updateTopic(ctx, "queue.subscribe", func(_ *store.Tx, seen Subscriptions) error {
+		seen[name] = now
+		return nil
+	})
+}
+
+// Subscriptions returns the stored subscriptions, including those that have no running consumer.
+func (q *Queue) Subscriptions(ctx context.Context) (Subscriptions, error) {
+	t, err := topics.Find(ctx, q.DB, store.S(q.Service))
+	if err != nil {
+		return nil, err
+	}
+	return t.decode()
+}
+
+var errLive = &retrytype.Error{
+	Outcome: retrytype.NotDone,
+	Code:    retrytype.CodeInProgress,
+	Message: "cannot delete a subscription that a process has consumed in the last 10 minutes",
+	Hint:    "remove its Subscribe call, finish the deployment, and try again later",
+}
+
+// Unsubscribe deletes a subscription and its messages, unless it is live. After an error, call it
+// again.
+func (q *Queue) Unsubscribe(ctx context.Context, name string) error {
+	list := store.List{Prefix: []store.Value{store.S(name)}, Limit: maxDeliveries - 1, MaxBlob: 1}
+
+	// The first pass deletes only the name. Every pass checks that no consumer has returned.
+	var rows []*Row
+	for {
+		now := q.Clock.Now()
+		err := q.updateTopic(ctx, "queue.unsubscribe", func(tx *store.Tx, seen Subscriptions) error {
+			if seen.Live(name, now) {
+				return errLive
+			}
+			delete(seen, name)
+			for _, row := range rows {
+				queued.Drop(tx, row.key()...)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		if rows, err = queued.Rows(ctx, q.DB, list); len(rows) == 0 {
+			return err
+		}
+	}
+}
