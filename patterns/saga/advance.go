@@ -83,8 +83,7 @@ func (r *Runner) incompatible(
 	d Decision,
 	now time.Time,
 ) (Record, bool, error) {
-	r.observe(ObservedIncompatible, rec, Entry{})
-	r.config.Alert(ctx, Alarm{Saga: rec, Cause: errors.New(d.Problem)})
+	_ = r.reportStranded(ctx, rec, errors.New(d.Problem)) // it is logged, and reported again when next due
 	return r.release(ctx, rec, now.Add(r.config.MaxBackoff))
 }
 

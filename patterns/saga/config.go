@@ -36,8 +36,9 @@ type Config struct {
 	// Alert is called. Retries continue. Defaults to 10.
 	AlertAfter int
 
-	// Alert notifies an operator of an action or compensation that keeps failing, or of a saga
-	// whose stored log does not match its definition. For a failing call, it is called after
+	// Alert notifies an operator of an action or compensation that keeps failing, or of a saga that
+	// does not match its definition, has none, or has a log that this release cannot read. Such a saga
+	// is also a conflict in package admin. For a failing call, Alert is called after
 	// AlertAfter attempts and each time the count doubles. An alert is recorded after Alert
 	// returns, so a crash can duplicate it but not lose it. Defaults to logging an error.
 	Alert func(ctx context.Context, a Alarm)

@@ -112,13 +112,15 @@ func (s Step) CancelKey(id retrytype.ID) string { return id.Sub(cancelPart, s.ca
 func (s Step) cancelName() string { return cmp.Or(s.CancelName, s.Name) }
 
 // Definition lists the steps of one kind of saga. While sagas are running, steps may be appended
-// but not renamed, reordered or removed, because their idempotency keys would change. If a saga's
-// stored log of actions and compensations does not match the definition, the [Runner] pauses that
-// saga and calls Config.Alert.
+// but not renamed, reordered or removed, and a step keeps its Cancel function. A saga that its
+// definition no longer fits is paused until a release that fits it runs; see Config.Alert.
 type Definition struct {
 	// Name identifies the definition. It is stored with every saga, so that a [Runner] can find the
 	// saga's steps.
 	Name string
+	// RenamedFrom declares that the definition was renamed. Sagas stay stored under the name it first
+	// had, so old and new releases can run together.
+	RenamedFrom string
 	// Steps run in order and are compensated in reverse order.
 	Steps []Step
 }
@@ -126,6 +128,9 @@ type Definition struct {
 // Validate reports all problems with the definition.
 func (d Definition) Validate() error {
 	errs := []error{checkName("the saga", d.Name)}
+	if d.RenamedFrom != "" {
+		errs = append(errs, checkName("RenamedFrom", d.RenamedFrom))
+	}
 	if len(d.Steps) == 0 {
 		errs = append(errs, errors.New("Definition.Steps must have at least one step"))
 	}
@@ -193,12 +198,17 @@ func checkName(what, name string) error {
 	return nil
 }
 
+// index returns the position of the named step, or -1.
+func (d Definition) index(step string) int {
+	return slices.IndexFunc(d.Steps, func(s Step) bool { return s.Name == step })
+}
+
 // mismatch describes why a saga's stored log of calls is incompatible with the definition, or
 // returns "" if it is compatible.
 func (d Definition) mismatch(id retrytype.ID, log []Entry) string {
 	actions := 0
 	for _, e := range log {
-		i := slices.IndexFunc(d.Steps, func(s Step) bool { return s.Name == e.Step })
+		i := d.index(e.Step)
 		switch {
 		case i < 0:
 			return fmt.Sprintf("step %q is in the saga's stored log but not in the definition", e.Step)

@@ -54,7 +54,7 @@ func TestRunner_FencedOwnerMakesNoCall(t *testing.T) {
 		},
 		"leased elsewhere, response lost": {lost, func(l *fixture, _ *saga.Runner) {
 			_, _ = saga.In(l.memory).Lease(l.t.Context(), saga.Lease{
-				Names: []string{"order"},
+				Check: saga.Named("order"),
 				Owner: "B",
 				Now:   l.clock.Now(),
 				Until: l.clock.Now().Add(time.Minute),

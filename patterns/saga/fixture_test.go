@@ -3,6 +3,7 @@ package saga_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"runtime"
 	"slices"
 	"strings"
@@ -67,7 +68,7 @@ func (l *fixture) Observe(o retryproof.Observation) {
 
 func (l *fixture) client() *retryproof.Client[*store.Tx] {
 	l.t.Helper()
-	config := retryproof.Config{Service: "test", Clock: l.clock, Rand: l.rand, Observer: l}
+	config := retryproof.Config{Service: "test", Clock: l.clock, Rand: l.rand, Observer: l, Logger: slog.New(slog.DiscardHandler)}
 	client, err := retryproof.New(store.Portable(l.store), config)
 	if err != nil {
 		l.t.Fatal(err)

@@ -106,7 +106,11 @@ func forward(d Definition, r Record) Decision {
 // because an earlier attempt may have succeeded.
 func backward(d Definition, r Record) Decision {
 	for i, s := range slices.Backward(d.Steps) {
-		if _, begun := r.Entry(s.Name, false); !begun || s.Cancel == nil {
+		action, begun := r.Entry(s.Name, false)
+		if action.Undoable && s.Cancel == nil {
+			return Decision{Command: Incompatible, Problem: "step " + s.Name + " had a Cancel function when it ran, and needs it now"}
+		}
+		if !begun || s.Cancel == nil {
 			continue
 		}
 		if e, called := r.Entry(s.Name, true); !called || e.State != Done {
@@ -153,6 +157,7 @@ func begin(d Definition, r Record, next Decision, now time.Time) (Record, int) {
 
 	e := &r.Log[i]
 	e.State, e.UpdatedAt = Started, now
+	e.Undoable = e.Undoable || !next.Cancel && s.Cancel != nil
 	e.Attempts++
 	return r, i
 }

@@ -3,7 +3,7 @@ package saga
 import (
 	"cmp"
 	"context"
-	"slices"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -17,7 +17,7 @@ type sagaRow struct {
 	Record
 	log []byte
 	due time.Time
-	// ended is when the saga reached a final state.
+	// ended is when the saga reached a final state, until the row has shrunk.
 	ended time.Time
 }
 
@@ -27,9 +27,10 @@ var sagas = store.NewTable("sagas", func(r *sagaRow, c *store.Columns) {
 	c.Installation(&r.Installation)
 	store.Text(c, "name", &r.Name)
 	store.Text(c, "fingerprint", &r.Fingerprint)
-	c.Bytes("input", &r.Input)
+	store.Text(c, "steps", &r.steps)
 	c.Time("created_at", &r.CreatedAt)
 	c.Changes()
+	c.Bytes("input", &r.Input)
 	store.Text(c, "state", &r.State)
 	c.Bytes("log", &r.log)
 	store.Text(c, "reason", &r.Reason)
@@ -45,7 +46,15 @@ var sagas = store.NewTable("sagas", func(r *sagaRow, c *store.Columns) {
 	store.Index{Name: "due", By: []string{"due_at"}},
 	store.Index{Name: "created", By: []string{"created_at"}},
 	store.Index{Name: "ended", By: []string{"ended_at"}},
-).Expires(store.Expiry{Index: "ended", OptIn: true})
+).Expires(store.Expiry{Index: "ended", After: 90 * 24 * time.Hour}).EndedBy(shrink)
+
+// shrink clears what may be personal data from a finished saga. The row stays, so that a late retry
+// of Start runs nothing.
+func shrink(tx *store.Tx, t *store.Table[sagaRow], r *sagaRow, _ time.Time) bool {
+	r.Input, r.log, r.Reason, r.ended = nil, []byte("[]"), "", time.Time{}
+	t.Put(tx, r)
+	return true
+}
 
 var barriers = store.NewTable("saga_barriers", func(m *Barrier, c *store.Columns) {
 	store.Text(c, "action_key", &m.Key)
@@ -79,6 +88,15 @@ func (r *sagaRow) record() (*Record, error) {
 	return &r.Record, err
 }
 
+// check decodes the row's log and passes the saga to accept.
+func (r *sagaRow) check(accept func(*Record) error) error {
+	rec, err := r.record()
+	if err != nil {
+		return err
+	}
+	return accept(rec)
+}
+
 // Records reads and writes the tables directly, for listing sagas, and for starting a saga or
 // writing a [Barrier] in the application's own transaction.
 //
@@ -107,6 +125,7 @@ func (r Records) Start(ctx context.Context, s Start) (Record, error) {
 				Name:         s.Name,
 				Fingerprint:  s.Fingerprint,
 				Input:        s.Input,
+				steps:        strings.Join(s.Steps, " "),
 				State:        Running,
 				Version:      1,
 				NextAt:       s.Now,
@@ -131,9 +150,8 @@ func (r Records) lease(ctx context.Context, l leaseRequest) (*Record, error) {
 	}
 
 	free := func(row *sagaRow) bool {
-		known := row != nil && !row.State.Final() && slices.Contains(l.Names, row.Name)
-		return known && (row.Owner == "" || clock.Stale(row.Until, l.Now, l.ClockSkew)) &&
-			(l.ID != "" || !row.NextAt.After(l.Now))
+		return row != nil && !row.State.Final() && (row.Owner == "" || clock.Stale(row.Until, l.Now, l.ClockSkew)) &&
+			(l.ID != "" || !row.NextAt.After(l.Now)) && row.check(l.Check) == nil
 	}
 
 	ids := []retrytype.ID{l.ID}
@@ -158,15 +176,9 @@ func (r Records) lease(ctx context.Context, l leaseRequest) (*Record, error) {
 				return nil, nil
 			}
 
-			rec, err := row.record()
-			if err != nil {
-				return nil, err
-			}
-
-			rec.Owner, rec.Until, rec.SavedBy = l.Owner, l.Until, ""
-			rec.Version++
-			err = row.put(tx)
-			return rec, err
+			row.Owner, row.Until, row.SavedBy = l.Owner, l.Until, ""
+			row.Version++
+			return &row.Record, row.put(tx)
 		}, sagas.At(store.S(id)))
 		if err != nil || rec != nil {
 			return rec, err

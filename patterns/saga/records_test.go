@@ -80,7 +80,7 @@ func (r records) begins(id string, now float64) string {
 func (r records) leases(owner string, now float64, change ...func(*saga.Lease)) string {
 	r.Helper()
 	l := saga.Lease{
-		Names:     []string{"other", "order"},
+		Check:     saga.Named("other", "order"),
 		Owner:     owner,
 		Now:       at(now),
 		Until:     at(now + 5),
@@ -117,7 +117,7 @@ func (r records) saves(id, owner string, version int64, now float64, change ...f
 		Now:     at(now),
 		State:   saga.Running,
 		NextAt:  at(now),
-		Log:     []saga.Entry{{Step: "s1"}},
+		Log:     []saga.Entry{{Step: "s1", State: saga.Started}},
 	}
 
 	for _, f := range change {
@@ -182,7 +182,7 @@ func TestLease_TakesDueSagasInOrder(t *testing.T) {
 	r.is(r.leases("A", 2, one("o_none")), "none")
 	r.is(r.leases("A", 2, one("o_later")), "o_later") // by ID, even if not due
 	for _, names := range [][]string{nil, {"other"}, {"Order"}} {
-		r.is(r.leases("C", 99, func(l *saga.Lease) { l.Names = names }), "none")
+		r.is(r.leases("C", 99, func(l *saga.Lease) { l.Check = saga.Named(names...) }), "none")
 	}
 
 	r.is(r.leases("", 99), retrytype.CodeInvalid)

@@ -16,19 +16,22 @@ type Start struct {
 	Fingerprint retrytype.Fingerprint
 	Input       []byte
 	Now         time.Time
+
+	// Steps names the steps that the saga needs. A release whose definition lacks one leaves the saga
+	// to other replicas, instead of completing it without that step. [Runner.Start] sets it.
+	Steps []string
 }
 
 // leaseRequest is a request to lease the first saga, ordered by (NextAt, ID), that:
-//   - has not finished and belongs to a definition listed in Names;
+//   - has not finished and is accepted by Check;
 //   - is unleased or has an expired lease (Record.Until + ClockSkew < Now);
 //   - is due (NextAt ≤ Now) or, if ID is set, has that ID.
 //
 // Leasing a saga sets its record's Owner and Until, increments Version and clears SavedBy. An
 // unexpired lease cannot be acquired again, even by its own owner after a lost response.
 type leaseRequest struct {
-	// Names lists the saga definitions that the requesting [Runner] can run. Other sagas are not
-	// leased.
-	Names []string
+	// Check returns an error for a saga that the requesting [Runner] cannot run.
+	Check func(*Record) error
 	// ID selects one saga. If empty, the first due saga is selected.
 	ID retrytype.ID
 	// Owner is a token that identifies the requested lease on the saga, and Until is when that lease

@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -25,8 +26,8 @@ type Runner struct {
 	client      retryproof.Config
 	observer    retryproof.Observer
 	config      Config
-	definitions map[string]Definition
-	names       []string
+	definitions map[string]Definition // by name and by former name
+	control     *control.Service
 }
 
 // New validates the configuration and definitions, whose names must be unique, and adds
@@ -38,6 +39,7 @@ func New[Tx any](client *retryproof.Client[Tx], config Config, definitions ...De
 		records:     In(client.DB()),
 		client:      client.Config(),
 		observer:    client,
+		control:     client.Control(),
 		config:      config.withDefaults(),
 		definitions: map[string]Definition{},
 	}
@@ -48,12 +50,14 @@ func New[Tx any](client *retryproof.Client[Tx], config Config, definitions ...De
 	errs := []error{r.config.validate()}
 	for _, d := range definitions {
 		errs = append(errs, d.Validate())
-		if _, existing := r.definitions[d.Name]; existing {
-			errs = append(errs, fmt.Errorf("saga: two definitions have the name %q", d.Name))
+		names := slices.Compact([]string{d.Name, cmp.Or(d.RenamedFrom, d.Name)})
+		d.Name, d.Steps = cmp.Or(d.RenamedFrom, d.Name), slices.Clone(d.Steps)
+		for _, name := range names {
+			if _, existing := r.definitions[name]; existing {
+				errs = append(errs, fmt.Errorf("saga: two definitions have the name %q", name))
+			}
+			r.definitions[name] = d
 		}
-		d.Steps = slices.Clone(d.Steps)
-		r.definitions[d.Name] = d
-		r.names = append(r.names, d.Name)
 	}
 
 	if len(definitions) == 0 {
@@ -62,7 +66,15 @@ func New[Tx any](client *retryproof.Client[Tx], config Config, definitions ...De
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
-	return r, client.AddTask(retryproof.Task{Name: "sagas", RunOnce: r.RunOnce})
+	return r, errors.Join(
+		client.AddTask(retryproof.Task{Name: "sagas", RunOnce: r.RunOnce}),
+		client.AddTask(retryproof.Task{Name: "sagas:stranded", RunOnce: r.findStranded, Interval: time.Minute}),
+		client.AddTask(retryproof.Task{Name: "sagas:prune", RunOnce: r.prune, Interval: time.Minute}),
+	)
+}
+
+func (r *Runner) prune(ctx context.Context) (int, error) {
+	return store.Prune(ctx, r.records.db, r.client.Clock.Now(), Tables(), nil)
 }
 
 func (r *Runner) logAlarm(ctx context.Context, a Alarm) {
@@ -83,6 +95,10 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 	if _, known := r.definitions[s.Name]; !known {
 		return Record{}, store.Invalid(fmt.Sprintf("saga: no definition named %q; pass it to New",
 			s.Name))
+	}
+	s.Name, s.Steps = d.Name, nil
+	for _, step := range d.Steps {
+		s.Steps = append(s.Steps, step.Name)
 	}
 	if s.Fingerprint == "" {
 		s.Fingerprint = retrytype.FingerprintOf(retrytype.Text("input", string(s.Input)))
@@ -224,7 +240,7 @@ func cancelError(rec Record) error {
 	case Completed:
 		return retrytype.Reject(retrytype.CodePermanent, "saga: cannot cancel a completed saga", nil)
 	default:
-		return inProgress("saga: cannot cancel the saga while another worker holds its lease")
+		return inProgress("saga: cannot cancel the saga: another worker holds its lease, or this release cannot run it")
 	}
 }
 
@@ -254,7 +270,7 @@ func (r *Runner) found(ctx context.Context, id retrytype.ID) (Record, error) {
 func (r *Runner) lease(ctx context.Context, id retrytype.ID) (*Record, error) {
 	now := r.client.Clock.Now()
 	l := leaseRequest{
-		Names:     r.names,
+		Check:     r.canRun,
 		ID:        id,
 		Owner:     "saga-" + entropy.Token(r.client.Rand),
 		Now:       now,

@@ -332,8 +332,7 @@ func TestRunner_AlertsOnIncompatibleLog(t *testing.T) {
 	l.once(r)
 	renamed := s.definition()
 	renamed.Steps[1].Name = "pay"
-	l.clock.Advance(time.Minute)
-	l.once(l.runner(renamed))
+	l.run(time.Hour, renamed)
 	check(t, "alerts", len(l.alarms), 1)
 	check(t, "the cause names the step", strings.Contains(l.alarms[0].Cause.Error(), `"charge"`), true)
 	check(t, "the owner", l.read("o_1").Owner, "")

@@ -1,11 +1,13 @@
 package saga
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -47,6 +49,10 @@ type Entry struct {
 	Step   string `json:"step"`
 	Cancel bool   `json:"cancel,omitempty"`
 
+	// Undoable is true for an action that was attempted while its step had a compensation. The saga
+	// cannot become COMPENSATED without one, even if a later release has removed it.
+	Undoable bool `json:"undoable,omitempty"`
+
 	// Key names the action or compensation. Call.Key is a hash of the installation ID and this name.
 	Key   string     `json:"key"`
 	State EntryState `json:"state"`
@@ -83,7 +89,7 @@ const MaxResultBytes = 8 << 10
 // before and after every attempt of a step, so store large values elsewhere and pass their IDs.
 const MaxInputBytes = 64 << 10
 
-// Record is a stored saga.
+// Record is a stored saga. Its Input, Log and Reason are cleared 90 days after it has finished.
 type Record struct {
 	ID retrytype.ID
 
@@ -95,6 +101,9 @@ type Record struct {
 	Fingerprint retrytype.Fingerprint
 	Input       []byte
 	State       State
+
+	// steps is Start.Steps, separated by spaces.
+	steps string
 
 	// Log lists actions and compensations in the order in which they started.
 	Log []Entry
@@ -156,11 +165,17 @@ func EncodeLog(log []Entry) ([]byte, error) {
 	return b, nil
 }
 
-// DecodeLog decodes the output of [EncodeLog].
+// DecodeLog decodes the output of [EncodeLog]. It fails on a field or an [EntryState] from a newer
+// release, which the next write would lose.
 func DecodeLog(b []byte) ([]Entry, error) {
-	var log []Entry
-	if err := json.Unmarshal(b, &log); err != nil {
-		return nil, fmt.Errorf("saga: the stored log of step calls is corrupt: %w", err)
+	log, err := codec.Decode[[]Entry](b)
+	for _, e := range log {
+		if !slices.Contains([]EntryState{Started, Unknown, NotDone, Rejected, Done}, e.State) {
+			err = cmp.Or(err, fmt.Errorf("step %q has the unknown state %q", e.Step, e.State))
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("saga: cannot read the stored log of step calls: %w", err)
 	}
 	return log, nil
 }
