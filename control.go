@@ -2,7 +2,6 @@ package retryproof
 
 import (
 	"context"
-	"encoding/json"
 	"reflect"
 	"regexp"
 	"time"
@@ -38,12 +37,9 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 		Types: map[string]reflect.Type{
 			"input": reflect.TypeFor[In](), "reply": reflect.TypeFor[Reply](), "result": reflect.TypeFor[Out](),
 		},
-		Retry:   r.resolver.RetryNow,
-		Resolve: r.resolveAction,
-		ReplyTemplate: func() string {
-			text, _ := json.Marshal(new(Reply)) // empty if Reply has no JSON form
-			return string(text)
-		},
+		Retry:         r.resolver.RetryNow,
+		Resolve:       r.resolveAction,
+		ReplyTemplate: codec.Template[Reply],
 	}
 }
 
@@ -57,6 +53,9 @@ func (r *Runner[Tx, In, Reply, Out]) resolveAction(ctx context.Context, a *contr
 	if len(a.Reply) > 0 {
 		if err := codec.DecodeStrict(a.Reply, &resolution.Reply); err != nil {
 			return invalid("the provider reply in the operator's manual resolution is not a valid %T: %v", resolution.Reply, err)
+		}
+		if resolution.State == retrytype.StateSucceeded && codec.IsPlaceholder(resolution.Reply) {
+			return invalid("the reply in a manual resolution has only empty values; fill in what the provider recorded")
 		}
 		if r.op.Reference != nil {
 			if reference = r.op.Reference(resolution.Reply); !typedReference.MatchString(reference) {

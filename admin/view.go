@@ -88,7 +88,7 @@ func (v *view) After(cursor string) string {
 // defined the operation.
 func (v *view) ReplyTemplate(operation string) string {
 	if op := v.admin.service.Operation(operation); op != nil {
-		return op.ReplyTemplate()
+		return string(op.ReplyTemplate())
 	}
 	return ""
 }

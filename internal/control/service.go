@@ -56,7 +56,7 @@ type Operation struct {
 	ID            func(retrytype.Scope) retrytype.ID
 	Retry         func(ctx context.Context, id retrytype.ID, actor string) error
 	Resolve       func(context.Context, *Action) error
-	ReplyTemplate func() string // returns an empty provider reply as JSON, for an operator to fill in
+	ReplyTemplate func() []byte // returns an empty provider reply as JSON, for an operator to fill in
 }
 
 // Register makes op available to operator actions under the given name.
