@@ -40,6 +40,7 @@ import (
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // Sender submits notifications to a provider.
@@ -123,11 +124,12 @@ type breaker struct {
 // in which every recipient fails.
 const maxBreakers = 10_000
 
-// New returns a notifier for a channel, for example "orders.email". It sends every notification of
-// that channel in the database, so services that share a database need different channel names.
-// The payment service uses "push".
+// New returns a notifier for a channel, for example "orders.email". A channel belongs to the first
+// service that runs it; in another service on that database, the notifier's tasks fail. The payment
+// service uses "push".
 //
-// New adds [Notifier.RunOnce] to the client's background work as the task "notify:<channel>". The
+// New adds [Notifier.RunOnce] to the client's background work as the task "notify:<channel>", and
+// the deletion of expired rows, including those of a delivery.Sender, as "expire:<channel>". The
 // client's database must have [Tables].
 func New[Tx any](client *retryproof.Client[Tx], channel string, sender Sender, config Config) (*Notifier, error) {
 	if channel == "" || sender == nil {
@@ -155,7 +157,29 @@ func New[Tx any](client *retryproof.Client[Tx], channel string, sender Sender, c
 		config:   config,
 		breakers: map[string]breaker{},
 	}
-	return n, client.AddTask(retryproof.Task{Name: "notify:" + channel, RunOnce: n.RunOnce, Interval: 2 * time.Second})
+	return n, errors.Join(
+		client.AddTask(retryproof.Task{Name: "notify:" + channel, RunOnce: n.RunOnce, Interval: 2 * time.Second}),
+		client.AddTask(retryproof.Task{Name: "expire:" + channel, RunOnce: n.prune, Interval: time.Minute}),
+	)
+}
+
+// ownChannel returns an error if the channel belongs to another service, whose notifications this
+// one would send through the wrong provider.
+func (n *Notifier) ownChannel(ctx context.Context) error {
+	owner, err := store.Identify(ctx, n.records.db, "notify channel "+n.channel, n.client.Service)
+	if err == nil && owner != n.client.Service {
+		err = store.Invalid(fmt.Sprintf("notify: channel %q belongs to the service %q; use another name", n.channel, owner))
+	}
+	return err
+}
+
+func (n *Notifier) prune(ctx context.Context) (int, error) {
+	tables := Tables()
+	if sender, ok := n.sender.(interface{ Tables() []*store.Schema }); ok {
+		tables = append(tables, sender.Tables()...)
+	}
+	pruned, err := store.Prune(ctx, n.records.db, n.client.Clock.Now(), tables, nil)
+	return pruned, errors.Join(err, n.ownChannel(ctx))
 }
 
 // Finish sends the pending notification of an event, if there is one. It returns nil when the event
@@ -189,6 +213,9 @@ func (n *Notifier) Finish(ctx context.Context, k Key) error {
 // During retryproof.Client.Run, it queues the batch and returns its size and the latest send error.
 func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
 	if worker.Running(ctx) && n.dispatcher.Load() == nil {
+		if err := n.ownChannel(ctx); err != nil {
+			return 0, err
+		}
 		worker.Defer(ctx, n.start())
 	}
 	if d := n.dispatcher.Load(); d != nil {

@@ -147,6 +147,9 @@ func New(c Config) (*Sender, error) {
 	return &Sender{c, bulkheads}, errors.Join(errs...)
 }
 
+// Tables returns [Tables]. The notify.Notifier that uses s deletes their expired rows.
+func (*Sender) Tables() []*store.Schema { return Tables() }
+
 // Register stores or replaces the address of a device and removes that address from any other
 // device or recipient. An unconfigured provider or an invalid address is rejected with CodeInvalid
 // and the outcome NotDone.
