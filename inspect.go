@@ -47,7 +47,7 @@ func (c *Client[Tx]) RecordConflict(ctx context.Context, id retrytype.ID, actor,
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
-	evidence := engine.NewEvidence(engine.EvidenceConflict, detail, actor, detail, c.config.Clock.Now())
+	evidence := engine.NewEvidence(engine.EvidenceConflict, string(retrytype.Derive("note", detail)), actor, detail, c.config.Clock.Now())
 	var added, unconfirmed bool
 	write := func() (err error) {
 		added, err = engine.AddConflict(ctx, c.db, c.config.Service, id, evidence)

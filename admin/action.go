@@ -43,7 +43,7 @@ const (
 	// Erase is the action that deletes a caller's stored inputs, results and last errors, by
 	// scanning all stored requests. The idempotency keys remain, so a retry still does not run.
 	// Operations that are unresolved or have KeepForever are counted and skipped. Events, dead
-	// letters and audit records are not changed.
+	// letters and audit records are not changed. The action fails if no request has that caller.
 	Erase Kind = control.Erase
 )
 
@@ -62,8 +62,9 @@ type Command struct {
 
 	// Reply is the JSON form of what Operation.Call would have returned, at most 64 KiB. It is
 	// required if Outcome is SUCCEEDED, and the command must then have a single target. With
-	// FAILED it is optional, and only its reference is recorded. Unknown fields are rejected, and so
-	// is a reference that is not 1 to 200 printable ASCII characters.
+	// FAILED it is optional, and only its reference is recorded. The action fails on unknown
+	// fields, on a success whose values are all empty (unless the reply's type is struct{}), and on a
+	// reference that is not 1 to 200 printable ASCII characters.
 	Reply json.RawMessage `json:"reply,omitempty"`
 
 	// Reason explains the command in the audit log. It is required, and at most 1,000 bytes.
@@ -147,6 +148,7 @@ type Action struct {
 	Status  ActionStatus    `json:"status"`
 
 	// Detail is the action's last error or, for Erase, the numbers of erased and skipped requests.
+	// An error is cleared after 90 days.
 	Detail string `json:"detail,omitempty"`
 }
 

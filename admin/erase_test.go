@@ -1,6 +1,7 @@
 package admin_test
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -110,4 +111,34 @@ func TestKeepForever_SurvivesRetentionAndErasure(t *testing.T) {
 	s.step("prune")
 	s.submit(s.Admin, command(admin.Erase, "ann"), admin.Done)
 	equal(t, "result", must(s.do("ann", "k")), want)
+}
+
+func TestErase_FailsWithoutAMatch(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	must(s.once("ann", "k"))
+	s.submit(s.Admin, command(admin.Erase, "Ann"), admin.Failed)
+}
+
+func TestRetention_ClearsErrorsInAuditRecords(t *testing.T) {
+	t.Parallel()
+	const address = "ann@example.com"
+	s := newShop(t)
+	id := s.unknown("ann", "k")
+	s.commitErr = errors.New("no customer " + address)
+	failed := s.submit(s.Admin, resolution(retrytype.StateSucceeded, `{"id": "ch_1"}`, id), admin.Failed)
+	s.commitErr = nil
+	s.submit(s.Admin, resolution(retrytype.StateSucceeded, `{"id": "ch_1"}`, id), admin.Done)
+	must(s.client.RecordConflict(t.Context(), retrytype.ID(id), "bank", "paid by "+address))
+	s.submit(s.Admin, command(admin.Dismiss, id), admin.Done)
+
+	s.clock.Advance(89 * day)
+	s.step("prune")
+	equal(t, "error is shown", strings.Contains(s.wantStatus(failed, admin.Failed).Detail, address), true)
+
+	s.clock.Advance(2 * day)
+	s.step("prune")
+	equal(t, "copies", s.copies(s.db, address), 0)
+	equal(t, "reason", s.wantStatus(failed, admin.Failed).Reason, "ticket 7")
+	equal(t, "recorded again", must(s.client.RecordConflict(t.Context(), retrytype.ID(id), "bank", "paid by "+address)), false)
 }

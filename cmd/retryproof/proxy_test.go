@@ -226,6 +226,24 @@ func TestProxy_ManualResolution(t *testing.T) {
 	}
 }
 
+func TestProxy_ErasesUserByID(t *testing.T) {
+	t.Parallel()
+	s := &plainShop{}
+	proxy, store := startProxy(t, shopServer(t, s), "--route", "POST /orders", "--caller", "header:X-User")
+	_, first, _ := order(t, proxy, "k1", "tea", "X-User", "ann")
+
+	for code := -1; code != cli.ExitOK; { // the proxy registers its name in the background
+		code, _, _ = runHere(t, "admin", "--store", store, "status")
+	}
+	if code, out, errs := runHere(t, "admin", "--store", store, "erase", "ann", "--by", "olga", "--reason", "request 88"); code != 0 {
+		t.Fatalf("erasure: got %d, %s%s", code, out, errs)
+	}
+
+	if _, body, _ := order(t, proxy, "k1", "tea", "X-User", "ann"); body == first || len(s.all()) != 1 {
+		t.Errorf("after the erasure: got %s and %d orders", body, len(s.all()))
+	}
+}
+
 func TestProxy_UnprotectedRoutesStream(t *testing.T) {
 	t.Parallel()
 	upstream := http.NewServeMux()

@@ -7,6 +7,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -70,6 +71,9 @@ type Action struct {
 	// that it has erased and left unchanged so far.
 	cursor       string
 	erased, kept int
+
+	// erredAt is CreatedAt if the action has ended with an error, until that is cleared from Detail.
+	erredAt time.Time
 }
 
 // Actions is the database table that queues operator actions and keeps them as audit records.
@@ -97,7 +101,17 @@ var Actions = store.NewTable("operator_actions", func(a *Action, c *store.Column
 	store.Text(c, "scan_cursor", &a.cursor)
 	store.Int(c, "erased", &a.erased)
 	store.Int(c, "kept", &a.kept)
-}, store.Index{Name: "due", By: []string{"action_queue", "due_at"}})
+	c.Time("error_at", &a.erredAt)
+},
+	store.Index{Name: "due", By: []string{"action_queue", "due_at"}},
+	store.Index{Name: "errors", By: []string{"error_at"}},
+).Expires(store.Expiry{Index: "errors", After: engine.QuoteRetention}).EndedBy(clearError)
+
+func clearError(tx *store.Tx, t *store.Table[Action], a *Action, _ time.Time) bool {
+	a.Detail, a.erredAt = "", time.Time{}
+	t.Put(tx, a)
+	return true
+}
 
 // end gives the operator action a final status. It replaces the status Failed with Unconfirmed if
 // an earlier execution of the action had an unknown outcome and so may have taken effect.
@@ -105,7 +119,10 @@ func (a *Action) end(status, detail string) {
 	if status == Failed && a.unsure {
 		status = Unconfirmed
 	}
-	a.Status, a.Detail = status, detail
+	a.Status, a.Detail, a.erredAt = status, detail, time.Time{}
+	if status != Done {
+		a.erredAt = a.CreatedAt
+	}
 	a.Reply, a.queue, a.due = nil, nil, time.Time{}
 }
 

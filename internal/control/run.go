@@ -304,6 +304,10 @@ func (s *Service) erase(ctx context.Context, a *Action) error {
 			break
 		}
 	}
+
+	if a.cursor == "" && a.erased+a.kept == 0 {
+		return errors.New("no stored request has this caller; look up one of their keys to see the caller as it is stored")
+	}
 	return nil
 }
 

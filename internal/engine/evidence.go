@@ -11,7 +11,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Evidence is an immutable entry in the audit trail of an operation.
+// Evidence is a permanent entry in the audit trail of an operation.
 type Evidence struct {
 	GuardID retrytype.ID
 	Name    string // deduplicates an operation's audit trail: a second entry with this name is ignored
@@ -19,6 +19,18 @@ type Evidence struct {
 	Actor   string
 	Detail  string
 	At      time.Time
+
+	quotedAt time.Time // At, for as long as Detail may quote a provider
+}
+
+// QuoteRetention is how long audit records keep text from a provider or from the application, which
+// may contain personal data.
+const QuoteRetention = 90 * 24 * time.Hour
+
+func clearQuote(tx *store.Tx, t *store.Table[Evidence], e *Evidence, _ time.Time) bool {
+	e.Detail, e.quotedAt = "", time.Time{}
+	t.Put(tx, e)
+	return true
 }
 
 // The kinds of entries in an operation's audit trail, as stored in Evidence.Kind.
@@ -70,6 +82,9 @@ func addEvidence(tx *store.Tx, id retrytype.ID, e *Evidence) bool {
 	}
 	row := *e
 	row.GuardID = id
+	if e.Kind == EvidenceConflict {
+		row.quotedAt = e.At
+	}
 	evidences.Put(tx, &row)
 	return true
 }

@@ -134,9 +134,14 @@ var evidences = store.NewTable("operation_evidence", func(e *Evidence, c *store.
 	c.Key()
 	store.Text(c, "kind", &e.Kind)
 	store.Text(c, "actor", &e.Actor)
-	store.Text(c, "detail", &e.Detail)
 	c.Time("created_at", &e.At)
-})
+
+	c.Changes()
+	store.Text(c, "detail", &e.Detail)
+	c.Time("quoted_at", &e.quotedAt)
+}, store.Index{Name: "quotes", By: []string{"quoted_at"}}).
+	Expires(store.Expiry{Index: "quotes", After: QuoteRetention}).
+	EndedBy(clearQuote)
 
 var conflicts = store.NewTable("conflicts", func(r *Conflict, c *store.Columns) {
 	store.Text(c, "service", &r.Service)

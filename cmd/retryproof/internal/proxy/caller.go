@@ -27,13 +27,21 @@ import (
 // an expired token look like another caller's request, which would run again.
 type identifier func(*http.Request) (string, error)
 
-// Caller IDs start with their kind (a user ID, or the hash of a cookie or API key), so that no user
-// ID can collide with such a hash or with the anonymous caller.
+// A caller ID is a user's ID, the hash of a cookie or API key after secretPrefix, or anonymousCaller.
 const (
 	userPrefix      = "user:"
 	secretPrefix    = "secret:"
 	anonymousCaller = "anonymous"
 )
+
+// userCaller returns the caller ID of a user. It is the user's own ID, so that operators can find
+// and erase their requests by it, unless that could be mistaken for another caller.
+func userCaller(id string) string {
+	if id == anonymousCaller || strings.HasPrefix(id, secretPrefix) || strings.HasPrefix(id, userPrefix) {
+		return userPrefix + id
+	}
+	return id
+}
 
 func unauthorized(message string, cause error) error {
 	return retrytype.Reject(retrytype.CodeUnauthorized, message, cause)
@@ -72,7 +80,7 @@ func (p *Proxy) byHeader(r *http.Request) (string, error) {
 	case len(values) > 1:
 		return "", unauthorized("the header that identifies the caller appears more than once", nil)
 	}
-	return userPrefix + values[0], nil
+	return userCaller(values[0]), nil
 }
 
 func (p *Proxy) byCookie(r *http.Request) (string, error) {
@@ -155,7 +163,7 @@ func (p *Proxy) byForwardAuth(s forwardAuthSettings) identifier {
 
 		switch {
 		case id != "":
-			return userPrefix + id, nil
+			return userCaller(id), nil
 		case r.Header.Get("Authorization") != "":
 			return "", unauthorized("the credentials were rejected", nil)
 		}
@@ -247,7 +255,7 @@ func callerOfClaims(claims jwt.MapClaims, names []string) (string, error) {
 			values[i] = url.PathEscape(values[i])
 		}
 	}
-	return userPrefix + strings.Join(values, "/"), nil
+	return userCaller(strings.Join(values, "/")), nil
 }
 
 var errNoKeySet = errors.New("the key set at caller.jwt.jwks_url has not been loaded")
