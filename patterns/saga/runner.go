@@ -92,7 +92,8 @@ func (r *Runner) logAlarm(ctx context.Context, a Alarm) {
 // An ID that contains ':' is rejected with CodeInvalid, because step "refund" of saga
 // "pay_7:cancel" would share its idempotency key with compensation "refund" of saga "pay_7".
 func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
-	if _, known := r.definitions[s.Name]; !known {
+	d, known := r.definitions[s.Name]
+	if !known {
 		return Record{}, store.Invalid(fmt.Sprintf("saga: no definition named %q; pass it to New",
 			s.Name))
 	}
