@@ -19,9 +19,9 @@
 //  3. Write and commit in one round trip. If a concurrent transaction invalidated a read or inserted
 //     the same key, the driver returns [ErrRaced] and Run starts over, for at most four attempts.
 //
-// Decide must therefore have no side effects and must not recover panics. In return it needs no
-// error handling for reads, and [GroupCommit] can run the functions of many callers in one database
-// transaction, fetching all of their read misses together.
+// Decide must therefore have no side effects. If it recovers that panic, it still runs again. It
+// needs no error handling for reads, and [GroupCommit] can run the functions of many callers in one
+// database transaction, fetching all of their read misses together.
 //
 // # Speculation
 //

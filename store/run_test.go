@@ -154,6 +154,21 @@ func TestRun_PanicAbortsSession(t *testing.T) {
 	check(t, "sessions that ended", d.ended, 1)
 }
 
+func TestRun_RecoveredReadMissCommitsNothingPartial(t *testing.T) {
+	t.Parallel()
+	d := &database{}
+	check(t, "error", d.update(take("a", "Ann")), nil)
+
+	err := d.update(func(tx *store.Tx) error {
+		defer func() { _ = recover() }() // as recovery middleware does
+		seats.Insert(tx, &seat{name: "b", guest: "Ann"})
+		seats.Delete(tx, store.S("a"))
+		return nil
+	})
+	check(t, "error", err, nil)
+	check(t, "guests", d.guest("a")+","+d.guest("b"), "vacant,Ann")
+}
+
 func TestGetFresh_VerifiedByInsert(t *testing.T) {
 	t.Parallel()
 	d := &database{}

@@ -89,7 +89,7 @@ func TxFromContext[T any](ctx context.Context, db DB) (T, bool) {
 // [TxOptions.Isolation].
 //
 // Each transaction is one call of db.Update, so its function follows the rules of [Op.Decide]: it
-// may run several times, on another goroutine, and must not perform I/O or recover panics.
+// may run several times, on another goroutine, and must not perform I/O.
 func Portable(db DB) Transactor[*Tx] { return portable{db} }
 
 type portable struct{ DB }

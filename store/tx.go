@@ -15,9 +15,10 @@ import (
 type Tx struct {
 	buffers
 	instance *Instance
-	retained bool  // keeps the buffers out of bufferPool, because a group commit still reads them
-	invalid  error // error for the first invalid write in the current call of Op.Decide
-	newest   int64 // highest row version or timestamp seen; Stamp returns a higher one
+	retained bool     // keeps the buffers out of bufferPool, because a group commit still reads them
+	invalid  error    // error for the first invalid write in the current call of Op.Decide
+	missed   readMiss // the row whose read stopped the current call of Op.Decide, in case it recovers
+	newest   int64    // highest row version or timestamp seen; Stamp returns a higher one
 
 	// State for assuming that a row is absent without reading it; see Table.GetFresh.
 	assumeAbsent bool    // whether Table.GetFresh may report a row as absent without reading it
@@ -111,7 +112,8 @@ func (tx *Tx) cell(k Key) *cell {
 				row = tx.cached(k)
 			}
 			if row == nil {
-				panic(readMiss{k})
+				tx.missed = readMiss{k}
+				panic(tx.missed)
 			}
 		}
 		c = tx.found(k, row)
@@ -254,7 +256,10 @@ func (tx *Tx) try(op Op) (misses readMiss, err error) {
 		p := recover()
 		if keys, ok := p.(readMiss); ok {
 			misses = keys
+		} else if tx.missed != nil { // Op.Decide recovered, and went on without the row.
+			misses = tx.missed
 		}
+		tx.missed = nil
 		if p != nil || misses != nil || err != nil {
 			tx.rollback(mark)
 		}
