@@ -15,8 +15,9 @@
 //
 // Read, List and Update are limited as described at [Config.Timeout], and Transact by the deadline
 // of its context (one minute if it has none). The server also times out their transactions, so a
-// frozen or disconnected process loses its locks. After a timeout, the store tests all idle
-// connections, including those of the application's pool, and drops the ones that do not respond.
+// frozen or disconnected process loses its locks, and a function that outlives its deadline loses its
+// connection. After a timeout, the store tests all idle connections, including those of the
+// application's pool, and drops the ones that do not respond.
 //
 // The store verifies that it has reached the primary on connecting and in each Transact. While it
 // is in use, the store also opens a short connection to every host each 5 seconds. Once it has seen
@@ -32,7 +33,8 @@
 // with COMMIT. The function that it runs may:
 //
 //   - Call Commit, which takes effect when the function returns nil. Rollback makes Transact fail.
-//     COMMIT and ROLLBACK statements are rejected before they are sent.
+//     COMMIT and ROLLBACK statements are rejected before they are sent. A COMMIT on Tx.Conn fails
+//     and rolls back, and the outcome is Unknown, because later statements there would autocommit.
 //   - Use savepoints. Rolling one back also discards the events published inside it.
 //   - Use SET LOCAL ROLE or change search_path. The store's statements run under its original role.
 //     The first time a role switch is hidden in an SQL function, Transact may fail with

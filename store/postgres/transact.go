@@ -145,6 +145,7 @@ type pgxConn struct {
 	txRows
 	conn         *pgx.Conn
 	largeObjects pgx.Tx // dummy pgx.Tx that exists only to provide pgx's large object API
+	guarded      bool   // the statement guardCommit has been sent
 }
 
 // begin starts the transaction, tries to take the advisory lock named lock unless that is empty,
@@ -197,6 +198,9 @@ func (c *pgxConn) Commit(ctx context.Context, writes []store.Write) error {
 	}
 
 	b := &pgx.Batch{}
+	if c.guarded {
+		b.Queue(unguardCommit)
+	}
 	c.db.queue(b, writes, false)
 
 	// A unique violation is a lost race if the store's writes raise it, but the application's

@@ -361,3 +361,30 @@ func TestOnce_ReplaysWithUnusualSettings(t *testing.T) {
 		}
 	}
 }
+
+// A subscriber's batch records all of its messages before it handles the first, so an early commit
+// would lose the rest.
+func TestTransact_RawConnectionCannotCommit(t *testing.T) {
+	t.Parallel()
+	fx := pgxFixture(t, application(t))
+	s := fx.DB.(*postgres.Store)
+
+	for id, c := range []struct {
+		statement string
+		want      error
+	}{{"SELECT 1", nil}, {"COMMIT", store.ErrEnded}, {"COMMIT; BEGIN", store.ErrEnded}} {
+		err := s.Transact(t.Context(), store.TxOptions{}, func(ctx context.Context, tx pgx.Tx) error {
+			must(t, txtest.Publish(ctx, s.Within(tx), id), fx.Exec(ctx, txtest.Insert(id)))
+			for range 2 {
+				nested, err := tx.Begin(ctx)
+				must(t, err, nested.Conn().Ping(ctx), nested.Rollback(ctx))
+			}
+			_, _ = tx.Conn().Exec(ctx, c.statement)
+			return nil
+		})
+		if !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", c.statement, err, c.want)
+		}
+	}
+	fx.Want(t, "[0]", "[0]")
+}

@@ -138,11 +138,28 @@ type observedBatch struct {
 
 func (b observedBatch) Close() error { return b.scope.Observe(b.BatchResults.Close()) }
 
+// guardCommit is a statement that makes COMMIT fail and roll back until unguardCommit has run. The
+// store cannot intercept a COMMIT on the raw connection, but COMMIT runs the query of every cursor
+// that is declared WITH HOLD, and this one raises an error.
+const (
+	guardCommit = `DO $$ BEGIN EXECUTE 'DECLARE retryproof_guard CURSOR WITH HOLD FOR
+		SELECT current_setting(''only retryproof may commit this transaction'')';
+		EXCEPTION WHEN duplicate_cursor THEN END $$`
+
+	// A rollback to a savepoint may have closed the cursor.
+	unguardCommit = `DO $$ BEGIN EXECUTE 'CLOSE retryproof_guard'; EXCEPTION WHEN invalid_cursor_name THEN END $$`
+)
+
 func (t *managedTx) Conn() *pgx.Conn {
 	ctx, cancel := sqltable.CleanupContext(context.Background())
 	defer cancel()
 
-	_ = t.scope.Expose(ctx) // A failure is reported by Transact.
+	// A failure here is reported by Transact.
+	_ = t.scope.Expose(ctx)
+	_ = t.do(ctx, func(*pgx.Conn) error {
+		t.conn.guarded = true
+		return t.conn.Exec(ctx, guardCommit)
+	}, "SELECT") // The statement writes nothing.
 	return t.conn.conn
 }
 
