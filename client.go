@@ -193,7 +193,7 @@ func (c *Client[Tx]) prune(ctx context.Context) (int, error) {
 
 	n, err := store.Prune(ctx, c.db, c.config.Clock.Now(), Tables(), nil)
 	if n < minPruned && err == nil {
-		err = c.warnIfUnsent(ctx)
+		err = errors.Join(c.warnIfUnsent(ctx), c.reportAbandoned(ctx))
 	}
 	return n, err
 }

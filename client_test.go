@@ -40,9 +40,9 @@ func TestDefine_NamesEveryInvalidField(t *testing.T) {
 	u := newTopUp(newApp(t))
 	_, err := retryproof.Define(u.Client, "a:b", retryproof.Operation[store.DB, account, int, error]{
 		Timeout:  -1,
-		Recovery: retryproof.RecoveryConfig{RetryInline: true, Rate: -1, Concurrency: -1},
+		Recovery: retryproof.RecoveryConfig{Rate: -1, Concurrency: -1},
 	})
-	u.wantInvalid(err, "a:b", "Call", "Commit", "Timeout", "RetryFor", "Rate", "Concurrency", "input", "result")
+	u.wantInvalid(err, "a:b", "Call", "Commit", "Timeout", "Rate", "Concurrency", "input", "result")
 
 	op := topUpOperation{Call: func(context.Context, string, int) (string, error) { return "", nil }}
 	u.wantInvalid(errOf(retryproof.Define(u.Client, "top-up", op)), "top-up")

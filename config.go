@@ -41,9 +41,14 @@ type Config struct {
 
 	// OperationRetention is how long the input of a finished [Operation] (an external call) is
 	// stored, along with its result if that is at most 8 KiB, unless Operation.KeepForever is set.
-	// The operation's key and state are kept forever. The value must be at least Retention.
+	// Then only a tombstone remains, which keeps a retry from running. It must be at least Retention.
 	// Defaults to 90 days, or to Retention if that is longer.
 	OperationRetention time.Duration
+
+	// OtherOperations names the service's operations that this process does not define, because they
+	// were removed or run elsewhere. A new operation does not run while an earlier one is neither
+	// defined nor listed here, since it may be that one renamed, and a retry would call the provider again.
+	OtherOperations []string
 
 	// InboxRetention is how long the IDs of handled messages are stored. A message that the queue
 	// accepted longer ago may be a duplicate, so it is dead-lettered. Defaults to 30 days.

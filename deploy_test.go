@@ -3,11 +3,14 @@ package retryproof_test
 import (
 	"context"
 	"encoding/json"
+	"fmt"
+	"maps"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -129,5 +132,115 @@ func TestOnce_FingerprintSurvivesAddedAndMovedFields(t *testing.T) {
 		other := same
 		change(&other)
 		equal(t, name, retrytype.CodeOf(onceReturning(a, other, 1)), retrytype.CodeKeyReused)
+	}
+}
+
+func TestRecovery_HandsUnreadableRecordToAnotherRelease(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	newer, older := deploy[withCurrency](a), deploy[amountOnly](a)
+	_, _ = newer.op.Do(t.Context(), scope, withCurrency{3000, "JPY"})
+
+	for range 100 {
+		a.clock.Advance(time.Second)
+		older.wantStep("recover:charge", 0)
+	}
+	unknown, err := admin.New(older.Client).Unknown(t.Context(), admin.Filter{})
+	a.must(err)
+	if got := unknown.Items[0]; got.Attempts != 2 || !strings.Contains(got.LastError, "Currency") {
+		t.Errorf("got %d attempts in 100 s and the error %q, want 2 and the field's name", got.Attempts, got.LastError)
+	}
+	older.wantEvent("operation stuck")
+
+	newer.up = true
+	newer.wantStep("recover:charge", 1) // without a backoff
+}
+
+// counted defines an operation whose calls fail until the counter reaches two.
+func counted(a *app, name string, calls *int, op retryproof.Operation[store.DB, int, int, int]) *retryproof.Runner[store.DB, int, int, int] {
+	op.Call = func(context.Context, string, int) (int, error) {
+		if *calls++; *calls == 1 {
+			return 0, errBoom
+		}
+		return *calls, nil
+	}
+	return a.define(name, op)
+}
+
+func TestDefine_UndeclaredChangeNeverCallsAgain(t *testing.T) {
+	t.Parallel()
+	type operation = retryproof.Operation[store.DB, int, int, int]
+	a, calls := newApp(t), 0
+	_, _ = counted(a, "charge", &calls, operation{}).Do(t.Context(), scope, 1)
+
+	otherID := operation{ID: func(s retrytype.Scope) retrytype.ID { return s.ID() }}
+	for i, op := range []operation{{}, otherID, {KeyFormat: retrytype.KeyUUID}} {
+		name := []string{"pay", "charge", "charge"}[i]
+		b := a.replica()
+		runner := counted(b, name, &calls, op)
+		b.wantError(errOf(runner.Do(t.Context(), scope, 1)), retrytype.Unknown, retrytype.CodeUnavailable)
+		b.wantError(errOf(b.step("recover:"+name)), retrytype.Unknown, retrytype.CodeUnavailable)
+		_, _, err := runner.Void(t.Context(), scope)
+		b.wantError(err, retrytype.Unknown, retrytype.CodeUnavailable)
+	}
+	equal(t, "calls", calls, 1)
+
+	b := a.replica()
+	lookup := func(context.Context, string, int) (int, error) { return 7, nil }
+	renamed := counted(b, "pay", &calls, operation{RenamedFrom: "charge", Lookup: lookup})
+	b.wantStep("recover:pay", 1)
+	if got, err := renamed.Do(t.Context(), scope, 1); got != 7 || err != nil || calls != 1 {
+		t.Errorf("after a declared rename: got %d, %v and %d calls, want the first call's result", got, err, calls)
+	}
+}
+
+func TestDefine_RemovedOperationReportsUnfinishedWork(t *testing.T) {
+	t.Parallel()
+	u := newUnknown(t)
+	b, calls := u.replica(func(c *retryproof.Config) { c.OtherOperations = []string{"top-up"} }), 1
+	b.must(errOf(counted(b, "email", &calls, retryproof.Operation[store.DB, int, int, int]{}).Do(t.Context(), scope, 1)))
+
+	b.wantStep("prune", 0)
+	u.wantConflicts(0)
+	u.clock.Advance(time.Hour)
+	b.wantStep("prune", 0)
+	u.wantConflicts(1)
+}
+
+type tenantKey struct{}
+
+func TestOperation_ContextIsTheSameOnEveryPath(t *testing.T) {
+	t.Parallel()
+	const parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+	a, seen := newApp(t), map[string]int{}
+	see := func(ctx context.Context) {
+		trace := map[string]string{}
+		a.Config().Propagator.Inject(ctx, trace)
+		seen[fmt.Sprint(ctx.Value(tenantKey{}), " ", trace["traceparent"])]++
+	}
+
+	op := a.define("charge", retryproof.Operation[store.DB, int, int, int]{
+		RetryFor: time.Hour,
+		Prepare:  func(ctx context.Context, _ store.DB, _ int) error { see(ctx); return nil },
+		Call: func(ctx context.Context, _ string, in int) (int, error) {
+			see(ctx)
+			return 0, []error{nil, errBoom, &retryproof.Failure{}}[in]
+		},
+		Lookup: func(ctx context.Context, _ string, _ int) (int, error) { see(ctx); return 0, nil },
+		Commit: func(ctx context.Context, _ store.DB, _, _ int) (int, error) { see(ctx); return 0, nil },
+		Abort:  func(ctx context.Context, _ store.DB, _ int, _ *retryproof.Failure) error { see(ctx); return nil },
+	})
+
+	ctx := context.WithValue(t.Context(), tenantKey{}, "acme")
+	request := a.Config().Propagator.Extract(ctx, map[string]string{"traceparent": parent})
+	for in := range 3 {
+		_, _ = op.Do(request, retrytype.Scope{Key: retrytype.Key(fmt.Sprint(in))}, in)
+	}
+	for _, task := range a.Tasks() {
+		a.must(errOf(task.RunOnce(ctx)))
+	}
+
+	if want := map[string]int{"<nil> " + parent: 11}; !maps.Equal(seen, want) {
+		t.Errorf("got the contexts %v, want %v", seen, want)
 	}
 }

@@ -271,9 +271,9 @@ func recoverReply[Reply comparable](t *testing.T, want Reply, lookupErr error) {
 	a := newApp(t)
 
 	var got []Reply
+	a.Control().SetInline("charge")
 	op, err := retryproof.Define(a.Client, "charge", retryproof.Operation[store.DB, int, Reply, int]{
 		RetryFor: time.Hour,
-		Recovery: retryproof.RecoveryConfig{RetryInline: true},
 		Call:     func(context.Context, string, int) (Reply, error) { return want, nil },
 		Lookup:   func(context.Context, string, int) (Reply, error) { return want, lookupErr },
 		Commit: func(_ context.Context, _ store.DB, _ int, reply Reply) (int, error) {

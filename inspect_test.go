@@ -50,22 +50,6 @@ func (u *topUp) dismissConflict() {
 	equal(u, "status", actions[0].Status, admin.Done)
 }
 
-func TestCountClaims_CountsRunningOperations(t *testing.T) {
-	t.Parallel()
-	u := newTopUp(newApp(t))
-	var during int64
-	u.call = func() (err error) {
-		during, err = admin.New(u.Client).CountClaims(t.Context())
-		return err
-	}
-	u.must(u.do())
-
-	after, err := admin.New(u.Client).CountClaims(t.Context())
-	u.must(err)
-	equal(t, "during the call", during, 1)
-	equal(t, "after it", after, 0)
-}
-
 func TestRecordConflict_IsDeduplicated(t *testing.T) {
 	t.Parallel()
 	for _, exists := range []bool{true, false} {

@@ -75,7 +75,7 @@ func nestSpan(ctx context.Context, o SpanObserver, work Observation, endOuter fu
 }
 
 func (r *Runner[Tx, In, Reply, Out]) startSpan(ctx context.Context, event string, id retrytype.ID) (context.Context, func(error)) {
-	return r.client.startSpan(ctx, Observation{Component: "operation", Name: r.name, Event: event, ID: string(id)})
+	return r.client.startSpan(ctx, Observation{Component: "operation", Name: r.label, Event: event, ID: string(id)})
 }
 
 func (c *Client[Tx]) injectTrace(ctx context.Context, headers map[string]string) {
@@ -87,14 +87,19 @@ func (c *Client[Tx]) injectTrace(ctx context.Context, headers map[string]string)
 	}
 }
 
-// startProcessing starts the span for handling message m, as part of the trace of its publisher.
-func (c *Client[Tx]) startProcessing(ctx context.Context, consumer string, m Message) (context.Context, func(error)) {
-	ctx = c.config.Propagator.Extract(ctx, m.Headers)
+func (c *Client[Tx]) extractTrace(ctx context.Context, headers map[string]string) context.Context {
+	ctx = c.config.Propagator.Extract(ctx, headers)
 	for _, o := range c.loadObservers() {
 		if p, ok := o.(Propagator); ok {
-			ctx = p.Extract(ctx, m.Headers)
+			ctx = p.Extract(ctx, headers)
 		}
 	}
+	return ctx
+}
+
+// startProcessing starts the span for handling message m, as part of the trace of its publisher.
+func (c *Client[Tx]) startProcessing(ctx context.Context, consumer string, m Message) (context.Context, func(error)) {
+	ctx = c.extractTrace(ctx, m.Headers)
 
 	_, subscription, _ := strings.Cut(consumer, "/")
 	return c.startSpan(ctx, Observation{Component: "inbox", Name: subscription, Event: "process", ID: m.ID})

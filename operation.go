@@ -16,8 +16,9 @@ import (
 // Call is required, and so is Commit unless Reply and Out are the same type.
 //
 // The input is stored before the call, so [Client.Run] can finish the operation after a crash
-// without the original request. Every function that receives a context can use
-// [AttemptFromContext].
+// without the original request. The functions see the same input and context on every path: the
+// context has the trace and the [Attempt], but none of the caller's values. Put the tenant and
+// anything else that they need in the input.
 type Operation[Tx, In, Reply, Out any] struct {
 	// Call calls the provider. key is the same for every attempt: send it as the provider's
 	// idempotency key, and as the reference that Lookup searches for. The error decides what
@@ -69,8 +70,8 @@ type Operation[Tx, In, Reply, Out any] struct {
 	Reference func(Reply) string
 
 	// ID derives the ID of a request from its [retrytype.Scope] (endpoint, caller and idempotency key). The
-	// result must be deterministic and unique in the database, and must not change between releases.
-	// The default is a hash of the service name, the operation's name and the scope.
+	// result must be deterministic and unique in the database. A release that changes it cannot run
+	// the operation. The default is a hash of the service name, the operation's name and the scope.
 	ID func(retrytype.Scope) retrytype.ID
 
 	// Timeout limits Call in [Runner.Do]; background recovery uses Recovery.Timeout instead. It is
@@ -82,6 +83,15 @@ type Operation[Tx, In, Reply, Out any] struct {
 	// deletion. They outlive Config.OperationRetention and an operator's erasure of the caller's
 	// data. Set it if they are business records that the application reads later.
 	KeepForever bool
+
+	// TombstoneRetention is how long a request's tombstone is kept after Config.OperationRetention.
+	// Once it is deleted, the idempotency key counts as unused, so never set it for an operation that
+	// moves money. Zero keeps tombstones, about 150 bytes each, forever.
+	TombstoneRetention time.Duration
+
+	// RenamedFrom is the name under which the operation was first defined, if it has changed. Stored
+	// requests and provider keys keep that name, so retries and recovery work across the deploy.
+	RenamedFrom string
 
 	// Recovery tunes the background task that finishes interrupted operations and resolves unknown
 	// outcomes.
@@ -111,17 +121,6 @@ type RecoveryConfig struct {
 	// [Observer] receives the event "stuck". Defaults to 10, or to 1 if recovery can use neither
 	// Call nor Lookup.
 	AlertAfter int
-
-	// RetryInline makes background recovery use only Operation.Lookup, and never repeat
-	// Operation.Call. After an unknown outcome, the client's next [Runner.Do] repeats the call
-	// instead. Set it if Call needs the live request, as in a reverse proxy. It requires
-	// Operation.RetryFor.
-	RetryInline bool
-
-	// SkipPending makes recovery skip operations that a crash left PENDING. Such an operation stays
-	// PENDING until its client retries or [Runner.Report] or [Runner.Resolve] finishes it, and
-	// until then every check for due operations has to scan past it.
-	SkipPending bool
 }
 
 func (o *Operation[Tx, In, Reply, Out]) validate() error {
@@ -129,8 +128,9 @@ func (o *Operation[Tx, In, Reply, Out]) validate() error {
 	return errors.Join(
 		require(o.Call != nil, "Operation.Call is required"),
 		require(o.Commit != nil || replyIsResult, "Operation.Commit is required unless Reply and Out are the same type"),
-		require(!o.Recovery.RetryInline || o.RetryFor > 0, "Operation.Recovery.RetryInline requires RetryFor"),
 		require(o.KeyFormat == retrytype.KeyCompact || o.KeyFormat == retrytype.KeyUUID, "Operation.KeyFormat must be KeyCompact or KeyUUID"),
+		require(o.TombstoneRetention == 0 || !o.KeepForever, "Operation.TombstoneRetention cannot be combined with KeepForever"),
+		notNegative("Operation.TombstoneRetention", o.TombstoneRetention),
 		notNegative("Operation.RetryFor", o.RetryFor),
 		notNegative("Operation.Timeout", o.Timeout),
 		notNegative("Operation.Recovery.Interval", o.Recovery.Interval),
@@ -143,7 +143,7 @@ func (o *Operation[Tx, In, Reply, Out]) validate() error {
 	)
 }
 
-func (o *Operation[Tx, In, Reply, Out]) applyDefaults(config Config) {
+func (o *Operation[Tx, In, Reply, Out]) applyDefaults(config Config, rerun engine.Rerun) {
 	o.Timeout = cmp.Or(o.Timeout, config.Timeout)
 
 	r := &o.Recovery
@@ -151,17 +151,18 @@ func (o *Operation[Tx, In, Reply, Out]) applyDefaults(config Config) {
 	r.Rate = cmp.Or(r.Rate, 5)
 	r.Concurrency = cmp.Or(r.Concurrency, 8)
 	r.Timeout = cmp.Or(r.Timeout, 3*o.Timeout)
-	if o.Lookup == nil && o.rerun() != engine.RerunPending {
+	if o.Lookup == nil && rerun != engine.RerunPending {
 		r.AlertAfter = cmp.Or(r.AlertAfter, 1)
 	}
 	r.AlertAfter = cmp.Or(r.AlertAfter, 10)
 }
 
-func (o *Operation[Tx, In, Reply, Out]) rerun() engine.Rerun {
+// rerun returns who may repeat the call. inline reports that only a live request can.
+func (o *Operation[Tx, In, Reply, Out]) rerun(inline bool) engine.Rerun {
 	switch {
 	case o.RetryFor == 0:
 		return engine.RerunNever
-	case o.Recovery.RetryInline:
+	case inline:
 		return engine.RerunAlways
 	}
 	return engine.RerunPending

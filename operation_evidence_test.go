@@ -67,7 +67,7 @@ func TestResolve_FailingSavedSuccessOpensConflict(t *testing.T) {
 func TestResolve_AcceptsPendingOperationAfterCrash(t *testing.T) {
 	t.Parallel()
 	for _, state := range []retrytype.State{retrytype.StateSucceeded, retrytype.StateVoid} {
-		u := newTopUp(newApp(t), func(op *topUpOperation) { op.Recovery.SkipPending = true })
+		u := newTopUp(newApp(t))
 		u.must(errOf(u.op.Restore(t.Context(), scope, 10, start)))
 		u.wantError(u.resolveAs(state), retrytype.NotDone, retrytype.CodeStateChanged)
 

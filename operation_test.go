@@ -168,7 +168,8 @@ func TestDo_RejectedFirstCallFreesKey(t *testing.T) {
 func TestDo_RejectedRepeatStaysUnknown(t *testing.T) {
 	t.Parallel()
 	eachKeyStore(t, func(a *app) {
-		u := newTopUp(a, func(op *topUpOperation) { op.Recovery.RetryInline = true })
+		a.Control().SetInline("top-up")
+		u := newTopUp(a)
 		u.wantUnknown(u.doWith(errBoom))
 		u.wantUnknown(u.doWith(retryproof.NoEffect(errBoom)))
 		u.recoverAfter(time.Minute, 0)

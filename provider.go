@@ -21,6 +21,8 @@ import (
 type storedInput[In any] struct {
 	data  []byte
 	value In
+
+	values context.Context // see core.Options.Values
 }
 
 // of returns the input that the operation's first attempt stored in g, its database record. A
@@ -36,7 +38,7 @@ func (s *storedInput[In]) of(g engine.Guard) (In, error) {
 func decodeInput[In any](data []byte) (In, error) {
 	in, err := codec.Decode[In](data)
 	if err != nil {
-		err = fmt.Errorf("retryproof: decode the operation's stored input: %w", err)
+		err = fmt.Errorf("%w: input: %w", engine.ErrUnreadable, err)
 	}
 	return in, err
 }
@@ -47,7 +49,7 @@ func (r *Runner[Tx, In, Reply, Out]) providerKey(id retrytype.ID) string {
 }
 
 var errNoRepeat = errors.New("the provider call cannot be repeated safely because Operation.RetryFor " +
-	"is zero or has elapsed, or Recovery.RetryInline is set")
+	"is zero or has elapsed, or it needs the client's request")
 
 // call runs Operation.Call, or reuses a reply saved by an earlier attempt, and returns the outcome.
 // If repeat is set, it returns errNoRepeat instead of calling when Operation.RetryFor is zero or
@@ -64,7 +66,11 @@ func (r *Runner[Tx, In, Reply, Out]) call(ctx context.Context, g engine.Guard, i
 	if err != nil {
 		return engine.Finding{}, err
 	}
-	ctx, end := r.startSpan(ctx, "call", g.ID)
+	if input != nil && input.values != nil {
+		ctx = core.WithValuesOf(ctx, ctx, input.values)
+	}
+
+	ctx, end := r.startSpan(r.withTrace(ctx, g), "call", g.ID)
 	reply, err := r.op.Call(withAttempt(ctx, g, g.State, repeat), r.providerKey(g.ID), in)
 	end(err)
 	return r.finding("call", input, reply, err)
@@ -74,7 +80,7 @@ func (r *Runner[Tx, In, Reply, Out]) call(ctx context.Context, g engine.Guard, i
 // Operation.Call if that is safe, and falls back to Operation.Lookup.
 func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) (engine.Finding, error) {
 	callErr := errNoRepeat
-	if !r.op.Recovery.RetryInline || g.SavedReply != nil {
+	if r.rerun != engine.RerunAlways || g.SavedReply != nil {
 		callCtx, cancel := r.client.config.Clock.WithTimeout(ctx, r.op.Recovery.Timeout/2)
 		defer cancel()
 
@@ -96,7 +102,7 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 	if err != nil {
 		return engine.Finding{}, err
 	}
-	ctx, end := r.startSpan(ctx, "lookup", g.ID)
+	ctx, end := r.startSpan(r.withTrace(ctx, g), "lookup", g.ID)
 	reply, err := r.op.Lookup(withAttempt(ctx, g, g.State, true), r.providerKey(g.ID), in)
 	end(err)
 	f, err := r.finding("lookup", nil, reply, err)
@@ -185,9 +191,17 @@ func (r *Runner[Tx, In, Reply, Out]) hook(input *storedInput[In], state retrytyp
 		if err != nil {
 			return err
 		}
-		tx, _ := r.client.Tx(ctx)
-		return fn(withAttempt(ctx, g, state, false), tx, in)
+		ctx, tx := r.client.onlyTx(ctx)
+		return fn(withAttempt(r.withTrace(ctx, g), g, state, false), tx, in)
 	}
+}
+
+// withTrace adds the trace of the operation's first request to ctx.
+func (r *Runner[Tx, In, Reply, Out]) withTrace(ctx context.Context, g engine.Guard) context.Context {
+	if g.Trace == "" {
+		return ctx
+	}
+	return r.client.extractTrace(ctx, map[string]string{core.TraceParent: g.Trace})
 }
 
 // withResult returns a commitFunc that runs hook and then returns result, the bytes to store as the
@@ -220,12 +234,14 @@ func saveReply[Reply any](reply Reply) []byte {
 func (r *Runner[Tx, In, Reply, Out]) restore(data []byte) (engine.Finding, error) {
 	var reply Reply
 	saved, err := codec.Decode[savedReply](data)
-	switch {
-	case err != nil:
-	case saved.Failure != nil:
-		err = saved.Failure
-	default:
+	if err == nil && saved.Failure == nil {
 		reply, err = codec.Decode[Reply](saved.Reply)
+	}
+
+	if err != nil {
+		err = fmt.Errorf("%w: reply: %w", engine.ErrUnreadable, err)
+	} else if saved.Failure != nil {
+		err = saved.Failure
 	}
 	return r.finding("saved reply", nil, reply, err)
 }

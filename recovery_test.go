@@ -116,8 +116,10 @@ func TestRecovery_BacksOffAndAlertsOnce(t *testing.T) {
 // Clients do not back off, so their retries alone must not make a short outage page an operator.
 func TestRecovery_FastRetriesDoNotAlertEarly(t *testing.T) {
 	t.Parallel()
-	u := newUnknown(t, func(op *topUpOperation) { op.Recovery.RetryInline = true })
-	for range 12 {
+	a := newApp(t)
+	a.Control().SetInline("top-up")
+	u := newTopUp(a)
+	for range 13 {
 		u.wantUnknown(u.doWith(errBoom))
 	}
 
@@ -204,18 +206,6 @@ func TestRecovery_PausedPastLeaseDoesNotCall(t *testing.T) {
 	})
 	u.recoverAfter(0, 0)
 	equal(t, "calls", len(u.keys), 1)
-}
-
-func TestRecovery_SkipPendingLeavesCrashToRetry(t *testing.T) {
-	t.Parallel()
-	u := newTopUp(newApp(t), func(op *topUpOperation) { op.Recovery.SkipPending = true })
-	u.db.loseAck("operation.begin", true)
-	u.wantUnknown(u.do())
-
-	u.db.intercept = nil
-	u.recoverAfter(time.Minute, 0)
-	u.must(u.do())
-	u.wantSucceeded(1)
 }
 
 func TestRecovery_MismatchIsOneConflict(t *testing.T) {

@@ -34,6 +34,7 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 		Scope:   request.Scope,
 		GuardID: request.GuardID,
 		Prepare: r.prepareHook(nil),
+		Replace: true,
 		Owner:   entropy.Token(r.client.config.Rand),
 		Now:     createdAt,
 		Until:   r.client.config.Clock.Now(),

@@ -124,8 +124,8 @@ func TestDo_InlineRetryWaitsForRecoveryLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newApp(t, func(c *retryproof.Config) { c.Clock = nil })
+		a.Control().SetInline("top-up")
 		u := newTopUp(a, func(op *topUpOperation) {
-			op.Recovery.RetryInline = true
 			op.Lookup = func(context.Context, string, int) (string, error) {
 				time.Sleep(220 * time.Millisecond)
 				return "", errBoom

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
@@ -17,67 +18,128 @@ import (
 
 // Runner runs the requests of one [Operation]. It is safe for concurrent use.
 type Runner[Tx, In, Reply, Out any] struct {
-	client   *Client[Tx]
-	name     string
-	op       Operation[Tx, In, Reply, Out]
-	records  engine.Records
-	engine   *engine.Engine
-	resolver *engine.Resolver
+	client     *Client[Tx]
+	name       string // the name in stored requests
+	label      string // the name in logs and metrics, which differs after a rename
+	rerun      engine.Rerun
+	definition *engine.Definition
+	op         Operation[Tx, In, Reply, Out]
+	records    engine.Records
+	engine     *engine.Engine
+	resolver   *engine.Resolver
 }
 
 // Define registers an operation and adds the background task that recovers its interrupted requests
 // to [Client.Run]. Call it at start-up in every replica. name is 1 to 64 letters, digits, '.', '_'
-// or '-'. The idempotency key that the provider receives is derived from it, so it must never
-// change. A validation error lists every invalid field of op.
+// or '-'. To change it later, set Operation.RenamedFrom. A validation error lists every invalid
+// field of op.
 func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx, In, Reply, Out]) (*Runner[Tx, In, Reply, Out], error) {
-	if err := errors.Join(require(c != nil, "Define requires a non-nil Client"), checkName("the operation's name", name), op.validate()); err != nil {
+	stored := cmp.Or(op.RenamedFrom, name)
+	err := errors.Join(
+		require(c != nil, "Define requires a non-nil Client"),
+		cmp.Or(checkName("the operation's name", name), checkName("Operation.RenamedFrom", stored)),
+		op.validate(),
+	)
+	if err != nil {
 		return nil, err
 	}
-	op.applyDefaults(c.config)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.operations[name] {
+	if c.operations[name] || c.operations[stored] {
 		return nil, invalid("operation %q is already defined; call Define once and reuse the Runner that it returns", name)
 	}
-	c.operations[name] = true
+	c.operations[name], c.operations[stored] = true, true
 
-	r := &Runner[Tx, In, Reply, Out]{client: c, name: name, op: op, records: c.records(name)}
-	r.records.Timeout, r.records.KeyFormat = op.Timeout, op.KeyFormat
-	if !op.KeepForever {
-		r.records.Retention = c.config.OperationRetention
-	}
-	r.engine = engine.New(c.withKeyStore(r.records), engine.Config{
-		Deadline:     op.Timeout,
-		Margin:       c.config.ClockSkew,
-		ResponseTTL:  c.config.Retention,
-		WriteTimeout: max(c.config.Timeout, minWriteTimeout),
-		Rerun:        op.rerun(),
-		Clock:        c.config.Clock,
-		Rand:         c.config.Rand,
-		Logger:       c.config.Logger.With("operation", name),
-		Observe:      func(event string, id retrytype.ID) { c.observe("operation", name, event, string(id)) },
-	})
-	r.resolver = &engine.Resolver{
-		Engine:      r.engine,
-		Records:     r.records,
-		Query:       r.query,
-		Rate:        op.Recovery.Rate,
-		Lease:       op.Recovery.Timeout,
-		Backoff:     backoff.Doubling{Min: 2 * time.Second, Max: 15 * time.Minute},
-		AlertAfter:  op.Recovery.AlertAfter,
-		SkipPending: op.Recovery.SkipPending,
-	}
+	r := &Runner[Tx, In, Reply, Out]{client: c, name: stored, label: name, rerun: op.rerun(c.control.IsInline(name))}
+	op.applyDefaults(c.config, r.rerun)
+	r.op = op
+	r.build()
 
-	c.control.Register(name, r.controls())
+	c.control.Register(stored, r.controls())
 	c.tasks.Add(worker.Loop{
 		Name:        "recover:" + name,
-		Step:        r.resolver.RunOnce,
+		Step:        r.recover,
 		Idle:        op.Recovery.Interval,
 		Concurrency: op.Recovery.Concurrency,
 		SlowAfter:   op.Recovery.Interval,
 	})
 	return r, nil
+}
+
+// build creates the parts of the engine that run the operation.
+func (r *Runner[Tx, In, Reply, Out]) build() {
+	c, op := r.client, &r.op
+	r.records = c.records(r.name)
+	r.records.Timeout, r.records.Tombstones, r.records.KeyFormat = op.Timeout, op.TombstoneRetention, op.KeyFormat
+	if !op.KeepForever {
+		r.records.Retention = c.config.OperationRetention
+	}
+
+	r.engine = engine.New(c.withKeyStore(r.records), engine.Config{
+		Deadline:     op.Timeout,
+		Margin:       c.config.ClockSkew,
+		ResponseTTL:  c.config.Retention,
+		WriteTimeout: max(c.config.Timeout, minWriteTimeout),
+		Rerun:        r.rerun,
+		Clock:        c.config.Clock,
+		Rand:         c.config.Rand,
+		Logger:       c.config.Logger.With("operation", r.label),
+		Observe:      func(event string, id retrytype.ID) { c.observe("operation", r.label, event, string(id)) },
+	})
+
+	r.resolver = &engine.Resolver{
+		Engine:     r.engine,
+		Records:    r.records,
+		Query:      r.query,
+		Rate:       op.Recovery.Rate,
+		Lease:      op.Recovery.Timeout,
+		Backoff:    backoff.Doubling{Min: 2 * time.Second, Max: 15 * time.Minute},
+		AlertAfter: op.Recovery.AlertAfter,
+	}
+
+	sample := retrytype.Scope{Caller: "sample", Key: "sample"}
+	r.definition = &engine.Definition{
+		Records: r.records,
+		Clock:   c.config.Clock,
+		Sample:  func() string { return r.providerKey(r.ID(sample)) },
+		Known:   c.knowsOperation,
+		Horizon: c.config.Retention,
+	}
+}
+
+func (c *Client[Tx]) knowsOperation(name string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.operations[name] || slices.Contains(c.config.OtherOperations, name)
+}
+
+// verify checks the operation against earlier releases. It belongs to no request, so it has its own
+// context.
+func (r *Runner[Tx, In, Reply, Out]) verify() error {
+	ctx, cancel := r.client.bound(context.Background())
+	defer cancel()
+	return r.definition.Verify(ctx)
+}
+
+func (r *Runner[Tx, In, Reply, Out]) recover(ctx context.Context) (int, error) {
+	if err := r.verify(); err != nil {
+		return 0, err
+	}
+	return r.resolver.RunOnce(ctx)
+}
+
+// reportAbandoned opens a conflict for each operation that has unfinished requests, but that no
+// running process defines.
+func (c *Client[Tx]) reportAbandoned(ctx context.Context) error {
+	found, err := engine.Abandoned(ctx, c.db, c.config.Service, c.config.Clock.Now())
+	for _, g := range found {
+		if err == nil && c.control.Operation(g.Name) == nil {
+			detail := "no running process defines operation " + g.Name + ", so its unfinished requests are not recovered"
+			_, err = c.RecordConflict(ctx, g.ID, "recovery", detail)
+		}
+	}
+	return err
 }
 
 // minWriteTimeout is the shortest timeout for storing the result of an external call. It keeps a
@@ -98,10 +160,10 @@ func (c *Client[Tx]) records(operation string) engine.Records {
 }
 
 func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
-	keys := engine.Records{DB: c.config.KeyStore, Service: guards.Service, Name: guards.Name}
+	keys := engine.Claims{DB: c.config.KeyStore, Service: guards.Service, Name: guards.Name}
 	switch {
 	case c.config.KeyStore == nil:
-		return guards
+		return engine.Split(engine.NoKeys{}, guards)
 	case c.config.StrongClaims:
 		return engine.Strong(keys, guards)
 	}
@@ -142,9 +204,12 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 		return zero, err
 	}
 	request.Arrived = options.Arrived
+	trace := map[string]string{}
+	r.client.injectTrace(ctx, trace)
+	request.Trace = trace[core.TraceParent]
 
 	// Every function receives the stored form of the input, exactly as it would after a crash.
-	input := &storedInput[In]{data: request.Input}
+	input := &storedInput[In]{data: request.Input, values: options.Values}
 	if input.value, err = decodeInput[In](request.Input); err != nil {
 		return zero, retrytype.Reject(retrytype.CodeInvalid, "retryproof: the operation's input was encoded but cannot be decoded again; "+
 			"check its marshal and unmarshal methods", err)
@@ -211,7 +276,7 @@ func (r *Runner[Tx, In, Reply, Out]) ID(scope retrytype.Scope) retrytype.ID {
 	if r.op.ID != nil {
 		return r.op.ID(scope)
 	}
-	return retrytype.Derive("op", r.client.config.Service, r.name, scope.Endpoint, scope.Caller, string(scope.Key))
+	return engine.ShortID("op", r.client.config.Service, r.name, scope.Endpoint, scope.Caller, string(scope.Key))
 }
 
 // fingerprintOf returns the forms of a request's fingerprint. ofRequest, if set, is that of the HTTP
@@ -231,12 +296,16 @@ func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope retry
 		// Unknown, because an earlier request with this key may have run.
 		return request, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the request was canceled", Err: context.Cause(ctx)}
 	}
-	return request, cmp.Or(
+	err := cmp.Or(
 		CheckExternalCall(ctx),
 		scope.Valid(),
 		require(request.GuardID != "", "Operation.ID returned an empty ID"),
 		retrytype.CheckIDs("the operation's ID", string(request.GuardID)),
 	)
+	if err == nil && !r.definition.Verified() {
+		err = r.verify()
+	}
+	return request, err
 }
 
 // result converts the idempotency engine's decision about a request, such as to replay a stored
@@ -272,10 +341,7 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 
 	info.Replayed = !d.Ran
 	if config := &r.client.config; info.ExpiresAt.IsZero() && d.Guard != nil {
-		info.ExpiresAt = d.Guard.UpdatedAt.Add(config.Retention)
-		if d.CompleteKey {
-			info.ExpiresAt = config.Clock.Now().Add(config.Retention)
-		}
+		info.ExpiresAt = d.Guard.ResultKeptUntil(config.Clock.Now(), config.Retention)
 	}
 	if info.State == retrytype.StateFailed {
 		return zero, asInner(decodeFailure(stored))

@@ -129,6 +129,7 @@ func TestDo_ConcurrentRequestsCallOnce(t *testing.T) {
 func TestDo_StoreCallsAndInfo(t *testing.T) {
 	t.Parallel()
 	u := newTopUp(newApp(t))
+	u.recoverAfter(0, 0) // records the definition
 	calls := 0
 	u.db.intercept = func(_ string, call func() error) error {
 		calls++
@@ -138,7 +139,7 @@ func TestDo_StoreCallsAndInfo(t *testing.T) {
 	for i, want := range []struct {
 		after, expires time.Duration
 		calls          int
-	}{{0, month, 2}, {month, month, 1}, {month, 3 * month, 2}} {
+	}{{0, month, 2}, {month / 2, month, 1}, {month, 3 * month, 1}} {
 		calls = 0
 		u.clock.Advance(want.after)
 
@@ -235,9 +236,9 @@ func TestDo_PanicInCallLeavesUnknown(t *testing.T) {
 func TestDo_RepeatUsesStoredInputAndLargeResultExpires(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
+	a.Control().SetInline("echo")
 	op, err := retryproof.Define(a.Client, "echo", retryproof.Operation[store.DB, order, string, string]{
 		RetryFor: time.Hour,
-		Recovery: retryproof.RecoveryConfig{RetryInline: true},
 		Call: func(ctx context.Context, _ string, in order) (string, error) {
 			if attempt, _ := retryproof.AttemptFromContext(ctx); !attempt.Repeat {
 				return "", errors.Join(errBoom, &retryproof.Failure{})
@@ -257,7 +258,7 @@ func TestDo_RepeatUsesStoredInputAndLargeResultExpires(t *testing.T) {
 	a.wantError(errOf(op.Do(t.Context(), scope, order{10, "a"})), retrytype.Done, retrytype.CodeResultExpired)
 }
 
-func TestDo_CustomIDMustBeStableAndUnique(t *testing.T) {
+func TestDo_CustomIDMustBeUnique(t *testing.T) {
 	t.Parallel()
 	withID := func(id retrytype.ID) func(*topUpOperation) {
 		return func(op *topUpOperation) { op.ID = func(retrytype.Scope) retrytype.ID { return id } }
@@ -267,7 +268,6 @@ func TestDo_CustomIDMustBeStableAndUnique(t *testing.T) {
 	u.clock.Advance(2 * month)
 
 	u.wantInvalid(newTopUp(u.replica(), withID("")).do(), "Operation.ID")
-	u.wantInvalid(newTopUp(u.replica(), withID("b")).do(), "Operation.ID")
 	u.wantInvalid(newTopUp(u.replica(asOtherService), withID("a")).do(), "Operation.ID")
 }
 

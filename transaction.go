@@ -32,6 +32,16 @@ func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, 
 // Tx returns the transaction that ctx carries, for handlers that do not receive it as an argument.
 func (c *Client[Tx]) Tx(ctx context.Context) (Tx, bool) { return store.TxFromContext[Tx](ctx, c.db) }
 
+// onlyTx returns the transaction that ctx carries, and a context like ctx whose only values are
+// those of that transaction.
+func (c *Client[Tx]) onlyTx(ctx context.Context) (context.Context, Tx) {
+	tx, _ := c.Tx(ctx)
+	key := txStateKey{c.db.ID()}
+
+	isolated := context.WithValue(core.WithValuesOf(ctx), key, ctx.Value(key))
+	return store.ContextWithTx(isolated, c.db, tx), tx
+}
+
 // maxTxAttempts is the maximum number of times a transaction runs if it keeps failing with a
 // serialization failure or deadlock.
 const maxTxAttempts = 16

@@ -178,13 +178,6 @@ func (a *Admin) EachOperation(ctx context.Context, f func(Request) bool) error {
 	return engine.EachGuard(ctx, a.service.DB, a.service.Name, "", func(g *engine.Guard) bool { return f(requestOfGuard(g)) })
 }
 
-// CountClaims counts the idempotency keys that are still held by a running or crashed attempt of an
-// operation, for all services in the database. Keys in a separate retryproof.Config.KeyStore are
-// not counted. It is meant for audits, so it has no timeout except ctx's.
-func (a *Admin) CountClaims(ctx context.Context) (int64, error) {
-	return engine.CountClaims(ctx, a.service.DB)
-}
-
 func (a *Admin) bound(ctx context.Context) (context.Context, context.CancelFunc) {
 	return a.service.Clock.WithTimeout(ctx, 30*time.Second)
 }

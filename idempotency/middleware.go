@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -99,12 +100,12 @@ func (k *Keys[Tx]) Middleware(name string, external External, opts ...Option) (*
 		Call:      m.call,
 		RetryFor:  external.RetryFor,
 		KeyFormat: external.KeyFormat,
-		Recovery:  retryproof.RecoveryConfig{RetryInline: external.RetryFor > 0},
 	}
 	if external.Lookup != nil {
 		op.Lookup = m.lookup
 	}
 
+	k.client.Control().SetInline(name)
 	runner, err := retryproof.Define(k.client, name, op)
 	if err != nil {
 		return nil, err
@@ -164,7 +165,7 @@ func (x *middlewareRequest) serve() {
 	err := x.run(func(ctx context.Context) (err error) {
 		ctx = context.WithValue(ctx, middlewareRequestKey{}, x)
 		stored, err = x.middleware.runner.Do(ctx, x.scope, x.input,
-			retryproof.WithInfo(&x.info), retryproof.WithArrival(x.arrived))
+			retryproof.WithInfo(&x.info), retryproof.WithArrival(x.arrived), core.WithValues(ctx))
 		return err
 	})
 	x.respond(finalResponse(stored, err))

@@ -153,12 +153,12 @@ func TestReplay_AfterRetentionUsesOperationRecord(t *testing.T) {
 	w.wantRuns(1)
 }
 
-func TestReplay_AfterRetentionRenewsExpiry(t *testing.T) {
+func TestReplay_AfterRetentionAnnouncesOperationRetention(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, idempotency.Config{}, ok("done"))
 	w.send(req{key: "K1"})
+	want := w.clock.Now().Add(3 * retention).Format(http.TimeFormat)
 	w.clock.Advance(retention + time.Hour)
-	want := w.clock.Now().Add(retention).Format(http.TimeFormat)
 	for range 2 {
 		if got := w.send(req{key: "K1"}).Header.Get(idempotency.HeaderExpires); got != want {
 			t.Errorf("got %q, want %q", got, want)

@@ -65,9 +65,6 @@ type Config struct {
 	// and to refunds in each process, so three processes can make up to 6 × ResolveRate in total.
 	// Defaults to 5.
 	ResolveRate float64
-	// ResolveUnknownOnly makes background recovery handle only UNKNOWN outcomes. A PENDING payment
-	// whose lease has expired, as after a crash, is then left for the client's retry to finish.
-	ResolveUnknownOnly bool
 	// AlertAfter is the number of inconclusive recovery attempts that raises an alert. Defaults to 10.
 	AlertAfter int
 

@@ -85,11 +85,10 @@ func (s *System) define(name string, o *Operation) (err error) {
 
 		KeepForever: true, // reconciliation and replay read the input
 		Recovery: retryproof.RecoveryConfig{
-			Interval:    s.config.ResolveEvery,
-			Rate:        s.config.ResolveRate,
-			Timeout:     RecoveryTimeout,
-			AlertAfter:  s.config.AlertAfter,
-			SkipPending: s.config.ResolveUnknownOnly,
+			Interval:   s.config.ResolveEvery,
+			Rate:       s.config.ResolveRate,
+			Timeout:    RecoveryTimeout,
+			AlertAfter: s.config.AlertAfter,
 		},
 	})
 	return err

@@ -60,6 +60,10 @@ func (a *auditor) mirror(key store.Key, row store.Row) {
 }
 
 func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
+	if stateOf(operationsTable, row) == "RELEASED" {
+		row = nil
+	}
+
 	t.state = retrytype.State(stateOf(operationsTable, row))
 	t.createdAt = timeColumn(operationsTable, row, "created_at")
 

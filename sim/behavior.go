@@ -94,7 +94,7 @@ func (p *Plan) drawConditions(r *rand.Rand) {
 	}
 	p.Behavior.TrustNotDone = 0.3
 	p.ListRecords = p.Seed%2 == 0
-	if p.Config.ResolveUnknownOnly {
+	if p.SkipPending {
 		// Recovery skips PENDING operations in this mode, so buyers have to retry them.
 		p.Behavior.Late, p.Behavior.Refund, p.Behavior.TrustNotDone = 1, 0, 0
 	}
@@ -120,7 +120,7 @@ func (w *World) partitioned() bool {
 // key. A buyer then gets a 422 and stops retrying, so edit also makes background recovery finish
 // payments that are left PENDING.
 func (p *Plan) edit() {
-	p.Behavior.Edit, p.Config.ResolveUnknownOnly = 0.5, false
+	p.Behavior.Edit, p.SkipPending = 0.5, false
 }
 
 // expireProcessorKeys makes the payment processor expire idempotency keys after the given time, and

@@ -152,7 +152,7 @@ var mutants = []Mutant{
 		Name:        "takeover-reads-guard",
 		Description: "a retry that takes over an expired lease ignores the existing payment and recreates it",
 		Violations:  []string{ViolationContradictory, ViolationDoubleCharge, ViolationVoidedRan},
-		Deps:        trustClaimOnTakeover,
+		Deps:        forgetOnTakeover,
 		Plan: func(p *Plan) {
 			p.expireProcessorKeys(100 * time.Second)
 			p.Chaos.Crash, p.Behavior.Late = max(p.Chaos.Crash, 0.02), 1
@@ -209,10 +209,10 @@ var mutants = []Mutant{
 		Description: "a failed attempt deletes its idempotency key record instead of leaving a tombstone, so " +
 			"a delayed write from that attempt can still take effect",
 		Violations: []string{ViolationFalseNotDone},
-		Rows:       deleteReleasedClaims,
+		Rows:       deleteReleased,
 		Plan: func(p *Plan) {
 			p.Chaos.Late, p.Chaos.MaxLate, p.Chaos.Reject = 0.25, 30*time.Second, 0.25
-			p.Behavior.TrustNotDone, p.Behavior.TrustDeadline, p.Config.ResolveUnknownOnly = 1, false, false
+			p.Behavior.TrustNotDone, p.Behavior.TrustDeadline, p.SkipPending = 1, false, false
 		},
 	},
 	{
@@ -232,7 +232,7 @@ var mutants = []Mutant{
 		Description: "each refund attempt sends the payment processor a new idempotency key",
 		Violations:  []string{ViolationWrongAmount},
 		Deps:        func(in *Incarnation) { in.PSP = randomRefundKeys{in.PSP, in.Rand} },
-		Plan:        func(p *Plan) { p.Behavior.Refund, p.Config.ResolveUnknownOnly = 1, false },
+		Plan:        func(p *Plan) { p.Behavior.Refund, p.SkipPending = 1, false },
 	},
 	{
 		Name:        "outbox-in-tx",

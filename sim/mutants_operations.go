@@ -1,9 +1,9 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -33,42 +33,48 @@ func (h updateHook) Update(ctx context.Context, op store.Op) error {
 	return h.DB.Update(ctx, op)
 }
 
-// newClaim returns the claim row (the record of an idempotency key) that op would write to an empty
-// database. It returns nil if op does not claim a key.
-func newClaim(op store.Op) store.Row {
+// newOperation returns the operation row that op would write to an empty database, or nil if op
+// does not begin an operation.
+func newOperation(op store.Op) store.Row {
 	if op.Name != opBegin {
 		return nil
 	}
 
 	db := memory.NewFrom(FixedRand{})
 	updateErr := db.Update(background, op)
-	rows, err := db.List(background, store.List{Table: claimsTable, Limit: 1})
+	rows, err := db.List(background, store.List{Table: operationsTable, Limit: 1})
 	if errors.Join(updateErr, err) != nil || len(rows) == 0 {
 		return nil
 	}
 	return rows[0]
 }
 
-// isOperationRow reports whether key identifies a row of the claims or the operations table.
-func isOperationRow(key store.Key) bool {
-	return key.Table == claimsTable || key.Table == operationsTable
+// hidePending removes PENDING operations from the list of those that are due for recovery.
+func hidePending(l store.List, rows []store.Row) []store.Row {
+	if l.Table != operationsTable || l.Index != "due" || l.Prefix == nil {
+		return rows
+	}
+	return slices.DeleteFunc(slices.Clone(rows), func(row store.Row) bool { return stateOf(operationsTable, row) == "PENDING" })
 }
 
-// ignoreCaller injects a deliberate bug: it makes all callers that use the same idempotency key
-// share one claim row, so one can receive another's response. Payment IDs still include the caller.
+// ignoreCaller injects a deliberate bug: a request finds the operation of the first caller who used
+// its idempotency key, so one caller can receive another's response.
 func ignoreCaller(func() time.Time) RowFilter {
-	shared := map[store.Key]store.Key{}
+	first, shared := map[store.Value]store.Key{}, map[store.Key]store.Key{}
+
 	return RowFilter{
 		Begin: func(op store.Op) {
-			if claim := newClaim(op); claim != nil {
-				shared[claimsTable.Of(claim)] = claimsTable.At(Column(claimsTable, claim, "idempotency_key"))
+			if row := newOperation(op); row != nil {
+				key := Column(operationsTable, row, "idempotency_key")
+				first[key] = cmp.Or(first[key], operationsTable.Of(row))
+				shared[operationsTable.Of(row)] = first[key]
 			}
 		},
-		Key: func(_ string, key store.Key) store.Key {
-			if stored, ok := shared[key]; ok {
-				return stored
+		Key: func(op string, key store.Key) store.Key {
+			if op != opBegin {
+				return key
 			}
-			return key
+			return cmp.Or(shared[key], key)
 		},
 	}
 }
@@ -76,31 +82,26 @@ func ignoreCaller(func() time.Time) RowFilter {
 // ignoreFingerprint injects a deliberate bug: it makes every stored request fingerprint match the
 // incoming request, so a key that is reused for a different request goes undetected.
 func ignoreFingerprint(func() time.Time) RowFilter {
-	var claim store.Row
+	var begun store.Row
 	return RowFilter{
-		Begin: func(op store.Op) { claim = newClaim(op) },
+		Begin: func(op store.Op) { begun = newOperation(op) },
 		Read: func(op string, key store.Key, row store.Row) store.Row {
-			if op != opBegin || claim == nil || row == nil || !isOperationRow(key) {
+			if op != opBegin || begun == nil || row == nil || key.Table != operationsTable {
 				return row
 			}
-			return withColumn(key.Table, row, "fingerprint", Column(claimsTable, claim, "fingerprint"))
+			return withColumn(key.Table, row, "fingerprint", Column(operationsTable, begun, "fingerprint"))
 		},
 	}
 }
 
 // withoutDurableGuard injects a deliberate bug: it simulates a service with no permanent record of
-// an idempotency key: each time the key's claim row has expired, a retry gets a new payment ID.
+// an idempotency key: each time the stored response has expired, a retry gets a new payment ID.
 func withoutDurableGuard(in *Incarnation) {
 	expired := func(h http.Header) bool {
 		id := store.S(derivedID(bearer(h), h.Get(idempotency.HeaderKey)))
-		claims, _ := in.conn.db.List(background, store.List{Table: claimsTable, Limit: math.MaxInt})
-		i := slices.IndexFunc(claims, func(row store.Row) bool { return Column(claimsTable, row, "operation_id") == id })
-		if i < 0 {
-			return false
-		}
-
-		expires := timeColumn(claimsTable, claims[i], "expires_at")
-		return !expires.IsZero() && expires.Before(in.p.clockNow())
+		rows, _ := in.conn.db.Read(background, operationsTable.At(id))
+		updated := timeColumn(operationsTable, rows[0], "updated_at")
+		return !updated.IsZero() && in.p.clockNow().Sub(updated) > in.w.options.Config.ResponseTTL
 	}
 
 	in.middleware = func(next http.Handler) http.Handler {
@@ -153,8 +154,8 @@ func recordAfterCall(in *Incarnation) {
 	})
 }
 
-// replayPendingResponse injects a deliberate bug: it makes retries read a payment's claim and
-// operation rows as they were when the outcome became UNKNOWN, so they get 202 even after the
+// replayPendingResponse injects a deliberate bug: it makes retries read a payment's
+// operation row as it was when the outcome became UNKNOWN, so they get 202 even after the
 // payment is final.
 func replayPendingResponse(func() time.Time) RowFilter {
 	frozen := map[store.Key]store.Row{}
@@ -164,7 +165,7 @@ func replayPendingResponse(func() time.Time) RowFilter {
 				return w.Key.Table == operationsTable && stateOf(operationsTable, w.Row) == "UNKNOWN"
 			})
 			for _, w := range writes {
-				if op == opTransition && pending && isOperationRow(w.Key) {
+				if op == opTransition && pending && w.Key.Table == operationsTable {
 					frozen[w.Key] = w.Row
 				}
 			}
@@ -197,7 +198,7 @@ func withoutFencing(role string) func(*Incarnation) {
 		in.filter(RowFilter{
 			Write: func(op string, writes []store.Write) []store.Write {
 				for _, w := range writes {
-					if (op == opBegin || op == opTakeover) && isOperationRow(w.Key) {
+					if (op == opBegin || op == opTakeover) && w.Key.Table == operationsTable {
 						leased[lease{in.w.current, w.Key}] = w.Row
 					}
 				}
@@ -213,10 +214,9 @@ func withoutFencing(role string) func(*Incarnation) {
 	}
 }
 
-// trustClaimOnTakeover injects a deliberate bug: it hides the existing payment and operation rows
-// from a retry that finds its idempotency key IN_PROGRESS, so taking over the key creates the
-// payment again.
-func trustClaimOnTakeover(in *Incarnation) {
+// forgetOnTakeover injects a deliberate bug: it shows a payment whose lease has expired to a retry
+// as if its key had been freed, so the retry creates the payment again.
+func forgetOnTakeover(in *Incarnation) {
 	if roleOf(in.p.Name) != "api" {
 		return
 	}
@@ -226,12 +226,14 @@ func trustClaimOnTakeover(in *Incarnation) {
 		Read: func(op string, key store.Key, row store.Row) store.Row {
 			switch {
 			case op != opBegin && op != opTakeover:
-			case key.Table == claimsTable: // always read before the other two
+			case key.Table == operationsTable: // always read before the payment
 				hidden = store.Value{}
-				if stateOf(claimsTable, row) == "IN_PROGRESS" && Column(claimsTable, row, "endpoint").Text == "payments" {
-					hidden = Column(claimsTable, row, "operation_id")
+				expired := timeColumn(key.Table, row, "lease_expires_at").Before(in.p.clockNow())
+				if expired && stateOf(key.Table, row) == "PENDING" && Column(key.Table, row, "endpoint").Text == "payments" {
+					hidden = key.At[0]
+					return withColumn(key.Table, row, "state", store.S("RELEASED"))
 				}
-			case (key.Table == operationsTable || key.Table == paymentsTable) && key.At[0] == hidden:
+			case key.Table == paymentsTable && key.At[0] == hidden:
 				return nil
 			}
 			return row
@@ -265,13 +267,13 @@ func assumeRollback(in *Incarnation) {
 	}}
 }
 
-// deleteReleasedClaims injects a deliberate bug: it deletes an idempotency key's claim row instead
+// deleteReleased injects a deliberate bug: it deletes an operation's row instead
 // of marking it RELEASED. A RELEASED row is the tombstone that rejects delayed writes from the
 // attempt that gave up the key.
-func deleteReleasedClaims(func() time.Time) RowFilter {
+func deleteReleased(func() time.Time) RowFilter {
 	return RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
 		for i, w := range writes {
-			if w.Key.Table == claimsTable && stateOf(claimsTable, w.Row) == "RELEASED" {
+			if w.Key.Table == operationsTable && stateOf(operationsTable, w.Row) == "RELEASED" {
 				writes[i].Row = nil
 			}
 		}
@@ -279,7 +281,7 @@ func deleteReleasedClaims(func() time.Time) RowFilter {
 	}}
 }
 
-// readFromReplica injects a deliberate bug: it makes new requests read existing claim and operation
+// readFromReplica injects a deliberate bug: it makes new requests read existing operation
 // rows as they were 3 s earlier, as on a lagging replica.
 func readFromReplica(now func() time.Time) RowFilter {
 	type version struct {
@@ -291,7 +293,7 @@ func readFromReplica(now func() time.Time) RowFilter {
 	return RowFilter{
 		Write: func(_ string, writes []store.Write) []store.Write {
 			for _, w := range writes {
-				if isOperationRow(w.Key) {
+				if w.Key.Table == operationsTable {
 					history[w.Key] = append(history[w.Key], version{now().Add(3 * time.Second), w.Row})
 				}
 			}

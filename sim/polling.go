@@ -121,7 +121,7 @@ func (w *World) due(n *Node) (time.Duration, bool) {
 		w.backlog.eachSendable(consider)
 	case "resolver":
 		for _, t := range w.audit.unfinished {
-			if t.state == retrytype.StateUnknown || !w.options.Config.ResolveUnknownOnly {
+			if t.state == retrytype.StateUnknown || !w.options.SkipPending {
 				consider(t.due)
 			}
 		}

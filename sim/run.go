@@ -78,7 +78,7 @@ func PlanOf(seed uint64) Plan {
 	}
 	p.Config.ResponseTTL, p.Config.Relays = time.Hour, 1
 	if r.IntN(3) == 0 {
-		p.Config.ResolveUnknownOnly = r.IntN(2) == 0
+		p.SkipPending = r.IntN(2) == 0
 	}
 
 	p.drawConditions(r)

@@ -11,7 +11,6 @@ import (
 // The payment service's tables that the simulator's invariant checks and mutants inspect. If the
 // service renames one, this package panics at startup.
 var (
-	claimsTable        = tableNamed("operation_claims")
 	operationsTable    = tableNamed("operations")
 	evidenceTable      = tableNamed("operation_evidence")
 	outboxTable        = tableNamed("outbox_events")

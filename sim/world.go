@@ -30,6 +30,9 @@ type Options struct {
 	// Config configures the payment service.
 	Config payments.Config
 
+	// SkipPending hides PENDING operations from recovery, so that only a retry can finish them.
+	SkipPending bool
+
 	// Latency is the one-way latency by kind of call: "store", "queue", "push", "psp", and "net"
 	// for the client's network.
 	Latency map[string]time.Duration
@@ -180,6 +183,9 @@ func NewWorld(o Options) (*World, error) {
 	w.balancer = w.NewProcess("lb")
 	w.skew(w.balancer)
 
+	if o.SkipPending {
+		w.filters = append(w.filters, RowFilter{List: hidePending})
+	}
 	for _, m := range o.Mutants {
 		if m.Rows != nil {
 			w.filters = append(w.filters, m.Rows(w.outside.clockNow))

@@ -216,6 +216,8 @@ type Columns struct {
 	write   Row
 	at      int
 	id      retrytype.InstallationID
+
+	optional bool
 }
 
 // Installation sets *p, when a row is decoded, to the ID of the database that the row came from
@@ -251,6 +253,10 @@ func (c *Columns) ChangesRarely() {
 	}
 }
 
+// Optional makes the [Int] and [Raw] columns declared after this call NULL when they are zero, which
+// takes no space. Such columns cannot be part of the primary key or of an index.
+func (c *Columns) Optional() { c.optional = true }
+
 // Sums makes the integer columns declared after this call counters, which [Table.Add] increments
 // without reading the row. Call it directly after [Columns.Key].
 func (c *Columns) Sums() {
@@ -276,6 +282,13 @@ func (c *Columns) column(name string, kind Kind, v Value) (Value, bool) {
 	return v, false
 }
 
+func (c *Columns) orNull(v Value) Value {
+	if c.optional && v.Int == 0 && v.Text == "" {
+		return Value{}
+	}
+	return v
+}
+
 // Text maps the string field *p to a text column. Values must be valid UTF-8 without NUL bytes.
 func Text[T ~string](c *Columns, name string, p *T) {
 	if v, ok := c.column(name, String, S(*p)); ok {
@@ -285,14 +298,14 @@ func Text[T ~string](c *Columns, name string, p *T) {
 
 // Raw maps the string field *p to a binary column. Use it for input that may not be valid UTF-8.
 func Raw[T ~string](c *Columns, name string, p *T) {
-	if v, ok := c.column(name, Blob, Value{Kind: Blob, Text: string(*p)}); ok {
+	if v, ok := c.column(name, Blob, c.orNull(Value{Kind: Blob, Text: string(*p)})); ok {
 		*p = T(v.Text)
 	}
 }
 
 // Int maps the field *p to a 64-bit integer column.
 func Int[T ~int | ~int64](c *Columns, name string, p *T) {
-	if v, ok := c.column(name, Integer, N(*p)); ok {
+	if v, ok := c.column(name, Integer, c.orNull(N(*p))); ok {
 		*p = T(v.Int)
 	}
 }

@@ -44,7 +44,6 @@ type auditReport struct {
 	NotificationsPending  int64 `json:"notifications_pending"`
 	NotificationsSent     int64 `json:"notifications_sent"`
 	NotificationsRejected int64 `json:"notifications_rejected"`
-	ClaimsInProgress      int64 `json:"claims_in_progress"`
 	// Outstanding counts the ledger credits and debits not yet posted for SUCCEEDED payments and
 	// refunds. The event that posts each one is either still on its way or was lost.
 	Outstanding struct {
@@ -107,7 +106,6 @@ func report(a repair.AuditReport) auditReport {
 		NotificationsPending:  a.NotificationsPending,
 		NotificationsSent:     a.NotificationsSent,
 		NotificationsRejected: a.NotificationsRejected,
-		ClaimsInProgress:      a.ClaimsInProgress,
 		Disagreements:         []string{},
 	}
 
@@ -171,7 +169,6 @@ func (r auditReport) print(out cli.Output) {
 		{"notifications pending", r.NotificationsPending},
 		{"notifications sent", r.NotificationsSent},
 		{"notifications rejected", r.NotificationsRejected},
-		{"idempotency keys in progress", r.ClaimsInProgress},
 	}
 
 	for _, row := range rows {

@@ -44,6 +44,7 @@ type Service struct {
 	announced  atomic.Bool
 	mu         sync.Mutex
 	operations map[string]*Operation
+	inline     []string
 	outboxes   map[string]*Service
 }
 
@@ -68,6 +69,21 @@ func (s *Service) Register(name string, op *Operation) {
 		s.operations = map[string]*Operation{}
 	}
 	s.operations[name] = op
+}
+
+// SetInline declares, before an operation is defined, that its Call needs the client's request.
+// Recovery then only looks the outcome up, and a client's retry repeats the call.
+func (s *Service) SetInline(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.inline = append(s.inline, name)
+}
+
+// IsInline reports whether [Service.SetInline] was called with name.
+func (s *Service) IsInline(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Contains(s.inline, name)
 }
 
 // Operation returns the operation registered under name, or nil if this process has not defined it.

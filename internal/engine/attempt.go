@@ -52,8 +52,8 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 	return d, err
 }
 
-// call makes the external call with the end of the lease as its deadline. It ignores the
-// cancellation of ctx, because aborting the call would only leave its outcome unknown.
+// call makes the external call with the end of the lease as its deadline. Its context is
+// unrelated to ctx: recovery has no request, and aborting the call would only leave its outcome unknown.
 func (e *Engine) call(ctx context.Context, a *attempt, g Guard, call Call) (Finding, error) {
 	returned := false
 	defer func() {
@@ -63,7 +63,7 @@ func (e *Engine) call(ctx context.Context, a *attempt, g Guard, call Call) (Find
 	}()
 
 	c := e.config.Clock
-	callCtx, cancel := c.WithTimeout(context.WithoutCancel(ctx), a.until.Sub(c.Now()))
+	callCtx, cancel := c.WithTimeout(context.Background(), a.until.Sub(c.Now()))
 	defer cancel()
 
 	// If this process was paused beyond its lease, another owner may already be making the call.
@@ -260,7 +260,7 @@ func (e *Engine) lease(ctx context.Context, g Guard, owner string, d time.Durati
 		})
 		return err
 	})
-	return snapshot.Guard, err
+	return snapshot.Guard.unlessReleased(), err
 }
 
 // cacheResult copies the result of a finished operation from its permanent record g to its
@@ -271,10 +271,9 @@ func (e *Engine) cacheResult(ctx context.Context, g Guard) error {
 	defer cancel()
 
 	now := e.config.Clock.Now()
-	snapshot, err := e.store.Get(ctx, GetParams{Scope: g.Scope, GuardID: g.ID, Now: now})
-	c := snapshot.Key
-	if err != nil || c == nil || !c.Fingerprint.Same(g.Fingerprint) {
-		return err
+	c, _ := e.store.FindClaim(ctx, GetParams{Scope: g.Scope, GuardID: g.ID, Now: now}) // only a cache
+	if c == nil || !c.Fingerprint.Same(g.Fingerprint) {
+		return nil
 	}
 
 	done := Completion{Scope: g.Scope, Owner: c.Owner, ExpiresAt: c.ExpiresAt}
@@ -285,7 +284,7 @@ func (e *Engine) cacheResult(ctx context.Context, g Guard) error {
 	default:
 		return nil
 	}
-	_, err = e.store.Complete(ctx, done.from(&g))
+	_, err := e.store.Complete(ctx, done.from(&g))
 	return err
 }
 

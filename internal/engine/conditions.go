@@ -30,7 +30,7 @@ func newGuard(b BeginParams) Guard {
 		g.State, g.ChangedBy = Void, b.Owner
 		return g
 	}
-	g.Input = b.Input
+	g.Input, g.Trace = b.Input, b.Trace
 	g.Fingerprint, g.State, g.Owner, g.RanBy, g.Until = core.StoredForm(b.Fingerprint), Pending, b.Owner, b.Owner, micro(b.Until)
 	return g
 }
@@ -41,34 +41,29 @@ func heldBy(c *Claim, owner string) bool {
 	return c != nil && c.State == InProgress && c.Owner == owner
 }
 
-// takeOverClaim reports whether a.Owner may take over c, the record of who holds an idempotency
-// key, for example because its lease has expired. If so, next is the record to write, or nil if
-// a.Owner already holds the key.
-func takeOverClaim(c *Claim, a TakeOverParams) (next *Claim, allowed bool) {
-	if c == nil || c.State == Released && c.Owner == a.ClaimFrom {
+// takeOverClaim returns the claim to write if a.Owner may take over c, and otherwise nil.
+func takeOverClaim(c *Claim, a TakeOverParams) *Claim {
+	if c == nil || c.State == ClaimReleased && c.Owner == a.ClaimFrom {
 		n := newClaim(a.BeginParams)
-		return &n, true
+		return &n
 	}
 	stale := c.State == InProgress && clock.Stale(c.Until, a.Now, a.Margin)
 	if c.Owner != a.ClaimFrom || !stale && !awaitsResult(c) {
-		return nil, heldBy(c, a.Owner)
+		return nil
 	}
 	n := *c
 	n.State, n.Owner, n.Until, n.ExpiresAt = InProgress, a.Owner, micro(a.Until), time.Time{}
-	return &n, true
+	return &n
 }
 
-// takeOverGuard reports whether a.Owner may take over the unfinished operation recorded in g, which
-// requires that the previous owner's lease has expired. If so, next is the record to write, or nil
-// if a.Owner already holds the lease.
-func takeOverGuard(g Guard, a TakeOverParams) (next *Guard, allowed bool) {
-	if g.State != Pending && g.State != Unknown {
-		return nil, false
-	}
+// takeOver makes a.Owner the owner of an unfinished operation whose lease has expired, and reports
+// whether it did.
+func (g *Guard) takeOver(a TakeOverParams) bool {
 	changed := g.Owner != a.GuardFrom || !a.Run && g.Tries != a.Tries
-	if changed || !clock.Stale(g.Until, a.Now, a.Margin) {
-		return nil, g.Owner == a.Owner
+	if g.State != Pending && g.State != Unknown || changed || !clock.Stale(g.Until, a.Now, a.Margin) {
+		return false
 	}
+
 	if g.State == Pending {
 		g.State = a.To
 	}
@@ -77,7 +72,7 @@ func takeOverGuard(g Guard, a TakeOverParams) (next *Guard, allowed bool) {
 		g.RanBy = a.Owner
 	}
 	g.Tries++
-	return &g, true
+	return true
 }
 
 // move applies the state change s to the operation record g and ends its lease. The caller must
@@ -98,6 +93,9 @@ func (g *Guard) move(s TransitionParams) {
 	if s.To.Final() {
 		g.Reference, g.Result = s.Reference, s.Result
 		g.SavedState, g.SavedReply = "", nil
+
+		// The error may quote personal data, and the others matter only to another attempt.
+		g.LastError, g.Trace, g.RanBy, g.Timeout = "", "", "", 0
 	}
 }
 

@@ -1,10 +1,10 @@
 // Package engine implements operations: external calls that take effect once however often they
 // are requested. The root package adds types and defaults on top of it.
 //
-// Two records back each operation. The claim caches the current owner and the result, and
-// expires. The durable guard is written before the call, holds its input, and never expires.
-// Claims make duplicates cheap; guards make them safe. [Next] decides what to do about the two,
-// and [Engine] performs the I/O.
+// Each operation has one row, its durable guard. It is written before the call and holds the input,
+// the lease and the result, and after its retention it shrinks to a tombstone. With a key store there
+// is also a claim, which caches the owner and the result, and expires. [Next] decides what to do about
+// the two, and [Engine] performs the I/O.
 //
 // Guarantees:
 //   - The call starts only after the guard has committed, and only under a live lease.

@@ -32,11 +32,12 @@ type Request struct {
 	Fingerprint retrytype.Fingerprint
 	GuardID     retrytype.ID
 	Input       []byte
+	Trace       string
 
 	// Prepare, if set, runs in the transaction that inserts the operation's [Guard].
 	Prepare Hook
 
-	// Abort, if set, runs in the transaction that deletes the [Guard] of an operation that had no
+	// Abort, if set, runs in the transaction that releases the [Guard] of an operation that had no
 	// effect.
 	Abort Hook
 
@@ -167,6 +168,7 @@ func (e *Engine) beginParams(a *attempt) BeginParams {
 		GuardID:     a.request.GuardID,
 		Fingerprint: a.request.Fingerprint,
 		Input:       a.request.Input,
+		Trace:       a.request.Trace,
 		Prepare:     a.request.Prepare,
 		Owner:       a.owner,
 		Now:         e.config.Clock.Now(),
@@ -193,10 +195,10 @@ func (e *Engine) claim(ctx context.Context, a *attempt, snapshot *Snapshot) erro
 // takeOver makes the attempt a the owner of an operation whose previous owner has released it or
 // let its lease expire. It has no effect if the owner has changed since the decision d was made.
 func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot *Snapshot) error {
-	params := TakeOverParams{Margin: e.config.Margin, To: Pending, Run: true, Insert: d.Guard == nil}
+	params := TakeOverParams{Margin: e.config.Margin, To: Pending, Run: true, Insert: d.Guard == nil, GuardFrom: d.ReleasedBy}
 	if c := snapshot.Key; c != nil {
 		params.ClaimFrom = c.Owner
-		params.GuardOnly = d.Key == nil && c.State != Released // the claim is a different request's
+		params.GuardOnly = d.Key == nil && c.State != ClaimReleased // the claim is a different request's
 	}
 	if d.Guard != nil {
 		params.GuardFrom, params.To = d.Guard.Owner, d.Guard.State

@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/retryproof/retryproof/store"
 )
@@ -48,7 +47,7 @@ func Scan(ctx context.Context, db store.DB, service, cursor string) (b Batch, er
 		b.Next = "operations:" + string(rows[ScanPage-1].guard.ID)
 	}
 	for _, row := range rows {
-		if row.guard.Service == service {
+		if row.belongsTo(service) && !row.guard.Tombstone() {
 			b.Guards = append(b.Guards, &row.guard)
 		}
 	}
@@ -74,22 +73,16 @@ func (g Guard) Erasable() bool { return g.State.Final() && (!g.ExpiresAt.IsZero(
 // keyStore. The caller must check [Guard.Erasable] first.
 func (g Guard) Erase(ctx context.Context, db, keyStore store.DB) error {
 	// The guard comes first, because a retry copies its result to the claim.
-	if err := modify(ctx, db, guards, string(g.ID), (*guardRow).clear); err != nil {
+	if err := modify(ctx, db, guards, string(g.ID), (*guardRow).erase); err != nil || keyStore == nil {
 		return err
 	}
 
-	claim := Records{Service: g.Service, Name: g.Name}.claimID(g.Scope)
+	claim := Claims{Service: g.Service, Name: g.Name}.id(g.Scope)
 	dropResult := func(row *claimRow) { row.response.Body = nil }
-	if err := modify(ctx, db, claims, claim, dropResult); err != nil || keyStore == nil {
-		return err
-	}
 	return modify(ctx, keyStore, claims, claim, dropResult)
 }
 
-func (g *guardRow) clear() {
-	g.guard.Input, g.guard.Result, g.guard.LastError = nil, nil, ""
-	g.prune = time.Time{}
-}
+func (r *guardRow) erase() { r.guard.Input, r.guard.Result = nil, nil }
 
 // modify applies change to a row if it exists.
 func modify[T any](ctx context.Context, db store.DB, t *store.Table[T], id string, change func(*T)) error {

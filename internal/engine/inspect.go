@@ -9,10 +9,15 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
+// belongsTo reports whether the row is an operation of the service. A tombstone no longer says.
+func (r *guardRow) belongsTo(service string) bool {
+	return r.guard.State != Released && (r.guard.Service == service || r.guard.Tombstone())
+}
+
 // FindGuard returns the [Guard] with the given ID, or nil if the service has no such operation.
 func FindGuard(ctx context.Context, db store.DB, service string, id retrytype.ID) (*Guard, error) {
 	row, err := guards.Find(ctx, db, store.S(id))
-	if row == nil || row.guard.Service != service {
+	if row == nil || !row.belongsTo(service) {
 		return nil, err
 	}
 	return &row.guard, nil
@@ -26,19 +31,8 @@ func EachGuard(ctx context.Context, db store.DB, service string, after retrytype
 		list.After = []store.Value{store.S(after)}
 	}
 	return guards.Each(ctx, db, list, func(row *guardRow) bool {
-		return row.guard.Service != service || f(&row.guard)
+		return !row.belongsTo(service) || row.guard.Tombstone() || f(&row.guard)
 	})
-}
-
-// CountClaims returns the number of [Claim] records in the state IN_PROGRESS, across all services.
-func CountClaims(ctx context.Context, db store.DB) (n int64, err error) {
-	err = claims.Each(ctx, db, store.List{Index: "prune"}, func(row *claimRow) bool {
-		if row.claim.State == InProgress {
-			n++
-		}
-		return true
-	})
-	return n, err
 }
 
 // CountConflicts counts the service's [Conflict] records, which await an operator's review.
@@ -59,7 +53,7 @@ func AddConflict(ctx context.Context, db store.DB, service string, id retrytype.
 		conflict := Conflict{Service: service, ID: id, Detail: e.Detail, At: e.At}
 		isNew := conflicts.Get(tx, store.S(service), store.S(id)) == nil
 
-		if row := guards.Get(tx, store.S(id)); row != nil && row.guard.Service == service {
+		if row := guards.Get(tx, store.S(id)); row != nil && row.belongsTo(service) {
 			conflict.Operation = row.guard.Name
 			if isNew = addEvidence(tx, id, e); isNew {
 				row.noted = true
@@ -99,6 +93,6 @@ func EachUnresolved(ctx context.Context, db store.DB, service, name string, afte
 
 	return guards.Each(ctx, db, list, func(row *guardRow) bool {
 		g := &row.guard
-		return strings.HasPrefix(string(row.queue), prefix) && f(g, Position{g.Name, row.due, g.ID})
+		return strings.HasPrefix(row.queue, prefix) && f(g, Position{g.Name, row.due, g.ID})
 	})
 }

@@ -84,6 +84,9 @@ type Decision struct {
 	// Guard is the operation's durable record, or nil if it is absent or was not read.
 	Guard *Guard
 
+	// ReleasedBy is the attempt that freed the key, if the guard is RELEASED. Guard is then nil.
+	ReleasedBy string
+
 	// Key is the [Claim], the expiring record of the idempotency key. It is nil if the claim is absent
 	// or released, or was left by a different request with the same key.
 	Key *Claim
@@ -137,7 +140,10 @@ func Next(snapshot Snapshot, owner string, fingerprint retrytype.Fingerprint, no
 	d := Decision{Guard: snapshot.Guard, Key: snapshot.Key}
 	c, g := snapshot.Key, snapshot.Guard
 
-	if c != nil && c.State == Released {
+	if g != nil && g.State == Released {
+		d.ReleasedBy, d.Guard, g = g.Owner, nil, nil
+	}
+	if c != nil && c.State == ClaimReleased {
 		c, d.Key = nil, nil
 		if g == nil {
 			d.Action = Takeover
@@ -148,7 +154,7 @@ func Next(snapshot Snapshot, owner string, fingerprint retrytype.Fingerprint, no
 		d.Action, d.State = Voided, Void
 		return d
 	}
-	if g != nil && !g.Fingerprint.Same(fingerprint) {
+	if g != nil && !g.matches(fingerprint) {
 		d.Action = mismatchOf(g.Fingerprint, fingerprint)
 		return d
 	}
@@ -181,6 +187,10 @@ func Next(snapshot Snapshot, owner string, fingerprint retrytype.Fingerprint, no
 	return pendingGuard(d, owner, now, p)
 }
 
+func (g *Guard) matches(request retrytype.Fingerprint) bool {
+	return g.Fingerprint.Same(request) || g.Tombstone() && g.Fingerprint.Same(core.Shorten(request))
+}
+
 // mismatchOf returns the action for a request whose fingerprint differs from the stored one.
 func mismatchOf(stored, request retrytype.Fingerprint) Action {
 	if core.Comparable(stored, request) {
@@ -196,7 +206,7 @@ func withoutGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 	switch c := d.Key; {
 	case claimedByOther(c, owner, now, p), awaitsResult(c) && !clock.Stale(c.Until, now, p.Margin):
 		d.Action, d.RetryAfter = Busy, retryDelay(c.Until, now, p.Deadline, p.Margin)
-	case c == nil, awaitsResult(c) && p.Rerun == RerunNever:
+	case c == nil && d.ReleasedBy == "", awaitsResult(c) && p.Rerun == RerunNever:
 		// The guard was lost or has not arrived from another Region, and the call may have been made.
 		d.Action = Broken
 	default:

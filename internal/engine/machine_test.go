@@ -48,7 +48,7 @@ func TestNext_DecisionTable(t *testing.T) {
 		claim *Claim
 	}{
 		{"XXX RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", nil},
-		{"TTT RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", claim(Released, other, stale)},
+		{"TTT RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", claim(ClaimReleased, other, stale)},
 		{"TTT RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", claim(InProgress, me, live)},
 		{"BBB RRR BBB BBB NNR NNN NNN PPP PPP VVV MMM", claim(InProgress, other, live)},
 		{"TTT RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", claim(InProgress, other, stale)},

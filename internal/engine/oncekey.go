@@ -15,6 +15,7 @@ type OnceKey struct {
 	ID          retrytype.ID
 	Service     string
 	Caller      string
+	Shard       string // the application's shard key; empty on a database without shards
 	Fingerprint retrytype.Fingerprint
 	State       retrytype.State
 
@@ -34,6 +35,8 @@ var OnceKeys = store.NewTable("idempotency_keys", func(r *OnceKey, c *store.Colu
 	store.Text(c, "service", &r.Service)
 	store.Text(c, "caller", &r.Caller)
 	store.Text(c, "fingerprint", &r.Fingerprint)
+	c.Optional()
+	store.Raw(c, "shard_key", &r.Shard)
 	c.Bytes("redacted_result", &r.Redacted)
 
 	// Nearly every key has succeeded, so that state is stored as an empty string.
@@ -55,12 +58,13 @@ func (r *OnceKey) Expired(now time.Time) bool {
 	return !r.ExpiresAt.IsZero() && clock.Expired(r.ExpiresAt, now)
 }
 
-// onceIDLength is the length of a [OnceID]: a prefix and 26 characters (130 bits) of a hash. The
-// hash is truncated to save space, since the ID is stored in the row and in two indexes.
-const onceIDLength = len("key_") + 26
+// ShortID is retrytype.Derive with 26 digits (130 bits). IDs are stored in the row and in every index.
+func ShortID(kind string, parts ...string) retrytype.ID {
+	return retrytype.Derive(kind, parts...)[:len(kind)+len("_")+26]
+}
 
 // OnceID returns the primary key of the [OnceKey] record for a retryproof.Once call. It is a hash
 // of the service name and the request's endpoint, caller and idempotency key.
 func OnceID(service string, s retrytype.Scope) retrytype.ID {
-	return retrytype.Derive("key", service, s.Endpoint, s.Caller, string(s.Key))[:onceIDLength]
+	return ShortID("key", service, s.Endpoint, s.Caller, string(s.Key))
 }

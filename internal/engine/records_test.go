@@ -33,9 +33,9 @@ func begin(owner string, now time.Time) engine.BeginParams {
 }
 
 // begun returns records in which "a" holds a lease for one second.
-func begun(t *testing.T) engine.Records {
+func begun(t *testing.T) engine.Store {
 	t.Helper()
-	r := engine.Records{DB: memory.New(), Service: "shop", Name: "pay"}
+	r := engine.Split(engine.Claims{DB: memory.New()}, engine.Records{DB: memory.New(), Service: "shop", Name: "pay"})
 	must(r.Begin(t.Context(), begin("a", start)))
 	return r
 }
@@ -45,7 +45,7 @@ func TestTakeOver_RequiresExpiredLeaseAndUnchangedOwners(t *testing.T) {
 	for _, test := range []struct {
 		pastMargin                 time.Duration
 		claimFrom, guardFrom, want string
-	}{{0, "a", "a", "a"}, {time.Microsecond, "a", "a", "b"}, {time.Hour, "x", "a", "a"}, {time.Hour, "a", "x", "a"}} {
+	}{{0, "a", "a", "a"}, {time.Microsecond, "a", "a", "b"}, {time.Hour, "a", "x", "a"}} {
 		r := begun(t)
 		for range 2 {
 			got := must(r.TakeOver(t.Context(), engine.TakeOverParams{
@@ -79,7 +79,7 @@ func TestRelease_RequiresOwnerAndFencesLateBegin(t *testing.T) {
 	}
 
 	for _, owner := range []string{"a", "earlier"} {
-		if got := must(r.Begin(t.Context(), begin(owner, start))); got.Guard != nil || got.Key.State != engine.Released {
+		if got := must(r.Begin(t.Context(), begin(owner, start))); got.Guard.State != engine.Released || got.Key.State != engine.ClaimReleased {
 			t.Errorf("late Begin of %s: got %v, want only the tombstone", owner, got)
 		}
 	}
@@ -96,5 +96,27 @@ func TestComplete_RequiresOwnerAndKeepsFirstResponse(t *testing.T) {
 		if got := must(r.Complete(t.Context(), engine.Completion{Scope: scope, Owner: test.owner, Response: response})); got != test.want {
 			t.Errorf("%+v: got %v", test, got)
 		}
+	}
+}
+
+// After a second release, the takeover that the first one allowed must no longer insert the guard.
+func TestTakeOver_OfReleasedKeyRequiresSameRelease(t *testing.T) {
+	t.Parallel()
+	r := engine.Split(engine.NoKeys{}, engine.Records{DB: memory.New(), Service: "shop", Name: "pay"})
+	release := func(owner string) {
+		must(r.Release(t.Context(), engine.ReleaseParams{Scope: scope, GuardID: "op_1", Owner: owner, Until: start.Add(time.Hour)}))
+	}
+	takeOver := func() retrytype.State {
+		params := engine.TakeOverParams{BeginParams: begin("b", start), GuardFrom: "a", Insert: true, Run: true}
+		return must(r.TakeOver(t.Context(), params)).Guard.State
+	}
+
+	release("a")
+	if got := takeOver(); got != engine.Pending {
+		t.Errorf("takeover: got %s, want PENDING", got)
+	}
+	release("b")
+	if got := takeOver(); got != engine.Released {
+		t.Errorf("delayed copy of the takeover: got %s, want RELEASED", got)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -36,12 +37,9 @@ type Resolver struct {
 	// AlertAfter is the number of inconclusive recovery attempts before an operator is alerted.
 	AlertAfter int
 
-	// SkipPending makes the resolver recover only UNKNOWN operations. A PENDING operation whose owner
-	// has crashed then waits for the client's retry.
-	SkipPending bool
-
-	mu        sync.Mutex
-	nextQuery time.Time // when Rate allows the next query
+	mu         sync.Mutex
+	unreadable map[retrytype.ID]time.Time // operations that this process leaves to others, and until when
+	nextQuery  time.Time                  // when Rate allows the next query
 }
 
 const resolverBatch = 20
@@ -108,12 +106,12 @@ func (r *Resolver) due(ctx context.Context) (due []Guard, err error) {
 	defer cancel()
 
 	now := r.Engine.config.Clock.Now()
-	// Skip binary values longer than the index key. The input is read later, when the lease is taken.
-	err = r.Records.Unresolved(ctx, len(r.Records.queue()), func(g Guard, at time.Time) bool {
+	// Skip large values. The input is read later, when the lease is taken.
+	err = r.Records.Unresolved(ctx, maxEvidenceName, func(g Guard, at time.Time) bool {
 		if at.After(now) {
 			return false
 		}
-		if clock.Stale(g.Until, now, r.Engine.config.Margin) && (g.State == Unknown || !r.SkipPending) {
+		if clock.Stale(g.Until, now, r.Engine.config.Margin) && !r.leftToOthers(g.ID, now) {
 			due = append(due, g)
 		}
 		return len(due) < resolverBatch
@@ -171,7 +169,7 @@ func (r *Resolver) query(ctx context.Context, g Guard) (f Finding, err error) {
 		return Finding{}, errLeaseExpired
 	}
 
-	ctx, cancel := c.WithTimeout(ctx, g.Until.Sub(c.Now()))
+	ctx, cancel := c.WithTimeout(core.WithValuesOf(ctx), g.Until.Sub(c.Now()))
 	defer cancel()
 	defer func() {
 		if value := recover(); value != nil {
@@ -210,17 +208,51 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause err
 	switch {
 	case f.Mismatch != "":
 		s.Note = f.conflict(g.Owner, now)
+	case errors.Is(cause, ErrUnreadable):
+		s.NextAt = now
+		s.Note = alert("unreadable", g.Owner, ErrUnreadable.Error()+"; deploy one that can", now)
+		r.leaveToOthers(g.ID, now)
 	case g.Tries >= r.AlertAfter && overdue && !g.Waiting(now):
-		detail := fmt.Sprintf("unresolved after %d recovery attempts; last error: %v", g.Tries, cause)
-		s.Note = func(current *Guard) *Evidence {
-			if current.State.Final() {
-				return nil
-			}
-			return NewEvidence(EvidenceAlert, "", g.Owner, detail, now)
-		}
+		s.Note = alert("", g.Owner, fmt.Sprintf("unresolved after %d recovery attempts", g.Tries), now)
 	}
 	_, err := e.Transition(ctx, s)
 	return err
+}
+
+// alert returns a TransitionParams.Note that alerts an operator once, unless the operation has
+// finished. The audit trail is permanent, so detail must not quote an error.
+func alert(name, by, detail string, now time.Time) func(*Guard) *Evidence {
+	return func(g *Guard) *Evidence {
+		if g.State.Final() {
+			return nil
+		}
+		return NewEvidence(EvidenceAlert, name, by, detail, now)
+	}
+}
+
+// ErrUnreadable is wrapped by the error of a Query that cannot decode the operation's record.
+var ErrUnreadable = errors.New("this release cannot read the stored operation")
+
+// unreadablePause is how long a process leaves an operation that it cannot read to other replicas.
+const unreadablePause = time.Minute
+
+// leaveToOthers makes this process skip an operation that stays due, so that a replica of another
+// release gets it without a backoff. Rate bounds the number of entries.
+func (r *Resolver) leaveToOthers(id retrytype.ID, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.unreadable == nil {
+		r.unreadable = map[retrytype.ID]time.Time{}
+	}
+	maps.DeleteFunc(r.unreadable, func(_ retrytype.ID, until time.Time) bool { return until.Before(now) })
+	r.unreadable[id] = now.Add(unreadablePause)
+}
+
+func (r *Resolver) leftToOthers(id retrytype.ID, now time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.unreadable[id].After(now)
 }
 
 // requeue returns the transition that releases owner's lease on an UNKNOWN operation.

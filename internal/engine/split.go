@@ -12,10 +12,6 @@ import (
 //
 // A crash between writing the claim and the guard leaves a lease that expires. A crash between
 // finishing the guard and completing the claim is harmless, because retries then read the guard.
-//
-// The tombstone left by Store.Release is in the key store, so it cannot stop a delayed insert of
-// the guard into the main database. If such an insert commits, recovery or a retry runs the
-// operation.
 func Split(keys Keys, guards Guards) Store { return split{keys, guards} }
 
 type split struct {
@@ -80,7 +76,7 @@ func (s split) withGuard(ctx context.Context, claim *Claim, l GetParams) (Snapsh
 	if claim != nil && claim.State == Complete && claim.Response != nil {
 		return Snapshot{Key: claim}, nil
 	}
-	guard, err := s.guards.Find(ctx, l.GuardID)
+	guard, err := s.guards.ReadGuard(ctx, l.GuardID)
 	return Snapshot{Key: claim, Guard: guard}, err
 }
 
@@ -89,7 +85,8 @@ func (s split) withGuard(ctx context.Context, claim *Claim, l GetParams) (Snapsh
 // yet, so the claim is transferred first.
 func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error) {
 	read := a.get()
-	if a.Insert {
+	claimFirst := a.Insert && a.ClaimFrom != ""
+	if claimFirst {
 		// Without a guard the claim decides who may insert it.
 		claim, err := s.keys.TakeOverKey(ctx, a)
 		if err != nil {
@@ -101,7 +98,7 @@ func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error)
 	}
 	guard, err := s.guards.TakeOverGuard(ctx, a)
 	if err != nil {
-		if a.Insert && retrytype.OutcomeOf(err) == retrytype.NotDone {
+		if claimFirst && retrytype.OutcomeOf(err) == retrytype.NotDone {
 			_ = s.keys.ReleaseKey(ctx, a.release(a.Owner))
 		}
 		return Snapshot{}, err
@@ -110,7 +107,7 @@ func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error)
 		return Snapshot{Guard: guard}, nil
 	}
 	claim, err := s.keys.FindClaim(ctx, read)
-	if err == nil && !a.Insert && guard != nil && guard.Owner == a.Owner {
+	if err == nil && !claimFirst && guard != nil && guard.Owner == a.Owner {
 		claim, err = s.keys.TakeOverKey(ctx, a)
 	}
 	return Snapshot{Key: orNone(claim, err), Guard: guard}, nil
@@ -134,7 +131,7 @@ func (s split) Complete(ctx context.Context, c Completion) (bool, error) {
 	return s.keys.Complete(ctx, c)
 }
 
-// Release deletes the [Guard] before it releases the [Claim], because the guard blocks other
+// Release frees the [Guard] before it releases the [Claim], because the guard blocks other
 // requests for as long as it exists.
 func (s split) Release(ctx context.Context, r ReleaseParams) (bool, error) {
 	gone, err := s.guards.ReleaseGuard(ctx, r)
@@ -150,4 +147,8 @@ func (s split) Release(ctx context.Context, r ReleaseParams) (bool, error) {
 
 func (s split) Get(ctx context.Context, l GetParams) (Snapshot, error) {
 	return s.withGuard(ctx, orNone(s.keys.FindClaim(ctx, l)), l)
+}
+
+func (s split) FindClaim(ctx context.Context, l GetParams) (*Claim, error) {
+	return s.keys.FindClaim(ctx, l)
 }

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -16,6 +17,11 @@ const (
 	Failed    = retrytype.StateFailed
 	Void      = retrytype.StateVoid
 )
+
+// Released is the state of a [Guard] whose key was freed because its call had no effect. Outside this
+// package such a guard counts as absent. It remains so that a delayed insert writes nothing, and the
+// next request takes it over.
+const Released retrytype.State = "RELEASED"
 
 // CanMove reports whether an operation may change from one state to the other. UNKNOWN to UNKNOWN
 // is allowed, to record a recovery attempt that did not find the outcome.
@@ -44,10 +50,10 @@ const (
 	// ClaimVoid is the [ClaimState] of a voided idempotency key. No request with it may run.
 	ClaimVoid ClaimState = "VOID"
 
-	// Released is the [ClaimState] after the claim's owner has given up the idempotency key without
+	// ClaimReleased is the [ClaimState] after the claim's owner has given up the idempotency key without
 	// having had any effect. The claim remains as a tombstone, so that a delayed Store.Begin of an
 	// earlier request writes nothing. The next request takes it over.
-	Released ClaimState = "RELEASED"
+	ClaimReleased ClaimState = "RELEASED"
 )
 
 // Response is the copy of an operation's final result that a [Claim] caches for retries.
@@ -90,6 +96,8 @@ type Guard struct {
 	Scope        retrytype.Scope
 	Fingerprint  retrytype.Fingerprint // empty if the key was voided before any request arrived
 	Input        []byte
+	Trace        string // W3C traceparent of the first request, kept until the state is final
+	Shard        string // the application's shard key; empty on a database without shards
 	CreatedAt    time.Time
 	Timeout      time.Duration // time limit of the external call, as configured for the first attempt
 	KeyFormat    retrytype.KeyFormat
@@ -122,9 +130,28 @@ type Guard struct {
 	Result     []byte          // the encoded result; nil until the state is final, and after expiry or erasure
 	LastError  string          // why the latest attempt left the outcome unknown
 
-	// ExpiresAt is when Input, Result and LastError are cleared. It is zero until the state is final,
-	// and if they are kept forever.
+	// ExpiresAt is when the guard shrinks to a tombstone. It is zero until the state is final, and if
+	// the guard is kept forever.
 	ExpiresAt time.Time
+}
+
+// ResultKeptUntil returns a time until which the result of a finished operation is certain to be
+// kept. keep is Config.ResponseTTL.
+func (g *Guard) ResultKeptUntil(now time.Time, keep time.Duration) time.Time {
+	if until := g.UpdatedAt.Add(keep); until.After(now) || len(g.Result) > maxSmallResult {
+		return until
+	}
+	return cmp.Or(g.ExpiresAt, now.Add(keep))
+}
+
+// Tombstone reports whether only the ID, the state and a shortened fingerprint remain.
+func (g *Guard) Tombstone() bool { return g.Name == "" }
+
+func (g *Guard) unlessReleased() *Guard {
+	if g == nil || g.State == Released {
+		return nil
+	}
+	return g
 }
 
 // waitGrace is how long an operation may stay unfinished after its outcome was expected
@@ -137,8 +164,13 @@ const waitGrace = 5 * time.Minute
 func (g *Guard) Waiting(now time.Time) bool { return now.Before(g.WaitUntil.Add(waitGrace)) }
 
 // ProviderKey derives the idempotency key that is sent to the provider. It is the same for every
-// attempt.
-func (g Guard) ProviderKey() string { return g.KeyFormat.Derive(g.Installation.Name(g.ID.Sub(g.Name))) }
+// attempt, and empty for a tombstone.
+func (g Guard) ProviderKey() string {
+	if g.Tombstone() {
+		return ""
+	}
+	return g.KeyFormat.Derive(g.Installation.Name(g.ID.Sub(g.Name)))
+}
 
 // Format prints only the ID and state, so that neither the key nor the input reaches a log.
 func (g Guard) Format(s fmt.State, _ rune) { _, _ = fmt.Fprintf(s, "%s (%s)", g.ID, g.State) }

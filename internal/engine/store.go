@@ -9,8 +9,7 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// Store holds the [Claim] and [Guard] of each operation. [Records] keeps both in one database,
-// while [Split] and [Strong] keep the claims in a separate key store.
+// Store holds the [Claim] and [Guard] of each operation; see [Split] and [Strong].
 //
 // Every method is idempotent. A condition that fails is reported in the result, not as an error. An
 // error has the outcome retrytype.NotDone only if nothing was written. Leases and expiry are evaluated
@@ -36,14 +35,16 @@ type Store interface {
 	// if the claim is missing, belongs to another owner or already holds a different result.
 	Complete(ctx context.Context, c Completion) (bool, error)
 
-	// Release undoes Begin for an operation that had no effect, and reports whether its [Guard] is
-	// gone. The guard is deleted if it is PENDING, held by r.Owner and has an empty audit trail. The
-	// [Claim] then becomes a RELEASED tombstone. If the guard remains, a claim held by r.Owner is
-	// deleted.
+	// Release undoes Begin for an operation that had no effect, and reports whether its key is free;
+	// see [Records.ReleaseGuard]. The [Claim] then becomes RELEASED too. If the key is not free, a
+	// claim held by r.Owner is deleted.
 	Release(ctx context.Context, r ReleaseParams) (bool, error)
 
 	// Get reads the operation's [Claim] and [Guard].
 	Get(ctx context.Context, l GetParams) (Snapshot, error)
+
+	// FindClaim reads only the [Claim].
+	FindClaim(ctx context.Context, l GetParams) (*Claim, error)
 }
 
 // Keys is the half of a [Store] that reads and writes [Claim] records, which may be in a separate
@@ -62,7 +63,7 @@ type Guards interface {
 	TakeOverGuard(ctx context.Context, a TakeOverParams) (*Guard, error)
 	Transition(ctx context.Context, s TransitionParams) (TransitionResult, error)
 	ReleaseGuard(ctx context.Context, r ReleaseParams) (bool, error)
-	Find(ctx context.Context, id retrytype.ID) (*Guard, error)
+	ReadGuard(ctx context.Context, id retrytype.ID) (*Guard, error)
 }
 
 // BeginParams are the parameters of Store.Begin, which inserts the records of a new operation.
@@ -71,6 +72,7 @@ type BeginParams struct {
 	GuardID     retrytype.ID
 	Fingerprint retrytype.Fingerprint
 	Input       []byte
+	Trace       string
 	Prepare     Hook // optional; runs in the transaction that inserts the [Guard]
 
 	Owner string
@@ -78,6 +80,8 @@ type BeginParams struct {
 	Until time.Time     // when the lease of Owner ends
 	Keep  time.Duration // how long an unfinished [Claim] is kept after its lease ends
 	Void  bool
+
+	Replace bool // replace a RELEASED guard
 }
 
 func (b BeginParams) get() GetParams {
@@ -113,7 +117,7 @@ type TakeOverParams struct {
 	To        retrytype.State // the state that a PENDING [Guard] moves to: Pending or Unknown
 	Run       bool            // the new owner may make the external call, and is recorded in Guard.RanBy
 	GuardOnly bool            // transfer only the [Guard] and leave the [Claim] unchanged
-	Insert    bool            // insert the [Guard] if it is absent
+	Insert    bool            // insert the [Guard] if it is absent, or was released by GuardFrom
 }
 
 // TransitionParams describe a compare-and-set that moves a [Guard] from one of the states in From
@@ -234,7 +238,7 @@ type ReleaseParams struct {
 	Owner   string
 	Now     time.Time
 	Until   time.Time // when the [Claim], left as a tombstone, expires; zero deletes it immediately
-	Abort   Hook      // optional; runs in the transaction that deletes the [Guard]
+	Abort   Hook      // optional; runs in the transaction that releases the [Guard]
 }
 
 // GetParams identify the operation whose records Store.Get reads.

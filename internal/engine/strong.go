@@ -39,7 +39,7 @@ func (s strong) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 // another region.
 func (s strong) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 	read := b.get()
-	if snapshot, err := s.Get(ctx, read); err != nil || snapshot.Guard != nil {
+	if snapshot, err := s.Get(ctx, read); err != nil || snapshot.Guard.unlessReleased() != nil {
 		return snapshot, err
 	}
 	claim, err := s.keys.ClaimKey(ctx, b)

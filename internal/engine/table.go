@@ -1,59 +1,17 @@
 package engine
 
 import (
+	"cmp"
+	"strings"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 )
 
 // Tables returns the tables that hold the records of operations and of retryproof.Once calls.
 func Tables() []*store.Schema {
-	return []*store.Schema{OnceKeys.Schema, claims.Schema, guards.Schema, evidences.Schema, conflicts.Schema}
-}
-
-// claimRow is the database row of a [Claim]. After the claim expires, the emptied row remains for
-// as long as its scope (endpoint, caller and key) has a [Guard]. That enforces one guard per scope.
-type claimRow struct {
-	scope    string
-	claim    Claim    // State is empty if the row holds no claim; Response is stored separately
-	response Response // the operation's cached result; State is empty if there is none
-	guarded  bool     // the [Guard] with the ID claim.GuardID exists in this database
-
-	// prune is when the claim is due for cleanup, which is roughly when it expires. Completing the
-	// claim does not change this time, which saves an index update.
-	prune time.Time
-}
-
-var claims = store.NewTable("operation_claims", claimColumns, store.Index{Name: "prune", By: []string{"prune_at"}}).
-	Expires(store.Expiry{Index: "prune"}).
-	EndedBy(pruneClaim)
-
-func claimColumns(r *claimRow, c *store.Columns) {
-	store.Text(c, "scope_id", &r.scope)
-	c.Key()
-	store.Text(c, "endpoint", &r.claim.Scope.Endpoint)
-	store.Text(c, "caller", &r.claim.Scope.Caller)
-	store.Text(c, "idempotency_key", &r.claim.Scope.Key)
-
-	c.Changes()
-	store.Text(c, "operation_id", &r.claim.GuardID)
-	store.Text(c, "fingerprint", &r.claim.Fingerprint)
-	store.Text(c, "state", &r.claim.State)
-	store.Text(c, "lease_owner", &r.claim.Owner)
-	c.Time("lease_expires_at", &r.claim.Until)
-	c.Time("expires_at", &r.claim.ExpiresAt)
-	store.Text(c, "result_state", &r.response.State)
-	c.Bytes("result", &r.response.Body)
-	c.Bool("guarded", &r.guarded)
-	c.Time("prune_at", &r.prune)
-}
-
-func pruneClaim(tx *store.Tx, t *store.Table[claimRow], r *claimRow, now time.Time) bool {
-	if r.claim.State == "" || r.claim.State != InProgress && !r.claim.Expired(now) {
-		return false
-	}
-	r.end(tx, t)
-	return true
+	return []*store.Schema{OnceKeys.Schema, claims.Schema, guards.Schema, evidences.Schema, conflicts.Schema, definitions.Schema}
 }
 
 // guardRow is the database row of a [Guard], with the columns that index it for recovery and
@@ -61,14 +19,14 @@ func pruneClaim(tx *store.Tx, t *store.Table[claimRow], r *claimRow, now time.Ti
 type guardRow struct {
 	guard Guard
 
-	// queue ("service/operation") and due (the time of the next recovery attempt) form an index of
-	// unfinished operations, so that a [Resolver] scans only those with its service and operation
-	// name. Both are NULL once the state is final.
-	queue []byte
+	// queue and due form the index of unfinished operations. queue groups the rows that a [Resolver]
+	// handles in order of due. Both are NULL once the state is final.
+	queue string
 	due   time.Time
 
-	noted bool      // the operation has audit trail entries, so its [Guard] must not be deleted
-	prune time.Time // when cleanup next deletes an oversized result or the expired input and result
+	noted    bool      // the operation has audit trail entries, so its key must not be released
+	deleteAt time.Time // when the row is deleted; zero means never
+	prune    time.Time // when [pruneGuard] next changes the row
 }
 
 // maxSmallResult is the size in bytes of the largest result that a [Guard] keeps for the full
@@ -76,54 +34,93 @@ type guardRow struct {
 const maxSmallResult = 8 << 10
 
 var guards = store.NewTable("operations", guardColumns,
-	store.Index{Name: "due", By: []string{"recovery_queue", "due_at"}},
+	store.Index{Name: "due", By: []string{"due_queue", "due_at"}},
 	store.Index{Name: "prune", By: []string{"prune_at"}},
-).Expires(store.Expiry{Index: "prune"}).EndedBy(pruneResult)
+).Expires(store.Expiry{Index: "prune"}).EndedBy(pruneGuard)
 
+// guardColumns lays the row out for the tombstone that it becomes, which is kept for years: every
+// empty text column costs a byte, and the others cost nothing when they are NULL.
 func guardColumns(r *guardRow, c *store.Columns) {
 	g := &r.guard
 	store.Text(c, "id", &g.ID)
 	c.Key()
 	c.Installation(&g.Installation)
-	store.Text(c, "service", &g.Service)
-	store.Text(c, "name", &g.Name)
+	c.Optional()
+	store.Raw(c, "shard_key", &g.Shard)
+
+	// Every update changes an indexed column, so free space in the page would not make it cheaper.
+	c.ChangesRarely()
+
+	operation := strings.Trim(g.Service+"/"+g.Name, "/")
+	store.Text(c, "operation", &operation)
+	g.Service, g.Name, _ = strings.Cut(operation, "/")
+
+	// Nearly every tombstone has succeeded, so that state is stored as an empty string.
+	state := g.State
+	if g.Tombstone() && state == Succeeded {
+		state = ""
+	}
+	store.Text(c, "state", &state)
+	g.State = cmp.Or(state, Succeeded)
+
+	store.Text(c, "fingerprint", &g.Fingerprint)
 	store.Text(c, "endpoint", &g.Scope.Endpoint)
 	store.Text(c, "caller", &g.Scope.Caller)
 	store.Text(c, "idempotency_key", &g.Scope.Key)
-	store.Text(c, "fingerprint", &g.Fingerprint)
-	c.Time("created_at", &g.CreatedAt)
-	store.Int(c, "timeout_ns", &g.Timeout)
-	store.Text(c, "key_format", &g.KeyFormat)
+	store.Text(c, "reference", &g.Reference)
+	store.Text(c, "last_error", &g.LastError)
 
-	c.Changes()
 	c.Bytes("input", &g.Input)
-	store.Text(c, "state", &g.State)
-	store.Text(c, "lease_owner", &g.Owner)
+	c.Bytes("result", &g.Result)
+	c.Bytes("saved_reply", &g.SavedReply)
+	store.Raw(c, "saved_state", &g.SavedState)
+	store.Raw(c, "key_format", &g.KeyFormat)
+	store.Raw(c, "trace", &g.Trace)
+	store.Raw(c, "lease_owner", &g.Owner)
+	store.Raw(c, "ran_by", &g.RanBy)
+	store.Raw(c, "changed_by", &g.ChangedBy)
+	store.Raw(c, "due_queue", &r.queue)
+
+	c.Time("due_at", &r.due)
+	c.Time("created_at", &g.CreatedAt)
+	c.Time("updated_at", &g.UpdatedAt)
 	c.Time("lease_expires_at", &g.Until)
-	store.Text(c, "ran_by", &g.RanBy)
-	store.Text(c, "changed_by", &g.ChangedBy)
-	store.Int(c, "attempts", &g.Tries)
 	c.Time("next_attempt_at", &g.NextAt)
 	c.Time("wait_until", &g.WaitUntil)
-	c.Time("updated_at", &g.UpdatedAt)
-	c.Bytes("recovery_queue", &r.queue)
-	c.Time("due_at", &r.due)
+	c.Time("expires_at", &g.ExpiresAt)
+	c.Time("delete_at", &r.deleteAt)
+	c.Time("prune_at", &r.prune)
+	store.Int(c, "timeout_ns", &g.Timeout)
+	store.Int(c, "attempts", &g.Tries)
 	c.Bool("halted", &g.Halted)
 	c.Bool("has_evidence", &r.noted)
-	store.Text(c, "reference", &g.Reference)
-	c.Bytes("saved_reply", &g.SavedReply)
-	store.Text(c, "saved_state", &g.SavedState)
-	c.Bytes("result", &g.Result)
-	store.Text(c, "last_error", &g.LastError)
-	c.Time("expires_at", &g.ExpiresAt)
-	c.Time("prune_at", &r.prune)
 }
 
-func pruneResult(tx *store.Tx, t *store.Table[guardRow], r *guardRow, now time.Time) bool {
-	r.guard.Result, r.prune = nil, r.guard.ExpiresAt
-	if !r.prune.IsZero() && !r.prune.After(now) {
-		r.clear()
+func (r *guardRow) out() *Guard {
+	if r == nil {
+		return nil
 	}
+	return new(r.guard)
+}
+
+// pruneGuard takes a finished operation one step toward its end: it drops a large result, shrinks
+// the row to a tombstone, or deletes it.
+func pruneGuard(tx *store.Tx, t *store.Table[guardRow], r *guardRow, now time.Time) bool {
+	passed := func(at time.Time) bool { return !at.IsZero() && !at.After(now) }
+	switch g := &r.guard; {
+	case passed(r.deleteAt):
+		t.Delete(tx, store.S(g.ID))
+		return true
+	case passed(g.ExpiresAt):
+		*r = guardRow{
+			guard:    Guard{ID: g.ID, State: g.State, Fingerprint: core.Shorten(g.Fingerprint)},
+			deleteAt: r.deleteAt,
+			prune:    r.deleteAt,
+		}
+	default:
+		g.Result, r.prune = nil, g.ExpiresAt
+	}
+
 	t.Put(tx, r)
 	return true
 }

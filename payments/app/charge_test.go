@@ -287,7 +287,7 @@ func TestRecovery_EmptyLookupAfterWindowStaysUnknown(t *testing.T) {
 
 func TestTakeover_AfterWindowOnlyLooksUp(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(w *world) { w.config.ResolveUnknownOnly = true })
+	w := newWorld(t)
 	process, die := w.crashable()
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		_, _ = next(ctx, r)

@@ -140,7 +140,7 @@ func TestWebhook_UnknownPaymentRaisesAlert(t *testing.T) {
 // meantime.
 func TestCharge_LateResponseResolvesUnknown(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, withOperators)
+	w := newWorld(t, withOperators, withClaims)
 	w.psp.set(func(_ context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		c, err := next(context.Background(), r)
 		w.clock.Advance(17 * time.Second)

@@ -47,7 +47,7 @@ func TestPayment_TwoAmountsRaceForOneKey(t *testing.T) {
 
 	w.wantCharges(keys)
 	w.wantCalls(keys)
-	if a := w.audit(); a.ByState[retrytype.StateSucceeded] != keys || a.ClaimsInProgress != 0 {
+	if a := w.audit(); a.ByState[retrytype.StateSucceeded] != keys {
 		t.Errorf("got %+v, want %d payments", a, keys)
 	}
 }
@@ -200,7 +200,7 @@ func TestPayment_ContinuesAfterClientDisconnects(t *testing.T) {
 			w.wantOutbox(1)
 			want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 			w.wantCharges(1)
-			if a := w.audit(); a.ByState[retrytype.StatePending] != 0 || a.ClaimsInProgress != 0 {
+			if a := w.audit(); a.ByState[retrytype.StatePending] != 0 {
 				t.Errorf("got %+v, want nothing pending", a)
 			}
 		})

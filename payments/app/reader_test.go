@@ -303,7 +303,6 @@ func TestAudit_CountsAndDetectsCorruption(t *testing.T) {
 		SucceededSum:      3000,
 		RefundedSum:       500,
 		NotificationsSent: 2,
-		ClaimsInProgress:  1,
 	}
 	if got := w.audit(); fmt.Sprint(got) != fmt.Sprint(clean) {
 		t.Errorf("got  %+v\nwant %+v", got, clean)

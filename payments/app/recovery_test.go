@@ -138,8 +138,7 @@ func TestRecovery_HourLongProcessorOutage(t *testing.T) {
 	if h.live != h.paid {
 		t.Errorf("buyers' calls: got %d, want one for each of %d payments", h.live, h.paid)
 	}
-	if a := w.audit(); a.ByState[retrytype.StateSucceeded] != int64(h.paid) || len(a.ByState) != 1 ||
-		a.ClaimsInProgress != 0 {
+	if a := w.audit(); a.ByState[retrytype.StateSucceeded] != int64(h.paid) || len(a.ByState) != 1 {
 		t.Errorf("got %v, want %d SUCCEEDED", a.ByState, h.paid)
 	}
 

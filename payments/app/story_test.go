@@ -24,7 +24,13 @@ func (w *world) roundTrip(ctx context.Context, r psp.ChargeRequest, next chargin
 	return c, err
 }
 
-func storyConfig(w *world) { w.config.ResponseTTL = time.Hour }
+func storyConfig(w *world) {
+	w.config.ResponseTTL = time.Hour
+	withClaims(w)
+}
+
+// withClaims makes the database its own key store, so that each key also has a claim that expires.
+func withClaims(w *world) { w.deps.KeyStore = w.store }
 
 // seconds converts a time to seconds since the start of the test.
 func seconds(at time.Time) float64 { return at.Sub(start).Seconds() }
@@ -278,11 +284,11 @@ func TestTakeover_ClaimWithoutPayment(t *testing.T) {
 
 func TestTakeover_PendingPaymentOfCrashedOwner(t *testing.T) {
 	t.Parallel()
-	for _, unknownOnly := range []bool{true, false} {
-		name := map[bool]string{true: "by the phone's retry", false: "by recovery"}[unknownOnly]
+	for _, byRetry := range []bool{true, false} {
+		name := map[bool]string{true: "by the phone's retry", false: "by recovery"}[byRetry]
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, storyConfig, func(w *world) { w.config.ResolveUnknownOnly = unknownOnly })
+			w := newWorld(t, storyConfig)
 			w.at(0.02)
 			process, die := w.crashable()
 			w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
@@ -297,8 +303,7 @@ func TestTakeover_PendingPaymentOfCrashedOwner(t *testing.T) {
 			w.resolve(0)
 			want(t, w.send(request{key: keyK1}), http.StatusConflict, retrytype.CodeInProgress)
 			w.at(7)
-			if unknownOnly {
-				w.resolve(0)
+			if byRetry {
 				w.at(10)
 				want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 			} else {

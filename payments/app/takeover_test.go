@@ -77,7 +77,7 @@ func TestTakeover_RetriesOnlyWithinProcessorWindow(t *testing.T) {
 	}{{23*time.Hour - time.Second, 2}, {23 * time.Hour, 1}, {24*time.Hour - time.Second, 1}, {25 * time.Hour, 1}} {
 		t.Run(c.after.String(), func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, func(w *world) { w.config.ResolveUnknownOnly = true })
+			w := newWorld(t)
 			process, die := w.crashable()
 			w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 				_, _ = next(ctx, r)
@@ -110,7 +110,7 @@ func TestTakeover_RetriesOnlyWithinProcessorWindow(t *testing.T) {
 // keyRa.
 func crashedAfterRefund(t *testing.T) *world {
 	t.Helper()
-	w := paid(t, func(w *world) { w.config.ResolveUnknownOnly = true })
+	w := paid(t)
 	w.psp.setRefund(func(ctx context.Context, r psp.RefundRequest, next refunding) (psp.Refund, error) {
 		_, _ = next(ctx, r)
 		panic(crash{})

@@ -23,7 +23,7 @@ import (
 // The webhook commits the payment, and the running request responds with the stored outcome.
 func TestWebhook_ArrivesBeforeResponse(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newWorld(t, withClaims)
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		c, err := next(ctx, r)
 		for _, payload := range w.webhooks() {
@@ -200,8 +200,7 @@ func TestCommit_ConcurrentSourcesApplyOnce(t *testing.T) {
 	w.wantCharges(rounds)
 	w.deliver()
 	w.wantBalance(12_000 + rounds*3000)
-	if a := w.audit(); a.Credits != rounds || a.NotificationsSent != rounds || a.Unbalanced != 0 ||
-		a.ClaimsInProgress != 0 {
+	if a := w.audit(); a.Credits != rounds || a.NotificationsSent != rounds || a.Unbalanced != 0 {
 		t.Errorf("got %+v, want %d credits and notifications", a, rounds)
 	}
 }

@@ -51,8 +51,6 @@ type AuditReport struct {
 	// NotificationsPending, NotificationsSent and NotificationsRejected count the push notifications
 	// to buyers in each state.
 	NotificationsPending, NotificationsSent, NotificationsRejected int64
-	// ClaimsInProgress counts the claims on idempotency keys that have not been completed.
-	ClaimsInProgress int64
 }
 
 type auditor struct {
@@ -195,10 +193,6 @@ func (r auditor) auditBacklog(ctx context.Context, a *AuditReport) error {
 	a.OutboxWaiting = stats.OutboxEvents
 	a.OutboxDeadLetters = stats.OutboxDeadLetters
 	a.InboxDeadLetters += stats.InboxDeadLetters
-
-	if a.ClaimsInProgress, err = r.admin.CountClaims(ctx); err != nil {
-		return err
-	}
 
 	counts, err := notify.In(r.db).Count(ctx, payments.ChannelPush)
 	a.NotificationsPending = counts[notify.Pending]

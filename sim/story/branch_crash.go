@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/sim"
 )
 
@@ -148,7 +147,7 @@ func crashAfterCallBranches() []scenario {
 			"PSP again with the same key.",
 		constraints: sweepConstraints,
 		world: func(Params) environment {
-			return environment{config: payments.Config{ResolveUnknownOnly: true}}
+			return environment{skipPending: true}
 		},
 		steps: func(p Params) []step {
 			return crashSteps(p, crashAfterCall,

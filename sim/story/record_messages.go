@@ -21,6 +21,7 @@ func (st *stage) instrument(l *sim.Incarnation) {
 	l.Push = recordedPush{l.Push, st, p}
 	st.deps[p.Name] = l
 
+	l.KeyStore = l.DB // the story follows a key record that expires, which only a key store has
 	if st.keyStore != nil {
 		l.KeyStore = st.w.Connect(p, st.keyStore)
 		l.StrongClaims = st.env.multiWriter

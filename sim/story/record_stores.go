@@ -137,11 +137,8 @@ func (st *stage) recordCompletion(claim access) {
 // its permanent operation row or finds that it exists.
 func (st *stage) recordBegin(call sim.StoreCall) {
 	tag := st.tag()
-	switch {
-	case st.env.keysDown:
+	if st.env.keysDown {
 		st.addLine("keys", tag, "claim", "the key store is unreachable: the ledger row decides")
-	case st.keyStore == nil:
-		st.recordClaim(accessTo(call, claimsTable))
 	}
 
 	op := accessTo(call, operationsTable)
@@ -193,7 +190,7 @@ func (st *stage) recordTakeover(call sim.StoreCall) {
 	// A retry keeps the operation PENDING. Recovery marks it UNKNOWN.
 	if op.state() == retrytype.StateUnknown {
 		st.addLine(call.Process.Name, tag, "adopt", fmt.Sprintf(
-			"takes over %s, UNKNOWN, and calls the PSP again with key %s:%s", name, name, op.text("name")))
+			"takes over %s, UNKNOWN, and calls the PSP again with key %s:%s", name, name, op.name()))
 		return
 	}
 
@@ -232,7 +229,6 @@ func (st *stage) recordTransition(call sim.StoreCall) {
 	if webhook.exists() {
 		st.hooks = append(st.hooks, Webhook{st.now(), delivery})
 	}
-	st.recordCompletion(accessTo(call, claimsTable))
 
 	if e := accessTo(call, evidenceTable); e.written && e.text("kind") == "alert" {
 		st.addLine(call.Process.Name, tag, "alert", "alerts an operator: the outcome is still UNKNOWN")

@@ -1,6 +1,7 @@
 package story
 
 import (
+	"path"
 	"time"
 
 	"github.com/retryproof/retryproof/retrytype"
@@ -64,7 +65,8 @@ func (r row) time(column string) Seconds { return at(time.UnixMicro(r.column(col
 func (r row) id() retrytype.ID       { return retrytype.ID(r.text("id")) }
 func (r row) key() retrytype.Key     { return retrytype.Key(r.text("idempotency_key")) }
 func (r row) state() retrytype.State { return retrytype.State(r.text("state")) }
-func (r row) isRefund() bool         { return r.text("name") == "refund" }
+func (r row) isRefund() bool         { return r.name() == "refund" }
+func (r row) name() string           { return path.Base(r.text("operation")) }
 
 // access is a row that a database call read or wrote. The embedded row is its value after the call,
 // and the field before is its earlier value.

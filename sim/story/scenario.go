@@ -49,6 +49,8 @@ type environment struct {
 	// log, if set, makes the relay publish to a Kafka-like log instead of the queue.
 	log    *sim.Log
 	config payments.Config
+	// skipPending leaves PENDING payments to the phone's retry.
+	skipPending bool
 	// perGroup limits the queue's deduplication to one message group.
 	perGroup bool
 	// separateKeys moves the idempotency key records to a second database, which all Regions share.

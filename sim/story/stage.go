@@ -168,6 +168,7 @@ func (st *stage) build() error {
 	w, err := sim.NewWorld(sim.Options{
 		Seed:         uint64(p.Seed),
 		Config:       c,
+		SkipPending:  st.env.skipPending,
 		Queue:        q,
 		Log:          st.env.log,
 		KeyRetention: p.KeyMemory,

@@ -115,7 +115,7 @@ func newGlobalTable(t *testing.T) (*globalTable, dynamodb.Strong) {
 func TestStrong_ConcurrentClaimsHaveOneOwner(t *testing.T) {
 	t.Parallel()
 	g, db := newGlobalTable(t)
-	keys := engine.Records{DB: db}
+	keys := engine.Claims{DB: db}
 	now := time.Now()
 	for round := range 5 {
 		s := retrytype.Scope{Endpoint: "orders", Caller: "ann", Key: retrytype.Key(fmt.Sprint("k", round))}

@@ -162,7 +162,7 @@ func TestClaims_LinearizableUnderMemberFailures(t *testing.T) {
 	r := &race{T: t, cluster: etcdtest.Run(t, etcdtest.Config{Program: testservice.Etcd(t), Members: 3}), begun: time.Now()}
 	var all sync.WaitGroup
 	for client := range 12 {
-		keys := engine.Records{DB: open(t, etcd.Config{URL: r.cluster.URL(client % 3)})}
+		keys := engine.Claims{DB: open(t, etcd.Config{URL: r.cluster.URL(client % 3)})}
 		all.Go(func() {
 			for n := 0; !r.stopped.Load() && t.Context().Err() == nil; n++ {
 				key, owner := fmt.Sprint("pair", client/2, "-", n), fmt.Sprint("client", client)

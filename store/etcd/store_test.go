@@ -57,7 +57,7 @@ func claimParams(scope retrytype.Scope, owner string) engine.BeginParams {
 func TestUpdate_RecoversFromLostLease(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Run(t, etcdtest.Config{Program: testservice.Etcd(t)})
-	keys := engine.Records{DB: open(t, etcd.Config{URL: cluster.URL(0), Timeout: 10 * time.Second})}
+	keys := engine.Claims{DB: open(t, etcd.Config{URL: cluster.URL(0), Timeout: 10 * time.Second})}
 	claim := func(key retrytype.Key) {
 		t.Helper()
 		b := claimParams(retrytype.Scope{Endpoint: "e", Caller: "c", Key: key}, "o")

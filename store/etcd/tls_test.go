@@ -30,7 +30,7 @@ func TestOpen_PresentsClientCertificate(t *testing.T) {
 
 	claim := func(query url.Values, timeout time.Duration) error {
 		address := "etcds://" + cluster.Members[0].TLSAddress + "?" + query.Encode()
-		keys := engine.Records{DB: open(t, etcd.Config{URL: address, Timeout: timeout})}
+		keys := engine.Claims{DB: open(t, etcd.Config{URL: address, Timeout: timeout})}
 		_, err := keys.ClaimKey(t.Context(), claimParams(retrytype.Scope{Endpoint: "e", Caller: "c", Key: "k"}, "o"))
 		return err
 	}

@@ -153,7 +153,7 @@ func BenchmarkRegions(b *testing.B) {
 			b.Fatal(err)
 		}
 		defer func() { _ = db.Close() }()
-		keys := engine.Records{DB: db}
+		keys := engine.Claims{DB: db}
 		b.Run("strong-claim/"+name, func(b *testing.B) {
 			median(b, func() error {
 				s := retrytype.Scope{Endpoint: "orders", Caller: "ann", Key: retrytype.Key(entropy.Token(entropy.System()))}

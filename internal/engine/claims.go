@@ -1,0 +1,174 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// claimRow is the database row of a [Claim].
+type claimRow struct {
+	id       string
+	claim    Claim    // without its Response, which is stored separately
+	response Response // State is empty if there is none
+
+	// prune is roughly when the claim expires. Completing the claim does not change this time, which
+	// saves an index update.
+	prune time.Time
+}
+
+var claims = store.NewTable("operation_claims", func(r *claimRow, c *store.Columns) {
+	store.Text(c, "scope_id", &r.id)
+	c.Key()
+	store.Text(c, "endpoint", &r.claim.Scope.Endpoint)
+	store.Text(c, "caller", &r.claim.Scope.Caller)
+	store.Text(c, "idempotency_key", &r.claim.Scope.Key)
+
+	c.Changes()
+	store.Text(c, "operation_id", &r.claim.GuardID)
+	store.Text(c, "fingerprint", &r.claim.Fingerprint)
+	store.Text(c, "state", &r.claim.State)
+	store.Text(c, "lease_owner", &r.claim.Owner)
+	c.Time("lease_expires_at", &r.claim.Until)
+	c.Time("expires_at", &r.claim.ExpiresAt)
+	store.Text(c, "result_state", &r.response.State)
+	c.Bytes("result", &r.response.Body)
+	c.Time("prune_at", &r.prune)
+}, store.Index{Name: "prune", By: []string{"prune_at"}}).Expires(store.Expiry{Index: "prune"}).EndedBy(pruneClaim)
+
+func pruneClaim(tx *store.Tx, t *store.Table[claimRow], r *claimRow, now time.Time) bool {
+	expired := r.claim.State == InProgress || r.claim.Expired(now)
+	if expired {
+		t.Delete(tx, store.S(r.id))
+	}
+	return expired
+}
+
+// live returns the claim, or nil if it is absent or expired.
+func (r *claimRow) live(now time.Time) *Claim {
+	if r == nil || r.claim.Expired(micro(now)) {
+		return nil
+	}
+
+	c := r.claim
+	if r.response.State != "" {
+		c.Response = new(r.response)
+	}
+	return &c
+}
+
+// Claims implements [Keys] in a key store, for the operations that share a name.
+type Claims struct {
+	DB      store.DB
+	Service string
+	Name    string
+}
+
+func (k Claims) id(s retrytype.Scope) string {
+	return string(retrytype.Derive("scope", k.Service, k.Name, s.Endpoint, s.Caller, string(s.Key)))
+}
+
+// updateClaim runs decide in one transaction on the row of a claim, which is nil if it is absent.
+func updateClaim[T any](
+	ctx context.Context, k Claims, name string, s retrytype.Scope, now time.Time, decide func(*store.Tx, *claimRow) T,
+) (T, error) {
+	id := store.S(k.id(s))
+	return store.UpdateResult(ctx, store.Named(k.DB, name), now, func(tx *store.Tx) (T, error) {
+		return decide(tx, claims.Get(tx, id)), nil
+	}, claims.At(id))
+}
+
+// put writes a claim without a result. keep is how long an unfinished claim outlives its lease.
+func (k Claims) put(tx *store.Tx, c Claim, keep time.Duration) *Claim {
+	row := &claimRow{id: k.id(c.Scope), claim: c, prune: c.ExpiresAt}
+	if c.State == InProgress {
+		row.prune = c.Until.Add(keep)
+	}
+
+	claims.Put(tx, row)
+	return &c
+}
+
+// ClaimKey inserts a [Claim] unless an unexpired one exists, and returns the stored claim.
+func (k Claims) ClaimKey(ctx context.Context, b BeginParams) (*Claim, error) {
+	return updateClaim(ctx, k, "claim.begin", b.Scope, b.Now, func(tx *store.Tx, row *claimRow) *Claim {
+		if c := row.live(b.Now); c != nil && (!b.Void || c.State != ClaimReleased) {
+			return c
+		}
+		return k.put(tx, newClaim(b), b.Keep)
+	})
+}
+
+// TakeOverKey transfers the [Claim] to a.Owner if the conditions of [TakeOverParams] hold, and
+// returns the stored claim.
+func (k Claims) TakeOverKey(ctx context.Context, a TakeOverParams) (*Claim, error) {
+	return updateClaim(ctx, k, "claim.takeover", a.Scope, a.Now, func(tx *store.Tx, row *claimRow) *Claim {
+		c := row.live(a.Now)
+		if next := takeOverClaim(c, a); next != nil {
+			return k.put(tx, *next, a.Keep)
+		}
+		return c
+	})
+}
+
+// Complete marks the [Claim] of c.Owner COMPLETE and caches c.Response in it. It reports false if
+// the claim is missing, belongs to another owner or already holds a different result.
+func (k Claims) Complete(ctx context.Context, c Completion) (bool, error) {
+	var next Response
+	if c.Response != nil {
+		next = *c.Response
+	}
+
+	return updateClaim(ctx, k, "claim.complete", c.Scope, time.Time{}, func(tx *store.Tx, row *claimRow) bool {
+		switch {
+		case row == nil || row.claim.Owner != c.Owner || row.claim.State != InProgress && row.claim.State != Complete:
+			return false
+		case row.response.State != "" && row.response.State != next.State:
+			// Under [Strong], an owner caches the state before its commit step runs, and reports an
+			// unknown outcome if that step fails. That is accepted, but the cached state is kept.
+			return next.State == "" && row.response.Body == nil
+		case row.response.Body != nil:
+			// Already final, possibly by an earlier try of this call that was not acknowledged.
+			return next.Body == nil || bytes.Equal(row.response.Body, next.Body)
+		}
+
+		row.claim.State, row.claim.ExpiresAt, row.response = Complete, c.ExpiresAt, next
+		claims.Put(tx, row)
+		return true
+	})
+}
+
+// ReleaseKey deletes the [Claim] if l.Owner holds it. If l.Until is set and no other request holds
+// the key, it leaves a RELEASED claim instead, so that delayed writes of l.Owner have no effect.
+func (k Claims) ReleaseKey(ctx context.Context, l ReleaseParams) error {
+	_, err := updateClaim(ctx, k, "claim.release", l.Scope, l.Now, func(tx *store.Tx, row *claimRow) *Claim {
+		c := row.live(l.Now)
+		switch own := heldBy(c, l.Owner); {
+		case l.Until.IsZero() && own:
+			claims.Delete(tx, store.S(row.id))
+		case !l.Until.IsZero() && (own || c == nil || c.State == ClaimReleased):
+			k.put(tx, Claim{Scope: l.Scope, GuardID: l.GuardID, State: ClaimReleased, Owner: l.Owner, ExpiresAt: micro(l.Until)}, 0)
+		}
+		return nil
+	})
+	return err
+}
+
+// FindClaim returns the [Claim] for l.Scope, or nil if it is absent or expired.
+func (k Claims) FindClaim(ctx context.Context, l GetParams) (*Claim, error) {
+	row, err := claims.Find(ctx, k.DB, store.S(k.id(l.Scope)))
+	return row.live(l.Now), err
+}
+
+// NoKeys implements [Keys] for a service without a key store. It holds no claims, so each [Guard]
+// decides alone.
+type NoKeys struct{}
+
+func (NoKeys) ClaimKey(context.Context, BeginParams) (*Claim, error)       { return nil, nil }
+func (NoKeys) TakeOverKey(context.Context, TakeOverParams) (*Claim, error) { return nil, nil }
+func (NoKeys) Complete(context.Context, Completion) (bool, error)          { return false, nil }
+func (NoKeys) ReleaseKey(context.Context, ReleaseParams) error             { return nil }
+func (NoKeys) FindClaim(context.Context, GetParams) (*Claim, error)        { return nil, nil }

@@ -1,0 +1,107 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// errNotMoved reports that a state change was rejected because the operation changed concurrently.
+// Returning it rolls back the writes of the application's Commit function.
+var errNotMoved = retrytype.Reject(retrytype.CodeStateChanged, "the operation's state was changed concurrently", nil)
+
+// Transition implements [Guards]: it changes the operation's state. The application's function
+// s.Commit, if set, runs in the same transaction.
+func (r Records) Transition(ctx context.Context, s TransitionParams) (_ TransitionResult, err error) {
+	if s.Commit == nil {
+		return r.transition(ctx, s)
+	}
+
+	// Recover from a panic in the commit step: the input is stored, so it would recur after every
+	// restart. This happens outside the transaction because store.Tx uses panics for control flow.
+	defer func() {
+		if value := recover(); value != nil {
+			err = hookFailed(errors.New("panic: " + clip.Panic(value)))
+		}
+	}()
+
+	var result TransitionResult
+	var ran atomic.Bool // the store may call the function below on another goroutine
+	opts := store.TxOptions{Name: opTransition, Lock: string(s.ID), Now: s.Now, Reads: []store.Key{guards.At(store.S(s.ID))}, ForUpdate: true}
+	err = r.Transact(ctx, opts, func(ctx context.Context, db store.DB) (err error) {
+		ran.Store(true)
+		within := r
+		within.DB = db
+		result, err = within.commit(ctx, s)
+		return err
+	})
+
+	switch {
+	case errors.Is(err, errNotMoved):
+		return r.transition(ctx, s.withoutMove())
+	case errors.Is(err, store.ErrEnded):
+		return TransitionResult{}, r.halt(ctx, s, err)
+	case retrytype.CodeOf(err) == retrytype.CodeInProgress:
+		return TransitionResult{}, store.Conflict(err)
+	case ran.Load() && retrytype.OutcomeOf(err) == retrytype.NotDone:
+		return r.commitFailed(ctx, s, err)
+	case err != nil:
+		return TransitionResult{}, err
+	}
+	return result, nil
+}
+
+var errHalted = errors.New("the operation's Commit function must not commit or roll back the transaction " +
+	"that it is given, but did, so its writes may be partly saved; check them and fix the function, " +
+	"then use 'retryproof admin retry' to resume the operation or 'retryproof admin resolve' to set its outcome")
+
+// halt handles an application's Commit function that wrongly committed or rolled back its
+// transaction. It opens a [Conflict] for an operator and sets Guard.Halted, so that neither
+// recovery nor a provider's webhook runs the function again. If this write fails, the caller sets
+// the flag again when it saves the provider's reply.
+func (r Records) halt(ctx context.Context, s TransitionParams, cause error) error {
+	note := NewEvidence(EvidenceConflict, "halted "+s.By, s.By, errHalted.Error(), s.Now)
+	halt := TransitionParams{ID: s.ID, Now: s.Now, Halt: true, Note: func(*Guard) *Evidence { return note }}
+	_, err := r.transition(ctx, halt)
+	return &HookError{errors.Join(cause, err)}
+}
+
+// commitFailed handles a rollback of the transaction that ran the application's function s.Commit.
+// Unless the operation has finished concurrently, it returns a [HookError], which makes the caller
+// save the provider's reply for a later try. s.Commit is blamed even if it returned nil, since it
+// may have violated a deferred constraint or ignored an error.
+func (r Records) commitFailed(ctx context.Context, s TransitionParams, cause error) (TransitionResult, error) {
+	// The step may have failed only because a concurrent run of it had already written the same rows.
+	if guard, _ := r.Find(ctx, s.ID); guard != nil && guard.State.Final() {
+		return r.transition(ctx, s.withoutMove())
+	}
+	return TransitionResult{}, &HookError{cause}
+}
+
+// commit runs s.Commit, the application's function that records the outcome, and stores its result
+// together with the operation's new state.
+func (r Records) commit(ctx context.Context, s TransitionParams) (TransitionResult, error) {
+	guard, err := r.Find(ctx, s.ID)
+	if err != nil {
+		return TransitionResult{}, err
+	}
+	if guard == nil || !s.Moves(guard) {
+		return r.transition(ctx, s.withoutMove())
+	}
+
+	if guard.Halted && !s.Manual {
+		return TransitionResult{}, hookFailed(errHalted)
+	}
+	if s.Result, err = s.Commit(ctx, *guard); err != nil {
+		return TransitionResult{}, hookFailed(err)
+	}
+	result, err := r.transition(ctx, s)
+	if err == nil && !result.Moved {
+		err = errNotMoved
+	}
+	return result, err
+}

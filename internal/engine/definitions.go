@@ -1,0 +1,144 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// definition records that a service has an operation. Its name and the way it derives keys are part
+// of every stored request, so a release that changes them would call the provider again for a retry.
+type definition struct {
+	service, name string
+	sample        string    // the provider's key for a fixed request
+	seenAt        time.Time // roughly when a running process last defined the operation
+}
+
+var definitions = store.NewTable("operation_definitions", func(d *definition, c *store.Columns) {
+	store.Text(c, "service", &d.service)
+	store.Text(c, "name", &d.name)
+	c.Key()
+	store.Text(c, "sample_key", &d.sample)
+	c.Changes()
+	c.Time("seen_at", &d.seenAt)
+})
+
+const (
+	// seenInterval is how often definition.seenAt is renewed.
+	seenInterval = 5 * time.Minute
+
+	// abandonedAfter is how long no process must have defined an operation before its unfinished
+	// requests are reported.
+	abandonedAfter = 3 * seenInterval
+)
+
+func eachDefinition(ctx context.Context, db store.DB, service string, f func(*definition) bool) error {
+	return definitions.Each(ctx, db, store.List{Prefix: []store.Value{store.S(service)}}, f)
+}
+
+// Definition checks an operation against those that earlier releases of the service have recorded.
+type Definition struct {
+	Records Records
+	Clock   clock.Clock
+
+	// Sample is the provider's key for a fixed request.
+	Sample func() string
+
+	// Known reports whether this release defines an operation name, or declares that it does not.
+	Known func(name string) bool
+
+	// Horizon is how long clients may retry.
+	Horizon time.Duration
+
+	renewAt atomic.Pointer[time.Time] // nil until a check has passed
+}
+
+// Verified reports whether [Definition.Verify] has succeeded.
+func (d *Definition) Verified() bool { return d.renewAt.Load() != nil }
+
+// Verify returns an error if the operation may be an undeclared change of a recorded one, and
+// otherwise records it. Most calls perform no I/O.
+func (d *Definition) Verify(ctx context.Context) error {
+	now, r := d.Clock.Now(), d.Records
+	if at := d.renewAt.Load(); at != nil && now.Before(*at) {
+		return nil
+	}
+
+	var own, missing *definition
+	err := eachDefinition(ctx, r.DB, r.Service, func(stored *definition) bool {
+		if stored.name == r.Name {
+			own = stored
+		} else if !d.Known(stored.name) && now.Sub(stored.seenAt) < d.Horizon+abandonedAfter {
+			missing = stored
+		}
+		return true
+	})
+
+	switch {
+	case err != nil:
+	case own == nil && missing != nil:
+		return unsafeChange(fmt.Errorf("operation %q is new and %q is no longer defined; "+
+			"set Operation.RenamedFrom, or list %[2]q in Config.OtherOperations", r.Name, missing.name))
+	case own == nil || now.Sub(own.seenAt) >= seenInterval:
+		own, err = d.record(ctx, now)
+	}
+
+	if err != nil {
+		return retryable(retrytype.CodeUnavailable, "the database is unavailable", err)
+	}
+	if own.sample != d.Sample() {
+		return unsafeChange(fmt.Errorf("operation %q derives other keys than in earlier releases; "+
+			"restore its ID function and key format, or define a new operation", r.Name))
+	}
+
+	d.renewAt.Store(new(now.Add(seenInterval)))
+	return nil
+}
+
+// unsafeChange returns an error whose outcome is Unknown, since an earlier release may have run the
+// request.
+func unsafeChange(cause error) error {
+	return retryable(retrytype.CodeUnavailable, "the operation is disabled in this release", cause)
+}
+
+func (d *Definition) record(ctx context.Context, now time.Time) (*definition, error) {
+	r, sample := d.Records, d.Sample()
+	key := definitions.At(store.S(r.Service), store.S(r.Name))
+
+	return store.UpdateResult(ctx, store.Named(r.DB, "operation.define"), now, func(tx *store.Tx) (*definition, error) {
+		row := definitions.Get(tx, key.Values()...)
+		if row == nil {
+			row = &definition{service: r.Service, name: r.Name, sample: sample}
+		}
+		row.seenAt = now
+		definitions.Put(tx, row)
+		return row, nil
+	}, key)
+}
+
+// Abandoned returns the first unfinished request of each of the service's operations that no running
+// process has defined for some time.
+func Abandoned(ctx context.Context, db store.DB, service string, now time.Time) (found []Guard, err error) {
+	var names []string
+	err = eachDefinition(ctx, db, service, func(d *definition) bool {
+		if now.Sub(d.seenAt) > abandonedAfter {
+			names = append(names, d.name)
+		}
+		return true
+	})
+
+	for _, name := range names {
+		if err == nil {
+			err = Records{DB: db, Service: service, Name: name}.Unresolved(ctx, 1, func(g Guard, _ time.Time) bool {
+				found = append(found, g)
+				return false
+			})
+		}
+	}
+	return found, err
+}

@@ -1,0 +1,78 @@
+package retryproof_test
+
+import (
+	"testing"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+func (u *topUp) pruneAfterRetention() {
+	u.Helper()
+	u.clock.Advance(4 * month)
+	u.must(errOf(u.step("prune")))
+}
+
+func TestTombstone_StillStopsRetries(t *testing.T) {
+	t.Parallel()
+	for name, secrets := range map[string][]string{"plain": nil, "keyed": {"0123456789abcdef0123456789abcdef"}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			u := newTopUp(newApp(t, func(c *retryproof.Config) { c.FingerprintSecrets = secrets }))
+			declined, voided := retrytype.Scope{Key: "declined"}, retrytype.Scope{Key: "voided"}
+			u.must(u.do())
+			u.call = func() error { return &retryproof.Failure{Message: "ann@example.com"} }
+			_, _ = u.op.Do(t.Context(), declined, 10)
+			_, _, _ = u.op.Void(t.Context(), voided)
+			u.pruneAfterRetention()
+
+			u.wantError(u.do(), retrytype.Done, retrytype.CodeResultExpired)
+			u.wantError(errOf(u.op.Do(t.Context(), scope, 11)), retrytype.NotDone, retrytype.CodeKeyReused)
+			u.wantError(errOf(u.op.Do(t.Context(), declined, 10)), retrytype.NotDone, retrytype.CodeFailed)
+			u.wantError(errOf(u.op.Do(t.Context(), voided, 10)), retrytype.NotDone, retrytype.CodeVoid)
+			equal(t, "calls", len(u.keys), 2)
+			equal(t, "record", u.record(), retryproof.Record[int]{ID: u.id, State: retrytype.StateSucceeded})
+
+			report := retryproof.Report[string]{Source: "webhook", Err: &retryproof.Failure{}}
+			got, err := u.op.Report(t.Context(), u.id, report)
+			u.must(err)
+			equal(t, "contradicting report", got, retryproof.ReportConflict)
+			u.wantError(u.do(), retrytype.Done, retrytype.CodeResultExpired)
+		})
+	}
+}
+
+func TestTombstone_SparesUnresolvedAndBusinessRecords(t *testing.T) {
+	t.Parallel()
+	kept := newTopUp(newApp(t), func(op *topUpOperation) { op.KeepForever = true })
+	kept.must(kept.do())
+
+	for _, u := range []*topUp{kept, newUnknown(t)} {
+		u.pruneAfterRetention()
+		equal(t, "input", u.record().Input, 10)
+	}
+}
+
+func TestTombstone_EndsOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	u := newTopUp(newApp(t), func(op *topUpOperation) { op.TombstoneRetention = 2 * month })
+	u.must(u.do())
+
+	u.pruneAfterRetention()
+	u.wantError(u.do(), retrytype.Done, retrytype.CodeResultExpired)
+	u.pruneAfterRetention()
+	u.must(u.do())
+	equal(t, "calls", len(u.keys), 2)
+}
+
+func TestDo_TakesFreedKeyWhileKeyStoreIsDown(t *testing.T) {
+	t.Parallel()
+	keys := &faultyDB{Store: memory.New()}
+	u := newTopUp(newApp(t, func(c *retryproof.Config) { c.KeyStore = keys }))
+	u.wantError(u.doWith(retryproof.NoEffect(nil)), retrytype.NotDone, retrytype.CodeUnavailable)
+
+	keys.fail()
+	u.must(u.do())
+	u.wantSucceeded(2)
+}
