@@ -257,6 +257,10 @@ func (c *Columns) ChangesRarely() {
 // takes no space. Such columns cannot be part of the primary key or of an index.
 func (c *Columns) Optional() { c.optional = true }
 
+// ShardKey declares the column by which a sharded database keeps a row with the application's rows.
+// Call it directly after [Columns.Key]. No driver shards yet, so the column is NULL and takes no space.
+func (c *Columns) ShardKey() { c.Bytes("shard_key", new([]byte)) }
+
 // Sums makes the integer columns declared after this call counters, which [Table.Add] increments
 // without reading the row. Call it directly after [Columns.Key].
 func (c *Columns) Sums() {

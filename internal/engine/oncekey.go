@@ -15,7 +15,6 @@ type OnceKey struct {
 	ID          retrytype.ID
 	Service     string
 	Caller      string
-	Shard       string // the application's shard key; empty on a database without shards
 	Fingerprint retrytype.Fingerprint
 	State       retrytype.State
 
@@ -31,12 +30,11 @@ type OnceKey struct {
 var OnceKeys = store.NewTable("idempotency_keys", func(r *OnceKey, c *store.Columns) {
 	store.Text(c, "id", &r.ID)
 	c.Key()
+	c.ShardKey()
 	c.Time("expires_at", &r.ExpiresAt)
 	store.Text(c, "service", &r.Service)
 	store.Text(c, "caller", &r.Caller)
 	store.Text(c, "fingerprint", &r.Fingerprint)
-	c.Optional()
-	store.Raw(c, "shard_key", &r.Shard)
 	c.Bytes("redacted_result", &r.Redacted)
 
 	// Nearly every key has succeeded, so that state is stored as an empty string.

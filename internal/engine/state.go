@@ -97,7 +97,6 @@ type Guard struct {
 	Fingerprint  retrytype.Fingerprint // empty if the key was voided before any request arrived
 	Input        []byte
 	Trace        string // W3C traceparent of the first request, kept until the state is final
-	Shard        string // the application's shard key; empty on a database without shards
 	CreatedAt    time.Time
 	Timeout      time.Duration // time limit of the external call, as configured for the first attempt
 	KeyFormat    retrytype.KeyFormat

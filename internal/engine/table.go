@@ -44,9 +44,9 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	g := &r.guard
 	store.Text(c, "id", &g.ID)
 	c.Key()
+	c.ShardKey()
 	c.Installation(&g.Installation)
 	c.Optional()
-	store.Raw(c, "shard_key", &g.Shard)
 
 	// Every update changes an indexed column, so free space in the page would not make it cheaper.
 	c.ChangesRarely()
@@ -129,6 +129,7 @@ var evidences = store.NewTable("operation_evidence", func(e *Evidence, c *store.
 	store.Text(c, "operation_id", &e.GuardID)
 	store.Text(c, "name", &e.Name)
 	c.Key()
+	c.ShardKey()
 	store.Text(c, "kind", &e.Kind)
 	store.Text(c, "actor", &e.Actor)
 	c.Time("created_at", &e.At)
@@ -144,6 +145,7 @@ var conflicts = store.NewTable("conflicts", func(r *Conflict, c *store.Columns) 
 	store.Text(c, "service", &r.Service)
 	store.Text(c, "operation_id", &r.ID)
 	c.Key()
+	c.ShardKey()
 	store.Text(c, "operation", &r.Operation)
 	c.Time("created_at", &r.At)
 

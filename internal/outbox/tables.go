@@ -45,6 +45,7 @@ func waitingColumns(owner string, r *Row, c *store.Columns) {
 	c.Sequence("seq", &r.Seq)
 	store.Text(c, "event_id", &r.ID)
 	c.Key()
+	c.ShardKey()
 	eventColumns(r, c)
 	c.Changes()
 	store.Int(c, "attempts", &r.Attempts)
