@@ -189,7 +189,7 @@ func TestResolve_LaterErrorDoesNotEraseUnknown(t *testing.T) {
 				return nil
 			},
 			after: func(op string) error {
-				if down = strings.HasPrefix(op, "operation."); down {
+				if down = op == opBegin; down {
 					return store.Unconfirmed(errors.New("connection reset"))
 				}
 				return nil

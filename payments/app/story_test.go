@@ -262,8 +262,8 @@ func TestTakeover_ClaimWithoutPayment(t *testing.T) {
 	crashing := false
 	w := newWorld(t, func(w *world) {
 		w.useKeyStore(nil)
-		w.deps.DB = faultyDB{DB: w.store, before: func(string) error {
-			if crashing {
+		w.deps.DB = faultyDB{DB: w.store, before: func(op string) error {
+			if crashing && op == opBegin {
 				panic(crash{})
 			}
 			return nil
