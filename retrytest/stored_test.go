@@ -55,11 +55,13 @@ func storing(value any) release {
 	}
 }
 
-func defining[In, Reply, Out any](name string) release {
+// defining defines an operation under the last of its names.
+func defining[In, Reply, Out any](names ...string) release {
 	return func(t *testing.T, client *retryproof.Client[store.DB]) map[string]any {
-		_, err := retryproof.Define(client, name, retryproof.Operation[store.DB, In, Reply, Out]{
-			Call:   func(context.Context, string, In) (reply Reply, err error) { return reply, nil },
-			Commit: func(context.Context, store.DB, In, Reply) (out Out, err error) { return out, nil },
+		_, err := retryproof.Define(client, names[len(names)-1], retryproof.Operation[store.DB, In, Reply, Out]{
+			RenamedFrom: strings.Join(names[:len(names)-1], ""),
+			Call:        func(context.Context, string, In) (reply Reply, err error) { return reply, nil },
+			Commit:      func(context.Context, store.DB, In, Reply) (out Out, err error) { return out, nil },
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -140,10 +142,12 @@ func TestCheckTypes_Changes(t *testing.T) {
 			At netip.Addr
 		}{}), "netip.Addr"},
 
-		"input":             {defining[amount, int, int]("pay"), defining[cents, int, int]("pay"), "shop/pay input"},
-		"reply":             {defining[int, amount, int]("pay"), defining[int, cents, int]("pay"), "shop/pay reply"},
-		"result":            {defining[int, int, amount]("pay"), defining[int, int, cents]("pay"), "shop/pay result"},
-		"operation renamed": {defining[int, int, int]("pay"), defining[int, int, int]("charge"), "RenamedFrom"},
+		"input":              {defining[amount, int, int]("pay"), defining[cents, int, int]("pay"), "shop/pay input"},
+		"reply":              {defining[int, amount, int]("pay"), defining[int, cents, int]("pay"), "shop/pay reply"},
+		"result":             {defining[int, int, amount]("pay"), defining[int, int, cents]("pay"), "shop/pay result"},
+		"rename declared":    {defining[int, int, int]("pay"), defining[int, int, int]("pay", "charge"), ""},
+		"rename with a loss": {defining[amount, int, int]("pay"), defining[cents, int, int]("pay", "charge"), "$.Amount"},
+		"operation renamed":  {defining[int, int, int]("pay"), defining[int, int, int]("charge"), "RenamedFrom"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "testdata", "stored.txt")
