@@ -84,6 +84,11 @@ type Operation[Tx, In, Reply, Out any] struct {
 	// data. Set it if they are business records that the application reads later.
 	KeepForever bool
 
+	// Redact returns the input without what only the call needed, such as an email address. Its
+	// result replaces the stored input in the transaction that finishes the operation, after Commit or
+	// Abort. Retries are still compared with the original. Optional.
+	Redact func(In) In
+
 	// TombstoneRetention is how long a request's tombstone is kept after Config.OperationRetention.
 	// Once it is deleted, the idempotency key counts as unused, so never set it for an operation that
 	// moves money. Zero keeps tombstones, about 150 bytes each, forever.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/worker"
@@ -67,6 +68,16 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 	return r, nil
 }
 
+// redact applies Operation.Redact to a stored input, which it keeps if that would lose other data.
+func (r *Runner[Tx, In, Reply, Out]) redact(stored []byte) []byte {
+	if in, err := decodeInput[In](stored); err == nil {
+		if redacted, err := codec.Encode(r.op.Redact(in)); err == nil {
+			return redacted
+		}
+	}
+	return stored
+}
+
 // build creates the parts of the engine that run the operation.
 func (r *Runner[Tx, In, Reply, Out]) build() {
 	c, op := r.client, &r.op
@@ -74,6 +85,9 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	r.records.Timeout, r.records.Tombstones, r.records.KeyFormat = op.Timeout, op.TombstoneRetention, op.KeyFormat
 	if !op.KeepForever {
 		r.records.Retention = c.config.OperationRetention
+	}
+	if op.Redact != nil {
+		r.records.Redact = r.redact
 	}
 
 	r.engine = engine.New(c.withKeyStore(r.records), engine.Config{

@@ -84,6 +84,7 @@ func (s *System) define(name string, o *Operation) (err error) {
 		Reference: func(ref string) string { return ref },
 
 		KeepForever: true, // reconciliation and replay read the input
+		Redact:      Transfer.withoutContact,
 		Recovery: retryproof.RecoveryConfig{
 			Interval:   s.config.ResolveEvery,
 			Rate:       s.config.ResolveRate,

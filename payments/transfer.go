@@ -41,6 +41,12 @@ type Transfer struct {
 	ReceiptEmail string `json:"receipt_email,omitempty"`
 }
 
+// withoutContact returns t without the buyer's address, which only a repeated charge needs.
+func (t Transfer) withoutContact() Transfer {
+	t.ReceiptEmail = ""
+	return t
+}
+
 // caller returns who created the payment: a buyer's name, or a name such as "merchant m1".
 func (t Transfer) caller() string {
 	if t.ByMerchant {

@@ -27,6 +27,9 @@ type Records struct {
 	// Tombstones is how long an operation's tombstone is kept after Retention. Zero means forever.
 	Tombstones time.Duration
 
+	// Redact, if set, returns what a finished operation keeps of its input.
+	Redact func(input []byte) []byte
+
 	// Transact runs f in an application transaction. f receives a context that carries the
 	// transaction, and a db whose calls join it. It is needed only for updates that run application
 	// code: a [Hook] or TransitionParams.Commit.
@@ -178,6 +181,9 @@ func (r Records) transition(ctx context.Context, s TransitionParams) (Transition
 			c.note(s.Evidence)
 			g.move(s)
 			c.schedulePruning(s.Keep)
+			if g.State.Final() && g.Input != nil && c.Redact != nil {
+				g.Input = c.Redact(g.Input)
+			}
 		}
 		g.Halted = g.Halted || s.Halt
 		if saved := g.saveReply(s); saved || s.Halt || out.Moved || out.Noted {

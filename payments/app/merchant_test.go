@@ -10,9 +10,12 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // sale is a payment of 3000 that m1 creates for its customer ann. extra adds members to the body.
@@ -73,6 +76,14 @@ func TestMerchantPayment_PassesOnAndFingerprintsDetails(t *testing.T) {
 	want(t, w.send(sale(keyK1, "42", "pm_1", details...)), 201, "")
 	if got.Customer != "cus_1" || got.Description != "Tea" || got.ReceiptEmail != "ann@example.com" {
 		t.Errorf("the processor got %+v", got)
+	}
+
+	want(t, w.send(sale(keyK1, "42", "pm_1", details...)), 201, "")
+	for _, table := range slices.Concat(retryproof.Tables(), app.Tables()) {
+		rows, err := w.deps.DB.List(t.Context(), store.List{Table: table, Limit: 100})
+		if err != nil || strings.Contains(fmt.Sprint(rows), "ann@example.com") {
+			t.Errorf("table %s keeps the address of a finished payment (%v)", table.Name, err)
+		}
 	}
 
 	for i := range details {
