@@ -43,14 +43,7 @@ func startOrders(d *deployment) {
 	d.t.Cleanup(cards.Close)
 
 	queue, _ := d.route("queue", testservice.NATS(d.t))
-	env := []string{
-		"DATABASE_URL=" + d.routePostgres(store) + "&connect_timeout=5",
-		"NATS_URL=" + queue,
-		"STREAM=" + uniqueName(),
-		"CARDS_URL=" + cards.URL,
-		"WEBHOOK_SECRET=whsec_ZmF1bHRz",
-		"DEMO_PASSWORD=faults",
-	}
+	env := ordersEnv(d.routePostgres(store)+"&connect_timeout=5", queue, cards.URL)
 	for range 2 {
 		p := &process{args: []string{ordersBinary(d.t)}, address: freeAddress(d.t)}
 		p.env = append([]string{"LISTEN=" + p.address}, env...)
@@ -59,6 +52,17 @@ func startOrders(d *deployment) {
 
 	_, err := s.db.Exec(d.t.Context(), "UPDATE accounts SET balance = $1", int64(openingBalance))
 	must(d.t, err)
+}
+
+func ordersEnv(database, queue, cards string) []string {
+	return []string{
+		"DATABASE_URL=" + database,
+		"NATS_URL=" + queue,
+		"STREAM=" + uniqueName(),
+		"CARDS_URL=" + cards,
+		"WEBHOOK_SECRET=whsec_ZmF1bHRz",
+		"DEMO_PASSWORD=faults",
+	}
 }
 
 // serveCards is a card processor that deduplicates by key.
