@@ -49,6 +49,7 @@ type orderIntent struct {
 	entries   []journalEntry // side effects committed by the request's handler
 	shipments int
 	charged   int
+	money     string // what the card processor charged
 	declined  bool
 }
 
@@ -81,9 +82,10 @@ func runOrders(p Plan) (Result, error) {
 	}
 
 	cards := &cardProcessor{audit: a, replies: map[string]error{}}
+	deploy := newRollout(r)
 	r.served, r.unfinished = a.served, a.unshipped
 	return r.run(Subject{
-		Handler: func(env Env) (http.Handler, error) { return newOrderService(env, cards, a) },
+		Handler: func(env Env) (http.Handler, error) { return newOrderService(env, cards, deploy.release()) },
 		Request: a.request,
 		Check:   func([]int) error { return a.check() },
 		Intents: len(a.intents),
@@ -94,10 +96,14 @@ func runOrders(p Plan) (Result, error) {
 // idempotency key, so only the caller and the route distinguish them.
 func (a *orderAuditor) request(n int) Message {
 	intent := a.intents[n]
+	query := "?intent=" + intent.name
+	if intent.charges {
+		query += fmt.Sprint("&amount=", 100+n, "&currency=", []string{"JPY", "JPY", ""}[n%3])
+	}
 	return Message{
 		Label:  intent.name,
 		Method: intent.method,
-		Path:   intent.path + "?intent=" + intent.name,
+		Path:   intent.path + query,
 		Token:  fmt.Sprint("u", n/len(orderRoutes)),
 		Key:    "key",
 		Body:   []byte("{}"),
@@ -191,6 +197,8 @@ func (i *orderIntent) violation() (rule, problem string) {
 		return ViolationDoubleEffect, fmt.Sprintf("caused %d shipments but committed only %d orders", i.shipments, applied)
 	case i.charges && applied > i.charged:
 		return ViolationLostEffect, "recorded an order as paid, but the card was never charged"
+	case applied == 1 && i.entries[0].money != i.money:
+		return ViolationWrongAmount, fmt.Sprintf("charged %s but booked %s", i.money, i.entries[0].money)
 	case succeeded && applied == 0:
 		return ViolationLostEffect, fmt.Sprintf("returned HTTP status %d but committed no database writes", i.response.Status)
 	case succeeded && !bytes.Contains(i.response.Body, []byte(i.entries[0].id)):
@@ -241,12 +249,16 @@ type cardProcessor struct {
 
 var errProcessor = errors.New("card processor returned 500")
 
-func (c *cardProcessor) charge(key, name string) error {
+func (c *cardProcessor) charge(key string, t topUp) error {
+	w, intent := c.audit.w, c.audit.byName[t.Intent]
+	if t.money != t.Accepted {
+		w.audit.violate(ViolationWrongAmount, "%v was accepted as %s but sent to the card processor as %s", intent, t.Accepted, t.money)
+	}
 	if reply, seen := c.replies[key]; seen {
 		return reply
 	}
 
-	w, intent := c.audit.w, c.audit.byName[name]
+	intent.money = t.money
 	var reply error
 	if w.chance(w.chaos.Decline) {
 		w.counts.Declines++
@@ -259,7 +271,7 @@ func (c *cardProcessor) charge(key, name string) error {
 	return reply
 }
 
-func (c *cardProcessor) find(key, _ string) error {
+func (c *cardProcessor) find(key string) error {
 	reply, seen := c.replies[key]
 	switch {
 	case !seen:

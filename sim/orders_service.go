@@ -16,6 +16,7 @@ import (
 // be simulated. It uses only the library's public API and defaults.
 type orderService struct {
 	env    Env
+	cards  *cardProcessor
 	client *retryproof.Client[store.DB]
 }
 
@@ -25,6 +26,7 @@ type journalEntry struct {
 	id      string
 	intent  string
 	attempt string // ID of the HTTP request attempt that wrote the entry, if any
+	money   string // what a top-up booked, such as "3000 JPY"
 	shipped bool   // whether the entry records a shipment, made on receiving an order's event
 }
 
@@ -33,6 +35,7 @@ var journal = store.NewTable("journal", func(e *journalEntry, c *store.Columns) 
 	c.Key()
 	store.Text(c, "intent", &e.intent)
 	store.Text(c, "attempt", &e.attempt)
+	store.Text(c, "money", &e.money)
 	c.Bool("shipped", &e.shipped)
 })
 
@@ -54,11 +57,11 @@ var journalHeads = store.NewTable("journal_heads", func(h *journalHead, c *store
 // auditor whether it may have taken effect. Its value is the retrytype.Outcome of the error.
 const headerOutcome = "Outcome"
 
-func newOrderService(env Env, cards *cardProcessor, observer retryproof.Observer) (http.Handler, error) {
+func newOrderService(env Env, cards *cardProcessor, version release) (http.Handler, error) {
 	client, err := retryproof.New(env.DB, retryproof.Config{
 		Service:  WorkloadOrders,
 		Queue:    env.Queue,
-		Observer: observer,
+		Observer: cards.audit,
 		Logger:   silent,
 		Clock:    env.Clock,
 		Rand:     env.Rand,
@@ -66,16 +69,10 @@ func newOrderService(env Env, cards *cardProcessor, observer retryproof.Observer
 	if err != nil {
 		return nil, err
 	}
-	s := &orderService{env: env, client: client}
+	s := &orderService{env: env, cards: cards, client: client}
 
-	topUp, err := retryproof.Define(client, "top-up", retryproof.Operation[store.DB, string, string, string]{
-		Call:     s.external("cards charge", cards.charge),
-		RetryFor: 23 * time.Hour,
-		Lookup:   s.external("cards find", cards.find),
-		Commit: func(ctx context.Context, tx store.DB, intent, _ string) (string, error) {
-			return s.write(ctx, tx, journalEntry{intent: intent})
-		},
-	})
+	keys := idempotency.New(client, idempotency.Config{Caller: orderCaller})
+	topUps, err := version(s, keys)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +87,6 @@ func newOrderService(env Env, cards *cardProcessor, observer retryproof.Observer
 		env.Poll(max(task.Interval, time.Second), task.RunOnce) // idle polls dominate a run's cost
 	}
 
-	keys := idempotency.New(client, idempotency.Config{Caller: orderCaller})
 	mux := http.NewServeMux()
 	mux.Handle("POST /orders", keys.Tx(s.changeOrder(http.StatusCreated)))
 	mux.Handle("POST /checkout", keys.Tx(s.changeOrder(http.StatusSeeOther)))
@@ -98,9 +94,7 @@ func newOrderService(env Env, cards *cardProcessor, observer retryproof.Observer
 	mux.Handle("DELETE /orders/{id}", keys.Tx(s.changeOrder(http.StatusOK)))
 	mux.Handle("POST /webhooks/deposits", webhook(s.deposit))
 	mux.Handle("POST /webhooks/disputes", webhook(s.dispute))
-	mux.Handle("POST /top-ups", idempotency.Serve(keys, topUp, func(r *http.Request, _ retrytype.Scope, _ []byte) (string, error) {
-		return entryFor(r).intent, nil
-	}))
+	mux.Handle("POST /top-ups", topUps)
 	return mux, nil
 }
 
@@ -110,18 +104,14 @@ func entryFor(r *http.Request) journalEntry {
 	return journalEntry{intent: r.URL.Query().Get("intent"), attempt: r.Header.Get(headerAttempt)}
 }
 
-// external wraps call, a request to the card processor, so that it goes over the simulated network
-// and is subject to faults.
-func (s *orderService) external(
-	name string, call func(key, intent string) error,
-) func(context.Context, string, string) (string, error) {
-	return func(ctx context.Context, key, intent string) (string, error) {
-		err := s.env.External(ctx, name, func() error { return call(key, intent) })
-		if retrytype.OutcomeOf(err) == retrytype.NotDone { // the connection was refused
-			err = retryproof.NoEffect(err)
-		}
-		return "charged", err
+// external makes call, a request to the card processor, over the simulated network.
+func (s *orderService) external(ctx context.Context, name string, call func() error) (string, error) {
+	err := s.env.External(ctx, name, call)
+	declined := retrytype.CodeOf(err) == retrytype.CodeFailed
+	if retrytype.OutcomeOf(err) == retrytype.NotDone && !declined { // the connection was refused
+		err = retryproof.NoEffect(err)
 	}
+	return "charged", err
 }
 
 // write inserts a row that records one side effect of the service, and returns the row's random ID.

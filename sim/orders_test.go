@@ -102,6 +102,13 @@ var libraryBugs = []struct{ name, file, anchor, code, rule string }{
 		code:   "if BUG && err != nil { return nil, err }",
 		rule:   sim.ViolationFalseNotDone,
 	},
+	{
+		name:   "lossy-decoding",
+		file:   "internal/codec/lossless.go",
+		anchor: "again, err := json.Marshal(v)",
+		code:   "if BUG { return nil }",
+		rule:   sim.ViolationWrongAmount,
+	},
 }
 
 func TestOrders_CatchesLibraryBugs(t *testing.T) {
