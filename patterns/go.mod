@@ -8,9 +8,7 @@ require (
 	github.com/jackc/pglogrepl v0.0.0-20251213150135-2e8d0df862c1
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/retryproof/retryproof v0.0.0
-	github.com/retryproof/retryproof/payments v0.0.0
 	github.com/retryproof/retryproof/queue/kafka v0.0.0
-	github.com/retryproof/retryproof/store/postgres v0.0.0
 	github.com/sideshow/apns2 v0.25.0
 	github.com/twmb/franz-go v1.22.4
 	github.com/twmb/franz-go/pkg/kadm v1.20.1
@@ -61,7 +59,5 @@ require (
 
 replace (
 	github.com/retryproof/retryproof => ..
-	github.com/retryproof/retryproof/payments => ../payments
 	github.com/retryproof/retryproof/queue/kafka => ../queue/kafka
-	github.com/retryproof/retryproof/store/postgres => ../store/postgres
 )

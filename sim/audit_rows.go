@@ -85,7 +85,7 @@ func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
 // determined.
 func (a *auditor) transitioned(by *Process, row *Access) {
 	t := a.transfer(row.Key.At[0].Text)
-	if t.state.Final() && t.settledAs == "" && row.Old != nil {
+	if t.state.Final() && t.settledAs == "" && row.Old != nil && stateOf(operationsTable, row.Old) != "RELEASED" {
 		byCaller := Column(operationsTable, row.New, "changed_by") == Column(operationsTable, row.Old, "ran_by")
 		t.needsEvidence = !byCaller || roleOf(by.Name) != "api"
 	}

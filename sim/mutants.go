@@ -360,7 +360,7 @@ var mutants = []Mutant{
 	{
 		Name:        "region-free-key",
 		Description: "the standby region adds its name to the idempotency keys that it sends to the payment processor",
-		Violations:  []string{ViolationDoubleCharge},
+		Violations:  []string{ViolationDoubleCharge, ViolationLostEffect},
 		Deps: func(in *Incarnation) {
 			if in.p.region > 0 {
 				in.PSP = rekeyedCharges{in.PSP, func(r psp.ChargeRequest) string { return r.Reference + ":R2:1" }}

@@ -60,7 +60,7 @@ func program() stream.Program[totals.Total, postgres.Row] {
 // Create the publication first:
 //
 //	CREATE PUBLICATION totals FOR TABLE retryproof.postings WITH (publish = 'insert')
-func ExampleSource() {
+func Example() {
 	config := postgres.Config{URL: "postgres://replicator@db/shop", Publication: "totals", Slot: "totals"}
 	source, err := postgres.NewSource(config)
 	if err != nil {
