@@ -222,10 +222,12 @@ func forgetOnTakeover(in *Incarnation) {
 	}
 
 	var hidden store.Value
+	retry := false // as opposed to a status check
 	in.filter(RowFilter{
+		Begin: func(op store.Op) { retry = op.Name == opTakeover || stateOf(operationsTable, newOperation(op)) == "PENDING" },
 		Read: func(op string, key store.Key, row store.Row) store.Row {
 			switch {
-			case op != opBegin && op != opTakeover:
+			case !retry || op != opBegin && op != opTakeover:
 			case key.Table == operationsTable: // always read before the payment
 				hidden = store.Value{}
 				expired := timeColumn(key.Table, row, "lease_expires_at").Before(in.p.clockNow())
