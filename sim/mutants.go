@@ -155,7 +155,7 @@ var mutants = []Mutant{
 		Deps:        forgetOnTakeover,
 		Plan: func(p *Plan) {
 			p.expireProcessorKeys(100 * time.Second)
-			p.Chaos.Crash, p.Behavior.Late = max(p.Chaos.Crash, 0.02), 1
+			p.Chaos.Crash, p.Behavior.Late, p.Behavior.Edit = max(p.Chaos.Crash, 0.02), 1, 0
 		},
 	},
 	{
