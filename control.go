@@ -48,7 +48,7 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 var typedReference = regexp.MustCompile(`^[ -~]{1,200}$`)
 
 func (r *Runner[Tx, In, Reply, Out]) resolveAction(ctx context.Context, a *control.Action) error {
-	resolution := Resolution[Reply]{State: retrytype.State(a.Outcome), Actor: a.Actor, Reason: a.Reason}
+	resolution := Resolution[Reply]{State: a.Outcome, Actor: a.Actor, Reason: a.Reason}
 	reference := ""
 	if len(a.Reply) > 0 {
 		if err := codec.DecodeStrict(a.Reply, &resolution.Reply); err != nil {

@@ -71,7 +71,8 @@ type Operation[Tx, In, Reply, Out any] struct {
 
 	// ID derives the ID of a request from its [retrytype.Scope] (endpoint, caller and idempotency key). The
 	// result must be deterministic and unique in the database. A release that changes it cannot run
-	// the operation. The default is a hash of the service name, the operation's name and the scope.
+	// the operation. It is also called with a placeholder scope, to detect such a change. The default
+	// is a hash of the service name, the operation's name and the scope.
 	ID func(retrytype.Scope) retrytype.ID
 
 	// Timeout limits Call in [Runner.Do]; background recovery uses Recovery.Timeout instead. It is

@@ -16,25 +16,10 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// storedInput caches an operation's input, both encoded and decoded, during a Runner.Do call, to
-// avoid decoding it again. Outside Do, as in background recovery, the *storedInput is nil.
-type storedInput[In any] struct {
-	data  []byte
-	value In
-
-	values context.Context // see core.Options.Values
-}
-
-// of returns the input that the operation's first attempt stored in g, its database record. A
-// retry's own input is not used: it may differ in fields that the fingerprint does not cover, and
-// providers reject an idempotency key that is reused with different parameters.
-func (s *storedInput[In]) of(g engine.Guard) (In, error) {
-	if s != nil && bytes.Equal(s.data, g.Input) {
-		return s.value, nil
-	}
-	return decodeInput[In](g.Input)
-}
-
+// decodeInput returns the input that an operation's first attempt stored. A retry's own input is not
+// used: it may differ in fields that the fingerprint does not cover, and providers reject an
+// idempotency key that is reused with different parameters. Each function gets its own copy, as it
+// would after a crash.
 func decodeInput[In any](data []byte) (In, error) {
 	in, err := codec.Decode[In](data)
 	if err != nil {
@@ -53,8 +38,8 @@ var errNoRepeat = errors.New("the provider call cannot be repeated safely becaus
 
 // call runs Operation.Call, or reuses a reply saved by an earlier attempt, and returns the outcome.
 // If repeat is set, it returns errNoRepeat instead of calling when Operation.RetryFor is zero or
-// has elapsed.
-func (r *Runner[Tx, In, Reply, Out]) call(ctx context.Context, g engine.Guard, input *storedInput[In], repeat bool) (engine.Finding, error) {
+// has elapsed. values is core.Options.Values, or nil.
+func (r *Runner[Tx, In, Reply, Out]) call(ctx, values context.Context, g engine.Guard, repeat bool) (engine.Finding, error) {
 	if g.SavedReply != nil {
 		return r.restore(g.SavedReply)
 	}
@@ -62,18 +47,18 @@ func (r *Runner[Tx, In, Reply, Out]) call(ctx context.Context, g engine.Guard, i
 		return engine.Finding{}, errNoRepeat
 	}
 
-	in, err := input.of(g)
+	in, err := decodeInput[In](g.Input)
 	if err != nil {
 		return engine.Finding{}, err
 	}
-	if input != nil && input.values != nil {
-		ctx = core.WithValuesOf(ctx, ctx, input.values)
+	if values != nil {
+		ctx = core.WithValuesOf(ctx, ctx, values)
 	}
 
 	ctx, end := r.startSpan(r.withTrace(ctx, g), "call", g.ID)
 	reply, err := r.op.Call(withAttempt(ctx, g, g.State, repeat), r.providerKey(g.ID), in)
 	end(err)
-	return r.finding("call", input, reply, err)
+	return r.finding("call", reply, err)
 }
 
 // query makes one attempt to learn the outcome of the unfinished operation g. It repeats
@@ -84,11 +69,11 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 		callCtx, cancel := r.client.config.Clock.WithTimeout(ctx, r.op.Recovery.Timeout/2)
 		defer cancel()
 
-		f, err := r.call(callCtx, g, nil, true)
+		f, err := r.call(callCtx, nil, g, true)
 		if err == nil {
 			return f, nil
 		}
-		if core.IsStated[*WaitError](err) {
+		if core.IsStated[*WaitError](err) || r.op.Lookup == nil && errors.Is(err, engine.ErrUnreadable) {
 			return f, err // a lookup would add nothing
 		}
 		callErr = err
@@ -105,7 +90,7 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 	ctx, end := r.startSpan(r.withTrace(ctx, g), "lookup", g.ID)
 	reply, err := r.op.Lookup(withAttempt(ctx, g, g.State, true), r.providerKey(g.ID), in)
 	end(err)
-	f, err := r.finding("lookup", nil, reply, err)
+	f, err := r.finding("lookup", reply, err)
 	if err != nil {
 		return f, fmt.Errorf("%w; lookup: %w", callErr, err)
 	}
@@ -115,7 +100,7 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 // finding classifies the result of Operation.Call or Operation.Lookup as a success, a permanent
 // failure, or a mismatch between the provider's record and the operation's input. Any other error
 // leaves the outcome unknown and is returned unchanged.
-func (r *Runner[Tx, In, Reply, Out]) finding(source string, input *storedInput[In], reply Reply, err error) (engine.Finding, error) {
+func (r *Runner[Tx, In, Reply, Out]) finding(source string, reply Reply, err error) (engine.Finding, error) {
 	f := engine.Finding{Source: source, State: engine.Unknown}
 	if mismatch, ok := core.Stated[*MismatchError](err); ok {
 		f.Reference, f.Mismatch = retrytype.EscapeID(mismatch.Reference), mismatch.Error()
@@ -125,7 +110,7 @@ func (r *Runner[Tx, In, Reply, Out]) finding(source string, input *storedInput[I
 	if failure, ok := core.Stated[*Failure](err); ok {
 		f.State, f.Reference = engine.Failed, retrytype.EscapeID(failure.Reference)
 		f.Result = mustJSON(failure)
-		f.Commit = withResult(r.abortHook(input, engine.Failed, failure), f.Result)
+		f.Commit = withResult(r.abortHook(engine.Failed, failure), f.Result)
 		f.Save = func() []byte { return mustJSON(savedReply{Failure: failure}) }
 		return f, nil
 	}
@@ -146,17 +131,17 @@ func (r *Runner[Tx, In, Reply, Out]) finding(source string, input *storedInput[I
 		}
 		return f, nil
 	}
-	f.Commit = r.commitStep(input, reply)
-	f.Save = func() []byte { return saveReply(reply) }
+	f.Commit = r.commitStep(reply)
+	f.Save = replySaver(reply)
 	return f, nil
 }
 
 type commitFunc = func(context.Context, engine.Guard) ([]byte, error)
 
-func (r *Runner[Tx, In, Reply, Out]) commitStep(input *storedInput[In], reply Reply) commitFunc {
+func (r *Runner[Tx, In, Reply, Out]) commitStep(reply Reply) commitFunc {
 	return func(ctx context.Context, g engine.Guard) ([]byte, error) {
 		var out Out
-		commit := r.hook(input, engine.Succeeded, func(ctx context.Context, tx Tx, in In) (err error) {
+		commit := r.hook(engine.Succeeded, func(ctx context.Context, tx Tx, in In) (err error) {
 			out, err = r.op.Commit(ctx, tx, in, reply)
 			return err
 		})
@@ -167,27 +152,27 @@ func (r *Runner[Tx, In, Reply, Out]) commitStep(input *storedInput[In], reply Re
 	}
 }
 
-func (r *Runner[Tx, In, Reply, Out]) prepareHook(input *storedInput[In]) engine.Hook {
+func (r *Runner[Tx, In, Reply, Out]) prepareHook() engine.Hook {
 	if r.op.Prepare == nil {
 		return nil
 	}
-	return r.hook(input, engine.Pending, r.op.Prepare)
+	return r.hook(engine.Pending, r.op.Prepare)
 }
 
-func (r *Runner[Tx, In, Reply, Out]) abortHook(input *storedInput[In], state retrytype.State, failure *Failure) engine.Hook {
+func (r *Runner[Tx, In, Reply, Out]) abortHook(state retrytype.State, failure *Failure) engine.Hook {
 	if r.op.Abort == nil {
 		return nil
 	}
-	return r.hook(input, state, func(ctx context.Context, tx Tx, in In) error {
+	return r.hook(state, func(ctx context.Context, tx Tx, in In) error {
 		return r.op.Abort(ctx, tx, in, failure)
 	})
 }
 
 // hook adapts fn, an operation's Prepare, Commit or Abort, to an engine.Hook. fn receives the
 // current transaction, the stored input and a context that carries the [Attempt].
-func (r *Runner[Tx, In, Reply, Out]) hook(input *storedInput[In], state retrytype.State, fn func(context.Context, Tx, In) error) engine.Hook {
+func (r *Runner[Tx, In, Reply, Out]) hook(state retrytype.State, fn func(context.Context, Tx, In) error) engine.Hook {
 	return func(ctx context.Context, g engine.Guard) error {
-		in, err := input.of(g)
+		in, err := decodeInput[In](g.Input)
 		if err != nil {
 			return err
 		}
@@ -220,15 +205,17 @@ type savedReply struct {
 	Failure *Failure `json:"failure,omitempty"`
 }
 
-// saveReply encodes a provider's reply so that it can be stored and committed later. It returns nil
-// if encoding would lose data, as is common for SDK types; recovery must then query the provider
-// again.
-func saveReply[Reply any](reply Reply) []byte {
-	data, err := encode("reply", reply)
-	if err != nil || codec.Check[Reply]() != nil || codec.CheckUntyped(reply) != nil {
-		return nil
+// replySaver returns a function that encodes a provider's reply so that it can be committed later.
+// The function returns nil if Commit has modified the reply, or if it would not be decoded as the
+// same value, as is common for SDK types. Recovery must then query the provider again.
+func replySaver[Reply any](reply Reply) func() []byte {
+	data, err := codec.Encode(reply)
+	return func() []byte {
+		if again, _ := encode("reply", reply); err != nil || again == nil || !bytes.Equal(data, again) || !codec.Restores(data, reply) {
+			return nil
+		}
+		return mustJSON(savedReply{Reply: data})
 	}
-	return mustJSON(savedReply{Reply: data})
 }
 
 func (r *Runner[Tx, In, Reply, Out]) restore(data []byte) (engine.Finding, error) {
@@ -243,7 +230,7 @@ func (r *Runner[Tx, In, Reply, Out]) restore(data []byte) (engine.Finding, error
 	} else if saved.Failure != nil {
 		err = saved.Failure
 	}
-	return r.finding("saved reply", nil, reply, err)
+	return r.finding("saved reply", reply, err)
 }
 
 // mustJSON encodes a value that holds only strings and bytes, which cannot fail.

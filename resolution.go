@@ -130,7 +130,7 @@ func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id retrytype.ID
 	if err := cmp.Or(CheckExternalCall(ctx), checkName("Report.Source", report.Source)); err != nil {
 		return "", err
 	}
-	f, err := r.finding(report.Source, nil, report.Reply, report.Err)
+	f, err := r.finding(report.Source, report.Reply, report.Err)
 	if err != nil && report.Err == nil {
 		return "", err
 	}
@@ -200,11 +200,11 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id retrytype.I
 	var f engine.Finding
 	switch resolution.State {
 	case retrytype.StateSucceeded:
-		f, err = r.finding("operator", nil, resolution.Reply, nil)
+		f, err = r.finding("operator", resolution.Reply, nil)
 	case retrytype.StateFailed:
-		f, err = r.finding("operator", nil, resolution.Reply, cmp.Or(resolution.Failure, &Failure{}))
+		f, err = r.finding("operator", resolution.Reply, cmp.Or(resolution.Failure, &Failure{}))
 	default:
-		f = engine.Finding{State: engine.Void, Commit: withResult(r.abortHook(nil, engine.Void, nil), nil)}
+		f = engine.Finding{State: engine.Void, Commit: withResult(r.abortHook(engine.Void, nil), nil)}
 	}
 	if err != nil {
 		return err

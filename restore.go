@@ -33,7 +33,7 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 	begin := engine.BeginParams{
 		Scope:   request.Scope,
 		GuardID: request.GuardID,
-		Prepare: r.prepareHook(nil),
+		Prepare: r.prepareHook(),
 		Replace: true,
 		Owner:   entropy.Token(r.client.config.Rand),
 		Now:     createdAt,

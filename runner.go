@@ -118,7 +118,6 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		Clock:   c.config.Clock,
 		Sample:  func() string { return r.providerKey(r.ID(sample)) },
 		Known:   c.knowsOperation,
-		Horizon: c.config.Retention,
 	}
 }
 
@@ -211,6 +210,9 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	ctx, end := r.startSpan(ctx, "request", request.GuardID)
 	defer endSpan(end, &err)
 
+	if options.Rejection != nil {
+		return r.replayOrReject(ctx, info, options)
+	}
 	if request.Fingerprint, err = r.fingerprintOf(in, options.Fingerprint); err != nil {
 		return zero, err
 	}
@@ -222,16 +224,14 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	r.client.injectTrace(ctx, trace)
 	request.Trace = trace[core.TraceParent]
 
-	// Every function receives the stored form of the input, exactly as it would after a crash.
-	input := &storedInput[In]{data: request.Input, values: options.Values}
-	if input.value, err = decodeInput[In](request.Input); err != nil {
+	if _, err = decodeInput[In](request.Input); err != nil {
 		return zero, retrytype.Reject(retrytype.CodeInvalid, "retryproof: the operation's input was encoded but cannot be decoded again; "+
 			"check its marshal and unmarshal methods", err)
 	}
-	request.Prepare, request.Abort = r.prepareHook(input), r.abortHook(input, "", nil)
+	request.Prepare, request.Abort = r.prepareHook(), r.abortHook("", nil)
 
 	call := func(ctx context.Context, g engine.Guard, repeat bool) (engine.Finding, error) {
-		return r.call(ctx, g, input, repeat)
+		return r.call(ctx, options.Values, g, repeat)
 	}
 
 	var d engine.Decision
@@ -245,13 +245,29 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	if err != nil {
 		return zero, asInner(err)
 	}
-	r.readFirstInput(ctx, d, info.ID, input, options)
+	r.readFirstInput(ctx, d, info.ID, options)
+	return r.result(ctx, d, info)
+}
+
+// replayOrReject answers an HTTP request that has no valid input. What was valid at first may no
+// longer be, often because of the operation itself, and rejecting a retry would invite a new key.
+func (r *Runner[Tx, In, Reply, Out]) replayOrReject(ctx context.Context, info *Info, options core.Options) (zero Out, _ error) {
+	g, err := r.find(ctx, info.ID)
+	if err != nil {
+		return zero, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database is unavailable", Err: err}
+	}
+	if g == nil || !r.client.keyring.Forms(options.Fingerprint).Same(g.Fingerprint) {
+		return zero, options.Rejection
+	}
+
+	d := r.engine.Status(engine.Snapshot{Guard: g})
+	r.readFirstInput(ctx, d, info.ID, options)
 	return r.result(ctx, d, info)
 }
 
 // readFirstInput sets options.FirstInput. A replay from the key store costs no extra read if the
 // input has its own fingerprint, which then defines what a retry must repeat.
-func (r *Runner[Tx, In, Reply, Out]) readFirstInput(ctx context.Context, d engine.Decision, id retrytype.ID, input *storedInput[In], options core.Options) {
+func (r *Runner[Tx, In, Reply, Out]) readFirstInput(ctx context.Context, d engine.Decision, id retrytype.ID, options core.Options) {
 	first, wanted := options.FirstInput.(*In)
 	g := d.Guard
 	if wanted && g == nil && d.Action == engine.Replay && options.Fingerprint != "" {
@@ -260,7 +276,7 @@ func (r *Runner[Tx, In, Reply, Out]) readFirstInput(ctx context.Context, d engin
 	if !wanted || g == nil || g.Input == nil {
 		return
 	}
-	if in, err := input.of(*g); err == nil {
+	if in, err := decodeInput[In](g.Input); err == nil {
 		*first = in
 	}
 }

@@ -157,7 +157,7 @@ func actionOf(row *control.Action) Action {
 		ID:      row.ID,
 		Kind:    Kind(row.Kind),
 		Target:  row.Target,
-		Outcome: retrytype.State(row.Outcome),
+		Outcome: row.Outcome,
 		Actor:   row.Actor,
 		Reason:  row.Reason,
 		At:      row.CreatedAt.UTC(),
@@ -192,7 +192,7 @@ func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 		row := &control.Action{
 			Kind:    string(c.Kind),
 			Target:  target,
-			Outcome: retrytype.State(c.Outcome),
+			Outcome: c.Outcome,
 			Reply:   c.Reply,
 			Actor:   c.Actor,
 			Reason:  c.Reason,

@@ -33,7 +33,7 @@ func TestManualResponse_IsStoredAndDisplayed(t *testing.T) {
 	if s.Status != http.StatusOK || s.Header.Get("Content-Type") != "text/plain" {
 		t.Errorf("got %+v, want status 200 and the content type", s)
 	}
-	if text := string(codec.Display(s.encode())); !strings.HasSuffix(text, "order 7") {
+	if text := codec.Display(s.encode()); !strings.HasSuffix(text, "order 7") {
 		t.Errorf("displayed %q, want the body", text)
 	}
 }

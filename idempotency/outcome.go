@@ -18,8 +18,6 @@ const (
 	outcomeFailed                   // the handler failed permanently; its response is stored
 )
 
-func (o outcome) final() bool { return o == outcomeSucceeded || o == outcomeFailed }
-
 // classify infers an outcome from the response, as documented on [Middleware]. sideEffect reports
 // whether the handler may have called an external service.
 //

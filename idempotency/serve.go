@@ -55,11 +55,13 @@ type runner[In, Out any] interface {
 //
 // decode validates the request and returns the operation's input. It receives the body decoded from
 // JSON or, if Body is []byte, unchanged. It runs after authentication and before anything is stored.
-// An error results in 400, or the status for its [retrytype.Code].
+// An error results in 400, or the status for its [retrytype.Code]. If decode rejects a retry of a
+// request that it once accepted, the client gets that request's outcome instead, unless the status
+// is 401 or 403.
 //
 // A retry is compared with the first request by its query and body, as described at
 // [WithFingerprint], so the input may hold values such as the current time. If In implements
-// [retryproof.Fingerprinter], that is used instead.
+// [retryproof.Fingerprinter], that is used instead, and decode must go on accepting what it once did.
 //
 // The handler always runs op, so it requires a key for every method, unless [OptionalKey] is given.
 // An error from Operation.Prepare or a rejection from Operation.Call is sent with [ProblemOf].
@@ -67,7 +69,9 @@ func Serve[Tx, Body, In, Reply, Out any](
 	keys *Keys[Tx], op *retryproof.Runner[Tx, In, Reply, Out],
 	decode func(r *http.Request, scope retrytype.Scope, body Body) (In, error), opts ...Option,
 ) *Route[In, Out] {
-	require(keys != nil && op != nil && decode != nil, "Serve requires non-nil keys, op and decode arguments")
+	if keys == nil || op == nil || decode == nil {
+		panic("idempotency: Serve requires non-nil keys, op and decode arguments")
+	}
 
 	options := newOptions(opts)
 	in, fingerprinter := reflect.TypeFor[In](), reflect.TypeFor[retryproof.Fingerprinter]()
@@ -102,13 +106,17 @@ func (route *Route[In, Out]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	scope := x.runScope()
 	in, err := route.decode(x, scope)
 	if err != nil {
-		x.fail(withCode(err, retrytype.CodeInvalid, "the request could not be parsed"))
-		return
+		err = withCode(err, retrytype.CodeInvalid, "the request could not be parsed")
+		if code := retrytype.CodeOf(err); x.input == "" || code == retrytype.CodeUnauthorized || code == retrytype.CodeForbidden {
+			x.fail(err)
+			return
+		}
 	}
 
 	first := in
 	opts := []retryproof.DoOption{
 		retryproof.WithInfo(&x.info), retryproof.WithArrival(x.arrived), core.WithFingerprint(x.input.Fingerprint()),
+		core.WithRejection(err),
 	}
 	if route.Render != nil || route.Failed != nil || route.Pending != nil {
 		opts = append(opts, core.WithFirstInput(&first))

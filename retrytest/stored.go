@@ -133,8 +133,8 @@ func checkSamples(text string, types map[string]reflect.Type) (recorded map[stri
 		err, hint := errors.New("it is no longer defined"), "declare a new name in Operation.RenamedFrom and keep "+
 			"Config.Service; delete the lines of a removed type once no stored data of it remains"
 		if current, ok := types[name]; ok {
-			err, hint = decodeSample(sample, current), "keep the field's JSON name and type, and add a new field for "+
-				"the new form; to retire a field, make it a json.RawMessage tagged omitempty"
+			err, hint = decodeSample(sample, current), "keep the field's JSON name and type and go on reading it; "+
+				"add a new field for the new form"
 		}
 		if err != nil {
 			failed[name] = true

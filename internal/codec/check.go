@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"strings"
 	"sync"
 	"time"
 )
@@ -116,6 +117,31 @@ func (s *shape) checkFields(t reflect.Type, visited map[reflect.Type]bool) error
 		}
 		if err := s.checkJSON(field.Type, visited); err != nil {
 			return err
+		}
+	}
+	return checkNames(t, map[string]bool{})
+}
+
+// checkNames rejects fields that share a JSON name, since encoding/json silently omits some or all.
+func checkNames(t reflect.Type, taken map[string]bool) error {
+	for _, field := range storedFields(t) {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		inner := field.Type
+		if inner.Kind() == reflect.Pointer {
+			inner = inner.Elem()
+		}
+		promoted := field.Anonymous && name == "" && inner.Kind() == reflect.Struct
+		if name = cmp.Or(name, field.Name); promoted {
+			name = "," + inner.String() // no JSON name has a comma; ends the recursion
+		}
+
+		if taken[name] {
+			return fmt.Errorf("field %v.%s shares its JSON name with another field; tag one with a different name", t, field.Name)
+		}
+		if taken[name] = true; promoted {
+			if err := checkNames(inner, taken); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

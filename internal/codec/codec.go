@@ -51,12 +51,14 @@ func Decode[T any](data []byte) (v T, err error) {
 func DecodeInto(data []byte, pointer any) (err error) {
 	switch p := pointer.(type) {
 	case binary:
-		err = p.UnmarshalBinary(data)
+		if err = p.UnmarshalBinary(data); err == nil && json.Valid(data) {
+			err = checkLossless(data, p, p.MarshalBinary) // other formats define their own compatibility
+		}
 	case *[]byte:
 		*p = bytes.Clone(data)
 	default:
 		if err = unmarshal(data, p, shapeOf(reflect.TypeOf(p).Elem()).untyped); err == nil {
-			err = checkLossless(data, p)
+			err = checkLossless(data, p, func() ([]byte, error) { return json.Marshal(p) })
 		}
 	}
 	return err

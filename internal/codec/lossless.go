@@ -2,18 +2,20 @@ package codec
 
 import (
 	"bytes"
+	"encoding"
 	"encoding/json"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 )
 
 // checkLossless returns an error if v, which was decoded from stored, lacks a non-zero part of it.
 // It encodes v again and compares, which also covers custom marshalers and narrowed numbers.
-func checkLossless(stored []byte, v any) error {
-	again, err := json.Marshal(v)
-	if err != nil || bytes.Equal(stored, again) {
+func checkLossless(stored []byte, v any, marshal func() ([]byte, error)) error {
+	again, err := marshal()
+	if err != nil || bytes.Equal(stored, again) || !json.Valid(again) {
 		return err
 	}
 
@@ -81,4 +83,48 @@ func isZero(v any) bool {
 		return len(v) == 0
 	}
 	return v == nil || v == false || v == "" || v == json.Number("0") || v == "0001-01-01T00:00:00Z"
+}
+
+// Restores reports whether decoding data, the encoding of v, gives a value that behaves like v.
+func Restores[T any](data []byte, v T) bool {
+	restored, err := Decode[T](data)
+	if err != nil || implements[binary](reflect.TypeFor[T]()) {
+		return err == nil && Check[T]() == nil
+	}
+	return same(reflect.ValueOf(&v).Elem(), reflect.ValueOf(&restored).Elem())
+}
+
+// same is like reflect.DeepEqual, but trusts marshalers and treats nil as empty.
+func same(a, b reflect.Value) bool {
+	if !a.IsValid() || !b.IsValid() || a.Type() != b.Type() {
+		return !a.IsValid() && !b.IsValid()
+	}
+	if t := a.Type(); implements[json.Marshaler](t) || implements[encoding.TextMarshaler](t) {
+		return CheckType(t) == nil && a.IsZero() == b.IsZero()
+	}
+
+	equal := true
+	switch a.Kind() {
+	case reflect.Pointer, reflect.Interface:
+		return same(a.Elem(), b.Elem())
+	case reflect.Struct:
+		for i := range a.NumField() {
+			equal = equal && same(a.Field(i), b.Field(i))
+		}
+	case reflect.Slice, reflect.Array:
+		equal = a.Len() == b.Len()
+		for i := range a.Len() {
+			equal = equal && same(a.Index(i), b.Index(i))
+		}
+	case reflect.Map:
+		equal = a.Len() == b.Len()
+		for i := a.MapRange(); equal && i.Next(); {
+			equal = same(i.Value(), b.MapIndex(i.Key()))
+		}
+	case reflect.Func:
+		return a.IsNil()
+	default:
+		return a.Equal(b)
+	}
+	return equal
 }

@@ -22,6 +22,10 @@ type Options struct {
 	// request with the key. The variable is unchanged if that input is not available.
 	FirstInput any
 
+	// Rejection, if set, makes Runner.Do run nothing. It returns the outcome of an earlier request
+	// with the same Fingerprint, or else this error.
+	Rejection error
+
 	// Void makes Once void an unused key instead of running its function.
 	Void bool
 
@@ -57,6 +61,11 @@ func WithFingerprint(f retrytype.Fingerprint) Option {
 // WithFirstInput sets Options.FirstInput.
 func WithFirstInput[In any](in *In) Option {
 	return func(o *Options) { o.FirstInput = in }
+}
+
+// WithRejection sets Options.Rejection.
+func WithRejection(err error) Option {
+	return func(o *Options) { o.Rejection = err }
 }
 
 // WithVoid sets Options.Void.

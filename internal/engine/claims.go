@@ -167,8 +167,17 @@ func (k Claims) FindClaim(ctx context.Context, l GetParams) (*Claim, error) {
 // decides alone.
 type NoKeys struct{}
 
-func (NoKeys) ClaimKey(context.Context, BeginParams) (*Claim, error)       { return nil, nil }
+// ClaimKey claims nothing.
+func (NoKeys) ClaimKey(context.Context, BeginParams) (*Claim, error) { return nil, nil }
+
+// TakeOverKey takes nothing over.
 func (NoKeys) TakeOverKey(context.Context, TakeOverParams) (*Claim, error) { return nil, nil }
-func (NoKeys) Complete(context.Context, Completion) (bool, error)          { return false, nil }
-func (NoKeys) ReleaseKey(context.Context, ReleaseParams) error             { return nil }
-func (NoKeys) FindClaim(context.Context, GetParams) (*Claim, error)        { return nil, nil }
+
+// Complete stores nothing.
+func (NoKeys) Complete(context.Context, Completion) (bool, error) { return false, nil }
+
+// ReleaseKey releases nothing.
+func (NoKeys) ReleaseKey(context.Context, ReleaseParams) error { return nil }
+
+// FindClaim finds nothing.
+func (NoKeys) FindClaim(context.Context, GetParams) (*Claim, error) { return nil, nil }

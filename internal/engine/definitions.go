@@ -52,9 +52,6 @@ type Definition struct {
 	// Known reports whether this release defines an operation name, or declares that it does not.
 	Known func(name string) bool
 
-	// Horizon is how long clients may retry.
-	Horizon time.Duration
-
 	renewAt atomic.Pointer[time.Time] // nil until a check has passed
 }
 
@@ -73,7 +70,7 @@ func (d *Definition) Verify(ctx context.Context) error {
 	err := eachDefinition(ctx, r.DB, r.Service, func(stored *definition) bool {
 		if stored.name == r.Name {
 			own = stored
-		} else if !d.Known(stored.name) && now.Sub(stored.seenAt) < d.Horizon+abandonedAfter {
+		} else if !d.Known(stored.name) {
 			missing = stored
 		}
 		return true

@@ -37,16 +37,16 @@ func (e *Engine) Void(ctx context.Context, r Request) (Decision, error) {
 		return Decision{}, unavailable(err)
 	}
 
-	d := e.status(snapshot)
+	d := e.Status(snapshot)
 	if d.Action == Voided && snapshot.Guard.ChangedBy == owner {
 		e.observe(ObservedVoided, r.GuardID)
 	}
 	return d, nil
 }
 
-// status derives an idempotency key's status, as [Engine.Void] returns it, from the stored records.
+// Status derives an idempotency key's status, as [Engine.Void] returns it, from the stored records.
 // Unlike [Next], it compares no request fingerprint and never takes over the operation.
-func (e *Engine) status(snapshot Snapshot) Decision {
+func (e *Engine) Status(snapshot Snapshot) Decision {
 	c, g := snapshot.Key, snapshot.Guard
 	if c != nil && c.Response != nil && (g == nil || c.Fingerprint.Same(g.Fingerprint)) {
 		return Decision{Action: Replay, State: c.Response.State, Response: c.Response, Key: c, Guard: g}
