@@ -151,7 +151,7 @@ var mutants = []Mutant{
 	{
 		Name:        "takeover-reads-guard",
 		Description: "a retry that takes over an expired lease ignores the existing payment and recreates it",
-		Violations:  []string{ViolationContradictory, ViolationDoubleCharge, ViolationVoidedRan},
+		Violations:  []string{ViolationContradictory, ViolationDoubleCharge, ViolationVoidedRan, ViolationFalseNotDone},
 		Deps:        forgetOnTakeover,
 		Plan: func(p *Plan) {
 			p.expireProcessorKeys(100 * time.Second)

@@ -224,7 +224,9 @@ func forgetOnTakeover(in *Incarnation) {
 	var hidden store.Value
 	retry := false // as opposed to a status check
 	in.filter(RowFilter{
-		Begin: func(op store.Op) { retry = op.Name == opTakeover || stateOf(operationsTable, newOperation(op)) == "PENDING" },
+		Begin: func(op store.Op) {
+			retry = op.Name == opTakeover || stateOf(operationsTable, newOperation(op)) == "PENDING"
+		},
 		Read: func(op string, key store.Key, row store.Row) store.Row {
 			switch {
 			case !retry || op != opBegin && op != opTakeover:
