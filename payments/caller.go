@@ -4,7 +4,10 @@ import "strings"
 
 // MerchantPrefix and OperatorPrefix are the prefixes of the caller names stored for merchants and
 // operators. A buyer's name must not start with either.
-const MerchantPrefix, OperatorPrefix = "merchant ", "operator "
+const (
+	MerchantPrefix = "merchant "
+	OperatorPrefix = "operator "
+)
 
 // IsBuyer reports whether name is valid as the caller name of a buyer.
 func IsBuyer(name string) bool {

@@ -18,7 +18,9 @@ import (
 
 const (
 	subscriptionCredit = "merchant-credit"
-	ChannelPush        = "push"
+
+	// ChannelPush is the name of the notification channel for push messages.
+	ChannelPush = "push"
 
 	// creditBatch is the maximum number of merchant credits that share a database transaction.
 	creditBatch = 32

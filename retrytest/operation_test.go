@@ -69,7 +69,7 @@ func (s sdk) send(method, path, key, body string) (id string, err error) {
 	if err != nil {
 		return "", err
 	}
-	defer response.Body.Close()
+	defer func() { _ = response.Body.Close() }()
 	if response.StatusCode != http.StatusOK {
 		return "", statusError(response.StatusCode)
 	}

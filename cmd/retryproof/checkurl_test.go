@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -95,18 +96,26 @@ func TestCheckURL_ExitCodes(t *testing.T) {
 func startKillable(t *testing.T, command ...string) (url, kill string) {
 	t.Helper()
 	dir, address := t.TempDir(), clitest.FreeAddress(t)
+	ctx, fail := context.WithCancel(t.Context())
 	var processes sync.WaitGroup
 	t.Cleanup(processes.Wait)
 	processes.Go(func() { // restart only after the previous process has released its port and directory
-		for t.Context().Err() == nil {
+		defer fail()
+		for ctx.Err() == nil {
 			args := slices.Concat([]string{"-c", `echo $$ >pid; exec "$0" "$@"`}, command, []string{"--listen", address})
-			process := exec.CommandContext(t.Context(), "sh", args...)
+			process := exec.CommandContext(ctx, "sh", args...)
 			process.Dir, process.Env = dir, append(os.Environ(), asCommand+"=1")
-			_ = process.Run()
+			if output, err := process.CombinedOutput(); ctx.Err() == nil && process.ProcessState.ExitCode() >= 0 {
+				t.Errorf("the server exited without being killed: %v: %s", err, output)
+				return
+			}
 		}
 	})
 
 	for up := false; !up; _ = clock.System().Sleep(t.Context(), 20*time.Millisecond) {
+		if ctx.Err() != nil {
+			t.FailNow()
+		}
 		if c, err := net.Dial("tcp", address); err == nil {
 			up = c.Close() == nil
 		}

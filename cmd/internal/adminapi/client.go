@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
+	"net/http/httptest" //nolint:depguard // the standard library's only in-memory ResponseWriter
 	"net/url"
 	"os"
 	"time"

@@ -166,7 +166,7 @@ func readForm(r *http.Request) (url.Values, *failure) {
 func writeJSON(w http.ResponseWriter, status int, body []byte) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, _ = w.Write(body) //nolint:gosec // served as JSON; a disconnected client retries
+	_, _ = w.Write(body) // a disconnected client retries
 }
 
 func (h *Handler) showFaults(w http.ResponseWriter, _ *http.Request) {
