@@ -401,7 +401,8 @@ start_stripe_mock() {
       return
     fi
   fi
-  "$bin/stripe-mock" -http-addr 127.0.0.1:0 >"$dir/stripe.log" 2>&1 </dev/null &
+  # Without -https-addr it also listens on a fixed port of every interface, and exits if that is taken.
+  "$bin/stripe-mock" -http-addr 127.0.0.1:0 -https-addr 127.0.0.1:0 >"$dir/stripe.log" 2>&1 </dev/null &
   pids+=("$!")
   until_true 120 grep -q 'HTTP at address' "$dir/stripe.log" || { log_of "$dir/stripe.log" && die "stripe-mock did not start"; }
   RETRYPROOF_TEST_STRIPE_MOCK=http://$(sed -n 's/.*HTTP at address: //p' "$dir/stripe.log")
