@@ -105,7 +105,7 @@ var libraryBugs = []struct{ name, file, anchor, code, rule string }{
 	{
 		name:   "lossy-decoding",
 		file:   "internal/codec/lossless.go",
-		anchor: "again, err := json.Marshal(v)",
+		anchor: "again, err := marshal()",
 		code:   "if BUG { return nil }",
 		rule:   sim.ViolationWrongAmount,
 	},
