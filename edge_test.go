@@ -65,7 +65,7 @@ func TestOnce_ExpiryRacesWithOtherReplica(t *testing.T) {
 		a.must(creditOnce(t.Context(), a.Client))
 		a.clock.Advance(2 * month)
 
-		a.db.on("once.expire", func(call func() error) error {
+		a.db.on("once", func(call func() error) error {
 			race(a.replica())
 			return call()
 		})
@@ -80,10 +80,8 @@ func TestOnce_ExpiredResultIsNeverReplayed(t *testing.T) {
 	a.must(creditOnce(t.Context(), a.Client))
 	a.clock.Advance(2 * month)
 
-	for _, name := range []string{"once", "once.expire"} {
-		a.db.on(name, func(func() error) error { return store.Unconfirmed(errBoom) })
-		a.wantError(creditOnce(t.Context(), a.Client), retrytype.Unknown, retrytype.CodeUnknown)
-	}
+	a.db.on("once", func(func() error) error { return store.Unconfirmed(errBoom) })
+	a.wantError(creditOnce(t.Context(), a.Client), retrytype.Unknown, retrytype.CodeUnknown)
 
 	a.must(a.Transact(t.Context(), func(ctx context.Context, _ store.DB) error {
 		a.db.fail() // a nested call must use only the transaction

@@ -171,13 +171,13 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*engine.O
 	row := o.newRow(retrytype.StateSucceeded)
 	row.ExpiresAt = now.Add(c.config.Retention)
 
-	attempt := func(ctx context.Context, tx Tx) error {
+	err := c.transactWithRetry(ctx, opts, func(ctx context.Context, tx Tx) error {
 		db := c.db.Within(tx)
 		existing, err := engine.OnceKeys.Find(ctx, db, store.S(o.id))
 		if err != nil {
 			return err
 		}
-		if existing != nil {
+		if existing != nil && !existing.Expired(now) {
 			return &keyExists{existing}
 		}
 
@@ -188,15 +188,8 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*engine.O
 		if o.failed {
 			row.State = engine.Failed
 		}
-		return insertKey(ctx, db, row)
-	}
-
-	err := c.transactWithRetry(ctx, opts, attempt)
-	if found, ok := errors.AsType[*keyExists](err); ok && found.row.Expired(now) {
-		if err = o.deleteExpired(ctx, now); err == nil {
-			err = c.transactWithRetry(ctx, opts, attempt)
-		}
-	}
+		return putKey(ctx, db, row, existing != nil, now)
+	})
 	if found, ok := errors.AsType[*keyExists](err); ok {
 		o.duplicate = true
 		return found.row, nil
@@ -204,35 +197,24 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*engine.O
 	return row, err
 }
 
-// insertKey inserts the row of an idempotency key, and returns a write conflict if it exists. This
-// is what makes Once safe: of two transactions with one key, only one can insert it.
-func insertKey(ctx context.Context, db store.DB, row *engine.OnceKey) error {
+// putKey writes the row of an idempotency key, and returns a write conflict if it exists and has not
+// expired. This is what makes Once safe: of two transactions with one key, only one can write it.
+//
+// An expired row is replaced, not deleted beforehand, so that a status check still finds the earlier
+// request if this one rolls back.
+func putKey(ctx context.Context, db store.DB, row *engine.OnceKey, replace bool, now time.Time) error {
+	get := engine.OnceKeys.GetFresh
+	if replace {
+		get = engine.OnceKeys.Get
+	}
 	return db.Update(ctx, store.Op{
 		Name:     "once.insert",
-		Deferred: true,
+		Deferred: !replace,
 		Decide: func(tx *store.Tx) error {
-			if engine.OnceKeys.GetFresh(tx, store.S(row.ID)) != nil {
+			if old := get(tx, store.S(row.ID)); old != nil && !old.Expired(now) {
 				return store.Conflict(nil)
 			}
 			engine.OnceKeys.Put(tx, row)
-			return nil
-		},
-	})
-}
-
-// deleteExpired deletes the idempotency key's row if it has expired but has not been pruned yet, so
-// that the key can be used again.
-func (o *onceCall[Tx]) deleteExpired(ctx context.Context, now time.Time) error {
-	var db store.DB = o.client.db
-	if tx, nested := o.client.Tx(ctx); nested {
-		db = o.client.db.Within(tx)
-	}
-	return db.Update(ctx, store.Op{
-		Name: "once.expire",
-		Decide: func(tx *store.Tx) error {
-			if row := engine.OnceKeys.Get(tx, store.S(o.id)); row != nil && row.Expired(now) {
-				engine.OnceKeys.Delete(tx, store.S(o.id))
-			}
 			return nil
 		},
 	})

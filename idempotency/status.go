@@ -20,7 +20,8 @@ const statusParameter = "idempotency=resolve"
 //
 // If the key was never used, the check voids it: a delayed request with that key can never run, so
 // the client may safely start over. A voided key is stored permanently. A transactional route
-// forgets a used key after retryproof.Config.Retention, and then reports it as VOID too.
+// deletes a used key after retryproof.Config.Retention and cannot tell it from an unused one, so a
+// later check reports VOID, unless it carries Repeatability-First-Sent and deadline.Gate rejects it.
 //
 // The response is 200 with {"id": ..., "state": "SUCCEEDED", "FAILED" or "VOID"}, or else a [Problem]
 // such as 409 "in-progress" or 503 "unknown". Without this option, a status check gets 400.

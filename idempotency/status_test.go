@@ -93,3 +93,16 @@ func TestStatusCheck_DuringTransactionPreventsCommit(t *testing.T) {
 		w.wantEvents(0)
 	}
 }
+
+func TestStatusCheck_ReportsExpiredKeyUntilItIsPruned(t *testing.T) {
+	t.Parallel()
+	w := newTx(t, respondWith(201, nil), idempotency.WithStatusCheck())
+	w.send(req{key: "K1"})
+	w.clock.Advance(2 * retention)
+	w.wantStatus(req{key: "K1"}, 200, succeeded)
+
+	// A late retry that rolls back must not erase the evidence either.
+	w.db.beforeCommit = func() error { return errNotDone }
+	w.send(req{key: "K1"})
+	w.wantStatus(req{key: "K1"}, 200, succeeded)
+}

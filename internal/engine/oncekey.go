@@ -10,7 +10,7 @@ import (
 )
 
 // OnceKey is the record of a retryproof.Once call. It is kept small, since there is one per
-// request, and it changes only if an operator erases its result.
+// request. It changes only if an operator erases its result, or the key is reused after it expires.
 type OnceKey struct {
 	ID          retrytype.ID
 	Service     string
@@ -31,6 +31,7 @@ var OnceKeys = store.NewTable("idempotency_keys", func(r *OnceKey, c *store.Colu
 	store.Text(c, "id", &r.ID)
 	c.Key()
 	c.ShardKey()
+	c.ChangesRarely()
 	c.Time("expires_at", &r.ExpiresAt)
 	store.Text(c, "service", &r.Service)
 	store.Text(c, "caller", &r.Caller)
@@ -47,7 +48,6 @@ var OnceKeys = store.NewTable("idempotency_keys", func(r *OnceKey, c *store.Colu
 		r.State = cmp.Or(blocked, Succeeded)
 	}
 
-	c.ChangesRarely()
 	c.Bytes("result", &r.Result)
 }, store.Index{Name: "expiry", By: []string{"expires_at"}}).Expires(store.Expiry{Index: "expiry"})
 
