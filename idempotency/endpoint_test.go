@@ -291,3 +291,21 @@ func TestCaller_JWTIsRejected(t *testing.T) {
 		w.wantRuns(0)
 	})
 }
+
+func TestWithEndpoint_ComparesPathWhateverTheRouter(t *testing.T) {
+	t.Parallel()
+	eachMode(t, func(t *testing.T, m mode) {
+		for _, pattern := range []string{"", "/", "/orders/", "/orders/:id/pay"} {
+			w := m.fixture(t, idempotency.Config{}, ok("done"), idempotency.WithEndpoint(func(*http.Request) string { return "pay" }))
+			route := w.next
+			w.next = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+				r.Pattern = pattern
+				route.ServeHTTP(rw, r)
+			})
+
+			wantStored(t, w.send(req{key: "K1", url: "/orders/1/pay"}), 200, false)
+			wantStored(t, w.send(req{key: "K1", url: "/orders/1/PAY/"}), 200, true)
+			wantResponse(t, w.send(req{key: "K1", url: "/orders/2/pay"}), 422, retrytype.CodeKeyReused)
+		}
+	})
+}

@@ -176,7 +176,11 @@ func (x *exchange) readFingerprint() (err error) {
 			return misconfigured("the function given to WithFingerprint must build its result with retrytype.FingerprintOf")
 		}
 	default:
-		sum, err = fingerprint.Request(x.r, x.body, x.config.MaxBody, x.options.ignore, x.options.customEndpoint)
+		endpoint := ""
+		if x.options.customEndpoint {
+			endpoint = x.scope.Endpoint
+		}
+		sum, err = fingerprint.Request(x.r, x.body, x.config.MaxBody, x.options.ignore, endpoint)
 	}
 	if err != nil {
 		return withCode(err, retrytype.CodeInvalid, "the request could not be parsed")

@@ -307,18 +307,18 @@ func FuzzFingerprint(f *testing.F) {
 	f.Add("", "gzip", []byte("\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x00\x03\x00\x00\x00\x00\x00\x00\x00\x00\x00"))
 	f.Fuzz(func(t *testing.T, media, coding string, body []byte) {
 		r := req{header: http.Header{"Content-Type": {media}, "Content-Encoding": {coding}}}.request()
-		first, err := fingerprint.Request(r, body, 1<<20, []string{"ignored"}, false)
+		first, err := fingerprint.Request(r, body, 1<<20, []string{"ignored"}, "")
 		if err != nil {
 			if retrytype.CodeOf(err) != retrytype.CodeInvalid || retrytype.OutcomeOf(err) != retrytype.NotDone {
 				t.Errorf("got %v, want a rejection", err)
 			}
 			return
 		}
-		if again, err := fingerprint.Request(r, body, 1<<20, []string{"ignored"}, false); err != nil || !again.Same(first) {
+		if again, err := fingerprint.Request(r, body, 1<<20, []string{"ignored"}, ""); err != nil || !again.Same(first) {
 			t.Errorf("got %q %v, then %q", first, err, again)
 		}
 		bare := req{header: http.Header{"Content-Type": nil}}.request()
-		if other, err := fingerprint.Request(bare, body, 1<<20, []string{"ignored"}, false); coding == "" && (err != nil || !other.Same(first)) {
+		if other, err := fingerprint.Request(bare, body, 1<<20, []string{"ignored"}, ""); coding == "" && (err != nil || !other.Same(first)) {
 			t.Errorf("without its type it is another request: got %q %v, want %q", other, err, first)
 		}
 	})

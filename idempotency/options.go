@@ -93,9 +93,10 @@ func (level isolation) apply(o *options) {
 // trailing slashes. It also ignores the host, because a retry may use another host name.
 //
 // Set it if host names identify different tenants, or if the router has other aliases for a route,
-// such as case-insensitive paths. The default fingerprint then covers the wildcards of Request.Pattern;
-// if the router does not set that, include the path parameters in the endpoint. If you change the
-// endpoint of a live route, retries of earlier requests run again.
+// such as case-insensitive paths. The default fingerprint then covers every path segment that is not
+// spelled out in the endpoint or in Request.Pattern. If the router does not set that, a retry at an
+// alias with other segments gets "key-reused". If you change the endpoint of a live route, retries of
+// earlier requests run again.
 func WithEndpoint(endpoint func(*http.Request) string) Option {
 	require(endpoint != nil, "WithEndpoint requires a function")
 	return optionFunc(func(o *options) {

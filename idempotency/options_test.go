@@ -81,7 +81,7 @@ func (s optionSet) check(t *testing.T, w *fixture) {
 	expect("other key", req{key: "K2", body: body}, 200, 1)
 	expect("other caller", req{key: "K1", body: body, user: "u2"}, 200, 1)
 	expect("other amount", req{key: "K1", body: `{"amount":2,"try":1}`}, 422, 0)
-	expect("other path", req{key: "K1", body: body, url: "/v2"}, 200, pick[int64](s.endpoint, 0, 1))
+	expect("other path", req{key: "K1", body: body, url: "/v2"}, pick(s.endpoint && !s.fingerprint, 422, 200), pick[int64](s.endpoint, 0, 1))
 	expect("other try", req{key: "K1", body: `{"amount":1,"try":2}`}, pick(s.ignore || s.fingerprint, 200, 422), 0)
 	expect("revoked, no key", req{user: "revoked"}, 403, 0)
 	for range 2 {

@@ -100,7 +100,7 @@ func hardest() []lineartest.Case {
 	canonical := func(text string) { _, _ = fingerprint.CanonicalJSON([]byte(text), "sent_at", "/a/b/c") }
 	read := func(media, coding string) func(string) {
 		r := req{header: http.Header{"Content-Type": {media}, "Content-Encoding": {coding}}}.request()
-		return func(text string) { _, _ = fingerprint.Request(r, []byte(text), 1<<20, []string{"sent_at"}, false) }
+		return func(text string) { _, _ = fingerprint.Request(r, []byte(text), 1<<20, []string{"sent_at"}, "") }
 	}
 
 	return []lineartest.Case{

@@ -39,15 +39,15 @@ func Format(f retrytype.Fingerprint) string {
 }
 
 // Request returns the fingerprint of the query and body of r. limit caps the decompressed size of
-// the body, and ignore lists JSON members to leave out; see [Body]. If wildcards is set, it also
-// covers the values of the wildcards in r.Pattern.
-func Request(r *http.Request, body []byte, limit int64, ignore []string, wildcards bool) (retrytype.Fingerprint, error) {
+// the body, and ignore lists JSON members to leave out; see [Body]. If the route has a custom
+// endpoint, which is otherwise empty, it also covers the path parameters that endpoint omits.
+func Request(r *http.Request, body []byte, limit int64, ignore []string, endpoint string) (retrytype.Fingerprint, error) {
 	fields, err := Body(r.Header, body, limit, ignore)
 	if err != nil {
 		return "", err
 	}
-	if wildcards {
-		fields = appendWildcards(fields, r)
+	if endpoint != "" {
+		fields = appendParameters(fields, r, endpoint)
 	}
 	return retrytype.FingerprintOf(AppendQuery(fields, r.URL)...), nil
 }

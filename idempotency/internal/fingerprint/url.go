@@ -59,13 +59,16 @@ func AppendQuery(fields []retrytype.Field, u *url.URL) []retrytype.Field {
 	return fields
 }
 
-// appendWildcards appends a fingerprint field for the value of each wildcard in r.Pattern. It leaves
-// out their names, which may differ between aliases of a route.
-func appendWildcards(fields []retrytype.Field, r *http.Request) []retrytype.Field {
-	for _, rest := range strings.Split(r.Pattern, "{")[1:] {
-		name := rest[:max(strings.IndexAny(rest, "}.:"), 0)] // {name}, {name...} or chi's {name:regexp}
-		if value := r.PathValue(name); value != "" {
-			fields = append(fields, retrytype.Text("wildcard", value))
+// appendParameters appends a fingerprint field for each segment of the path of r that neither the
+// endpoint nor r.Pattern spells out. Any of them may identify a resource. It does not ask the router
+// for its parameters, since the route may run outside it.
+func appendParameters(fields []retrytype.Field, r *http.Request, endpoint string) []retrytype.Field {
+	literals := strings.Split(strings.ReplaceAll(strings.ToLower(r.Pattern+" "+endpoint), " ", "/"), "/")
+	for segment := range strings.SplitSeq(fullPath(r)[1:], "/") {
+		if i := slices.Index(literals, strings.ToLower(segment)); i >= 0 {
+			literals = slices.Delete(literals, i, i+1)
+		} else {
+			fields = append(fields, retrytype.Text("wildcard", segment))
 		}
 	}
 	return fields
