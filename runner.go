@@ -256,11 +256,16 @@ func (r *Runner[Tx, In, Reply, Out]) replayOrReject(ctx context.Context, info *I
 	if err != nil {
 		return zero, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database is unavailable", Err: err}
 	}
-	if g == nil || !r.client.keyring.Forms(options.Fingerprint).Same(g.Fingerprint) {
+	if g == nil {
 		return zero, options.Rejection
 	}
 
+	// An input that defines its own fingerprint cannot be compared now. The mismatch still tells the
+	// client how the first request ended.
 	d := r.engine.Status(engine.Snapshot{Guard: g})
+	if !r.client.keyring.Forms(options.Fingerprint).Same(g.Fingerprint) {
+		d.Action = engine.Mismatch
+	}
 	r.readFirstInput(ctx, d, info.ID, options)
 	return r.result(ctx, d, info)
 }

@@ -251,7 +251,7 @@ func (s storedResponse) asFailure() *retryproof.Failure {
 // HTTP response, which for a failed request is carried inside err. It returns an error only if the
 // request has no final outcome.
 func finalResponse(stored storedResponse, err error) (storedResponse, error) {
-	if failure := failureOf(err); failure != nil {
+	if failure := core.FailureOf[*retryproof.Failure](err); failure != nil {
 		if stored.UnmarshalBinary(failure.Data) != nil { // the response expired, or an operator supplied none
 			stored = storedResponse{bodyDropped: true, failed: true}
 			stored.Status = http.StatusUnprocessableEntity

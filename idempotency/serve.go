@@ -3,7 +3,6 @@ package idempotency
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"log/slog"
 	"net/http"
 	"reflect"
@@ -55,13 +54,13 @@ type runner[In, Out any] interface {
 //
 // decode validates the request and returns the operation's input. It receives the body decoded from
 // JSON or, if Body is []byte, unchanged. It runs after authentication and before anything is stored.
-// An error results in 400, or the status for its [retrytype.Code]. If decode rejects a retry of a
-// request that it once accepted, the client gets that request's outcome instead, unless the status
-// is 401 or 403.
+// An error results in 400, or the status for its [retrytype.Code]. If the key has been used, the
+// client gets the first request's outcome or "key-reused" instead, unless the status is 401 or 403.
 //
 // A retry is compared with the first request by its query and body, as described at
 // [WithFingerprint], so the input may hold values such as the current time. If In implements
-// [retryproof.Fingerprinter], that is used instead, and decode must go on accepting what it once did.
+// [retryproof.Fingerprinter], that is used instead, and a retry that decode rejects gets "key-reused"
+// with the state of the first request.
 //
 // The handler always runs op, so it requires a key for every method, unless [OptionalKey] is given.
 // An error from Operation.Prepare or a rejection from Operation.Call is sent with [ProblemOf].
@@ -107,7 +106,10 @@ func (route *Route[In, Out]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	in, err := route.decode(x, scope)
 	if err != nil {
 		err = withCode(err, retrytype.CodeInvalid, "the request could not be parsed")
-		if code := retrytype.CodeOf(err); x.input == "" || code == retrytype.CodeUnauthorized || code == retrytype.CodeForbidden {
+
+		// Without a fingerprint nothing can be replayed now, but a later retry may be.
+		p := ProblemOf(err)
+		if p.Code == retrytype.CodeUnauthorized || p.Code == retrytype.CodeForbidden || x.input == "" && p.RetryAfter > 0 {
 			x.fail(err)
 			return
 		}
@@ -150,7 +152,7 @@ func (route *Route[In, Out]) respond(x *exchange, in In, out Out) {
 }
 
 func (route *Route[In, Out]) respondToError(x *exchange, in In, err error) {
-	code, failure := retrytype.CodeOf(err), failureOf(err)
+	code, failure := retrytype.CodeOf(err), core.FailureOf[*retryproof.Failure](err)
 	failed := failure != nil && x.info.State == retrytype.StateFailed // a Failure from Prepare is not stored
 
 	switch {
@@ -175,14 +177,4 @@ func (route *Route[In, Out]) respondToError(x *exchange, in In, err error) {
 // with a new key.
 func (x *exchange) writeSucceeded() {
 	x.writeFinal(Response{Status: http.StatusOK}.summarized(x.info.ID, retrytype.StateSucceeded))
-}
-
-// failureOf returns the retryproof.Failure in err if err has CodeFailed, and nil otherwise. A
-// Failure that is only wrapped as the cause of an error with another code is ignored.
-func failureOf(err error) *retryproof.Failure {
-	if retrytype.CodeOf(err) != retrytype.CodeFailed {
-		return nil
-	}
-	failure, _ := errors.AsType[*retryproof.Failure](err)
-	return failure
 }

@@ -1,12 +1,15 @@
 package idempotency_test
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"testing"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 func TestServe_ReplaysRetryThatDecodeNowRejects(t *testing.T) {
@@ -20,15 +23,37 @@ func TestServe_ReplaysRetryThatDecodeNowRejects(t *testing.T) {
 
 	rejection = errors.New("the cart is empty")
 	wantStored(t, w.send(req{key: "K1"}), 200, true)
-	for _, other := range []req{{key: "K2"}, {key: "K1", body: `{"amount":1}`}} {
-		if got := w.send(other).StatusCode; got != http.StatusBadRequest {
-			t.Errorf("status of %+v = %d, want 400", other, got)
-		}
-	}
+	wantResponse(t, w.send(req{key: "K2"}), 400, retrytype.CodeInvalid)
+	wantResponse(t, w.send(req{key: "K1", body: `{"amount":1}`}), 422, retrytype.CodeKeyReused)
 
 	rejection = retrytype.Reject(retrytype.CodeForbidden, "access was revoked", nil)
 	if got := w.send(req{key: "K1"}).StatusCode; got != http.StatusForbidden {
 		t.Errorf("status without access = %d, want 403", got)
 	}
 	w.wantRuns(1)
+}
+
+func TestServe_RejectedRetryWithFingerprinterLearnsFirstState(t *testing.T) {
+	t.Parallel()
+	w := newBase(t, newDB(), idempotency.Config{})
+	op, err := retryproof.Define(w.rp, "charge", retryproof.Operation[store.DB, ownCharge, int, int]{
+		Call: func(context.Context, string, ownCharge) (int, error) { return 1, nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var rejection error
+	w.next = idempotency.Serve(w.keys, op, func(_ *http.Request, _ retrytype.Scope, body ownCharge) (ownCharge, error) {
+		return body, rejection
+	})
+	wantStored(t, w.send(req{key: "K1"}), 200, false)
+
+	rejection = errors.New("the cart is empty")
+	if p := problemOf(t, w.send(req{key: "K1"})); p.Code != retrytype.CodeKeyReused || p.FirstState != succeeded {
+		t.Errorf("got %+v, want key-reused with the first request's state", p)
+	}
+	wantResponse(t, w.send(req{key: "K2"}), 400, retrytype.CodeInvalid)
+
+	rejection = retrytype.Reject(retrytype.CodeUnavailable, "the cart cannot be read", nil)
+	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnavailable)
 }

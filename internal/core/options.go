@@ -22,8 +22,8 @@ type Options struct {
 	// request with the key. The variable is unchanged if that input is not available.
 	FirstInput any
 
-	// Rejection, if set, makes Runner.Do run nothing. It returns the outcome of an earlier request
-	// with the same Fingerprint, or else this error.
+	// Rejection, if set, makes Runner.Do run nothing. It returns this error if the key is unused,
+	// and otherwise treats the request as a duplicate.
 	Rejection error
 
 	// Void makes Once void an unused key instead of running its function.

@@ -1,6 +1,8 @@
 package core
 
 import (
+	"errors"
+
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -47,6 +49,15 @@ func Stated[T error](err error) (T, bool) {
 func IsStated[T error](err error) bool {
 	_, ok := Stated[T](err)
 	return ok
+}
+
+// FailureOf returns the T, a *retryproof.Failure, in err if err has CodeFailed. One that is only the
+// cause of an error with another code is ignored.
+func FailureOf[T error](err error) (failure T) {
+	if retrytype.CodeOf(err) == retrytype.CodeFailed {
+		failure, _ = errors.AsType[T](err)
+	}
+	return failure
 }
 
 // DescribesKey reports whether code tells a client what became of its idempotency key. In an error

@@ -120,6 +120,8 @@ func TestAuth_OtherBuyersPaymentLooksMissing(t *testing.T) {
 		path := a.path
 		a.token, a.body = "t-u2", cmp.Or(a.body, " ")
 		a.path = strings.Replace(path, "ID", string(idOf("u1", keyK1)), 1)
+		sendTo(t, s, a) // a route's first request also checks it against earlier releases
+		calls.take()
 		foreign, foreignCalls := sendTo(t, s, a), calls.take()
 		a.path = strings.Replace(path, "ID", string(idOf("u1", keyK2)), 1)
 		absent, absentCalls := sendTo(t, s, a), calls.take()

@@ -194,11 +194,12 @@ func TestPayment_ScopesDoNotCollide(t *testing.T) {
 
 	w.wantCharges(2)
 	id := string(idOf("u1", "x:k"))
-	for _, path := range []string{"/payments/" + id + "/refund", "/orders/1/cancel", "/payments?dry=1"} {
+	for _, path := range []string{"/payments/" + id + "/refund", "/orders/1/cancel"} {
 		if got := w.send(request{key: "x:k", path: path}); got.status/100 != 4 || strings.Contains(got.body, id) {
 			t.Errorf("%s: got %d %s, want a rejection that names no payment", path, got.status, got.body)
 		}
 	}
+	want(t, w.send(request{key: "x:k", path: "/payments?dry=1"}), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
 
 	w.wantCalls(2)
 }

@@ -2,7 +2,6 @@ package rpc
 
 import (
 	"cmp"
-	"errors"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/code"
@@ -57,7 +56,7 @@ func describesKey(detail any) bool {
 func Status(err error) *status.Status {
 	problem := idempotency.ProblemOf(err)
 	info := &errdetails.ErrorInfo{Reason: string(problem.Code), Domain: domain}
-	if failure, ok := errors.AsType[*retryproof.Failure](err); ok && problem.Code == retrytype.CodeFailed {
+	if failure := core.FailureOf[*retryproof.Failure](err); failure != nil {
 		info.Metadata = map[string]string{"failure_code": failure.Code}
 	}
 
