@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -91,6 +92,41 @@ func TestRecovery_DropsZeroAndRetiredFields(t *testing.T) {
 	a = newApp(t)
 	_, _ = deploy[withCurrency](a).op.Do(t.Context(), scope, withCurrency{3000, "JPY"})
 	equal(t, "bookings with a retired field", deploy[retiredField](a).recover(), 1)
+}
+
+func TestRecovery_NeverDropsExplicitZero(t *testing.T) {
+	t.Parallel()
+	type line struct{ Taxed *bool }
+	type optional struct {
+		Amount   int
+		Currency string
+		Discount *int
+		Limits   map[string]int
+		Line     line
+	}
+
+	for name, in := range map[string]optional{
+		"pointer":        {Discount: new(0)},
+		"nested pointer": {Line: line{new(false)}},
+		"map entry":      {Limits: map[string]int{"daily": 0}},
+	} {
+		a := newApp(t)
+		writer := deploy[optional](a)
+		_, _ = writer.op.Do(t.Context(), scope, in)
+		equal(t, name+": bookings without the field", deploy[amountOnly](a).recover(), 0)
+		if writer.recover() != 1 || !reflect.DeepEqual(writer.booked[0], in) {
+			t.Errorf("%s: the release that has the field booked %v, want %v", name, writer.booked, in)
+		}
+	}
+
+	a := newApp(t)
+	_, _ = deploy[optional](a).op.Do(t.Context(), scope, optional{Amount: 1})
+	equal(t, "bookings without nil and zero fields", deploy[amountOnly](a).recover(), 1)
+
+	type discounted struct{ Discount *int }
+	a = newApp(t)
+	_, _ = deploy[optional](a).op.Do(t.Context(), scope, optional{Discount: new(0)})
+	equal(t, "bookings with only the explicit zero", deploy[discounted](a).recover(), 1)
 }
 
 func TestOnce_DoesNotReplayLossyResult(t *testing.T) {

@@ -57,6 +57,8 @@ type shape struct {
 	err     error
 	untyped bool // the type contains an empty interface, so each value needs its own check
 	custom  bool // the type contains a marshaler, which may not round-trip
+
+	optional bool // the type contains a pointer, map or interface, in which zero differs from absence
 }
 
 var shapes sync.Map //nolint:forbidigo // reflect.Type to shape; never iterated
@@ -81,6 +83,10 @@ func implements[I any](t reflect.Type) bool {
 }
 
 func (s *shape) checkJSON(t reflect.Type, visited map[reflect.Type]bool) error {
+	if k := t.Kind(); k == reflect.Pointer || k == reflect.Map || k == reflect.Interface {
+		s.optional = true
+	}
+
 	switch {
 	case visited[t], t == reflect.TypeFor[time.Time]():
 		return nil

@@ -30,8 +30,8 @@ func EncodeFrom(pointer any) (data []byte, err error) {
 		data = bytes.Clone(*p)
 	default:
 		data, err = json.Marshal(p)
-		if t := reflect.TypeOf(p).Elem(); err == nil && shapeOf(t).custom {
-			err = DecodeInto(data, reflect.New(t).Interface()) // reject now what could never be read back
+		if t := reflect.TypeOf(p).Elem(); err == nil && (shapeOf(t).custom || shapeOf(t).optional || isMarked(data)) {
+			data, err = mark(data, t)
 		}
 	}
 	if err == nil && data == nil {
@@ -41,7 +41,7 @@ func EncodeFrom(pointer any) (data []byte, err error) {
 }
 
 // Decode reverses [Encode]. Stored data outlives the type that wrote it, so Decode fails if T cannot
-// hold all of it, other than zero values.
+// hold all of it, other than fields that had their type's zero value. A pointer to zero is not one.
 func Decode[T any](data []byte) (v T, err error) {
 	err = DecodeInto(data, &v)
 	return v, err
@@ -57,11 +57,19 @@ func DecodeInto(data []byte, pointer any) (err error) {
 	case *[]byte:
 		*p = bytes.Clone(data)
 	default:
-		if err = unmarshal(data, p, shapeOf(reflect.TypeOf(p).Elem()).untyped); err == nil {
-			err = checkLossless(data, p, func() ([]byte, error) { return json.Marshal(p) })
+		if isMarked(data) {
+			return decodeMarked(data, p)
 		}
+		err = decodeJSON(data, p)
 	}
 	return err
+}
+
+func decodeJSON(data []byte, pointer any) error {
+	if err := unmarshal(data, pointer, shapeOf(reflect.TypeOf(pointer).Elem()).untyped); err != nil {
+		return err
+	}
+	return checkLossless(data, pointer, func() ([]byte, error) { return json.Marshal(pointer) })
 }
 
 // unmarshal decodes JSON into v. If untyped is set, numbers in fields of type any become

@@ -39,7 +39,9 @@ func TestEncode_RoundTrips(t *testing.T) {
 	roundTrip(t, []byte{0, 0xff}, "\x00\xff")
 	roundTrip(t, packed{"raw"}, "raw")
 	roundTrip(t, int64(1<<53+1), "9007199254740993")
-	roundTrip(t, node{Next: &node{}}, `{"Next":{"Next":null}}`)
+	roundTrip(t, node{}, `{"Next":null}`)
+	roundTrip(t, node{Next: &node{}}, `{"$zeros":[".next"],"value":{"Next":{"Next":null}}}`)
+	roundTrip(t, map[string]int{"$zeros": 1}, `{"$zeros":null,"value":{"$zeros":1}}`)
 }
 
 func TestEncode_EmptyIsNotAbsent(t *testing.T) {

@@ -28,9 +28,13 @@ func checkLossless(stored []byte, v any, marshal func() ([]byte, error)) error {
 	}
 
 	if path, lost := firstLoss(before, after); lost {
-		return fmt.Errorf("type %s cannot hold the stored value of $%s", strings.TrimPrefix(fmt.Sprintf("%T", v), "*"), path)
+		return lossError(v, path)
 	}
 	return nil
+}
+
+func lossError(pointer any, path string) error {
+	return fmt.Errorf("type %v cannot hold the stored value of $%s", reflect.TypeOf(pointer).Elem(), path)
 }
 
 // firstLoss returns the path of the first value in before that after lacks or has changed.
