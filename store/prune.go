@@ -18,11 +18,6 @@ type Expiry struct {
 	// After is how long a row is kept after the time in the first column of Index.
 	After time.Duration
 
-	// OptIn keeps rows forever unless the application passes a retention period for the table to
-	// [Prune]. Use it for deduplication records, when only the application knows how late a
-	// duplicate can arrive.
-	OptIn bool
-
 	end func(tx *Tx, key Key, now time.Time) bool
 }
 
@@ -57,7 +52,7 @@ func Prune(ctx context.Context, db DB, now time.Time, tables []*Schema, keep map
 	}
 
 	for _, t := range tables {
-		if t.Expiry == nil || t.Expiry.OptIn && keep[t.Name] == 0 {
+		if t.Expiry == nil {
 			continue
 		}
 		pruned, failed := t.prune(ctx, db, now, cmp.Or(keep[t.Name], t.Expiry.After))

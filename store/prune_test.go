@@ -29,7 +29,7 @@ func letters(name string, e store.Expiry) *store.Table[letter] {
 func TestPrune_DeletesExpiredRows(t *testing.T) {
 	t.Parallel()
 	mail := letters("mail", store.Expiry{Index: "read", After: time.Hour})
-	optIn := letters("keepsakes", store.Expiry{Index: "read", OptIn: true})
+	keepsakes := letters("keepsakes", store.Expiry{Index: "read", After: 24 * time.Hour})
 	stubborn := letters("stubborn", store.Expiry{Index: "read", After: time.Hour}).
 		EndedBy(func(tx *store.Tx, t *store.Table[letter], l *letter, _ time.Time) bool {
 			if l.id != "b" {
@@ -40,7 +40,7 @@ func TestPrune_DeletesExpiredRows(t *testing.T) {
 		})
 	db := memory.New()
 	now := time.Unix(1e6, 0)
-	tables := []*store.Table[letter]{mail, optIn, stubborn}
+	tables := []*store.Table[letter]{mail, keepsakes, stubborn}
 	err := db.Update(t.Context(), store.Op{Decide: func(tx *store.Tx) error {
 		for _, of := range tables {
 			for i, id := range []string{"a", "b", "c", "d"} { // d was read exactly an hour ago
@@ -64,7 +64,7 @@ func TestPrune_DeletesExpiredRows(t *testing.T) {
 		}
 		return strings.Join(all, "; ")
 	}
-	schemas := []*store.Schema{mail.Schema, optIn.Schema, stubborn.Schema}
+	schemas := []*store.Schema{mail.Schema, keepsakes.Schema, stubborn.Schema}
 	for i, want := range []string{
 		"4: mail: d unread; keepsakes: a b c d unread; stubborn: a c d unread",
 		"0: mail: d unread; keepsakes: a b c d unread; stubborn: a c d unread",

@@ -79,7 +79,7 @@ const grace = time.Minute
 // expires.
 func TTL(w store.Write, now time.Time) time.Duration {
 	e := w.Key.Table.Expiry
-	if e == nil || e.OptIn || w.Row == nil {
+	if e == nil || w.Row == nil {
 		return 0
 	}
 	at := w.Row[w.Key.Table.Order(e.Index)[0]]
