@@ -2,6 +2,8 @@ package postgres_test
 
 import (
 	"database/sql"
+	"log/slog"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -50,4 +52,24 @@ func TestOpen_RejectsArrayNullsOff(t *testing.T) {
 
 	_, err := postgres.Open(t.Context(), config)
 	wantNotDone(t, err, retrytype.CodeInvalid)
+}
+
+func TestOpen_WarnsOnceIfFsyncIsOff(t *testing.T) {
+	t.Parallel()
+	for fsync, want := range map[string]int{"on": 0, "off": 1} {
+		// A session cannot change fsync, so shadow the function that reports it.
+		shadow := newSchema(t)
+		runStatement(t, testservice.Postgres(t), "CREATE SCHEMA "+shadow+"; CREATE FUNCTION "+shadow+".current_setting(text) "+
+			"RETURNS text RETURN CASE $1 WHEN 'fsync' THEN '"+fsync+"' ELSE pg_catalog.current_setting($1) END")
+
+		var log strings.Builder
+		config := testConfig(t)
+		config.URL = withParams(t, testservice.Postgres(t), "search_path", shadow+",pg_catalog")
+		config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		open(t, config)
+
+		if got := strings.Count(log.String(), "level=WARN"); got != want {
+			t.Errorf("fsync %s: got %d warnings, want %d", fsync, got, want)
+		}
+	}
 }

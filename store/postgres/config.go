@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"regexp"
 	"time"
@@ -73,6 +74,9 @@ type Config struct {
 	// Rand generates the random ID that permanently identifies a new database (its installation ID).
 	// Defaults to crypto/rand.
 	Rand rand.Source
+
+	// Logger receives a warning if the server runs with fsync off. Defaults to slog.Default().
+	Logger *slog.Logger
 }
 
 func (c Config) withDefaults() Config {
@@ -84,6 +88,7 @@ func (c Config) withDefaults() Config {
 	c.Lanes = cmp.Or(c.Lanes, 2)
 	c.MaxGroup = cmp.Or(c.MaxGroup, 64)
 	c.Clock = cmp.Or(c.Clock, clock.System())
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return c
 }
 

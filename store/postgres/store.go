@@ -186,6 +186,9 @@ func (s *Store) initialize(ctx context.Context) error {
 	if err := d.settings.scan(d.pool.QueryRow(setup, selectSettings)); err != nil {
 		return err
 	}
+	if d.settings.noFsync {
+		d.config.Logger.Warn("postgres: fsync is off, so a power failure can lose commits and repeat requests; turn it on")
+	}
 	if err := s.checkTables(ctx); err != nil || d.config.SkipSchemaCheck {
 		return err
 	}
@@ -265,18 +268,19 @@ var sessionParams = map[string]string{
 }
 
 // settings holds the PostgreSQL session settings that affect how the store runs transactions: the
-// role, the default isolation level, synchronous_commit and the timeouts.
+// role, the default isolation level, synchronous_commit, fsync and the timeouts.
 type settings struct {
 	role        string
 	isolation   store.Isolation
 	asyncCommit bool
+	noFsync     bool
 
 	// The configured statement_timeout and idle_in_transaction_session_timeout, in milliseconds, or 0
 	// if disabled.
 	statementTimeout, idleTimeout int64
 }
 
-const selectSettings = `SELECT current_setting('array_nulls') = 'off', current_setting('role'),
+const selectSettings = `SELECT current_setting('array_nulls') = 'off', current_setting('fsync') = 'off', current_setting('role'),
 	current_setting('default_transaction_isolation'), current_setting('synchronous_commit') = 'off',
 	(SELECT setting::bigint FROM pg_settings WHERE name = 'statement_timeout'),
 	(SELECT setting::bigint FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout')`
@@ -284,7 +288,7 @@ const selectSettings = `SELECT current_setting('array_nulls') = 'off', current_s
 func (s *settings) scan(row pgx.Row) error {
 	var level string
 	var async, noNulls bool
-	err := row.Scan(&noNulls, &s.role, &level, &async, &s.statementTimeout, &s.idleTimeout)
+	err := row.Scan(&noNulls, &s.noFsync, &s.role, &level, &async, &s.statementTimeout, &s.idleTimeout)
 	if noNulls { // Rows are sent as arrays, and NULL would be stored as the text "NULL".
 		return store.Invalid("postgres: array_nulls is off; turn it on for this role or connection")
 	}
