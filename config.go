@@ -20,9 +20,14 @@ import (
 type Config struct {
 	// Service names the application, such as "orders": 1 to 64 letters, digits, '.', '_' or '-'.
 	// Replicas use the same name, and services that share a database use different ones.
-	// Idempotency keys are stored under this name, so if it changes, retries of earlier requests
-	// run again.
+	// Idempotency keys are stored under this name, so it must never change: to [Once] and to
+	// subscriptions, a renamed service is a new one. Operations detect it; see OtherServices.
 	Service string
+
+	// OtherServices names the services in the same database that have an operation with the same name
+	// as one of this service. A new operation does not run while an unlisted service has its name, since
+	// that may be this service renamed, and a retry would call the provider again.
+	OtherServices []string
 
 	// Queue is the message broker that published events are sent to. [Client.Subscribe] also
 	// receives from it, for which it must implement queue.Queue. If Queue is nil, events reach the

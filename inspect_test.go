@@ -8,7 +8,7 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-func asOtherService(c *retryproof.Config) { c.Service = "other" }
+func asOtherService(c *retryproof.Config) { c.Service, c.OtherServices = "other", []string{"shop"} }
 
 func TestRecord_NeedsNoDefinitionAndIsPerService(t *testing.T) {
 	t.Parallel()
@@ -29,10 +29,10 @@ func TestRecord_NeedsNoDefinitionAndIsPerService(t *testing.T) {
 func TestEachOperation_VisitsOwnService(t *testing.T) {
 	t.Parallel()
 	u := newTopUp(newApp(t))
-	u.must(newTopUp(u.replica(asOtherService)).do())
 	for _, key := range []retrytype.Key{"a", "b", "c"} {
 		u.must(errOf(u.op.Do(t.Context(), retrytype.Scope{Caller: "ann", Key: key}, 10)))
 	}
+	u.must(newTopUp(u.replica(asOtherService)).do())
 
 	seen := 0
 	u.must(admin.New(u.Client).EachOperation(t.Context(), func(admin.Request) bool {

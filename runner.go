@@ -118,6 +118,11 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		Clock:   c.config.Clock,
 		Sample:  func() string { return r.providerKey(r.ID(sample)) },
 		Known:   c.knowsOperation,
+
+		OtherServices: c.config.OtherServices,
+		Report: func(ctx context.Context, problem string) {
+			_, _ = c.control.ReportStranded(ctx, "operation "+r.label, problem) // it logs its own failure
+		},
 	}
 }
 
@@ -130,6 +135,10 @@ func (c *Client[Tx]) knowsOperation(name string) bool {
 // verify checks the operation against earlier releases. It belongs to no request, so it has its own
 // context.
 func (r *Runner[Tx, In, Reply, Out]) verify() error {
+	if r.client.control.Transient {
+		return nil
+	}
+
 	ctx, cancel := r.client.bound(context.Background())
 	defer cancel()
 	return r.definition.Verify(ctx)
@@ -165,7 +174,7 @@ func (c *Client[Tx]) records(operation string) engine.Records {
 		Service: c.config.Service,
 		Name:    operation,
 		Transact: func(ctx context.Context, opts store.TxOptions, f func(context.Context, store.DB) error) error {
-			return c.transactWithRetry(ctx, opts, func(ctx context.Context, tx Tx) error {
+			return c.transactWithRetry(core.HideFromPool(ctx), opts, func(ctx context.Context, tx Tx) error {
 				return f(store.ContextWithTx(ctx, c.db, tx), c.db.Within(tx))
 			})
 		},

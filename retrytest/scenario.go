@@ -116,6 +116,7 @@ func (s *scenario[Tx]) start(ctx context.Context) (*replica, error) {
 	if err != nil {
 		return nil, err
 	}
+	client.Control().Transient = true
 	client.AddObserver(r)
 	r.tasks, r.stats = client.Tasks, client.Stats
 

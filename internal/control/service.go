@@ -38,6 +38,10 @@ type Service struct {
 	// application also caches results in a second database (KeyStore).
 	Detached bool
 
+	// Transient is true if Name is used by one run only, so that the service has no other releases. Its
+	// operations are then neither checked against recorded ones nor recorded.
+	Transient bool
+
 	Subscribed       func(subscription string) bool
 	Redrive, Discard func(ctx context.Context, subscription, id string) error
 

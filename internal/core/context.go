@@ -23,6 +23,23 @@ func InTransaction(ctx context.Context) bool {
 	return ctx.Value(transactionKey{}) != nil
 }
 
+type hiddenKey struct{}
+
+// HideFromPool marks ctx as that of a transaction that recovery may have to run without the request.
+// Wrappers of the store still see the values of ctx, but the hooks of a connection pool do not.
+func HideFromPool(ctx context.Context) context.Context {
+	return context.WithValue(ctx, hiddenKey{}, true)
+}
+
+// ForPool returns the context with which a driver acquires a transaction's connection from the
+// application's pool: ctx, without its values if [HideFromPool] has marked it.
+func ForPool(ctx context.Context) context.Context {
+	if ctx.Value(hiddenKey{}) != nil {
+		return WithValuesOf(ctx)
+	}
+	return ctx
+}
+
 type firstTimeoutKey struct{}
 
 // WithFirstTimeout returns a copy of ctx that carries the timeout of an operation's first attempt.

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -37,10 +38,6 @@ const (
 	abandonedAfter = 3 * seenInterval
 )
 
-func eachDefinition(ctx context.Context, db store.DB, service string, f func(*definition) bool) error {
-	return definitions.Each(ctx, db, store.List{Prefix: []store.Value{store.S(service)}}, f)
-}
-
 // Definition checks an operation against those that earlier releases of the service have recorded.
 type Definition struct {
 	Records Records
@@ -51,6 +48,12 @@ type Definition struct {
 
 	// Known reports whether this release defines an operation name, or declares that it does not.
 	Known func(name string) bool
+
+	// OtherServices names the services that are declared not to be this one under an earlier name.
+	OtherServices []string
+
+	// Report tells operators why the operation is disabled.
+	Report func(ctx context.Context, problem string)
 
 	renewAt atomic.Pointer[time.Time] // nil until a check has passed
 }
@@ -66,11 +69,16 @@ func (d *Definition) Verify(ctx context.Context) error {
 		return nil
 	}
 
-	var own, missing *definition
-	err := eachDefinition(ctx, r.DB, r.Service, func(stored *definition) bool {
-		if stored.name == r.Name {
+	var own, missing, namesake *definition
+	err := definitions.Each(ctx, r.DB, store.List{}, func(stored *definition) bool {
+		switch {
+		case stored.service != r.Service:
+			if stored.name == r.Name && !slices.Contains(d.OtherServices, stored.service) {
+				namesake = stored
+			}
+		case stored.name == r.Name:
 			own = stored
-		} else if !d.Known(stored.name) {
+		case !d.Known(stored.name):
 			missing = stored
 		}
 		return true
@@ -79,8 +87,11 @@ func (d *Definition) Verify(ctx context.Context) error {
 	switch {
 	case err != nil:
 	case own == nil && missing != nil:
-		return unsafeChange(fmt.Errorf("operation %q is new and %q is no longer defined; "+
+		return d.disable(ctx, fmt.Errorf("operation %q is new and %q is no longer defined; "+
 			"set Operation.RenamedFrom, or list %[2]q in Config.OtherOperations", r.Name, missing.name))
+	case own == nil && namesake != nil:
+		return d.disable(ctx, fmt.Errorf("operation %q is new to service %q, and service %q has it; "+
+			"restore Config.Service, or list %[3]q in Config.OtherServices", r.Name, r.Service, namesake.service))
 	case own == nil || now.Sub(own.seenAt) >= seenInterval:
 		own, err = d.record(ctx, now)
 	}
@@ -89,7 +100,7 @@ func (d *Definition) Verify(ctx context.Context) error {
 		return retryable(retrytype.CodeUnavailable, "the database is unavailable", err)
 	}
 	if own.sample != d.Sample() {
-		return unsafeChange(fmt.Errorf("operation %q derives other keys than in earlier releases; "+
+		return d.disable(ctx, fmt.Errorf("operation %q derives other keys than in earlier releases; "+
 			"restore its ID function and key format, or define a new operation", r.Name))
 	}
 
@@ -97,9 +108,10 @@ func (d *Definition) Verify(ctx context.Context) error {
 	return nil
 }
 
-// unsafeChange returns an error whose outcome is Unknown, since an earlier release may have run the
-// request.
-func unsafeChange(cause error) error {
+// disable reports an unsafe change. It returns an error whose outcome is Unknown, since an earlier
+// release may have run the request.
+func (d *Definition) disable(ctx context.Context, cause error) error {
+	d.Report(ctx, cause.Error())
 	return retryable(retrytype.CodeUnavailable, "the operation is disabled in this release", cause)
 }
 
@@ -122,7 +134,7 @@ func (d *Definition) record(ctx context.Context, now time.Time) (*definition, er
 // process has defined for some time.
 func Abandoned(ctx context.Context, db store.DB, service string, now time.Time) (found []Guard, err error) {
 	var names []string
-	err = eachDefinition(ctx, db, service, func(d *definition) bool {
+	err = definitions.Each(ctx, db, store.List{Prefix: []store.Value{store.S(service)}}, func(d *definition) bool {
 		if now.Sub(d.seenAt) > abandonedAfter {
 			names = append(names, d.name)
 		}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
@@ -25,7 +26,7 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	starting, cancel := s.db.bound(ctx, 0)
 	defer cancel()
 
-	c, err := s.db.acquire(starting)
+	c, err := s.db.acquire(core.ForPool(starting))
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
@@ -160,7 +161,7 @@ func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx con
 		private.Release()
 	}
 
-	raw, err := s.handle.Conn(ctx)
+	raw, err := s.handle.Conn(core.ForPool(ctx))
 	if err != nil {
 		return notDone(err)
 	}

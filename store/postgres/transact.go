@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
@@ -21,7 +22,7 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	ctx, cancel := defaultTimeout(ctx, defaultTxTimeout)
 	defer cancel()
 
-	pooled, err := s.db.acquire(ctx, s.app)
+	pooled, err := s.db.acquire(core.ForPool(ctx), s.app)
 	if err != nil {
 		return err
 	}

@@ -163,8 +163,8 @@ func TestCaller_AnonymousRoute(t *testing.T) {
 func TestKeySpace_FollowsNameAndOptionallyHost(t *testing.T) {
 	t.Parallel()
 	s, moved, config := newShop(t), newShop(t), byAPIKey+plainRoute+sharedStore(t)
-	one := start(t, s.URL+", name: one", config)
-	two := start(t, s.URL+", name: two, keys_per_host: true", config)
+	one := start(t, s.URL+", name: one, others: [two]", config)
+	two := start(t, s.URL+", name: two, others: [one], keys_per_host: true", config)
 	sameName := start(t, moved.URL+", name: one", config)
 
 	for _, p := range []*running{one, two, sameName} {

@@ -72,6 +72,7 @@ type settings struct {
 
 type upstreamSettings struct {
 	Name        string        `yaml:"name"`
+	Others      []string      `yaml:"others"`
 	URL         string        `yaml:"url"`
 	Deadline    time.Duration `yaml:"deadline"`
 	Host        string        `yaml:"host"`
@@ -276,6 +277,13 @@ func (c *Config) lease() time.Duration { return sendWindow + c.Upstream.Deadline
 // service returns the retryproof.Config.Service name under which this upstream's idempotency keys
 // are stored.
 func (c *Config) service() string { return "proxy." + c.Upstream.Name }
+
+func (c *Config) otherServices() (names []string) {
+	for _, name := range c.Upstream.Others {
+		names = append(names, "proxy."+name)
+	}
+	return names
+}
 
 // callerMethods counts the configured ways to identify a caller.
 func (c *Config) callerMethods() int {

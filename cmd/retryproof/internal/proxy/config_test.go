@@ -28,7 +28,7 @@ func TestParseConfig_ReportsOneLineWithItsPosition(t *testing.T) {
 		{validConfig, "", "p.yaml: the file is empty"},
 		{"  url:", "\turl:", "p.yaml: invalid yaml: line"},
 		{"  name: shop\n", "", "p.yaml:1:1: upstream.name: "},
-		{"name:", "title:", "p.yaml:2:3: upstream.title: unknown setting; expected one of name, url"},
+		{"name:", "title:", "p.yaml:2:3: upstream.title: unknown setting; expected one of name, others, url"},
 		{"shop", "shop\n  name: two", "p.yaml:3:3: upstream.name: is set twice"},
 		{"shop", "${NO_SUCH_VARIABLE}", "p.yaml:2:3: upstream.name: the environment variable NO_SUCH_VARIABLE"},
 		{"shop", "shop\n  deadline: 30", `p.yaml:3:3: upstream.deadline: expected a duration`},
