@@ -32,6 +32,7 @@ func (c *Client[Tx]) initControl() {
 
 func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 	return &control.Operation{
+		Runner:   r,
 		ID:       r.ID,
 		RetryFor: r.op.RetryFor,
 		Types: map[string]reflect.Type{

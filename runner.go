@@ -320,7 +320,7 @@ func (r *Runner[Tx, In, Reply, Out]) ID(scope retrytype.Scope) retrytype.ID {
 	if r.op.ID != nil {
 		return r.op.ID(scope)
 	}
-	return engine.ShortID("op", r.client.config.Service, r.name, scope.Endpoint, scope.Caller, string(scope.Key))
+	return engine.OperationID(r.client.config.Service, r.name, scope)
 }
 
 // fingerprintOf returns the forms of a request's fingerprint. ofRequest, if set, is that of the HTTP

@@ -110,7 +110,7 @@ func (k *Keys[Tx]) Middleware(name string, external External, opts ...Option) (*
 	if err != nil {
 		return nil, err
 	}
-	m.runner = runner
+	m.runner, m.options.owner = runner, name
 	return m, nil
 }
 

@@ -24,10 +24,8 @@ func TestNesting_IsRejectedAndLeavesKeyUnused(t *testing.T) {
 			}
 			w.wantRuns(0)
 			w.wantLog("ERROR", "nested")
-			if outer == modeMiddleware {
-				w.wantState("")
-			}
 
+			// A key that the outer route had kept would be rejected here.
 			w.next = route
 			wantStored(t, w.send(req{key: "K1"}), 200, false)
 		}

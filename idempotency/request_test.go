@@ -349,8 +349,10 @@ func TestRequest_DisconnectDuringClaimStillRuns(t *testing.T) {
 	t.Parallel()
 	ctx, hangUp := context.WithCancel(context.Background())
 	w := newFixture(t, idempotency.Config{}, ok("done"))
-	w.db.before = func(ctx context.Context, _ string) error {
-		hangUp()
+	w.db.before = func(ctx context.Context, name string) error {
+		if name == "operation.begin" {
+			hangUp()
+		}
 		return ctx.Err()
 	}
 

@@ -73,6 +73,9 @@ func Serve[Tx, Body, In, Reply, Out any](
 	}
 
 	options := newOptions(opts)
+	options.owner = keys.client.Control().NameOf(op)
+	require(options.owner != "", "Serve requires keys and op to belong to the same retryproof.Client")
+
 	in, fingerprinter := reflect.TypeFor[In](), reflect.TypeFor[retryproof.Fingerprinter]()
 	options.ownFingerprint = in.Implements(fingerprinter) || reflect.PointerTo(in).Implements(fingerprinter)
 	require(!options.ownFingerprint || options.fingerprint == nil && options.ignore == nil,

@@ -59,7 +59,9 @@ func (x *exchange) checkStatus(void func() error) {
 	case x.keyless():
 		err = retrytype.Reject(retrytype.CodeKeyMissing, "a status check requires the original request's key", nil)
 	default:
-		err = void()
+		if err = x.checkMoved(); err == nil {
+			err = void()
+		}
 	}
 	if !x.info.State.Final() {
 		x.fail(err)

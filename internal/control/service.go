@@ -57,6 +57,7 @@ type Service struct {
 type Operation struct {
 	Types map[string]reflect.Type // of the "input", "reply" and "result", for package retrytest
 
+	Runner        any // the *retryproof.Runner
 	RetryFor      time.Duration
 	ID            func(retrytype.Scope) retrytype.ID
 	Retry         func(ctx context.Context, id retrytype.ID, actor string) error
@@ -95,6 +96,26 @@ func (s *Service) Operation(name string) *Operation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.operations[name]
+}
+
+// NameOf returns the name under which a *retryproof.Runner is registered, or "".
+func (s *Service) NameOf(runner any) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, op := range s.operations { // order: at most one matches
+		if op.Runner == runner {
+			return name
+		}
+	}
+	return ""
+}
+
+// RequestID returns the ID of a request to the named operation, which this process need not define.
+func (s *Service) RequestID(name string, scope retrytype.Scope) retrytype.ID {
+	if op := s.Operation(name); op != nil {
+		return op.ID(scope)
+	}
+	return engine.OperationID(s.Name, name, scope)
 }
 
 // AddOutbox lets actions address the dead letters in the outbox of another service, with that

@@ -192,8 +192,8 @@ func pauseBranches() []scenario {
 		lesson:      "Fencing rejects the stale owner's write, and it returns the stored response.",
 		constraints: wakeConstraints,
 		steps: func(p Params) []step {
-			// The deadlines limit the check of the definition, the claim and the provider call.
-			return crashSteps(p, pauseAt(p, sim.OpSetDeadline, 3), retryStep(p), resumedSnapshot(p))
+			// The deadlines limit the checks of the route and the definition, the claim and the provider call.
+			return crashSteps(p, pauseAt(p, sim.OpSetDeadline, 4), retryStep(p), resumedSnapshot(p))
 		},
 		expect: func(p Params, r *Result, c *checks) { expectWake(p, r, c, 1) },
 	}, {

@@ -17,6 +17,7 @@ import (
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/mysql"
 	"github.com/retryproof/retryproof/store/postgres"
@@ -31,6 +32,7 @@ func TestRoute_KeepsItsKeys(t *testing.T) {
 		t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
 		replaceExpiredKey(t, db, "native")
 		replaceExpiredKey(t, store.Portable(db), "portable")
+		moveRoute(t, db)
 	})
 	t.Run("mysql", func(t *testing.T) {
 		t.Parallel()
@@ -39,6 +41,7 @@ func TestRoute_KeepsItsKeys(t *testing.T) {
 		t.Cleanup(func() { must(t, db.Close()) })
 		replaceExpiredKey(t, db, "native")
 		replaceExpiredKey(t, store.Portable(db), "portable")
+		moveRoute(t, db)
 	})
 }
 
@@ -92,6 +95,60 @@ func replaceExpiredKey[Tx any](t *testing.T, db store.Transactor[Tx], service st
 	for _, w := range responses {
 		if replay.Header().Get(idempotency.HeaderReplayed) == "" || w.Code == http.StatusOK && w.Body.String() != replay.Body.String() {
 			t.Errorf("%s: reuse of an expired key: got %s, then %d %s", service, w.Body, replay.Code, replay.Body)
+		}
+	}
+}
+
+// deployRoute starts a release that serves the route with the given kind of handler.
+func deployRoute[Tx any](t *testing.T, db store.Transactor[Tx], config retryproof.Config, kind string, runs *int) http.Handler {
+	t.Helper()
+	client, keys := newKeys(t, db, config)
+	op, err := retryproof.Define(client, config.Service+".charge", retryproof.Operation[Tx, int, int, int]{
+		Call: func(context.Context, string, int) (int, error) { *runs++; return 1, nil },
+	})
+	must(t, err)
+	check := idempotency.WithStatusCheck()
+	middleware, err := keys.Middleware(config.Service+".legacy", idempotency.External{}, check)
+	must(t, err)
+
+	handler := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { *runs++ })
+	return map[string]http.Handler{
+		"tx":         keys.TxMiddleware(check)(handler),
+		"middleware": middleware.Handler(handler),
+		"serve":      idempotency.Serve(keys, op, func(*http.Request, retrytype.Scope, []byte) (int, error) { return 1, nil }, check),
+	}[kind]
+}
+
+func moveRoute[Tx any](t *testing.T, db store.Transactor[Tx]) {
+	t.Helper()
+	const url, check = "/orders/7/pay", "/orders/7/pay?idempotency=resolve"
+	for _, move := range []string{"tx-serve", "tx-middleware", "serve-tx", "serve-middleware", "middleware-tx", "middleware-serve"} {
+		from, to, _ := strings.Cut(move, "-")
+		clock, runs := clocktest.New(time.Now()), 0
+		config := retryproof.Config{Service: move, Clock: clock}
+		want := func(route http.Handler, url, key string, status int, body string) {
+			t.Helper()
+			if got := post(route, url, key); got.Code != status || !strings.Contains(got.Body.String(), body) {
+				t.Errorf("%s: %s with %s: got %d %s, want %d %s", move, url, key, got.Code, got.Body, status, body)
+			}
+		}
+
+		older := deployRoute(t, db, config, from, &runs)
+		want(older, url, "paid", 200, "")
+		want(older, check, "voided", 200, "VOID")
+
+		newer := deployRoute(t, db, config, to, &runs)
+		want(newer, url, "paid", 422, `"first_state":"SUCCEEDED"`)
+		want(newer, check, "paid", 200, "SUCCEEDED")
+		want(newer, url, "voided", 409, `"void"`)
+		want(newer, url, "new", 200, "")
+		want(newer, url, "new", 200, "")
+
+		clock.Advance(time.Minute)
+		want(older, url, "new", 422, `"first_state":"SUCCEEDED"`)
+		want(older, url, "paid", 200, "")
+		if runs != 2 {
+			t.Errorf("%s: got %d runs, want 2", move, runs)
 		}
 	}
 }
