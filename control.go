@@ -32,9 +32,8 @@ func (c *Client[Tx]) initControl() {
 
 func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 	return &control.Operation{
-		Runner:   r,
-		ID:       r.ID,
-		RetryFor: r.op.RetryFor,
+		Runner: r,
+		ID:     r.ID,
 		Types: map[string]reflect.Type{
 			"input": reflect.TypeFor[In](), "reply": reflect.TypeFor[Reply](), "result": reflect.TypeFor[Out](),
 		},

@@ -280,3 +280,27 @@ func TestOperation_ContextIsTheSameOnEveryPath(t *testing.T) {
 		t.Errorf("got the contexts %v, want %v", seen, want)
 	}
 }
+
+func TestRecovery_NewRetryForDoesNotRepeatOlderCalls(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct{ before, after time.Duration }{{0, month}, {time.Minute, month}, {month, time.Minute}} {
+		a, calls := newApp(t), 0
+		define := func(retryFor time.Duration) (*app, *retryproof.Runner[store.DB, int, int, int]) {
+			b := a.replica()
+			op, err := retryproof.Define(b.Client, "charge", retryproof.Operation[store.DB, int, int, int]{
+				RetryFor: retryFor,
+				Call:     func(context.Context, string, int) (int, error) { calls++; return 0, errBoom },
+			})
+			a.must(err)
+			return b, op
+		}
+
+		_, op := define(tt.before)
+		a.wantError(errOf(op.Do(t.Context(), scope, 1)), retrytype.Unknown, retrytype.CodeUnknown)
+
+		a.clock.Advance(time.Hour)
+		b, _ := define(tt.after)
+		_, _ = b.step("recover:charge")
+		equal(t, fmt.Sprintf("calls after RetryFor changed from %v to %v", tt.before, tt.after), calls, 1)
+	}
+}

@@ -41,7 +41,7 @@ type Operation[Tx, In, Reply, Out any] struct {
 
 	// RetryFor is how long after the first attempt Call may be repeated. Set it somewhat below the
 	// time for which the provider remembers idempotency keys: 23 hours for Stripe, which keeps them
-	// for 24. Zero means that Call is never repeated.
+	// for 24. Zero means that Call is never repeated. Raising it affects only new requests.
 	RetryFor time.Duration
 
 	// Lookup queries the provider for the outcome of an earlier call, without side effects.

@@ -43,7 +43,8 @@ func (r *Runner[Tx, In, Reply, Out]) call(ctx, values context.Context, g engine.
 	if g.SavedReply != nil {
 		return r.restore(g.SavedReply)
 	}
-	if repeat && (r.op.RetryFor == 0 || clock.TooLate(g.CreatedAt.Add(r.op.RetryFor), r.client.config.Clock.Now())) {
+	window := min(r.op.RetryFor, g.RetryFor) // an earlier release may not have sent the key
+	if repeat && (window == 0 || clock.TooLate(g.CreatedAt.Add(window), r.client.config.Clock.Now())) {
 		return engine.Finding{}, errNoRepeat
 	}
 

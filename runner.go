@@ -83,6 +83,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	c, op := r.client, &r.op
 	r.records = c.records(r.name)
 	r.records.Timeout, r.records.Tombstones, r.records.KeyFormat = op.Timeout, op.TombstoneRetention, op.KeyFormat
+	r.records.RetryFor = op.RetryFor
 	if !op.KeepForever {
 		r.records.Retention = c.config.OperationRetention
 	}

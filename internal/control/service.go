@@ -58,7 +58,6 @@ type Operation struct {
 	Types map[string]reflect.Type // of the "input", "reply" and "result", for package retrytest
 
 	Runner        any // the *retryproof.Runner
-	RetryFor      time.Duration
 	ID            func(retrytype.Scope) retrytype.ID
 	Retry         func(ctx context.Context, id retrytype.ID, actor string) error
 	Resolve       func(context.Context, *Action) error

@@ -95,7 +95,7 @@ func (g *Guard) move(s TransitionParams) {
 		g.SavedState, g.SavedReply = "", nil
 
 		// The error may quote personal data, and the others matter only to another attempt.
-		g.LastError, g.Trace, g.RanBy, g.Timeout = "", "", "", 0
+		g.LastError, g.Trace, g.RanBy, g.Timeout, g.RetryFor = "", "", "", 0, 0
 	}
 }
 

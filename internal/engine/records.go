@@ -15,8 +15,8 @@ type Records struct {
 	Service string
 	Name    string
 
-	// Timeout is the configured time limit of the external call. It is stored in each new [Guard].
-	Timeout time.Duration
+	// Timeout limits the external call, and RetryFor its repetition. Both are stored in each new [Guard].
+	Timeout, RetryFor time.Duration
 
 	// KeyFormat is the form of the provider's key. It is stored in each new [Guard].
 	KeyFormat retrytype.KeyFormat
@@ -198,7 +198,7 @@ func (r Records) transition(ctx context.Context, s TransitionParams) (Transition
 func (c *change) insert(b BeginParams) {
 	g := newGuard(b)
 	g.Installation, g.Service, g.Name = c.DB.ID(), c.Service, c.Name
-	g.Timeout, g.KeyFormat = c.Timeout, c.KeyFormat
+	g.Timeout, g.RetryFor, g.KeyFormat = c.Timeout, c.RetryFor, c.KeyFormat
 
 	c.row = &guardRow{guard: g}
 	c.hooked = &c.row.guard

@@ -99,6 +99,7 @@ type Guard struct {
 	Trace        string // W3C traceparent of the first request, kept until the state is final
 	CreatedAt    time.Time
 	Timeout      time.Duration // time limit of the external call, as configured for the first attempt
+	RetryFor     time.Duration // how long the call may be repeated, as configured for the first attempt
 	KeyFormat    retrytype.KeyFormat
 
 	State     retrytype.State

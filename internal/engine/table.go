@@ -91,6 +91,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	c.Time("delete_at", &r.deleteAt)
 	c.Time("prune_at", &r.prune)
 	store.Int(c, "timeout_ns", &g.Timeout)
+	store.Int(c, "retry_for_ns", &g.RetryFor)
 	store.Int(c, "attempts", &g.Tries)
 	c.Bool("halted", &g.Halted)
 	c.Bool("has_evidence", &r.noted)
