@@ -8,6 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -17,12 +18,21 @@ func (c *Client[Tx]) Control() *control.Service { return c.control }
 
 func (c *Client[Tx]) initControl() {
 	c.control = &control.Service{
-		Name:       c.config.Service,
-		DB:         c.db,
-		KeyStore:   c.config.KeyStore,
-		Clock:      c.config.Clock,
-		Rand:       c.config.Rand,
-		Logger:     c.config.Logger,
+		Name:     c.config.Service,
+		DB:       c.db,
+		KeyStore: c.config.KeyStore,
+		Clock:    c.config.Clock,
+		Rand:     c.config.Rand,
+		Logger:   c.config.Logger,
+		Scheduler: &scheduler.Scheduler{
+			DB:      c.db,
+			Service: c.config.Service,
+			Skew:    c.config.ClockSkew,
+			Clock:   c.config.Clock,
+			Rand:    c.config.Rand,
+			Logger:  c.config.Logger,
+			Tasks:   &c.tasks,
+		},
 		Subscribed: func(name string) bool { return c.consumer(name) != nil },
 		Discard:    c.Discard,
 		Redrive:    func(ctx context.Context, subscription, id string) error { return c.Redrive(ctx, subscription, id) },

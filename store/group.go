@@ -68,6 +68,10 @@ func (g *group) Update(ctx context.Context, op Op) error {
 		return Unavailable(context.Cause(ctx))
 	}
 
+	if op.Pick != nil { // it must see only its own rows
+		return g.DB.Update(ctx, op)
+	}
+
 	w := &waiter{ctx, op, make(chan error, 1)}
 	g.mu.Lock()
 	g.waiting = append(g.waiting, w)

@@ -28,6 +28,11 @@ type Session interface {
 	Abort(ctx context.Context)
 }
 
+// picker is a [Session] that implements [Op.Pick], as with FOR UPDATE SKIP LOCKED.
+type picker interface {
+	Pick(ctx context.Context, l List) ([]Row, error)
+}
+
 // ErrRaced is returned by a [Session] that wrote nothing because a concurrent transaction changed a
 // row that it read or inserted the same key. [Run] retries the update.
 var ErrRaced = errors.New("store: row was changed concurrently")
@@ -74,6 +79,17 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 	}()
 
 	misses := readMiss(op.Reads)
+	if p, ok := s.(picker); ok && op.Pick != nil {
+		rows, err := p.Pick(ctx, *op.Pick)
+		if err != nil {
+			return err
+		}
+		for _, row := range rows {
+			tx.found(op.Pick.Table.Of(row), row)
+		}
+		misses = slices.DeleteFunc(slices.Clone(misses), func(k Key) bool { return k.Table == op.Pick.Table })
+	}
+
 	for range maxReruns {
 		err := tx.read(ctx, s, misses)
 		if err != nil {

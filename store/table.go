@@ -254,7 +254,7 @@ func (c *Columns) ChangesRarely() {
 }
 
 // Optional makes the [Int] and [Raw] columns declared after this call NULL when they are zero, which
-// takes no space. Such columns cannot be part of the primary key or of an index.
+// takes no space. Such columns cannot be part of the primary key.
 func (c *Columns) Optional() { c.optional = true }
 
 // ShardKey declares the column by which a sharded database keeps a row with the application's rows.

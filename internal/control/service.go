@@ -19,6 +19,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -32,6 +33,8 @@ type Service struct {
 	Clock    clock.Clock
 	Rand     rand.Source
 	Logger   *slog.Logger
+
+	Scheduler *scheduler.Scheduler
 
 	// Detached is true in an admin tool that connects to the database without the application's
 	// retryproof.Client. Such a tool does not run Erase actions, because it cannot know whether the
@@ -159,7 +162,9 @@ func (s *Service) ReportStranded(ctx context.Context, name, problem string) (add
 }
 
 // Tables returns the schemas of the tables that hold operator actions and service names.
-func Tables() []*store.Schema { return []*store.Schema{Actions.Schema, services.Schema} }
+func Tables() []*store.Schema {
+	return append(scheduler.Tables(), Actions.Schema, services.Schema)
+}
 
 type serviceRow struct {
 	name   string

@@ -83,3 +83,10 @@ func (g *Group) Wake(name string) {
 		}
 	}
 }
+
+// Running reports whether [Group.Run] is in progress.
+func (g *Group) Running() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.running
+}

@@ -41,6 +41,10 @@ type Loop struct {
 	// visits every deleted row that an old snapshot keeps from being vacuumed.
 	Polls bool
 
+	// Passive makes [Run] wait for Wake, or for five minutes, instead of Idle after a call that found no
+	// work, because another loop polls for this one.
+	Passive bool
+
 	// MaxBackoff limits the pause after errors, which doubles from Idle. Defaults to 10 s.
 	MaxBackoff time.Duration
 
@@ -173,7 +177,9 @@ func (c *runner) run(ctx context.Context) {
 			pause = backoff.Doubling{Min: min(idle, limit), Max: limit}.After(idleFailures)
 		default:
 			idleFailures, pause = 0, idle
-			if c.Polls {
+			if c.Passive {
+				pause = 5 * time.Minute
+			} else if c.Polls {
 				pause = max(idle, min(pausePerPoll*c.config.Clock.Now().Sub(began), limit))
 			}
 		}

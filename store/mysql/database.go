@@ -111,6 +111,12 @@ func (s session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error
 	return rows, retryDeadlock(err)
 }
 
+// Pick implements store.Op.Pick.
+func (s session) Pick(ctx context.Context, l store.List) ([]store.Row, error) {
+	rows, err := s.conn.scan(ctx, l.Table, s.conn.db.listQuery(l)+" FOR UPDATE SKIP LOCKED")
+	return rows, retryDeadlock(err)
+}
+
 func (s session) Write(ctx context.Context, writes []store.Write) error {
 	defer s.Abort(ctx)
 	return retryDeadlock(s.conn.Commit(ctx, writes))

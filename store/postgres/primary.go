@@ -150,3 +150,16 @@ func (p *primary) seenAt() (host, bool) {
 	}
 	return *p.host.Load(), true
 }
+
+// Lineage returns the primary's system identifier and WAL timeline. They change in a failover, a
+// point-in-time recovery or a restore to another cluster, any of which may lose commits.
+func (s *Store) Lineage() string {
+	p := s.db.primary.Load()
+	if p == nil {
+		return ""
+	}
+	return fmt.Sprint(p.cluster, "/", p.timeline)
+}
+
+// Lineage is like [Store.Lineage].
+func (s *SQL) Lineage() string { return s.base.Lineage() }

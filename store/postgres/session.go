@@ -136,6 +136,20 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 	return rows, s.err
 }
 
+// Pick implements store.Op.Pick.
+func (s *session) Pick(ctx context.Context, l store.List) (rows []store.Row, _ error) {
+	b := s.next
+	s.next = &pgx.Batch{}
+
+	statement, values := s.db.Dialect.List(l, sqltable.Names(l.Table.Columns))
+	b.Queue(statement+" FOR UPDATE SKIP LOCKED", sqltable.Args(values)...).Query(func(got pgx.Rows) (err error) {
+		rows, err = pgx.CollectRows(got, func(row pgx.CollectableRow) (store.Row, error) { return decodeRow(l.Table, row) })
+		return err
+	})
+	s.err = send(ctx, s.conn, b)
+	return rows, s.err
+}
+
 func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	defer s.Abort(ctx)
 

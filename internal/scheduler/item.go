@@ -1,0 +1,134 @@
+// Package scheduler runs stored work in the background: it claims due rows, leases them, limits
+// concurrency and backs off. Any table can hold such work by embedding an [Item].
+//
+// The index "due" has a lane for each tenant's waiting work, and one last lane, sorted by time, for
+// work that is leased or not due yet. Lanes take turns, so a tenant's backlog delays nobody else.
+// When much of the last lane becomes due at once, it is moved to its tenants' lanes.
+//
+// A claim counts the attempt and sets the next due time, so work that kills its process backs off
+// too. Leases only provide progress: every write is conditional on the lease's owner.
+package scheduler
+
+import (
+	"encoding/json"
+	"hash/crc32"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Item is the scheduling state of a row.
+type Item struct {
+	Owner  string    // the token of the attempt that holds the lease, if any
+	Until  time.Time // when that lease ends
+	Tries  int       // how many times the row has been leased
+	NextAt time.Time // the earliest time of the next attempt
+
+	history string // the latest attempts, as JSON
+
+	// The columns of [Index]. They are NULL once the work has finished.
+	service, queue string
+	lane           int64
+	due            time.Time
+}
+
+// Index is the index that a [Table] must have.
+var Index = store.Index{Name: "due", By: []string{"due_service", "due_queue", "due_lane", "due_at"}}
+
+// Columns declares the item's columns. Call it last, after store.Columns.Changes.
+func (i *Item) Columns(c *store.Columns) {
+	c.Optional()
+	store.Raw(c, "lease_owner", &i.Owner)
+	c.Time("lease_expires_at", &i.Until)
+	store.Int(c, "attempts", &i.Tries)
+	c.Time("next_attempt_at", &i.NextAt)
+	store.Raw(c, "history", &i.history)
+
+	store.Raw(c, "due_service", &i.service)
+	store.Raw(c, "due_queue", &i.queue)
+	store.Int(c, "due_lane", &i.lane)
+	c.Time("due_at", &i.due)
+}
+
+// A tenant's lane is a hash of its name. Its retries have a second lane, so that they do not hold
+// back its new work.
+const (
+	retryLanes = 1 << 33
+	laterLane  = 1 << 34
+)
+
+func laneOf(tenant string, retry bool) int64 {
+	lane := 1 + int64(crc32.ChecksumIEEE([]byte(tenant)))
+	if retry {
+		lane += retryLanes
+	}
+	return lane
+}
+
+// Leased reports whether an attempt may still hold the lease, allowing for clock skew.
+func (i *Item) Leased(now time.Time, skew time.Duration) bool {
+	return i.Owner != "" && !clock.Stale(i.Until, now, skew)
+}
+
+// Attempt is an entry in the timeline of an [Item].
+type Attempt struct {
+	At time.Time `json:"at"`
+
+	// Error is empty if the attempt is running, or its process stopped.
+	Error string `json:"error,omitempty"`
+}
+
+// maxHistory is the number of attempts that a row keeps.
+const maxHistory = 10
+
+// History returns the latest attempts, oldest first.
+func (i *Item) History() (attempts []Attempt) {
+	_ = json.Unmarshal([]byte(i.history), &attempts) // it is empty at first, and only informs operators
+	return attempts
+}
+
+func (i *Item) setHistory(attempts []Attempt) {
+	data, _ := json.Marshal(attempts[max(0, len(attempts)-maxHistory):])
+	i.history = string(data)
+}
+
+// LastError returns the error of the latest attempt that has one.
+func (i *Item) LastError() (last string) {
+	for _, a := range i.History() {
+		if a.Error != "" {
+			last = a.Error
+		}
+	}
+	return last
+}
+
+// Interrupted returns how many consecutive attempts before the running one never ended.
+func (i *Item) Interrupted() (n int) {
+	for _, a := range i.History() {
+		if n++; a.Error != "" {
+			n = 0
+		}
+	}
+	return max(0, n-1)
+}
+
+// Release ends the lease and makes the item due at next. It adds cause to the timeline, unless that
+// is nil.
+func (i *Item) Release(now, next time.Time, cause error) {
+	i.Owner, i.Until, i.NextAt = "", time.Time{}, next.Truncate(clock.Precision)
+	if cause == nil {
+		return
+	}
+
+	attempts := i.History()
+	if n := len(attempts); n == 0 || attempts[n-1].Error != "" { // the attempt was not claimed here
+		attempts = append(attempts, Attempt{At: now})
+	}
+	attempts[len(attempts)-1].Error = clip.Text(cause.Error(), clip.Reason)
+	i.setHistory(attempts)
+}
+
+// Finish ends the lease and clears the timeline, whose errors may quote personal data.
+func (i *Item) Finish() { *i = Item{Tries: i.Tries} }

@@ -1,0 +1,208 @@
+package scheduler
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Scheduler holds what the queues of one client share.
+type Scheduler struct {
+	DB      store.DB
+	Service string
+	Skew    time.Duration // a lease is taken over only this long after it has ended
+	Clock   clock.Clock
+	Rand    rand.Source
+	Logger  *slog.Logger
+	Tasks   *worker.Group
+
+	mu      sync.Mutex
+	sources []Source
+	wake    map[queueID]*worker.Signal
+}
+
+// queueID identifies a queue in a service.
+type queueID struct{ kind, name string }
+
+// storeTimeout limits each of the scheduler's own steps.
+const storeTimeout = 10 * time.Second
+
+// AddSource shows a queue's work to operators.
+func (s *Scheduler) AddSource(source Source) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.sources = append(s.sources, source)
+}
+
+// Sources returns the queues of this process.
+func (s *Scheduler) Sources() []Source {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.sources)
+}
+
+// signal returns the signal that wakes a queue, and whether this call created it.
+func (s *Scheduler) signal(id queueID) (_ *worker.Signal, created bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.wake == nil {
+		s.wake = map[queueID]*worker.Signal{}
+	}
+	if created = s.wake[id] == nil; created {
+		s.wake[id] = new(worker.Signal)
+	}
+	return s.wake[id], created
+}
+
+// addPoll adds the one task that looks for due work in a table, unless it exists. It finds what no
+// commit in this process announces: retries, and the work of other processes.
+func addPoll[T any](s *Scheduler, t *Table[T], interval time.Duration) {
+	if _, created := s.signal(queueID{kind: t.Kind}); !created {
+		return
+	}
+
+	s.Tasks.Add(worker.Loop{Name: "poll:" + t.Kind, Idle: interval, Polls: true, Step: func(ctx context.Context) (int, error) {
+		if !s.Tasks.Running() {
+			return 0, nil // whoever calls the tasks calls the queues too
+		}
+		ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
+		defer cancel()
+
+		return 0, t.dueQueues(ctx, s.DB, s.Service, s.Clock.Now(), func(name string) {
+			wake, _ := s.signal(queueID{t.Kind, name})
+			wake.Notify()
+		})
+	}})
+}
+
+// maxLease is the longest lease while leases are renewed, and so how long a crash delays work.
+const maxLease = 15 * time.Second
+
+// Lease returns the length of the lease for an attempt with the given timeout. Leases are renewed
+// only during Client.Run; otherwise they cover the whole attempt.
+func (s *Scheduler) Lease(timeout time.Duration) time.Duration {
+	if s.Tasks.Running() {
+		return min(timeout, maxLease)
+	}
+	return timeout
+}
+
+// settings is the state of a queue that all replicas share. Most queues have none. The row without a
+// kind and a name describes the database.
+type settings struct {
+	service string
+	queueID
+
+	paused bool
+	rateAt time.Time // when Queue.Rate allows the next attempt
+
+	lineage    string    // the latest value that the driver has reported; see [Scheduler.lineage]
+	restoredAt time.Time // when the database was last found to have lost commits
+}
+
+var queues = store.NewTable("work_queues", func(s *settings, c *store.Columns) {
+	store.Text(c, "service", &s.service)
+	store.Text(c, "kind", &s.kind)
+	store.Text(c, "name", &s.name)
+	c.Key()
+	c.Changes()
+	c.Bool("paused", &s.paused)
+	c.Time("rate_at", &s.rateAt)
+	store.Text(c, "lineage", &s.lineage)
+	c.Time("restored_at", &s.restoredAt)
+})
+
+// Tables returns the scheduler's own table.
+func Tables() []*store.Schema { return []*store.Schema{queues.Schema} }
+
+func (s *Scheduler) settingsKey(id queueID) store.Key {
+	return queues.At(store.S(s.Service), store.S(id.kind), store.S(id.name))
+}
+
+func (s *Scheduler) decode(id queueID, row store.Row) *settings {
+	if row == nil {
+		return &settings{service: s.Service, queueID: id}
+	}
+	return queues.Decode("", row)
+}
+
+func (s *Scheduler) configure(ctx context.Context, id queueID, change func(*settings)) error {
+	key := s.settingsKey(id)
+	return s.DB.Update(ctx, store.Op{Name: "queue.configure", Now: s.Clock.Now(), Reads: []store.Key{key}, Decide: func(tx *store.Tx) error {
+		row := s.decode(id, tx.Row(key))
+		change(row)
+		queues.Put(tx, row)
+		return nil
+	}})
+}
+
+// SetPaused pauses or resumes a queue in every replica, within about a second. Running attempts
+// finish.
+func (s *Scheduler) SetPaused(ctx context.Context, kind, name string, paused bool) error {
+	return s.configure(ctx, queueID{kind, name}, func(row *settings) { row.paused = paused })
+}
+
+// Paused reports whether an operator has paused a queue.
+func (s *Scheduler) Paused(ctx context.Context, kind, name string) (bool, error) {
+	row, err := queues.Find(ctx, s.DB, s.settingsKey(queueID{kind, name}).Values()...)
+	return row != nil && row.paused, err
+}
+
+// MarkRestored records that the database has lost commits. Work that was due before now may then
+// have been attempted, whatever its row says.
+func (s *Scheduler) MarkRestored(ctx context.Context) error {
+	now := s.Clock.Now()
+	return s.configure(ctx, queueID{}, func(row *settings) { row.restoredAt = now })
+}
+
+// lineage returns a value that changes when the database may have lost commits, as in a failover, or
+// "" if the driver cannot tell.
+func (s *Scheduler) lineage() string {
+	if db, ok := s.DB.(interface{ Lineage() string }); ok {
+		return db.Lineage()
+	}
+	return ""
+}
+
+// shared is what a process has last read of a queue's settings.
+type shared struct {
+	at       time.Time
+	paused   bool
+	database settings
+}
+
+// refresh returns known, or the stored settings if it is a second old or the lineage has changed.
+func (s *Scheduler) refresh(ctx context.Context, id queueID, known shared) (shared, error) {
+	now, lineage := s.Clock.Now(), s.lineage()
+	current := func() bool { return lineage == "" || lineage == known.database.lineage }
+	if now.Sub(known.at) < time.Second && current() {
+		return known, nil
+	}
+
+	rows, err := s.DB.Read(ctx, s.settingsKey(id), s.settingsKey(queueID{}))
+	if err != nil {
+		return shared{}, err
+	}
+	if known = (shared{now, s.decode(id, rows[0]).paused, *s.decode(queueID{}, rows[1])}); current() {
+		return known, nil
+	}
+
+	err = s.configure(ctx, queueID{}, func(row *settings) {
+		if row.lineage != "" && row.lineage != lineage {
+			row.restoredAt = now
+		}
+		row.lineage = lineage
+	})
+	if err != nil {
+		return shared{}, err
+	}
+	return s.refresh(ctx, id, shared{})
+}

@@ -1,0 +1,130 @@
+package scheduler
+
+import (
+	"context"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/store"
+)
+
+// Table is a table whose rows embed an [Item]. It has [Index], and its key columns are text.
+type Table[T any] struct {
+	*store.Table[T]
+
+	// Kind names what a row is, such as "operation".
+	Kind string
+
+	// Describe returns the row's item and description. Scans omit the large binary columns of a row.
+	Describe func(*T) (*Item, Work)
+}
+
+// Work describes a row to the scheduler and to operators.
+type Work struct {
+	Service string
+	Queue   string // at most 255 bytes
+	Tenant  string // whom the work is for
+	Input   []byte
+	Done    bool // the work has finished, and is not scheduled again
+}
+
+// Save writes a row, with the index columns by which it is found when it is due.
+func (t *Table[T]) Save(tx *store.Tx, row *T, now time.Time) {
+	i, work := t.Describe(row)
+	i.service, i.queue, i.lane, i.due = "", "", 0, time.Time{}
+
+	if !work.Done {
+		i.service, i.queue, i.lane, i.due = work.Service, work.Queue, laterLane, i.NextAt
+		if i.Until.After(i.due) {
+			i.due = i.Until
+		}
+		if i.due.IsZero() {
+			i.due = now
+		}
+		if !i.due.After(now) {
+			i.lane = laneOf(work.Tenant, i.Tries > 0)
+		}
+	}
+	t.Put(tx, row)
+}
+
+func (t *Table[T]) item(row *T) *Item {
+	i, _ := t.Describe(row)
+	return i
+}
+
+func (t *Table[T]) key(row *T) store.Key { return t.Of(t.Encode(row)) }
+
+func blob(s string) store.Value { return store.Value{Kind: store.Blob, Text: s} }
+
+// maxScannedBlob is the size above which a scan may omit a binary value. Names are shorter.
+const maxScannedBlob = 255
+
+// Cursor is a position in [Index]. The zero value is the start.
+type Cursor struct {
+	Queue string
+	Lane  int64
+	Due   time.Time
+	ID    string // as in [Entry]
+}
+
+// Unfinished calls f for the service's unfinished rows after a position, until f returns false. A
+// non-empty queue selects only that queue's rows.
+func (t *Table[T]) Unfinished(ctx context.Context, db store.DB, service, queue string, after Cursor, f func(*T, Cursor) bool) error {
+	list := store.List{Index: Index.Name, Prefix: []store.Value{blob(service)}, Limit: 100}
+	if queue != "" {
+		list.Prefix, after.Queue = append(list.Prefix, blob(queue)), queue
+	}
+	if after.Lane != 0 {
+		list.After = []store.Value{blob(service), blob(after.Queue), store.N(after.Lane)}
+	}
+	if key := t.parse(after.ID); after.ID != "" {
+		list.After = append(append(list.After, store.N(after.Due.UnixMicro())), key...)
+	}
+
+	return t.Each(ctx, db, list, func(row *T) bool {
+		i := t.item(row)
+		return f(row, Cursor{i.queue, i.lane, i.due, t.id(row)})
+	})
+}
+
+// id returns the row's key as one string.
+func (t *Table[T]) id(row *T) string {
+	var parts []string
+	for _, v := range t.key(row).Values() {
+		parts = append(parts, url.PathEscape(v.Text))
+	}
+	return strings.Join(parts, "/")
+}
+
+// parse is the inverse of id. For a malformed ID it returns a key that no row has.
+func (t *Table[T]) parse(id string) []store.Value {
+	key := make([]store.Value, t.Key)
+	for i := range key {
+		var part string
+		part, id, _ = strings.Cut(id, "/")
+		part, _ = url.PathUnescape(part)
+		key[i] = store.S(part)
+	}
+	return key
+}
+
+// dueQueues calls f with the name of each of the service's queues that has due work. A queue's first
+// row shows that, so unless queues are long it takes one query.
+func (t *Table[T]) dueQueues(ctx context.Context, db store.DB, service string, now time.Time, f func(string)) error {
+	list := store.List{Index: Index.Name, Prefix: []store.Value{blob(service)}, Limit: pageSize, MaxBlob: maxScannedBlob}
+	for {
+		rows, err := t.Rows(ctx, db, list)
+		for _, row := range rows {
+			i := t.item(row)
+			if !i.due.After(now) {
+				f(i.queue)
+			}
+			list.After = []store.Value{blob(service), blob(i.queue)}
+		}
+		if len(rows) < list.Limit {
+			return err
+		}
+	}
+}
