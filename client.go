@@ -41,14 +41,14 @@ type Client[Tx any] struct {
 	// destination, so that the warning repeats only after another Publish.
 	published atomic.Bool
 
-	checked atomic.Int64 // the number of subscriptions that rejectUndeclaredRename has accepted
+	subscribed atomic.Int64 // the number of subscriptions that createSubscriptions has created
 
 	wakeRelay worker.Signal
-	local     *outbox.Queue // database-backed queue for subscriptions if Config.Queue is nil
+	local     *outbox.Queue // stores the subscriptions and, if Config.Queue is nil, their messages
 
 	mu         sync.Mutex
 	operations map[string]bool
-	consumers  map[string]*inbox.Consumer // by name and by former name
+	consumers  map[string]*subscription // by name and by former name
 }
 
 // New returns a client on db, which comes from a driver such as store/postgres or store/sqlite.
@@ -63,18 +63,19 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 		db:         db,
 		config:     config,
 		keyring:    core.NewKeyring(config.FingerprintSecrets),
+		local:      &outbox.Queue{DB: db, Service: config.Service, Clock: config.Clock, Rand: config.Rand},
 		operations: map[string]bool{},
-		consumers:  map[string]*inbox.Consumer{},
+		consumers:  map[string]*subscription{},
 	}
 	c.AddObserver(config.Observer)
 	c.initControl()
 	c.tasks.Add(worker.Loop{Name: "prune", Idle: time.Minute, MinBatch: minPruned, Step: c.prune})
 	c.tasks.Add(worker.Loop{Name: "subscriptions", Idle: time.Minute, Step: c.checkSubscriptions})
 
-	if config.Queue == nil {
-		c.local = c.databaseQueue()
-	} else if err := c.addRelays(config.Queue); err != nil {
-		return nil, err
+	if config.Queue != nil {
+		if err := c.addRelays(config.Queue); err != nil {
+			return nil, err
+		}
 	}
 	return c, nil
 }
@@ -108,10 +109,9 @@ type Task struct {
 	//	prune                   deletes expired rows
 	//	subscriptions           marks subscriptions as live, and reports abandoned ones
 	//	relay                   sends outbox events
+	//	queue                   finds the messages that wait in the database
 	//	recover:<operation>     finishes interrupted operations and resolves unknown outcomes
 	//	consume:<subscription>  handles messages
-	//	drain:<subscription>    handles messages queued in the database before Config.Queue was set
-	//	extend:<subscription>   renews messages' visibility timeouts, with [WithHandlerTimeout]
 	Name string
 
 	// RunOnce does a bounded amount of work and returns the number of items processed. If that

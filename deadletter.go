@@ -2,6 +2,8 @@ package retryproof
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/engine"
@@ -192,10 +194,10 @@ func (c *Client[Tx]) Lag(ctx context.Context, subscription string) (int64, error
 // database-backed queue from before the service switched to a broker (Config.Queue).
 func (c *Client[Tx]) lag(ctx context.Context, name string) (int64, error) {
 	n, err := c.source().Lag(ctx, name)
-	if err != nil || c.local != nil {
+	if err != nil || c.config.Queue == nil {
 		return n, err
 	}
-	left, err := c.databaseQueue().Lag(ctx, name)
+	left, err := c.local.Lag(ctx, name)
 	return n + left, err
 }
 
@@ -204,12 +206,8 @@ func (c *Client[Tx]) lag(ctx context.Context, name string) (int64, error) {
 const lagTimeout = 2 * time.Second
 
 func (c *Client[Tx]) maxLag(ctx context.Context) (largest int64) {
-	names := c.subscriptions()
-	for i, name := range names {
-		names[i] = c.inbox(name).Name()
-	}
-
-	if c.local != nil {
+	names := slices.Sorted(maps.Keys(c.subscriptions()))
+	if c.config.Queue == nil {
 		stored, err := c.local.Subscriptions(ctx)
 		if err != nil {
 			return -1

@@ -77,7 +77,7 @@ func TestRun_SlowCommitsDoNotDisableBatches(t *testing.T) {
 			a.must(a.Subscribe("billing", func(context.Context, store.DB, retryproof.Message) error {
 				handled.Add(1)
 				return nil
-			}))
+			}, retryproof.WithBatchSize(128)))
 			a.must(a.publish(nil, numbered(1500, "g")...))
 			a.background()
 

@@ -231,7 +231,7 @@ func TestSubscribe_BatchesIsolateFailures(t *testing.T) {
 		a.must(a.Subscribe("billing", func(ctx context.Context, tx store.DB, m retryproof.Message) error {
 			a.must(credit(ctx, tx, m.Group, 1))
 			return failures[m.ID]
-		}))
+		}, retryproof.WithBatchSize(128)))
 		a.must(a.publish(nil, append(numbered(300, "a"), numbered(300, "b")...)...))
 		a.drain()
 		a.wantBalance("a", 299)

@@ -48,7 +48,10 @@ func (b *batchCall[Tx]) run(ctx context.Context) error {
 	for i, d := range deliveries {
 		b.blame(i)
 		m := newMessage(d.Message, d.Attempt)
-		m.SentAt = d.SentAt
+		m.SentAt, m.consumer = d.SentAt, b.consumer
+		if !b.types.Has(m.Type) {
+			return ErrUnknownType
+		}
 
 		if b.identify != nil {
 			id, err := b.identify(m)

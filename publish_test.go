@@ -3,7 +3,7 @@ package retryproof_test
 import (
 	"cmp"
 	"context"
-	"fmt"
+	"encoding/json"
 	"testing"
 	"time"
 
@@ -62,7 +62,11 @@ func TestPublish_DeliversOnlyCommittedEvents(t *testing.T) {
 		Attempt: 1,
 		SentAt:  start,
 	}
-	equal(t, "message", fmt.Sprint(s.last), fmt.Sprint(want))
+	exported := func(m retryproof.Message) string {
+		text, _ := json.Marshal(m)
+		return string(text)
+	}
+	equal(t, "message", exported(s.last), exported(want))
 	equal(t, "log", s.log.String(), "")
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -35,6 +36,16 @@ type Message struct {
 	Trace   string    // the W3C trace context from the header "traceparent"
 	Attempt int       // the number of this delivery, starting at 1
 	SentAt  time.Time // when the message was sent to the queue; zero if unknown or in a [DeadLetter]
+
+	consumer string
+}
+
+// Scope returns an idempotency scope for work that the message causes, such as an operation that the
+// handler starts. It is the same for every redelivery and duplicate, also after [RenamedFrom], and
+// differs between subscriptions.
+func (m Message) Scope() retrytype.Scope {
+	key := retrytype.Derive("msg", m.Source, m.Service, m.Type, m.ID)
+	return retrytype.Scope{Endpoint: "subscription " + m.consumer, Key: retrytype.Key(key)}
 }
 
 func newMessage(m queue.Message, attempt int) Message {
@@ -64,7 +75,10 @@ var ErrUnknownType = inbox.ErrUnknownType
 type SubscribeOption func(*subscription)
 
 type subscription struct {
+	*inbox.Consumer
+
 	consumer    string // the subscription's full name at the broker and in the inbox
+	types       outbox.Types
 	formerName  string
 	concurrency int
 	batchSize   int
@@ -72,6 +86,15 @@ type subscription struct {
 	maxAttempts int
 	timeout     time.Duration
 	middleware  []func(context.Context, Message, func(context.Context) error) error
+}
+
+// Types limits the subscription to messages with one of the given Message.Type values. Others are
+// acknowledged without a transaction or, without Config.Queue, never stored. During a deployment
+// that adds a type, old replicas leave its messages to new ones.
+func Types(types ...string) SubscribeOption {
+	return func(s *subscription) {
+		s.types = append(outbox.Types{}, slices.Sorted(slices.Values(append(s.types, types...)))...)
+	}
 }
 
 // RenamedFrom declares that the subscription was renamed. Its waiting messages, handled IDs and
@@ -82,14 +105,13 @@ func RenamedFrom(name string) SubscribeOption {
 }
 
 // WithConcurrency sets how many transactions each process runs concurrently for the subscription.
-// The default is 4.
+// The default is 16. Each holds a database connection.
 func WithConcurrency(n int) SubscribeOption { return func(s *subscription) { s.concurrency = n } }
 
-const defaultBatchSize = 128
-
-// WithBatchSize sets how many waiting messages may share a transaction. A message never waits for
-// a batch to fill, and batches shrink if they are slow or conflict. The default is 128, or 1 with
-// [WithMiddleware]. Use 1 if the handler changes transaction-wide state, as SET LOCAL does.
+// WithBatchSize lets up to n waiting messages share a transaction, which is faster for handlers that
+// only insert rows. The default is 1. A message never waits for a batch to fill, and batches shrink
+// if they are slow or conflict. Do not use it if the handler updates rows that other messages update
+// too, or changes transaction-wide state, as SET LOCAL does.
 //
 // In a batch, the middleware calls of all messages are nested around the one transaction.
 // Middleware must then not hold a lock while it calls next, because next runs the middleware for
@@ -109,7 +131,7 @@ func WithMessageID(extract func(Message) (string, error)) SubscribeOption {
 // one to two days.
 func WithMaxAttempts(n int) SubscribeOption { return func(s *subscription) { s.maxAttempts = n } }
 
-// WithHandlerTimeout limits the time to handle one batch of messages. The default is 80% of the
+// WithHandlerTimeout limits the time of one transaction. The default is 80% of the
 // queue's visibility timeout, or 24 seconds if the queue has none.
 func WithHandlerTimeout(d time.Duration) SubscribeOption {
 	return func(s *subscription) { s.timeout = d }
@@ -126,7 +148,7 @@ func WithMiddleware(m func(ctx context.Context, m Message, next func(context.Con
 // same transaction as the handler's writes (the inbox pattern), so a redelivery within
 // Config.InboxRetention has no effect.
 //
-// Every subscription receives every message, and the replicas of a service share the work. name has
+// Every subscription receives every message of its [Types], and the replicas of a service share the work. name has
 // the same syntax as Config.Service. Subscribe to all names before calling Run: a new subscription
 // may not receive events that were sent before it existed. To rename one, use [RenamedFrom], and
 // to remove one, [Client.Unsubscribe]. A subscription that no process has defined for 10 minutes is
@@ -137,10 +159,12 @@ func WithMiddleware(m func(ctx context.Context, m Message, next func(context.Con
 //
 // An error or panic rolls back, and the message is retried with backoff and finally dead-lettered.
 // An error from [retrytype.Reject] with [retrytype.CodePermanent] or [retrytype.CodeInvalid] dead-letters it immediately. handle
-// must have no effect outside tx, which may roll back because of another message; see
-// [WithBatchSize].
+// must have no effect outside tx.
 func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx Tx, m Message) error, opts ...SubscribeOption) error {
-	s := newSubscription(opts)
+	s := &subscription{concurrency: 16}
+	for _, opt := range opts {
+		opt(s)
+	}
 	stored := cmp.Or(s.formerName, name)
 	records := inbox.Records{DB: c.db, Service: c.config.Service, Subscription: stored}
 	s.consumer = records.Name()
@@ -155,6 +179,7 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 			"set it to a full queue.Queue, or to nil to deliver events through the database"),
 		require(c.consumers[name] == nil && c.consumers[stored] == nil, "Subscribe was already called with this name; use a unique name"),
 		require(s.concurrency > 0, "the argument of WithConcurrency must be positive"),
+		require(s.types == nil || len(s.types) > 0, "Types requires at least one type"),
 		notNegative("WithBatchSize", s.batchSize),
 		notNegative("WithMaxAttempts", s.maxAttempts),
 		notNegative("WithHandlerTimeout", s.timeout),
@@ -167,126 +192,149 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 		call := &batchCall[Tx]{subscription: s, client: c, handle: handle, batch: batch}
 		return call.run(ctx)
 	}
-	config := inbox.Config{
+	s.Consumer, err = inbox.New(c.source().Features(), records, apply, inbox.Config{
 		MaxAttempts: s.maxAttempts,
-		MaxBatch:    s.batchSize,
+		MaxBatch:    max(s.batchSize, 1),
 		Concurrency: s.concurrency,
 		Poison:      new(poison.Detector),
 		Timeout:     s.timeout,
 		Clock:       c.config.Clock,
 		Logger:      c.config.Logger.With("subscription", name),
+		Ignored:     func(ctx context.Context, all []queue.Delivery) []queue.Delivery { return c.ignored(ctx, s, all) },
 		Observe: func(event string, d queue.Delivery) {
 			c.observe("inbox", name, event, retrytype.EscapeID(newMessage(d.Message, d.Attempt).ID))
 		},
+	})
+	if err == nil && len(c.consumers) == 0 {
+		err = c.addQueueTasks()
 	}
-	consumer, err := inbox.New(c.source(), records, apply, config)
-	switch {
-	case err != nil:
-	case c.local == nil:
-		err = c.addDrain(name, records, apply, config)
-	case len(c.consumers) == 0:
-		err = c.addRelays(c.local)
-	}
-	if err == nil {
-		c.addConsumer(name, s, consumer)
-	}
-	return err
-}
-
-// addDrain adds a background task that handles the messages that were queued in the database before
-// the service switched to a broker (Config.Queue). The task keeps polling, because replicas that
-// have not switched yet may add more during a deployment.
-func (c *Client[Tx]) addDrain(name string, records inbox.Records, apply inbox.Handler, config inbox.Config) error {
-	consumer, err := inbox.New(c.databaseQueue(), records, apply, config)
-	if err == nil {
-		c.tasks.Add(worker.Loop{Name: "drain:" + name, Idle: time.Minute, MaxBackoff: time.Minute, Step: consumer.RunOnce})
-	}
-	return err
-}
-
-func (c *Client[Tx]) databaseQueue() *outbox.Queue {
-	return &outbox.Queue{DB: c.db, Service: c.config.Service, Clock: c.config.Clock, Rand: c.config.Rand}
-}
-
-func newSubscription(opts []SubscribeOption) *subscription {
-	s := &subscription{concurrency: 4}
-	for _, opt := range opts {
-		opt(s)
+	if err != nil {
+		return err
 	}
 
-	switch {
-	case s.batchSize != 0:
-	case len(s.middleware) > 0:
-		s.batchSize = 1
-	default:
-		s.batchSize = defaultBatchSize
-	}
-	return s
-}
-
-func (c *Client[Tx]) addConsumer(name string, s *subscription, consumer *inbox.Consumer) {
 	loop := worker.Loop{
 		Name:        "consume:" + name,
-		Step:        c.afterSubscribing(consumer.RunOnce),
+		Step:        c.afterSubscribing(func(ctx context.Context) (int, error) { return s.RunOnce(ctx, c.source()) }),
 		Idle:        20 * time.Millisecond, // a broker's Receive blocks
 		Concurrency: s.concurrency,
 		SlowAfter:   500 * time.Millisecond,
 	}
-	if c.local != nil {
-		loop.Idle, loop.Wake = c.config.Outbox.pollInterval(), c.local.Signal(s.consumer)
-		loop.Polls = true
+	if c.config.Queue == nil {
+		loop.Idle, loop.Wake = 10*time.Minute, c.local.Signal(s.consumer) // see pollQueue
+	}
+	c.consumers[name], c.consumers[stored] = s, s
+	c.tasks.Add(loop)
+	return nil
+}
+
+// addQueueTasks adds the tasks that all subscriptions share.
+func (c *Client[Tx]) addQueueTasks() error {
+	poll := worker.Loop{Name: "queue", Step: c.afterSubscribing(c.pollQueue), Idle: time.Minute, Polls: true}
+	if c.config.Queue != nil {
+		c.tasks.Add(poll)
+		return nil
 	}
 
-	c.consumers[name], c.consumers[consumer.Records().Subscription] = consumer, consumer
-	c.tasks.Add(loop)
-	if s.timeout > 0 {
-		c.tasks.Add(worker.Loop{Name: "extend:" + name, Idle: 100 * time.Millisecond, Step: consumer.ExtendOnce})
+	// It finds only the messages that other processes have left, so it can run less often than the relay.
+	poll.Idle = 2 * c.config.Outbox.pollInterval()
+	c.tasks.Add(poll)
+	return c.addRelays(c.local)
+}
+
+// pollQueue wakes the subscriptions that have messages in the database. If the service has switched
+// to a broker, it handles them itself. Replicas that have not switched yet may add more.
+func (c *Client[Tx]) pollQueue(ctx context.Context) (handled int, _ error) {
+	bounded, cancel := c.bound(ctx)
+	defer cancel()
+
+	all := c.subscriptions()
+	waiting, err := c.local.Waiting(bounded, slices.Sorted(maps.Keys(all)))
+	for _, name := range waiting {
+		if c.config.Queue == nil {
+			c.local.Signal(name).Notify()
+			continue
+		}
+		n, failed := all[name].RunOnce(ctx, c.local)
+		handled, err = handled+n, errors.Join(err, failed)
 	}
+	return handled, err
+}
+
+// ignored returns the deliveries of types that neither s nor a newer release of it wants. The
+// remaining ones of other types fail with [ErrUnknownType].
+func (c *Client[Tx]) ignored(ctx context.Context, s *subscription, all []queue.Delivery) (others []queue.Delivery) {
+	for _, d := range all {
+		if !s.types.Has(d.Type) {
+			others = append(others, d)
+		}
+	}
+	if others == nil {
+		return nil
+	}
+
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+	stored, err := c.local.Subscriptions(ctx)
+	return slices.DeleteFunc(others, func(d queue.Delivery) bool { return err != nil || stored.Added(s.consumer, s.types, d.Type) })
 }
 
 // afterSubscribing wraps a background task so that it first creates all of the client's
-// subscriptions at the queue. A subscription that does not exist yet would miss the events that are
-// sent in the meantime.
+// subscriptions. A subscription that does not exist yet would miss the events that are sent in the
+// meantime.
 func (c *Client[Tx]) afterSubscribing(step func(context.Context) (int, error)) func(context.Context) (int, error) {
 	return func(ctx context.Context) (int, error) {
-		if err := c.rejectUndeclaredRename(ctx); err != nil {
+		if err := c.createSubscriptions(ctx); err != nil {
 			return 0, err
-		}
-		for _, name := range c.subscriptions() {
-			if err := c.consumer(name).Subscribe(ctx); err != nil {
-				return 0, err
-			}
 		}
 		return step(ctx)
 	}
 }
 
-// rejectUndeclaredRename returns an error if this client has a new subscription and lacks a stored
-// one. If that is a rename, both would apply the same events. It reads the database only until it
-// has succeeded.
-func (c *Client[Tx]) rejectUndeclaredRename(ctx context.Context) error {
-	names := c.subscriptions()
-	if int(c.checked.Load()) == len(names) {
+func (c *Client[Tx]) createSubscriptions(ctx context.Context) error {
+	all := c.subscriptions()
+	if int(c.subscribed.Load()) == len(all) {
+		return nil
+	}
+	if err := c.register(ctx, all); err != nil {
+		return err
+	}
+
+	if broker, ok := c.config.Queue.(queue.Queue); ok {
+		for _, name := range slices.Sorted(maps.Keys(all)) {
+			ctx, cancel := c.bound(ctx)
+			err := broker.Subscribe(ctx, name)
+			if cancel(); err != nil {
+				return fmt.Errorf("create subscription %s: %w", name, err)
+			}
+		}
+	}
+	c.subscribed.Store(int64(len(all)))
+	return nil
+}
+
+// register marks the subscriptions as live, in one write. Until they have been created, it fails if
+// one is new and a stored one is missing. If that is a rename, both would apply the same events.
+func (c *Client[Tx]) register(ctx context.Context, all map[string]*subscription) error {
+	if len(all) == 0 {
 		return nil
 	}
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
-	missing, err := c.databaseQueue().Subscriptions(ctx)
-	if err != nil {
-		return err
-	}
-	added := slices.IndexFunc(names, func(name string) bool { return missing[c.inbox(name).Name()].IsZero() })
-	for _, name := range slices.Concat(names, c.config.OtherSubscriptions) {
-		delete(missing, c.inbox(name).Name())
-	}
-
-	if added >= 0 && len(missing) > 0 {
-		return invalid("subscription %q is new and %q is no longer defined; pass RenamedFrom to Subscribe, "+
-			"or list the old name in Config.OtherSubscriptions", names[added], missing.Names()[0])
-	}
-	c.checked.Store(int64(len(names)))
-	return nil
+	now, names, created := c.config.Clock.Now().UTC(), slices.Sorted(maps.Keys(all)), int(c.subscribed.Load()) == len(all)
+	return c.local.Update(ctx, func(stored outbox.Subscriptions) error {
+		missing := slices.DeleteFunc(stored.Names(), func(name string) bool {
+			return all[name] != nil || slices.Contains(c.config.OtherSubscriptions, strings.TrimPrefix(name, c.config.Service+"/"))
+		})
+		for _, name := range names {
+			if !created && stored[name] == nil && len(missing) > 0 {
+				return invalid("subscription %q is new and %q is no longer defined; pass RenamedFrom to Subscribe, "+
+					"or list the old name in Config.OtherSubscriptions", name, missing[0])
+			}
+			stored.Register(name, all[name].types, now)
+		}
+		return nil
+	})
 }
 
 // Unsubscribe deletes a subscription that the service no longer consumes, and its waiting messages,
@@ -307,26 +355,19 @@ func (c *Client[Tx]) Unsubscribe(ctx context.Context, name string) error {
 
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
-	return c.databaseQueue().Unsubscribe(ctx, c.inbox(name).Name())
+	return c.local.Unsubscribe(ctx, c.inbox(name).Name())
 }
 
 // checkSubscriptions marks this client's subscriptions as live, and records a conflict for each
 // stored one that is not.
 func (c *Client[Tx]) checkSubscriptions(ctx context.Context) (int, error) {
-	if err := c.rejectUndeclaredRename(ctx); err != nil {
+	if err := c.register(ctx, c.subscriptions()); err != nil {
 		return 0, err
 	}
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
-	registry := c.databaseQueue()
-	for _, name := range c.subscriptions() {
-		if err := registry.Subscribe(ctx, c.inbox(name).Name()); err != nil {
-			return 0, err
-		}
-	}
-
-	stored, err := registry.Subscriptions(ctx)
+	stored, err := c.local.Subscriptions(ctx)
 	for _, name := range stored.Names() {
 		if !stored.Live(name, c.config.Clock.Now()) {
 			_, failed := c.control.ReportStranded(ctx, "subscription "+name,
@@ -348,8 +389,8 @@ func (s *subscription) wrap(ctx context.Context, m Message, i int, apply func(co
 
 // source returns the queue that subscriptions receive from, or nil if Config.Queue implements only
 // [Sender] and so cannot receive.
-func (c *Client[Tx]) source() queue.Queue {
-	if c.local != nil {
+func (c *Client[Tx]) source() inbox.Source {
+	if c.config.Queue == nil {
 		return c.local
 	}
 	source, _ := c.config.Queue.(queue.Queue)
@@ -363,13 +404,19 @@ func (c *Client[Tx]) inbox(subscription string) inbox.Records {
 	return inbox.Records{DB: c.db, Service: c.config.Service, Subscription: subscription}
 }
 
-func (c *Client[Tx]) subscriptions() []string {
+// subscriptions returns the client's subscriptions by their full names.
+func (c *Client[Tx]) subscriptions() map[string]*subscription {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.Sorted(maps.Keys(c.consumers))
+
+	all := map[string]*subscription{}
+	for _, s := range c.consumers { // order: the result is a map
+		all[s.consumer] = s
+	}
+	return all
 }
 
-func (c *Client[Tx]) consumer(name string) *inbox.Consumer {
+func (c *Client[Tx]) consumer(name string) *subscription {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.consumers[name]

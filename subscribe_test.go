@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -249,37 +250,29 @@ func TestSubscribe_PanicGoexitAndTimeoutAreFailures(t *testing.T) {
 	}
 }
 
-func TestSubscribe_SlowHandlerKeepsDeliveryOnlyIfExtended(t *testing.T) {
-	t.Parallel()
-	for _, extend := range []bool{true, false} {
-		s := newSubscriber(t, nil, retryproof.WithHandlerTimeout(2*time.Minute))
-		s.onBad = func(context.Context) error {
-			for range 6 {
-				s.clock.Advance(10 * time.Second)
-				if extend {
-					s.wantStep("extend:billing", 1)
-				}
-			}
-			return nil
-		}
-		s.send("a", "bad")
-		s.consume(2)
-		s.want(1, 0, 0)
-		equal(t, "late", slices.Contains(s.events, "inbox late"), !extend)
-	}
+func TestRun_SlowHandlerKeepsItsDelivery(t *testing.T) {
+	eachRunningQueue(t, func(a *app) {
+		var calls atomic.Int64
+		a.must(a.Subscribe("billing", sleeping(100*time.Second, &calls), retryproof.WithHandlerTimeout(2*time.Minute)))
+		a.must(a.publish(nil, retryproof.Event{}))
+		a.background()
+		a.pass(2 * time.Minute)
+		equal(a, "calls", calls.Load(), 1)
+		equal(a, "stats", a.stats(), retryproof.Stats{})
+	})
 }
 
-func TestSubscribe_HungHandlerIsNotExtended(t *testing.T) {
+func TestSubscribe_LateAcknowledgementAppliesOnce(t *testing.T) {
 	t.Parallel()
-	s := newSubscriber(t, nil, retryproof.WithHandlerTimeout(15*time.Second))
+	s := newSubscriber(t, nil, retryproof.WithHandlerTimeout(2*time.Minute))
 	s.onBad = func(context.Context) error {
-		s.clock.Advance(15 * time.Second)
-		s.wantStep("extend:billing", 0)
-		return errBoom
+		s.clock.Advance(time.Minute)
+		return nil
 	}
 	s.send("a", "bad")
-	s.consume(1)
-	s.wantEvent("inbox failed")
+	s.consume(2)
+	s.want(1, 0, 0)
+	s.wantEvent("inbox late")
 }
 
 func TestSubscribe_WorkerPausesUnlessMessageWasDelayed(t *testing.T) {

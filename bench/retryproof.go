@@ -104,7 +104,7 @@ func retryproofPipeline(t *trial, b broker) (publishFunc, error) {
 			_, err = tx.Exec(ctx, insertApplied, e.ID, e.Group)
 		}
 		return err
-	})
+	}, retryproof.WithBatchSize(128), retryproof.WithConcurrency(4))
 	t.background(client.Run)
 	return t.publisher(client), err
 }

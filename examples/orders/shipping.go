@@ -13,10 +13,6 @@ import (
 
 // ship creates one shipment per order, however often the event is delivered.
 func ship(ctx context.Context, tx pgx.Tx, m retryproof.Message) error {
-	if m.Type != "order.placed" {
-		return retryproof.ErrUnknownType
-	}
-
 	var order repository.Order
 	if err := json.Unmarshal(m.Body, &order); err != nil {
 		return retrytype.Reject(retrytype.CodePermanent, "malformed order", err)

@@ -5,11 +5,12 @@
 // Guarantees:
 //   - A message takes effect once per subscription, for as long as its ID is retained.
 //   - A message is acknowledged only after it was applied, or stored whole as a dead letter.
-//   - Messages are handled in batches, but a failure counts against a message only if it ran alone.
+//   - Messages are received and acknowledged in batches. They share a transaction only if
+//     Config.MaxBatch allows it, and a failure counts against a message only if it ran alone.
 //   - A timeout, hang, panic or runtime.Goexit in the handler counts as an ordinary failure, and a
 //     message that keeps terminating the process is dead-lettered.
 //   - Retries of messages that timed out use at most half of the workers.
-//   - [Consumer.ExtendOnce] extends a slow handler's visibility timeout, if the queue supports that.
+//   - A slow handler's visibility timeout is extended, if the queue supports that.
 //
 // Order depends on the queue. A failing message blocks its group until it is applied or
 // dead-lettered.
@@ -80,6 +81,16 @@ var ErrUnknownType error = &retrytype.Error{
 	Hint:    "redrive the message after deploying a release that handles its type",
 }
 
+// Source is the receiving side of a [queue.Queue].
+type Source interface {
+	Features() queue.Features
+	Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error)
+	Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, error)
+	Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error
+	Extend(ctx context.Context, deliveries ...queue.Delivery) (bool, error)
+	Lag(ctx context.Context, subscription string) (int64, error)
+}
+
 // Config configures a [Consumer]. Fields without a default are required.
 type Config struct {
 	// Timeout limits the handling of one batch. It must be below the queue's visibility timeout,
@@ -99,6 +110,9 @@ type Config struct {
 	// Poison detects whether a message fails because it is bad or because of an outage. The consumers
 	// of one subscription share it.
 	Poison *poison.Detector
+
+	// Ignored returns those of the deliveries that are acknowledged without being handled.
+	Ignored func(context.Context, []queue.Delivery) []queue.Delivery
 
 	Clock   clock.Clock
 	Logger  *slog.Logger
@@ -130,8 +144,12 @@ const (
 	loopWait   = 10 * time.Second
 	directWait = 250 * time.Millisecond
 
-	// batchTarget is the longest that a batch's transaction should take. The batch size adapts to it,
-	// so that database locks are not held for long.
+	// maxReceived limits the messages that a worker receives together, unless Config.MaxBatch is
+	// higher.
+	maxReceived = 100
+
+	// batchTarget is the longest that a worker should take for the messages that it received
+	// together. Their number adapts to it, so that neither they nor database locks are held for long.
 	batchTarget = 250 * time.Millisecond
 
 	// growthPause is how long the batch size may not grow after a batch has failed for a reason other
@@ -141,15 +159,11 @@ const (
 
 // Consumer handles the messages of a subscription. It is safe for concurrent use.
 type Consumer struct {
-	source   queue.Queue
-	features queue.Features
-	records  Records
-	handle   Handler
-	config   Config
-	held     held
+	records Records
+	handle  Handler
+	config  Config
 
-	subscribed atomic.Bool
-	stalled    atomic.Bool // a message has nearly used up its attempts, and none has succeeded since
+	stalled atomic.Bool // a message has nearly used up its attempts, and none has succeeded since
 
 	streaks streaks
 	slow    slowMessages
@@ -159,14 +173,13 @@ type Consumer struct {
 	hung sync.Map //nolint:forbidigo // empty in the simulator, which abandons no handler
 
 	mu        sync.Mutex
-	size      int // maximum number of messages in the next batch
+	size      int // maximum number of messages to receive next
 	growAfter time.Time
 }
 
-// New returns a consumer that passes messages from source to handle. records identifies the
-// subscription and stores its dead letters.
-func New(source queue.Queue, records Records, handle Handler, config Config) (*Consumer, error) {
-	features := source.Features()
+// New returns a consumer that passes messages to handle, from a queue with the given features.
+// records identifies the subscription and stores its dead letters.
+func New(features queue.Features, records Records, handle Handler, config Config) (*Consumer, error) {
 	config.MaxAttempts = cmp.Or(config.MaxAttempts, 20)
 	config.Timeout = cmp.Or(config.Timeout, cmp.Or(features.Visibility, 30*time.Second)/5*4)
 
@@ -176,7 +189,7 @@ func New(source queue.Queue, records Records, handle Handler, config Config) (*C
 			"retryproof: WithHandlerTimeout is %v; it must be positive and below the queue's visibility timeout of %v",
 			config.Timeout, features.Visibility))
 	}
-	return &Consumer{source: source, features: features, records: records, handle: handle, config: config, size: 1}, nil
+	return &Consumer{records: records, handle: handle, config: config, size: 1}, nil
 }
 
 // Records identifies the consumer's subscription and stores its dead letters.
@@ -186,36 +199,22 @@ func (c *Consumer) bound(ctx context.Context) (context.Context, context.CancelFu
 	return c.config.Clock.WithTimeout(ctx, callTimeout)
 }
 
-// Subscribe creates the subscription at the queue, unless this consumer has already done so.
-func (c *Consumer) Subscribe(ctx context.Context) error {
-	if c.subscribed.Load() {
-		return nil
-	}
-	ctx, cancel := c.bound(ctx)
-	defer cancel()
-
-	if err := c.source.Subscribe(ctx, c.records.Name()); err != nil {
-		return fmt.Errorf("create subscription %s: %w", c.records.Name(), err)
-	}
-	c.subscribed.Store(true)
-	return nil
-}
-
 // RunOnce receives one batch of messages and handles them. It returns how many it acknowledged or
 // scheduled for a delayed redelivery. Counting the latter keeps the worker loop from pausing after
 // a failure while other messages wait.
-func (c *Consumer) RunOnce(ctx context.Context) (int, error) {
-	deliveries, err := c.receive(ctx)
+func (c *Consumer) RunOnce(ctx context.Context, source Source) (int, error) {
+	deliveries, err := c.receive(ctx, source)
 	if err != nil || len(deliveries) == 0 {
 		return 0, err
 	}
 
-	r := &round{Consumer: c, pending: deliveries, began: c.config.Clock.Now()}
+	r := &round{Consumer: c, source: source, features: source.Features(), pending: deliveries, began: c.config.Clock.Now()}
 	r.run(ctx)
+	c.resize(len(deliveries), r.began.Add(r.overhead))
 	return r.settled, errors.Join(r.errs...)
 }
 
-func (c *Consumer) receive(ctx context.Context) ([]queue.Delivery, error) {
+func (c *Consumer) receive(ctx context.Context, source Source) ([]queue.Delivery, error) {
 	wait := directWait
 	if worker.Running(ctx) {
 		wait = loopWait
@@ -227,10 +226,10 @@ func (c *Consumer) receive(ctx context.Context) ([]queue.Delivery, error) {
 	// Receive enough messages for round.probe to find one behind the failing message.
 	limit := c.batchSize()
 	if c.stalled.Load() {
-		limit = c.config.MaxBatch
+		limit = maxReceived
 	}
 
-	deliveries, err := c.source.Receive(ctx, c.records.Name(), limit, wait)
+	deliveries, err := source.Receive(ctx, c.records.Name(), limit, wait)
 	if err != nil && errors.Is(context.Cause(ctx), context.Canceled) {
 		return nil, nil
 	}
@@ -243,13 +242,13 @@ func (c *Consumer) batchSize() int {
 	return c.size
 }
 
-// resize adapts the batch size to the duration of a transaction with n messages.
+// resize adapts the batch size to the time that n messages took.
 func (c *Consumer) resize(n int, began time.Time) {
 	now := c.config.Clock.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	limit := c.config.MaxBatch
+	limit := max(c.config.MaxBatch, maxReceived)
 	if now.Before(c.growAfter) {
 		limit = c.size
 	}
@@ -317,7 +316,7 @@ func (c *Consumer) apply(ctx context.Context, b *Batch) (err error) {
 	return nil
 }
 
-func (c *Consumer) backoff() backoff.Doubling {
-	limit := c.features.MaxNackDelay
+func (r *round) backoff() backoff.Doubling {
+	limit := r.features.MaxNackDelay
 	return backoff.Doubling{Min: min(minBackoff, limit), Max: min(maxBackoff, limit)}
 }

@@ -23,7 +23,7 @@ const maxOutage = 24 * time.Hour
 // shouldDeadLetter reports whether the failure is permanent, or has persisted for MaxAttempts
 // deliveries and is not explained by an outage. An outage stops counting as an explanation after
 // maxOutage, and never counts for [ErrUnknownType].
-func (c *Consumer) shouldDeadLetter(d queue.Delivery, cause error) bool {
+func (c *round) shouldDeadLetter(d queue.Delivery, cause error) bool {
 	unknownType := errors.Is(cause, ErrUnknownType)
 	switch {
 	case isPermanent(cause) && !unknownType:
@@ -39,7 +39,7 @@ func (c *Consumer) shouldDeadLetter(d queue.Delivery, cause error) bool {
 }
 
 // retryDelay returns how long the queue should wait before it redelivers the failed message d.
-func (c *Consumer) retryDelay(d queue.Delivery, cause error) time.Duration {
+func (c *round) retryDelay(d queue.Delivery, cause error) time.Duration {
 	suspect := d.Attempt < c.config.MaxAttempts && !isOutage(cause) && !errors.Is(cause, ErrUnknownType)
 	if suspect && c.streaks.has(d.Group) {
 		return c.backoff().Min

@@ -16,11 +16,16 @@ import (
 // round is the state of one [Consumer.RunOnce] call. It handles the received deliveries in order.
 type round struct {
 	*Consumer
-	began   time.Time
-	pending []queue.Delivery
-	suspect string // receipt handle of the message that failed the last batch; it is retried alone
-	settled int
-	errs    []error
+	source   Source
+	features queue.Features
+
+	began    time.Time
+	overhead time.Duration // the sum of Batch.Overhead over transactions that messages may share
+	pending  []queue.Delivery
+	done     []queue.Delivery // handled, but not acknowledged yet
+	suspect  string           // receipt handle of the message that failed the last batch; it is retried alone
+	settled  int
+	errs     []error
 }
 
 var errLate = errors.New("the message's visibility timeout expired before it was acknowledged")
@@ -28,15 +33,30 @@ var errLate = errors.New("the message's visibility timeout expired before it was
 // startWindow returns how long after receiving messages the consumer may still start handling one.
 // Later than that, its visibility timeout could expire while the handler runs, so it is returned to
 // the queue.
-func (c *Consumer) startWindow() time.Duration {
-	return cmp.Or(c.features.Visibility, 30*time.Second) / 10
+func (r *round) startWindow() time.Duration {
+	return cmp.Or(r.features.Visibility, 30*time.Second) / 10
 }
 
 func (r *round) run(ctx context.Context) {
+	if r.features.ExtendsVisibility && r.config.Timeout > r.features.Visibility/5*4 {
+		all := slices.Clone(r.pending)
+		defer worker.Repeat(ctx, r.features.Visibility/3, func(ctx context.Context) {
+			ctx, cancel := r.bound(ctx)
+			defer cancel()
+			_, _ = r.source.Extend(ctx, all...) // two more tries are in time
+		})()
+	}
+
+	r.done = r.config.Ignored(ctx, r.pending)
+	r.pending = slices.DeleteFunc(r.pending, func(d queue.Delivery) bool {
+		return slices.ContainsFunc(r.done, func(ignored queue.Delivery) bool { return ignored.Receipt == d.Receipt })
+	})
+	defer r.flush(ctx)
+
 	for first := true; len(r.pending) > 0; first = false {
 		expiring := !first && r.config.Clock.Now().Sub(r.began) > r.startWindow()
 		switch n := r.batchable(); {
-		case expiring || ctx.Err() != nil:
+		case expiring || worker.Stopping(ctx):
 			r.nack(ctx, r.take(1)[0], 0)
 		case n > 1:
 			r.deliverBatch(ctx, n)
@@ -49,7 +69,7 @@ func (r *round) run(ctx context.Context) {
 // batchable returns how many of the next pending messages may share a transaction. A redelivered
 // message runs alone, because it may have failed or crashed the process before.
 func (r *round) batchable() (n int) {
-	limit := min(len(r.pending), r.batchSize())
+	limit := min(len(r.pending), r.batchSize(), r.config.MaxBatch)
 	for n < limit && r.pending[n].Attempt <= 1 && r.pending[n].Receipt != r.suspect && !r.isHung(r.pending[n]) {
 		n++
 	}
@@ -78,21 +98,15 @@ func (r *round) deliverBatch(ctx context.Context, n int) {
 	}
 }
 
-// attempt handles b in one transaction, during which [Consumer.ExtendOnce] may extend the
-// visibility timeout of its deliveries. It then updates the batch size and the outage detector.
+// attempt handles b in one transaction.
 func (r *round) attempt(ctx context.Context, b *Batch) error {
-	now := r.config.Clock.Now()
-	defer r.held.add(b.Deliveries, r.began, now.Add(r.config.Timeout))()
-
 	began := r.config.Poison.Begin()
 	err := r.applyWithTimeout(ctx, b)
 	if err == nil && slices.Contains(b.First, true) {
 		r.noteSuccess(began)
 	}
-	if err == nil {
-		r.resize(len(b.Deliveries), now.Add(b.Overhead))
-	} else if r.config.Clock.Now().Sub(now) > batchTarget {
-		r.resize(len(b.Deliveries), now)
+	if err == nil && r.config.MaxBatch > 1 {
+		r.overhead += b.Overhead
 	}
 	return err
 }
@@ -135,12 +149,11 @@ func (r *round) deliver(ctx context.Context, d queue.Delivery) {
 }
 
 func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
-	if late := r.ack(ctx, deliveries...); !late {
-		for _, d := range deliveries {
-			if r.streaks.end(d.Group); d.Attempt > 1 {
-				r.config.Poison.Remove(r.records.contentDigest(d.Message))
-			}
-		}
+	r.done = append(r.done, deliveries...)
+	for _, d := range deliveries {
+		r.streaks.end(d.Group)
+	}
+	if deliveries[0].Attempt <= 1 || !r.flush(ctx) {
 		return
 	}
 
@@ -203,7 +216,17 @@ func (r *round) blocks(d, later queue.Delivery) bool {
 	return r.features.Order == queue.FIFO && d.Group != "" && later.Group == d.Group
 }
 
-func (r *round) ack(ctx context.Context, deliveries ...queue.Delivery) (late bool) {
+func (r *round) ack(ctx context.Context, d queue.Delivery) {
+	r.done = append(r.done, d)
+	r.flush(ctx)
+}
+
+// flush acknowledges the messages in r.done.
+func (r *round) flush(ctx context.Context) (late bool) {
+	deliveries := r.done
+	if r.done = nil; len(deliveries) == 0 {
+		return false
+	}
 	ctx, cancel := r.bound(ctx)
 	defer cancel()
 
@@ -223,6 +246,7 @@ func (r *round) ack(ctx context.Context, deliveries ...queue.Delivery) (late boo
 // nack returns d to the queue for redelivery after delay. A FIFO queue also takes back the later
 // messages of d's group, so they are dropped from r.pending.
 func (r *round) nack(ctx context.Context, d queue.Delivery, delay time.Duration) {
+	r.flush(ctx) // earlier messages of d's group
 	ctx, cancel := r.bound(ctx)
 	defer cancel()
 

@@ -31,8 +31,6 @@ type Queue struct {
 	readers sync.Map //nolint:forbidigo // subscription name -> *reader; never iterated
 }
 
-var _ queue.Queue = (*Queue)(nil)
-
 // reader holds this process's scan position and wake-up signal for one subscription of a [Queue].
 type reader struct {
 	wake worker.Signal
@@ -41,16 +39,12 @@ type reader struct {
 	cursor Cursor
 }
 
-func (r *reader) position() Cursor {
+// move sets the position of the next scan and returns the previous one.
+func (r *reader) move(to Cursor) (from Cursor) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.cursor
-}
-
-func (r *reader) move(to Cursor) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.cursor = to
+	from, r.cursor = r.cursor, to
+	return from
 }
 
 func (q *Queue) reader(name string) *reader {
@@ -69,73 +63,99 @@ const (
 	maxDeliveries = 100
 )
 
-// Features implements queue.Queue. It reports FIFO order within each group, and a visibility
+// Features reports FIFO order within each group, and a visibility
 // timeout that can be extended.
 func (*Queue) Features() queue.Features {
 	return queue.Features{Order: queue.FIFO, MaxNackDelay: time.Hour, Visibility: visibility, ExtendsVisibility: true}
 }
 
-// Send implements queue.Queue: it inserts one row per message and subscription. It fails with
+// Send inserts one row per message and subscription that wants its type. It fails with
 // CodeUnavailable if the service has no subscription.
 func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	now := q.Clock.Now()
 	return store.InParts(messages, func(part []queue.Message) error {
-		var names []string
+		var subscribed bool
+		var wake worker.Signals
+		defer wake.Notify()
+
 		err := q.updateTopic(ctx, "queue.send", func(tx *store.Tx, seen Subscriptions) error {
-			names = seen.Names()
-			for _, name := range names {
+			subscribed = len(seen) > 0
+			for _, name := range seen.Names() {
 				for _, m := range part {
-					e := core.Event{ID: q.local(m.ID), Type: m.Type, Group: q.local(m.Group), Headers: m.Headers, Body: m.Body, At: now}
-					queued.Insert(tx, newRow(tx, name, e))
+					if wanted(seen[name], m.Type) {
+						e := core.Event{ID: q.local(m.ID), Type: m.Type, Group: q.local(m.Group), Headers: m.Headers, Body: m.Body, At: now}
+						queued.Insert(tx, newRow(tx, name, e))
+						wake.Add(q.Signal(name))
+					}
 				}
 			}
 			return nil
 		})
-		if err == nil && len(names) == 0 {
+		if err == nil && !subscribed {
 			return retrytype.Reject(retrytype.CodeUnavailable, "the service has no subscription to deliver events to; call Client.Subscribe", nil)
-		}
-
-		for _, name := range names {
-			q.Signal(name).Notify()
 		}
 		return err
 	})
+}
+
+// Waiting returns those of the sorted subscriptions that have messages. If the queue is empty, it
+// costs one query.
+func (q *Queue) Waiting(ctx context.Context, names []string) (waiting []string, _ error) {
+	for len(names) > 0 {
+		rows, err := queued.Rows(ctx, q.DB, store.List{After: []store.Value{store.S(names[0]), store.N(-1)}, Limit: 1, MaxBlob: 1})
+		if len(rows) == 0 {
+			return waiting, err
+		}
+
+		i, found := slices.BinarySearch(names, rows[0].Owner)
+		if found {
+			waiting = append(waiting, names[i])
+			i++
+		}
+		names = names[max(i, 1):]
+	}
+	return waiting, nil
 }
 
 // local strips the prefix, the database's installation ID, that the relay added to a message's ID
 // or ordering group.
 func (q *Queue) local(id string) string { return strings.TrimPrefix(id, q.DB.ID().Name("")) }
 
-// Receive implements queue.Queue: it leases up to limit of the subscription's due messages for the
+// Receive leases up to limit of the subscription's due messages for the
 // visibility timeout. It never waits for messages.
 func (q *Queue) Receive(ctx context.Context, name string, limit int, _ time.Duration) ([]queue.Delivery, error) {
 	r := q.reader(name)
 	s := &scan{db: q.DB, table: queued, owner: name, now: q.Clock.Now(), limit: min(limit, maxDeliveries), maxBlob: 1}
 
-	start := r.position()
+	// Receivers that scan from the same position race for the same rows. A concurrent call therefore
+	// starts at a random slot, and so does the call after a lost race.
+	start := r.move(Cursor{Slot: int(q.Rand.Uint64() % slots)})
 	rows, end, err := s.from(ctx, start)
-	if r.move(end); end.More {
+	if end.More {
 		r.wake.Expect(rescanPause)
 	}
-	if len(rows) > 0 {
-		rows, err = s.confirm(ctx, start, rows)
-	}
 	if len(rows) == 0 {
+		r.move(end)
 		return nil, err
 	}
-
+	if rows, err = s.confirm(ctx, start, rows); err != nil {
+		return nil, err
+	}
 	if n := leading(rows); n < len(rows) {
-		rows = rows[:n]
-		r.move(Cursor{Slot: rows[n-1].Slot, Group: rows[n-1].Group, More: true})
+		rows, end = rows[:n], Cursor{Slot: rows[n-1].Slot, Group: rows[n-1].Group}
 	}
 
-	for {
-		deliveries, err := q.lease(ctx, rows, s.now)
-		if len(rows) == 1 || retrytype.CodeOf(err) != retrytype.CodeTooLarge {
-			return deliveries, err
-		}
+	deliveries, err := q.lease(ctx, rows, s.now)
+	for len(rows) > 1 && retrytype.CodeOf(err) == retrytype.CodeTooLarge {
 		rows = rows[:len(rows)/2]
+		deliveries, err = q.lease(ctx, rows, s.now)
 	}
+	if len(deliveries) > 0 {
+		r.move(end)
+	} else if err == nil {
+		r.wake.Notify()
+	}
+	return deliveries, err
 }
 
 // leading returns how many of the first rows may be delivered together. An ordering group that is
@@ -223,7 +243,7 @@ func (q *Queue) settle(ctx context.Context, op string, rows []*Row, change func(
 	}, keys...)
 }
 
-// Ack implements queue.Queue: it deletes the delivered rows. It reports false if any receipt is no
+// Ack deletes the delivered rows. It reports false if any receipt is no
 // longer current.
 func (q *Queue) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
 	return q.settle(ctx, "queue.ack", q.rowsOf(deliveries...), func(tx *store.Tx, row *Row) {
@@ -231,7 +251,7 @@ func (q *Queue) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, er
 	})
 }
 
-// Extend implements queue.Queue: it restarts the visibility timeout of the deliveries. It reports
+// Extend restarts the visibility timeout of the deliveries. It reports
 // false if any receipt is no longer current.
 func (q *Queue) Extend(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
 	until := q.Clock.Now().Add(visibility)
@@ -241,7 +261,7 @@ func (q *Queue) Extend(ctx context.Context, deliveries ...queue.Delivery) (bool,
 	})
 }
 
-// Nack implements queue.Queue: it makes d due again after delay, together with the later messages
+// Nack makes d due again after delay, together with the later messages
 // of its group that were received with it.
 func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
 	head, due := q.rowsOf(d)[0], q.Clock.Now().Add(delay)
@@ -252,6 +272,7 @@ func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration)
 	}
 	later = slices.DeleteFunc(later, func(row *Row) bool { return row.receipt != head.receipt })
 
+	q.Signal(d.Subscription).Expect(max(delay, rescanPause))
 	_, err = q.settle(ctx, "queue.nack", append(later, head), func(tx *store.Tx, row *Row) {
 		if row.Seq != head.Seq {
 			row.Attempts-- // it was never handled
@@ -262,7 +283,7 @@ func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration)
 	return err
 }
 
-// Lag implements queue.Queue: it counts the subscription's unacknowledged messages.
+// Lag counts the subscription's unacknowledged messages.
 func (q *Queue) Lag(ctx context.Context, name string) (int64, error) {
 	n, _, err := queued.Count(ctx, q.DB, "seq", store.S(name))
 	return n, err

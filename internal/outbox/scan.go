@@ -58,7 +58,7 @@ func (s *scan) from(ctx context.Context, start Cursor) ([]Row, Cursor, error) {
 	s.rows, s.bytes, s.skipped = nil, 0, 0
 
 	var after []store.Value
-	if start.Group != "" {
+	if start.Slot > 0 || start.Group != "" {
 		after = []store.Value{store.S(s.owner), store.N(start.Slot), store.S(start.Group)}
 	}
 	err := s.collect(ctx, after, func(*Row) bool { return false })

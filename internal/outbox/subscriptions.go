@@ -11,16 +11,55 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Subscriptions maps each subscription of a service to when a running process last defined it.
-type Subscriptions map[string]time.Time
+// Subscriptions maps each subscription of a service to its definitions, in the order in which they
+// first ran. There are several during a deployment that changes the types.
+type Subscriptions map[string][]Definition
+
+// Definition is a subscription as one release defines it.
+type Definition struct {
+	Types  Types
+	SeenAt time.Time // when a running process last registered it
+}
+
+// Types selects messages by type. If it is empty, it selects all.
+type Types []string
+
+// Has reports whether t selects messages of the given type.
+func (t Types) Has(name string) bool { return len(t) == 0 || slices.Contains(t, name) }
+
+// liveFor is how long a definition counts as running. Processes register theirs every minute.
+const liveFor = 10 * time.Minute
 
 // Names returns the names in order.
 func (s Subscriptions) Names() []string { return slices.Sorted(maps.Keys(s)) }
 
-// Live reports whether a process has defined the subscription in the last 10 minutes. Running
-// processes call [Queue.Subscribe] every minute.
+// Live reports whether a process has registered the subscription in the last 10 minutes.
 func (s Subscriptions) Live(name string, now time.Time) bool {
-	return now.Sub(s[name]) < 10*time.Minute
+	return slices.ContainsFunc(s[name], func(d Definition) bool { return now.Sub(d.SeenAt) < liveFor })
+}
+
+// Register marks a definition as live, and removes the subscription's others if they are not.
+func (s Subscriptions) Register(name string, types Types, now time.Time) {
+	if i := s.index(name, types); i >= 0 {
+		s[name][i].SeenAt = now
+	} else {
+		s[name] = append(s[name], Definition{types, now})
+	}
+	s[name] = slices.DeleteFunc(s[name], func(d Definition) bool { return now.Sub(d.SeenAt) >= liveFor })
+}
+
+func (s Subscriptions) index(name string, types Types) int {
+	return slices.IndexFunc(s[name], func(d Definition) bool { return slices.Equal(d.Types, types) })
+}
+
+// Added reports whether a release that is newer than the one with the types own wants messages of
+// the type other.
+func (s Subscriptions) Added(name string, own Types, other string) bool {
+	return wanted(s[name][s.index(name, own)+1:], other)
+}
+
+func wanted(by []Definition, name string) bool {
+	return slices.ContainsFunc(by, func(d Definition) bool { return d.Types.Has(name) })
 }
 
 // topic is the row that lists a service's subscriptions. Services with a broker have one too, so
@@ -64,13 +103,9 @@ func (q *Queue) updateTopic(ctx context.Context, op string, change func(*store.T
 	}})
 }
 
-// Subscribe implements queue.Queue: it stores the subscription and marks it as live.
-func (q *Queue) Subscribe(ctx context.Context, name string) error {
-	now := q.Clock.Now().UTC()
-	return q.updateTopic(ctx, "queue.subscribe", func(_ *store.Tx, seen Subscriptions) error {
-		seen[name] = now
-		return nil
-	})
+// Update changes the stored subscriptions in one write. change may run repeatedly.
+func (q *Queue) Update(ctx context.Context, change func(Subscriptions) error) error {
+	return q.updateTopic(ctx, "queue.subscribe", func(_ *store.Tx, seen Subscriptions) error { return change(seen) })
 }
 
 // Subscriptions returns the stored subscriptions, including those that have no running consumer.

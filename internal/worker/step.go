@@ -31,6 +31,27 @@ func OnShutdown(ctx context.Context, f func()) (stop func() bool) {
 	return func() bool { return true }
 }
 
+// Stopping reports whether a step should start no more work, because ctx has ended or [Run] is
+// shutting down.
+func Stopping(ctx context.Context) bool {
+	c := runnerOf(ctx)
+	return ctx.Err() != nil || c != nil && c.ctx.Err() != nil
+}
+
+// Repeat calls f at the given interval in a goroutine, until stop is called. Outside [Run], it does
+// nothing.
+func Repeat(ctx context.Context, interval time.Duration, f func(context.Context)) (stop func()) {
+	ctx, stop = context.WithCancel(ctx)
+	if c := runnerOf(ctx); c != nil {
+		c.running.Go(func() {
+			for c.config.Clock.Sleep(ctx, interval) == nil {
+				f(ctx)
+			}
+		})
+	}
+	return stop
+}
+
 // Defer calls f when the loop that runs the step shuts down. [Run] waits for f. ctx must be
 // [Running].
 func Defer(ctx context.Context, f func()) {
