@@ -4,12 +4,10 @@ import (
 	"context"
 	"reflect"
 	"regexp"
-	"time"
 
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/scheduler"
-	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -37,7 +35,7 @@ func (c *Client[Tx]) initControl() {
 		Discard:    c.Discard,
 		Redrive:    func(ctx context.Context, subscription, id string) error { return c.Redrive(ctx, subscription, id) },
 	}
-	c.tasks.Add(worker.Loop{Name: "admin", Idle: 5 * time.Second, Step: c.control.RunOnce})
+	c.control.AddTask()
 }
 
 func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {

@@ -210,7 +210,7 @@ func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 			}
 		}
 		if a.now().Before(inlineUntil) {
-			if _, err := a.service.Run(ctx, row); err != nil {
+			if err := a.service.Run(ctx, row); err != nil {
 				row.Detail = err.Error() // it remains queued
 			}
 		}

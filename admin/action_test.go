@@ -2,6 +2,8 @@ package admin_test
 
 import (
 	"context"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -93,6 +95,22 @@ func TestOpen_QueuesForTheService(t *testing.T) {
 	equal(t, "stored replies", s.copies(s.db, reply), 0)
 }
 
+func TestRun_PassesActionsThatItCannotRun(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	targets := slices.Repeat([]string{"elsewhere/x"}, 100)
+	stuck := s.submit(s.tool(), command(admin.Redrive, targets...), slices.Repeat([]admin.ActionStatus{admin.Queued}, 100)...)
+	void := s.submit(s.tool(), resolution("VOID", "", s.unknown("ann", "k")), admin.Queued)
+
+	s.step("admin")
+	s.wantStatus(void, admin.Done)
+	s.wantStatus(stuck, admin.Queued)
+
+	s.clock.Advance(2 * time.Hour)
+	s.step("admin")
+	s.wantStatus(stuck, admin.Failed)
+}
+
 func TestOpen_SelectsService(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -173,7 +191,7 @@ func TestSubmit_SurvivesEachLostWrite(t *testing.T) {
 
 		writes := 0
 		s.db.update = func(name string, call func() error) error {
-			if name != "admin.action" {
+			if !strings.HasPrefix(name, "action.") {
 				return call()
 			}
 			if writes++; writes != c.write {

@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -53,19 +54,8 @@ type Action struct {
 	// decision.
 	seenTries int
 
-	// runs counts the executions of this action that have started. Only the latest one may store its
-	// result.
-	runs int
-
-	// unsure is set while the action is executing, and after an execution with an unknown outcome.
+	// unsure is set after an execution with an unknown outcome.
 	unsure bool
-
-	// queue holds the service's name while the action is queued, and is NULL afterwards, so that the
-	// database index on it contains only queued actions.
-	queue []byte
-
-	// due is when the action may next execute. During an execution, it is the end of the lease.
-	due time.Time
 
 	// cursor is where an Erase action resumes its scan. erased and kept count the matching records
 	// that it has erased and left unchanged so far.
@@ -74,6 +64,8 @@ type Action struct {
 
 	// erredAt is CreatedAt if the action has ended with an error, until that is cleared from Detail.
 	erredAt time.Time
+
+	item scheduler.Item
 }
 
 // Actions is the database table that queues operator actions and keeps them as audit records.
@@ -94,18 +86,21 @@ var Actions = store.NewTable("operator_actions", func(a *Action, c *store.Column
 	store.Text(c, "status", &a.Status)
 	store.Text(c, "detail", &a.Detail)
 	c.Bytes("reply", &a.Reply)
-	store.Int(c, "runs", &a.runs)
 	c.Bool("unconfirmed", &a.unsure)
-	c.Bytes("action_queue", &a.queue)
-	c.Time("due_at", &a.due)
 	store.Text(c, "scan_cursor", &a.cursor)
 	store.Int(c, "erased", &a.erased)
 	store.Int(c, "kept", &a.kept)
 	c.Time("error_at", &a.erredAt)
+	a.item.Columns(c)
 },
-	store.Index{Name: "due", By: []string{"action_queue", "due_at"}},
+	scheduler.Index,
 	store.Index{Name: "errors", By: []string{"error_at"}},
 ).Expires(store.Expiry{Index: "errors", After: engine.QuoteRetention}).EndedBy(clearError)
+
+// actionTable gives each kind and name a lane, because a process may be unable to run the actions for it.
+var actionTable = &scheduler.Table[Action]{Table: Actions, Kind: "action", Describe: func(a *Action) (*scheduler.Item, scheduler.Work) {
+	return &a.item, scheduler.Work{Service: a.service, Queue: "admin", Tenant: a.Kind + a.Name, Done: a.Status != Queued}
+}}
 
 func clearError(tx *store.Tx, t *store.Table[Action], a *Action, _ time.Time) bool {
 	a.Detail, a.erredAt = "", time.Time{}
@@ -123,7 +118,8 @@ func (a *Action) end(status, detail string) {
 	if status != Done {
 		a.erredAt = a.CreatedAt
 	}
-	a.Reply, a.queue, a.due = nil, nil, time.Time{}
+	a.Reply = nil
+	a.item.Finish()
 }
 
 // These limit, in bytes, the operator's name and the reason that the operator gives for an action.

@@ -8,9 +8,11 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -18,16 +20,29 @@ import (
 const (
 	storeTimeout = 10 * time.Second
 	runTimeout   = 30 * time.Second
-	lease        = time.Minute
-	retryDelay   = 2 * time.Second
 
 	// maxAge is how long an action may stay queued before it fails, so that an operator's decision
 	// cannot take effect much later. Erase actions do not expire.
 	maxAge = time.Hour
 
-	maxScanned = 5000 // most queued operator actions that RunOnce examines to find one it can run
-	erasePages = 20   // most pages of records scanned per execution of an operator's Erase action
+	erasePages = 20 // most pages of records scanned per execution of an operator's Erase action
 )
+
+// AddTask adds the task "admin", which carries out queued actions one at a time.
+func (s *Service) AddTask() {
+	s.actions = &scheduler.Queue[Action]{
+		Scheduler:   s.Scheduler,
+		Table:       actionTable,
+		Name:        "admin",
+		Timeout:     runTimeout,
+		Backoff:     backoff.Doubling{Min: 2 * time.Second, Max: time.Minute},
+		Concurrency: 1,
+		Check:       s.announceOnce,
+		Skip:        s.cannotRun,
+		Run:         s.attempt,
+	}
+	s.actions.Add("admin", 5*time.Second)
+}
 
 // Submit assigns an ID to an operator action that the caller has validated, and stores it as
 // Queued. A retry or resolution whose operation does not exist is stored as Failed.
@@ -36,7 +51,7 @@ func (s *Service) Submit(ctx context.Context, a *Action) error {
 	defer cancel()
 
 	now := s.identify(a)
-	a.Status, a.queue, a.due = Queued, []byte(s.Name), now
+	a.Status = Queued
 
 	if a.Kind == Retry || a.Kind == Resolve || a.Kind == Dismiss {
 		g, err := engine.FindGuard(ctx, s.DB, s.Name, retrytype.ID(a.Target))
@@ -54,8 +69,7 @@ func (s *Service) Submit(ctx context.Context, a *Action) error {
 		}
 	}
 
-	_, err := s.save(ctx, *a, 0)
-	return err
+	return s.save(ctx, *a)
 }
 
 // identify gives a new action its ID and creation time, and returns that time.
@@ -71,12 +85,11 @@ func (s *Service) identify(a *Action) time.Time {
 func (s *Service) Audit(ctx context.Context, a *Action, run func() error) error {
 	s.identify(a)
 	a.end(Unconfirmed, "running, or interrupted")
-	if _, err := s.save(ctx, *a, 0); err != nil {
+	if err := s.save(ctx, *a); err != nil {
 		return err
 	}
 
 	err := run()
-	a.runs++
 	if err == nil {
 		a.end(Done, "")
 	} else {
@@ -84,120 +97,95 @@ func (s *Service) Audit(ctx context.Context, a *Action, run func() error) error 
 		a.end(Failed, clip.Text(err.Error(), clip.Reason))
 	}
 
-	if _, err := s.save(ctx, *a, 0); err != nil {
+	if err := s.save(ctx, *a); err != nil {
 		s.Logger.Warn("cannot store the result of an operator action", "id", a.ID, "error", err)
 	}
 	return err
 }
 
-// save stores the action a and reports whether it did. It skips the write if an execution has ended
-// the stored action, or its execution count differs from runs: another process has then taken over.
-func (s *Service) save(ctx context.Context, a Action, runs int) (bool, error) {
+// save stores an action that no attempt holds. A queued one is stored only once, because it may be
+// running by the time the update is repeated.
+func (s *Service) save(ctx context.Context, a Action) error {
 	ctx, cancel := s.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
 
 	key := Actions.At(store.S(s.Name), store.S(a.ID))
-	return store.UpdateResult(ctx, store.Named(s.DB, "admin.action"), s.Clock.Now(), func(tx *store.Tx) (bool, error) {
-		if old := Actions.Get(tx, key.Values()...); old != nil && (old.runs != runs || runs > 0 && old.Status != Queued) {
-			return false, nil
+	return s.DB.Update(ctx, store.Op{Name: "action.save", Now: s.Clock.Now(), Reads: []store.Key{key}, Decide: func(tx *store.Tx) error {
+		if tx.Row(key) == nil || a.Status != Queued {
+			actionTable.Save(tx, &a, a.CreatedAt)
 		}
-		Actions.Put(tx, &a)
-		return true, nil
-	}, key)
-}
-
-// RunOnce executes the queued operator action that has been due the longest, skipping those that
-// this process cannot run, such as one for an operation that it has not defined. It returns 1 if it
-// stored a result, and otherwise 0.
-func (s *Service) RunOnce(ctx context.Context) (int, error) {
-	a, err := s.nextDue(ctx)
-	if a == nil || err != nil {
-		return 0, err
-	}
-	if ran, err := s.Run(ctx, a); !ran {
-		return 0, err
-	}
-	return 1, nil
-}
-
-func (s *Service) nextDue(ctx context.Context) (next *Action, err error) {
-	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-
-	if !s.announced.Load() {
-		if err := s.Announce(ctx); err != nil {
-			return nil, err
-		}
-	}
-
-	now, scanned := s.Clock.Now(), 0
-	list := store.List{Index: "due", Prefix: []store.Value{{Kind: store.Blob, Text: s.Name}}, Limit: 50}
-	err = Actions.Each(ctx, s.DB, list, func(a *Action) bool {
-		if scanned++; scanned > maxScanned || a.due.After(now) {
-			return false
-		}
-		if s.canRun(a) {
-			next = a
-		}
-		return next == nil
-	})
-	return next, err
+		return nil
+	}})
 }
 
 func (s *Service) expired(a *Action) bool {
 	return a.Kind != Erase && s.Clock.Now().Sub(a.CreatedAt) > maxAge
 }
 
-func (s *Service) canRun(a *Action) bool {
+// cannotRun reports whether this process lacks what an action needs, such as its operation.
+func (s *Service) cannotRun(a *Action) bool {
 	if s.expired(a) {
-		return true
+		return false
 	}
 
 	switch a.Kind {
 	case Retry, Resolve:
-		return s.Operation(a.Name) != nil
+		return s.Operation(a.Name) == nil
 	case Redrive:
 		_, subscription := s.source(a.Name)
-		return subscription == "" || s.Subscribed(subscription)
+		return subscription != "" && !s.Subscribed(subscription)
 	case Erase:
-		return !s.Detached
+		return s.Detached
+	case Dismiss, Discard:
+		return false
 	}
-	return a.Kind == Dismiss || a.Kind == Discard
+	return true // a newer release has submitted it
 }
 
-// Run executes a queued operator action once, unless this process lacks what it needs, such as the
-// operation or subscription that it targets. It reports whether it stored the result, and updates
-// *a only in that case.
-func (s *Service) Run(ctx context.Context, a *Action) (bool, error) {
-	if a.Status != Queued || !s.canRun(a) {
-		return false, nil
+// Run executes a queued action once, if this process can, and updates *a if it has stored the result.
+func (s *Service) Run(ctx context.Context, a *Action) error {
+	if a.Status != Queued || s.cannotRun(a) {
+		return nil
 	}
 
-	next := *a
-	next.runs, next.unsure, next.due = a.runs+1, true, s.Clock.Now().Add(lease)
-	if leased, err := s.save(ctx, next, a.runs); !leased {
-		return false, err
+	held, err := s.actions.Acquire(ctx, store.S(s.Name), store.S(a.ID))
+	if held == nil {
+		return err
+	}
+	result := s.actions.Attempt(ctx, held)
+	*a = *held
+	return result.Err
+}
+
+// attempt executes a leased action, and updates *held if it has stored the result.
+func (s *Service) attempt(ctx context.Context, held *Action) scheduler.Result {
+	a := *held
+	a.unsure = a.unsure || a.item.Interrupted() > 0
+	err, now := s.execute(ctx, &a), s.Clock.Now()
+	a.item.Release(now, s.actions.Next(&a.item, now, err), err)
+	a.settle(err)
+
+	saved, err := s.actions.Update(ctx, "end", held, func(tx *store.Tx, _ *Action, now time.Time) {
+		next := a // the update may outlive this call
+		actionTable.Save(tx, &next, now)
+	})
+	if !saved {
+		return scheduler.Result{Err: err}
 	}
 
-	next.unsure = a.unsure
-	err := s.execute(ctx, &next)
-	next.settle(err, s.Clock.Now())
-	if saved, err := s.save(ctx, next, next.runs); !saved {
-		return false, err
-	}
-
-	*a = next
-	if a.Status != Queued {
+	if *held = a; a.Status == Queued {
+		s.actions.Wake().Notify() // an erasure continues immediately
+	} else {
 		s.Logger.Info("operator action ended", "id", a.ID, "kind", a.Kind, "actor", a.Actor, "status", a.Status)
 	}
-	return true, nil
+	return scheduler.Result{Done: true}
 }
 
-// settle updates the operator action after one execution, which returned err. It gives the action a
-// final status, or schedules another execution if err is temporary or work remains.
-func (a *Action) settle(err error, now time.Time) {
+// settle updates the action after an execution that returned err. The action stays queued if err is
+// temporary or work remains.
+func (a *Action) settle(err error) {
 	if err == nil {
-		a.Detail, a.due = "", now
+		a.Detail, a.item = "", scheduler.Item{}
 		if a.Kind == Erase {
 			a.Detail = fmt.Sprintf("%d erased, %d kept (operations that are unresolved or use KeepForever)", a.erased, a.kept)
 		}
@@ -216,7 +204,7 @@ func (a *Action) settle(err error, now time.Time) {
 	code := retrytype.CodeOf(err)
 	interrupted := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 	a.unsure = a.unsure || code == retrytype.CodeUnknown || interrupted
-	a.Detail, a.due = clip.Text(err.Error(), clip.Reason), now.Add(retryDelay)
+	a.Detail = clip.Text(err.Error(), clip.Reason)
 
 	switch code {
 	case retrytype.CodeInProgress, retrytype.CodeUnknown, retrytype.CodeUnavailable, retrytype.CodeConflict, retrytype.CodeReadOnly:
@@ -233,8 +221,6 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 			"check that the service calls Client.Run, then submit the action again")
 	}
 
-	ctx, cancel := s.Clock.WithTimeout(ctx, runTimeout)
-	defer cancel()
 	defer func() { // the action is stored, so a panic would recur in every replica
 		if value := recover(); value != nil {
 			err = errors.New("panic: " + clip.Panic(value))
@@ -277,7 +263,7 @@ func (s *Service) resolve(ctx context.Context, a *Action) error {
 	}
 
 	if g != nil && !g.State.Final() && a.Outcome != engine.Succeeded {
-		repeatable := g.RetryFor > 0 && a.CreatedAt.Before(g.CreatedAt.Add(g.RetryFor+lease))
+		repeatable := g.RetryFor > 0 && a.CreatedAt.Before(g.CreatedAt.Add(g.RetryFor+time.Minute))
 		if repeatable && (g.Tries != a.seenTries || inFlight(g, a, s.Clock.Now())) {
 			return errors.New("the provider may have been called again since this manual resolution was submitted; " +
 				"check the outcome at the provider and resubmit")

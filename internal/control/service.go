@@ -48,6 +48,7 @@ type Service struct {
 	Subscribed       func(subscription string) bool
 	Redrive, Discard func(ctx context.Context, subscription, id string) error
 
+	actions    *scheduler.Queue[Action]
 	announced  atomic.Bool
 	mu         sync.Mutex
 	operations map[string]*Operation
@@ -192,12 +193,22 @@ func (s *Service) Announce(ctx context.Context) error {
 			return nil
 		},
 	})
-	if err == nil {
-		s.announced.Store(true)
-	}
 	if retrytype.CodeOf(err) == retrytype.CodeConflict {
 		return nil // another process is writing, so the database is writable
 	}
+	return err
+}
+
+// announceOnce calls [Service.Announce] until it has succeeded.
+func (s *Service) announceOnce(ctx context.Context) error {
+	if s.announced.Load() {
+		return nil
+	}
+	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+
+	err := s.Announce(ctx)
+	s.announced.Store(err == nil)
 	return err
 }
 

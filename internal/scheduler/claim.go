@@ -176,7 +176,7 @@ func (t *turn[T]) choose(page []*T, list store.List, consecutive bool) (left []*
 			continue
 		}
 
-		if t.cursor = item.lane; t.admit(work.Tenant) {
+		if t.cursor = item.lane; !t.skips(row) && t.admit(work.Tenant) {
 			t.keys = append(t.keys, t.Table.key(row))
 		} else {
 			left, consecutive = append(left, row), false
@@ -303,7 +303,7 @@ func (t *turn[T]) decide(tx *store.Tx, now time.Time, acquire func(*T)) (c claim
 	for _, row := range fetched {
 		_, work := t.Table.Describe(row)
 		d := t.Destination(work.Tenant)
-		if !t.ready(row) || room[d] == 0 {
+		if !t.ready(row) || t.skips(row) || room[d] == 0 {
 			continue
 		}
 		if c.wait = t.spend(tx, now); c.wait > 0 {
@@ -371,6 +371,8 @@ func (q *Queue[T]) Acquire(ctx context.Context, key ...store.Value) (*T, error) 
 		return row, nil
 	}, q.Table.At(key...))
 }
+
+func (q *Queue[T]) skips(row *T) bool { return q.Skip != nil && q.Skip(row) }
 
 // holds reports whether a row is unfinished work of this queue.
 func (q *Queue[T]) holds(row *T) bool {

@@ -43,6 +43,10 @@ type Queue[T any] struct {
 	// Check, if set, is called before each claim. An error stops the queue.
 	Check func(context.Context) error
 
+	// Skip, if set, reports that this process must leave a row to another one. Such rows need tenants of
+	// their own, or they hold back the others.
+	Skip func(*T) bool
+
 	// Claimed, if set, changes a row in the transaction that leases it. If lost is set, the row was due
 	// before the database lost commits, so it may lack attempts. It must have no other effect.
 	Claimed func(row *T, now time.Time, lost bool)
