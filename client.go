@@ -110,7 +110,8 @@ type Task struct {
 	//	subscriptions           marks subscriptions as live, and reports abandoned ones
 	//	relay                   sends outbox events
 	//	queue                   finds the messages that wait in the database
-	//	recover:<operation>     finishes interrupted operations and resolves unknown outcomes
+	//	poll:<kind>             wakes the tasks that have due work, during Run
+	//	recover:<operation>     runs started operations and resolves unknown outcomes
 	//	consume:<subscription>  handles messages
 	Name string
 

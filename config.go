@@ -189,6 +189,7 @@ type Observation struct {
 	//	conflict          a conflict was recorded for an operator to review
 	//	recovery_attempt  a background recovery attempt started
 	//	recovered         recovery stored a final outcome
+	//	rejected          the provider did not accept a started operation, which will be tried again
 	//	still_unknown     recovery found no outcome, and will try again
 	//	superseded        another attempt took over or finished the operation before recovery could
 	//	stuck             recovery has failed RecoveryConfig.AlertAfter times

@@ -183,13 +183,14 @@ func TestRecovery_HandsUnreadableRecordToAnotherRelease(t *testing.T) {
 	}
 	unknown, err := admin.New(older.Client).Unknown(t.Context(), admin.Filter{})
 	a.must(err)
-	if got := unknown.Items[0]; got.Attempts != 2 || !strings.Contains(got.LastError, "Currency") {
-		t.Errorf("got %d attempts in 100 s and the error %q, want 2 and the field's name", got.Attempts, got.LastError)
+	if got := unknown.Items[0]; got.Attempts > 9 || !strings.Contains(got.LastError, "Currency") {
+		t.Errorf("got %d attempts in 100 s and the error %q, want a backoff and the field's name", got.Attempts, got.LastError)
 	}
 	older.wantEvent("operation stuck")
 
 	newer.up = true
-	newer.wantStep("recover:charge", 1) // without a backoff
+	a.clock.Advance(30 * time.Second)
+	newer.wantStep("recover:charge", 1)
 }
 
 // counted defines an operation whose calls fail until the counter reaches two.

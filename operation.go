@@ -27,6 +27,7 @@ type Operation[Tx, In, Reply, Out any] struct {
 	//	nil             it succeeded; Commit runs
 	//	*Failure        it failed permanently; the failure is stored and replayed
 	//	NoEffect(err)   the provider did nothing; on a first attempt the key is freed
+	//	Throttled(d)    the same, because of its rate limit
 	//	*MismatchError  the provider's record differs from the input; a conflict is recorded
 	//	*WaitError      the provider needs time; recovery checks again without alerting
 	//	anything else   the outcome is unknown; recovery takes over
@@ -75,9 +76,8 @@ type Operation[Tx, In, Reply, Out any] struct {
 	// is a hash of the service name, the operation's name and the scope.
 	ID func(retrytype.Scope) retrytype.ID
 
-	// Timeout limits Call in [Runner.Do]; background recovery uses Recovery.Timeout instead. It is
-	// also the length of that attempt's lease, after which another attempt may take the operation
-	// over. Defaults to Config.Timeout.
+	// Timeout limits the first Call; recovery uses Recovery.Timeout instead. After a crash, another
+	// attempt takes over within this time, or within 15 seconds during [Client.Run]. Defaults to Config.Timeout.
 	Timeout time.Duration
 
 	// KeepForever exempts the operation's input, and its result if that is at most 8 KiB, from
@@ -99,24 +99,24 @@ type Operation[Tx, In, Reply, Out any] struct {
 	// requests and provider keys keep that name, so retries and recovery work across the deploy.
 	RenamedFrom string
 
-	// Recovery tunes the background task that finishes interrupted operations and resolves unknown
-	// outcomes.
+	// Recovery tunes the background task that runs started operations and resolves unknown outcomes.
 	Recovery RecoveryConfig
 }
 
-// RecoveryConfig tunes how [Client.Run] resolves the unknown outcomes of one [Operation]. Attempts
-// back off from 2 seconds to 15 minutes and never stop.
+// RecoveryConfig tunes how [Client.Run] runs the started requests of one [Operation] and resolves its
+// unknown outcomes. Attempts back off from 2 seconds to 15 minutes and never stop. After five consecutive
+// failures, a process makes one attempt per second until a call succeeds.
 type RecoveryConfig struct {
-	// Interval is the pause between checks for operations that are due for a recovery attempt.
-	// Defaults to 1 second.
+	// Interval is the pause between checks for retries and for other processes' requests. All
+	// operations share one check, at the interval of the first that was defined. Defaults to 1 second.
 	Interval time.Duration
 
-	// Rate limits recovery attempts per second in each process, to leave most of the provider's
-	// rate limit to live requests. One attempt may use both Call and Lookup. Defaults to 5.
+	// Rate limits the attempts per second of all replicas together. One attempt may use both Call
+	// and Lookup. By default, only the provider's [Throttled] errors limit the rate.
 	Rate float64
 
-	// Concurrency limits the recovery attempts in progress in each process. When an attempt takes
-	// longer than Interval, the next one starts alongside it, up to this limit. Defaults to 8.
+	// Concurrency limits the attempts in progress in each process. Their number starts at 8, grows
+	// with successes, and falls with timeouts and [Throttled] errors. Defaults to 100.
 	Concurrency int
 
 	// Timeout limits one recovery attempt. Operation.Call may use half of it, which
@@ -154,8 +154,7 @@ func (o *Operation[Tx, In, Reply, Out]) applyDefaults(config Config, rerun engin
 
 	r := &o.Recovery
 	r.Interval = cmp.Or(r.Interval, time.Second)
-	r.Rate = cmp.Or(r.Rate, 5)
-	r.Concurrency = cmp.Or(r.Concurrency, 8)
+	r.Concurrency = cmp.Or(r.Concurrency, 100)
 	r.Timeout = cmp.Or(r.Timeout, 3*o.Timeout)
 	if o.Lookup == nil && rerun != engine.RerunPending {
 		r.AlertAfter = cmp.Or(r.AlertAfter, 1)
@@ -175,8 +174,8 @@ func (o *Operation[Tx, In, Reply, Out]) rerun(inline bool) engine.Rerun {
 }
 
 // NoEffect returns the error with which Operation.Call states that the provider did nothing, as
-// after a refused connection or a 429. On a first attempt it frees the idempotency key, and
-// [Runner.Do] returns it. On a later one the outcome stays unknown.
+// after a refused connection. On a first attempt, [Runner.Do] frees the idempotency key and returns the
+// error, and a started operation is retried. On a later one the outcome stays unknown.
 //
 // The error's outcome is [retrytype.NotDone]. If cause is an [retrytype.Error] with that outcome, clients see its code
 // and message; otherwise the code is [retrytype.CodeUnavailable]. cause may be nil.
@@ -246,7 +245,7 @@ func (e *WaitError) Error() string { return "waiting for " + e.For }
 type Attempt struct {
 	ID        retrytype.ID
 	Scope     retrytype.Scope
-	CreatedAt time.Time // when the operation's input was first stored
+	CreatedAt time.Time // when the first attempt began
 
 	// Repeat reports whether an earlier attempt may have reached the provider. It is meaningful only
 	// in Operation.Call and Operation.Lookup.

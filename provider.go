@@ -62,26 +62,27 @@ func (r *Runner[Tx, In, Reply, Out]) call(ctx, values context.Context, g engine.
 	return r.finding("call", reply, err)
 }
 
-// query makes one attempt to learn the outcome of the unfinished operation g. It repeats
-// Operation.Call if that is safe, and falls back to Operation.Lookup.
+// query makes one background attempt at the unfinished operation g. If its outcome is unknown, query
+// repeats Operation.Call if that is safe, and falls back to Operation.Lookup.
 func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) (engine.Finding, error) {
+	if g.State == engine.Pending {
+		return r.firstCall(ctx, g)
+	}
+
+	var f engine.Finding
 	callErr := errNoRepeat
 	if r.rerun != engine.RerunAlways || g.SavedReply != nil {
 		callCtx, cancel := r.client.config.Clock.WithTimeout(ctx, r.op.Recovery.Timeout/2)
 		defer cancel()
 
-		f, err := r.call(callCtx, nil, g, true)
-		if err == nil {
-			return f, nil
+		f, callErr = r.call(callCtx, nil, g, true)
+		unreadable := r.op.Lookup == nil && errors.Is(callErr, engine.ErrUnreadable)
+		if callErr == nil || unreadable || core.IsStated[*WaitError](callErr) || retrytype.CodeOf(callErr) == retrytype.CodeRateLimited {
+			return f, callErr // a lookup would add nothing, or be rejected too
 		}
-		if core.IsStated[*WaitError](err) || r.op.Lookup == nil && errors.Is(err, engine.ErrUnreadable) {
-			return f, err // a lookup would add nothing
-		}
-		callErr = err
 	}
 	if r.op.Lookup == nil {
-		return engine.Finding{}, fmt.Errorf("%w; the outcome cannot be looked up because Operation.Lookup is not set",
-			callErr)
+		return f, fmt.Errorf("%w; the outcome cannot be looked up because Operation.Lookup is not set", callErr)
 	}
 
 	in, err := decodeInput[In](g.Input)
@@ -91,7 +92,7 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 	ctx, end := r.startSpan(r.withTrace(ctx, g), "lookup", g.ID)
 	reply, err := r.op.Lookup(withAttempt(ctx, g, g.State, true), r.providerKey(g.ID), in)
 	end(err)
-	f, err := r.finding("lookup", reply, err)
+	f, err = r.finding("lookup", reply, err)
 	if err != nil {
 		return f, fmt.Errorf("%w; lookup: %w", callErr, err)
 	}

@@ -40,11 +40,17 @@ type Event struct {
 }
 
 // Publish adds events to the outbox in tx. If tx commits, [Client.Run] delivers them at least once.
-// If it rolls back, they are never sent. tx may be any transaction on the client's database.
+// If it rolls back, they are never sent. tx may be any transaction on the client's database, or
+// nil for the one that ctx carries.
 //
 // Events of one group from concurrent transactions stay in order only if each transaction first
 // locks a common row, such as that of the purchase that the events are about.
 func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error {
+	tx, err := c.orContextTx(ctx, tx)
+	if err != nil {
+		return err
+	}
+
 	now := c.config.Clock.Now()
 	complete := make([]core.Event, len(events))
 	for i, e := range events {
@@ -66,12 +72,7 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 	}
 
 	c.published.Store(true)
-	if state, ok := ctx.Value(txStateKey{c.db.ID()}).(*txState); ok {
-		state.wake.Add(&c.wakeRelay)
-	} else { // the application commits tx itself, probably soon
-		c.wakeRelay.Expect(2 * time.Millisecond)
-		c.wakeRelay.Notify()
-	}
+	c.wakeAfterCommit(ctx, &c.wakeRelay)
 	return nil
 }
 

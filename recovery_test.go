@@ -141,7 +141,8 @@ func TestRecovery_AlertsImmediatelyIfItCannotQuery(t *testing.T) {
 
 func TestRecovery_KeepsToRate(t *testing.T) {
 	t.Parallel()
-	u := newUnknown(t)
+	limit := func(op *topUpOperation) { op.Recovery.Rate = 5 }
+	u := newUnknown(t, limit)
 	u.addUnknown("b", 10)
 	u.addUnknown("c", 10)
 	page, err := u.op.Unresolved(t.Context(), 2)
@@ -151,7 +152,7 @@ func TestRecovery_KeepsToRate(t *testing.T) {
 	u.recoverAfter(0, 3)
 	equal(t, "elapsed", u.clock.Now().Sub(start), 400*time.Millisecond)
 	u.addUnknown("d", 10)
-	u.recoverAfter(199*time.Millisecond, 0)
+	newTopUp(u.replica(), limit).recoverAfter(199*time.Millisecond, 0)
 	u.recoverAfter(time.Millisecond, 1)
 }
 
@@ -172,7 +173,7 @@ func TestRecovery_HungCallLeavesTimeForLookup(t *testing.T) {
 func TestRecovery_OutdatedListRespectsBackoff(t *testing.T) {
 	t.Parallel()
 	u := newUnknown(t, neverRepeat)
-	u.db.on("operation.takeover", func(call func() error) error {
+	u.db.on("operation.claim", func(call func() error) error {
 		newTopUp(u.replica(), neverRepeat).recoverAfter(0, 0)
 		return call()
 	})
@@ -183,7 +184,7 @@ func TestRecovery_OutdatedListRespectsBackoff(t *testing.T) {
 func TestRecovery_LeaseExcludesOthersUntilItExpires(t *testing.T) {
 	t.Parallel()
 	u := newUnknown(t)
-	u.db.loseAck("operation.takeover", false)
+	u.db.loseAck("operation.claim", false)
 	u.call = func() error {
 		u.wantError(u.resolve(retrytype.StateFailed), retrytype.NotDone, retrytype.CodeInProgress)
 		u.wantError(u.op.RetryNow(t.Context(), u.id, "olga"), retrytype.NotDone, retrytype.CodeInProgress)
@@ -199,7 +200,7 @@ func TestRecovery_LeaseExcludesOthersUntilItExpires(t *testing.T) {
 func TestRecovery_PausedPastLeaseDoesNotCall(t *testing.T) {
 	t.Parallel()
 	u := newUnknown(t)
-	u.db.on("operation.takeover", func(call func() error) error {
+	u.db.on("operation.claim", func(call func() error) error {
 		u.must(call())
 		u.clock.Advance(time.Minute)
 		return u.resolve(retrytype.StateVoid)

@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -24,12 +25,11 @@ type Record[In any] struct {
 	Input In
 
 	Reference string // the provider's ID for the result, such as a charge ID; set once State is final
-	Attempts  int    // times that recovery, a client's retry or an operator took the request over
+	Attempts  int    // times that background work, a client's retry or an operator took the request over
 	CreatedAt time.Time
 	UpdatedAt time.Time
 
-	// NextAttemptAt is when the next recovery attempt is due. It is set only while the state is
-	// UNKNOWN.
+	// NextAttemptAt is when the next background attempt is due. It is zero once the state is final.
 	NextAttemptAt time.Time
 
 	// WaitUntil is when the provider expects a pending step, such as 3-D Secure authentication, to
@@ -66,8 +66,8 @@ func (r *Runner[Tx, In, Reply, Out]) Get(ctx context.Context, id retrytype.ID) (
 	return newRecord[In](g)
 }
 
-// Unresolved returns up to limit PENDING and UNKNOWN records, ordered by when background recovery
-// is due to handle them. A record whose input cannot be decoded is returned without it, along with
+// Unresolved returns up to limit PENDING and UNKNOWN records, those whose recovery is due
+// first. A record whose input cannot be decoded is returned without it, along with
 // an error.
 func (r *Runner[Tx, In, Reply, Out]) Unresolved(ctx context.Context, limit int) ([]Record[In], error) {
 	if err := checkLimit(limit); err != nil {
@@ -78,9 +78,11 @@ func (r *Runner[Tx, In, Reply, Out]) Unresolved(ctx context.Context, limit int) 
 
 	var records []Record[In]
 	var decodeErr error
-	err := r.records.Unresolved(ctx, 0, func(g engine.Guard, _ time.Time) bool {
-		record, err := newRecord[In](&g)
-		records, decodeErr = append(records, record), cmp.Or(decodeErr, err)
+	err := engine.EachUnresolved(ctx, r.client.db, r.records.Service, r.name, scheduler.Cursor{}, func(g *engine.Guard, _ scheduler.Cursor) bool {
+		if g.State != engine.Scheduled {
+			record, err := newRecord[In](g)
+			records, decodeErr = append(records, record), cmp.Or(decodeErr, err)
+		}
 		return len(records) < limit
 	})
 	return records, cmp.Or(err, decodeErr)
@@ -204,7 +206,7 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id retrytype.I
 	case retrytype.StateFailed:
 		f, err = r.finding("operator", resolution.Reply, cmp.Or(resolution.Failure, &Failure{}))
 	default:
-		f = engine.Finding{State: engine.Void, Commit: withResult(r.abortHook(engine.Void, nil), nil)}
+		f = r.resolver.Voided
 	}
 	if err != nil {
 		return err

@@ -12,7 +12,6 @@ import (
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
-	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -30,7 +29,7 @@ type Runner[Tx, In, Reply, Out any] struct {
 	resolver   *engine.Resolver
 }
 
-// Define registers an operation and adds the background task that recovers its interrupted requests
+// Define registers an operation and adds the background task that runs and recovers its requests
 // to [Client.Run]. Call it at start-up in every replica. name is 1 to 64 letters, digits, '.', '_'
 // or '-'. To change it later, set Operation.RenamedFrom. A validation error lists every invalid
 // field of op.
@@ -58,13 +57,7 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 	r.build()
 
 	c.control.Register(stored, r.controls())
-	c.tasks.Add(worker.Loop{
-		Name:        "recover:" + name,
-		Step:        r.recover,
-		Idle:        op.Recovery.Interval,
-		Concurrency: op.Recovery.Concurrency,
-		SlowAfter:   op.Recovery.Interval,
-	})
+	r.resolver.Add("recover:"+name, op.Recovery.Interval)
 	return r, nil
 }
 
@@ -87,6 +80,9 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	if !op.KeepForever {
 		r.records.Retention = c.config.OperationRetention
 	}
+	if !c.control.IsInline(r.label) { // an inline call may rely on its lease to outlast an earlier one
+		r.records.Lease = c.control.Scheduler.Lease
+	}
 	if op.Redact != nil {
 		r.records.Redact = r.redact
 	}
@@ -107,11 +103,12 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		Engine:     r.engine,
 		Records:    r.records,
 		Query:      r.query,
-		Rate:       op.Recovery.Rate,
-		Lease:      op.Recovery.Timeout,
-		Backoff:    backoff.Doubling{Min: 2 * time.Second, Max: 15 * time.Minute},
+		Voided:     engine.Finding{State: engine.Void, Commit: withResult(r.abortHook(engine.Void, nil), nil)},
 		AlertAfter: op.Recovery.AlertAfter,
 	}
+	q := &r.resolver.Queue
+	q.Scheduler, q.Check = c.control.Scheduler, func(context.Context) error { return r.verify() }
+	q.Rate, q.Concurrency, q.Timeout = op.Recovery.Rate, op.Recovery.Concurrency, op.Recovery.Timeout
 
 	sample := retrytype.Scope{Caller: "sample", Key: "sample"}
 	r.definition = &engine.Definition{
@@ -143,13 +140,6 @@ func (r *Runner[Tx, In, Reply, Out]) verify() error {
 	ctx, cancel := r.client.bound(context.Background())
 	defer cancel()
 	return r.definition.Verify(ctx)
-}
-
-func (r *Runner[Tx, In, Reply, Out]) recover(ctx context.Context) (int, error) {
-	if err := r.verify(); err != nil {
-		return 0, err
-	}
-	return r.resolver.RunOnce(ctx)
 }
 
 // reportAbandoned opens a conflict for each operation that has unfinished requests, but that no
@@ -223,26 +213,14 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	if options.Rejection != nil {
 		return r.replayOrReject(ctx, info, options)
 	}
-	if request.Fingerprint, err = r.fingerprintOf(in, options.Fingerprint); err != nil {
+	if err = r.setInput(ctx, &request, in, options.Fingerprint); err != nil {
 		return zero, err
 	}
-	if request.Input, err = encode("input", in); err != nil {
-		return zero, err
-	}
-	request.Arrived = options.Arrived
-	trace := map[string]string{}
-	r.client.injectTrace(ctx, trace)
-	request.Trace = trace[core.TraceParent]
+	request.Arrived, request.Abort = options.Arrived, r.abortHook("", nil)
 
-	if _, err = decodeInput[In](request.Input); err != nil {
-		return zero, retrytype.Reject(retrytype.CodeInvalid, "retryproof: the operation's input was encoded but cannot be decoded again; "+
-			"check its marshal and unmarshal methods", err)
-	}
-	request.Prepare, request.Abort = r.prepareHook(), r.abortHook("", nil)
-
-	call := func(ctx context.Context, g engine.Guard, repeat bool) (engine.Finding, error) {
+	call := r.resolver.Live(func(ctx context.Context, g engine.Guard, repeat bool) (engine.Finding, error) {
 		return r.call(ctx, options.Values, g, repeat)
-	}
+	})
 
 	var d engine.Decision
 	backoff.Await(ctx, r.client.config.Clock, func() time.Duration {
@@ -257,6 +235,25 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	}
 	r.readFirstInput(ctx, d, info.ID, options)
 	return r.result(ctx, d, info)
+}
+
+// setInput completes a request with its input and the trace of ctx.
+func (r *Runner[Tx, In, Reply, Out]) setInput(ctx context.Context, request *engine.Request, in In, ofRequest retrytype.Fingerprint) (err error) {
+	if request.Fingerprint, err = r.fingerprintOf(in, ofRequest); err != nil {
+		return err
+	}
+	if request.Input, err = encode("input", in); err != nil {
+		return err
+	}
+	if _, err = decodeInput[In](request.Input); err != nil {
+		return retrytype.Reject(retrytype.CodeInvalid, "retryproof: the operation's input was encoded but cannot be decoded again; "+
+			"check its marshal and unmarshal methods", err)
+	}
+
+	trace := map[string]string{}
+	r.client.injectTrace(ctx, trace)
+	request.Trace, request.Prepare = trace[core.TraceParent], r.prepareHook()
+	return nil
 }
 
 // replayOrReject answers an HTTP request that has no valid input. What was valid at first may no
@@ -334,20 +331,23 @@ func (r *Runner[Tx, In, Reply, Out]) fingerprintOf(in In, ofRequest retrytype.Fi
 	return f, err
 }
 
-func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope retrytype.Scope) (engine.Request, error) {
+func (r *Runner[Tx, In, Reply, Out]) identify(scope retrytype.Scope) (engine.Request, error) {
 	scope.Endpoint = cmp.Or(scope.Endpoint, r.name)
-	request := engine.Request{Scope: scope, GuardID: r.ID(scope)}
+	id := r.ID(scope)
+	return engine.Request{Scope: scope, GuardID: id}, cmp.Or(
+		scope.Valid(),
+		require(id != "", "Operation.ID returned an empty ID"),
+		retrytype.CheckIDs("the operation's ID", string(id)),
+	)
+}
+
+func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope retrytype.Scope) (engine.Request, error) {
+	request, err := r.identify(scope)
 	if ctx.Err() != nil {
 		// Unknown, because an earlier request with this key may have run.
 		return request, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the request was canceled", Err: context.Cause(ctx)}
 	}
-	err := cmp.Or(
-		CheckExternalCall(ctx),
-		scope.Valid(),
-		require(request.GuardID != "", "Operation.ID returned an empty ID"),
-		retrytype.CheckIDs("the operation's ID", string(request.GuardID)),
-	)
-	if err == nil && !r.definition.Verified() {
+	if err = cmp.Or(CheckExternalCall(ctx), err); err == nil && !r.definition.Verified() {
 		err = r.verify()
 	}
 	return request, err

@@ -3,6 +3,7 @@ package retryproof
 import (
 	"context"
 	"errors"
+	"reflect"
 	"sync/atomic"
 	"time"
 
@@ -31,6 +32,25 @@ func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, 
 
 // Tx returns the transaction that ctx carries, for handlers that do not receive it as an argument.
 func (c *Client[Tx]) Tx(ctx context.Context) (Tx, bool) { return store.TxFromContext[Tx](ctx, c.db) }
+
+// orContextTx returns tx or, if that is nil, the transaction that ctx carries.
+func (c *Client[Tx]) orContextTx(ctx context.Context, tx Tx) (Tx, error) {
+	if !reflect.ValueOf(&tx).Elem().IsZero() {
+		return tx, nil
+	}
+	tx, ok := c.Tx(ctx)
+	return tx, require(ok, "tx is nil, and the context carries no transaction of this client")
+}
+
+// wakeAfterCommit wakes a background task when the transaction that has given it work ends.
+func (c *Client[Tx]) wakeAfterCommit(ctx context.Context, task *worker.Signal) {
+	if state, ok := ctx.Value(txStateKey{c.db.ID()}).(*txState); ok {
+		state.wake.Add(task)
+	} else { // the application commits itself, probably soon
+		task.Expect(2 * time.Millisecond)
+		task.Notify()
+	}
+}
 
 // onlyTx returns the transaction that ctx carries, and a context like ctx whose only values are
 // those of that transaction.
@@ -76,7 +96,7 @@ type txState struct {
 	isolation store.Isolation
 	failed    atomic.Pointer[error] // the first error of a nested Transact or Once; forces a rollback
 	ended     atomic.Bool
-	wake      *worker.Signals // the outbox relays to wake when the transaction ends
+	wake      *worker.Signals // the tasks to wake when the transaction ends
 }
 
 type txStateKey struct{ installation retrytype.InstallationID }
@@ -136,6 +156,6 @@ func CheckExternalCall(ctx context.Context) error {
 		Outcome: retrytype.NotDone,
 		Code:    retrytype.CodePermanent,
 		Message: "retryproof: external call inside a database transaction",
-		Hint:    "make the call in an Operation, outside the transaction, or publish an event",
+		Hint:    "define an Operation and call its Start method, which makes the call after the commit",
 	}
 }

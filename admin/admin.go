@@ -20,6 +20,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -159,7 +160,7 @@ func (a *Admin) Status(ctx context.Context) (Status, error) {
 	}
 
 	seen := 0
-	err = engine.EachUnresolved(ctx, a.service.DB, s.Service, "", engine.Position{}, func(g *engine.Guard, _ engine.Position) bool {
+	err = engine.EachUnresolved(ctx, a.service.DB, s.Service, "", scheduler.Cursor{}, func(g *engine.Guard, _ scheduler.Cursor) bool {
 		seen++
 		s.Truncated = seen > maxCounted
 		if !s.Truncated && a.unknown(g) {

@@ -96,7 +96,7 @@ func (a *Admin) addDeadLetters(ctx context.Context, p *pager[DeadLetter], subscr
 				Reason:       d.Reason,
 				At:           d.At,
 			}
-			if !p.offer(item, cursor{subscription, d.At, url.PathEscape(d.ID)}, item.ID, d.Message.ID, item.Type, item.Reason) {
+			if !p.offer(item, cursor{Name: subscription, At: d.At, ID: url.PathEscape(d.ID)}, item.ID, d.Message.ID, item.Type, item.Reason) {
 				return err
 			}
 		}

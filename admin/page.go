@@ -44,6 +44,7 @@ type cursor struct {
 	Name string    `json:"n,omitempty"`
 	At   time.Time `json:"t,omitzero"`
 	ID   string    `json:"i"`
+	Lane int64     `json:"l,omitempty"`
 }
 
 // pager builds one Page from the rows of a database scan, applying a Filter.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -77,7 +78,7 @@ func requestOfGuard(g *engine.Guard) Request {
 		ProviderKey:   g.ProviderKey(),
 		Reference:     g.Reference,
 		Attempts:      g.Tries,
-		LastError:     g.LastError,
+		LastError:     g.LastError(),
 		ReplySaved:    g.SavedReply != nil,
 		CreatedAt:     g.CreatedAt,
 		NextAttemptAt: g.NextAt,
@@ -219,7 +220,7 @@ func optional(want, got string) bool { return want == "" || want == got }
 
 // Unknown lists the operations whose outcome is unknown, including PENDING ones whose lease has
 // expired. It omits those that are still expected to wait (see [retryproof.WaitError]). The list is
-// ordered by name and time of the next recovery attempt, so an operation that is rescheduled in the
+// ordered by name, with those that are due first, so an operation that is rescheduled in the
 // meantime may appear again on a later page.
 func (a *Admin) Unknown(ctx context.Context, f Filter) (Page[Request], error) {
 	p, err := newPager[Request](f)
@@ -229,13 +230,13 @@ func (a *Admin) Unknown(ctx context.Context, f Filter) (Page[Request], error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
-	after := engine.Position{Name: p.last.Name, Due: p.last.At, ID: retrytype.ID(p.last.ID)}
-	err = engine.EachUnresolved(ctx, a.service.DB, a.service.Name, f.Name, after, func(g *engine.Guard, at engine.Position) bool {
+	after := scheduler.Cursor{Queue: p.last.Name, Lane: p.last.Lane, Due: p.last.At, ID: p.last.ID}
+	err = engine.EachUnresolved(ctx, a.service.DB, a.service.Name, f.Name, after, func(g *engine.Guard, at scheduler.Cursor) bool {
 		var texts []string // without any, a running operation never matches
 		if a.unknown(g) {
-			texts = []string{string(g.ID), g.Scope.Caller, g.Scope.Endpoint, g.LastError}
+			texts = []string{string(g.ID), g.Scope.Caller, g.Scope.Endpoint, g.LastError()}
 		}
-		return p.offer(requestOfGuard(g), cursor{at.Name, at.Due, string(at.ID)}, texts...)
+		return p.offer(requestOfGuard(g), cursor{Name: at.Queue, Lane: at.Lane, At: at.Due, ID: at.ID}, texts...)
 	})
 	return p.Page, err
 }

@@ -172,7 +172,7 @@ func TestServe_ValueThatServerAddsDoesNotChangeReplay(t *testing.T) {
 		serveInput(w, func(c charge) stamped { return stamped{c.Amount, w.clock.Now()} })
 		first := bodyOf(t, w.send(req{key: "K1"}))
 
-		w.clock.Advance(time.Minute)
+		w.clock.Advance(time.Second)
 		retry := w.send(req{key: "K1"})
 		if got := bodyOf(t, retry); retry.StatusCode != status || got != first {
 			t.Errorf("got %d %s, want %d %s", retry.StatusCode, got, status, first)

@@ -5,6 +5,7 @@ type State string
 
 // The states of a request. SUCCEEDED, FAILED and VOID are final; PENDING can become UNKNOWN.
 const (
+	StateScheduled State = "SCHEDULED" // the request was started; no external call has taken effect
 	StatePending   State = "PENDING"   // the request is recorded; its external call may be in progress
 	StateUnknown   State = "UNKNOWN"   // the external call may or may not have taken effect
 	StateSucceeded State = "SUCCEEDED" // the request took effect and its result is committed

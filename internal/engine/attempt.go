@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -68,7 +69,7 @@ func (e *Engine) call(ctx context.Context, a *attempt, g Guard, call Call) (Find
 
 	// If this process was paused beyond its lease, another owner may already be making the call.
 	f, err := Finding{}, errLeaseExpired
-	if !clock.TooLate(a.until, c.Now()) {
+	if !clock.TooLate(g.Until, c.Now()) {
 		f, err = call(callCtx, g, a.inherited)
 	}
 	returned = true
@@ -95,6 +96,7 @@ func (e *Engine) fail(ctx context.Context, a *attempt, f Finding, cause error) (
 
 	unknown := e.unknown(a)
 	unknown.Cause, unknown.WaitUntil = cause, f.WaitUntil
+	unknown.NextAt = unknown.Now.Add(scheduler.RetryAfter(cause))
 	d, err := e.end(ctx, a, unknown)
 	d.Cause = cause
 	return d, err
@@ -233,7 +235,7 @@ func (e *Engine) announce(id retrytype.ID, note *Evidence) {
 		e.config.Logger.Error("provider's record conflicts with the stored operation; review it in the admin console", "id", id, "detail", note.Detail)
 	case EvidenceAlert:
 		e.observe(ObservedStuck, id)
-		e.config.Logger.Error("outcome still unknown; manual resolution required", "id", id, "detail", note.Detail)
+		e.config.Logger.Error("operation is stuck; manual resolution required", "id", id, "detail", note.Detail)
 	}
 }
 
@@ -253,7 +255,6 @@ func (e *Engine) lease(ctx context.Context, g Guard, owner string, d time.Durati
 				Until:   now.Add(d),
 			},
 			GuardFrom: g.Owner,
-			Tries:     g.Tries,
 			Margin:    e.config.Margin,
 			To:        Unknown,
 			GuardOnly: true,

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -30,8 +29,13 @@ func newGuard(b BeginParams) Guard {
 		g.State, g.ChangedBy = Void, b.Owner
 		return g
 	}
-	g.Input, g.Trace = b.Input, b.Trace
-	g.Fingerprint, g.State, g.Owner, g.RanBy, g.Until = core.StoredForm(b.Fingerprint), Pending, b.Owner, b.Owner, micro(b.Until)
+
+	g.Input, g.Trace, g.Fingerprint = b.Input, b.Trace, core.StoredForm(b.Fingerprint)
+	if b.Owner == "" {
+		g.State, g.NextAt, g.GiveUpAt = Scheduled, micro(b.DueAt), b.GiveUpAt
+	} else {
+		g.State, g.Owner, g.RanBy, g.Until = Pending, b.Owner, b.Owner, micro(b.Until)
+	}
 	return g
 }
 
@@ -59,7 +63,7 @@ func takeOverClaim(c *Claim, a TakeOverParams) *Claim {
 // takeOver makes a.Owner the owner of an unfinished operation whose lease has expired, and reports
 // whether it did.
 func (g *Guard) takeOver(a TakeOverParams) bool {
-	changed := g.Owner != a.GuardFrom || !a.Run && g.Tries != a.Tries
+	changed := g.Owner != a.GuardFrom
 	if g.State != Pending && g.State != Unknown || changed || !clock.Stale(g.Until, a.Now, a.Margin) {
 		return false
 	}
@@ -78,15 +82,9 @@ func (g *Guard) takeOver(a TakeOverParams) bool {
 // move applies the state change s to the operation record g and ends its lease. The caller must
 // first check with s.Moves that the change is allowed.
 func (g *Guard) move(s TransitionParams) {
-	g.State, g.Owner, g.Until, g.ChangedBy = s.To, "", time.Time{}, s.By
-	g.UpdatedAt, g.NextAt = micro(s.Now), time.Time{}
+	g.State, g.ChangedBy, g.UpdatedAt = s.To, s.By, micro(s.Now)
+	g.Release(s.Now, s.NextAt, s.Cause)
 	g.Halted = g.Halted && !s.Manual
-	if s.To == Unknown {
-		g.NextAt = micro(s.NextAt)
-	}
-	if s.Cause != nil {
-		g.LastError = clip.Text(s.Cause.Error(), clip.Reason)
-	}
 	if !s.WaitUntil.IsZero() {
 		g.WaitUntil = micro(s.WaitUntil)
 	}
@@ -94,8 +92,9 @@ func (g *Guard) move(s TransitionParams) {
 		g.Reference, g.Result = s.Reference, s.Result
 		g.SavedState, g.SavedReply = "", nil
 
-		// The error may quote personal data, and the others matter only to another attempt.
-		g.LastError, g.Trace, g.RanBy, g.Timeout, g.RetryFor = "", "", "", 0, 0
+		// These matter only to another attempt.
+		g.Trace, g.RanBy, g.Timeout, g.RetryFor, g.GiveUpAt = "", "", 0, 0, time.Time{}
+		g.Finish()
 	}
 }
 

@@ -58,6 +58,7 @@ const (
 	ObservedConflict     = "conflict"
 
 	ObservedRecoveryAttempt = "recovery_attempt"
+	ObservedRejected        = "rejected"
 	ObservedRecovered       = "recovered"
 	ObservedStillUnknown    = "still_unknown"
 	ObservedSuperseded      = "superseded"

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -55,7 +56,16 @@ type Definition struct {
 	// Report tells operators why the operation is disabled.
 	Report func(ctx context.Context, problem string)
 
-	renewAt atomic.Pointer[time.Time] // nil until a check has passed
+	renewAt  atomic.Pointer[time.Time] // nil until a check has passed
+	disabled atomic.Pointer[error]
+}
+
+// Disabled returns the error with which [Definition.Verify] has rejected the operation, if it has.
+func (d *Definition) Disabled() error {
+	if err := d.disabled.Load(); err != nil && !d.Verified() {
+		return *err
+	}
+	return nil
 }
 
 // Verified reports whether [Definition.Verify] has succeeded.
@@ -112,7 +122,9 @@ func (d *Definition) Verify(ctx context.Context) error {
 // release may have run the request.
 func (d *Definition) disable(ctx context.Context, cause error) error {
 	d.Report(ctx, cause.Error())
-	return retryable(retrytype.CodeUnavailable, "the operation is disabled in this release", cause)
+	err := retryable(retrytype.CodeUnavailable, "the operation is disabled in this release", cause)
+	d.disabled.Store(&err)
+	return err
 }
 
 func (d *Definition) record(ctx context.Context, now time.Time) (*definition, error) {
@@ -143,8 +155,8 @@ func Abandoned(ctx context.Context, db store.DB, service string, now time.Time) 
 
 	for _, name := range names {
 		if err == nil {
-			err = Records{DB: db, Service: service, Name: name}.Unresolved(ctx, 1, func(g Guard, _ time.Time) bool {
-				found = append(found, g)
+			err = EachUnresolved(ctx, db, service, name, scheduler.Cursor{}, func(g *Guard, _ scheduler.Cursor) bool {
+				found = append(found, *g)
 				return false
 			})
 		}

@@ -13,7 +13,7 @@ import (
 // Finding is a report of an operation's outcome. It comes from the provider (as the reply to the
 // external call, a status lookup or a webhook) or from an operator.
 type Finding struct {
-	Source    string          // where the reported outcome came from, such as "lookup" or "webhook"
+	Source    string          // where the reported outcome came from, such as "lookup"; empty if no provider was involved
 	State     retrytype.State // the reported outcome; Unknown if the provider has not decided yet
 	Reference string          // the provider's ID for the call, such as a charge ID, if known
 
@@ -45,7 +45,7 @@ func (f Finding) String() string {
 func (f Finding) transition(id retrytype.ID, by string, now time.Time) TransitionParams {
 	s := TransitionParams{ID: id, By: by, Now: now, Note: f.conflict(by, now)}
 	if f.decisive() {
-		s.From, s.To = []retrytype.State{Pending, Unknown}, f.State
+		s.From, s.To = []retrytype.State{Scheduled, Pending, Unknown}, f.State
 		s.Reference, s.Result, s.Commit = f.Reference, f.Result, f.Commit
 		s.Evidence = NewEvidence(EvidenceResolution, "", by, f.String(), now)
 	}

@@ -2,9 +2,8 @@ package engine
 
 import (
 	"context"
-	"strings"
-	"time"
 
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -68,31 +67,8 @@ func AddConflict(ctx context.Context, db store.DB, service string, id retrytype.
 	}, conflicts.At(store.S(service), store.S(id)), guards.At(store.S(id)))
 }
 
-// Position is a cursor in the unfinished operations that [EachUnresolved] lists. The zero value is
-// the start.
-type Position struct {
-	Name string
-	Due  time.Time
-	ID   retrytype.ID
-}
-
-// EachUnresolved calls f for the [Guard] of each unfinished operation of the service, until f
-// returns false. The order is by operation name and then by the time at which recovery is due. A
-// non-empty name selects only the operations with that name.
-func EachUnresolved(ctx context.Context, db store.DB, service, name string, after Position, f func(*Guard, Position) bool) error {
-	prefix := service + "/"
-	queue := func(name string) store.Value { return store.Value{Kind: store.Blob, Text: prefix + name} }
-
-	list := store.List{Index: "due", Limit: ScanPage, After: []store.Value{queue("")}}
-	if name != "" {
-		list.Prefix, list.After, after.Name = []store.Value{queue(name)}, nil, name
-	}
-	if after.ID != "" {
-		list.After = []store.Value{queue(after.Name), store.N(after.Due.UnixMicro()), store.S(after.ID)}
-	}
-
-	return guards.Each(ctx, db, list, func(row *guardRow) bool {
-		g := &row.guard
-		return strings.HasPrefix(row.queue, prefix) && f(g, Position{g.Name, row.due, g.ID})
-	})
+// EachUnresolved calls f for the [Guard] of each of the service's unfinished operations after a
+// position, until f returns false. A non-empty name selects only the operations with that name.
+func EachUnresolved(ctx context.Context, db store.DB, service, name string, after scheduler.Cursor, f func(*Guard, scheduler.Cursor) bool) error {
+	return work.Unfinished(ctx, db, service, name, after, func(row *guardRow, at scheduler.Cursor) bool { return f(&row.guard, at) })
 }

@@ -58,7 +58,7 @@ type Rerun int
 // deduplicates by idempotency key.
 const (
 	RerunNever   Rerun = iota // a retry never repeats the external call, and marks the operation UNKNOWN
-	RerunPending              // a retry repeats the call only if the operation is PENDING, not UNKNOWN
+	RerunPending              // a retry repeats the call if the operation is PENDING, or recovery is overdue
 	RerunAlways               // a retry repeats the external call of a PENDING or UNKNOWN operation
 )
 
@@ -181,6 +181,9 @@ func Next(snapshot Snapshot, owner string, fingerprint retrytype.Fingerprint, no
 	case Succeeded, Failed:
 		d.Action = Replay
 		return d
+	case Scheduled:
+		d.Action, d.RetryAfter = Busy, time.Second
+		return d
 	case Unknown:
 		return unknownGuard(d, owner, now, p)
 	}
@@ -231,11 +234,19 @@ func pendingGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 	return d
 }
 
+// overdueAfter is how long a due recovery attempt must have waited for a worker before a client's retry
+// makes it instead.
+const overdueAfter = 10 * time.Second
+
 func unknownGuard(d Decision, owner string, now time.Time, p Policy) Decision {
-	switch g := d.Guard; {
-	case p.Rerun == RerunAlways && g.Owner == owner:
+	g := d.Guard
+	overdue := !g.Due().IsZero() && now.Sub(g.Due()) > overdueAfter
+	repeats := p.Rerun == RerunAlways || p.Rerun == RerunPending && overdue
+
+	switch {
+	case g.Owner == owner && (p.Rerun == RerunAlways || g.RanBy == owner):
 		d.Action = Run
-	case p.Rerun == RerunAlways && clock.Stale(g.Until, now, p.Margin) && !claimedByOther(d.Key, owner, now, p):
+	case repeats && clock.Stale(g.Until, now, p.Margin) && !claimedByOther(d.Key, owner, now, p):
 		d.Action = Takeover
 	default:
 		d.Action = NotFinal
@@ -260,4 +271,15 @@ func retryDelay(until, now time.Time, lease, margin time.Duration) time.Duration
 	elapsed := now.Sub(until.Add(-lease))
 	remaining := until.Add(margin).Sub(now)
 	return max(min(max(elapsed, minRetryDelay), remaining), time.Millisecond)
+}
+
+// Accepts returns an error unless a request with this fingerprint is the one that g records.
+func (g *Guard) Accepts(fingerprint retrytype.Fingerprint) error {
+	switch {
+	case g.matches(fingerprint):
+		return nil
+	case g.State == Void:
+		return Decision{Action: Voided}.Err()
+	}
+	return Decision{Action: mismatchOf(g.Fingerprint, fingerprint)}.Err()
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -27,7 +28,7 @@ func TestNext_DecisionTable(t *testing.T) {
 		return &Claim{State: state, Owner: owner, Until: until, Fingerprint: same}
 	}
 	guard := func(state retrytype.State, owner string, until time.Time) *Guard {
-		return &Guard{State: state, Owner: owner, Until: until, Fingerprint: same}
+		return &Guard{State: state, Item: scheduler.Item{Owner: owner, Until: until}, Fingerprint: same}
 	}
 	columns := []*Guard{
 		nil,

@@ -27,6 +27,10 @@ type Records struct {
 	// Tombstones is how long an operation's tombstone is kept after Retention. Zero means forever.
 	Tombstones time.Duration
 
+	// Lease, if set, returns the length of a request's lease, which is shorter than its timeout if it
+	// will be renewed.
+	Lease func(timeout time.Duration) time.Duration
+
 	// Redact, if set, returns what a finished operation keeps of its input.
 	Redact func(input []byte) []byte
 
@@ -63,6 +67,7 @@ const opTransition = "operation.transition"
 type change struct {
 	Records
 	tx  *store.Tx
+	now time.Time
 	row *guardRow // nil if it is absent
 
 	hooked *Guard // the guard that the transaction inserted or released, to be passed to the [Hook]
@@ -77,7 +82,7 @@ func update[T any](
 	var result T
 	var hooked *Guard
 	op.Decide = func(tx *store.Tx) (err error) {
-		c := &change{Records: r, tx: tx, row: guards.GetFresh(tx, store.S(id))}
+		c := &change{Records: r, tx: tx, now: op.Now, row: guards.GetFresh(tx, store.S(id))}
 		result, err = decide(c)
 		hooked = c.hooked
 		return err
@@ -113,7 +118,11 @@ var errIDTaken = store.Invalid("another operation already has this ID; Operation
 // RecordGuard inserts the [Guard] unless it exists, and returns the stored one. A RELEASED guard is
 // replaced only if b.Void or b.Replace is set, because a request's write may have been delayed.
 func (r Records) RecordGuard(ctx context.Context, b BeginParams) (*Guard, error) {
-	return update(ctx, r, opOn("operation.begin", b.GuardID, b.Now), b.GuardID, b.Prepare, func(c *change) (*Guard, error) {
+	return r.record(ctx, opOn("operation.begin", b.GuardID, b.Now), b)
+}
+
+func (r Records) record(ctx context.Context, op store.Op, b BeginParams) (*Guard, error) {
+	return update(ctx, r, op, b.GuardID, b.Prepare, func(c *change) (*Guard, error) {
 		switch {
 		case c.row == nil, c.row.guard.State == Released && (b.Void || b.Replace):
 			c.insert(b)
@@ -122,6 +131,11 @@ func (r Records) RecordGuard(ctx context.Context, b BeginParams) (*Guard, error)
 		}
 		return c.row.out(), nil
 	})
+}
+
+// Schedule inserts a SCHEDULED [Guard] unless it exists, and returns the stored one. b.Owner is empty.
+func (r Records) Schedule(ctx context.Context, b BeginParams) (*Guard, error) {
+	return r.record(ctx, store.Op{Name: "operation.start", Now: b.Now}, b)
 }
 
 // TakeOverGuard transfers the [Guard] to a.Owner if the conditions of [TakeOverParams] hold, and
@@ -137,7 +151,7 @@ func (r Records) TakeOverGuard(ctx context.Context, a TakeOverParams) (*Guard, e
 		case a.Insert && (c.row == nil || c.row.guard.State == Released && c.row.guard.Owner == a.GuardFrom):
 			c.insert(a.BeginParams)
 		case c.row != nil && c.row.guard.takeOver(a):
-			c.put()
+			c.putLeased()
 		}
 		return c.row.out(), nil
 	})
@@ -156,7 +170,8 @@ func (r Records) ReleaseGuard(ctx context.Context, l ReleaseParams) (bool, error
 			return false, nil
 		}
 
-		released := Guard{ID: l.GuardID, Service: r.Service, Name: r.Name, State: Released, Owner: l.Owner}
+		released := Guard{ID: l.GuardID, Service: r.Service, Name: r.Name, State: Released}
+		released.Owner = l.Owner
 		guards.Put(c.tx, &guardRow{guard: released, deleteAt: l.Until, prune: l.Until})
 		return true, nil
 	})
@@ -203,21 +218,17 @@ func (c *change) insert(b BeginParams) {
 	c.row = &guardRow{guard: g}
 	c.hooked = &c.row.guard
 	c.schedulePruning(0)
-	c.put()
+	c.putLeased()
 }
 
-// put writes the row, with the index columns by which recovery finds it when it is due.
-func (c *change) put() {
-	row := c.row
-	row.queue, row.due = "", time.Time{}
-	if g := &row.guard; !g.State.Final() {
-		row.queue, row.due = c.queue(), g.Until
-		if g.NextAt.After(g.Until) {
-			row.due = g.NextAt
-		}
-	}
+func (c *change) put() { work.Save(c.tx, c.row, c.now) }
 
-	guards.Put(c.tx, row)
+// putLeased writes a row whose lease a request has just acquired.
+func (c *change) putLeased() {
+	if g := &c.row.guard; c.Lease != nil && g.Until.After(c.now) {
+		g.Until = c.now.Add(c.Lease(g.Until.Sub(c.now)))
+	}
+	c.put()
 }
 
 // schedulePruning sets when the row shrinks, if the operation is final. keepLarge is how long a large
@@ -269,19 +280,4 @@ func (r Records) Find(ctx context.Context, id retrytype.ID) (*Guard, error) {
 
 func (r Records) owns(row *guardRow) bool {
 	return row != nil && (row.guard.Tombstone() || row.guard.Service == r.Service && row.guard.Name == r.Name)
-}
-
-func (r Records) queue() string { return r.Service + "/" + r.Name }
-
-// Unresolved calls f for the [Guard] of each unfinished operation, with the time at which its
-// recovery is due, earliest first, until f returns false. The store may omit binary fields, such as
-// the input, that exceed maxBlob bytes.
-func (r Records) Unresolved(ctx context.Context, maxBlob int, f func(g Guard, due time.Time) bool) error {
-	list := store.List{
-		Index:   "due",
-		Prefix:  []store.Value{{Kind: store.Blob, Text: r.queue()}},
-		Limit:   100,
-		MaxBlob: maxBlob,
-	}
-	return guards.Each(ctx, r.DB, list, func(row *guardRow) bool { return f(row.guard, row.due) })
 }

@@ -4,173 +4,130 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"net/url"
 	"slices"
-	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// Resolver finishes operations whose outcome is unknown or whose owner has crashed. It queries the
-// provider and never guesses an outcome, so an operation may stay UNKNOWN until an operator
-// resolves it.
-//
-// If it crashes, its lease expires and another resolver repeats the query. Any number of resolvers
-// may share a database, and RunOnce may be called concurrently.
+// Resolver runs an operation's background work. It makes the first call of SCHEDULED operations, and
+// finishes those whose outcome is unknown or whose owner has crashed. It never guesses an outcome, so
+// an operation may stay UNKNOWN until an operator resolves it.
 type Resolver struct {
+	Queue   scheduler.Queue[guardRow]
 	Engine  *Engine
 	Records Records
 
-	// Query determines an operation's outcome at the provider. An error leaves the outcome unknown.
+	// Query makes the first call of a PENDING operation, or determines the outcome of an UNKNOWN one.
+	// An error leaves the outcome unknown, unless it is the core.NoEffect of a first call.
 	Query func(ctx context.Context, g Guard) (Finding, error)
 
-	Rate    float64       // maximum number of provider queries (calls of Query) per second
-	Lease   time.Duration // how long an operation is leased for one call of Query; also its timeout
-	Backoff backoff.Doubling
+	// Voided is the finding with which an operation is voided.
+	Voided Finding
 
 	// AlertAfter is the number of inconclusive recovery attempts before an operator is alerted.
 	AlertAfter int
-
-	mu         sync.Mutex
-	unreadable map[retrytype.ID]time.Time // operations that this process leaves to others, and until when
-	nextQuery  time.Time                  // when Rate allows the next query
 }
 
-const resolverBatch = 20
-
-// RunOnce queries the provider about one batch of operations whose recovery is due, and returns how
-// many it resolved.
-func (r *Resolver) RunOnce(ctx context.Context) (int, error) {
-	if r.throttled() {
-		return 0, nil
+// Add completes r.Queue and adds it to the client's tasks.
+func (r *Resolver) Add(task string, interval time.Duration) {
+	q := &r.Queue
+	q.Table, q.Name, q.Claimed, q.Run = work, r.Records.Name, r.claimed, r.run
+	q.Abandon = func(ctx context.Context, row *guardRow, actor, reason string) error {
+		return r.Cancel(ctx, row.guard.ID, actor, reason)
 	}
-	due, err := r.due(ctx)
-	if err != nil {
-		return 0, err
-	}
+	q.Backoff = backoff.Doubling{Min: 2 * time.Second, Max: 15 * time.Minute}
+	q.Add(task, interval)
+}
 
-	resolved := 0
-	var errs []error
-	for _, g := range due {
-		if !r.awaitTurn(ctx) {
-			break
+// claimed makes a SCHEDULED operation PENDING before its first call, so that the call cannot go
+// unrecorded. Any other operation may have been called already.
+func (r *Resolver) claimed(row *guardRow, now time.Time, lost bool) {
+	g := &row.guard
+	first := g.State == Scheduled
+	g.State, g.UpdatedAt = Unknown, now
+
+	switch {
+	case first && lost:
+		g.CreatedAt = g.Due()
+	case first:
+		g.State, g.RanBy, g.CreatedAt = Pending, g.Owner, now
+		g.Timeout, g.RetryFor = r.Records.Timeout, r.Records.RetryFor
+	}
+}
+
+// Live wraps the call that a request makes. It renews the request's lease, and passes successes and
+// rate limits on to the queue, so that background work leaves room for requests.
+func (r *Resolver) Live(call Call) Call {
+	return func(ctx context.Context, g Guard, repeat bool) (Finding, error) {
+		q, began := &r.Queue, r.Queue.Clock.Now()
+		defer q.Renew(&guardRow{guard: g}, r.Records.Timeout)()
+
+		f, err := call(ctx, g, repeat)
+		if err == nil {
+			q.Destination("").Succeeded(began, q.Clock.Now())
+		} else if retrytype.CodeOf(err) == retrytype.CodeRateLimited {
+			q.Destination("").Failed(began, q.Clock.Now(), err, false)
 		}
-
-		done, err := r.resolve(ctx, g)
-		if done {
-			resolved++
-		}
-		errs = append(errs, err)
+		return f, err
 	}
-	return resolved, errors.Join(errs...)
 }
 
-func (r *Resolver) throttled() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.Engine.config.Clock.Now().Before(r.nextQuery)
+const (
+	// alertInterrupted is the number of consecutive attempts that never ended before an alert.
+	alertInterrupted = 3
+
+	// alertRejected is the number of first calls that the provider rejected before an alert.
+	alertRejected = 10
+
+	// unreadablePause is the longest delay of an operation that this release cannot read, so that a
+	// replica that can read it soon gets a turn.
+	unreadablePause = 30 * time.Second
+)
+
+// run makes one attempt at a leased operation and records what it finds.
+func (r *Resolver) run(ctx context.Context, row *guardRow) scheduler.Result {
+	e, g := r.Engine, row.guard
+	first := g.State == Pending
+	if first {
+		e.observe(ObservedFirst, g.ID)
+	} else {
+		e.observe(ObservedRecoveryAttempt, g.ID)
+	}
+
+	if now := e.config.Clock.Now(); g.Interrupted() >= alertInterrupted {
+		note := alert("interrupted", g.Owner, "the process has repeatedly stopped during this operation", now)
+		_, _ = e.Transition(ctx, TransitionParams{ID: g.ID, Now: now, Note: note}) // the next attempt tries again
+	}
+
+	// After the lease, an operator may have resolved the operation, so no call may start.
+	f, err := Finding{}, error(&core.NoEffect{Err: errLeaseExpired})
+	if !r.Queue.Expired(row) {
+		f, err = r.query(ctx, g)
+	}
+	if err == nil && f.decisive() {
+		done, err := r.commit(ctx, g, f)
+		return scheduler.Result{Done: done, Err: err}
+	}
+
+	next := Unknown
+	if first && core.IsStated[*core.NoEffect](err) {
+		next = Scheduled
+	}
+	result := scheduler.Result{Unrepeatable: first && g.RetryFor == 0, Err: r.reschedule(ctx, g, next, f, err)}
+	if f.Source != "" && f.WaitUntil.IsZero() {
+		result.Cause = err
+	}
+	return result
 }
 
-func (r *Resolver) interval() time.Duration { return time.Duration(float64(time.Second) / r.Rate) }
-
-// awaitTurn waits until the rate limit, Resolver.Rate, allows another query, and reserves that
-// query. It reports false if ctx is canceled.
-func (r *Resolver) awaitTurn(ctx context.Context) bool {
-	c := r.Engine.config.Clock
-	now := c.Now()
-
-	r.mu.Lock()
-	wait := max(r.nextQuery.Sub(now), 0)
-	r.nextQuery = now.Add(wait + r.interval())
-	r.mu.Unlock()
-
-	return ctx.Err() == nil && (wait == 0 || c.Sleep(ctx, wait) == nil)
-}
-
-// returnTurn cancels a reservation made by awaitTurn, so that a query that was never sent does not
-// count against the rate limit.
-func (r *Resolver) returnTurn() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.nextQuery = r.nextQuery.Add(-r.interval())
-}
-
-func (r *Resolver) due(ctx context.Context) (due []Guard, err error) {
-	ctx, cancel := r.Engine.writeContext(ctx)
-	defer cancel()
-
-	now := r.Engine.config.Clock.Now()
-	// Skip large values. The input is read later, when the lease is taken.
-	err = r.Records.Unresolved(ctx, maxEvidenceName, func(g Guard, at time.Time) bool {
-		if at.After(now) {
-			return false
-		}
-		if clock.Stale(g.Until, now, r.Engine.config.Margin) && !r.leftToOthers(g.ID, now) {
-			due = append(due, g)
-		}
-		return len(due) < resolverBatch
-	})
-	return due, err
-}
-
-// resolve leases one operation, queries the provider for its outcome and records it. It reports
-// whether that finished the operation.
-func (r *Resolver) resolve(ctx context.Context, listed Guard) (bool, error) {
-	e := r.Engine
-	owner := "resolver-" + entropy.Token(e.config.Rand)
-	g, err := e.lease(ctx, listed, owner, r.Lease)
-	if err != nil {
-		return false, err
-	}
-	if g == nil || g.Owner != owner {
-		r.returnTurn()
-		e.observe(ObservedSuperseded, listed.ID)
-		return false, nil
-	}
-
-	e.observe(ObservedRecoveryAttempt, g.ID)
-	f, err := r.query(ctx, *g)
-	if err != nil || !f.decisive() {
-		return false, r.reschedule(ctx, *g, f, err)
-	}
-
-	// Not fenced: the finding is evidence even if the lease has expired in the meantime.
-	out, err := e.Transition(ctx, f.transition(g.ID, owner, e.config.Clock.Now()))
-	if _, failed := errors.AsType[*HookError](err); failed {
-		return false, errors.Join(err, r.reschedule(ctx, *g, f, err))
-	}
-	if err != nil {
-		return false, err
-	}
-	if !out.Moved && out.Guard != nil && out.Guard.savedSuccessRefutes(f.State) {
-		return false, r.reschedule(ctx, *g, Finding{}, errors.New("the provider now reports a failure for a call that it earlier reported as successful"))
-	}
-	if !out.Moved {
-		e.observe(ObservedSuperseded, g.ID)
-		return false, nil
-	}
-
-	e.observe(ObservedRecovered, g.ID)
-	return true, e.cacheResult(ctx, *out.Guard)
-}
-
-// query calls r.Query within the lease on g. It converts a panic to an error, because the input is
-// stored and would otherwise crash the process again after every restart.
+// query calls r.Query. A panic leaves the outcome unknown, like any other error.
 func (r *Resolver) query(ctx context.Context, g Guard) (f Finding, err error) {
-	// After the lease, an operator may have resolved the operation, so the call must not be repeated.
-	c := r.Engine.config.Clock
-	if clock.TooLate(g.Until, c.Now()) {
-		return Finding{}, errLeaseExpired
-	}
-
-	ctx, cancel := c.WithTimeout(core.WithValuesOf(ctx), g.Until.Sub(c.Now()))
-	defer cancel()
 	defer func() {
 		if value := recover(); value != nil {
 			err = errors.New("panic: " + clip.Panic(value))
@@ -179,44 +136,110 @@ func (r *Resolver) query(ctx context.Context, g Guard) (f Finding, err error) {
 	return r.Query(ctx, g)
 }
 
-// reschedule ends a recovery attempt that left the operation UNKNOWN. It releases the lease,
+// commit stores the outcome that an attempt found, and reports whether that finished the operation.
+func (r *Resolver) commit(ctx context.Context, g Guard, f Finding) (bool, error) {
+	// Not fenced: the finding is evidence even if the lease has expired in the meantime.
+	e, event := r.Engine, ObservedRecovered
+	s := f.transition(g.ID, g.Owner, e.config.Clock.Now())
+	if g.State == Pending { // the outcome was never in doubt
+		s.Evidence, event = nil, ObservedCommitted
+	}
+	if f.Source == "" { // it is not the provider's, and holds only while no other attempt has begun
+		s.From, s.Fenced = []retrytype.State{Pending}, true
+	}
+
+	out, err := e.Transition(ctx, s)
+	_, failed := errors.AsType[*HookError](err)
+	switch {
+	case failed:
+		return false, errors.Join(err, r.reschedule(ctx, g, Unknown, f, err))
+	case err != nil:
+		return false, err
+	case out.Moved:
+		e.observe(event, g.ID)
+		return true, e.cacheResult(ctx, *out.Guard)
+	case out.Guard != nil && out.Guard.savedSuccessRefutes(f.State):
+		cause := errors.New("the provider now reports a failure for a call that it earlier reported as successful")
+		return false, r.reschedule(ctx, g, Unknown, Finding{}, cause)
+	}
+	e.observe(ObservedSuperseded, g.ID)
+	return false, nil
+}
+
+// reschedule ends an attempt that did not finish the operation, and moves that to the state next. It
 // schedules the next attempt and saves the provider's reply, if any. It opens a [Conflict] if
 // f.Mismatch is set, and otherwise alerts an operator if too many attempts have failed.
-func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause error) error {
-	e := r.Engine
-	e.observe(ObservedStillUnknown, g.ID)
+func (r *Resolver) reschedule(ctx context.Context, g Guard, next retrytype.State, f Finding, cause error) error {
+	e, now := r.Engine, r.Engine.config.Clock.Now()
+	if next == Scheduled {
+		e.observe(ObservedRejected, g.ID)
+	} else {
+		e.observe(ObservedStillUnknown, g.ID)
+	}
 
-	now := e.config.Clock.Now()
-	s := requeue(g.ID, g.Owner, now)
-	s.NextAt = now.Add(r.Backoff.Drawn(g.Tries, e.config.Rand))
-	s.Cause, s.Halt = cause, errors.Is(cause, core.ErrEnded)
+	s := TransitionParams{ID: g.ID, From: []retrytype.State{g.State}, To: next, By: g.Owner, Fenced: true, Now: now}
+	s.NextAt, s.Cause, s.Halt = r.Queue.Next(&g.Item, now, cause), cause, errors.Is(cause, core.ErrEnded)
+	noLater := func(limit time.Time) { s.NextAt = slices.MinFunc([]time.Time{s.NextAt, limit}, time.Time.Compare) }
+
 	if s.WaitUntil = f.WaitUntil; !s.WaitUntil.IsZero() {
 		g.WaitUntil = s.WaitUntil
 	}
-	if g.Waiting(now) {
-		// The backoff has grown during the expected wait; cap it, so that a check soon follows its end.
-		latest := now.Add(max(g.WaitUntil.Sub(now), waitGrace/10))
-		s.NextAt = slices.MinFunc([]time.Time{s.NextAt, latest}, time.Time.Compare)
+	if g.Waiting(now) { // the backoff has grown during the expected wait, but a check should follow its end
+		noLater(now.Add(max(g.WaitUntil.Sub(now), waitGrace/10)))
+	}
+	if next == Scheduled && g.GiveUpAt.After(now) {
+		noLater(g.GiveUpAt)
 	}
 	if f.Save != nil {
 		s.SavedState, s.SavedReply = f.State, f.Save()
 	}
 
 	// Require elapsed time too, because Tries includes client retries, which do not back off.
-	overdue := now.Sub(g.CreatedAt) >= r.Backoff.AtLeast(r.AlertAfter, r.Backoff.Max)
+	overdue := now.Sub(g.CreatedAt) >= r.Queue.Backoff.AtLeast(r.AlertAfter, r.Queue.Backoff.Max)
 
 	switch {
 	case f.Mismatch != "":
-		s.Note = f.conflict(g.Owner, now)
+		s.Note, s.Cause = f.conflict(g.Owner, now), errors.New(f.Mismatch)
 	case errors.Is(cause, ErrUnreadable):
-		s.NextAt = now
+		noLater(now.Add(unreadablePause))
 		s.Note = alert("unreadable", g.Owner, ErrUnreadable.Error()+"; deploy one that can", now)
-		r.leaveToOthers(g.ID, now)
-	case g.Tries >= r.AlertAfter && overdue && !g.Waiting(now):
+	case next == Scheduled && g.Tries >= alertRejected:
+		s.Note = alert("rejected", g.Owner, fmt.Sprintf("the provider has rejected %d calls", g.Tries), now)
+	case next == Unknown && g.Tries >= r.AlertAfter && overdue && !g.Waiting(now):
 		s.Note = alert("", g.Owner, fmt.Sprintf("unresolved after %d recovery attempts", g.Tries), now)
 	}
 	_, err := e.Transition(ctx, s)
 	return err
+}
+
+// Cancel voids an operation that has never been attempted. Repeating
+// it is not an error.
+func (r *Resolver) Cancel(ctx context.Context, id retrytype.ID, by, reason string) error {
+	e := r.Engine
+	g, err := r.Records.Find(ctx, id)
+	lost := false
+	if g != nil && g.State == Scheduled {
+		lost, err = r.Queue.Lost(ctx, &g.Item)
+	}
+
+	if err == nil && g != nil && !lost {
+		s := r.Voided.transition(id, by, e.config.Clock.Now())
+		s.From, s.Note, s.Evidence = []retrytype.State{Scheduled}, nil, NewEvidence(EvidenceResolution, "", by, reason, s.Now)
+
+		var out TransitionResult
+		out, err = e.Transition(ctx, s)
+		g = out.Guard
+	}
+
+	switch {
+	case err != nil:
+		return err
+	case g == nil:
+		return ErrNotFound
+	case g.State != Void:
+		return retrytype.Reject(retrytype.CodeStateChanged, "the operation may have been attempted, so it cannot be canceled", nil)
+	}
+	return nil
 }
 
 // alert returns a TransitionParams.Note that alerts an operator once, unless the operation has
@@ -233,33 +256,6 @@ func alert(name, by, detail string, now time.Time) func(*Guard) *Evidence {
 // ErrUnreadable is wrapped by the error of a Query that cannot decode the operation's record.
 var ErrUnreadable = errors.New("this release cannot read the stored operation")
 
-// unreadablePause is how long a process leaves an operation that it cannot read to other replicas.
-const unreadablePause = time.Minute
-
-// leaveToOthers makes this process skip an operation that stays due, so that a replica of another
-// release gets it without a backoff. Rate bounds the number of entries.
-func (r *Resolver) leaveToOthers(id retrytype.ID, now time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	if r.unreadable == nil {
-		r.unreadable = map[retrytype.ID]time.Time{}
-	}
-	maps.DeleteFunc(r.unreadable, func(_ retrytype.ID, until time.Time) bool { return until.Before(now) })
-	r.unreadable[id] = now.Add(unreadablePause)
-}
-
-func (r *Resolver) leftToOthers(id retrytype.ID, now time.Time) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.unreadable[id].After(now)
-}
-
-// requeue returns the transition that releases owner's lease on an UNKNOWN operation.
-func requeue(id retrytype.ID, owner string, now time.Time) TransitionParams {
-	return TransitionParams{ID: id, From: []retrytype.State{Unknown}, To: Unknown, By: owner, Fenced: true, Now: now, NextAt: now}
-}
-
 // Resolve records an operator's decision on the outcome of an UNKNOWN operation, or of a PENDING
 // one whose lease has expired. Repeating the decision is not an error.
 //
@@ -267,6 +263,9 @@ func requeue(id retrytype.ID, owner string, now time.Time) TransitionParams {
 // may be repeating the external call.
 func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, f Finding, by, reason string) error {
 	e := r.Engine
+	if g, _ := r.Records.Find(ctx, id); g != nil && g.State == Scheduled && f.State == Void { // an error recurs below
+		return r.Cancel(ctx, id, by, reason)
+	}
 	if err := r.leaseFor(ctx, id, by, f.State != Succeeded); err != nil {
 		return err
 	}
@@ -313,12 +312,16 @@ var errVoidAfterSuccess = &retrytype.Error{
 // RetryNow schedules an immediate recovery attempt for an UNKNOWN operation, or a PENDING one whose
 // lease has expired, on an operator's request. The parameter by names that operator.
 func (r *Resolver) RetryNow(ctx context.Context, id retrytype.ID, by string) error {
+	if g, _ := r.Records.Find(ctx, id); g != nil && g.State == Scheduled { // an error recurs below
+		return r.Queue.Retry(ctx, url.PathEscape(string(id)))
+	}
 	if err := r.leaseFor(ctx, id, by, true); err != nil {
 		return err
 	}
 
-	s := requeue(id, by, r.Engine.config.Clock.Now())
-	s.Manual = true
+	now := r.Engine.config.Clock.Now()
+	s := TransitionParams{ID: id, From: []retrytype.State{Unknown}, To: Unknown, By: by, Fenced: true, Manual: true, Now: now, NextAt: now}
+	defer r.Queue.Wake().Notify()
 	s.Evidence = NewAction(by, "requested a recovery attempt", s.Now)
 	out, err := r.Engine.Transition(ctx, s)
 	if err == nil && !out.Moved {
@@ -338,7 +341,7 @@ func (r *Resolver) leaseFor(ctx context.Context, id retrytype.ID, by string, exc
 
 	g, err := r.Records.Find(ctx, id)
 	if err == nil && g != nil && (g.State == Pending || g.State == Unknown && exclusive) {
-		g, err = e.lease(ctx, *g, by, r.Lease)
+		g, err = e.lease(ctx, *g, by, r.Queue.Timeout)
 	}
 	if err != nil || !exclusive || g == nil || g.State != Unknown || g.Owner == by {
 		return err
@@ -348,7 +351,7 @@ func (r *Resolver) leaseFor(ctx context.Context, id retrytype.ID, by string, exc
 		Code:       retrytype.CodeInProgress,
 		Message:    "a recovery attempt for this operation is in progress",
 		Hint:       "nothing was changed; try again",
-		RetryAfter: retryDelay(g.Until, e.config.Clock.Now(), r.Lease, e.config.Margin),
+		RetryAfter: retryDelay(g.Until, e.config.Clock.Now(), r.Queue.Timeout, e.config.Margin),
 	}
 }
 

@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Short names for the states of an operation.
 const (
+	Scheduled = retrytype.StateScheduled
 	Pending   = retrytype.StatePending
 	Unknown   = retrytype.StateUnknown
 	Succeeded = retrytype.StateSucceeded
@@ -27,8 +29,10 @@ const Released retrytype.State = "RELEASED"
 // is allowed, to record a recovery attempt that did not find the outcome.
 func CanMove(from, to retrytype.State) bool {
 	switch from {
+	case Scheduled:
+		return to == Scheduled || to.Final()
 	case Pending:
-		return to == Unknown || to == Succeeded || to == Failed
+		return to != Pending && to != Void
 	case Unknown:
 		return to == Unknown || to.Final()
 	}
@@ -96,8 +100,8 @@ type Guard struct {
 	Scope        retrytype.Scope
 	Fingerprint  retrytype.Fingerprint // empty if the key was voided before any request arrived
 	Input        []byte
-	Trace        string // W3C traceparent of the first request, kept until the state is final
-	CreatedAt    time.Time
+	Trace        string        // W3C traceparent of the first request, kept until the state is final
+	CreatedAt    time.Time     // once it has been attempted, when the first call that may count began
 	Timeout      time.Duration // time limit of the external call, as configured for the first attempt
 	RetryFor     time.Duration // how long the call may be repeated, as configured for the first attempt
 	KeyFormat    retrytype.KeyFormat
@@ -109,11 +113,12 @@ type Guard struct {
 	// It lets a writer whose COMMIT was not acknowledged recognize its own write.
 	ChangedBy string
 
-	Owner  string    // ID of the request attempt, [Resolver] or operator that holds the lease, if any
-	Until  time.Time // when the lease of Owner ends
-	RanBy  string    // lease token of the last request that was allowed to make the external call
-	Tries  int       // how many times a retry, recovery or an operator has taken over the lease
-	NextAt time.Time // when background recovery should next try to determine the outcome
+	// Item holds the lease and the time of the next background attempt. Its owner is a request attempt,
+	// a [Resolver] or an operator, and Tries counts the leases after that of the first request.
+	scheduler.Item
+
+	RanBy    string    // lease token of the last attempt that was allowed to make the external call
+	GiveUpAt time.Time // if set, a SCHEDULED operation fails instead of starting after this time
 
 	// Halted is set if the application's Operation.Commit function wrongly committed or rolled back
 	// the transaction that it was given. Some of its writes may have committed, so only an operator
@@ -128,7 +133,6 @@ type Guard struct {
 	SavedReply []byte          // the provider's reply, kept until the application's Operation.Commit succeeds
 	SavedState retrytype.State // the provider's reported outcome, kept until Operation.Commit succeeds
 	Result     []byte          // the encoded result; nil until the state is final, and after expiry or erasure
-	LastError  string          // why the latest attempt left the outcome unknown
 
 	// ExpiresAt is when the guard shrinks to a tombstone. It is zero until the state is final, and if
 	// the guard is kept forever.

@@ -82,6 +82,8 @@ type BeginParams struct {
 	Void  bool
 
 	Replace bool // replace a RELEASED guard
+
+	DueAt, GiveUpAt time.Time // for [Records.Schedule], whose guard has no Owner
 }
 
 func (b BeginParams) get() GetParams {
@@ -109,11 +111,6 @@ type TakeOverParams struct {
 	GuardFrom string
 	Margin    time.Duration
 
-	// Tries is the number of earlier takeovers (Guard.Tries) when the caller read the operation.
-	// Unless Run is set, the takeover fails if that number has changed, so that a [Resolver] with
-	// stale data cannot skip the backoff that another one has just set.
-	Tries int
-
 	To        retrytype.State // the state that a PENDING [Guard] moves to: Pending or Unknown
 	Run       bool            // the new owner may make the external call, and is recorded in Guard.RanBy
 	GuardOnly bool            // transfer only the [Guard] and leave the [Claim] unchanged
@@ -135,8 +132,8 @@ type TransitionParams struct {
 	// again.
 	Manual, Halt bool
 
-	// NextAt and Cause are stored if To is Unknown: the time of the next recovery attempt, and the
-	// error that left the outcome unknown.
+	// NextAt and Cause are stored unless To is final: the time of the next attempt, and the error
+	// of this one.
 	NextAt time.Time
 	Cause  error
 

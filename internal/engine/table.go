@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -19,11 +20,6 @@ func Tables() []*store.Schema {
 type guardRow struct {
 	guard Guard
 
-	// queue and due form the index of unfinished operations. queue groups the rows that a [Resolver]
-	// handles in order of due. Both are NULL once the state is final.
-	queue string
-	due   time.Time
-
 	noted    bool      // the operation has audit trail entries, so its key must not be released
 	deleteAt time.Time // when the row is deleted; zero means never
 	prune    time.Time // when [pruneGuard] next changes the row
@@ -34,9 +30,16 @@ type guardRow struct {
 const maxSmallResult = 8 << 10
 
 var guards = store.NewTable("operations", guardColumns,
-	store.Index{Name: "due", By: []string{"due_queue", "due_at"}},
+	scheduler.Index,
 	store.Index{Name: "prune", By: []string{"prune_at"}},
 ).Expires(store.Expiry{Index: "prune"}).EndedBy(pruneGuard)
+
+var work = &scheduler.Table[guardRow]{Table: guards, Kind: "operation", Actor: "resolver", Describe: describe}
+
+func describe(r *guardRow) (*scheduler.Item, scheduler.Work) {
+	g := &r.guard
+	return &g.Item, scheduler.Work{Service: g.Service, Queue: g.Name, Tenant: g.Scope.Caller, Input: g.Input, Done: g.State.Final()}
+}
 
 // guardColumns lays the row out for the tombstone that it becomes, which is kept for years: every
 // empty text column costs a byte, and the others cost nothing when they are NULL.
@@ -68,7 +71,6 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	store.Text(c, "caller", &g.Scope.Caller)
 	store.Text(c, "idempotency_key", &g.Scope.Key)
 	store.Text(c, "reference", &g.Reference)
-	store.Text(c, "last_error", &g.LastError)
 
 	c.Bytes("input", &g.Input)
 	c.Bytes("result", &g.Result)
@@ -76,25 +78,21 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	store.Raw(c, "saved_state", &g.SavedState)
 	store.Raw(c, "key_format", &g.KeyFormat)
 	store.Raw(c, "trace", &g.Trace)
-	store.Raw(c, "lease_owner", &g.Owner)
 	store.Raw(c, "ran_by", &g.RanBy)
 	store.Raw(c, "changed_by", &g.ChangedBy)
-	store.Raw(c, "due_queue", &r.queue)
 
-	c.Time("due_at", &r.due)
 	c.Time("created_at", &g.CreatedAt)
 	c.Time("updated_at", &g.UpdatedAt)
-	c.Time("lease_expires_at", &g.Until)
-	c.Time("next_attempt_at", &g.NextAt)
+	c.Time("give_up_at", &g.GiveUpAt)
 	c.Time("wait_until", &g.WaitUntil)
 	c.Time("expires_at", &g.ExpiresAt)
 	c.Time("delete_at", &r.deleteAt)
 	c.Time("prune_at", &r.prune)
 	store.Int(c, "timeout_ns", &g.Timeout)
 	store.Int(c, "retry_for_ns", &g.RetryFor)
-	store.Int(c, "attempts", &g.Tries)
 	c.Bool("halted", &g.Halted)
 	c.Bool("has_evidence", &r.noted)
+	g.Columns(c)
 }
 
 func (r *guardRow) out() *Guard {

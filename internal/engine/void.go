@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"time"
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/entropy"
@@ -62,6 +63,8 @@ func (e *Engine) Status(snapshot Snapshot) Decision {
 		d.Action = Voided
 	case g.State.Final():
 		d.Action = Replay
+	case g.State == Scheduled:
+		d.Action, d.RetryAfter = Busy, time.Second
 	case g.State == Pending && !clock.Stale(g.Until, now, e.config.Margin):
 		d.Action, d.RetryAfter = Busy, retryDelay(g.Until, now, e.config.Deadline, e.config.Margin)
 	}

@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -56,6 +57,13 @@ func (q *Queue[T]) claim(ctx context.Context, limit int) (rows []*T, wait time.D
 	ctx, cancel := q.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 
+	// Record the database's lineage before there is work, so that every later backup has it.
+	if q.settings.at.IsZero() && q.lineage() != "" {
+		if q.settings, err = q.refresh(ctx, q.id(), q.settings); err != nil {
+			return nil, 0, err
+		}
+	}
+
 	// Set first, so that an attempt that ends during the claim wakes the queue again.
 	q.mu.Lock()
 	q.more = true
@@ -64,6 +72,9 @@ func (q *Queue[T]) claim(ctx context.Context, limit int) (rows []*T, wait time.D
 
 	if q.PerTenant == 0 {
 		room, wait := q.shared.Room(t.now)
+		if q.shared.stalled(t.now) {
+			room = max(room, 1)
+		}
 		t.free, t.wait = min(t.free, room), wait
 	}
 	if t.free == 0 {
@@ -198,11 +209,14 @@ func (t *turn[T]) admit(tenant string) bool {
 		t.wait = wait
 	}
 
-	// A tenant whose attempts hang leaves a few workers to the others.
 	t.mu.Lock()
-	room = min(room, t.Concurrency-t.Concurrency/32-t.busy[tenant])
+	busy := t.busy[tenant]
 	t.mu.Unlock()
 
+	// A tenant whose attempts hang leaves a few workers to the others.
+	if room = min(room, t.Concurrency-t.Concurrency/32-busy); busy == 0 && d.stalled(t.now) {
+		room = max(room, 1)
+	}
 	if t.taken[d] >= room {
 		return false
 	}
@@ -247,7 +261,7 @@ func (t *turn[T]) lease(ctx context.Context) (_ []*T, err error) {
 	}
 
 	// Decide may outlive this call, so it shares nothing that changes afterwards.
-	owner, now, restoredAt := "worker-"+entropy.Token(t.Rand), t.Clock.Now(), t.settings.database.restoredAt
+	owner, now, restoredAt := t.newOwner(), t.Clock.Now(), t.settings.database.restoredAt
 	jitter := entropy.Fraction(t.Rand)
 	var result atomic.Pointer[claimed[T]]
 	result.Store(&claimed[T]{})
@@ -336,6 +350,10 @@ func (q *Queue[T]) spend(tx *store.Tx, now time.Time) time.Duration {
 	return 0
 }
 
+func (q *Queue[T]) newOwner() string {
+	return cmp.Or(q.Table.Actor, "worker") + "-" + entropy.Token(q.Rand)
+}
+
 // acquire leases an item, and schedules the attempt that follows if this one never ends. That backs
 // off from the second attempt on, which also gives an operator time to step in.
 func (q *Queue[T]) acquire(item *Item, owner string, now time.Time, jitter float64) {
@@ -356,7 +374,7 @@ func (q *Queue[T]) committed(ctx context.Context, row *T, owner string) bool {
 // Acquire leases one row for the caller to pass to [Queue.Attempt], whether or not it is due. It
 // returns nil if the row is missing, finished or leased.
 func (q *Queue[T]) Acquire(ctx context.Context, key ...store.Value) (*T, error) {
-	owner, now, jitter := "worker-"+entropy.Token(q.Rand), q.Clock.Now(), entropy.Fraction(q.Rand)
+	owner, now, jitter := q.newOwner(), q.Clock.Now(), entropy.Fraction(q.Rand)
 	ctx, cancel := q.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 

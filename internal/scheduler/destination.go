@@ -28,10 +28,11 @@ const (
 
 // RetryAfter returns the delay that err asks for, or 0.
 func RetryAfter(err error) time.Duration {
-	if e, ok := errors.AsType[*retrytype.Error](err); ok {
-		return min(e.RetryAfter, maxRetryAfter)
+	e, ok := errors.AsType[*retrytype.Error](err)
+	if !ok {
+		return 0
 	}
-	return 0
+	return min(max(e.RetryAfter, RetryAfter(e.Err)), maxRetryAfter)
 }
 
 // Destination is the failure policy for one provider or endpoint, in one process. It is safe for
@@ -41,8 +42,8 @@ func RetryAfter(err error) time.Duration {
 // attempts are also spaced evenly, so the limit can be a fraction.
 //
 // Consecutive failures open a breaker, which admits one real attempt at a time, a second or more apart.
-// Any success closes it. If the first attempt succeeds, the failures were due to bad items rather
-// than an outage, so twice as many are needed to open it again.
+// Any success closes it. If one of the first attempts succeeds, the failures were due to bad items
+// rather than an outage, so more are needed to open it again.
 type Destination struct {
 	// Max is the highest concurrency.
 	Max int
@@ -94,6 +95,14 @@ func (d *Destination) Room(now time.Time) (n int, wait time.Duration) {
 	return max(n, 0), 0
 }
 
+// stalled reports whether one more attempt may start although there is no room, because none has
+// started for a second. The running ones may hang for reasons of their own.
+func (d *Destination) stalled(now time.Time) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.running < d.Max && now.Sub(d.nextAt) > time.Second
+}
+
 // Start records the start of an attempt. Call [Destination.End] after it.
 func (d *Destination) Start(now time.Time) {
 	d.mu.Lock()
@@ -125,12 +134,12 @@ func (d *Destination) Succeeded(began, now time.Time) {
 	defer d.mu.Unlock()
 
 	if !d.openedAt.IsZero() {
-		if d.tolerance = 2*d.tolerance + breakAfter; d.probes > 1 {
+		if d.tolerance = 4 * (d.tolerance + breakAfter); d.probes > breakAfter {
 			d.tolerance, d.limit, d.limitedAt = 0, 0, time.Time{}
 		}
 		d.openedAt, d.nextAt = time.Time{}, now
 	}
-	d.failures, d.succeededAt = 0, now
+	d.failures, d.tolerance, d.succeededAt = 0, max(d.tolerance-1, 0), now
 
 	if d.latency == 0 {
 		d.latency = now.Sub(began)
@@ -145,9 +154,8 @@ func (d *Destination) Succeeded(began, now time.Time) {
 	}
 }
 
-// Failed records that a call that was made at began has failed. first reports that it was its item's
-// first call.
-func (d *Destination) Failed(began, now time.Time, cause error, first bool) {
+// Failed records that a call that was made at began has failed. unrepeatable is as in [Result].
+func (d *Destination) Failed(began, now time.Time, cause error, unrepeatable bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -173,8 +181,8 @@ func (d *Destination) Failed(began, now time.Time, cause error, first bool) {
 	if !d.openedAt.IsZero() {
 		d.pause(now.Add(time.Second))
 
-		// Each first call with an unknown outcome may need an operator, so those are made less often.
-		if first && retrytype.OutcomeOf(cause) == retrytype.Unknown {
+		// Each of these may need an operator, so they are made less often.
+		if unrepeatable && retrytype.OutcomeOf(cause) == retrytype.Unknown {
 			d.pause(now.Add(time.Second << min(d.probes, 3)))
 		}
 	}

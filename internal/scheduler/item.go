@@ -72,6 +72,9 @@ func (i *Item) Leased(now time.Time, skew time.Duration) bool {
 	return i.Owner != "" && !clock.Stale(i.Until, now, skew)
 }
 
+// Due returns when the stored row is due.
+func (i *Item) Due() time.Time { return i.due }
+
 // Attempt is an entry in the timeline of an [Item].
 type Attempt struct {
 	At time.Time `json:"at"`

@@ -82,6 +82,9 @@ type Result struct {
 	// Cause is the destination's error. It is nil if the attempt failed for a reason of its own.
 	Cause error
 
+	// Unrepeatable reports that the call cannot be made again if its outcome is unknown.
+	Unrepeatable bool
+
 	// Err is an error to log, such as that of storing the result.
 	Err error
 }
@@ -186,14 +189,14 @@ func (q *Queue[T]) report(err error) {
 
 // attempt runs a claimed row, and frees its worker.
 func (q *Queue[T]) attempt(ctx context.Context, row *T) Result {
-	item, work := q.Table.Describe(row)
-	first, began, destination := item.Tries == 1, q.Clock.Now(), q.Destination(work.Tenant)
+	_, work := q.Table.Describe(row)
+	began, destination := q.Clock.Now(), q.Destination(work.Tenant)
 	defer q.occupy(work.Tenant, -1)
 
 	result := q.Attempt(ctx, row)
 	wasOpen := destination.Open()
 	if result.Cause != nil {
-		destination.Failed(began, q.Clock.Now(), result.Cause, first)
+		destination.Failed(began, q.Clock.Now(), result.Cause, result.Unrepeatable)
 	} else if result.Done {
 		destination.Succeeded(began, q.Clock.Now())
 	}
@@ -279,4 +282,10 @@ func (q *Queue[T]) Update(ctx context.Context, name string, held *T, change func
 		}
 		return ours, nil
 	}, key)
+}
+
+// Lost reports whether an item was due before the database lost commits, as for Queue.Claimed.
+func (q *Queue[T]) Lost(ctx context.Context, item *Item) (bool, error) {
+	known, err := q.refresh(ctx, q.id(), shared{})
+	return item.due.Before(known.database.restoredAt), err
 }

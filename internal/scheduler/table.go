@@ -16,6 +16,9 @@ type Table[T any] struct {
 	// Kind names what a row is, such as "operation".
 	Kind string
 
+	// Actor begins each lease token, and so names the attempt in an audit trail. Defaults to "worker".
+	Actor string
+
 	// Describe returns the row's item and description. Scans omit the large binary columns of a row.
 	Describe func(*T) (*Item, Work)
 }

@@ -18,6 +18,7 @@ const (
 	opCompleteClaim    = "claim.complete"
 	opBegin            = "operation.begin"
 	opTakeover         = "operation.takeover"
+	opClaimWork        = "operation.claim"
 	opTransition       = "operation.transition"
 	opFinishOutbox     = "outbox.finish"
 	opApplyMessage     = "inbox.apply"
@@ -37,7 +38,7 @@ func (st *stage) observe(call sim.StoreCall) {
 		st.recordCompletion(accessTo(call, claimsTable))
 	case opBegin:
 		st.recordBegin(call)
-	case opTakeover:
+	case opTakeover, opClaimWork:
 		st.recordTakeover(call)
 	case opTransition:
 		st.recordTransition(call)

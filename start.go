@@ -1,0 +1,135 @@
+package retryproof
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// StartOption configures one call of [Runner.Start].
+type StartOption func(*startOptions)
+
+type startOptions struct{ at, giveUpAt time.Time }
+
+// At makes a started operation wait until t.
+func At(t time.Time) StartOption { return func(o *startOptions) { o.at = t } }
+
+// GiveUpAt makes a started operation fail, with the [Failure] code "expired", if the provider has
+// accepted no call by t. It does not affect an operation whose outcome is unknown.
+func GiveUpAt(t time.Time) StartOption { return func(o *startOptions) { o.giveUpAt = t } }
+
+// Start stores a request in tx, and runs Operation.Prepare there. If tx commits, [Client.Run] makes
+// the call; if it rolls back, nothing is called. tx is as in [Client.Publish], and must roll back
+// after an error. scope is as in [Runner.Do]; scope.Caller is the tenant, and tenants take turns.
+//
+// The operation is SCHEDULED until its first call, and again after a [NoEffect] error, which is
+// retried with backoff. After any other error or a crash its outcome is unknown, so the call is
+// repeated only within Operation.RetryFor.
+//
+// A second Start with the same scope does nothing, whatever its options and even if the operation was
+// canceled. With another input it returns [retrytype.CodeKeyReused].
+func (r *Runner[Tx, In, Reply, Out]) Start(ctx context.Context, tx Tx, scope retrytype.Scope, in In, opts ...StartOption) error {
+	c := r.client
+	var options startOptions
+	for _, opt := range opts {
+		opt(&options)
+	}
+
+	tx, missing := c.orContextTx(ctx, tx)
+	request, err := r.identify(scope)
+	err = cmp.Or(
+		missing,
+		err,
+		require(!c.config.StrongClaims, "Start cannot take a claim in Config.KeyStore, as StrongClaims requires; use Do"),
+		r.definition.Disabled(), // verifying it here could wait for tx; the background task does that
+	)
+	if err = cmp.Or(err, r.setInput(ctx, &request, in, "")); err != nil {
+		return err
+	}
+
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+
+	records, now := r.records, c.config.Clock.Now()
+	records.DB = c.db.Within(tx)
+	records.Transact = func(ctx context.Context, _ store.TxOptions, f func(context.Context, store.DB) error) error {
+		return f(store.ContextWithTx(ctx, c.db, tx), records.DB)
+	}
+
+	g, err := records.Schedule(ctx, engine.BeginParams{
+		Scope:       request.Scope,
+		GuardID:     request.GuardID,
+		Fingerprint: request.Fingerprint,
+		Input:       request.Input,
+		Trace:       request.Trace,
+		Prepare:     request.Prepare,
+		Replace:     true,
+		Now:         now,
+		DueAt:       slices.MaxFunc([]time.Time{now, options.at}, time.Time.Compare),
+		GiveUpAt:    options.giveUpAt,
+	})
+	if hook, ok := errors.AsType[*engine.HookError](err); ok {
+		if state, ok := ctx.Value(txStateKey{c.db.ID()}).(*txState); ok { // the request is stored already
+			state.failed.CompareAndSwap(nil, &err)
+		}
+		return asInner(hook.Err)
+	}
+	if err != nil {
+		return err
+	}
+
+	if !options.at.After(now) {
+		c.wakeAfterCommit(ctx, r.resolver.Queue.Wake())
+	}
+	return g.Accepts(request.Fingerprint)
+}
+
+// Cancel voids a started operation that is still SCHEDULED, and runs Operation.Abort. Repeating it is
+// not an error. It returns [retrytype.CodeStateChanged] if the call may have been made, and
+// [retrytype.CodeNotFound] if no Start has committed. It must not be called inside a transaction.
+func (r *Runner[Tx, In, Reply, Out]) Cancel(ctx context.Context, scope retrytype.Scope) error {
+	request, err := r.newRequest(ctx, scope)
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := r.client.bound(ctx)
+	defer cancel()
+	return asInner(r.resolver.Cancel(ctx, request.GuardID, r.client.config.Service, "canceled before the first attempt"))
+}
+
+// firstCall makes the first call of a started operation.
+func (r *Runner[Tx, In, Reply, Out]) firstCall(ctx context.Context, g engine.Guard) (engine.Finding, error) {
+	config := &r.client.config
+	if _, err := decodeInput[In](g.Input); err != nil {
+		return engine.Finding{}, &core.NoEffect{Err: err}
+	}
+
+	if !g.GiveUpAt.IsZero() && !config.Clock.Now().Before(g.GiveUpAt) {
+		config.Logger.Error("giving up on an operation that the provider never accepted", "operation", r.label, "id", g.ID)
+		return r.finding("", *new(Reply), &Failure{Code: "expired", Message: "the provider accepted no call in time"})
+	}
+
+	ctx, cancel := config.Clock.WithTimeout(ctx, r.op.Timeout)
+	defer cancel()
+	return r.call(ctx, nil, g, false)
+}
+
+// Throttled is [NoEffect] for a provider's rate limit, such as a 429. retryAfter is the delay that the
+// provider asks for, or zero. Background calls of the operation wait that long, and then slow down to
+// the rate that the provider accepts. Lookup may return it too.
+func Throttled(retryAfter time.Duration) error {
+	return NoEffect(&retrytype.Error{
+		Outcome:    retrytype.NotDone,
+		Code:       retrytype.CodeRateLimited,
+		Message:    "the provider's rate limit was exceeded",
+		RetryAfter: retryAfter,
+	})
+}

@@ -1,0 +1,150 @@
+package drivers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/mysql"
+	"github.com/retryproof/retryproof/store/postgres"
+	"github.com/retryproof/retryproof/store/sqlite"
+)
+
+func TestStart_TakesEffectOnceWithThreeReplicas(t *testing.T) {
+	t.Parallel()
+	t.Run("sqlite", func(t *testing.T) {
+		t.Parallel()
+		db, err := sqlite.Open(t.Context(), sqlite.Config{Path: filepath.Join(t.TempDir(), "db"), Tables: retryproof.Tables(), Migrate: true})
+		must(t, err)
+		t.Cleanup(func() { must(t, db.Close()) })
+		runStarted(t, db)
+	})
+	t.Run("postgres", func(t *testing.T) {
+		t.Parallel()
+		db, err := postgres.Open(t.Context(), postgres.Config{URL: testservice.Postgres(t), Schema: uniqueName(), Tables: retryproof.Tables(), Migrate: true})
+		must(t, err)
+		t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
+		runStarted(t, db)
+		pickDisjointRows(t, db)
+	})
+	t.Run("mysql", func(t *testing.T) {
+		t.Parallel()
+		db, err := mysql.Open(t.Context(), mysql.Config{URL: newMySQLDatabase(t), Tables: retryproof.Tables(), Migrate: true})
+		must(t, err)
+		t.Cleanup(func() { must(t, db.Close()) })
+		runStarted(t, db)
+		pickDisjointRows(t, db)
+	})
+}
+
+// runStarted has three replicas work off started operations of several tenants, some of them delayed
+// and some rejected at first, at a provider that does not deduplicate.
+func runStarted[Tx any](t *testing.T, db store.Transactor[Tx]) {
+	t.Helper()
+	const total = 120
+	var effects, rejections [total]atomic.Int32
+	committed := make(chan int, 2*total)
+
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+
+	var client *retryproof.Client[Tx]
+	var op *retryproof.Runner[Tx, int, int, int]
+	for range 3 {
+		replica, err := retryproof.New(db, retryproof.Config{
+			Service:  "shop",
+			Timeout:  time.Minute,
+			Logger:   slog.New(slog.NewTextHandler(t.Output(), nil)),
+			Observer: commits(committed),
+		})
+		must(t, err)
+		op, err = retryproof.Define(replica, "mail", retryproof.Operation[Tx, int, int, int]{
+			Call: func(_ context.Context, _ string, n int) (int, error) {
+				if n%10 == 0 && rejections[n].Add(1) == 1 {
+					return 0, retryproof.NoEffect(nil)
+				}
+				effects[n].Add(1)
+				return n, nil
+			},
+			Commit: func(_ context.Context, _ Tx, n, _ int) (int, error) { return n, nil },
+		})
+		must(t, err)
+		client = replica
+		running.Go(func() { _ = replica.Run(ctx) })
+	}
+
+	later := time.Now().Add(2 * time.Second)
+	start := func(n, in int) error {
+		return client.Transact(ctx, func(ctx context.Context, tx Tx) error {
+			scope := retrytype.Scope{Caller: fmt.Sprint("tenant-", n%3), Key: retrytype.Key(fmt.Sprint(n))}
+			return op.Start(ctx, tx, scope, in, retryproof.At(later.Add(-time.Duration(n%2)*time.Hour)))
+		})
+	}
+	for n := range total {
+		must(t, start(n, n))
+		must(t, start(n/2, n/2))
+	}
+	if err := start(1, 2); retrytype.CodeOf(err) != retrytype.CodeKeyReused {
+		t.Errorf("Start with another input: got %v, want %s", err, retrytype.CodeKeyReused)
+	}
+
+	for range total {
+		select {
+		case <-committed:
+		case <-ctx.Done():
+			t.Fatal("some operations never finished")
+		}
+	}
+	for n := range effects {
+		if got := effects[n].Load(); got != 1 {
+			t.Errorf("operation %d took effect %d times", n, got)
+		}
+	}
+}
+
+type commits chan int
+
+func (c commits) Observe(o retryproof.Observation) {
+	if o.Event == "committed" {
+		c <- 1
+	}
+}
+
+// pickDisjointRows checks that an update with Op.Pick passes over the rows that another one holds.
+func pickDisjointRows(t *testing.T, db store.DB) {
+	t.Helper()
+	for _, name := range []string{"a", "b"} {
+		_, err := store.Identify(t.Context(), db, name, "x")
+		must(t, err)
+	}
+
+	pick := func(meanwhile func()) (name string) {
+		must(t, db.Update(t.Context(), store.Op{
+			Reads: []store.Key{store.Identities.At(store.S("a"))},
+			Pick:  &store.List{Table: store.Identities, Limit: 1},
+			Decide: func(tx *store.Tx) error {
+				tx.EachRow(func(key store.Key, _, _ store.Row, _, _ bool) { name += key.At[0].Text })
+				meanwhile()
+				return nil
+			},
+		}))
+		return name
+	}
+
+	var second string
+	if first := pick(func() { second = pick(func() {}) }); first != "a" || second != "b" {
+		t.Errorf("picked %q and %q, want a and b", first, second)
+	}
+}
