@@ -22,6 +22,10 @@ func (c *Client[Tx]) initControl() {
 		Clock:    c.config.Clock,
 		Rand:     c.config.Rand,
 		Logger:   c.config.Logger,
+
+		WakeAfterCommit: c.wakeAfterCommit,
+		InjectTrace:     c.injectTrace,
+
 		Scheduler: &scheduler.Scheduler{
 			DB:      c.db,
 			Service: c.config.Service,

@@ -12,8 +12,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -28,9 +26,8 @@ import (
 // Admin inspects and repairs the state of one service. It is safe for concurrent use. Its methods
 // perform no authorization, and each read times out after 30 seconds unless noted otherwise.
 type Admin struct {
-	client   client
-	service  *control.Service
-	outboxes map[string]client // by service name
+	client  client
+	service *control.Service
 
 	watch    sync.Once
 	activity activity
@@ -47,18 +44,7 @@ type client interface {
 }
 
 // New returns an Admin for the client's service. It performs no I/O.
-//
-// outboxes are further clients that the service only publishes with, for example to send webhooks.
-// Their dead letters are handled like those of a subscription named after their Config.Service.
-func New[Tx any](c *retryproof.Client[Tx], outboxes ...*retryproof.Client[Tx]) *Admin {
-	a := &Admin{client: c, service: c.Control(), outboxes: map[string]client{}}
-	for _, outbox := range outboxes {
-		service := outbox.Control()
-		a.service.AddOutbox(service)
-		a.outboxes[service.Name] = outbox
-	}
-	return a
-}
+func New[Tx any](c *retryproof.Client[Tx]) *Admin { return &Admin{client: c, service: c.Control()} }
 
 // Open returns an Admin for a tool that has only the service's database. Erasures and actions that
 // need the service's code are queued for its [retryproof.Client.Run].
@@ -151,12 +137,6 @@ func (a *Admin) Status(ctx context.Context) (Status, error) {
 	}
 	if a.service.Detached {
 		s.ConsumerLag = -1
-	}
-	for _, name := range slices.Sorted(maps.Keys(a.outboxes)) {
-		if stats, err = a.outboxes[name].Stats(ctx); err != nil {
-			return Status{}, err
-		}
-		s.OutboxDeadLetters += stats.OutboxDeadLetters
 	}
 
 	seen := 0

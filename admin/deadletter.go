@@ -19,7 +19,7 @@ type DeadLetter struct {
 	ID string `json:"id"`
 
 	// Subscription names the subscription that could not handle the message. It is empty for an
-	// event that the outbox could not send, and a service name for a further outbox (see [New]).
+	// event that the outbox could not send, and "webhooks" for a webhook.
 	Subscription string `json:"subscription,omitempty"`
 
 	Type  string `json:"type"`
@@ -51,40 +51,20 @@ func (a *Admin) DeadLetters(ctx context.Context, f Filter) (Page[DeadLetter], er
 		if err = a.addDeadLetters(ctx, p, name); err != nil || p.Next != "" {
 			return p.Page, err
 		}
-		if name, err = a.nextSource(ctx, name); name == "" {
+		if name, err = inbox.NextWithDeadLetters(ctx, a.service.DB, a.service.Name, name); name == "" {
 			return p.Page, err
 		}
 	}
 }
 
-// nextSource returns the name that follows after among the subscriptions with dead letters and the
-// further outboxes, or "" if there is none.
-func (a *Admin) nextSource(ctx context.Context, after string) (string, error) {
-	next, err := inbox.NextWithDeadLetters(ctx, a.service.DB, a.service.Name, after)
-	if err != nil {
-		return "", err
-	}
-	for name := range a.outboxes { // order: irrelevant to a minimum
-		if name > after && (next == "" || name < next) {
-			next = name
-		}
-	}
-	return next, nil
-}
-
 func (a *Admin) addDeadLetters(ctx context.Context, p *pager[DeadLetter], subscription string) error {
-	source, name := a.client, subscription
-	if outbox := a.outboxes[subscription]; outbox != nil {
-		source, name = outbox, ""
-	}
-
 	for {
 		var after *retryproof.DeadLetter
 		if id, err := url.PathUnescape(p.last.ID); err == nil && p.last.Name == subscription && !p.last.At.IsZero() {
-			after = &retryproof.DeadLetter{Subscription: name, ID: id, At: p.last.At}
+			after = &retryproof.DeadLetter{Subscription: subscription, ID: id, At: p.last.At}
 		}
 
-		rows, err := source.DeadLetters(ctx, name, after, engine.ScanPage)
+		rows, err := a.client.DeadLetters(ctx, subscription, after, engine.ScanPage)
 		for _, d := range rows {
 			item := DeadLetter{
 				ID:           subscription + "/" + url.PathEscape(d.ID),

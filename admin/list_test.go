@@ -1,14 +1,12 @@
 package admin_test
 
 import (
-	"context"
 	"strconv"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -71,32 +69,4 @@ func TestFind_ByKeyCallerOrID(t *testing.T) {
 	r := must(s.Request(t.Context(), retrytype.ID(id)))
 	equal(t, "input", r.Input, `"card of ann"`)
 	equal(t, "last error", r.LastError, errTimeout.Error())
-}
-
-type rejectingQueue struct{ queue.Queue }
-
-func (rejectingQueue) Send(context.Context, ...queue.Message) error {
-	return retrytype.Reject(retrytype.CodePermanent, "gone", nil)
-}
-
-func TestDeadLetters_IncludeFurtherOutboxes(t *testing.T) {
-	t.Parallel()
-	s := newShop(t)
-	s.handleErr = retrytype.Reject(retrytype.CodePermanent, "bug", nil)
-	s.deadLetters(retryproof.Event{ID: "own", Type: "t"})
-
-	hooks := openShop(t, s.db.Store, func(c *retryproof.Config, _ *operation) {
-		c.Service, c.Queue = "hooks", rejectingQueue{c.Queue.(queue.Queue)}
-	})
-	hooks.deadLetters(retryproof.Event{ID: "a", Type: "t"})
-	hooks.deadLetters(retryproof.Event{ID: "b", Type: "t"})
-
-	a := admin.New(s.client, hooks.client)
-	equal(t, "listed", len(all(s, a.DeadLetters, admin.Filter{Limit: 1})), 3)
-	equal(t, "counted", must(a.Status(t.Context())).OutboxDeadLetters, 2)
-
-	s.submit(a, command(admin.Redrive, "hooks/a"), admin.Done)
-	s.submit(a, command(admin.Discard, "hooks/b"), admin.Done)
-	equal(t, "left", len(all(s, a.DeadLetters, admin.Filter{})), 1)
-	equal(t, "redriven", must(hooks.Status(t.Context())).OutboxEvents, 1)
 }

@@ -45,8 +45,7 @@ func (s *System) shopEndpoint(_ context.Context, merchant string) (webhook.Endpo
 	return endpoint, nil
 }
 
-// notifyShop adds a webhook about the event e to the outbox in tx, if the merchant has a webhook
-// endpoint.
+// notifyShop stores a webhook about the event e in tx, if the merchant has a webhook endpoint.
 func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType string, e eventBody) error {
 	if s.deps.Webhook == nil {
 		return nil
@@ -78,7 +77,3 @@ func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType str
 		Trace: e.trace,
 	})
 }
-
-// WebhookClient returns the retryproof client whose outbox holds the webhooks to merchants, or nil
-// without Deps.Webhook.
-func (s *System) WebhookClient() *retryproof.Client[*store.Tx] { return s.shops }

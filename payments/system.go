@@ -8,6 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/payments/ledger"
@@ -29,7 +30,7 @@ type System struct {
 	client   *retryproof.Client[*store.Tx]
 	reader   Reader
 	notifier *notify.Notifier              // nil without Deps.Push
-	shops    *retryproof.Client[*store.Tx] // publishes webhooks to merchants; nil without Deps.Webhook
+	shops    *webhook.Publisher[*store.Tx] // publishes webhooks to merchants; nil without Deps.Webhook
 
 	pressure    pressure
 	limits      limits

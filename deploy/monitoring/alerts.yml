@@ -99,7 +99,7 @@ groups:
           runbook_url: docs/runbooks/RetryproofNotificationsFailing.md
 
       - alert: RetryproofWebhooksFailing
-        expr: retryproof_shop_webhook_oldest_age_seconds > 900 or retryproof_shop_webhook_dead_letters > 0
+        expr: retryproof_shop_webhook_oldest_age_seconds > 900
         for: 5m
         labels: {severity: ticket}
         annotations:

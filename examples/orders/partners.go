@@ -12,7 +12,7 @@ import (
 
 // Partners sends webhooks to the shop's partners.
 type Partners struct {
-	webhooks *retryproof.Client[pgx.Tx]
+	webhooks *webhook.Publisher[pgx.Tx]
 }
 
 // NewPartners returns a webhook sender for endpoints, which is keyed by partner name. client.Run

@@ -132,8 +132,7 @@ func (s *Service) cannotRun(a *Action) bool {
 	case Retry, Resolve:
 		return s.Operation(a.Name) == nil
 	case Redrive:
-		_, subscription := s.source(a.Name)
-		return subscription != "" && !s.Subscribed(subscription)
+		return a.Name != "" && !s.Subscribed(a.Name) && s.Redriver(a.Name) == nil
 	case Erase:
 		return s.Detached
 	case Dismiss, Discard:
@@ -245,11 +244,10 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 	if err != nil {
 		return err
 	}
-	source, subscription := s.source(a.Name)
 	if a.Kind == Discard {
-		return source.Discard(ctx, subscription, letter)
+		return s.Discard(ctx, a.Name, letter)
 	}
-	return source.Redrive(ctx, subscription, letter)
+	return s.Redrive(ctx, a.Name, letter)
 }
 
 // resolve executes a manual resolution. It rejects the outcomes FAILED and VOID if the external

@@ -20,6 +20,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -35,6 +36,12 @@ type Service struct {
 	Logger   *slog.Logger
 
 	Scheduler *scheduler.Scheduler
+
+	// WakeAfterCommit wakes a task when the transaction in ctx, which has given it work, ends.
+	WakeAfterCommit func(ctx context.Context, task *worker.Signal)
+
+	// InjectTrace adds the trace context of ctx to headers.
+	InjectTrace func(ctx context.Context, headers map[string]string)
 
 	// Detached is true in an admin tool that connects to the database without the application's
 	// retryproof.Client. Such a tool does not run Erase actions, because it cannot know whether the
@@ -53,7 +60,7 @@ type Service struct {
 	mu         sync.Mutex
 	operations map[string]*Operation
 	inline     []string
-	outboxes   map[string]*Service
+	redrivers  map[string]Redriver
 }
 
 // Operation holds the functions with which operator actions retry or manually resolve requests of
@@ -121,27 +128,25 @@ func (s *Service) RequestID(name string, scope retrytype.Scope) retrytype.ID {
 	return engine.OperationID(s.Name, name, scope)
 }
 
-// AddOutbox lets actions address the dead letters in the outbox of another service, with that
-// service's name in place of a subscription's.
-func (s *Service) AddOutbox(other *Service) {
+// Redriver retries a dead letter, with another body unless that is nil.
+type Redriver func(ctx context.Context, id string, body []byte) error
+
+// SetRedriver registers the owner of dead letters that are listed like those of a subscription.
+func (s *Service) SetRedriver(name string, redrive Redriver) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.outboxes == nil {
-		s.outboxes = map[string]*Service{}
+	if s.redrivers == nil {
+		s.redrivers = map[string]Redriver{}
 	}
-	s.outboxes[other.Name] = other
+	s.redrivers[name] = redrive
 }
 
-// source returns the service and the subscription that hold the dead letters listed under name.
-func (s *Service) source(name string) (_ *Service, subscription string) {
+// Redriver returns the function that [Service.SetRedriver] has registered under name, or nil.
+func (s *Service) Redriver(name string) Redriver {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-
-	if other := s.outboxes[name]; other != nil {
-		return other, ""
-	}
-	return s, name
+	return s.redrivers[name]
 }
 
 // OperationNames returns the sorted names of the operations that this process has defined.

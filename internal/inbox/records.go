@@ -154,23 +154,37 @@ func (r Records) deadLetterKey(id string) []store.Value {
 	return []store.Value{store.S(r.Service), store.S(r.Subscription), store.S(r.digest(id))}
 }
 
-// addDeadLetter stores p unless it is already stored.
 func (r Records) addDeadLetter(ctx context.Context, p DeadLetter) error {
-	content := r.contentDigest(p.Message)
 	return r.DB.Update(ctx, store.Op{Name: "inbox.dead_letter", Now: p.DeadLetteredAt, Decide: func(tx *store.Tx) error {
-		letter := p
-		stored := deadLetters.GetFresh(tx, r.deadLetterKey(letter.Key)...)
-		if stored != nil && !r.hasContent(stored.get(tx), content) {
-			letter.Key += "~" + content
-			stored = deadLetters.GetFresh(tx, r.deadLetterKey(letter.Key)...)
-		}
-
-		if stored == nil {
-			row := deadLetterRow{r.Service, r.Subscription, r.digest(letter.Key), letter, 0}
-			row.put(tx)
-		}
+		r.Put(tx, p)
 		return nil
 	}})
+}
+
+// Put stores a dead letter unless it is already stored.
+func (r Records) Put(tx *store.Tx, letter DeadLetter) {
+	content := r.contentDigest(letter.Message)
+	stored := deadLetters.GetFresh(tx, r.deadLetterKey(letter.Key)...)
+	if stored != nil && !r.hasContent(stored.get(tx), content) {
+		letter.Key += "~" + content
+		stored = deadLetters.GetFresh(tx, r.deadLetterKey(letter.Key)...)
+	}
+
+	if stored == nil {
+		row := deadLetterRow{r.Service, r.Subscription, r.digest(letter.Key), letter, 0}
+		row.put(tx)
+	}
+}
+
+// Take deletes a dead letter and returns it, or nil if it does not exist.
+func (r Records) Take(tx *store.Tx, id string) *DeadLetter {
+	row := deadLetters.Get(tx, r.deadLetterKey(id)...)
+	if row == nil {
+		return nil
+	}
+	letter := row.get(tx)
+	row.delete(tx)
+	return letter
 }
 
 func (r Records) findDeadLetter(ctx context.Context, id string) (*DeadLetter, error) {
@@ -205,9 +219,9 @@ func (r Records) DeadLetters(ctx context.Context, after DeadLetter, limit int) (
 	return page, nil
 }
 
-// CountDeadLetters counts the dead letters of all subscriptions of a service.
-func CountDeadLetters(ctx context.Context, db store.DB, service string) (int64, error) {
-	n, _, err := deadLetters.Count(ctx, db, "dead_lettered_at", store.S(service))
+// CountDeadLetters counts the dead letters of a service, or of one subscription if that is given.
+func CountDeadLetters(ctx context.Context, db store.DB, service string, subscription ...store.Value) (int64, error) {
+	n, _, err := deadLetters.Count(ctx, db, "dead_lettered_at", append([]store.Value{store.S(service)}, subscription...)...)
 	return n, err
 }
 

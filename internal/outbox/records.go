@@ -270,14 +270,6 @@ func (f FinishParams) write(tx *store.Tx, mine slotSet) {
 	}
 }
 
-// AddDeadLetter stores e as an outbox dead letter. It is for a sender that accepted the event but
-// later failed to deliver it, so that an operator can redrive it like any other.
-func AddDeadLetter(tx *store.Tx, service string, e core.Event, attempts int, reason string, now time.Time) {
-	row := newRow(tx, service, e)
-	row.Attempts = attempts
-	addDeadLetter(tx, *row, reason, now)
-}
-
 func addDeadLetter(tx *store.Tx, row Row, reason string, now time.Time) {
 	letter := &DeadLetter{Row: row, Key: row.ID, Reason: reason, DeadLetteredAt: now}
 	if deadLetters.Get(tx, store.S(row.Owner), store.S(row.ID)) != nil {

@@ -210,8 +210,13 @@ func (t *turn[T]) admit(tenant string) bool {
 	}
 
 	t.mu.Lock()
-	busy := t.busy[tenant]
+	busy, crowded := t.busy[tenant], t.running+len(t.keys) >= t.Concurrency/2
 	t.mu.Unlock()
+
+	// Half of the workers are kept for destinations that have none.
+	if t.PerTenant > 0 && crowded {
+		room = min(room, 1-busy)
+	}
 
 	// A tenant whose attempts hang leaves a few workers to the others.
 	if room = min(room, t.Concurrency-t.Concurrency/32-busy); busy == 0 && d.stalled(t.now) {

@@ -226,7 +226,7 @@ func (q *Queue[T]) Attempt(ctx context.Context, row *T) (result Result) {
 // Renew extends the lease on a row until stop is called or timeout has passed, if it is shorter.
 func (q *Queue[T]) Renew(row *T, timeout time.Duration) (stop func()) {
 	item := *q.Table.item(row)
-	if timeout <= maxLease || item.Until.After(q.Clock.Now().Add(maxLease)) {
+	if !q.Tasks.Running() || timeout <= maxLease || item.Until.After(q.Clock.Now().Add(maxLease)) {
 		return func() {}
 	}
 

@@ -1,16 +1,16 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -22,145 +22,104 @@ type delivery struct {
 	service string
 	event   retryproof.Event // the event to send; its Group is the endpoint's name
 
-	attempts int       // attempts started so far; identifies the latest attempt
-	nextAt   time.Time // when the next attempt is due; during an attempt, the end of its lease
-	reason   string    // the error of the last failed attempt
+	failedAt time.Time // when the first attempt failed
+	scheduler.Item
 }
 
-var deliveries = store.NewTable("webhook_deliveries", func(d *delivery, c *store.Columns) {
-	store.Text(c, "id", &d.id)
-	c.Key()
-	store.Text(c, "service", &d.service)
-	store.Text(c, "endpoint", &d.event.Group)
-	store.Text(c, "event_id", &d.event.ID)
-	store.Text(c, "type", &d.event.Type)
-	c.Bytes("body", &d.event.Body)
-	c.Time("at", &d.event.At)
-	store.Text(c, "trace", &d.event.Trace)
+var deliveries = &scheduler.Table[delivery]{
+	Kind: "webhook",
+	Table: store.NewTable("webhook_deliveries", func(d *delivery, c *store.Columns) {
+		store.Text(c, "id", &d.id)
+		c.Key()
+		store.Text(c, "service", &d.service)
+		store.Text(c, "endpoint", &d.event.Group)
+		store.Text(c, "event_id", &d.event.ID)
+		store.Text(c, "type", &d.event.Type)
+		c.Bytes("body", &d.event.Body)
+		c.Time("at", &d.event.At)
+		store.Text(c, "trace", &d.event.Trace)
 
-	c.Changes()
-	store.Int(c, "attempts", &d.attempts)
-	c.Time("next_attempt_at", &d.nextAt)
-	store.Text(c, "reason", &d.reason)
-}, store.Index{Name: "due", By: []string{"service", "endpoint", "next_attempt_at"}})
+		c.Changes()
+		c.Time("first_failed_at", &d.failedAt)
+		d.Columns(c)
+	}, scheduler.Index),
+	Describe: func(d *delivery) (*scheduler.Item, scheduler.Work) {
+		return &d.Item, scheduler.Work{Service: d.service, Queue: Subscription, Tenant: d.event.Group, Input: d.event.Body}
+	},
+}
 
 // Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{deliveries.Schema} }
 
-func newDelivery(m queue.Message, now time.Time) *delivery {
-	event := retryproof.Event{ID: m.ID, Type: m.Type, Group: m.Group, Body: m.Body, Trace: m.Headers["traceparent"]}
-	if installation, id, ok := retrytype.CutInstallation(m.ID); ok {
-		event.ID, event.Group = id, strings.TrimPrefix(m.Group, string(installation)+":")
+// attempt sends a leased delivery and records the result.
+func (p *Publisher[Tx]) attempt(ctx context.Context, d *delivery) scheduler.Result {
+	cause := p.post(ctx, d)
+	now, result := p.queue.Clock.Now(), ObservedFailed
+	failedAt, next := cmp.Or(d.failedAt, now), p.queue.Next(&d.Item, now, cause)
+	switch {
+	case cause == nil:
+		result = ObservedDelivered
+	case errors.Is(cause, errGone) || now.Sub(failedAt) >= p.config.GiveUpAfter:
+		result = ObservedDeadLettered
 	}
 
-	var err error
-	if event.At, err = time.Parse(time.RFC3339Nano, m.Headers["ce-time"]); err != nil {
-		event.At = now
-	}
+	stored, err := p.queue.Update(ctx, "finish", d, func(tx *store.Tx, d *delivery, now time.Time) {
+		switch result {
+		case ObservedDelivered:
+			deliveries.Delete(tx, store.S(d.id))
+		case ObservedDeadLettered:
+			p.deadLetter(tx, d, cause.Error(), now)
+		default:
+			d.failedAt = failedAt
+			d.Release(now, next, cause)
+			deliveries.Save(tx, d, now)
+		}
+	})
 
-	return &delivery{
-		// The ID is signed as part of a dot-separated string, so it must not contain a dot.
-		id:      string(retrytype.Derive("msg", m.Source, m.Group, m.Type, m.ID)),
-		service: m.Source,
-		event:   event,
-		nextAt:  now,
+	p.client.Observe(retryproof.Observation{Component: "webhook", Event: result, ID: d.event.ID})
+	if result == ObservedDeadLettered && stored {
+		p.queue.Logger.Error("webhook dead-lettered; fix the endpoint and redrive the event",
+			"endpoint", d.event.Group, "event", d.event.ID, "error", cause)
 	}
+	return scheduler.Result{Done: cause == nil, Cause: cause, Err: err}
 }
 
-// storeTimeout limits one scan for due deliveries and each write before and after an attempt. A
-// delivery's lease lasts Config.Timeout plus storeTimeout, which leaves time to store the result.
-const storeTimeout = 5 * time.Second
-
-var retryBackoff = backoff.Doubling{Min: time.Second, Max: time.Hour}
-
-// attempt leases a pending webhook delivery, sends it to its endpoint and records the result. The
-// delivery must already count toward the concurrency limits; see scheduler.start.
-func (p *publisher) attempt(ctx context.Context, found *delivery) {
-	defer p.scheduler.finish(found)
-
-	log := p.client.Logger.With("endpoint", found.event.Group)
-	d, err := p.lease(ctx, found.id)
-	if d != nil {
-		failure := p.post(ctx, d)
-		switch failures, before := p.scheduler.record(d, failure == nil, p.client.Clock.Now()); {
-		case failures == 1:
-			log.Warn("webhook failed; retrying", "id", d.id, "error", failure)
-		case failures == 0 && before > 0:
-			log.Info("webhook endpoint recovered", "after_failures", before)
-		}
-
-		err = p.finish(ctx, d, failure)
-		p.scheduler.finish(found) // before waking the loop, so that it can start another attempt
-		p.wake()
-	}
-
-	if err != nil {
-		log.Warn("could not record a webhook delivery attempt; the event will be sent again", "id", found.id, "error", err)
-	}
+func (p *Publisher[Tx]) deadLetter(tx *store.Tx, d *delivery, reason string, now time.Time) {
+	e := d.event
+	deliveries.Delete(tx, store.S(d.id))
+	p.dead.Put(tx, inbox.DeadLetter{
+		Key:            e.ID,
+		Message:        queue.Message{ID: e.ID, Type: e.Type, Group: e.Group, Body: e.Body, Headers: map[string]string{core.TraceParent: e.Trace}},
+		SentAt:         e.At,
+		Attempts:       d.Tries,
+		Reason:         clip.Text(reason, clip.Reason),
+		DeadLetteredAt: now,
+	})
 }
 
-// lease reserves a delivery for one attempt and returns it. It returns nil if the delivery is gone
-// or no longer due, because another process took it first.
-func (p *publisher) lease(ctx context.Context, id string) (*delivery, error) {
-	ctx, cancel := p.client.Clock.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-
-	now := p.client.Clock.Now()
-	return store.UpdateResult(ctx, store.Named(p.db, "webhook.lease"), now, func(tx *store.Tx) (leased *delivery, _ error) {
-		if d := deliveries.Get(tx, store.S(id)); d != nil && !d.nextAt.After(now) {
-			d.attempts, d.nextAt = d.attempts+1, now.Add(p.config.Timeout+storeTimeout)
-			deliveries.Put(tx, d)
-			leased = d
-		}
-		return leased, nil
-	}, deliveries.At(store.S(id)))
-}
-
-// finish records the result of an attempt, even if ctx is canceled.
-func (p *publisher) finish(ctx context.Context, d *delivery, failure error) error {
-	ctx, cancel := p.client.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
-	defer cancel()
-
-	now, result := p.client.Clock.Now(), ObservedDelivered
-	if failure != nil {
-		delay := retryBackoff.Drawn(d.attempts, p.client.Rand)
-		result = ObservedFailed
-		status, _ := errors.AsType[statusError](failure)
-		if status.gone() || d.attempts >= p.config.MaxAttempts {
-			result = ObservedDeadLettered
-		}
-
-		d.nextAt = now.Add(max(delay, status.retryAfter))
-		d.reason = clip.Text(failure.Error(), clip.Reason)
-	}
-
-	err := p.db.Update(ctx, store.Op{Name: "webhook.finish", Now: now, Decide: func(tx *store.Tx) error {
-		d.write(tx, result, now)
-		return nil
-	}})
-
-	p.observer.Observe(retryproof.Observation{Component: "webhook", Event: result, ID: d.event.ID})
-	if result == ObservedDeadLettered && err == nil {
-		p.client.Logger.Error("webhook dead-lettered; fix the endpoint and redrive the event",
-			"endpoint", d.event.Group, "event", d.event.ID, "error", failure)
+// abandon dead-letters a delivery for an operator, who can then discard or redrive it.
+func (p *Publisher[Tx]) abandon(ctx context.Context, d *delivery, actor, reason string) error {
+	stored, err := p.queue.Update(ctx, "cancel", d, func(tx *store.Tx, d *delivery, now time.Time) {
+		p.deadLetter(tx, d, "canceled by "+actor+": "+reason, now)
+	})
+	if err == nil && !stored {
+		return scheduler.ErrRunning
 	}
 	return err
 }
 
-// write stores the result of an attempt: it deletes a delivered event, and reschedules or
-// dead-letters a failed one. A failure is discarded if a later attempt has begun.
-func (d *delivery) write(tx *store.Tx, result string, now time.Time) {
-	if result == ObservedDelivered {
-		deliveries.Drop(tx, store.S(d.id))
-		return
-	}
+func (p *Publisher[Tx]) redrive(ctx context.Context, id string, body []byte) error {
+	defer p.queue.Wake().Notify()
 
-	switch current := deliveries.Get(tx, store.S(d.id)); {
-	case current == nil || current.attempts != d.attempts:
-	case result == ObservedFailed:
-		deliveries.Put(tx, d)
-	default:
-		deliveries.Delete(tx, store.S(d.id))
-		outbox.AddDeadLetter(tx, d.service, core.Event(d.event), d.attempts, d.reason, now)
-	}
+	now := p.queue.Clock.Now()
+	return p.queue.DB.Update(ctx, store.Op{Name: "webhook.redrive", Now: now, Decide: func(tx *store.Tx) error {
+		m := p.dead.Take(tx, id)
+		if m == nil {
+			return retrytype.Reject(retrytype.CodeNotFound, "dead letter not found", nil)
+		}
+		if body != nil {
+			m.Body = body
+		}
+		return p.add(tx, retryproof.Event{ID: m.ID, Type: m.Type, Group: m.Group, Body: m.Body, At: m.SentAt, Trace: m.Headers[core.TraceParent]}, now)
+	}})
 }

@@ -19,7 +19,9 @@ import (
 	"syscall"
 	"time"
 
+	retryclient "github.com/retryproof/retryproof/idempotency/client"
 	"github.com/retryproof/retryproof/internal/httppool"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Endpoint is a receiver of webhooks.
@@ -87,10 +89,7 @@ type payload struct {
 const maxDrained = 64 << 10
 
 // post sends d to its endpoint in one HTTP request, and returns nil if the status is 2xx.
-func (p *publisher) post(ctx context.Context, d *delivery) error {
-	ctx, cancel := p.client.Clock.WithTimeout(ctx, p.config.Timeout)
-	defer cancel()
-
+func (p *Publisher[Tx]) post(ctx context.Context, d *delivery) error {
 	request, err := p.newRequest(ctx, d)
 	if err != nil {
 		return err
@@ -104,15 +103,23 @@ func (p *publisher) post(ctx context.Context, d *delivery) error {
 	defer func() { _ = response.Body.Close() }()
 	_, _ = io.CopyN(io.Discard, response.Body, maxDrained)
 
-	if response.StatusCode/100 == 2 {
+	failure := &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the endpoint returned status " + strconv.Itoa(response.StatusCode)}
+	failure.RetryAfter, _ = retryclient.ParseRetryAfter(response.Header.Get("Retry-After"), p.queue.Clock.Now())
+	switch status := response.StatusCode; {
+	case status/100 == 2:
 		return nil
+	case status == http.StatusGone:
+		return errGone
+	case status == http.StatusTooManyRequests:
+		failure.Code = retrytype.CodeRateLimited
 	}
-	seconds, _ := strconv.Atoi(response.Header.Get("Retry-After"))
-	seconds = min(max(seconds, 0), int(retryBackoff.Max/time.Second))
-	return statusError{response.StatusCode, time.Duration(seconds) * time.Second}
+	return failure
 }
 
-func (p *publisher) newRequest(ctx context.Context, d *delivery) (*http.Request, error) {
+// errGone reports that an endpoint declines further webhooks.
+var errGone = errors.New("the endpoint returned status 410")
+
+func (p *Publisher[Tx]) newRequest(ctx context.Context, d *delivery) (*http.Request, error) {
 	endpoint, err := p.config.Endpoint(ctx, d.event.Group)
 	if err != nil {
 		return nil, err
@@ -131,7 +138,7 @@ func (p *publisher) newRequest(ctx context.Context, d *delivery) (*http.Request,
 		return nil, err
 	}
 
-	timestamp := strconv.FormatInt(p.client.Clock.Now().Unix(), 10)
+	timestamp := strconv.FormatInt(p.queue.Clock.Now().Unix(), 10)
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("User-Agent", "retryproof-webhook")
 	request.Header.Set("Webhook-Id", d.id)
@@ -142,19 +149,6 @@ func (p *publisher) newRequest(ctx context.Context, d *delivery) (*http.Request,
 	}
 	return request, nil
 }
-
-// statusError is the error for an endpoint's response with a status other than 2xx.
-type statusError struct {
-	status     int
-	retryAfter time.Duration
-}
-
-func (e statusError) Error() string {
-	return "the endpoint returned status " + strconv.Itoa(e.status)
-}
-
-// gone reports whether the status is 410, by which an endpoint declines further webhooks.
-func (e statusError) gone() bool { return e.status == http.StatusGone }
 
 // publicTransport returns a transport that connects only to public IP addresses, to prevent
 // server-side request forgery. It checks each address after DNS resolution, which a check of the
@@ -171,7 +165,7 @@ func publicTransport(idlePerHost int) *http.Transport {
 	transport := httppool.NewTransport(idlePerHost)
 	transport.Proxy = nil // The dialer would check the proxy's address instead of the endpoint's.
 	transport.DialContext = dialer.DialContext
-	transport.MaxIdleConns = sharedRequests
+	transport.MaxIdleConns = maxRequests / 4
 	transport.IdleConnTimeout = time.Minute
 	transport.MaxResponseHeaderBytes = maxDrained
 	return transport

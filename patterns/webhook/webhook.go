@@ -1,21 +1,19 @@
-// Package webhook delivers the events of a transactional outbox to HTTP endpoints, signed as in the
+// Package webhook delivers events to HTTP endpoints if a transaction commits, signed as in the
 // Standard Webhooks specification (standardwebhooks.com).
 //
-// Publish events with the client that [New] returns. An event's Group field names its endpoint,
-// and its Body must be JSON. The endpoint receives a POST with the headers webhook-id,
-// webhook-timestamp and webhook-signature, and this body:
+// The endpoint receives a POST with the headers webhook-id, webhook-timestamp and webhook-signature,
+// and this body:
 //
 //	{"type": Event.Type, "timestamp": Event.At, "data": Event.Body}
 //
 // Guarantees:
-//   - An event is delivered at least once, or becomes a dead letter of that client's outbox, from
-//     where it can be redriven. Every copy has the same webhook-id.
-//   - A slow or failing endpoint does not delay the others, as long as fewer than 768 are slow at
-//     once. The outbox relay only moves events to a table, and never waits for an endpoint.
+//   - An event is delivered at least once, or becomes a dead letter under the name [Subscription],
+//     from where it can be redriven. Every copy has the same webhook-id.
+//   - A slow or failing endpoint does not delay the others, as long as fewer than 512 are slow at once.
 //   - Events are not ordered, so one that an endpoint rejects does not block the rest.
 //
-// Crash points: if a process dies during a request, any replica sends the event again after
-// Config.Timeout and 5 more seconds.
+// Crash points: if a process dies during a request, any replica sends the event again after about
+// 15 seconds.
 package webhook
 
 import (
@@ -27,12 +25,19 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/httppool"
-	"github.com/retryproof/retryproof/internal/worker"
-	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
+
+// Subscription is the name under which retryproof.Client.DeadLetters and package admin list dead
+// webhooks. Do not give it to a subscription of your own.
+const Subscription = "webhooks"
 
 // Config configures the delivery of webhooks.
 type Config struct {
@@ -53,10 +58,11 @@ type Config struct {
 	// failures, an endpoint gets at most one request per second until one succeeds. Defaults to 8.
 	Concurrency int
 
-	// MaxAttempts is the number of attempts after which an event is dead-lettered. The delay between
-	// them doubles from 1 second to 1 hour, with jitter; a Retry-After header can extend it, up to
-	// 1 hour. Defaults to 100, or about three days. Status 410 dead-letters an event immediately.
-	MaxAttempts int
+	// GiveUpAfter is how long after its first failure an event is retried before it is dead-lettered.
+	// The delay between attempts doubles from 1 second to 1 hour, with jitter. A Retry-After header
+	// extends it, up to 1 hour, and pauses the endpoint for up to a minute. Status 410 dead-letters an
+	// event immediately. Defaults to 72 hours.
+	GiveUpAfter time.Duration
 }
 
 // The results of a delivery attempt, as reported to the observers of the client passed to [New].
@@ -70,55 +76,45 @@ const (
 	ObservedDeadLettered = "dead_lettered"
 )
 
-// publisher is the queue of the webhooks' outbox. It is safe for concurrent use, and any number of
-// processes may share a database.
-type publisher struct {
-	db        store.DB
-	client    retryproof.Config // of the webhooks' own client
-	observer  retryproof.Observer
-	wake      func() // ends the pause of deliverTask
-	config    Config
-	scheduler scheduler
+// Publisher stores webhooks in transactions of type Tx, and delivers them. It is safe for concurrent
+// use, and any number of processes may share a database.
+type Publisher[Tx any] struct {
+	client *retryproof.Client[Tx]
+	config Config
+	queue  *scheduler.Queue[delivery]
+	dead   inbox.Records
 }
 
-const deliverTask = "webhooks:deliver"
+// maxRequests limits the concurrent requests of a process.
+const maxRequests = 1024
 
-// New returns a second client on the same database, whose published events are delivered as
-// webhooks. It has its own outbox and dead letters, under the service name "<Service>-webhooks", so
-// an outage of the broker does not delay webhooks. One transaction can publish to both clients.
-//
-// The Run method of client does the background work of both, in tasks whose names start with
-// "webhooks:". The database must have [Tables]. New performs no I/O.
-func New[Tx any](client *retryproof.Client[Tx], config Config) (*retryproof.Client[Tx], error) {
+// New adds the delivery of webhooks to the client's background work, as the task "webhooks". Call it
+// once per client. The database must have [Tables]. New performs no I/O.
+func New[Tx any](client *retryproof.Client[Tx], config Config) (*Publisher[Tx], error) {
 	if err := config.validate(); err != nil {
 		return nil, err
 	}
-
-	p := &publisher{
-		db:       client.DB(),
-		client:   client.Config(),
-		observer: client,
-		wake:     func() { client.Wake(deliverTask) },
-		config:   config.withDefaults(),
-	}
-	p.scheduler.concurrency = p.config.Concurrency
-
-	p.client.Service += "-webhooks"
-	p.client.Queue = p
-	p.client.Outbox.Relays = 1
-	p.client.Observer = nil // its outbox events would be mistaken for those of client
-	webhooks, err := retryproof.New(client.DB(), p.client)
-	if err != nil {
-		return nil, err
+	control := client.Control()
+	if control.Redriver(Subscription) != nil || control.Subscribed(Subscription) {
+		return nil, errors.New(`webhook: the client already has webhooks, or a subscription named "webhooks"`)
 	}
 
-	for _, task := range webhooks.Tasks() {
-		task.Name = "webhooks:" + task.Name
-		if err := client.AddTask(task); err != nil {
-			return nil, err
-		}
+	p := &Publisher[Tx]{client: client, config: config.withDefaults()}
+	p.dead = inbox.Records{DB: control.DB, Service: control.Name, Subscription: Subscription}
+	p.queue = &scheduler.Queue[delivery]{
+		Scheduler:   control.Scheduler,
+		Table:       deliveries,
+		Name:        Subscription,
+		Timeout:     p.config.Timeout,
+		Backoff:     backoff.Doubling{Min: time.Second, Max: time.Hour},
+		Concurrency: maxRequests,
+		PerTenant:   p.config.Concurrency,
+		Run:         p.attempt,
+		Abandon:     p.abandon,
 	}
-	return webhooks, client.AddTask(retryproof.Task{Name: deliverTask, RunOnce: p.deliver})
+	p.queue.Add("webhooks", 2*time.Second)
+	control.SetRedriver(Subscription, p.redrive)
+	return p, nil
 }
 
 func (c Config) validate() error {
@@ -126,8 +122,8 @@ func (c Config) validate() error {
 	if c.Endpoint == nil {
 		errs = append(errs, errors.New("webhook: Config.Endpoint is required"))
 	}
-	if c.Timeout < 0 || c.Concurrency < 0 || c.MaxAttempts < 0 {
-		errs = append(errs, errors.New("webhook: Config.Timeout, Concurrency and MaxAttempts must not be negative"))
+	if c.Timeout < 0 || c.Concurrency < 0 || c.GiveUpAfter < 0 {
+		errs = append(errs, errors.New("webhook: Config.Timeout, Concurrency and GiveUpAfter must not be negative"))
 	}
 	return errors.Join(errs...)
 }
@@ -135,72 +131,52 @@ func (c Config) validate() error {
 func (c Config) withDefaults() Config {
 	c.Timeout = cmp.Or(c.Timeout, 15*time.Second)
 	c.Concurrency = cmp.Or(c.Concurrency, 8)
-	c.MaxAttempts = cmp.Or(c.MaxAttempts, 100)
+	c.GiveUpAfter = cmp.Or(c.GiveUpAfter, 72*time.Hour)
 	if c.Transport == nil {
 		c.Transport = httppool.DropIdleOnTimeout(publicTransport(c.Concurrency))
 	}
 	return c
 }
 
-// sendBatch is the number of events that Send stores per transaction.
-const sendBatch = 32
-
-// Send stores the outbox's events for delivery. An event whose body is not JSON is rejected with
-// CodePermanent.
-func (p *publisher) Send(ctx context.Context, messages ...queue.Message) error {
-	defer p.wake()
-
-	results := make(queue.SendErrors, len(messages))
-	for start := 0; start < len(messages); start += sendBatch {
-		end := min(start+sendBatch, len(messages))
-		p.store(ctx, messages[start:end], results[start:end])
+// Publish stores an event in tx, and retryproof.Client.Run delivers it if tx commits. The event's Group
+// names its endpoint and is required, its Body must be JSON, and its Headers are not sent. While an
+// event waits, publishing its ID, Type and Group again has no effect.
+func (p *Publisher[Tx]) Publish(ctx context.Context, tx Tx, e retryproof.Event) error {
+	now, trace := p.queue.Clock.Now(), map[string]string{}
+	p.client.Control().InjectTrace(ctx, trace)
+	e.Trace, e.At = cmp.Or(e.Trace, e.Headers[core.TraceParent], trace[core.TraceParent]), cmp.Or(e.At, now)
+	if e.ID == "" {
+		e.ID = entropy.Token(p.queue.Rand)
 	}
-	return results.Err()
+
+	ctx, cancel := p.queue.Clock.WithTimeout(ctx, p.client.Config().Timeout)
+	defer cancel()
+	defer p.client.Control().WakeAfterCommit(ctx, p.queue.Wake())
+
+	add := func(tx *store.Tx) error { return p.add(tx, e, now) }
+	return p.client.DB().Within(tx).Update(ctx, store.Op{Name: "webhook.publish", Now: now, Decide: add})
 }
 
-// store inserts a pending delivery for each valid message, and sets results[i] to the error for
-// messages[i], or nil.
-func (p *publisher) store(ctx context.Context, messages []queue.Message, results []error) {
-	now := p.client.Clock.Now()
-	var rows []*delivery
-	for i, m := range messages {
-		if !json.Valid(m.Body) {
-			results[i] = retrytype.Reject(retrytype.CodePermanent, "webhook: Event.Body must be JSON", nil)
-			continue
-		}
-		rows = append(rows, newDelivery(m, now))
+func (p *Publisher[Tx]) add(tx *store.Tx, e retryproof.Event, now time.Time) error {
+	if e.Group == "" || !json.Valid(e.Body) {
+		return store.Invalid("webhook: Event.Group must name an endpoint, and Event.Body must be JSON")
+	}
+	if err := core.Event(e).Check(); err != nil {
+		return err
 	}
 
-	err := p.db.Update(ctx, store.Op{Name: "webhook.store", Now: now, Decide: func(tx *store.Tx) error {
-		for _, row := range rows {
-			if deliveries.GetFresh(tx, store.S(row.id)) == nil {
-				deliveries.Put(tx, row)
-			}
-		}
-		return nil
-	}})
-	if half := len(messages) / 2; half > 0 && retrytype.CodeOf(err) == retrytype.CodeTooLarge {
-		p.store(ctx, messages[:half], results[:half])
-		p.store(ctx, messages[half:], results[half:])
-		return
+	// The ID is signed as part of a dot-separated string, so it must not contain a dot.
+	id := retrytype.Derive("msg", string(p.queue.DB.ID()), p.queue.Service, e.Group, e.Type, e.ID)
+	if deliveries.GetFresh(tx, store.S(id)) == nil {
+		deliveries.Save(tx, &delivery{id: string(id), service: p.queue.Service, event: e}, now)
 	}
-
-	for i := range results {
-		results[i] = cmp.Or(results[i], err)
-	}
+	return nil
 }
 
-// deliver attempts a batch of due events: in the background during Client.Run, and otherwise one
-// after another. It returns the number of attempts that have finished.
-func (p *publisher) deliver(ctx context.Context) (int, error) {
-	due, err := p.findDue(ctx)
-	for _, d := range due {
-		worker.Go(ctx, func(ctx context.Context) { p.attempt(ctx, d) })
-	}
-	if worker.Running(ctx) {
-		return 0, err // each attempt wakes the task when it finishes
-	}
-	return len(due), err
+// CountDeadLetters returns the number of a service's dead webhooks. They are part of
+// retryproof.Stats.InboxDeadLetters.
+func CountDeadLetters(ctx context.Context, db store.DB, service string) (int64, error) {
+	return inbox.CountDeadLetters(ctx, db, service, store.S(Subscription))
 }
 
 // Backlog returns the number of the database's events that wait for delivery, and the Event.At of

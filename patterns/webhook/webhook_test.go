@@ -16,7 +16,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -59,7 +61,7 @@ func (f *fixture) requestsTo(endpoint string) []received {
 }
 
 // process creates a replica on db without starting it.
-func (f *fixture) process(db store.DB) (app, webhooks *retryproof.Client[*store.Tx]) {
+func (f *fixture) process(db store.DB) (app *retryproof.Client[*store.Tx], webhooks *Publisher[*store.Tx]) {
 	app, err := retryproof.New(store.Portable(db), retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
 	f.check(err)
 
@@ -74,7 +76,7 @@ func (f *fixture) process(db store.DB) (app, webhooks *retryproof.Client[*store.
 }
 
 // start runs a replica until the test ends, and returns its client for webhooks.
-func (f *fixture) start() *retryproof.Client[*store.Tx] {
+func (f *fixture) start() *Publisher[*store.Tx] {
 	app, webhooks := f.process(f.db)
 	var running sync.WaitGroup
 	running.Go(func() { _ = app.Run(f.t.Context()) })
@@ -82,9 +84,9 @@ func (f *fixture) start() *retryproof.Client[*store.Tx] {
 	return webhooks
 }
 
-func (f *fixture) publish(client *retryproof.Client[*store.Tx], endpoint string, count int) {
+func (f *fixture) publish(client *Publisher[*store.Tx], endpoint string, count int) {
 	for i := range count {
-		f.check(client.Transact(f.t.Context(), func(ctx context.Context, tx *store.Tx) error {
+		f.check(client.client.Transact(f.t.Context(), func(ctx context.Context, tx *store.Tx) error {
 			event := retryproof.Event{Type: "order.placed", Group: endpoint, Body: fmt.Appendf(nil, `{"n":%d}`, i)}
 			return client.Publish(ctx, tx, event)
 		}))
@@ -170,7 +172,7 @@ func TestPublisher_BadEndpointsDelayNoOtherAndLoseNothing(t *testing.T) {
 
 		client := f.start()
 		f.publish(client, "down-0", 300)
-		for i := range 20 { // together they want more than sharedRequests
+		for i := range 20 {
 			f.publish(client, fmt.Sprint("hung-", i), 10)
 			f.publish(client, fmt.Sprint("slow-", i), 10)
 		}
@@ -204,7 +206,7 @@ func TestPublisher_RejectedEventDoesNotBlockItsEndpoint(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, f *fixture) {
 		f.respond = func(r *http.Request) (int, http.Header) {
 			if r.Header.Get("Webhook-Id") == f.requestsTo("a")[0].id {
-				return http.StatusFound, http.Header{"Retry-After": {"60"}}
+				return http.StatusFound, nil
 			}
 			return http.StatusAccepted, nil
 		}
@@ -212,16 +214,73 @@ func TestPublisher_RejectedEventDoesNotBlockItsEndpoint(t *testing.T) {
 		f.publish(f.start(), "a", 20)
 		pass(t.Context(), 59*time.Second)
 		f.wantBacklog(1)
-		if got := len(f.requestsTo("a")); got != 20 {
-			t.Errorf("got %d requests before Retry-After, want 20", got)
+	})
+}
+
+func TestPublisher_RetryAfterPausesTheEndpoint(t *testing.T) {
+	t.Parallel()
+	for _, value := range []string{"50", "Sat, 01 Jan 2000 00:00:50 GMT"} {
+		inVirtualTime(t, func(t *testing.T, f *fixture) {
+			f.respond = func(*http.Request) (int, http.Header) {
+				if len(f.requestsTo("a")) == 1 {
+					return http.StatusTooManyRequests, http.Header{"Retry-After": {value}}
+				}
+				return http.StatusOK, nil
+			}
+
+			client := f.start()
+			for range 7 {
+				f.publish(client, "a", 1)
+				pass(t.Context(), 7*time.Second)
+			}
+			f.wantBacklog(7)
+			pass(t.Context(), 10*time.Second)
+			f.wantBacklog(0)
+		})
+	}
+}
+
+func TestPublisher_ManySlowEndpointsLeaveRoom(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, f *fixture) {
+		f.respond = func(r *http.Request) (int, http.Header) {
+			pass(r.Context(), 10*time.Second)
+			return http.StatusOK, nil
+		}
+		client := f.start()
+		for i := range 130 {
+			f.publish(client, fmt.Sprint("slow-", i), 8)
+		}
+
+		pass(t.Context(), time.Second)
+		f.publish(client, "healthy", 1)
+		pass(t.Context(), time.Second)
+		if len(f.requestsTo("healthy")) != 1 {
+			t.Error("the event waits for other endpoints")
 		}
 	})
 }
 
-// relayAndDeliver runs single steps until nothing is due.
-func (f *fixture) relayAndDeliver(app *retryproof.Client[*store.Tx]) {
+func TestPublisher_OperatorCancelsToDeadLetter(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, f *fixture) {
+		app, client := f.process(f.db)
+		f.publish(client, "a", 1)
+		f.check(client.queue.Each(t.Context(), scheduler.Waiting, func(e scheduler.Entry) bool {
+			return client.queue.Cancel(t.Context(), e.ID, "ann", "test order") == nil
+		}))
+
+		f.wantBacklog(0)
+		if page, err := admin.New(app).DeadLetters(t.Context(), admin.Filter{}); len(page.Items) != 1 {
+			t.Errorf("got %+v, %v, want the webhook", page, err)
+		}
+	})
+}
+
+// deliver runs single steps until nothing is due.
+func (f *fixture) deliver(app *retryproof.Client[*store.Tx]) {
 	for _, task := range app.Tasks() {
-		if task.Name == "webhooks:relay" || task.Name == deliverTask {
+		if task.Name == "webhooks" {
 			_, err := task.RunOnce(f.t.Context())
 			f.check(err)
 		}
@@ -230,7 +289,7 @@ func (f *fixture) relayAndDeliver(app *retryproof.Client[*store.Tx]) {
 
 func TestPublisher_DeadLettersAndRedrivesWithSameID(t *testing.T) {
 	t.Parallel()
-	for status, attempts := range map[int]int{http.StatusInternalServerError: 100, http.StatusGone: 1} {
+	for status, attempts := range map[int]int{http.StatusInternalServerError: 73, http.StatusGone: 1} {
 		inVirtualTime(t, func(t *testing.T, f *fixture) {
 			f.respond = func(*http.Request) (int, http.Header) { return status, nil }
 			app, client := f.process(f.db)
@@ -238,18 +297,18 @@ func TestPublisher_DeadLettersAndRedrivesWithSameID(t *testing.T) {
 			app.AddObserver(seen)
 			f.publish(client, "a", 1)
 			for range 110 {
-				f.relayAndDeliver(app)
+				f.deliver(app)
 				pass(t.Context(), time.Hour)
 			}
 
-			dead, err := client.DeadLetters(t.Context(), "", nil, 10)
+			dead, err := app.DeadLetters(t.Context(), Subscription, nil, 10)
 			if len(dead) != 1 || dead[0].Message.Group != "a" || len(f.got) != attempts {
 				t.Fatalf("got %+v, %v after %d requests, want a dead letter after %d", dead, err, len(f.got), attempts)
 			}
 
 			status = http.StatusOK
-			f.check(client.Redrive(t.Context(), "", dead[0].ID))
-			f.relayAndDeliver(app)
+			f.check(app.Redrive(t.Context(), Subscription, dead[0].ID))
+			f.deliver(app)
 			if first, last := f.got[0], f.got[attempts]; first.id != last.id || first.body != last.body {
 				t.Errorf("got %+v after the redrive, want %+v", last, first)
 			}
@@ -281,33 +340,33 @@ func (d dyingDB) Update(ctx context.Context, op store.Op) error {
 func TestPublisher_ResendsAfterCrashOnceLeaseEnds(t *testing.T) {
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T, f *fixture) {
-		app, client := f.process(dyingDB{f.db})
+		_, client := f.process(dyingDB{f.db})
 		f.publish(client, "a", 1)
-		f.relayAndDeliver(app)
+		_, _ = client.queue.RunOnce(t.Context()) // it cannot store the result
 
 		f.start()
 		pass(t.Context(), time.Minute)
 		got := f.requestsTo("a")
-		if len(got) != 2 || got[0].id != got[1].id || got[1].at.Sub(got[0].at) < 20*time.Second {
-			t.Errorf("got %+v, want the same ID again after 20 s", got)
+		if len(got) != 2 || got[0].id != got[1].id || got[1].at.Sub(got[0].at) < 15*time.Second {
+			t.Errorf("got %+v, want the same ID again after 15 s", got)
 		}
 	})
 }
 
-func TestPublisher_DeadLettersBodyThatIsNotJSON(t *testing.T) {
+func TestPublish_StoresNothingIfInvalidOrRolledBack(t *testing.T) {
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T, f *fixture) {
-		client := f.start()
-		f.check(client.Transact(t.Context(), func(ctx context.Context, tx *store.Tx) error {
-			return client.Publish(ctx, tx,
-				retryproof.Event{Group: "a", Body: []byte("tea")}, retryproof.Event{Group: "a", Body: []byte("1")})
-		}))
-		pass(t.Context(), 5*time.Second)
-
-		stats, err := client.Stats(t.Context())
-		if stats.OutboxDeadLetters != 1 || len(f.requestsTo("a")) != 1 {
-			t.Errorf("got %+v, %v and %d requests, want one dead letter and one request", stats, err, len(f.got))
+		app, client := f.process(f.db)
+		for _, e := range []retryproof.Event{{Group: "a", Body: []byte("tea")}, {Body: []byte("1")}} {
+			err := app.Transact(t.Context(), func(ctx context.Context, tx *store.Tx) error {
+				f.check(client.Publish(ctx, tx, retryproof.Event{Group: "a", Body: []byte("1")}))
+				return client.Publish(ctx, tx, e)
+			})
+			if retrytype.CodeOf(err) != retrytype.CodeInvalid {
+				t.Errorf("%+v: got %v, want CodeInvalid", e, err)
+			}
 		}
+		f.wantBacklog(0)
 	})
 }
 
@@ -321,7 +380,8 @@ func TestPublisher_DefaultTransportRejectsInternalAddresses(t *testing.T) {
 	config := Config{Endpoint: func(context.Context, string) (Endpoint, error) {
 		return Endpoint{URL: strings.Replace(server.URL, "127.0.0.1", "localhost", 1), Secrets: []string{secret}}, nil
 	}}
-	p := &publisher{config: config.withDefaults(), client: retryproof.Config{Clock: clock.System()}}
+	_, p := (&fixture{t: t}).process(memory.New())
+	p.config = config.withDefaults()
 	if err := p.post(t.Context(), &delivery{}); err == nil || !strings.Contains(err.Error(), "not public") {
 		t.Errorf("got %v, want the address rejected", err)
 	}

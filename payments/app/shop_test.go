@@ -93,7 +93,7 @@ func TestShopWebhooks_OperatorRedrivesDeadLetter(t *testing.T) {
 	w.send(sale("a", "7", "pm_1"))
 	w.sendShopWebhooks()
 
-	id := w.system.WebhookClient().Config().Service + "/" + idOf("merchant m1", "a").Sub("SUCCEEDED")
+	id := webhook.Subscription + "/" + idOf("merchant m1", "a").Sub("SUCCEEDED")
 	if got := w.deadLetters(); len(got) != 1 || got[0].ID != id || got[0].Group != "m1" {
 		t.Fatalf("got %+v, want the webhook", got)
 	}

@@ -51,11 +51,5 @@ func (a *App) runTasks(ctx context.Context, prefix string) (total int, err error
 // never sent because their queue message was lost.
 func (a *App) NotifyOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "notify:") }
 
-// WebhooksOnce moves one batch of merchant webhooks from the outbox to the delivery queue, and
-// tries to deliver those that are due. It returns the number of delivery attempts.
-func (a *App) WebhooksOnce(ctx context.Context) (int, error) {
-	if _, err := a.runTasks(ctx, "webhooks:relay"); err != nil {
-		return 0, err
-	}
-	return a.runTasks(ctx, "webhooks:deliver")
-}
+// WebhooksOnce sends one batch of due merchant webhooks, and returns how many were delivered.
+func (a *App) WebhooksOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "webhooks") }

@@ -143,7 +143,9 @@ func TestShopWebhooks_AreNotThrottledByAnotherShopsBacklog(t *testing.T) {
 	for _, backlog := range []int{0, 63} {
 		w := newWorld(t, (&shopEndpoint{}).install, func(w *world) {
 			endpoint, _ := w.deps.Webhook("m1")
-			w.deps.Webhook = func(string) (webhook.Endpoint, bool) { return endpoint, true }
+			w.deps.Webhook = func(merchant string) (webhook.Endpoint, bool) {
+				return webhook.Endpoint{URL: "https://" + merchant, Secrets: endpoint.Secrets}, true
+			}
 			w.deps.WebhookTransport = failingShop{}
 		})
 		for i := range backlog {
@@ -156,13 +158,16 @@ func TestShopWebhooks_AreNotThrottledByAnotherShopsBacklog(t *testing.T) {
 			want(t, w.send(r), http.StatusCreated, "")
 		}
 		if n, err := w.system.WebhooksOnce(t.Context()); n != 8 || err != nil {
-			t.Errorf("with %d webhooks waiting for m1, one scan started %d of m2's 8 (%v)", backlog, n, err)
+			t.Errorf("with %d webhooks waiting for m1, one step delivered %d of m2's 8 (%v)", backlog, n, err)
 		}
 	}
 }
 
 type failingShop struct{}
 
-func (failingShop) RoundTrip(*http.Request) (*http.Response, error) {
+func (failingShop) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL.Host == "m2" {
+		return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil
+	}
 	return &http.Response{StatusCode: http.StatusServiceUnavailable, Body: http.NoBody}, nil
 }

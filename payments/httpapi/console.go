@@ -43,10 +43,7 @@ func (s *Server) Console(config admin.Config) (http.Handler, error) {
 		{Name: "jobs", Title: "Background jobs", Template: jobsTemplate, Load: s.showJobs},
 	})
 
-	if s.system.WebhookClient() == nil {
-		return admin.New(s.client).Handler(config)
-	}
-	return admin.New(s.client, s.system.WebhookClient()).Handler(config)
+	return admin.New(s.client).Handler(config)
 }
 
 // formatter is embedded in the data of a page, for its template.

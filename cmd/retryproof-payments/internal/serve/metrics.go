@@ -44,7 +44,6 @@ var metricHelp = map[string]string{
 	"retryproof_rebuilt_total":                   "Payments and refunds that the database had lost and that were rebuilt from the provider's records.",
 	"retryproof_rate_limited_total":              "Requests rejected because the caller exceeded a limit such as --max-declines, by limit.",
 	"retryproof_shop_webhooks_total":             "Attempts to deliver a webhook to a merchant, by result.",
-	"retryproof_shop_webhook_dead_letters":       "Webhooks to merchants that are no longer retried until an operator redrives them.",
 	"retryproof_shop_webhook_oldest_age_seconds": "Age of the oldest webhook that its merchant has not acknowledged; 0 if there is none.",
 	"retryproof_replayed_events_total":           "Events lost by the queue and later applied from the payment records.",
 	"retryproof_refund_recovery_total":           "Steps in resolving refunds with an unknown outcome, by result, such as recovery_attempt, recovered or still_unknown.",

@@ -102,10 +102,6 @@ func parseWebhooks(text []byte) (map[string]webhook.Endpoint, error) {
 }
 
 func (s *service) watchWebhooks() {
-	stats := func(ctx context.Context) (retryproof.Stats, error) { return s.system.WebhookClient().Stats(ctx) }
-	gauge(s.metrics, "retryproof_shop_webhook_dead_letters", stats,
-		func(stats retryproof.Stats) float64 { return float64(stats.OutboxDeadLetters) })
-
 	oldest := func(ctx context.Context) (time.Time, error) {
 		_, at, err := webhook.Backlog(ctx, s.store.DB)
 		return at, err
