@@ -132,3 +132,28 @@ func ExampleParseKey() {
 	fmt.Println(retrytype.CodeOf(err), retrytype.OutcomeOf(err))
 	// Output: key-malformed not done
 }
+
+// An email is sent if the order commits, and never twice.
+func ExampleRunner_Start() {
+	ctx, stop := context.WithCancel(context.Background())
+	client := newClient(retryproof.Config{Service: "shop"})
+
+	// Without RetryFor, a call whose outcome is unknown is never repeated.
+	email, err := retryproof.Define(client, "email", retryproof.Operation[store.DB, string, bool, bool]{
+		Call: func(_ context.Context, _, to string) (bool, error) {
+			defer stop()
+			fmt.Println("receipt sent to", to)
+			return true, nil
+		},
+	})
+	check(err)
+
+	check(client.Transact(ctx, func(ctx context.Context, tx store.DB) error {
+		// Insert the order here.
+		scope := retrytype.Scope{Caller: "ann", Key: "order-17"}
+		return email.Start(ctx, tx, scope, "ann@example.com")
+	}))
+
+	check(client.Run(ctx))
+	// Output: receipt sent to ann@example.com
+}

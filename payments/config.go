@@ -61,8 +61,8 @@ type Config struct {
 
 	// ResolveEvery is the interval at which recovery polls for unknown outcomes. Defaults to 2 s.
 	ResolveEvery time.Duration
-	// ResolveRate is the most recovery attempts per second. The limit applies separately to payments
-	// and to refunds in each process, so three processes can make up to 6 × ResolveRate in total.
+	// ResolveRate is the most recovery attempts per second. It applies to all processes
+	// together, and separately to payments and to refunds.
 	// Defaults to 5.
 	ResolveRate float64
 	// AlertAfter is the number of inconclusive recovery attempts that raises an alert. Defaults to 10.

@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -75,6 +76,7 @@ type replica struct {
 	handler http.Handler
 	tasks   func() []retryproof.Task
 	stats   func(context.Context) (retryproof.Stats, error)
+	control *control.Service
 	second  bool // set on the extra replica that handles a concurrent duplicate request without faults
 
 	attempts []*attempt // the runs of Operation.Call in progress; world.mu guards it
@@ -245,7 +247,7 @@ func (d database[Tx]) Update(ctx context.Context, op store.Op) error {
 	if d.replica.crashed() {
 		return errDetached
 	}
-	if !strings.HasPrefix(op.Name, "operation.") || op.Name == "operation.define" {
+	if !strings.HasPrefix(op.Name, "operation.") || op.Name == "operation.define" || op.Name == "operation.retry" {
 		return d.Transactor.Update(ctx, op) // failed bookkeeping can at most cause a retry or redelivery
 	}
 
@@ -289,6 +291,7 @@ var commitSubjects = map[string]string{
 	"transact":             "a transaction without an idempotency key",
 	"inbox.apply":          "the subscriber's transaction",
 	"operation.begin":      "the claim on the operation's idempotency key",
+	"operation.claim":      "the claim of a background attempt",
 	"operation.takeover":   "a takeover of the operation",
 	"operation.transition": "the operation's outcome",
 	"operation.release":    "the release of the operation's key",

@@ -23,6 +23,7 @@
 // The test fails if an Operation.Call returns a Failure or NoEffect after an ambiguous response
 // although the provider has acted, or if it sends another request when it is repeated. An operation
 // may stay unknown if its call never took effect, may not be repeated and is not found by Lookup.
+// Operations from Runner.Start are tested too; those for a later time run immediately.
 //
 // # Limits
 //

@@ -14,7 +14,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -118,7 +120,7 @@ func (s *scenario[Tx]) start(ctx context.Context) (*replica, error) {
 	}
 	client.Control().Transient = true
 	client.AddObserver(r)
-	r.tasks, r.stats = client.Tasks, client.Stats
+	r.tasks, r.stats, r.control = client.Tasks, client.Stats, client.Control()
 
 	p := &Process[Tx]{Client: client, replica: r}
 	p.HTTP = &http.Client{Transport: p.Transport(http.DefaultTransport)}
@@ -208,19 +210,23 @@ func (s *scenario[Tx]) complete(ctx context.Context) error {
 		return s.failed()
 	case final && idle:
 		return s.checkCounts(true)
-	case len(s.plan) > 0 && (s.AllowUnknown || !final && s.unprovable()):
+	case len(s.plan) > 0 && (s.AllowUnknown || s.unprovable()):
 		return s.checkCounts(false)
-	case final:
+	case final && s.current.finishedOperations():
 		return cmp.Or(s.checkCounts(true), hinted(errors.New("an event or message was still unhandled after the last retry"),
 			"a subscriber keeps failing; the steps show its error"))
 	}
 
+	problem := fmt.Errorf("the request got no final response after %d attempts", maxRounds)
+	if final {
+		problem = errors.New("an operation never finished")
+	}
 	hint := "the handler fails even without a fault; if that status is expected, set Case.Status"
 	if len(s.plan) > 0 {
 		hint = "an operation recovers through RetryFor, or through a Lookup that finds the call by its key; " +
 			"if the provider supports neither, set Case.AllowUnknown"
 	}
-	return cmp.Or(s.checkCounts(false), hinted(fmt.Errorf("the request got no final response after %d attempts", maxRounds), hint))
+	return cmp.Or(s.checkCounts(false), hinted(problem, hint))
 }
 
 // restart replaces the crashed replica.
@@ -319,7 +325,21 @@ func (r *replica) runTasks(prefix string) {
 	}
 }
 
-// idle reports whether every event has been sent and handled.
+// finishedOperations reports whether every operation has finished, or waits for a third party. It makes
+// those that were started for a later time due now.
+func (r *replica) finishedOperations() bool {
+	c, finished := r.control, true
+	err := engine.EachUnresolved(r.ctx, c.DB, c.Name, "", scheduler.Cursor{}, func(g *engine.Guard, _ scheduler.Cursor) bool {
+		if op := c.Operation(g.Name); op != nil && g.State == engine.Scheduled && g.Tries == 0 {
+			_ = op.Retry(r.ctx, g.ID, "retrytest") // the next round tries again
+		}
+		finished = finished && g.Waiting(c.Clock.Now())
+		return true
+	})
+	return finished && err == nil
+}
+
+// idle reports whether every event has been sent and handled, and every operation has finished.
 func (r *replica) idle() bool {
 	if r.crashed() || r.world.hasMessages(r.ctx) {
 		return false
@@ -329,5 +349,5 @@ func (r *replica) idle() bool {
 	if err != nil {
 		r.note("cannot count the unsent outbox events: " + err.Error())
 	}
-	return err == nil && stats.OutboxEvents == 0
+	return err == nil && stats.OutboxEvents == 0 && r.finishedOperations()
 }
