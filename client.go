@@ -73,9 +73,7 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 	c.tasks.Add(worker.Loop{Name: "subscriptions", Idle: time.Minute, Step: c.checkSubscriptions})
 
 	if config.Queue != nil {
-		if err := c.addRelays(config.Queue); err != nil {
-			return nil, err
-		}
+		c.addRelays(config.Queue)
 	}
 	return c, nil
 }

@@ -55,9 +55,7 @@ func (c *Client[Tx]) DeadLetters(ctx context.Context, subscription string, after
 }
 
 func (c *Client[Tx]) deadEvents(ctx context.Context, after *DeadLetter, limit int) ([]DeadLetter, error) {
-	query := outbox.ListDeadLetters{Limit: limit}
-	query.After.Key, query.After.DeadLetteredAt = after.ID, after.At
-	rows, err := c.outbox().ListDeadLetters(ctx, query)
+	rows, err := c.outbox().DeadLetters(ctx, outbox.DeadLetter{Key: after.ID, DeadLetteredAt: after.At}, limit)
 
 	var page []DeadLetter
 	for _, row := range rows {
@@ -101,8 +99,7 @@ func (c *Client[Tx]) Redrive(ctx context.Context, subscription, id string, opts 
 	defer cancel()
 
 	if subscription == "" {
-		redrive := outbox.Redrive{EventID: id, Body: options.body}
-		found, err := c.outbox().Redrive(ctx, redrive)
+		found, err := c.outbox().Redrive(ctx, id, options.body)
 		if err == nil && !found {
 			err = errNoDeadLetter
 		}

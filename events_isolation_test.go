@@ -211,7 +211,7 @@ func worstDelay(a *app, n int, warmUp time.Duration) (seconds int64) {
 	a.must(a.AddTask(retryproof.Task{Name: "traffic", Interval: time.Minute, RunOnce: func(context.Context) (int, error) {
 		return 0, a.publish(nil, retryproof.Event{Type: "healthy"})
 	}}))
-	a.pass(30 * time.Minute)
+	a.pass(45 * time.Minute)
 	equal(a, "dead letters", a.stats().InboxDeadLetters, int64(n))
 	return worst.Load()
 }

@@ -172,8 +172,10 @@ func TestRun_HungHandlerIsAbandoned(t *testing.T) {
 		a.background()
 
 		a.must(a.publish(nil, numbered(10, "g")...))
-		a.pass(2 * time.Minute)
-		a.wantBalance("ann", 9)
+		a.pass(30 * time.Second)
+		a.must(a.publish(nil, retryproof.Event{})) // its success rules out an outage
+		a.pass(90 * time.Second)
+		a.wantBalance("ann", 10)
 		a.wantLog("abandoned")
 		equal(t, "hung handlers", hung.Load(), 1)
 		equal(t, "stats", a.stats(), retryproof.Stats{InboxDeadLetters: 1})

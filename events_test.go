@@ -275,13 +275,16 @@ func TestSubscribe_PoisonIsNotAnOutage(t *testing.T) {
 			eachQueue(t, func(a *app) {
 				outage := true
 				a.must(a.Subscribe("billing", func(ctx context.Context, tx store.DB, m retryproof.Message) error {
-					if n, _ := strconv.Atoi(strings.TrimPrefix(m.ID, group)); outage || n < 40 {
+					if n, _ := strconv.Atoi(strings.TrimPrefix(m.ID, group)); outage || m.Type == "" && n < 40 {
 						return errBoom
 					}
-					return credit(ctx, tx, "ann", 1)
+					return credit(ctx, tx, "ann"+m.Type, 1)
 				}, retryproof.WithMaxAttempts(3)))
 				wait := func(minutes int) {
 					for range minutes {
+						if !outage {
+							a.must(a.publish(nil, retryproof.Event{Type: "traffic"}))
+						}
 						a.drain()
 						a.clock.Advance(time.Minute)
 					}

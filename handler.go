@@ -177,10 +177,6 @@ func (b *batchCall[Tx]) handleNew(ctx context.Context, tx Tx, first []bool) erro
 			return err
 		}
 		b.batch.Current.Store(nil)
-
-		if b.batch.DryRun {
-			return inbox.ErrDryRun
-		}
 	}
 	return nil
 }

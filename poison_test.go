@@ -70,10 +70,10 @@ func TestSubscribe_RunOfPoisonInOneGroupBacksOffOnce(t *testing.T) {
 	t.Parallel()
 	s := newQueueApp(t, func(*queue.Features) {})
 	s.must(s.Subscribe("billing", func(ctx context.Context, tx store.DB, m retryproof.Message) error {
-		if n, _ := strconv.Atoi(strings.TrimPrefix(m.ID, "g")); n < 40 || n == 60 {
+		if n, err := strconv.Atoi(strings.TrimPrefix(m.ID, "g")); err == nil && (n < 40 || n == 60) {
 			return errBoom
 		}
-		return credit(ctx, tx, "ann", 1)
+		return credit(ctx, tx, map[string]string{"g": "ann"}[m.Group], 1)
 	}))
 	s.must(s.publish(nil, numbered(100, "g")...))
 	s.wantStep("relay", 64)
@@ -82,7 +82,10 @@ func TestSubscribe_RunOfPoisonInOneGroupBacksOffOnce(t *testing.T) {
 	var waited time.Duration
 	for len(s.queue.delays) < 40*19+3 {
 		before := len(s.queue.delays)
-		_, _ = s.step("consume:billing")
+		s.send(fmt.Sprint("traffic", before), "")
+		for n := 1; n > 0; {
+			n, _ = s.step("consume:billing")
+		}
 		if len(s.queue.delays) > before {
 			waited += s.queue.delays[before]
 			s.clock.Advance(s.queue.delays[before])

@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/internal/poison"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 )
@@ -22,7 +23,8 @@ type Sender interface {
 	// order within each group and be safe for concurrent use. [queue.SendEach] implements it for a
 	// producer that takes one message at a time.
 	//
-	// A message that fails is sent again with the same ID. To dead-letter it instead, return
+	// A message that fails is sent again with the same ID, not before the error's RetryAfter.
+	// To dead-letter it instead, return
 	// Reject(CodePermanent, ...).
 	Send(ctx context.Context, messages ...queue.Message) error
 }
@@ -144,8 +146,8 @@ type OutboxConfig struct {
 
 	// MaxAttempts is the number of failed sends after which an event is dead-lettered, provided
 	// that the broker has accepted other events since this one first failed, which rules out an
-	// outage. Otherwise it is retried for at least 24 hours. Failures with [retrytype.CodeUnavailable] are
-	// not counted. Defaults to 20.
+	// outage. Otherwise it is retried for at least 24 hours. Failures with a code such as
+	// [retrytype.CodeUnavailable] or [retrytype.CodeRateLimited] are not counted. Defaults to 20.
 	MaxAttempts int
 }
 
@@ -160,41 +162,27 @@ func (c OutboxConfig) validate() error {
 
 func (c OutboxConfig) pollInterval() time.Duration { return cmp.Or(c.PollInterval, time.Second) }
 
-func (c *Client[Tx]) addRelays(to Sender) error {
-	config := c.config.Outbox
-	lease := cmp.Or(config.Lease, 15*time.Second)
-	backlog, detector := new(worker.Signal), new(poison.Detector)
-	for i := range cmp.Or(config.Relays, 1) {
-		// Only a backlog wakes the additional relays, which would otherwise compete for a few events.
-		wake, idle := &c.wakeRelay, config.pollInterval()
-		if i > 0 {
-			wake, idle = backlog, 30*idle
-		}
-
-		relay, err := outbox.NewRelay(c.outbox(), to, outbox.Config{
-			Lease:       lease,
-			SendTimeout: min(5*time.Second, lease/3),
-			MaxAttempts: config.MaxAttempts,
-			Wake:        wake,
-			Backlog:     backlog,
-			Poison:      detector,
-			Clock:       c.config.Clock,
-			Rand:        c.config.Rand,
-			Observe:     c.observeEvent,
-		})
-		if err != nil {
-			return err
-		}
-
-		c.tasks.Add(worker.Loop{
-			Name:  "relay",
-			Step:  c.afterSubscribing(relay.RunOnce),
-			Idle:  idle,
-			Polls: true,
-			Wake:  wake,
-		})
+func (c *Client[Tx]) addRelays(to Sender) {
+	config := outbox.Config{
+		Lease:   cmp.Or(c.config.Outbox.Lease, 15*time.Second),
+		Policy:  &poison.Policy{MaxAttempts: c.config.Outbox.MaxAttempts},
+		Gate:    &scheduler.Gate{Scheduler: c.control.Scheduler, Kind: "outbox", Name: c.config.Service},
+		Wake:    &c.wakeRelay,
+		Backlog: new(worker.Signal),
+		Observe: c.observeEvent,
+		Clock:   c.config.Clock,
+		Rand:    c.config.Rand,
 	}
-	return nil
+	c.control.Scheduler.AddSource(c.outbox().Work(config.Gate, &c.wakeRelay))
+
+	idle := c.config.Outbox.pollInterval()
+	for range cmp.Or(c.config.Outbox.Relays, 1) {
+		step := c.afterSubscribing(outbox.NewRelay(c.outbox(), to.Send, config).RunOnce)
+		c.tasks.Add(worker.Loop{Name: "relay", Step: step, Idle: idle, Polls: true, Wake: config.Wake})
+
+		// Only a backlog wakes the additional relays, which would otherwise compete for a few events.
+		config.Wake, idle = config.Backlog, 30*c.config.Outbox.pollInterval()
+	}
 }
 
 func (c *Client[Tx]) observeEvent(event string, e core.Event) {

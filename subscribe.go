@@ -14,6 +14,7 @@ import (
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/internal/poison"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
@@ -125,10 +126,10 @@ func WithMessageID(extract func(Message) (string, error)) SubscribeOption {
 	return func(s *subscription) { s.identify = extract }
 }
 
-// WithMaxAttempts sets the number of deliveries after which a failing message is dead-lettered. The
+// WithMaxAttempts sets the number of attempts after which a failing message is dead-lettered. The
 // default is 20, which takes up to about 15 minutes. During an apparent outage (no other message
 // succeeds, or the error has a code such as [retrytype.CodeUnavailable]), retries continue past the limit for
-// one to two days.
+// one to two days. No retry comes sooner than the error's RetryAfter.
 func WithMaxAttempts(n int) SubscribeOption { return func(s *subscription) { s.maxAttempts = n } }
 
 // WithHandlerTimeout limits the time of one transaction. The default is 80% of the
@@ -192,11 +193,12 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 		call := &batchCall[Tx]{subscription: s, client: c, handle: handle, batch: batch}
 		return call.run(ctx)
 	}
+	gate := &scheduler.Gate{Scheduler: c.control.Scheduler, Kind: "subscription", Name: stored}
 	s.Consumer, err = inbox.New(c.source().Features(), records, apply, inbox.Config{
-		MaxAttempts: s.maxAttempts,
 		MaxBatch:    max(s.batchSize, 1),
 		Concurrency: s.concurrency,
-		Poison:      new(poison.Detector),
+		Policy:      &poison.Policy{MaxAttempts: s.maxAttempts},
+		Gate:        gate,
 		Timeout:     s.timeout,
 		Clock:       c.config.Clock,
 		Logger:      c.config.Logger.With("subscription", name),
@@ -205,13 +207,19 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 			c.observe("inbox", name, event, retrytype.EscapeID(newMessage(d.Message, d.Attempt).ID))
 		},
 	})
-	if err == nil && len(c.consumers) == 0 {
-		err = c.addQueueTasks()
-	}
 	if err != nil {
 		return err
 	}
+	if len(c.consumers) == 0 {
+		c.addQueueTasks()
+	}
+	c.control.Scheduler.AddSource(inbox.Work{Consumer: s.Consumer, Queued: c.local.Work(gate, s.consumer)})
+	c.consumers[name], c.consumers[stored] = s, s
+	c.tasks.Add(c.consumeLoop(name, s))
+	return nil
+}
 
+func (c *Client[Tx]) consumeLoop(name string, s *subscription) worker.Loop {
 	loop := worker.Loop{
 		Name:        "consume:" + name,
 		Step:        c.afterSubscribing(func(ctx context.Context) (int, error) { return s.RunOnce(ctx, c.source()) }),
@@ -222,23 +230,17 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	if c.config.Queue == nil {
 		loop.Idle, loop.Wake = 10*time.Minute, c.local.Signal(s.consumer) // see pollQueue
 	}
-	c.consumers[name], c.consumers[stored] = s, s
-	c.tasks.Add(loop)
-	return nil
+	return loop
 }
 
 // addQueueTasks adds the tasks that all subscriptions share.
-func (c *Client[Tx]) addQueueTasks() error {
+func (c *Client[Tx]) addQueueTasks() {
 	poll := worker.Loop{Name: "queue", Step: c.afterSubscribing(c.pollQueue), Idle: time.Minute, Polls: true}
-	if c.config.Queue != nil {
-		c.tasks.Add(poll)
-		return nil
+	if c.config.Queue == nil {
+		c.addRelays(c.local)
+		poll.Idle = 2 * c.config.Outbox.pollInterval() // it finds only what other processes have left
 	}
-
-	// It finds only the messages that other processes have left, so it can run less often than the relay.
-	poll.Idle = 2 * c.config.Outbox.pollInterval()
 	c.tasks.Add(poll)
-	return c.addRelays(c.local)
 }
 
 // pollQueue wakes the subscriptions that have messages in the database. If the service has switched

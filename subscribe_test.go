@@ -196,7 +196,7 @@ func TestSubscribe_DeadLetterPolicy(t *testing.T) {
 		"invalid":           {store.Invalid("no amount"), false, 0, 1},
 		"unknown type":      {retryproof.ErrUnknownType, false, 19, 20},
 		"poison":            {errBoom, true, 19, 20},
-		"blocks all others": {errBoom, false, 19, 20},
+		"blocks all others": {errBoom, false, day, 2*day + 10},
 		"dependency down":   {errDown, true, day, 2*day + 10},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -208,16 +208,18 @@ func TestSubscribe_DeadLetterPolicy(t *testing.T) {
 			s.send("a2", "")
 			s.clock.Advance(72 * time.Hour) // time without a consumer does not count
 
+			applied := 1
 			for round := range test.deadBy {
 				if round == test.survives {
-					s.want(1, 2, 0)
+					s.want(applied, 2, 0)
 				}
 				if test.othersSucceed {
-					s.send("b", "")
+					s.send(fmt.Sprint("b", round), "")
+					applied++
 				}
 				s.consume(1)
 			}
-			s.want(2, 0, 1)
+			s.want(applied+1, 0, 1)
 			s.wantLog("level=ERROR")
 		})
 	}
@@ -337,7 +339,7 @@ func TestDeadLetters_MessageStaysQueuedUntilStored(t *testing.T) {
 	s.consume(1)
 	s.queue.ackErr = nil
 	s.consume(1)
-	equal(t, "attempt", s.want(0, 0, 1)[0].Message.Attempt, 2)
+	equal(t, "attempt", s.want(0, 0, 1)[0].Message.Attempt, 1)
 
 	// A different message with the same ID must not be mistaken for the stored one.
 	s.must(s.queue.Send(t.Context(), queue.Message{ID: "a", Group: "other", Body: []byte("bad")}))

@@ -34,6 +34,7 @@ import (
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/poison"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
@@ -43,11 +44,6 @@ import (
 // Batch holds the messages that a [Handler] processes in one database transaction.
 type Batch struct {
 	Deliveries []queue.Delivery
-
-	// DryRun makes the handler roll back and return [ErrDryRun] after it has handled a message that is
-	// not a duplicate. The consumer uses such a trial to test whether another message is failing
-	// because of an outage.
-	DryRun bool
 
 	// FallbackID is the ID used for deduplication when a redriven dead letter has no message ID.
 	FallbackID string
@@ -67,13 +63,9 @@ type Batch struct {
 // Handler processes a batch of messages in one transaction.
 type Handler func(ctx context.Context, b *Batch) error
 
-// ErrDryRun is what a [Handler] returns after it has handled a [Batch.DryRun] batch successfully
-// and rolled it back.
-var ErrDryRun = errors.New("dry run rolled back: the message was handled only to test whether the handler works")
-
 // ErrUnknownType reports a message whose type has no handler, although a newer release of the
-// application may have one. The message is delivered Config.MaxAttempts times and then
-// dead-lettered, whether or not other messages succeed.
+// application may have one. The message is dead-lettered after its last attempt,
+// whether or not other messages succeed.
 var ErrUnknownType error = &retrytype.Error{
 	Outcome: retrytype.NotDone,
 	Code:    retrytype.CodePermanent,
@@ -98,18 +90,14 @@ type Config struct {
 	// seconds if the queue has none.
 	Timeout time.Duration
 
-	// MaxAttempts is the number of deliveries before a message may be dead-lettered. Defaults to 20.
-	MaxAttempts int
-
 	// MaxBatch is the maximum number of messages in a transaction.
 	MaxBatch int
 
 	// Concurrency is the maximum number of concurrent calls of RunOnce.
 	Concurrency int
 
-	// Poison detects whether a message fails because it is bad or because of an outage. The consumers
-	// of one subscription share it.
-	Poison *poison.Detector
+	Policy *poison.Policy
+	Gate   *scheduler.Gate
 
 	// Ignored returns those of the deliveries that are acknowledged without being handled.
 	Ignored func(context.Context, []queue.Delivery) []queue.Delivery
@@ -163,10 +151,7 @@ type Consumer struct {
 	handle  Handler
 	config  Config
 
-	stalled atomic.Bool // a message has nearly used up its attempts, and none has succeeded since
-
-	streaks streaks
-	slow    slowMessages
+	retries atomic.Int64 // the redelivered messages that are being handled
 
 	// hung holds the content digests of the messages whose handlers ignored their timeout and are
 	// still running.
@@ -180,7 +165,6 @@ type Consumer struct {
 // New returns a consumer that passes messages to handle, from a queue with the given features.
 // records identifies the subscription and stores its dead letters.
 func New(features queue.Features, records Records, handle Handler, config Config) (*Consumer, error) {
-	config.MaxAttempts = cmp.Or(config.MaxAttempts, 20)
 	config.Timeout = cmp.Or(config.Timeout, cmp.Or(features.Visibility, 30*time.Second)/5*4)
 
 	limited := features.Visibility > 0 && !features.ExtendsVisibility
@@ -203,6 +187,9 @@ func (c *Consumer) bound(ctx context.Context) (context.Context, context.CancelFu
 // scheduled for a delayed redelivery. Counting the latter keeps the worker loop from pausing after
 // a failure while other messages wait.
 func (c *Consumer) RunOnce(ctx context.Context, source Source) (int, error) {
+	if c.config.Gate.Closed(ctx, false) {
+		return 0, nil
+	}
 	deliveries, err := c.receive(ctx, source)
 	if err != nil || len(deliveries) == 0 {
 		return 0, err
@@ -223,13 +210,7 @@ func (c *Consumer) receive(ctx context.Context, source Source) ([]queue.Delivery
 	defer cancel()
 	defer worker.OnShutdown(ctx, cancel)()
 
-	// Receive enough messages for round.probe to find one behind the failing message.
-	limit := c.batchSize()
-	if c.stalled.Load() {
-		limit = maxReceived
-	}
-
-	deliveries, err := source.Receive(ctx, c.records.Name(), limit, wait)
+	deliveries, err := source.Receive(ctx, c.records.Name(), c.batchSize(), wait)
 	if err != nil && errors.Is(context.Cause(ctx), context.Canceled) {
 		return nil, nil
 	}
@@ -263,6 +244,10 @@ func (c *Consumer) shrink(n int) {
 	c.size, c.growAfter = max(1, min(c.size, n/4)), c.config.Clock.Now().Add(growthPause)
 }
 
+type timeoutError struct{ error }
+
+func (e timeoutError) Unwrap() error { return e.error }
+
 // applyWithTimeout runs the handler on b within Config.Timeout. A timeout is reported as a failure
 // of the message, even if the interrupted handler returns an error that indicates an outage.
 func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
@@ -284,11 +269,8 @@ func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 		context.AfterFunc(running, func() { c.hung.Delete(digest) }) //nolint:forbidigo // only under worker.Run
 	}
 	if err != nil && context.Cause(timed) != nil && context.Cause(ctx) == nil {
-		if d := b.Current.Load(); d != nil {
-			c.slow.add(c.records.contentDigest(d.Message))
-		}
 		message := fmt.Sprintf("the handler exceeded its timeout of %v", c.config.Timeout)
-		return &retrytype.Error{Code: retrytype.CodeUnknown, Message: message, Err: err}
+		return timeoutError{&retrytype.Error{Code: retrytype.CodeUnknown, Message: message, Err: err}}
 	}
 	return err
 }
@@ -303,7 +285,7 @@ func (c *Consumer) apply(ctx context.Context, b *Batch) (err error) {
 		}
 	}()
 
-	if err := c.handle(ctx, b); err != nil || b.DryRun {
+	if err := c.handle(ctx, b); err != nil {
 		return err
 	}
 	for i, d := range b.Deliveries {

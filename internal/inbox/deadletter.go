@@ -7,44 +7,58 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/poison"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// maxOutage is how long a message is retried while its failures look like an outage. The elapsed
-// time is estimated from the delivery count, so time without a running consumer is excluded, and
-// the real time may be up to twice as long. A queue that cannot delay redeliveries has no such
-// limit.
-const maxOutage = 24 * time.Hour
+// maxCrashes is the number of consecutive attempts that never ended, presumably because the process
+// crashed, after which a message that has used up its attempts is dead-lettered. A single one may be a
+// coincidence, such as a deployment or the start of a database outage.
+const maxCrashes = 3
 
-// shouldDeadLetter reports whether the failure is permanent, or has persisted for MaxAttempts
-// deliveries and is not explained by an outage. An outage stops counting as an explanation after
-// maxOutage, and never counts for [ErrUnknownType].
-func (c *round) shouldDeadLetter(d queue.Delivery, cause error) bool {
-	unknownType := errors.Is(cause, ErrUnknownType)
-	switch {
-	case isPermanent(cause) && !unknownType:
-		return true
-	case d.Attempt < c.config.MaxAttempts:
-		return false
-	case unknownType || c.backoff().AtLeast(d.Attempt, maxBackoff) >= maxOutage:
-		return true
+var errCrashed = errors.New("the process terminated while handling this message")
+
+// begin records the start of an attempt in the row of a redelivered message, unless the message must
+// wait or be dead-lettered. If busy, half of the workers are running retries. A message that timed out
+// then waits, because a few dozen of them would occupy every worker.
+func (r *round) begin(f *failure, now time.Time, busy bool) {
+	if f.Owner != "" {
+		f.crashes++
+		f.Release(now, now, errCrashed)
 	}
 
-	recently := c.config.Clock.Now().Add(-2 * maxBackoff)
-	return !isOutage(cause) && c.config.Poison.IsPoison(c.records.contentDigest(d.Message), recently)
+	switch {
+	case f.verdict != "" || f.NextAt.Sub(now) >= minBackoff:
+	case f.crashes >= maxCrashes && r.config.Policy.Exhausted(f.Tries):
+		f.verdict = errCrashed.Error()
+	case f.timedOut && busy:
+		f.NextAt = now.Add(r.backoff().After(f.Tries))
+	default:
+		f.Tries++
+		f.Owner, f.Until = "running", now.Add(r.config.Timeout)
+	}
 }
 
-// retryDelay returns how long the queue should wait before it redelivers the failed message d.
-func (c *round) retryDelay(d queue.Delivery, cause error) time.Duration {
-	suspect := d.Attempt < c.config.MaxAttempts && !isOutage(cause) && !errors.Is(cause, ErrUnknownType)
-	if suspect && c.streaks.has(d.Group) {
-		return c.backoff().Min
+// end records a failed attempt in the message's row, and decides what happens next.
+func (r *round) end(f *failure, now time.Time, cause error) {
+	policy, unknownType := r.config.Policy, errors.Is(cause, ErrUnknownType)
+	_, f.timedOut = errors.AsType[timeoutError](cause)
+	f.crashes = 0
+
+	// Bad messages often arrive together. Each would block the group for a full backoff.
+	wait := r.backoff().After(f.Tries)
+	if f.hurried && !policy.Exhausted(f.Tries) && !poison.IsOutage(cause) && !unknownType {
+		wait = r.backoff().Min
 	}
-	return c.backoff().After(d.Attempt)
+	f.Release(now, now.Add(max(wait, scheduler.RetryAfter(cause))), cause)
+
+	permanent := isPermanent(cause) && (!unknownType || policy.Exhausted(f.Tries))
+	if permanent || policy.GivesUp(&f.Item, f.Tries, r.backoff(), cause, now) {
+		f.verdict = f.LastError()
+	}
 }
 
 // TransactionError marks an error of the transaction rather than of a message's handler. It never
@@ -63,36 +77,7 @@ func isPermanent(err error) bool {
 	return retrytype.OutcomeOf(err) == retrytype.NotDone && (code == retrytype.CodePermanent || code == retrytype.CodeInvalid)
 }
 
-// isOutage reports whether err indicates an unavailable or overloaded dependency rather than a bad
-// message. This holds even if other messages succeed, since they may not need that dependency.
-func isOutage(err error) bool {
-	switch retrytype.CodeOf(err) {
-	case retrytype.CodeUnavailable, retrytype.CodeReadOnly, retrytype.CodeConflict, retrytype.CodeRateLimited:
-		return true
-	}
-	return false
-}
-
-// noteSuccess records that the handler has succeeded, which is evidence against an outage. It is
-// not called for duplicates, because they skip the application's code.
-func (c *Consumer) noteSuccess(began poison.Tick) {
-	c.config.Poison.Succeeded(began, c.config.Clock.Now())
-	c.stalled.Store(false)
-}
-
-func (c *Consumer) noteFailure(d queue.Delivery) {
-	c.config.Poison.Failed(c.records.contentDigest(d.Message), c.config.Clock.Now())
-}
-
-// maxCrashes is the number of consecutive attempts that never returned, presumably because the
-// process crashed, after which a message is dead-lettered. A single one may be a coincidence, such
-// as a deployment or the start of a database outage.
-const maxCrashes = 3
-
-var (
-	errStillHung = fmt.Errorf("an earlier handler call for this message has not returned: %w", worker.ErrHung)
-	errCrashes   = retrytype.Reject(retrytype.CodePermanent, "the process repeatedly terminated while handling this message", nil)
-)
+var errStillHung = fmt.Errorf("an earlier handler call for this message has not returned: %w", worker.ErrHung)
 
 func (c *Consumer) isHung(d queue.Delivery) bool {
 	for digest := range c.hung.Range { // almost always empty, so no digest is computed
@@ -101,52 +86,6 @@ func (c *Consumer) isHung(d queue.Delivery) bool {
 		}
 	}
 	return false
-}
-
-// guard calls attempt, unless an earlier handler call for the message is still hung or the message
-// has repeatedly crashed the process.
-//
-// The delivery count cannot distinguish crashes from an outage. The last few attempts before
-// Config.MaxAttempts, and any later ones, are therefore recorded in the database while they run.
-// Only a crash leaves such a record behind.
-func (c *Consumer) guard(ctx context.Context, d queue.Delivery, attempt func() error) error {
-	switch {
-	case c.isHung(d): // each attempt would leak another connection
-		return errStillHung
-	case d.Attempt <= max(1, c.config.MaxAttempts-maxCrashes):
-		return attempt()
-	}
-
-	beginCtx, cancel := c.bound(ctx)
-	defer cancel()
-	crashes, err := c.records.beginAttempt(beginCtx, d.Message, c.config.Clock.Now())
-	switch {
-	case err != nil:
-		err = retrytype.Reject(retrytype.CodeUnavailable, "cannot record the delivery attempt in the database", err)
-	case crashes >= maxCrashes:
-		err = errCrashes
-	default:
-		err = attempt()
-	}
-
-	endCtx, cancel := c.bound(ctx)
-	defer cancel()
-	_ = c.records.endAttempt(endCtx, d.Message) // the next attempt or pruning deletes a leftover row
-	return err
-}
-
-// alreadyDeadLettered reports whether d is already stored as a dead letter. Such a message is
-// redelivered if its delivery expired before the acknowledgement, and handling it again would fail
-// in the same way.
-func (c *Consumer) alreadyDeadLettered(ctx context.Context, d queue.Delivery) bool {
-	if d.Attempt <= c.config.MaxAttempts {
-		return false
-	}
-	ctx, cancel := c.bound(ctx)
-	defer cancel()
-
-	letter, _ := c.records.findDeadLetter(ctx, c.deadLetterID(d)) // on error, it is handled again
-	return c.records.hasContent(letter, c.records.contentDigest(d.Message))
 }
 
 // deadLetterID returns the ID under which d is stored as a dead letter: the message ID or, if it
@@ -160,7 +99,7 @@ func (c *Consumer) deadLetterID(d queue.Delivery) string {
 }
 
 // deadLetter stores d as a dead letter. On error, the caller must leave the message in the queue.
-func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, cause error) error {
+func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, f *failure) error {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
@@ -168,15 +107,14 @@ func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, cause error
 		Key:            c.deadLetterID(d),
 		Message:        d.Message,
 		SentAt:         d.SentAt,
-		Attempts:       d.Attempt,
-		Reason:         clip.Text(cause.Error(), clip.Reason),
+		Attempts:       f.Tries,
+		Reason:         f.verdict,
 		DeadLetteredAt: c.config.Clock.Now(),
 	}
 	if err := c.records.addDeadLetter(ctx, letter); err != nil {
 		return err
 	}
 
-	c.config.Poison.Remove(c.records.contentDigest(d.Message))
 	c.config.Logger.Error("message dead-lettered; fix the cause and redrive it",
 		"id", retrytype.EscapeID(letter.Key), "type", retrytype.EscapeID(d.Type), "position", d.Position, "reason", letter.Reason)
 	c.config.Observe(ObservedDeadLettered, d)

@@ -70,25 +70,9 @@ var deadLetters = store.NewTable("inbox_dead_letters", func(p *deadLetterRow, c 
 	c.Time("dead_lettered_at", &p.DeadLetteredAt)
 }, store.Index{Name: "age", By: []string{"service", "subscription", "dead_lettered_at"}})
 
-// attemptRow counts the consecutive attempts to handle a message that began but never returned,
-// presumably because the process crashed.
-type attemptRow struct {
-	digest     string
-	unfinished int
-	at         time.Time
-}
-
-var attempts = store.NewTable("inbox_attempts", func(a *attemptRow, c *store.Columns) {
-	store.Text(c, "digest", &a.digest)
-	c.Key()
-	c.Changes()
-	store.Int(c, "unfinished", &a.unfinished)
-	c.Time("started_at", &a.at)
-}, store.Index{Name: "age", By: []string{"started_at"}}).Expires(store.Expiry{Index: "age", After: 7 * 24 * time.Hour})
-
 // Tables returns the tables of the inbox.
 func Tables() []*store.Schema {
-	return []*store.Schema{messages.Schema, deadLetters.Schema, bodyParts.Schema, attempts.Schema}
+	return []*store.Schema{messages.Schema, deadLetters.Schema, bodyParts.Schema, failures.Schema}
 }
 
 // RowKey returns the primary key of the inbox row that records the message k as handled.
@@ -126,7 +110,7 @@ func Record(ctx context.Context, db store.DB, keys []core.InboxEntry, now time.T
 	}})
 }
 
-// Records reads and writes the dead letters and attempt records of one subscription.
+// Records reads and writes the dead letters of one subscription.
 type Records struct {
 	DB           store.DB
 	Service      string
@@ -146,10 +130,6 @@ func (r Records) contentDigest(m queue.Message) string {
 	return string(retrytype.Derive("msg", r.Name(), m.Source, m.Type, m.ID, m.Group, headers, string(m.Body)))
 }
 
-func (r Records) hasContent(letter *DeadLetter, digest string) bool {
-	return letter != nil && r.contentDigest(letter.Message) == digest
-}
-
 func (r Records) deadLetterKey(id string) []store.Value {
 	return []store.Value{store.S(r.Service), store.S(r.Subscription), store.S(r.digest(id))}
 }
@@ -165,7 +145,7 @@ func (r Records) addDeadLetter(ctx context.Context, p DeadLetter) error {
 func (r Records) Put(tx *store.Tx, letter DeadLetter) {
 	content := r.contentDigest(letter.Message)
 	stored := deadLetters.GetFresh(tx, r.deadLetterKey(letter.Key)...)
-	if stored != nil && !r.hasContent(stored.get(tx), content) {
+	if stored != nil && r.contentDigest(cmp.Or(stored.get(tx), &DeadLetter{}).Message) != content {
 		letter.Key += "~" + content
 		stored = deadLetters.GetFresh(tx, r.deadLetterKey(letter.Key)...)
 	}
@@ -247,24 +227,4 @@ func (r Records) Discard(ctx context.Context, id string) (bool, error) {
 		}
 		return row != nil, nil
 	}, deadLetters.At(key...))
-}
-
-// beginAttempt records the start of an attempt to handle m. It returns how many consecutive earlier
-// attempts began but never ended, which indicates crashes.
-func (r Records) beginAttempt(ctx context.Context, m queue.Message, now time.Time) (int, error) {
-	digest := r.contentDigest(m)
-	return store.UpdateResult(ctx, store.Named(r.DB, "inbox.begin_attempt"), now, func(tx *store.Tx) (before int, _ error) {
-		if row := attempts.GetFresh(tx, store.S(digest)); row != nil {
-			before = row.unfinished
-		}
-		attempts.Put(tx, &attemptRow{digest, before + 1, now})
-		return before, nil
-	})
-}
-
-func (r Records) endAttempt(ctx context.Context, m queue.Message) error {
-	return r.DB.Update(ctx, store.Op{Name: "inbox.end_attempt", Decide: func(tx *store.Tx) error {
-		attempts.Drop(tx, store.S(r.contentDigest(m)))
-		return nil
-	}})
 }

@@ -19,13 +19,14 @@ type round struct {
 	source   Source
 	features queue.Features
 
-	began    time.Time
-	overhead time.Duration // the sum of Batch.Overhead over transactions that messages may share
-	pending  []queue.Delivery
-	done     []queue.Delivery // handled, but not acknowledged yet
-	suspect  string           // receipt handle of the message that failed the last batch; it is retried alone
-	settled  int
-	errs     []error
+	began     time.Time
+	overhead  time.Duration // the sum of Batch.Overhead over transactions that messages may share
+	pending   []queue.Delivery
+	done      []queue.Delivery // handled, but not acknowledged yet
+	suspect   string           // receipt handle of the message that failed the last batch; it is retried alone
+	exhausted string           // the group of the last message, if that used up its attempts
+	settled   int
+	errs      []error
 }
 
 var errLate = errors.New("the message's visibility timeout expired before it was acknowledged")
@@ -47,16 +48,17 @@ func (r *round) run(ctx context.Context) {
 		})()
 	}
 
-	r.done = r.config.Ignored(ctx, r.pending)
-	r.pending = slices.DeleteFunc(r.pending, func(d queue.Delivery) bool {
-		return slices.ContainsFunc(r.done, func(ignored queue.Delivery) bool { return ignored.Receipt == d.Receipt })
-	})
-	defer r.flush(ctx)
+	for _, d := range r.config.Ignored(ctx, r.pending) {
+		r.pending = slices.DeleteFunc(r.pending, func(other queue.Delivery) bool { return other.Receipt == d.Receipt })
+		r.succeed(ctx, d)
+	}
+	defer func() { _ = r.flush(ctx) }()
 
+	paused := r.config.Gate.Closed(ctx, true)
 	for first := true; len(r.pending) > 0; first = false {
 		expiring := !first && r.config.Clock.Now().Sub(r.began) > r.startWindow()
 		switch n := r.batchable(); {
-		case expiring || worker.Stopping(ctx):
+		case paused || expiring || worker.Stopping(ctx):
 			r.nack(ctx, r.take(1)[0], 0)
 		case n > 1:
 			r.deliverBatch(ctx, n)
@@ -100,10 +102,10 @@ func (r *round) deliverBatch(ctx context.Context, n int) {
 
 // attempt handles b in one transaction.
 func (r *round) attempt(ctx context.Context, b *Batch) error {
-	began := r.config.Poison.Begin()
+	began := r.config.Clock.Now()
 	err := r.applyWithTimeout(ctx, b)
-	if err == nil && slices.Contains(b.First, true) {
-		r.noteSuccess(began)
+	if err == nil && slices.Contains(b.First, true) { // a duplicate skips the application's code
+		r.config.Policy.Succeeded(began)
 	}
 	if err == nil && r.config.MaxBatch > 1 {
 		r.overhead += b.Overhead
@@ -114,99 +116,73 @@ func (r *round) attempt(ctx context.Context, b *Batch) error {
 // deliver handles d alone in one transaction, and then acknowledges it, dead-letters it or returns
 // it to the queue.
 func (r *round) deliver(ctx context.Context, d queue.Delivery) {
-	if r.alreadyDeadLettered(ctx, d) {
-		r.ack(ctx, d)
-		return
-	}
+	if d.Attempt > 1 {
+		busy := r.retries.Add(1) > int64(max(1, r.config.Concurrency/2))
+		defer r.retries.Add(-1)
 
-	end, ok := r.slow.admit(r.records.contentDigest(d.Message), max(1, r.config.Concurrency/2))
-	if !ok {
-		r.noteFailure(d) // keeps its first failure from expiring in the outage detector while it waits
-		r.nack(ctx, d, r.backoff().After(d.Attempt))
-		return
-	}
-
-	cause := worker.ErrGoexit
-	defer func() { end(cause == nil) }()
-
-	cause = r.guard(ctx, d, func() error {
-		returned := false
-		defer func() {
-			if !returned { // apply recovers panics, so this is a Goexit
-				r.fail(ctx, d, worker.ErrGoexit)
-			}
-		}()
-		err := r.attempt(ctx, &Batch{Deliveries: []queue.Delivery{d}})
-		returned = true
-		return err
-	})
-
-	if cause == nil {
-		r.succeed(ctx, d)
-	} else {
-		r.fail(ctx, d, cause)
-	}
-}
-
-func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
-	r.done = append(r.done, deliveries...)
-	for _, d := range deliveries {
-		r.streaks.end(d.Group)
-	}
-	if deliveries[0].Attempt <= 1 || !r.flush(ctx) {
-		return
-	}
-
-	// A message that is never acknowledged in time would block its group forever.
-	if d := deliveries[0]; len(deliveries) == 1 {
-		if r.noteFailure(d); r.shouldDeadLetter(d, errLate) {
-			r.report(r.deadLetter(ctx, d, errLate))
-		}
-	}
-}
-
-// fail dead-letters a failed message or schedules its redelivery.
-func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
-	r.noteFailure(d)
-	r.config.Observe(ObservedFailed, d)
-	r.report(fmt.Errorf("inbox: message %s: %w", retrytype.EscapeID(d.ID), cause))
-
-	if !r.shouldDeadLetter(d, cause) && !isOutage(cause) {
-		r.probe(ctx, d)
-	}
-	if r.shouldDeadLetter(d, cause) {
-		err := r.deadLetter(ctx, d, cause)
-		if err == nil {
-			if d.Group != "" && !isPermanent(cause) {
-				r.streaks.begin(d.Group)
-			}
-			r.ack(ctx, d)
+		f, err := r.record(ctx, "inbox.begin_attempt", d, func(f *failure, now time.Time) { r.begin(f, now, busy) })
+		if err != nil || f.Owner == "" {
+			r.settle(ctx, d, f, err)
 			return
 		}
-		r.report(err)
 	}
-	r.nack(ctx, d, r.retryDelay(d, cause))
+
+	cause := worker.ErrGoexit // unless the attempt returns; it recovers panics
+	defer func() {
+		if cause == nil {
+			r.succeed(ctx, d)
+		} else {
+			r.config.Observe(ObservedFailed, d)
+			r.fail(ctx, d, cause)
+		}
+	}()
+
+	if r.isHung(d) { // each attempt would leak another connection
+		cause = errStillHung
+	} else {
+		cause = r.attempt(ctx, &Batch{Deliveries: []queue.Delivery{d}})
+	}
 }
 
-// probe tests whether the message d fails because it is bad or because of an outage. It runs the
-// handler on a later message of d's ordering group and rolls back. If that succeeds, there is no
-// outage, and d may be dead-lettered. This is needed when d blocks all other messages, so that none
-// of them can succeed normally.
-func (r *round) probe(ctx context.Context, d queue.Delivery) {
-	excess := d.Attempt - r.config.MaxAttempts
-	if excess >= -1 {
-		r.stalled.Store(true)
+// succeed acknowledges a redelivery immediately, and others with the next flush.
+func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
+	r.exhausted = ""
+	if d := deliveries[0]; d.Attempt <= 1 {
+		r.done = append(r.done, deliveries...)
+	} else if err := r.ack(ctx, d); errors.Is(err, errLate) {
+		r.fail(ctx, d, err) // a message that is always late would block its group forever
 	}
-	behind := slices.DeleteFunc(slices.Clone(r.pending), func(o queue.Delivery) bool { return !r.blocks(d, o) })
-	if excess < 0 || len(behind) == 0 {
+}
+
+// fail records a failed attempt, and dead-letters the message or schedules its redelivery.
+func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
+	r.report(fmt.Errorf("inbox: message %s: %w", retrytype.EscapeID(d.ID), cause))
+
+	hurried := d.Group != "" && d.Group == r.exhausted
+	f, err := r.record(ctx, "inbox.end_attempt", d, func(f *failure, now time.Time) {
+		f.hurried = f.hurried || hurried
+		r.end(f, now, cause)
+	})
+	if r.settle(ctx, d, f, err); err == nil && f.verdict != "" && !isPermanent(cause) {
+		r.exhausted = d.Group
+	}
+}
+
+// settle carries out what the failure row f says, unless writing it has failed with err. A wait is
+// split into redeliveries at most maxBackoff apart, each of which notices an operator's decision.
+func (r *round) settle(ctx context.Context, d queue.Delivery, f *failure, err error) {
+	if err == nil && f.verdict == "" {
+		r.nack(ctx, d, min(max(f.NextAt.Sub(f.updatedAt), 0), maxBackoff))
 		return
 	}
+	if err == nil {
+		err = r.deadLetter(ctx, d, f)
+	}
 
-	// Start with the group's last message, because bad messages often arrive together.
-	other := behind[len(behind)-1-excess%len(behind)]
-	began, dryRun := r.config.Poison.Begin(), &Batch{Deliveries: []queue.Delivery{other}, DryRun: true}
-	if !r.isHung(other) && errors.Is(r.applyWithTimeout(ctx, dryRun), ErrDryRun) {
-		r.noteSuccess(began)
+	if r.report(err); err == nil {
+		_ = r.ack(ctx, d) // it is reported
+	} else {
+		r.nack(ctx, d, r.backoff().After(d.Attempt))
 	}
 }
 
@@ -216,37 +192,40 @@ func (r *round) blocks(d, later queue.Delivery) bool {
 	return r.features.Order == queue.FIFO && d.Group != "" && later.Group == d.Group
 }
 
-func (r *round) ack(ctx context.Context, d queue.Delivery) {
+// ack acknowledges a message that may have a failure row, and deletes that row.
+func (r *round) ack(ctx context.Context, d queue.Delivery) error {
 	r.done = append(r.done, d)
-	r.flush(ctx)
+	err := r.flush(ctx)
+	if err == nil {
+		r.forget(ctx, d)
+	}
+	return err
 }
 
-// flush acknowledges the messages in r.done.
-func (r *round) flush(ctx context.Context) (late bool) {
+// flush acknowledges the messages in r.done, and reports any error.
+func (r *round) flush(ctx context.Context) error {
 	deliveries := r.done
 	if r.done = nil; len(deliveries) == 0 {
-		return false
+		return nil
 	}
 	ctx, cancel := r.bound(ctx)
 	defer cancel()
 
-	switch current, err := r.source.Ack(ctx, deliveries...); {
-	case err != nil:
-		r.report(err)
-	case current:
-		r.settled += len(deliveries)
-	default:
+	current, err := r.source.Ack(ctx, deliveries...)
+	if err == nil && !current {
 		r.config.Observe(ObservedLate, deliveries[0])
-		r.report(errLate)
-		return true
+		err = errLate
 	}
-	return false
+	if r.report(err); err == nil {
+		r.settled += len(deliveries)
+	}
+	return err
 }
 
 // nack returns d to the queue for redelivery after delay. A FIFO queue also takes back the later
 // messages of d's group, so they are dropped from r.pending.
 func (r *round) nack(ctx context.Context, d queue.Delivery, delay time.Duration) {
-	r.flush(ctx) // earlier messages of d's group
+	_ = r.flush(ctx) // earlier messages of d's group
 	ctx, cancel := r.bound(ctx)
 	defer cancel()
 
@@ -257,7 +236,7 @@ func (r *round) nack(ctx context.Context, d queue.Delivery, delay time.Duration)
 		if ctx.Err() != nil {
 			r.pending = nil // letting them expire is faster than a timeout for each Nack
 		}
-	case r.features.MaxNackDelay > 0: // without delayed redelivery, the worker loop must pause instead
+	case delay > 0 && r.features.MaxNackDelay > 0: // without delayed redelivery, the worker loop must pause instead
 		r.settled++
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
+const day = 24 * time.Hour
+
 // fails runs the relay for a duration while sends of one event fail, or of all if id is empty.
 func (b *fixture) fails(r *outbox.Relay, id string, long time.Duration) {
 	b.t.Helper()
@@ -28,10 +30,10 @@ func (b *fixture) fails(r *outbox.Relay, id string, long time.Duration) {
 func TestDeadLetter_LoneGroupIsEventuallyUnblocked(t *testing.T) {
 	b := newFixture(t)
 	b.insert("m1", "e1", "e2")
-	r := b.relay(outbox.Config{DeadLetterAfter: time.Hour})
-	b.fails(r, "e1", time.Hour)
+	r := b.relay(outbox.Config{})
+	b.fails(r, "e1", day)
 	b.wantStats(2, 0)
-	b.fails(r, "e1", time.Hour+10*time.Minute)
+	b.fails(r, "e1", day+10*time.Minute)
 	b.wantStats(0, 1)
 	b.wantSent("e2")
 }
@@ -41,7 +43,7 @@ func TestDeadLetter_FailureTimeSurvivesRestarts(t *testing.T) {
 	b := newFixture(t)
 	b.insert("m1", "e1", "e2")
 	for range 14 {
-		b.fails(b.relay(outbox.Config{DeadLetterAfter: time.Hour}), "e1", 10*time.Minute)
+		b.fails(b.relay(outbox.Config{}), "e1", 4*time.Hour)
 	}
 	b.wantStats(0, 1)
 }
@@ -49,10 +51,10 @@ func TestDeadLetter_FailureTimeSurvivesRestarts(t *testing.T) {
 func TestDeadLetter_NotDuringShortOutage(t *testing.T) {
 	b := newFixture(t)
 	b.insert("m1", "old")
-	r := b.relay(outbox.Config{DeadLetterAfter: time.Hour, Rand: &zero{}}) // the shortest waits
-	b.clock.Advance(48 * time.Hour)                                        // it waited for a relay
+	r := b.relay(outbox.Config{Rand: &zero{}}) // the shortest waits
+	b.clock.Advance(48 * time.Hour)            // it waited for a relay
 	b.insert("m2", "new")
-	b.fails(r, "", time.Hour)
+	b.fails(r, "", day)
 	b.wantStats(2, 0)
 	b.queue = nil
 	b.clock.Advance(time.Minute)
@@ -62,16 +64,16 @@ func TestDeadLetter_NotDuringShortOutage(t *testing.T) {
 func TestDeadLetter_RedriveResetsAttempts(t *testing.T) {
 	b := newFixture(t)
 	b.insert("m1", "e1")
-	r := b.relay(outbox.Config{DeadLetterAfter: time.Hour})
-	b.fails(r, "e1", 3*time.Hour)
+	r := b.relay(outbox.Config{})
+	b.fails(r, "e1", 3*day)
 	b.wantStats(0, 1)
 	for range 2 {
-		if ok, err := b.store.Redrive(context.Background(), outbox.Redrive{EventID: "e1"}); !ok || err != nil {
+		if ok, err := b.records.Redrive(t.Context(), "e1", nil); !ok || err != nil {
 			t.Fatalf("Redrive: got %v, %v", ok, err)
 		}
-		b.fails(r, "e1", 50*time.Minute)
+		b.fails(r, "e1", 23*time.Hour)
 		b.wantStats(1, 0)
-		b.fails(r, "e1", 2*time.Hour)
+		b.fails(r, "e1", 2*day)
 		b.wantStats(0, 1)
 	}
 }
@@ -88,7 +90,7 @@ func TestDeadLetter_NotWhileQueueIsFull(t *testing.T) {
 		}
 		return nil
 	}
-	r := b.relay(outbox.Config{MaxAttempts: 3, DeadLetterAfter: time.Hour})
+	r := b.relay(maxAttempts(3))
 	for n := range 500 { // four hours
 		b.insert("small", fmt.Sprint("f", n))
 		_, _ = r.RunOnce(context.Background())
@@ -111,41 +113,22 @@ func TestDeadLetter_NotWhileQueueIsFull(t *testing.T) {
 	b.wantStats(0, 0)
 }
 
-// The backoff must grow although the stored attempts do not.
-func TestRelay_FullQueueBacksOff(t *testing.T) {
-	b := newFixture(t)
-	b.insert("m1", "e1")
-	r := b.relay(outbox.Config{Rand: &zero{}})
-	b.queue = func(context.Context, queue.Message) error {
-		return retrytype.Reject(retrytype.CodeUnavailable, "the stream is full", nil)
-	}
-	for range 10 {
-		_, _ = r.RunOnce(context.Background())
-		b.clock.Advance(time.Minute)
-	}
-	for i, want := range []time.Duration{100, 200, 400, 800, 1600, 3200, 6400, 12800, 15000, 15000} { // half of the backoff, in ms
-		at := start.Add(time.Duration(i) * time.Minute)
-		if got := b.store.finishes[i].Failed[0]; got.NextAt.Sub(at) != want*time.Millisecond || !got.Uncounted {
-			t.Errorf("rejection %d: got %v, untried %v, want %v, untried", i+1, got.NextAt.Sub(at), got.Uncounted, want*time.Millisecond)
-		}
-	}
-}
-
-// A success counts for twice MaxBackoff, because one backoff may separate two attempts.
+// A success counts for two minutes, because one backoff may separate two attempts.
 func TestDeadLetter_RequiresRecentSuccess(t *testing.T) {
 	for _, c := range []struct {
 		after time.Duration
 		want  int64
-	}{{time.Minute - time.Microsecond, 1}, {time.Minute, 0}} {
+	}{{2*time.Minute - time.Microsecond, 1}, {2 * time.Minute, 0}} {
 		t.Run(c.after.String(), func(t *testing.T) {
 			b := newFixture(t)
-			r := b.relay(outbox.Config{MaxAttempts: 2})
+			r := b.relay(maxAttempts(2))
 			b.insert("bad", "e1")
 			b.queue = func(context.Context, queue.Message) error { return errReset }
 			_, _ = r.RunOnce(context.Background())
 
 			fail := b.queue
 			b.queue = nil
+			b.clock.Advance(time.Microsecond)
 			b.insert("good", "f1")
 			b.run(r, 1)
 

@@ -184,11 +184,11 @@ func (q *Queue) lease(ctx context.Context, rows []Row, now time.Time) ([]queue.D
 		for _, group := range byGroup(rows) {
 			for _, listed := range group {
 				row := queued.Get(tx, listed.key()...)
-				if row == nil || row.nextAt.After(now) {
+				if row == nil || row.retries.NextAt.After(now) {
 					break
 				}
 				row.Attempts++
-				row.nextAt, row.receipt = now.Add(visibility), token
+				row.retries.NextAt, row.receipt = now.Add(visibility), token
 				queued.Put(tx, row)
 				out = append(out, q.delivery(row))
 			}
@@ -206,6 +206,7 @@ func (q *Queue) delivery(row *Row) queue.Delivery {
 		Receipt:      fmt.Sprintf("%d/%s", row.Seq, row.receipt),
 		Attempt:      row.Attempts,
 		SentAt:       row.At,
+		Position:     row.position(),
 	}
 }
 
@@ -256,7 +257,7 @@ func (q *Queue) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, er
 func (q *Queue) Extend(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
 	until := q.Clock.Now().Add(visibility)
 	return q.settle(ctx, "queue.extend", q.rowsOf(deliveries...), func(tx *store.Tx, row *Row) {
-		row.nextAt = until
+		row.retries.NextAt = until
 		queued.Put(tx, row)
 	})
 }
@@ -274,10 +275,10 @@ func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration)
 
 	q.Signal(d.Subscription).Expect(max(delay, rescanPause))
 	_, err = q.settle(ctx, "queue.nack", append(later, head), func(tx *store.Tx, row *Row) {
-		if row.Seq != head.Seq {
-			row.Attempts-- // it was never handled
+		row.retries.NextAt, row.receipt = due, ""
+		if row.Seq != head.Seq { // it was never handled, and waits only for the head
+			row.Attempts, row.retries.NextAt = row.Attempts-1, time.Time{}
 		}
-		row.nextAt, row.receipt = due, ""
 		queued.Put(tx, row)
 	})
 	return err

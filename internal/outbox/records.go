@@ -14,13 +14,11 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Records implements [Store] on the outbox tables of a database, for the events of one service.
+// Records holds the events of one service until the queue has acknowledged them.
 type Records struct {
 	db      store.DB
 	service string
 }
-
-var _ Store = Records{}
 
 // In returns the outbox of a service in db, which may be a database or an open transaction.
 func In(db store.DB, service string) Records { return Records{db, service} }
@@ -63,13 +61,10 @@ func (r Records) Publish(ctx context.Context, now time.Time, list ...core.Event)
 // relays hold all the outbox partitions (slots) that it wanted.
 const maxClaimRounds = 8
 
-// Claim implements [Store]. It returns a batch of events to send: it scans for due events, leases
+// Claim returns a batch that holds the oldest events of each of its groups, without gaps. It scans for due events, leases
 // the outbox partitions (slots) that hold them, and scans again, because the previous lease holder
 // may have sent some of the events meanwhile. An empty outbox costs one query.
 func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
-	if c.Relay == "" {
-		return nil, store.Invalid("outbox: ClaimParams.Relay is required")
-	}
 	cursor := cmp.Or(c.Cursor, &Cursor{})
 	start := *cursor
 	s := &scan{db: r.db, table: events, owner: r.service, now: c.Now, limit: c.Limit, maxBlob: 1}
@@ -184,8 +179,9 @@ func (r Records) lease(ctx context.Context, c ClaimParams, wanted []int) ([]int,
 	return mine, err
 }
 
-// Finish implements [Store]: it deletes sent events, reschedules or dead-letters failed ones, and
-// releases the batch's leases. It splits a batch that is too large for one transaction.
+// Finish deletes sent events, reschedules or dead-letters failed ones, and
+// releases the batch's leases. It splits a batch that is too large for one transaction. Rows whose
+// lease the relay no longer holds are left unchanged and returned.
 func (r Records) Finish(ctx context.Context, f FinishParams) ([]Row, error) {
 	lost, err := r.finish(ctx, f)
 	n := len(f.Batch)
@@ -205,12 +201,11 @@ func (r Records) Finish(ctx context.Context, f FinishParams) ([]Row, error) {
 // of returns the part of the batch outcome f that concerns the given rows.
 func (f FinishParams) of(rows []Row) FinishParams {
 	other := func(row Row) bool { return !slices.ContainsFunc(rows, row.same) }
-	failed := func(d Failure) bool { return other(d.Row) }
 
 	f.Batch = rows
 	f.Sent = slices.DeleteFunc(slices.Clone(f.Sent), other)
-	f.Failed = slices.DeleteFunc(slices.Clone(f.Failed), failed)
-	f.DeadLetters = slices.DeleteFunc(slices.Clone(f.DeadLetters), failed)
+	f.Failed = slices.DeleteFunc(slices.Clone(f.Failed), other)
+	f.DeadLetters = slices.DeleteFunc(slices.Clone(f.DeadLetters), other)
 	return f
 }
 
@@ -254,17 +249,13 @@ func (f FinishParams) write(tx *store.Tx, mine slotSet) {
 
 	for _, d := range f.Failed {
 		if mine[d.Slot] && events.Get(tx, d.key()...) != nil {
-			d.nextAt, d.lastError = d.NextAt, d.Reason
-			if d.Uncounted {
-				d.Attempts--
-			}
-			events.Put(tx, &d.Row)
+			events.Put(tx, &d)
 		}
 	}
 
 	for _, d := range f.DeadLetters {
 		if mine[d.Slot] && events.Get(tx, d.key()...) != nil {
-			addDeadLetter(tx, d.Row, d.Reason, f.Now)
+			addDeadLetter(tx, d, d.retries.LastError(), f.Now)
 			events.Delete(tx, d.key()...)
 		}
 	}
@@ -278,12 +269,12 @@ func addDeadLetter(tx *store.Tx, row Row, reason string, now time.Time) {
 	deadLetters.Insert(tx, letter)
 }
 
-// Redrive implements [Store]: it moves a dead letter back into the outbox, ahead of the waiting
-// events of its group, and reports whether it existed.
-func (r Records) Redrive(ctx context.Context, d Redrive) (bool, error) {
-	return r.remove(ctx, "outbox.redrive", d.EventID, func(tx *store.Tx, row Row) {
-		if d.Body != nil {
-			row.Body, row.size = d.Body, len(d.Body)
+// Redrive moves a dead letter back into the outbox, ahead of the waiting
+// events of its group, and reports whether it existed. A non-nil body replaces the stored one.
+func (r Records) Redrive(ctx context.Context, id string, body []byte) (bool, error) {
+	return r.remove(ctx, "outbox.redrive", id, func(tx *store.Tx, row Row) {
+		if body != nil {
+			row.Body, row.size = body, len(body)
 		}
 		// A negative sequence number is stored unchanged, and sorts before the waiting events.
 		if row.Seq > 0 {
@@ -311,7 +302,7 @@ func (r Records) remove(ctx context.Context, op, id string, then func(*store.Tx,
 	}, key)
 }
 
-// Stats implements [Store]: it counts the service's waiting events and dead letters, and finds the
+// Stats counts the service's waiting events and dead letters, and finds the
 // time of the oldest waiting event.
 func (r Records) Stats(ctx context.Context) (Stats, error) {
 	waiting, oldest, err := events.Count(ctx, r.db, "at", store.S(r.service))
@@ -327,22 +318,12 @@ func (r Records) Stats(ctx context.Context) (Stats, error) {
 	return s, err
 }
 
-// ListDeadLetters implements [Store]: it returns one page of the service's dead letters, oldest
-// first.
-func (r Records) ListDeadLetters(ctx context.Context, l ListDeadLetters) ([]DeadLetter, error) {
-	if l.Limit <= 0 {
-		return nil, store.Invalid("outbox: ListDeadLetters.Limit must be positive")
+// DeadLetters returns a page of dead letters, oldest first. after is the last dead letter of the
+// previous page, or the zero value for the first page.
+func (r Records) DeadLetters(ctx context.Context, after DeadLetter, limit int) ([]*DeadLetter, error) {
+	q := store.List{Index: "age", Prefix: []store.Value{store.S(r.service)}, Limit: limit}
+	if after.Key != "" {
+		q.After = []store.Value{store.S(r.service), store.N(after.DeadLetteredAt.UnixMicro()), store.S(after.Key)}
 	}
-
-	q := store.List{Index: "age", Prefix: []store.Value{store.S(r.service)}, Limit: l.Limit}
-	if l.After.Key != "" {
-		q.After = []store.Value{store.S(r.service), store.N(l.After.DeadLetteredAt.UnixMicro()), store.S(l.After.Key)}
-	}
-	rows, err := deadLetters.Rows(ctx, r.db, q)
-
-	out := make([]DeadLetter, len(rows))
-	for i, p := range rows {
-		out[i] = *p
-	}
-	return out, err
+	return deadLetters.Rows(ctx, r.db, q)
 }

@@ -2,6 +2,7 @@ package outbox_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -86,11 +87,13 @@ func (b box) ends(relay string, now float64, c claimed, f outbox.FinishParams) c
 }
 
 func failed(r outbox.Row, next float64) outbox.FinishParams {
-	return outbox.FinishParams{Failed: []outbox.Failure{{Row: r, NextAt: at(next), Reason: "cut"}}}
+	r.Fail(start, at(next), errReset)
+	return outbox.FinishParams{Failed: []outbox.Row{r}}
 }
 
 func dead(r outbox.Row) outbox.FinishParams {
-	return outbox.FinishParams{DeadLetters: []outbox.Failure{{Row: r, Reason: "too large"}}}
+	r.Fail(start, start, errors.New("too large"))
+	return outbox.FinishParams{DeadLetters: []outbox.Row{r}}
 }
 
 func (b box) stats() string {
@@ -145,8 +148,6 @@ func TestClaim_ReturnsStoredEvent(t *testing.T) {
 	for _, bad := range []core.Event{{Group: "g", At: at(1)}, {ID: "e", At: at(1)}, {ID: "e", Group: "g"}} {
 		b.is(retrytype.CodeOf(b.Publish(t.Context(), start, e, bad)), retrytype.CodeInvalid)
 	}
-	_, err := b.Claim(t.Context(), outbox.ClaimParams{Now: at(10), Until: at(20), Limit: 1})
-	b.is(retrytype.CodeOf(err), retrytype.CodeInvalid)
 	b.is(b.stats(), "2 since 2, 0 dead-lettered")
 }
 
@@ -160,9 +161,8 @@ func TestClaim_FailureBlocksOnlyItsGroup(t *testing.T) {
 	b.is(b.claims("r3", 15, 20, 9), "a1#2 a2")
 	batch = b.claims("r1", 21, 30, 1)
 	b.is(batch, "a1#2")
-	uncounted := failed(batch[0], 31)
-	uncounted.Failed[0].Uncounted = true
-	b.ends("r1", 30, batch, uncounted)
+	batch[0].Fail(at(30), at(31), store.Unavailable(nil))
+	b.ends("r1", 30, batch, outbox.FinishParams{Failed: batch})
 	b.is(b.claims("r1", 31, 40, 9), "a1#2 a2")
 }
 
@@ -171,7 +171,7 @@ func TestRedrive_RestoresPosition(t *testing.T) {
 	b.publishes(1, "a1")
 	b.publishes(5, "a2", "a3")
 	redrive := func(id string, body []byte) bool {
-		ok, err := b.Redrive(t.Context(), outbox.Redrive{EventID: id, Body: body})
+		ok, err := b.Redrive(t.Context(), id, body)
 		return ok && err == nil
 	}
 	b.is(redrive("a1", nil), false) // it waits
@@ -180,7 +180,7 @@ func TestRedrive_RestoresPosition(t *testing.T) {
 	batch = b.claims("r1", 12, 20, 2)
 	b.ends("r1", 12, batch, dead(batch[0]))
 	b.is(b.stats(), "2 since 5, 1 dead-lettered")
-	list, err := b.ListDeadLetters(t.Context(), outbox.ListDeadLetters{Limit: 9})
+	list, err := b.DeadLetters(t.Context(), outbox.DeadLetter{}, 9)
 	if err != nil || len(list) != 1 || list[0].ID != "a1" || list[0].Reason != "too large" || list[0].Attempts != 2 || !list[0].DeadLetteredAt.Equal(at(12)) {
 		t.Errorf("got %+v, %v, want a1 with its reason", list, err)
 	}
@@ -197,7 +197,7 @@ func TestRedrive_RestoresPosition(t *testing.T) {
 	b.is(string(b.claims("r1", 14, 20, 1)[0].Body), "repaired")
 }
 
-func TestListDeadLetters_Pages(t *testing.T) {
+func TestDeadLetters_Pages(t *testing.T) {
 	b := newBox(t)
 	for i, id := range []string{"c", "b1", "b", "B", "e", "a", "d"} {
 		b.publishes(1, id)
@@ -205,21 +205,19 @@ func TestListDeadLetters_Pages(t *testing.T) {
 		b.ends("r1", float64(11+i/3), batch, dead(batch[0]))
 	}
 	for limit := 1; limit < 9; limit++ {
-		got, l := "", outbox.ListDeadLetters{Limit: limit}
+		got, after := "", outbox.DeadLetter{}
 		for {
-			page, err := b.ListDeadLetters(t.Context(), l)
+			page, err := b.DeadLetters(t.Context(), after, limit)
 			if err != nil || len(page) == 0 || len(page) > limit {
 				break
 			}
 			for _, p := range page {
 				got += p.ID + " "
 			}
-			l.After = page[len(page)-1]
+			after = *page[len(page)-1]
 		}
 		b.is(got, "b b1 c B a e d ")
 	}
-	_, err := b.ListDeadLetters(t.Context(), outbox.ListDeadLetters{})
-	b.is(retrytype.CodeOf(err), retrytype.CodeInvalid)
 }
 
 // Neither a blocked backlog nor a busy group may starve other groups.

@@ -1,6 +1,7 @@
 package outbox_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,8 @@ import (
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/internal/poison"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -31,10 +34,11 @@ func (z *zero) Uint64() uint64 { return 0 }
 
 // fixture is an outbox with a scripted queue.
 type fixture struct {
-	t     *testing.T
-	clock *clocktest.Clock
-	store *recording
-	queue publisher
+	t       *testing.T
+	clock   *clocktest.Clock
+	store   *faulty
+	records outbox.Records
+	queue   publisher
 	// IDs of the successful sends, and of all attempts.
 	sent, tried []string
 	seen        map[string]int
@@ -47,7 +51,8 @@ func newFixture(t *testing.T) *fixture {
 	t.Parallel()
 	b := &fixture{t: t, clock: clocktest.New(start), seen: map[string]int{}}
 	m := memory.New()
-	b.store = &recording{Store: outbox.In(m, "shop"), memory: m}
+	b.store = &faulty{DB: m, memory: m}
+	b.records = outbox.In(b.store, "shop")
 	return b
 }
 
@@ -74,17 +79,30 @@ func (b *fixture) sendOne(ctx context.Context, m queue.Message) error {
 
 func (b *fixture) relay(c outbox.Config) *outbox.Relay {
 	b.t.Helper()
-	c.Clock = b.clock
+	c.Clock, c.Lease, c.Policy = b.clock, cmp.Or(c.Lease, 15*time.Second), cmp.Or(c.Policy, new(poison.Policy))
+	c.Gate = &scheduler.Gate{Scheduler: &scheduler.Scheduler{DB: b.store.memory, Clock: b.clock}}
 	if c.Rand == nil {
 		c.Rand = &counter{n: uint64(len(b.seen))}
 	}
 	c.Observe = func(what string, _ core.Event) { b.seen[what]++ }
 	b.seen["relays"]++
-	r, err := outbox.NewRelay(b.store, b, c)
+	return outbox.NewRelay(b.records, b.Send, c)
+}
+
+func maxAttempts(n int) outbox.Config { return outbox.Config{Policy: &poison.Policy{MaxAttempts: n}} }
+
+// failing returns the events that wait for a retry.
+func (b *fixture) failing() (entries []scheduler.Entry) {
+	b.t.Helper()
+	gate := &scheduler.Gate{Scheduler: &scheduler.Scheduler{DB: b.store.memory, Clock: b.clock}}
+	err := b.records.Work(gate, nil).Each(b.t.Context(), scheduler.Retrying, func(e scheduler.Entry) bool {
+		entries = append(entries, e)
+		return true
+	})
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	return r
+	return entries
 }
 
 // counter produces distinct tokens and almost no jitter.
@@ -119,7 +137,7 @@ func (b *fixture) run(r *outbox.Relay, want int) {
 
 func (b *fixture) wantStats(waiting, deadLetters int64) {
 	b.t.Helper()
-	got, err := b.store.Stats(context.Background())
+	got, err := b.records.Stats(context.Background())
 	if err != nil || got.Waiting != waiting || got.DeadLetters != deadLetters {
 		b.t.Errorf("got %d waiting, %d dead-lettered, %v, want %d and %d", got.Waiting, got.DeadLetters, err, waiting, deadLetters)
 	}
@@ -139,34 +157,25 @@ func (b *fixture) wantSentSorted(want ...string) {
 	b.wantSent(want...)
 }
 
-// recording records calls to the store and injects failures.
-type recording struct {
-	outbox.Store
+// faulty counts the writes that finish a batch, and injects failures.
+type faulty struct {
+	store.DB
 	memory    *memory.Store
-	finishes  []outbox.FinishParams
+	finishes  int
 	finishErr error
-	fence     bool // simulate a lost lease
 	claim     func(ctx context.Context) error
 }
 
-func (r *recording) Claim(ctx context.Context, c outbox.ClaimParams) ([]outbox.Row, error) {
-	if r.claim != nil {
-		if err := r.claim(ctx); err != nil {
-			return nil, err
+func (f *faulty) Update(ctx context.Context, op store.Op) error {
+	if op.Name == "outbox.claim" && f.claim != nil {
+		return f.claim(ctx)
+	}
+	if op.Name == "outbox.finish" {
+		if f.finishes++; f.finishErr != nil {
+			return f.finishErr
 		}
 	}
-	return r.Store.Claim(ctx, c)
-}
-
-func (r *recording) Finish(ctx context.Context, f outbox.FinishParams) ([]outbox.Row, error) {
-	r.finishes = append(r.finishes, f)
-	if r.finishErr != nil {
-		return nil, r.finishErr
-	}
-	if r.fence {
-		return f.Batch, nil
-	}
-	return r.Store.Finish(ctx, f)
+	return f.DB.Update(ctx, op)
 }
 
 func ids(from, to int) []string {
@@ -183,7 +192,7 @@ func TestRelay_TwoRelaysKeepOrder(t *testing.T) {
 	b := newFixture(t)
 	b.insert("m1", ids(1, 100)...)
 	b.insert("m2", "f1")
-	one, two := b.relay(outbox.Config{Batch: 7}), b.relay(outbox.Config{Batch: 200})
+	one, two := b.relay(outbox.Config{}), b.relay(outbox.Config{})
 	failures := 0
 	var m1 []string
 	nested := false
@@ -235,7 +244,7 @@ func TestRelay_FailureBlocksGroupWithinBatch(t *testing.T) {
 		t.Errorf("got %d, %v, want 2 and the failure", n, err)
 	}
 	b.wantSent("e1", "f1")
-	if got := b.store.finishes[0].Failed; len(got) != 1 || got[0].ID != "e2" || got[0].Uncounted {
+	if got := b.failing(); len(got) != 1 || !strings.HasPrefix(got[0].ID, "e2/") {
 		t.Errorf("got %+v, want e2 deferred and e3 untried", got)
 	}
 }
@@ -255,22 +264,22 @@ func TestRelay_PoisonEventsDoNotBlock(t *testing.T) {
 		}
 		return nil
 	}
-	r := b.relay(outbox.Config{Batch: 10})
-	b.run(r, 10)
-	b.run(r, 5)
+	r := b.relay(outbox.Config{})
+	b.run(r, 15)
 	b.wantSentSorted("e11", "e12", "e13", "e14", "e15")
 	b.wantStats(0, 10)
 	if b.seen["dead_lettered"] != 10 || b.seen["failed"] != 10 {
 		t.Errorf("got %v, want 10 dead-lettered", b.seen)
 	}
-	for i, p := range b.store.finishes[0].DeadLetters {
+	letters, _ := b.records.DeadLetters(t.Context(), outbox.DeadLetter{}, 10)
+	for _, p := range letters {
 		want := "publish: the message is too large"
-		if p.Reason != want || p.ID != ids(1, 10)[i] {
+		if p.Reason != want || !broken[p.ID] {
 			t.Errorf("got %+v, want reason %q", p, want)
 		}
 	}
 	b.insert("m1", "e16")
-	if ok, err := b.store.Redrive(context.Background(), outbox.Redrive{EventID: "e1", Body: []byte("repaired")}); !ok || err != nil {
+	if ok, err := b.records.Redrive(t.Context(), "e1", []byte("repaired")); !ok || err != nil {
 		t.Fatalf("Redrive: got %v, %v", ok, err)
 	}
 	b.run(r, 2)
@@ -324,8 +333,12 @@ func TestRelay_ExpiredLeaseIsFenced(t *testing.T) {
 func TestRelay_FencedDoesNotDeadLetter(t *testing.T) {
 	b := newFixture(t)
 	b.insert("m1", "e1", "e2")
-	b.queue = func(context.Context, queue.Message) error { return tooLarge }
-	b.store.fence = true
+	b.queue = func(context.Context, queue.Message) error {
+		b.queue = nil
+		b.clock.Advance(16 * time.Second) // pauses past the lease
+		b.run(b.relay(outbox.Config{}), 2)
+		return tooLarge
+	}
 	b.run(b.relay(outbox.Config{}), 0)
 	if b.seen["dead_lettered"] != 0 {
 		t.Errorf("got %v, want none dead-lettered", b.seen)
@@ -339,7 +352,7 @@ func TestRelay_FinishesBatchInOneWrite(t *testing.T) {
 	b.insert("m3", "g1", "g2")
 	b.insert("m1", "e3")
 	b.queue = func(_ context.Context, m queue.Message) error {
-		if len(b.store.finishes) > 0 {
+		if b.store.finishes > 0 {
 			t.Errorf("%s is sent after a delete", m.ID)
 		}
 		switch m.ID {
@@ -354,7 +367,7 @@ func TestRelay_FinishesBatchInOneWrite(t *testing.T) {
 		t.Errorf("got %d, %v, want 4 sent and deleted, 1 dead-lettered, and the failure", n, err)
 	}
 	b.wantSentSorted("e1", "e2", "e3", "g2")
-	if got := len(b.store.finishes); got != 1 {
+	if got := b.store.finishes; got != 1 {
 		t.Errorf("got %d writes, want one per batch", got)
 	}
 	b.wantStats(2, 1)
@@ -381,7 +394,7 @@ func TestRelay_ClaimTimesOut(t *testing.T) {
 	b := newFixture(t)
 	b.insert("m1", "e1")
 	b.store.claim = func(ctx context.Context) error { return b.clock.Sleep(ctx, time.Hour) }
-	_, err := b.relay(outbox.Config{SendTimeout: 2 * time.Second}).RunOnce(context.Background())
+	_, err := b.relay(outbox.Config{Lease: 6 * time.Second}).RunOnce(context.Background())
 	if !errors.Is(err, context.DeadlineExceeded) || !b.clock.Now().Equal(start.Add(2*time.Second)) {
 		t.Errorf("got %v at %v, want the timeout after 2 s", err, b.clock.Now())
 	}
@@ -389,7 +402,7 @@ func TestRelay_ClaimTimesOut(t *testing.T) {
 
 func TestRelay_OutageDoesNotDeadLetter(t *testing.T) {
 	b := newFixture(t)
-	r := b.relay(outbox.Config{MaxAttempts: 3})
+	r := b.relay(maxAttempts(3))
 	b.insert("m0", "e0")
 	b.run(r, 1)
 	b.clock.Advance(time.Minute) // twice MaxBackoff
@@ -411,7 +424,7 @@ func TestRelay_OutageDoesNotDeadLetter(t *testing.T) {
 func TestRelay_DeadLettersWhileOthersSucceed(t *testing.T) {
 	b := newFixture(t)
 	b.insert("bad", "e1")
-	r := b.relay(outbox.Config{MaxAttempts: 5})
+	r := b.relay(maxAttempts(5))
 	b.queue = func(_ context.Context, m queue.Message) error {
 		if m.ID == "e1" {
 			return errReset
@@ -448,14 +461,14 @@ func TestRelay_StopsBeforeLeaseEnds(t *testing.T) {
 	for _, id := range ids(1, 6) {
 		b.insert(id, id)
 	}
-	r := b.relay(outbox.Config{Lease: 15 * time.Second, SendTimeout: 5 * time.Second})
+	r := b.relay(outbox.Config{})
 	b.fails(r, "", time.Second) // retries are sent separately
 	b.queue = func(context.Context, queue.Message) error {
 		b.clock.Advance(5 * time.Second)
 		return nil
 	}
 	b.run(r, 3) // at 0, 5 and 10; at 15 a send could outlive the lease
-	rows, err := b.store.Claim(context.Background(), outbox.ClaimParams{Relay: "another", Now: b.clock.Now(), Until: b.clock.Now().Add(time.Minute), Limit: 9})
+	rows, err := b.records.Claim(context.Background(), outbox.ClaimParams{Relay: "another", Now: b.clock.Now(), Until: b.clock.Now().Add(time.Minute), Limit: 9})
 	if err != nil || len(rows) != 3 {
 		t.Fatalf("got %v, %v, want the other 3 free immediately", rows, err)
 	}

@@ -97,7 +97,7 @@ func (s *scan) collect(ctx context.Context, after []store.Value, stop func(*Row)
 
 			switch {
 			case s.exclude[row.Slot]: // costs at most one page per slot
-			case row.Group == blocked || row.nextAt.After(s.now):
+			case row.Group == blocked || row.retries.NextAt.After(s.now):
 				blocked = row.Group
 				s.skipped++
 			default:

@@ -12,6 +12,8 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/poison"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
@@ -51,7 +53,7 @@ func lanesOf(batch []Row) []*lane {
 
 	for _, group := range byGroup(batch) {
 		switch {
-		case group[0].nextAt.IsZero():
+		case group[0].retries.NextAt.IsZero():
 			fresh.rows = append(fresh.rows, group...)
 		case group[0].Attempts <= 1:
 			joint.rows = append(joint.rows, group...)
@@ -89,7 +91,7 @@ func (r *Relay) sendBatch(ctx context.Context, f *FinishParams, until time.Time)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.size = min(worker.NextBatch(r.size, len(f.Batch), all.elapsed, r.config.SendTimeout/3), r.config.Batch)
+	r.size = min(worker.NextBatch(r.size, len(f.Batch), all.elapsed, r.timeout/3), maxBatch)
 
 	cutShort := len(lanes[len(lanes)-1].rows) > 0
 	if n := len(f.Failed); cutShort && n > 0 { // the next batch starts with the lanes that were not attempted
@@ -108,7 +110,7 @@ func (r *Relay) sendLanes(ctx context.Context, total *lane, lanes []*lane, until
 func (r *Relay) sendLane(ctx context.Context, l *lane, until time.Time) {
 	for len(l.rows) > 0 && ctx.Err() == nil {
 		began := r.config.Clock.Now()
-		if clock.Stale(until, began.Add(r.config.SendTimeout), 0) {
+		if clock.Stale(until, began.Add(r.timeout), 0) {
 			break // the lease could end during the send
 		}
 
@@ -150,7 +152,7 @@ func (r *Relay) sendApart(ctx context.Context, l *lane, result error, until time
 	r.sendLanes(ctx, l, lanes, until)
 }
 
-// send passes rows to the queue within Config.SendTimeout. It converts a panic to an error, because
+// send passes rows to the queue within the timeout. It converts a panic to an error, because
 // the events are stored and would otherwise crash the process again after every restart.
 func (r *Relay) send(ctx context.Context, rows []Row) error {
 	messages := make([]queue.Message, len(rows))
@@ -158,7 +160,7 @@ func (r *Relay) send(ctx context.Context, rows []Row) error {
 		messages[i] = rows[i].Message()
 	}
 
-	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.config.SendTimeout)
+	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.timeout)
 	defer cancel()
 	return worker.Supervise(ctx, func() (err error) {
 		defer func() {
@@ -166,7 +168,7 @@ func (r *Relay) send(ctx context.Context, rows []Row) error {
 				err = &retrytype.Error{Code: retrytype.CodeUnknown, Message: "Send panicked: " + clip.Panic(value)}
 			}
 		}()
-		return r.queue.Send(ctx, messages...)
+		return r.queue(ctx, messages...)
 	})
 }
 
@@ -209,10 +211,10 @@ func (r *Relay) record(ctx context.Context, l *lane, n int, result error) {
 		case ctx.Err() != nil || errors.Is(err, queue.ErrSkipped): // not a failure of the event
 			failedGroup = row.Group
 		default:
-			if failure, dead := r.noteFailed(row, err, itemized || n == 1); dead {
-				deadGroup, l.outcome.DeadLetters = row.Group, append(l.outcome.DeadLetters, failure)
+			if r.fail(&row, err) && (itemized || n == 1) { // otherwise the error may concern another row
+				deadGroup, l.outcome.DeadLetters = row.Group, append(l.outcome.DeadLetters, row)
 			} else {
-				failedGroup, l.outcome.Failed = row.Group, append(l.outcome.Failed, failure)
+				failedGroup, l.outcome.Failed = row.Group, append(l.outcome.Failed, row)
 				l.err = fmt.Errorf("outbox: send %s: %w", row.ID, err)
 			}
 		}
@@ -222,38 +224,16 @@ func (r *Relay) record(ctx context.Context, l *lane, n int, result error) {
 
 func (r *Relay) noteSent(row Row) {
 	r.config.Observe(ObservedSent, row.Event)
-	r.config.Poison.Succeeded(r.config.Poison.Begin(), r.config.Clock.Now())
-	if row.Attempts > 1 {
-		r.config.Poison.Remove(row.identity())
-	}
-
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.rejections, row.ID)
+	r.config.Policy.Succeeded(r.config.Clock.Now())
 }
 
-// noteFailed handles a failed send of row: it computes the time of the retry, or reports that the
-// row must be dead-lettered. The specific argument says whether cause is known to concern this row
-// rather than its whole batch; if not, the row is never dead-lettered.
-func (r *Relay) noteFailed(row Row, cause error, specific bool) (_ Failure, dead bool) {
+// fail records a failed send in row, and reports whether to stop retrying it.
+func (r *Relay) fail(row *Row, cause error) bool {
 	r.config.Observe(ObservedFailed, row.Event)
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	now, wait := r.config.Clock.Now(), waits.Drawn(row.retries.Tries+1, r.config.Rand)
+	row.Fail(now, now.Add(max(wait, scheduler.RetryAfter(cause))), cause)
 
-	f, failures := Failure{Row: row, Reason: clip.Text(cause.Error(), clip.Reason)}, row.Attempts
-	if retrytype.CodeOf(cause) == retrytype.CodeUnavailable {
-		f.Uncounted = true
-		failures += r.countRejection(row.ID)
-	} else {
-		delete(r.rejections, row.ID)
-		r.config.Poison.Failed(row.identity(), r.config.Clock.Now())
-		if specific && r.shouldDeadLetter(row, cause) {
-			r.config.Poison.Remove(row.identity())
-			return f, true
-		}
-	}
-
-	f.NextAt = r.config.Clock.Now().Add(r.waits().Drawn(failures, r.config.Rand))
-	return f, false
+	permanent := retrytype.OutcomeOf(cause) == retrytype.NotDone && retrytype.CodeOf(cause) == retrytype.CodePermanent
+	return permanent || !poison.IsOutage(cause) && r.config.Policy.GivesUp(&row.retries, row.Attempts, waits, cause, now)
 }

@@ -48,8 +48,6 @@ func waitingColumns(owner string, r *Row, c *store.Columns) {
 	c.ShardKey()
 	eventColumns(r, c)
 	c.Changes()
-	store.Int(c, "attempts", &r.Attempts)
-	c.Time("next_attempt_at", &r.nextAt)
 }
 
 // Lengths of the primary key prefixes used in range scans of events. The first 2 columns (owner,
@@ -69,7 +67,8 @@ func newRow(tx *store.Tx, owner string, e core.Event) *Row {
 
 var events = store.NewTable("outbox_events", func(r *Row, c *store.Columns) {
 	waitingColumns("service", r, c)
-	store.Text(c, "reason", &r.lastError)
+	store.Int(c, "counted_attempts", &r.Attempts)
+	r.retries.Columns(c)
 })
 
 // slotRow records which relay has leased an outbox partition (slot), and until when.
@@ -108,6 +107,8 @@ var deadLetters = store.NewTable("outbox_dead_letters", func(p *DeadLetter, c *s
 // and subscription.
 var queued = store.NewTable("queue_messages", func(r *Row, c *store.Columns) {
 	waitingColumns("subscription", r, c)
+	store.Int(c, "attempts", &r.Attempts)
+	c.Time("next_attempt_at", &r.retries.NextAt)
 	store.Text(c, "receipt", &r.receipt)
 })
 

@@ -1,96 +1,56 @@
-// Package poison distinguishes a bad message from an outage. A failure is attributed to the message
-// only if other work has succeeded since the message first failed. An earlier success proves
-// nothing, because every outage is preceded by one.
+// Package poison decides when the relay and the subscriptions stop retrying a message. It tells a bad
+// message from an outage by whether other work has succeeded since the message began to fail. An
+// earlier success proves nothing, because every outage is preceded by one.
 package poison
 
 import (
-	"maps"
-	"sync"
+	"cmp"
+	"sync/atomic"
 	"time"
+
+	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 const (
-	// maxTracked limits the failing messages that a Detector tracks. Failures of further messages are
-	// ignored until an entry is removed.
-	maxTracked = 10_000
+	// maxOutage is how long a message is retried while its failures look like an outage. The elapsed
+	// time is estimated from the attempts, so time in which nothing ran is excluded, and the real time
+	// may be twice as long.
+	maxOutage = 24 * time.Hour
 
-	// expiry is the least time that a failing message stays tracked after its latest failure. It
-	// clears the entries of messages that another process has since handled.
-	expiry = 10 * time.Minute
+	// recent is how long a success counts as evidence. It is twice the longest backoff.
+	recent = 2 * time.Minute
 )
 
-// Tick is a logical timestamp that orders the calls of a [Detector]. Unlike clock readings, no two
-// results of [Detector.Begin] are equal.
-type Tick uint64
+// Policy is the failure policy of one outbox or subscription. It is safe for concurrent use.
+type Policy struct {
+	// MaxAttempts is the number of attempts before a message may be dead-lettered. Defaults to 20.
+	MaxAttempts int
 
-// Detector distinguishes a bad message from an outage, using the successes and failures that one
-// process has recorded. The zero value is ready to use, and it is safe for concurrent use.
-type Detector struct {
-	mu          sync.Mutex
-	ticks       Tick
-	succeeded   Tick // logical start time of the most recently started work that succeeded
-	succeededAt time.Time
-	failing     map[string]failure
-	sweptAt     time.Time
+	succeededAt atomic.Int64 // Unix microseconds
 }
 
-type failure struct {
-	first  Tick
-	latest time.Time
+// Succeeded records the success of an attempt that began at the given time.
+func (p *Policy) Succeeded(began time.Time) { p.succeededAt.Store(began.UnixMicro()) }
+
+// Exhausted reports whether attempts has reached the limit.
+func (p *Policy) Exhausted(attempts int) bool { return attempts >= cmp.Or(p.MaxAttempts, 20) }
+
+// GivesUp reports whether a message has used up its attempts, and no outage explains its failures.
+// They are in item's history, and were spaced by waits.
+func (p *Policy) GivesUp(item *scheduler.Item, attempts int, waits backoff.Doubling, cause error, now time.Time) bool {
+	succeededAt := time.UnixMicro(p.succeededAt.Load())
+	bad := !IsOutage(cause) && p.succeededAt.Load() > item.History()[0].At.UnixMicro() && now.Sub(succeededAt) < recent
+	return p.Exhausted(attempts) && (bad || waits.AtLeast(attempts, waits.Max) >= maxOutage)
 }
 
-// Begin returns a logical timestamp that marks the start of an attempt to process a message. Pass
-// it to [Detector.Succeeded] if the attempt succeeds.
-func (d *Detector) Begin() Tick {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	d.ticks++
-	return d.ticks
-}
-
-// Succeeded records that a message was processed successfully, which is evidence against an outage.
-// began is the value that [Detector.Begin] returned for that attempt.
-func (d *Detector) Succeeded(began Tick, now time.Time) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.succeeded, d.succeededAt = max(d.succeeded, began), now
-}
-
-// Failed records a failed attempt to process the message with the given ID.
-func (d *Detector) Failed(id string, now time.Time) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	if now.Sub(d.sweptAt) >= expiry {
-		maps.DeleteFunc(d.failing, func(_ string, f failure) bool { return now.Sub(f.latest) >= expiry })
-		d.sweptAt = now
+// IsOutage reports whether err indicates an unavailable or overloaded dependency rather than a bad
+// message. This holds even if other messages succeed, since they may not need that dependency.
+func IsOutage(err error) bool {
+	switch retrytype.CodeOf(err) {
+	case retrytype.CodeUnavailable, retrytype.CodeReadOnly, retrytype.CodeConflict, retrytype.CodeRateLimited:
+		return true
 	}
-	if d.failing == nil {
-		d.failing = map[string]failure{}
-	}
-
-	if f, known := d.failing[id]; known {
-		d.failing[id] = failure{f.first, now}
-	} else if len(d.failing) < maxTracked {
-		d.failing[id] = failure{d.ticks, now}
-	}
-}
-
-// Remove stops tracking a message that has succeeded or was dead-lettered.
-func (d *Detector) Remove(id string) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	delete(d.failing, id)
-}
-
-// IsPoison reports whether the message with the given ID fails because of its content rather than
-// an outage. Two conditions must hold: some work that began after the message's first failure has
-// succeeded, and the most recent success is later than the after argument.
-func (d *Detector) IsPoison(id string, after time.Time) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	f, known := d.failing[id]
-	return known && d.succeeded > f.first && d.succeededAt.After(after)
+	return false
 }

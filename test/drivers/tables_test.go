@@ -35,7 +35,7 @@ func TestTables_MessageKeysHoldTheWholeIdentity(t *testing.T) {
 		"queue_messages":          "subscription slot group_key seq event_id",
 		"inbox_subscriptions":     "service",
 		"inbox":                   "consumer source event_id type",
-		"inbox_attempts":          "digest",
+		"inbox_failures":          "consumer id",
 		"inbox_dead_letters":      "service subscription digest",
 		"inbox_dead_letter_parts": "digest n",
 		"notifications":           "event_id channel source consumer",

@@ -1,0 +1,179 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// failure is the state of a message that has failed or was redelivered, until it is acknowledged.
+// The queue keeps the message. This row lets every replica and operator see its attempts.
+type failure struct {
+	consumer, id string
+	group        string
+	body         []byte // at most maxShown bytes
+
+	scheduler.Item // Owner is set while an attempt runs
+
+	position  string // as in queue.Delivery
+	crashes   int    // consecutive attempts that never ended
+	timedOut  bool   // the last attempt exceeded the handler's timeout
+	hurried   bool   // the previous message of its group used up its attempts
+	verdict   string // if set, the message is dead-lettered with this reason
+	updatedAt time.Time
+}
+
+// maxShown is how many bytes of a failing message's body operators can see.
+const maxShown = 16 << 10
+
+var failures = store.NewTable("inbox_failures", func(f *failure, c *store.Columns) {
+	store.Text(c, "consumer", &f.consumer)
+	store.Text(c, "id", &f.id)
+	c.Key()
+	store.Text(c, "group_key", &f.group)
+	c.Bytes("body", &f.body)
+	c.Changes()
+	store.Raw(c, "position", &f.position)
+	store.Int(c, "crashes", &f.crashes)
+	c.Bool("timed_out", &f.timedOut)
+	c.Bool("hurried", &f.hurried)
+	store.Text(c, "verdict", &f.verdict)
+	c.Time("updated_at", &f.updatedAt)
+	f.Columns(c)
+}, store.Index{Name: "age", By: []string{"updated_at"}}).Expires(store.Expiry{Index: "age", After: 7 * 24 * time.Hour})
+
+// failureID returns a readable ID that differs between messages with the same queue.Message.ID.
+func (r Records) failureID(m queue.Message) string {
+	return retrytype.EscapeID(m.Type + ":" + withoutInstallation(m.ID) + "~" + r.contentDigest(m))
+}
+
+func withoutInstallation(name string) string {
+	if _, local, ok := retrytype.CutInstallation(name); ok {
+		return local
+	}
+	return name
+}
+
+func (c *Consumer) failureKey(id string) store.Key {
+	return failures.At(store.S(c.records.Name()), store.S(id))
+}
+
+// record applies change to the failure row of d, and creates the row if necessary.
+func (c *Consumer) record(ctx context.Context, op string, d queue.Delivery, change func(*failure, time.Time)) (*failure, error) {
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+
+	id, now := c.records.failureID(d.Message), c.config.Clock.Now().Truncate(clock.Precision)
+	key := c.failureKey(id)
+	return store.UpdateResult(ctx, store.Named(c.records.DB, op), now, func(tx *store.Tx) (*failure, error) {
+		f := failures.Get(tx, key.Values()...)
+		if f == nil {
+			f = &failure{consumer: c.records.Name(), id: id, body: d.Body[:min(len(d.Body), maxShown)]}
+			f.group, f.Tries = retrytype.EscapeID(withoutInstallation(d.Group)), 1
+		}
+		f.position, f.updatedAt = d.Position, now
+		change(f, now)
+		failures.Put(tx, f)
+		return f, nil
+	}, key)
+}
+
+// forget deletes the failure row of d. After an error, the row is left to expire.
+func (c *Consumer) forget(ctx context.Context, d queue.Delivery) {
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+
+	key := c.failureKey(c.records.failureID(d.Message))
+	_ = c.records.DB.Update(ctx, store.Op{Name: "inbox.forget", Decide: func(tx *store.Tx) error {
+		failures.Drop(tx, key.Values()...)
+		return nil
+	}})
+}
+
+// Work implements scheduler.Source for a subscription. It shows the failing messages of any queue,
+// and the waiting ones if they are in the database.
+type Work struct {
+	*Consumer
+	Queued scheduler.Source // the subscription's messages in the database
+}
+
+// Names implements scheduler.Source.
+func (w Work) Names() (kind, name string) { return w.config.Gate.Names() }
+
+func (w Work) entry(f *failure) scheduler.Entry {
+	e := scheduler.Entry{
+		ID: f.id, State: scheduler.Retrying, Tenant: f.group, Input: f.body, Attempts: f.Tries, History: f.History(), NextAt: f.NextAt,
+	}
+	if f.Leased(w.config.Clock.Now(), 0) {
+		e.State = scheduler.Running
+	}
+	return e
+}
+
+// Each implements scheduler.Source.
+func (w Work) Each(ctx context.Context, state scheduler.State, visit func(scheduler.Entry) bool) error {
+	if state == scheduler.Waiting || state == scheduler.Scheduled {
+		return w.Queued.Each(ctx, state, visit)
+	}
+
+	examined := 0
+	return failures.Each(ctx, w.records.DB, store.List{Prefix: []store.Value{store.S(w.records.Name())}, Limit: 100}, func(f *failure) bool {
+		e := w.entry(f)
+		examined++
+		return (e.State != state || f.verdict != "" || visit(e)) && examined < scheduler.MaxListed
+	})
+}
+
+// Find implements scheduler.Source.
+func (w Work) Find(ctx context.Context, id string) (scheduler.Entry, error) {
+	switch f, err := failures.Find(ctx, w.records.DB, w.failureKey(id).Values()...); {
+	case err != nil:
+		return scheduler.Entry{}, err
+	case f == nil || f.verdict != "":
+		return w.Queued.Find(ctx, id)
+	default:
+		return w.entry(f), nil
+	}
+}
+
+// Retry implements scheduler.Source. A broker redelivers the message within a minute.
+func (w Work) Retry(ctx context.Context, id string) error { return w.release(ctx, id, "") }
+
+// Cancel implements scheduler.Source: the next delivery of a failing message dead-letters it.
+func (w Work) Cancel(ctx context.Context, id, actor, reason string) error {
+	return w.release(ctx, id, clip.Text("canceled by "+actor+": "+reason, clip.Reason))
+}
+
+var errNotFailing = store.Invalid("only a message that has failed can be retried or canceled")
+
+func (w Work) release(ctx context.Context, id, verdict string) error {
+	key, now := w.failureKey(id), w.config.Clock.Now()
+	position, err := store.UpdateResult(ctx, store.Named(w.records.DB, "inbox.release"), now, func(tx *store.Tx) (string, error) {
+		f := failures.Get(tx, key.Values()...)
+		switch {
+		case f == nil || f.verdict != "":
+			return "", scheduler.ErrNotFound
+		case f.Leased(now, 0):
+			return "", scheduler.ErrRunning
+		}
+		f.NextAt, f.verdict, f.updatedAt = now, verdict, now
+		failures.Put(tx, f)
+		return f.position, nil
+	}, key)
+
+	if err == nil {
+		_ = w.Queued.Retry(ctx, position) // it only saves the wait for the redelivery
+	} else if errors.Is(err, scheduler.ErrNotFound) {
+		if _, err = w.Queued.Find(ctx, id); err == nil {
+			return errNotFailing
+		}
+	}
+	return err
+}

@@ -1,0 +1,136 @@
+package outbox
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Work implements scheduler.Source for an outbox, or for one subscription of a [Queue].
+type Work struct {
+	*scheduler.Gate
+	table *store.Table[Row]
+	owner string
+	wake  *worker.Signal
+}
+
+// Work returns the unsent events. wake wakes the relay.
+func (r Records) Work(gate *scheduler.Gate, wake *worker.Signal) Work {
+	return Work{gate, events, r.service, wake}
+}
+
+// Work returns the messages of a subscription.
+func (q *Queue) Work(gate *scheduler.Gate, name string) Work {
+	return Work{gate, queued, name, q.Signal(name)}
+}
+
+// position returns the row's ID in a [Work].
+func (r *Row) position() string {
+	return fmt.Sprintf("%s/%s/%d", url.PathEscape(r.ID), url.PathEscape(r.Group), r.Seq)
+}
+
+// parse is the inverse of [Row.position]. For a malformed ID it returns a row that does not exist.
+func (w Work) parse(position string) *Row {
+	row := &Row{Owner: w.owner}
+	if parts := strings.Split(position, "/"); len(parts) == 3 {
+		row.ID, _ = url.PathUnescape(parts[0])
+		row.Group, _ = url.PathUnescape(parts[1])
+		row.Seq, _ = strconv.ParseInt(parts[2], 10, 64)
+		row.Slot = slotOf(row.Group)
+	}
+	return row
+}
+
+func (w Work) entry(row *Row) scheduler.Entry {
+	i := &row.retries
+	e := scheduler.Entry{
+		ID: row.position(), State: scheduler.Waiting, Tenant: row.Group, Input: row.Body, Attempts: i.Tries, History: i.History(), NextAt: i.NextAt,
+	}
+	if i.Tries > 0 || i.NextAt.After(w.Scheduler.Clock.Now()) {
+		e.State = scheduler.Retrying
+	}
+	return e
+}
+
+// Each implements scheduler.Source.
+func (w Work) Each(ctx context.Context, state scheduler.State, visit func(scheduler.Entry) bool) error {
+	if state != scheduler.Waiting && state != scheduler.Retrying {
+		return nil
+	}
+
+	list := store.List{Prefix: []store.Value{store.S(w.owner)}, Limit: 100, MaxBlob: maxListedBlob}
+	for range scheduler.MaxListed / list.Limit {
+		rows, err := w.table.Rows(ctx, w.Scheduler.DB, list)
+		for _, row := range rows {
+			if e := w.entry(row); e.State == state && !visit(e) {
+				return nil
+			}
+			if list.After = row.key(); state == scheduler.Retrying {
+				list.After = list.After[:groupPrefix] // only a group's first row is retried
+			}
+		}
+		if len(rows) < list.Limit {
+			return err
+		}
+	}
+	return nil
+}
+
+// Find implements scheduler.Source.
+func (w Work) Find(ctx context.Context, id string) (scheduler.Entry, error) {
+	row, err := w.table.Find(ctx, w.Scheduler.DB, w.parse(id).key()...)
+	if row == nil {
+		return scheduler.Entry{}, cmp.Or(err, scheduler.ErrNotFound)
+	}
+	return w.entry(row), nil
+}
+
+// Retry implements scheduler.Source.
+func (w Work) Retry(ctx context.Context, id string) error {
+	return w.change(ctx, id, func(tx *store.Tx, row *Row, now time.Time) {
+		row.retries.NextAt = now
+		w.table.Put(tx, row)
+	})
+}
+
+// Cancel implements scheduler.Source for an outbox: it dead-letters the event.
+func (w Work) Cancel(ctx context.Context, id, actor, reason string) error {
+	return w.change(ctx, id, func(tx *store.Tx, row *Row, now time.Time) {
+		addDeadLetter(tx, *row, clip.Text("canceled by "+actor+": "+reason, clip.Reason), now)
+		events.Delete(tx, row.key()...)
+	})
+}
+
+// change applies f to a row that no relay or receiver holds.
+func (w Work) change(ctx context.Context, id string, f func(*store.Tx, *Row, time.Time)) error {
+	defer w.wake.Notify()
+
+	at, now := w.parse(id), w.Scheduler.Clock.Now()
+	return w.Scheduler.DB.Update(ctx, store.Op{Name: "outbox.change", Now: now, Decide: func(tx *store.Tx) error {
+		if w.table == events {
+			if leases.Get(tx, store.S(w.owner), store.N(at.Slot)).held(now) {
+				return scheduler.ErrRunning
+			}
+			leases.Put(tx, &slotRow{service: w.owner, slot: at.Slot}) // conflicts with a concurrent claim
+		}
+
+		row := w.table.Get(tx, at.key()...)
+		switch {
+		case row == nil:
+			return scheduler.ErrNotFound
+		case row.receipt != "":
+			return scheduler.ErrRunning
+		}
+		f(tx, row, now)
+		return nil
+	}})
+}

@@ -1,0 +1,36 @@
+package scheduler
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+// Gate tells a loop that does not run on a [Queue] whether an operator has paused it.
+type Gate struct {
+	Scheduler  *Scheduler
+	Kind, Name string
+
+	closed atomic.Bool
+	readAt atomic.Int64 // Unix microseconds
+}
+
+// Names implements [Source].
+func (g *Gate) Names() (kind, name string) { return g.Kind, g.Name }
+
+// Closed reports whether the loop is paused. It reads the setting at most once per second, and only
+// if the loop has found work or is paused, so an idle loop costs nothing. If the read fails, the
+// last value applies.
+func (g *Gate) Closed(ctx context.Context, hasWork bool) bool {
+	now := g.Scheduler.Clock.Now()
+	if (hasWork || g.closed.Load()) && now.Sub(time.UnixMicro(g.readAt.Load())) >= time.Second {
+		ctx, cancel := g.Scheduler.Clock.WithTimeout(ctx, time.Second)
+		defer cancel()
+
+		if paused, err := g.Scheduler.Paused(ctx, g.Kind, g.Name); err == nil {
+			g.closed.Store(paused)
+		}
+		g.readAt.Store(now.UnixMicro())
+	}
+	return g.closed.Load()
+}
