@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -35,11 +36,20 @@ func (c *Client[Tx]) initControl() {
 			Logger:  c.config.Logger,
 			Tasks:   &c.tasks,
 		},
+		Inspect:    c.inspect,
 		Subscribed: func(name string) bool { return c.consumer(name) != nil },
 		Discard:    c.Discard,
 		Redrive:    func(ctx context.Context, subscription, id string) error { return c.Redrive(ctx, subscription, id) },
 	}
 	c.control.AddTask()
+}
+
+// inspect returns a source with which to read a queue of another process, or nil.
+func (c *Client[Tx]) inspect(kind, name string) scheduler.Source {
+	if kind == "operation" {
+		return engine.Inspect(c.control.Scheduler, name)
+	}
+	return nil
 }
 
 func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
@@ -50,6 +60,7 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 			"input": reflect.TypeFor[In](), "reply": reflect.TypeFor[Reply](), "result": reflect.TypeFor[Out](),
 		},
 		Retry:         r.resolver.RetryNow,
+		Cancel:        r.resolver.Cancel,
 		Resolve:       r.resolveAction,
 		ReplyTemplate: codec.Template[Reply],
 	}

@@ -19,9 +19,22 @@ import (
 type Kind string
 
 const (
-	// Retry is the action that makes the next background recovery attempt of an UNKNOWN operation
-	// due immediately, skipping its backoff.
+	// Retry is the action that makes the next attempt at an operation or other work due immediately.
 	Retry Kind = control.Retry
+
+	// Cancel is the action that ends work without another attempt. An operation must be SCHEDULED, and
+	// becomes VOID. An event or message becomes a dead letter.
+	Cancel Kind = control.Cancel
+
+	// Pause is the action that stops a queue in all replicas within about a second, until Resume.
+	// Running attempts finish, and requests such as Runner.Do are not affected. A pause does not extend
+	// Operation.RetryFor.
+	Pause  Kind = control.Pause
+	Resume Kind = control.Resume
+
+	// Restored is the action that records a restore from backup, before the service starts. SCHEDULED
+	// operations that were due by then count as UNKNOWN, because the backup may lack their calls.
+	Restored Kind = control.Restored
 
 	// Resolve is the action that records an operator's decision on the outcome of an UNKNOWN
 	// operation, and runs its Commit or Abort function. The outcomes FAILED and VOID are rejected
@@ -52,8 +65,9 @@ const (
 type Command struct {
 	Kind Kind `json:"kind"`
 
-	// Targets lists the 1 to 500 items to act on, by Request.ID, Conflict.ID or DeadLetter.ID. For
-	// Erase, it lists the callers whose data is erased.
+	// Targets lists the 1 to 500 items to act on, by Request.ID, Conflict.ID or DeadLetter.ID. It lists
+	// callers for Erase, values of Request.Queue for Pause and Resume, and any name of the backup for
+	// Restored.
 	Targets []string `json:"targets"`
 
 	// Outcome is the state that a Resolve command records: SUCCEEDED, FAILED, or VOID if the call
@@ -80,11 +94,13 @@ const (
 	maxTarget = 8 << 10
 )
 
+var kinds = []Kind{Retry, Cancel, Pause, Resume, Resolve, Dismiss, Redrive, Discard, Erase, Restored}
+
 func (c Command) validate() error {
 	replied := c.Outcome == retrytype.StateSucceeded || c.Outcome == retrytype.StateFailed && len(c.Reply) > 0
 	switch {
-	case !slices.Contains([]Kind{Retry, Resolve, Dismiss, Redrive, Discard, Erase}, c.Kind):
-		return invalid("the command's kind must be retry, resolve, dismiss, redrive, discard or erase")
+	case !slices.Contains(kinds, c.Kind):
+		return invalid("the command's kind must be one of %q", kinds)
 	case c.Kind == Resolve && !c.Outcome.Final():
 		return invalid("to resolve an operation whose result is unknown, set the outcome field to SUCCEEDED, " +
 			"FAILED, or VOID (the call never reached the external provider)")
@@ -185,6 +201,8 @@ func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 	if err := cmp.Or(retryproof.CheckExternalCall(ctx), c.validate()); err != nil {
 		return nil, err
 	}
+
+	defer a.latest.Store(nil)
 
 	var actions []Action
 	inlineUntil := a.now().Add(inlineFor)

@@ -106,13 +106,13 @@ func (a *Admin) watchActivity() (err error) {
 }
 
 type overview struct {
-	Status  Status   `json:"status"`
+	summary
 	Minutes []minute `json:"minutes"`
 	Recent  []event  `json:"recent"`
 }
 
 func (a *Admin) overview(ctx context.Context) (o overview, err error) {
-	o.Status, err = a.Status(ctx)
+	o.summary, err = a.summarize(ctx)
 	a.activity.recordLag(o.Status.OldestEventAt)
 	o.Minutes, o.Recent = a.activity.snapshot()
 	return o, err

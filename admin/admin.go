@@ -1,6 +1,6 @@
 // Package admin is the operator console and API for any service that uses retryproof. Operators use
-// it to look up keys, resolve unknown outcomes, review conflicts, redrive dead letters and erase a
-// caller's data.
+// it to watch and pause background work, look up keys, resolve unknown outcomes, review conflicts,
+// redrive dead letters and erase a caller's data.
 //
 // Mount [Admin.Handler] in the service, or call the methods of [Admin] from your own tools. The
 // command "retryproof admin" does the same through that handler, or with only a database URL.
@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -31,6 +32,7 @@ type Admin struct {
 
 	watch    sync.Once
 	activity activity
+	latest   atomic.Pointer[summary]
 }
 
 // client holds the methods of retryproof.Client that Admin uses, so that Admin needs no type

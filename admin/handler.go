@@ -40,10 +40,11 @@ type Config struct {
 //
 // Each page is also available as JSON. Errors are problem details (RFC 9457).
 //
-//	GET  overview.json
+//	GET  overview.json                               (also queues)
 //	GET  find.json?key=&caller=&endpoint=&after=
 //	GET  request.json?id=                            (also action)
 //	GET  unknown.json?name=&contains=&after=&limit=  (also conflicts, dead-letters and actions)
+//	GET  retrying.json?name=&contains=&after=&limit= (also scheduled, waiting and running)
 //	POST actions.json                                (a Command; returns a Page of Action)
 //
 // Cross-origin POST requests are rejected, and an Access-Control-Allow-Origin header from earlier
@@ -168,6 +169,10 @@ func (h *handler) load(ctx context.Context, page string, q url.Values) (any, err
 	switch page {
 	case "overview":
 		return h.admin.overview(ctx)
+	case "queues":
+		return h.admin.summarize(ctx)
+	case "scheduled", "waiting", "running", "retrying":
+		return h.admin.Work(ctx, page, f)
 	case "find":
 		key := strings.TrimSpace(q.Get("key"))
 		return h.admin.Find(ctx, Search{Key: key, Caller: q.Get("caller"), Endpoint: q.Get("endpoint"), After: f.After})

@@ -124,7 +124,7 @@ func TestHandler_EscapesStoredText(t *testing.T) {
 	s.submit(s.Admin, admin.Command{Kind: admin.Retry, Targets: []string{markup}, Actor: markup, Reason: markup}, admin.Failed)
 
 	query := "?" + url.Values{"id": {id}, "key": {markup}}.Encode()
-	for _, page := range []string{"overview", "unknown", "conflicts", "dead-letters", "find", "request", "actions"} {
+	for _, page := range []string{"overview", "retrying", "unknown", "conflicts", "dead-letters", "find", "request", "actions"} {
 		for _, suffix := range []string{"", ".json"} {
 			w := send(h, "GET /"+page+suffix+query, "")
 			equal(t, page+suffix, w.Code, 200)
@@ -141,7 +141,7 @@ func FuzzHandler_Query(f *testing.F) {
 	f.Fuzz(func(t *testing.T, query string) {
 		values, _ := url.ParseQuery(query)
 		h := newShop(t).console()
-		for _, page := range []string{"", "unknown", "conflicts", "dead-letters", "find", "request", "actions", "layout"} {
+		for _, page := range []string{"", "queues", "retrying", "work", "unknown", "conflicts", "dead-letters", "find", "request", "actions", "layout"} {
 			if w := send(h, "GET /"+page+"?"+values.Encode(), ""); w.Code >= 500 {
 				t.Errorf("%s: got %d: %s", page, w.Code, w.Body)
 			}

@@ -45,6 +45,8 @@ type cursor struct {
 	At   time.Time `json:"t,omitzero"`
 	ID   string    `json:"i"`
 	Lane int64     `json:"l,omitempty"`
+
+	Offset int `json:"o,omitempty"` // for a list that has no stable order
 }
 
 // pager builds one Page from the rows of a database scan, applying a Filter.

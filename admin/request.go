@@ -3,9 +3,13 @@ package admin
 import (
 	"cmp"
 	"context"
+	"net/url"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
@@ -14,14 +18,21 @@ import (
 
 // Request is the stored record of the request with one idempotency key. For [retryproof.Once] and
 // HTTP routes that run in a single transaction, only ID, State, Caller, ExpiresAt and Result are
-// stored.
+// stored. It also describes other unfinished work, such as a message, which has no State.
 type Request struct {
 	ID        retrytype.ID    `json:"id"`
-	State     retrytype.State `json:"state"`
+	State     retrytype.State `json:"state,omitempty"`
 	Caller    string          `json:"caller"`
 	Operation string          `json:"operation,omitempty"`
 	Endpoint  string          `json:"endpoint,omitempty"`
 	Key       retrytype.Key   `json:"key,omitempty"`
+
+	// Queue identifies the queue of unfinished work, such as "operation/charge", and Paused reports
+	// whether an operator has paused it. Stage is "scheduled" (not due yet), "waiting" (for a worker),
+	// "running" or "retrying". They are set by [Admin.Work] and [Admin.Request].
+	Queue  string `json:"queue,omitempty"`
+	Paused bool   `json:"paused,omitempty"`
+	Stage  string `json:"stage,omitempty"`
 
 	// ProviderKey is the idempotency key that is sent to the provider. Search the provider's
 	// records for it to find the call.
@@ -31,8 +42,7 @@ type Request struct {
 	// is empty until the outcome is recorded.
 	Reference string `json:"reference,omitempty"`
 
-	// Attempts counts how often background recovery, a client's retry or an operator has taken the
-	// operation over. The first attempt is not counted.
+	// Attempts counts the attempts, except for the one that [retryproof.Runner.Do] makes first.
 	Attempts int `json:"attempts"`
 
 	LastError string `json:"last_error,omitempty"`
@@ -58,7 +68,8 @@ type Request struct {
 type Evidence struct {
 	// Kind is "resolution" (the outcome was decided), "conflict" (a [Conflict] was raised), "alert"
 	// (an operator was alerted to an unknown outcome) or "action" (an operator acted without
-	// deciding the outcome).
+	// deciding the outcome). For unfinished work, [Admin.Request] adds the last 10 attempts as "attempt",
+	// each with its error if it has ended.
 	Kind string `json:"kind"`
 	// Actor identifies who caused the entry, such as an operator, a recovery attempt or a
 	// provider's report.
@@ -100,12 +111,21 @@ func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 		return Request{}, err
 	}
 	if g == nil {
-		return a.onceRequest(ctx, id)
+		return a.otherRequest(ctx, id)
 	}
 
 	r := requestOfGuard(g)
 	r.Input, r.Result = codec.Display(g.Input), codec.Display(g.Result)
-	r.Evidence, err = a.Evidence(ctx, id)
+	if r.Evidence, err = a.Evidence(ctx, id); err != nil || g.State.Final() {
+		return r, err
+	}
+
+	work, err := a.findWork(ctx, control.QueueID(operationKind, g.Name)+"/"+url.PathEscape(string(id)))
+	if retrytype.CodeOf(err) == retrytype.CodeNotFound { // it has just finished, or no process has run its queue
+		return r, nil
+	}
+	r.Queue, r.Paused, r.Stage, r.Evidence = work.Queue, work.Paused, work.Stage, append(work.Evidence, r.Evidence...)
+	slices.SortStableFunc(r.Evidence, func(a, b Evidence) int { return a.At.Compare(b.At) })
 	return r, err
 }
 
@@ -121,7 +141,12 @@ func (a *Admin) Evidence(ctx context.Context, id retrytype.ID) (history []Eviden
 	return history, err
 }
 
-func (a *Admin) onceRequest(ctx context.Context, id retrytype.ID) (Request, error) {
+// otherRequest returns a request of retryproof.Once, or work that is not an operation.
+func (a *Admin) otherRequest(ctx context.Context, id retrytype.ID) (Request, error) {
+	if strings.Contains(string(id), "/") {
+		return a.findWork(ctx, string(id))
+	}
+
 	key, err := engine.OnceKeys.Find(ctx, a.service.DB, store.S(id))
 	if key == nil || key.Service != a.service.Name {
 		return Request{}, cmp.Or(err, notFound("request not found; it may have expired or not arrived yet"))
@@ -134,14 +159,15 @@ func (a *Admin) onceRequest(ctx context.Context, id retrytype.ID) (Request, erro
 
 // Search holds the criteria for [Admin.Find]. Key or Caller is required.
 type Search struct {
-	Key      string // an idempotency key, a request ID or the key sent to the provider
+	Key      string // an idempotency key, a request ID, the key sent to the provider or part of a message's ID
 	Caller   string
 	Endpoint string // the request's endpoint, such as "POST /orders"
 	After    string // Page.Next of the previous page; empty for the first page
 }
 
 // Find returns the stored requests that match q. It first tries a direct read by ID, or by key
-// together with caller and endpoint. If that finds nothing, it scans up to 5,000 rows per page.
+// together with caller and endpoint. If that finds nothing, it scans up to 5,000 rows per page. The
+// first page also has the matches among the work that [Admin.Work] lists.
 //
 // [retryproof.Once] stores the key and endpoint only as part of a digest. To find one of its
 // requests, give the key, caller and endpoint together, the caller alone, or the ID.
@@ -191,6 +217,18 @@ func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
 		key := optional(q.Key, string(r.Key)) || q.Key == r.ProviderKey
 		if key && optional(q.Caller, r.Caller) && optional(q.Endpoint, r.Endpoint) {
 			page.Items = append(page.Items, r)
+		}
+	}
+
+	if q.After == "" {
+		err := a.eachWork(ctx, "", func(r Request) bool {
+			if q.matches(r) {
+				page.Items = append(page.Items, r)
+			}
+			return len(page.Items) < defaultLimit
+		})
+		if err != nil {
+			return page, err
 		}
 	}
 

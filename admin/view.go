@@ -9,7 +9,11 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
+
+	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/scheduler"
 )
 
 //go:embed console
@@ -51,17 +55,31 @@ func (v *view) render(w http.ResponseWriter, status int) {
 
 var titles = map[string]string{
 	"overview":     "Overview",
+	"queues":       "Queues",
+	"scheduled":    "Scheduled",
+	"waiting":      "Waiting",
+	"running":      "Running",
+	"retrying":     "Retrying",
 	"unknown":      "Unknown outcomes",
 	"conflicts":    "Conflicts",
 	"dead-letters": "Dead letters",
 	"find":         "Look up",
 	"actions":      "Audit log",
-	"request":      "Request",
+	"request":      "Details",
 	"error":        "Error",
 }
 
 func (*view) Menu() []string {
-	return []string{"overview", "unknown", "conflicts", "dead-letters", "find", "actions"}
+	return []string{"overview", "queues", "scheduled", "waiting", "running", "retrying", "unknown", "conflicts", "dead-letters", "find", "actions"}
+}
+
+func (*view) Stages() []scheduler.State { return control.Stages }
+
+// Words turns an identifier, such as "dead_lettered" or "operation/top-up", into words.
+func (*view) Words(id string) string {
+	kind, name, _ := strings.Cut(id, "/")
+	name, _ = url.PathUnescape(name) // control.QueueID has escaped it
+	return strings.TrimSpace(strings.ReplaceAll(kind, "_", " ") + " " + name)
 }
 
 func (v *view) Extensions() []Extension { return v.config.Extensions }

@@ -13,18 +13,22 @@ document.addEventListener('submit', (event) => {
 });
 
 // Replacing the content would take away the operator's focus or selection.
-const inUse = (element) => element.contains(document.activeElement) || !getSelection().isCollapsed;
+const inUse = (element) =>
+  element.contains(document.activeElement) || element.querySelector(':checked') || !getSelection().isCollapsed;
 
 async function refresh() {
   const live = document.getElementById('live');
   if (!document.hidden && !inUse(live)) {
     const fresh = await fetch(location.href, { signal: AbortSignal.timeout(30_000) })
       .then((response) => response.text())
-      .then((html) => new DOMParser().parseFromString(html, 'text/html').getElementById('live'))
+      .then((html) => new DOMParser().parseFromString(html, 'text/html'))
       .catch(() => null);
 
-    document.getElementById('stale').hidden = fresh !== null;
-    if (fresh && !inUse(live)) live.replaceWith(fresh);
+    document.getElementById('stale').hidden = Boolean(fresh?.getElementById('live'));
+    for (const id of ['live', 'nav']) {
+      const [old, part] = [document.getElementById(id), fresh?.getElementById(id)];
+      if (part && !inUse(old)) old.replaceWith(part);
+    }
   }
   setTimeout(refresh, REFRESH_MS);
 }

@@ -114,6 +114,7 @@ func TestAdmin_NeedsOnlyTheStore(t *testing.T) {
 			u.admin(0, `"unknown": 1`, "status --format json")
 			u.admin(2, `"shop"`, "status --service shpo")
 			id, letter := u.admin(0, "UNKNOWN", "unknown"), u.admin(0, "billing", "dead-letters")
+			u.admin(0, "done", "restored monday.dump"+audit)
 			u.admin(0, id, "find k1")
 			u.admin(0, "tea", "show "+id)
 			u.admin(2, "reply", "resolve --state SUCCEEDED "+id+audit)
@@ -128,6 +129,10 @@ func TestAdmin_NeedsOnlyTheStore(t *testing.T) {
 				t.Errorf("got result %q (%v), handled %v", got, err, u.handled.Load())
 			}
 			u.admin(0, "resolve SUCCEEDED", "log --contains done")
+			u.admin(0, "done", "pause operation/pay"+audit)
+			u.admin(0, "true", "status")
+			u.admin(0, "done", "resume operation/pay"+audit)
+			u.admin(1, "failed", "cancel "+id+audit)
 		})
 	}
 }
@@ -152,7 +157,7 @@ func TestAdmin_UsesTheAPIWithTheSameOutput(t *testing.T) {
 	u.admin(2, "--store", "console")
 	u.admin(1, "failed", "redrive --reason r "+letter)
 
-	for _, args := range []string{"status", "unknown", "conflicts", "dead-letters", "log", "find k1", "show " + id} {
+	for _, args := range []string{"status", "work", "unknown", "conflicts", "dead-letters", "log", "find k1", "show " + id} {
 		code, remote, _ := runHere(t, strings.Fields("admin --api "+u.api+" "+args)...)
 		_, local, _ := runHere(t, append([]string{"admin", "--store", u.url}, strings.Fields(args)...)...)
 		if code != 0 || remote != local || strings.Count(remote, "\n") < 2 {

@@ -15,12 +15,16 @@ import (
 
 // The kinds of operator action, stored in Action.Kind. Package admin describes each one.
 const (
-	Retry   = "retry"
-	Resolve = "resolve"
-	Dismiss = "dismiss"
-	Redrive = "redrive"
-	Discard = "discard"
-	Erase   = "erase"
+	Retry    = "retry"
+	Resolve  = "resolve"
+	Dismiss  = "dismiss"
+	Redrive  = "redrive"
+	Discard  = "discard"
+	Erase    = "erase"
+	Cancel   = "cancel"
+	Pause    = "pause"
+	Resume   = "resume"
+	Restored = "restored"
 )
 
 // The statuses of an operator action, stored in Action.Status. Package admin describes each one.
@@ -36,8 +40,8 @@ const (
 type Action struct {
 	ID        string // unique ID of the action, generated so that newer actions sort first
 	Kind      string
-	Name      string // name of the operation or subscription that the action concerns
-	Target    string // an operation ID, a percent-encoded dead letter ID, or the caller to erase
+	Name      string // the name of the operation or subscription that the action concerns, or a Queue.ID
+	Target    string // as in admin.Command, but only the percent-encoded ID of a dead letter
 	Outcome   retrytype.State
 	Actor     string
 	Reason    string

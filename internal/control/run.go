@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math"
 	"net/url"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
@@ -37,7 +39,7 @@ func (s *Service) AddTask() {
 		Timeout:     runTimeout,
 		Backoff:     backoff.Doubling{Min: 2 * time.Second, Max: time.Minute},
 		Concurrency: 1,
-		Check:       s.announceOnce,
+		Check:       s.register,
 		Skip:        s.cannotRun,
 		Run:         s.attempt,
 	}
@@ -45,39 +47,52 @@ func (s *Service) AddTask() {
 }
 
 // Submit assigns an ID to an operator action that the caller has validated, and stores it as
-// Queued. A retry or resolution whose operation does not exist is stored as Failed.
+// Queued. One whose operation or queue does not exist is stored as Failed.
 func (s *Service) Submit(ctx context.Context, a *Action) error {
 	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 
-	now := s.identify(a)
+	s.identify(a)
 	a.Status = Queued
-
-	if a.Kind == Retry || a.Kind == Resolve || a.Kind == Dismiss {
-		g, err := engine.FindGuard(ctx, s.DB, s.Name, retrytype.ID(a.Target))
-		switch {
-		case err != nil:
-			return err
-		case g == nil && a.Kind == Dismiss: // a conflict can be about a record that only the provider has
-		case g == nil:
-			a.end(Failed, "operation not found")
-		default:
-			a.Name, a.seenTries = g.Name, g.Tries
-			if inFlight(g, a, now) {
-				a.seenTries-- // the attempt in flight may call the provider after the operator's decision
-			}
-		}
+	if err := s.aim(ctx, a); err != nil {
+		return err
 	}
-
 	return s.save(ctx, *a)
 }
 
-// identify gives a new action its ID and creation time, and returns that time.
-func (s *Service) identify(a *Action) time.Time {
+// aim sets a.Name to the operation or queue of a new action's target.
+func (s *Service) aim(ctx context.Context, a *Action) error {
+	if slices.Contains([]string{Redrive, Discard, Erase, Restored}, a.Kind) {
+		return nil
+	}
+
+	wholeQueue := a.Kind == Pause || a.Kind == Resume
+	g, err := engine.FindGuard(ctx, s.DB, s.Name, retrytype.ID(a.Target))
+	if g != nil && !wholeQueue {
+		a.Name, a.seenTries = g.Name, g.Tries
+		if inFlight(g, a, a.CreatedAt) {
+			a.seenTries-- // the attempt in flight may call the provider after the operator's decision
+		}
+		return nil
+	}
+	if err != nil || a.Kind == Dismiss { // a conflict can be about a record that only the provider has
+		return err
+	}
+
+	q, id, err := s.Locate(ctx, a.Target)
+	if q == nil || a.Kind == Resolve || wholeQueue != (id == "") {
+		a.end(Failed, "target not found; use an ID from one of the lists")
+	} else {
+		a.Name = q.ID
+	}
+	return err
+}
+
+// identify gives a new action its ID and creation time.
+func (s *Service) identify(a *Action) {
 	now := s.Clock.Now()
 	a.ID = fmt.Sprintf("act_%016x%.12s", math.MaxInt64-now.UnixMicro(), entropy.Token(s.Rand))
 	a.service, a.CreatedAt = s.Name, now
-	return now
 }
 
 // Audit stores a as Unconfirmed, calls run, and stores the result. It returns the error of run. The
@@ -129,13 +144,13 @@ func (s *Service) cannotRun(a *Action) bool {
 	}
 
 	switch a.Kind {
-	case Retry, Resolve:
-		return s.Operation(a.Name) == nil
+	case Retry, Cancel, Resolve:
+		return s.Operation(a.Name) == nil && s.running(a.Name) == nil
 	case Redrive:
 		return a.Name != "" && !s.Subscribed(a.Name) && s.Redriver(a.Name) == nil
 	case Erase:
 		return s.Detached
-	case Dismiss, Discard:
+	case Dismiss, Discard, Pause, Resume, Restored:
 		return false
 	}
 	return true // a newer release has submitted it
@@ -228,8 +243,14 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 
 	id := retrytype.ID(a.Target)
 	switch a.Kind {
-	case Retry:
-		return s.Operation(a.Name).Retry(ctx, id, a.Actor)
+	case Retry, Cancel:
+		return s.steer(ctx, a)
+	case Pause, Resume:
+		kind, name, _ := strings.Cut(a.Name, "/")
+		name, _ = url.PathUnescape(name) // QueueID has escaped it
+		return s.Scheduler.SetPaused(ctx, kind, name, a.Kind == Pause)
+	case Restored:
+		return s.Scheduler.MarkRestored(ctx)
 	case Resolve:
 		return s.resolve(ctx, a)
 	case Dismiss:
@@ -248,6 +269,20 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 		return s.Discard(ctx, a.Name, letter)
 	}
 	return s.Redrive(ctx, a.Name, letter)
+}
+
+// steer retries or cancels an operation, or the work in another queue.
+func (s *Service) steer(ctx context.Context, a *Action) error {
+	op, id := s.Operation(a.Name), strings.TrimPrefix(a.Target, a.Name+"/")
+	switch {
+	case op != nil && a.Kind == Retry:
+		return op.Retry(ctx, retrytype.ID(a.Target), a.Actor)
+	case op != nil:
+		return op.Cancel(ctx, retrytype.ID(a.Target), a.Actor, a.Reason)
+	case a.Kind == Retry:
+		return s.running(a.Name).Retry(ctx, id)
+	}
+	return s.running(a.Name).Cancel(ctx, id, a.Actor, a.Reason)
 }
 
 // resolve executes a manual resolution. It rejects the outcomes FAILED and VOID if the external

@@ -52,11 +52,14 @@ type Service struct {
 	// operations are then neither checked against recorded ones nor recorded.
 	Transient bool
 
+	// Inspect returns a source with which to read a queue that this process does not run, or nil.
+	Inspect func(kind, name string) scheduler.Source
+
 	Subscribed       func(subscription string) bool
 	Redrive, Discard func(ctx context.Context, subscription, id string) error
 
 	actions    *scheduler.Queue[Action]
-	announced  atomic.Bool
+	registered atomic.Int64 // the number of queues whose names are stored
 	mu         sync.Mutex
 	operations map[string]*Operation
 	inline     []string
@@ -71,6 +74,7 @@ type Operation struct {
 	Runner        any // the *retryproof.Runner
 	ID            func(retrytype.Scope) retrytype.ID
 	Retry         func(ctx context.Context, id retrytype.ID, actor string) error
+	Cancel        func(ctx context.Context, id retrytype.ID, actor, reason string) error
 	Resolve       func(context.Context, *Action) error
 	ReplyTemplate func() []byte // returns an empty provider reply as JSON, for an operator to fill in
 }
@@ -201,19 +205,6 @@ func (s *Service) Announce(ctx context.Context) error {
 	if retrytype.CodeOf(err) == retrytype.CodeConflict {
 		return nil // another process is writing, so the database is writable
 	}
-	return err
-}
-
-// announceOnce calls [Service.Announce] until it has succeeded.
-func (s *Service) announceOnce(ctx context.Context) error {
-	if s.announced.Load() {
-		return nil
-	}
-	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-
-	err := s.Announce(ctx)
-	s.announced.Store(err == nil)
 	return err
 }
 

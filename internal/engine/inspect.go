@@ -72,3 +72,8 @@ func AddConflict(ctx context.Context, db store.DB, service string, id retrytype.
 func EachUnresolved(ctx context.Context, db store.DB, service, name string, after scheduler.Cursor, f func(*Guard, scheduler.Cursor) bool) error {
 	return work.Unfinished(ctx, db, service, name, after, func(row *guardRow, at scheduler.Cursor) bool { return f(&row.guard, at) })
 }
+
+// Inspect returns a source that can only read the unfinished operations with a name.
+func Inspect(s *scheduler.Scheduler, name string) scheduler.Source {
+	return &scheduler.Queue[guardRow]{Scheduler: s, Table: work, Name: name}
+}

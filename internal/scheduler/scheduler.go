@@ -95,7 +95,7 @@ func (s *Scheduler) Lease(timeout time.Duration) time.Duration {
 	return timeout
 }
 
-// settings is the state of a queue that all replicas share. Most queues have none. The row without a
+// settings is the state of a queue that all replicas share. The row without a
 // kind and a name describes the database.
 type settings struct {
 	service string
@@ -154,6 +154,22 @@ func (s *Scheduler) SetPaused(ctx context.Context, kind, name string, paused boo
 func (s *Scheduler) Paused(ctx context.Context, kind, name string) (bool, error) {
 	row, err := queues.Find(ctx, s.DB, s.settingsKey(queueID{kind, name}).Values()...)
 	return row != nil && row.paused, err
+}
+
+// Register stores a queue's name, so that processes without the queue can list and pause it.
+func (s *Scheduler) Register(ctx context.Context, kind, name string) error {
+	return s.configure(ctx, queueID{kind, name}, func(*settings) {})
+}
+
+// EachRegistered calls f for each of the service's queues that was registered or configured.
+func (s *Scheduler) EachRegistered(ctx context.Context, f func(kind, name string, paused bool)) error {
+	rows, err := queues.Rows(ctx, s.DB, store.List{Prefix: []store.Value{store.S(s.Service)}, Limit: MaxListed})
+	for _, row := range rows {
+		if row.kind != "" {
+			f(row.kind, row.name, row.paused)
+		}
+	}
+	return err
 }
 
 // MarkRestored records that the database has lost commits. Work that was due before now may then

@@ -37,8 +37,12 @@ type shop struct {
 	client *retryproof.Client[store.DB]
 	topUp  *retryproof.Runner[store.DB, map[string]int, cardCharge, cardCharge]
 
-	broken  atomic.Bool
-	shipped atomic.Int64
+	receipt *retryproof.Runner[store.DB, map[string]string, string, string]
+
+	broken   atomic.Bool
+	mailDown atomic.Bool
+	mailed   atomic.Int64
+	shipped  atomic.Int64
 }
 
 func (s *shop) must(err error) {
@@ -64,6 +68,15 @@ func newShop(t *testing.T) *shop {
 	s.topUp, err = retryproof.Define(s.client, "top-up", retryproof.Operation[store.DB, map[string]int, cardCharge, cardCharge]{
 		Call: func(context.Context, string, map[string]int) (cardCharge, error) {
 			return cardCharge{}, errors.New("POST /v1/charges: 504 <img src=x onerror=alert(1)>")
+		},
+	})
+	s.must(err)
+	s.receipt, err = retryproof.Define(s.client, "send-receipt", retryproof.Operation[store.DB, map[string]string, string, string]{
+		Call: func(context.Context, string, map[string]string) (string, error) {
+			if s.mailDown.Load() {
+				return "", retryproof.NoEffect(errors.New("dial tcp 10.0.4.7:587: connection refused"))
+			}
+			return fmt.Sprint("mail-", s.mailed.Add(1)), nil
 		},
 	})
 	s.must(err)
@@ -98,14 +111,27 @@ func (s *shop) order(keys ...int) {
 
 	lag := time.Duration(len(keys)/3) * time.Second
 	s.clock.Advance(lag)
-	for _, prefix := range []string{"admin:", "relay", "consume:"} {
+	s.run("admin:", "relay", "consume:")
+	s.clock.Advance(time.Minute - lag)
+}
+
+// run calls the tasks whose names have the prefixes, until they find no work.
+func (s *shop) run(prefixes ...string) {
+	for _, prefix := range prefixes {
 		for _, task := range s.client.Tasks() {
 			for n := 1; n > 0 && strings.HasPrefix(task.Name, prefix); {
-				n, _ = task.RunOnce(s.t.Context()) // the handler fails on purpose
+				n, _ = task.RunOnce(s.t.Context()) // handlers fail on purpose
 			}
 		}
 	}
-	s.clock.Advance(time.Minute - lag)
+}
+
+func (s *shop) startReceipt(order int, delay time.Duration) {
+	scope := retrytype.Scope{Caller: "ann", Key: retrytype.Key(fmt.Sprint("order-", order))}
+	in := map[string]string{"order": strconv.Itoa(order), "to": "ann@example.com", "total": "EUR 25.00"}
+	s.must(s.client.Transact(s.t.Context(), func(ctx context.Context, tx store.DB) error {
+		return s.receipt.Start(ctx, tx, scope, in, retryproof.At(s.clock.Now().Add(delay)))
+	}))
 }
 
 // inspect waits for a page of the console and checks it on a phone and a desktop.
@@ -120,7 +146,7 @@ func (p *tab) inspect(page string) {
 		if ok, err := evaluate[bool](p, check); !ok {
 			p.t.Errorf("%s at %d px overflows, has an unlabeled field or contains injected markup (%v)", page, width, err)
 		}
-		p.screenshot(fmt.Sprintf("admin-%s-%d", page, width))
+		p.screenshot(fmt.Sprintf("%s-%s-%d", strings.ReplaceAll(p.t.Name(), "/", "-"), page, width))
 	}
 }
 
@@ -149,6 +175,7 @@ func TestAdmin_ResolvesUnknownOutcomeAndDeadLetter(t *testing.T) {
 	t.Cleanup(server.Close)
 	p := openTab(t, server.URL+"/staff/retries/overview")
 	p.inspect("overview")
+	p.docsScreenshot("admin", 1280, 920, chromedp.CaptureScreenshot())
 	p.await(`(document.getElementById('unknown')?.click(), true)`) // in one step, because the page refreshes itself
 	p.inspect("unknown")
 	p.do(chromedp.Click(chromedp.CSS("a.id")))
@@ -177,5 +204,64 @@ func TestAdmin_ResolvesUnknownOutcomeAndDeadLetter(t *testing.T) {
 
 	if got, err := topUp(); got.ID != "ch_42" || s.shipped.Load() != 1 {
 		t.Errorf("got charge %q (%v) and %d shipments, want ch_42 and 1", got.ID, err, s.shipped.Load())
+	}
+}
+
+func TestAdmin_PausesResumesAndCancelsWork(t *testing.T) {
+	for name, theme := range map[string][]action{"light": nil, "dark": {dark()}} {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			s.mailDown.Store(true)
+			s.startReceipt(1041, 0)
+			s.startReceipt(1042, 24*time.Hour)
+			for range 4 {
+				s.clock.Advance(time.Minute)
+				s.run("recover:")
+			}
+			s.mailDown.Store(false)
+
+			server := httptest.NewServer(s)
+			t.Cleanup(server.Close)
+			p := openTab(t, server.URL+"/staff/retries/queues", theme...)
+			submit := func(field, button string) {
+				p.await(fmt.Sprintf(`document.getElementById(%q).value = 'mail server maintenance'`, field))
+				p.await(`window.confirm = () => true`)
+				p.click(button)
+				p.await(`location.pathname.endsWith('actions') && document.querySelector('main li [data-value=done]')`)
+				s.clock.Advance(time.Minute)
+				s.run("recover:")
+			}
+
+			p.await(`document.querySelector('nav [href=retrying] .badge').textContent === '1'`)
+			p.do(chromedp.Click(chromedp.CSS(`[value="operation/send-receipt"]`)))
+			submit("reason", "pause")
+			if n := s.mailed.Load(); n != 0 {
+				t.Fatalf("got %d mails while paused, want 0", n)
+			}
+
+			p.follow("nav [href=queues]")
+			p.inspect("queues")
+			p.follow("[data-stage=retrying]")
+			p.inspect("retrying")
+			p.follow("a.id")
+			p.await(`document.querySelectorAll('.timeline .error').length === 4 && /ann@example/.test(document.querySelector('pre').textContent)`)
+			p.inspect("request")
+			if name == "light" {
+				p.docsScreenshot("admin-work", 1280, 850, chromedp.CaptureScreenshot())
+			}
+			submit("queue-reason", "resume")
+
+			p.follow("nav [href=scheduled]")
+			p.inspect("scheduled")
+			p.follow("a.id")
+			submit("work-reason", "cancel")
+			p.inspect("actions")
+
+			s.clock.Advance(48 * time.Hour)
+			s.run("recover:")
+			if n := s.mailed.Load(); n != 1 {
+				t.Errorf("got %d mails, want the resumed one only", n)
+			}
+		})
 	}
 }

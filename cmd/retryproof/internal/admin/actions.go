@@ -18,10 +18,10 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// actionCommand implements the subcommands that submit an operator action: retry, dismiss, redrive,
-// discard and erase. The subcommand's name is used as the action's admin.Kind.
+// actionCommand implements the subcommands that submit an operator action, except resolve.
+// The subcommand's name is used as the action's admin.Kind.
 type actionCommand struct {
-	Targets []string      `arg:"" name:"target" sep:"none" help:"IDs from the first column of a list, or callers for 'admin erase'."`
+	Targets []string      `arg:"" name:"target" sep:"none" help:"IDs from the first column of a list, callers for 'admin erase', or any name of the backup for 'admin restored'."`
 	Reason  string        `required:"" help:"Why you are doing this, for the audit log."`
 	Wait    time.Duration `default:"30s" help:"How long to wait for the running service to carry out this command. A timeout does not cancel it."`
 }

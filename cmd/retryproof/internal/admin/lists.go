@@ -3,19 +3,29 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"net/url"
 	"strconv"
 
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/cmd/internal/adminapi"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/control"
 )
 
 var (
 	requests = table[admin.Request]{
 		[]any{"id", "state", "operation", "caller", "attempts", "since", "last error"},
 		func(r admin.Request) []any {
-			return []any{string(r.ID), string(r.State), r.Operation, r.Caller, r.Attempts, stamp(r.CreatedAt), r.LastError}
+			return []any{string(r.ID), cmp.Or(string(r.State), r.Stage), r.Operation, r.Caller, r.Attempts, stamp(r.CreatedAt), r.LastError}
+		},
+	}
+	work = table[admin.Request]{
+		[]any{"id", "queue", "tenant", "attempts", "next attempt", "last error"},
+		func(r admin.Request) []any {
+			return []any{string(r.ID), r.Queue, r.Caller, r.Attempts, stamp(r.NextAttemptAt), r.LastError}
 		},
 	}
 	conflicts = table[admin.Conflict]{
@@ -38,7 +48,7 @@ var (
 )
 
 type filterFlags struct {
-	Name     string `help:"List only items of this operation or subscription."`
+	Name     string `help:"List only items of this operation or subscription, or for 'admin work' this queue."`
 	Contains string `help:"List only items with this text in a field such as the ID or error, ignoring case."`
 	After    string `help:"Fetch the next page: pass the cursor that was printed after the previous page."`
 	Limit    int    `help:"Items per page, at most 500." default:"50"`
@@ -88,6 +98,15 @@ func (f *logCommand) Run(ctx context.Context, c *Command, out cli.Output) error 
 	return actions.list(ctx, c, out, "actions", filterFlags(*f).query())
 }
 
+type workCommand struct {
+	Stage string `arg:"" optional:"" default:"retrying" enum:"scheduled,waiting,running,retrying" help:"scheduled, waiting, running or retrying (the default)."`
+	filterFlags
+}
+
+func (f *workCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	return work.list(ctx, c, out, f.Stage, f.query())
+}
+
 type findCommand struct {
 	Key      string `arg:"" optional:"" help:"Idempotency key, request ID or provider key; a key without an operation also needs --caller and --endpoint."`
 	Caller   string `help:"Find requests made by this authenticated user or tenant."`
@@ -114,13 +133,19 @@ type statusCommand struct{}
 
 func (*statusCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	return c.with(ctx, func(api *adminapi.Client) error {
-		var overview struct{ Status admin.Status }
-		if err := api.Get(ctx, "overview", nil, &overview); err != nil {
+		var overview struct {
+			Status admin.Status
+			Queues []*control.Queue
+		}
+		if err := api.Get(ctx, "queues", nil, &overview); err != nil {
 			return err
 		}
 		s := overview.Status
 		if c.Format == "json" {
-			return adminapi.PrintJSON(out, s)
+			return adminapi.PrintJSON(out, struct {
+				admin.Status
+				Queues []*control.Queue `json:"queues"`
+			}{s, overview.Queues})
 		}
 
 		unknown := strconv.FormatInt(s.Unknown, 10)
@@ -134,6 +159,23 @@ func (*statusCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		t.Row("unsent events", s.OutboxEvents, stamp(s.OldestEventAt))
 		t.Row("conflicts", s.Conflicts)
 		t.Row("dead letters", s.OutboxDeadLetters+s.InboxDeadLetters)
-		return t.Flush()
+		return errors.Join(t.Flush(), printQueues(out, overview.Queues))
 	})
+}
+
+func printQueues(out cli.Output, queues []*control.Queue) error {
+	fmt.Fprintln(out.Stdout)
+	t := cli.NewTable(out.Stdout)
+	t.Row("queue", "scheduled", "waiting", "running", "retrying", "paused")
+	for _, q := range queues {
+		row := []any{q.ID}
+		for _, stage := range control.Stages {
+			row = append(row, q.Count(stage))
+		}
+		t.Row(append(row, q.Paused)...)
+		if q.Counts == nil {
+			fmt.Fprintln(out.Stderr, "only a process that runs", clip.Line(q.ID), "can count its work; use --api")
+		}
+	}
+	return t.Flush()
 }

@@ -1,0 +1,144 @@
+package control
+
+import (
+	"context"
+	"maps"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/retryproof/retryproof/internal/scheduler"
+)
+
+// Stages lists the stages of unfinished work, in the order in which operators see them.
+var Stages = []scheduler.State{scheduler.Scheduled, scheduler.Waiting, scheduler.Running, scheduler.Retrying}
+
+// Queue describes the background work of one operation, subscription or the like to operators.
+type Queue struct {
+	ID     string `json:"id"` // the kind, a slash and the percent-encoded name
+	Paused bool   `json:"paused"`
+
+	// Counts is nil if this process cannot read the queue. If Truncated is set, they are lower bounds.
+	Counts    map[scheduler.State]int `json:"counts"`
+	Truncated bool                    `json:"truncated,omitempty"`
+
+	Kind   string           `json:"-"`
+	Name   string           `json:"-"`
+	Source scheduler.Source `json:"-"` // nil if this process cannot read the queue
+
+	stored bool
+}
+
+// QueueID returns the value for Queue.ID.
+func QueueID(kind, name string) string { return kind + "/" + url.PathEscape(name) }
+
+// Count formats the amount of work in a stage, such as "7" or "1000+". It is "?" if that is unknown.
+func (q *Queue) Count(stage scheduler.State) string {
+	switch n := q.Counts[stage]; {
+	case q.Counts == nil:
+		return "?"
+	case n > 0 && q.Truncated:
+		return strconv.Itoa(n) + "+"
+	default:
+		return strconv.Itoa(n)
+	}
+}
+
+// Each calls f for the queue's work, until f returns false. It examines a bounded number of rows.
+func (q *Queue) Each(ctx context.Context, f func(scheduler.Entry) bool) (err error) {
+	more := q.Source != nil
+	for _, stage := range Stages {
+		if more && err == nil {
+			err = q.Source.Each(ctx, stage, func(e scheduler.Entry) bool {
+				more = f(restage(e))
+				return more
+			})
+		}
+	}
+	return err
+}
+
+// Find returns the work with an ID, or scheduler.ErrNotFound. q may be nil.
+func (q *Queue) Find(ctx context.Context, id string) (scheduler.Entry, error) {
+	if q == nil || q.Source == nil {
+		return scheduler.Entry{}, scheduler.ErrNotFound
+	}
+	e, err := q.Source.Find(ctx, id)
+	return restage(e), err
+}
+
+// restage shows failed work as retrying even when it is due, as it is throughout an outage, or when
+// its only attempt was made by a request.
+func restage(e scheduler.Entry) scheduler.Entry {
+	if e.State != scheduler.Running && e.Attempts+len(e.History) > 0 {
+		e.State = scheduler.Retrying
+	}
+	return e
+}
+
+// Queues returns the queues of all of the service's processes in order of ID, without counts.
+func (s *Service) Queues(ctx context.Context) ([]*Queue, error) {
+	all := map[string]*Queue{}
+	err := s.Scheduler.EachRegistered(ctx, func(kind, name string, paused bool) {
+		id := QueueID(kind, name)
+		all[id] = &Queue{ID: id, Kind: kind, Name: name, Paused: paused, Source: s.Inspect(kind, name), stored: true}
+	})
+
+	for _, source := range s.Scheduler.Sources() {
+		kind, name := source.Names()
+		id := QueueID(kind, name)
+		if all[id] == nil {
+			all[id] = &Queue{ID: id, Kind: kind, Name: name}
+		}
+		all[id].Source = source
+	}
+
+	delete(all, QueueID(s.actions.Names())) // the audit log shows these
+	return slices.SortedFunc(maps.Values(all), func(a, b *Queue) int { return strings.Compare(a.ID, b.ID) }), err
+}
+
+// Locate splits a target into its queue, or nil, and the ID of the work in it, if it names any.
+func (s *Service) Locate(ctx context.Context, target string) (_ *Queue, id string, err error) {
+	queues, err := s.Queues(ctx)
+	for _, q := range queues {
+		if id, ok := strings.CutPrefix(target+"/", q.ID+"/"); ok {
+			return q, strings.TrimSuffix(id, "/"), err
+		}
+	}
+	return nil, "", err
+}
+
+// running returns the source of a queue that this process runs, or nil.
+func (s *Service) running(queueID string) scheduler.Source {
+	for _, source := range s.Scheduler.Sources() {
+		if QueueID(source.Names()) == queueID {
+			return source
+		}
+	}
+	return nil
+}
+
+// register stores the names of the service and its queues for detached tools, unless it has done so.
+func (s *Service) register(ctx context.Context) error {
+	sources := int64(len(s.Scheduler.Sources()))
+	if s.registered.Load() == sources {
+		return nil
+	}
+	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+
+	queues, err := s.Queues(ctx)
+	for _, q := range queues {
+		if err == nil && !q.stored {
+			err = s.Scheduler.Register(ctx, q.Kind, q.Name)
+		}
+	}
+	if err == nil {
+		err = s.Announce(ctx)
+	}
+	if err == nil {
+		s.registered.Store(sources)
+	}
+	return err
+}
