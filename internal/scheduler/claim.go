@@ -311,6 +311,12 @@ type claimed[T any] struct {
 }
 
 func (t *turn[T]) decide(tx *store.Tx, now time.Time, acquire func(*T)) (c claimed[T]) {
+	if t.pick == nil {
+		for _, key := range t.keys {
+			tx.Row(key) // a driver that speculates on cached rows has not fetched Op.Reads
+		}
+	}
+
 	var fetched []*T
 	tx.EachRow(func(key store.Key, _, row store.Row, _, _ bool) {
 		if key.Table == t.Table.Schema && row != nil {
