@@ -8,6 +8,7 @@ import (
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -44,10 +45,18 @@ func (c *Client[Tx]) initControl() {
 	c.control.AddTask()
 }
 
-// inspect returns a source with which to read a queue of another process, or nil.
+// inspect returns a source for a queue that this process need not run, or nil if another module
+// defines its table.
 func (c *Client[Tx]) inspect(kind, name string) scheduler.Source {
-	if kind == "operation" {
+	gate := &scheduler.Gate{Scheduler: c.control.Scheduler, Kind: kind, Name: name}
+	switch kind {
+	case "operation":
 		return engine.Inspect(c.control.Scheduler, name)
+	case "outbox":
+		return c.outbox().Work(gate, &c.wakeRelay)
+	case "subscription":
+		records := inbox.Records{DB: c.db, Service: c.config.Service, Subscription: name}
+		return inbox.Work{Gate: gate, Records: records, Queued: c.local.Work(gate, records.Name())}
 	}
 	return nil
 }

@@ -213,7 +213,7 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	if len(c.consumers) == 0 {
 		c.addQueueTasks()
 	}
-	c.control.Scheduler.AddSource(inbox.Work{Consumer: s.Consumer, Queued: c.local.Work(gate, s.consumer)})
+	c.control.Scheduler.AddSource(c.inspect(gate.Kind, stored))
 	c.consumers[name], c.consumers[stored] = s, s
 	c.tasks.Add(c.consumeLoop(name, s))
 	return nil

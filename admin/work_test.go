@@ -3,6 +3,7 @@ package admin_test
 import (
 	"context"
 	"encoding/json"
+	"net/url"
 	"strconv"
 	"strings"
 	"testing"
@@ -127,4 +128,35 @@ func TestRestored_KeepsStartedOperationFromRunningTwice(t *testing.T) {
 	s.step("recover:pay")
 	equal(t, "calls", s.calls, 0)
 	equal(t, "state", s.request(id).State, retrytype.StateUnknown)
+}
+
+func TestWork_ShowsFailingMessageBeforeItIsDead(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.step("admin")
+	s.handleErr = errTimeout
+	equal(t, "dead letters", len(s.deadLetters(retryproof.Event{ID: "order/7", Type: "placed", Body: []byte("tea\xff")})), 0)
+
+	for _, a := range []*admin.Admin{s.Admin, s.tool()} {
+		listed := s.work(a, "retrying", admin.Filter{})
+		equal(t, "listed", len(listed), 1)
+		equal(t, "queue", listed[0].Queue, "subscription/billing")
+		equal(t, "found", must(a.Find(t.Context(), admin.Search{Key: "order/7"})).Items[0].ID, listed[0].ID)
+
+		r := must(a.Request(t.Context(), listed[0].ID))
+		equal(t, "binary input", r.Input, `"tea\xff"`)
+		equal(t, "error", r.Evidence[0].Detail, errTimeout.Error())
+	}
+
+	id := string(s.work(s.Admin, "retrying", admin.Filter{})[0].ID)
+	equal(t, "page", send(s.console(), "GET /request?id="+url.QueryEscape(id), "").Code, 200)
+	s.submit(s.Admin, command(admin.Retry, id, id+"x"), admin.Done, admin.Failed)
+	cancel := s.submit(s.tool(), command(admin.Cancel, id), admin.Queued)
+	s.step("admin")
+	s.wantStatus(cancel, admin.Done)
+
+	s.clock.Advance(time.Hour)
+	s.step("consume:billing")
+	equal(t, "dead letters", must(s.Status(t.Context())).InboxDeadLetters, 1)
+	equal(t, "finished", codeOf(s.Request(t.Context(), retrytype.ID(id))), retrytype.CodeNotFound)
 }

@@ -61,8 +61,8 @@ func withoutInstallation(name string) string {
 	return name
 }
 
-func (c *Consumer) failureKey(id string) store.Key {
-	return failures.At(store.S(c.records.Name()), store.S(id))
+func (r Records) failureKey(id string) store.Key {
+	return failures.At(store.S(r.Name()), store.S(id))
 }
 
 // record applies change to the failure row of d, and creates the row if necessary.
@@ -71,7 +71,7 @@ func (c *Consumer) record(ctx context.Context, op string, d queue.Delivery, chan
 	defer cancel()
 
 	id, now := c.records.failureID(d.Message), c.config.Clock.Now().Truncate(clock.Precision)
-	key := c.failureKey(id)
+	key := c.records.failureKey(id)
 	return store.UpdateResult(ctx, store.Named(c.records.DB, op), now, func(tx *store.Tx) (*failure, error) {
 		f := failures.Get(tx, key.Values()...)
 		if f == nil {
@@ -90,7 +90,7 @@ func (c *Consumer) forget(ctx context.Context, d queue.Delivery) {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
-	key := c.failureKey(c.records.failureID(d.Message))
+	key := c.records.failureKey(c.records.failureID(d.Message))
 	_ = c.records.DB.Update(ctx, store.Op{Name: "inbox.forget", Decide: func(tx *store.Tx) error {
 		failures.Drop(tx, key.Values()...)
 		return nil
@@ -100,18 +100,16 @@ func (c *Consumer) forget(ctx context.Context, d queue.Delivery) {
 // Work implements scheduler.Source for a subscription. It shows the failing messages of any queue,
 // and the waiting ones if they are in the database.
 type Work struct {
-	*Consumer
-	Queued scheduler.Source // the subscription's messages in the database
+	*scheduler.Gate
+	Records Records
+	Queued  scheduler.Source // the subscription's messages in the database
 }
-
-// Names implements scheduler.Source.
-func (w Work) Names() (kind, name string) { return w.config.Gate.Names() }
 
 func (w Work) entry(f *failure) scheduler.Entry {
 	e := scheduler.Entry{
 		ID: f.id, State: scheduler.Retrying, Tenant: f.group, Input: f.body, Attempts: f.Tries, History: f.History(), NextAt: f.NextAt,
 	}
-	if f.Leased(w.config.Clock.Now(), 0) {
+	if f.Leased(w.Scheduler.Clock.Now(), 0) {
 		e.State = scheduler.Running
 	}
 	return e
@@ -124,7 +122,7 @@ func (w Work) Each(ctx context.Context, state scheduler.State, visit func(schedu
 	}
 
 	examined := 0
-	return failures.Each(ctx, w.records.DB, store.List{Prefix: []store.Value{store.S(w.records.Name())}, Limit: 100}, func(f *failure) bool {
+	return failures.Each(ctx, w.Records.DB, store.List{Prefix: []store.Value{store.S(w.Records.Name())}, Limit: 100}, func(f *failure) bool {
 		e := w.entry(f)
 		examined++
 		return (e.State != state || f.verdict != "" || visit(e)) && examined < scheduler.MaxListed
@@ -133,7 +131,7 @@ func (w Work) Each(ctx context.Context, state scheduler.State, visit func(schedu
 
 // Find implements scheduler.Source.
 func (w Work) Find(ctx context.Context, id string) (scheduler.Entry, error) {
-	switch f, err := failures.Find(ctx, w.records.DB, w.failureKey(id).Values()...); {
+	switch f, err := failures.Find(ctx, w.Records.DB, w.Records.failureKey(id).Values()...); {
 	case err != nil:
 		return scheduler.Entry{}, err
 	case f == nil || f.verdict != "":
@@ -154,8 +152,8 @@ func (w Work) Cancel(ctx context.Context, id, actor, reason string) error {
 var errNotFailing = store.Invalid("only a message that has failed can be retried or canceled")
 
 func (w Work) release(ctx context.Context, id, verdict string) error {
-	key, now := w.failureKey(id), w.config.Clock.Now()
-	position, err := store.UpdateResult(ctx, store.Named(w.records.DB, "inbox.release"), now, func(tx *store.Tx) (string, error) {
+	key, now := w.Records.failureKey(id), w.Scheduler.Clock.Now()
+	position, err := store.UpdateResult(ctx, store.Named(w.Records.DB, "inbox.release"), now, func(tx *store.Tx) (string, error) {
 		f := failures.Get(tx, key.Values()...)
 		switch {
 		case f == nil || f.verdict != "":

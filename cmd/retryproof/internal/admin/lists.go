@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"strconv"
 
+	"github.com/alecthomas/kong"
+
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/cmd/internal/adminapi"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
@@ -47,7 +49,7 @@ var (
 	}
 )
 
-type filterFlags struct {
+type listCommand struct {
 	Name     string `help:"List only items of this operation or subscription, or for 'admin work' this queue."`
 	Contains string `help:"List only items with this text in a field such as the ID or error, ignoring case."`
 	After    string `help:"Fetch the next page: pass the cursor that was printed after the previous page."`
@@ -71,40 +73,29 @@ func (t table[T]) list(ctx context.Context, c *Command, out cli.Output, name str
 	})
 }
 
-func (f filterFlags) query() url.Values {
-	return url.Values{"name": {f.Name}, "contains": {f.Contains}, "after": {f.After}, "limit": {strconv.Itoa(f.Limit)}}
-}
+// Run lists the items that the subcommand is named after.
+func (f *listCommand) Run(ctx context.Context, c *Command, parsed *kong.Context, out cli.Output) error {
+	query := url.Values{"name": {f.Name}, "contains": {f.Contains}, "after": {f.After}, "limit": {strconv.Itoa(f.Limit)}}
+	switch name := parsed.Selected().Name; name {
+	case "unknown":
+		return requests.list(ctx, c, out, name, query)
+	case "conflicts":
+		return conflicts.list(ctx, c, out, name, query)
+	case "dead-letters":
+		return deadLetters.list(ctx, c, out, name, query)
+	case "log":
+		return actions.list(ctx, c, out, "actions", query)
+	}
 
-type (
-	unknownCommand     filterFlags
-	conflictsCommand   filterFlags
-	deadLettersCommand filterFlags
-	logCommand         filterFlags
-)
-
-func (f *unknownCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	return requests.list(ctx, c, out, "unknown", filterFlags(*f).query())
-}
-
-func (f *conflictsCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	return conflicts.list(ctx, c, out, "conflicts", filterFlags(*f).query())
-}
-
-func (f *deadLettersCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	return deadLetters.list(ctx, c, out, "dead-letters", filterFlags(*f).query())
-}
-
-func (f *logCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	return actions.list(ctx, c, out, "actions", filterFlags(*f).query())
+	if c.API == "" {
+		fmt.Fprintln(out.Stderr, "webhooks, notifications and sagas are listed only with --api")
+	}
+	return work.list(ctx, c, out, c.Work.Stage, query)
 }
 
 type workCommand struct {
 	Stage string `arg:"" optional:"" default:"retrying" enum:"scheduled,waiting,running,retrying" help:"scheduled, waiting, running or retrying (the default)."`
-	filterFlags
-}
-
-func (f *workCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	return work.list(ctx, c, out, f.Stage, f.query())
+	listCommand
 }
 
 type findCommand struct {
