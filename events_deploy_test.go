@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -120,4 +121,16 @@ func TestSubscribe_RenamedFromKeepsBacklogInboxAndDeadLetters(t *testing.T) {
 		a.wantBalance("mail", 3)
 		equal(a, "stats", a.stats(), retryproof.Stats{})
 	})
+}
+
+func TestSubscribe_RecreatedTopicIsAConflict(t *testing.T) {
+	t.Parallel()
+	first := newApp(t)
+	for i, id := range []string{"", "old", "old", "new"} {
+		q := newQueueApp(t, func(f *queue.Features) { f.TopicID = id }).queue
+		a := first.replica(func(c *retryproof.Config) { c.Queue = q })
+		a.must(a.Subscribe("mail", counting("mail")))
+		a.drain()
+		equal(t, "conflicts", a.stats().Conflicts, int64(i/3))
+	}
 }

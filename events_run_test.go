@@ -107,13 +107,14 @@ func TestRun_SlowPollsAreSpacedOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newApp(t, systemClock)
 		var err error
-		a.Client, err = retryproof.New(slowScans{a.db}, retryproof.Config{Service: "shop"})
+		a.Client, err = retryproof.New(slowScans{a.db}, retryproof.Config{Service: "shop", Logger: a.Config().Logger})
 		a.must(err)
 		a.must(a.Subscribe("billing", counting("ann")))
 		a.background()
 
 		a.pass(80 * time.Second)
 		a.atMost("polls of the relay and the subscription", a.db.lists.Load(), 20)
+		a.wantLog("level=WARN")
 
 		a.must(a.publish(nil, retryproof.Event{}))
 		a.pass(3 * time.Second)

@@ -324,6 +324,12 @@ func (c *Client[Tx]) register(ctx context.Context, all map[string]*subscription)
 	defer cancel()
 
 	now, names, created := c.config.Clock.Now().UTC(), slices.Sorted(maps.Keys(all)), int(c.subscribed.Load()) == len(all)
+	topic := c.source().Features().TopicID
+	if !created && topic != "" {
+		if err := c.reportReplaced(ctx, names, topic); err != nil {
+			return err
+		}
+	}
 	return c.local.Update(ctx, func(stored outbox.Subscriptions) error {
 		missing := slices.DeleteFunc(stored.Names(), func(name string) bool {
 			return all[name] != nil || slices.Contains(c.config.OtherSubscriptions, strings.TrimPrefix(name, c.config.Service+"/"))
@@ -333,10 +339,24 @@ func (c *Client[Tx]) register(ctx context.Context, all map[string]*subscription)
 				return invalid("subscription %q is new and %q is no longer defined; pass RenamedFrom to Subscribe, "+
 					"or list the old name in Config.OtherSubscriptions", name, missing[0])
 			}
-			stored.Register(name, all[name].types, now)
+			stored.Register(name, outbox.Definition{Types: all[name].types, TopicID: topic, SeenAt: now})
 		}
 		return nil
 	})
+}
+
+// reportReplaced records a conflict for each subscription that last read another topic. The broker
+// deletes a topic's offsets with it, so only the database can tell.
+func (c *Client[Tx]) reportReplaced(ctx context.Context, names []string, topic string) error {
+	stored, err := c.local.Subscriptions(ctx)
+	for _, name := range names {
+		if slices.ContainsFunc(stored[name], func(d outbox.Definition) bool { return d.TopicID != "" && d.TopicID != topic }) {
+			_, failed := c.control.ReportStranded(ctx, "topic of "+name,
+				"the topic was recreated or replaced; publish again the events that were not handled before that")
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
 }
 
 // Unsubscribe deletes a subscription that the service no longer consumes, and its waiting messages,

@@ -35,6 +35,10 @@ type Features struct {
 	// the message's other fields and headers total at most 3,000 bytes. Zero means that the limit
 	// is unknown.
 	MaxMessageBytes int
+
+	// TopicID identifies the topic as it was when the queue was opened. It differs for a topic that was
+	// deleted and created again, which loses messages. Empty means that the driver cannot tell.
+	TopicID string
 }
 
 // DedupScope is the scope in which a broker detects duplicates, from weakest to strongest.

@@ -17,8 +17,9 @@ type Subscriptions map[string][]Definition
 
 // Definition is a subscription as one release defines it.
 type Definition struct {
-	Types  Types
-	SeenAt time.Time // when a running process last registered it
+	Types   Types
+	TopicID string    // as in queue.Features
+	SeenAt  time.Time // when a running process last registered it
 }
 
 // Types selects messages by type. If it is empty, it selects all.
@@ -39,13 +40,13 @@ func (s Subscriptions) Live(name string, now time.Time) bool {
 }
 
 // Register marks a definition as live, and removes the subscription's others if they are not.
-func (s Subscriptions) Register(name string, types Types, now time.Time) {
-	if i := s.index(name, types); i >= 0 {
-		s[name][i].SeenAt = now
+func (s Subscriptions) Register(name string, own Definition) {
+	if i := s.index(name, own.Types); i >= 0 {
+		s[name][i] = own
 	} else {
-		s[name] = append(s[name], Definition{types, now})
+		s[name] = append(s[name], own)
 	}
-	s[name] = slices.DeleteFunc(s[name], func(d Definition) bool { return now.Sub(d.SeenAt) >= liveFor })
+	s[name] = slices.DeleteFunc(s[name], func(d Definition) bool { return own.SeenAt.Sub(d.SeenAt) >= liveFor })
 }
 
 func (s Subscriptions) index(name string, types Types) int {

@@ -163,7 +163,7 @@ const pausePerPoll = 20
 // or fewer than Loop.MinBatch.
 func (c *runner) run(ctx context.Context) {
 	idle, limit := cmp.Or(c.Idle, 100*time.Millisecond), cmp.Or(c.MaxBackoff, 10*time.Second)
-	idleFailures := 0
+	idleFailures, slowPolls := 0, 0
 	for ctx.Err() == nil {
 		began := c.config.Clock.Now()
 		n, err := c.once()
@@ -181,6 +181,7 @@ func (c *runner) run(ctx context.Context) {
 				pause = 5 * time.Minute
 			} else if c.Polls {
 				pause = max(idle, min(pausePerPoll*c.config.Clock.Now().Sub(began), limit))
+				slowPolls = c.countSlow(slowPolls, c.config.Clock.Now().Sub(began))
 			}
 		}
 		if pause > 0 {
@@ -188,6 +189,19 @@ func (c *runner) run(ctx context.Context) {
 			c.pause(ctx, pause+jitter, err != nil)
 		}
 	}
+}
+
+// countSlow returns the number of consecutive empty polls that were slow, given that number before a
+// poll that took d. It warns once per run of them.
+func (c *runner) countSlow(before int, d time.Duration) int {
+	if d < 100*time.Millisecond {
+		return 0
+	}
+	if before == 5 {
+		c.config.Logger.Warn("polls that find no work are slow; look for a long-running transaction "+
+			"that keeps the database from removing deleted rows", "task", c.Name, "duration", d)
+	}
+	return before + 1
 }
 
 // once calls Loop.Step and logs whether it has started failing or has recovered. If it found work,

@@ -88,6 +88,7 @@ type Queue struct {
 	options   []kgo.Opt // connection options for the admin, producer and consumer clients
 	admin     *kadm.Client
 	largest   int // the size limit of a Kafka record batch, in bytes
+	topicID   string
 	producers producerPool
 	receivers broker.Receivers
 }
@@ -141,6 +142,7 @@ func (q *Queue) Features() queue.Features {
 		Visibility:        q.cfg.Visibility,
 		ExtendsVisibility: true,
 		MaxMessageBytes:   q.largest - 4000,
+		TopicID:           q.topicID,
 	}
 }
 

@@ -44,3 +44,27 @@ func TestQueue_RecoversWhenTopicIsRecreated(t *testing.T) {
 		}
 	})
 }
+
+func TestQueue_ReadsTopicThatWasRecreatedWhileStopped(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(t *testing.T, url string) {
+		cfg := fresh(1)
+		old := open(t, url, cfg)
+		send(t, old, message("before", "g"))
+		ack(t, old, next(t, old), true)
+		check(t, old.Close())
+
+		_, err := kadm.NewClient(client(t, url)).DeleteTopic(t.Context(), cfg.Topic)
+		check(t, err)
+
+		var q *kafka.Queue
+		until(t, "a topic with another ID", func() bool {
+			q = open(t, url, cfg)
+			return q.Features().TopicID != old.Features().TopicID
+		})
+		send(t, q, message("first", "g"), message("second", "g"))
+		if d := next(t, q); d.ID != "first" {
+			t.Errorf("got %s, want the new topic's first message", d.ID)
+		}
+	})
+}

@@ -53,6 +53,7 @@ func (q *Queue) findTopic(ctx context.Context) error {
 	if err := q.cfg.verify(t, settings); err != nil {
 		return fmt.Errorf("topic %s has unsafe or incompatible settings:\n%w", q.cfg.Topic, err)
 	}
+	q.topicID = t.ID.String()
 	q.largest = int(min(number(settings, maxMessageBytes), maxBatch/2))
 	if number(settings, minInSync) < 2 && number(settings, flushMessages) != 1 {
 		q.cfg.Logger.Warn("a power failure on one broker can lose acknowledged messages; "+

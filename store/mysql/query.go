@@ -59,17 +59,35 @@ func (q *query) value(v store.Value) {
 	}
 }
 
-// match adds an SQL condition that selects the rows with the given keys, which must all belong to
-// one table.
-func (q *query) match(keys ...store.Key) *query {
-	q.add("(")
+// match adds an SQL condition that selects the row with the given key.
+func (q *query) match(key store.Key) *query {
+	for j, v := range key.Values() {
+		q.separate(j, " AND ").add("`", key.Table.Columns[j].Name, "` = ").value(v)
+	}
+	return q
+}
+
+// from adds FROM and WHERE clauses that select the rows of t with the given keys. Several keys are
+// joined rather than combined with OR, because MariaDB's range scan would also lock the row after
+// each key, and wait for the transaction that has inserted it.
+func (q *query) from(t *table, keys []store.Key) *query {
+	if len(keys) == 1 {
+		return q.add(" FROM ", t.byKey, " WHERE ").match(keys[0])
+	}
+
+	q.add(" FROM (")
 	for i, key := range keys {
-		q.separate(i, " OR ")
+		q.separate(i, " UNION ALL ").add("SELECT ")
 		for j, v := range key.Values() {
-			q.separate(j, " AND ").add("`", key.Table.Columns[j].Name, "` = ").value(v)
+			q.separate(j, ", ").value(v)
+			q.add(" AS _", strconv.Itoa(j))
 		}
 	}
-	return q.add(")")
+	q.add(") AS _keys STRAIGHT_JOIN ", t.byKey, " WHERE ")
+	for j, c := range t.Columns[:t.Key] {
+		q.separate(j, " AND ").add("`", c.Name, "` = _", strconv.Itoa(j))
+	}
+	return q
 }
 
 // table caches the SQL fragments for a table.
@@ -202,7 +220,7 @@ func (t *table) write(batch []store.Write) string {
 		for i := range batch {
 			keys[i] = batch[i].Key
 		}
-		return newQuery("DELETE ", t.name, " FROM ", t.byKey, " WHERE ").match(keys...).String()
+		return newQuery("DELETE ", t.name).from(t, keys).String()
 
 	case w.Insert:
 		return t.insert(batch).String()

@@ -75,8 +75,8 @@ func (e *executor) read(ctx context.Context, keys []store.Key, suffix string) ([
 	rows := make([]store.Row, len(keys))
 	for rest := keys; len(rest) > 0; {
 		t, n := e.db.table(rest[0].Table), readLength(rest)
-		q := newQuery("SELECT ", t.columns, " FROM ", t.byKey, " WHERE ", onPrimary, " AND ")
-		q.match(rest[:n]...).add(" LIMIT ", strconv.Itoa(n), suffix)
+		q := newQuery("SELECT ", t.columns).from(t, rest[:n])
+		q.add(" AND ", onPrimary, " LIMIT ", strconv.Itoa(n), suffix)
 		rest = rest[n:]
 
 		found, err := e.scan(ctx, t.Schema, q.String())
