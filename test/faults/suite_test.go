@@ -35,6 +35,10 @@ var patience = 5 * time.Minute
 var buildDir string
 
 func TestMain(m *testing.M) {
+	if arguments := os.Getenv(envSender); arguments != "" {
+		panic(serveSender(arguments))
+	}
+
 	flag.DurationVar(&patience, "patience", patience, "time after which any wait fails")
 	_ = flag.Set("test.parallel", "6") // The tests mostly wait for timeouts and leases.
 
