@@ -44,9 +44,6 @@ type trial struct {
 	// direct is the URL of the database without a delay proxy.
 	direct string
 
-	// polls is set if the benchmarked implementation discovers new events only by polling.
-	polls bool
-
 	running  sync.WaitGroup
 	cleanups []func()
 }

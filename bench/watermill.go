@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
@@ -20,9 +21,9 @@ var logger = watermill.NewSlogLogger(nil)
 
 // watermillPipeline uses Watermill's SQL Pub/Sub as the outbox, and its Forwarder as the relay.
 func watermillPipeline(t *trial, b broker) (publishFunc, error) {
-	t.polls = true
 	outbox, err := sql.NewSubscriber(sql.BeginnerFromPgx(t.pool), sql.SubscriberConfig{
-		SchemaAdapter:  sql.DefaultPostgreSQLSchema{},
+		SchemaAdapter:  sql.DefaultPostgreSQLSchema{SubscribeBatchSize: 1000},
+		PollInterval:   5 * time.Millisecond,
 		OffsetsAdapter: sql.DefaultPostgreSQLOffsetsAdapter{},
 	}, logger)
 	if err != nil {
@@ -99,7 +100,7 @@ func (t *trial) watermillConsume(subscriber message.Subscriber, topic string) er
 }
 
 func (t *trial) watermillNATS() (message.Publisher, message.Subscriber, error) {
-	js := nats.JetStreamConfig{AutoProvision: true, DurablePrefix: "insert", TrackMsgId: true}
+	js := nats.JetStreamConfig{AutoProvision: true, DurablePrefix: "insert", TrackMsgId: true, AckAsync: true}
 	subscriber, subErr := nats.NewSubscriber(nats.SubscriberConfig{URL: t.nats, JetStream: js}, logger)
 
 	js.AutoProvision = false // it would cost a request per message

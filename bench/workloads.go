@@ -156,8 +156,7 @@ func eventWorkload(b broker, start pipeline, ordered bool, measure func(*trial, 
 }
 
 // throughput measures events per second, from the first publishing transaction to the subscriber's
-// last INSERT. An implementation that polls is timed from its first INSERT instead, so that its
-// poll interval does not count against it.
+// last INSERT.
 func throughput(groups int) func(*trial, publishFunc) (float64, error) {
 	return func(t *trial, publish publishFunc) (float64, error) {
 		began := time.Now()
@@ -168,11 +167,8 @@ func throughput(groups int) func(*trial, publishFunc) (float64, error) {
 			return 0, err
 		}
 
-		var first, last time.Time
-		err := t.pool.QueryRow(t.ctx, "SELECT min(at), max(at) FROM applied WHERE id > 0").Scan(&first, &last)
-		if t.polls {
-			began = first
-		}
+		var last time.Time
+		err := t.pool.QueryRow(t.ctx, "SELECT max(at) FROM applied").Scan(&last)
 		return float64(t.events) / last.Sub(began).Seconds(), err
 	}
 }
