@@ -373,26 +373,25 @@ func TestStart_CallLostInFailoverIsNotRepeated(t *testing.T) {
 	both := strings.Replace(first, "/retryproof?", fmt.Sprintf(",127.0.0.1:%d/retryproof?", standby.Config().ConnConfig.Port), 1)
 	s, err := openSender(t.Context(), both, p.url, false)
 	must(t, err)
-	var running sync.WaitGroup
-	running.Go(func() { _ = s.client.Run(t.Context()) })
-	t.Cleanup(running.Wait)
+	run := func() (stop func()) {
+		var running sync.WaitGroup
+		ctx, cancel := context.WithCancel(t.Context())
+		running.Go(func() { _ = s.client.Run(ctx) })
+		return func() { cancel(); running.Wait() }
+	}
 
+	stop := run()
 	must(t, s.start(t.Context(), 1))
 	until(standby, "EXISTS (SELECT FROM receipts)")
+	stop()
 
-	// The operation becomes due only when the standby has stopped following.
-	scope := retrytype.Scope{Caller: "tenant", Key: "lost"}
-	due := time.Now().Add(5 * time.Second)
-	must(t, s.client.Transact(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
-		return s.op.Start(ctx, tx, scope, 2, retryproof.At(due))
-	}))
+	must(t, s.start(t.Context(), 2))
 	until(standby, "count(*) = 2 FROM retryproof.operations")
 	do(standby, "ALTER SYSTEM SET primary_conninfo = ''")
 	do(standby, "SELECT pg_reload_conf()")
 	until(primary, "NOT EXISTS (SELECT FROM pg_stat_replication)")
-	if time.Now().After(due) {
-		t.Skip("the machine was too slow to stop replication before the call")
-	}
+
+	defer run()()
 	until(primary, "count(*) = 2 FROM receipts")
 
 	do(standby, "SELECT pg_promote()")
@@ -401,7 +400,7 @@ func TestStart_CallLostInFailoverIsNotRepeated(t *testing.T) {
 
 	await(t, "take over", 100*time.Millisecond, func(ctx context.Context) error {
 		var state retrytype.State
-		err := standby.QueryRow(ctx, "SELECT state FROM retryproof.operations WHERE idempotency_key = 'lost'").Scan(&state)
+		err := standby.QueryRow(ctx, "SELECT state FROM retryproof.operations WHERE idempotency_key = '2'").Scan(&state)
 		if state == retrytype.StateScheduled {
 			return errors.New("it is still scheduled")
 		}
