@@ -78,13 +78,16 @@ func TestRun_ShutdownStartsNoMessage(t *testing.T) {
 	})
 }
 
-func TestRun_IdleSubscriptionsShareOnePoll(t *testing.T) {
+func TestRun_IdleClientMakesFewCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newApp(t, systemClock)
 		calls := a.countCalls()
 		for i := range 35 {
 			a.must(a.Subscribe("s"+strconv.Itoa(i), counting("ann")))
+			a.must(errOf(retryproof.Define(a.Client, "op"+strconv.Itoa(i), retryproof.Operation[store.DB, int, int, int]{
+				Call: func(context.Context, string, int) (int, error) { return 0, nil },
+			})))
 		}
 		a.background()
 		a.pass(10 * time.Second)
@@ -93,7 +96,12 @@ func TestRun_IdleSubscriptionsShareOnePoll(t *testing.T) {
 		a.db.lists.Store(0)
 		a.pass(10 * time.Minute)
 		a.atMost("heartbeats", calls["queue.subscribe"], 10)
-		a.atMost("queries", a.db.lists.Load()+calls["read"], 1100)
+		total := a.db.lists.Load()
+		for _, n := range calls {
+			total += n
+		}
+		t.Log(calls)
+		a.atMost("calls in 600 s", total, 1800)
 
 		// Another process relays the event and stops.
 		other := a.replica(systemClock)

@@ -228,7 +228,8 @@ func (c *Client[Tx]) consumeLoop(name string, s *subscription) worker.Loop {
 		SlowAfter:   500 * time.Millisecond,
 	}
 	if c.config.Queue == nil {
-		loop.Idle, loop.Wake = 10*time.Minute, c.local.Signal(s.consumer) // see pollQueue
+		loop.Idle, loop.Wake = c.config.Outbox.pollInterval(), c.local.Signal(s.consumer)
+		loop.Passive = true // see pollQueue
 	}
 	return loop
 }

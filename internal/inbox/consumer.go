@@ -197,7 +197,8 @@ func (c *Consumer) RunOnce(ctx context.Context, source Source) (int, error) {
 
 	r := &round{Consumer: c, source: source, features: source.Features(), pending: deliveries, began: c.config.Clock.Now()}
 	r.run(ctx)
-	c.resize(len(deliveries), r.began.Add(r.overhead))
+	c.resize(len(deliveries), r.began.Add(r.overhead)) // a smaller batch would not shorten the acknowledgement
+	_ = r.flush(ctx)
 	return r.settled, errors.Join(r.errs...)
 }
 

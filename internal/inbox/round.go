@@ -52,7 +52,6 @@ func (r *round) run(ctx context.Context) {
 		r.pending = slices.DeleteFunc(r.pending, func(other queue.Delivery) bool { return other.Receipt == d.Receipt })
 		r.succeed(ctx, d)
 	}
-	defer func() { _ = r.flush(ctx) }()
 
 	paused := r.config.Gate.Closed(ctx, true)
 	for first := true; len(r.pending) > 0; first = false {
