@@ -1,14 +1,19 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/riverqueue/river"
 
 	"github.com/retryproof/retryproof"
@@ -77,10 +82,11 @@ func sharedRows(start stockReplica, replicas int) workload {
 			}
 			total += int64(n)
 			values, err = t.timed(func() (int64, error) {
-				if err := publishAll(publish, n, 1000); err != nil {
-					return 0, err
+				err := publishAll(publish, n, 1000)
+				for err == nil && calls.Load() < total { // cheaper than polling the table
+					err = t.sleep(5 * time.Millisecond)
 				}
-				return int64(n), t.await("SELECT sum(sold) FROM stock", total)
+				return int64(n), cmp.Or(err, t.await("SELECT sum(sold) FROM stock", total))
 			})
 		}
 		return append(values, float64(calls.Load()-total)), err
@@ -98,16 +104,37 @@ func BenchmarkSharedRows(b *testing.B) {
 	}
 }
 
-// BenchmarkIdle counts the database round trips of a client with 20 operations and 15 subscriptions.
-func BenchmarkIdle(b *testing.B) {
-	measure(b, func(t *trial) ([]float64, error) {
-		proxy, err := t.interpose(&t.postgres, 0)
-		if err == nil {
-			err = t.newPool()
+// countingConn counts the Query and Execute messages on an unencrypted PostgreSQL connection.
+type countingConn struct {
+	net.Conn
+	statements *atomic.Int64
+}
+
+func (c countingConn) Write(data []byte) (int, error) {
+	// A message is a type and a length. Only the startup message has no type, and so begins with zero.
+	for rest := data; len(rest) >= 5 && rest[0] != 0; {
+		if rest[0] == 'Q' || rest[0] == 'E' {
+			c.statements.Add(1)
 		}
-		if err != nil {
+		rest = rest[min(len(rest), 1+int(binary.BigEndian.Uint32(rest[1:]))):]
+	}
+	return c.Conn.Write(data)
+}
+
+// BenchmarkIdle counts the statements of a client with 20 operations and 15 subscriptions.
+func BenchmarkIdle(b *testing.B) {
+	measure(b, func(t *trial) (_ []float64, err error) {
+		var statements atomic.Int64
+		config := t.pool.Config()
+		config.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, network, address)
+			return countingConn{conn, &statements}, err
+		}
+		if t.pool, err = pgxpool.NewWithConfig(t.ctx, config); err != nil {
 			return nil, err
 		}
+		t.cleanup(t.pool.Close)
+
 		client, err := t.newClient(retryproof.Config{})
 		if err != nil {
 			return nil, err
@@ -125,8 +152,8 @@ func BenchmarkIdle(b *testing.B) {
 			return nil, err
 		}
 
-		before := proxy.requests.Load()
+		before := statements.Load()
 		err = t.sleep(t.duration)
-		return []float64{float64(proxy.requests.Load()-before) / t.duration.Seconds()}, err
-	}, "round-trips/s")
+		return []float64{float64(statements.Load()-before) / t.duration.Seconds()}, err
+	}, "statements/s")
 }
