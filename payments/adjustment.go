@@ -299,7 +299,9 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, 
 		}
 		refund.FailureCode, refund.UpdatedAt = a.Reason, a.CreatedAt
 		RefundsTable.Put(tx, refund)
-		s.notifyReversal(tx, p, a)
+		if err := s.notifyReversal(ctx, tx, p, a); err != nil {
+			return err
+		}
 	}
 
 	postings := entry(string(a.ID), accountPSP, MerchantAccount(p.MerchantID), a.Amount, a.Currency)
@@ -314,7 +316,7 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, 
 
 // notifyReversal records a push notification that the bank has returned a refund. On the buyer's
 // device it replaces the refund's own notification. The notifier sends it.
-func (s *System) notifyReversal(tx *store.Tx, p *Payment, a Adjustment) {
+func (s *System) notifyReversal(ctx context.Context, tx *store.Tx, p *Payment, a Adjustment) error {
 	n := notify.Record{
 		Key:       notificationKey(string(a.ID)),
 		Type:      a.Type,
@@ -322,13 +324,13 @@ func (s *System) notifyReversal(tx *store.Tx, p *Payment, a Adjustment) {
 		To:        p.Caller,
 		Title:     "Refund returned by your bank",
 		Body:      s.deps.Currencies.Format(a.Amount, a.Currency) + " for order " + conv.Printable(p.OrderID),
-		State:     notify.Pending,
 		Retention: s.config.HistoryRetention,
 		CreatedAt: a.CreatedAt,
 	}
-	if s.notifies(p.Caller) && n.Check() == nil { // an invalid recipient must not block the booking
-		notify.Add(tx, a.CreatedAt, n)
+	if !s.notifies(p.Caller) || n.Check() != nil { // an invalid recipient must not block the booking
+		return nil
 	}
+	return s.notifier.Add(ctx, tx, n)
 }
 
 // IsDispute reports whether a is a dispute or the reversal of one.

@@ -65,10 +65,10 @@ func (s *System) aroundCredit(
 	if !s.notifies(event.Caller) {
 		return nil
 	}
-	return s.notifier.Submit(ctx, notificationKey(m.ID))
+	return s.notifier.Finish(ctx, notificationKey(m.ID))
 }
 
-func (s *System) handleCredit(_ context.Context, tx *store.Tx, m retryproof.Message) error {
+func (s *System) handleCredit(ctx context.Context, tx *store.Tx, m retryproof.Message) error {
 	if informational(m.Type) {
 		return nil
 	}
@@ -76,7 +76,7 @@ func (s *System) handleCredit(_ context.Context, tx *store.Tx, m retryproof.Mess
 	if err != nil {
 		return err
 	}
-	return s.credit(tx, event)
+	return s.credit(ctx, tx, event)
 }
 
 func (s *System) decodeMessage(m retryproof.Message) (eventBody, error) {
@@ -119,7 +119,7 @@ func readEvent(body []byte, to any, required ...*string) error {
 
 // credit credits the merchant for a payment, or debits it for a refund, and records the buyer's
 // notification. Both writes are keyed by the event ID, so repeating them changes nothing.
-func (s *System) credit(tx *store.Tx, e eventBody) error {
+func (s *System) credit(ctx context.Context, tx *store.Tx, e eventBody) error {
 	transit, amount, title, eventType := accountTransit, e.Amount, "Payment received", EventSucceeded
 	if e.RefundID != "" {
 		transit, amount, title, eventType = accountRefunds, -e.Amount, "Refund sent", EventRefunded
@@ -133,15 +133,12 @@ func (s *System) credit(tx *store.Tx, e eventBody) error {
 		To:        e.Caller,
 		Title:     title,
 		Body:      s.deps.Currencies.Format(e.Amount, e.Currency) + " for order " + conv.Printable(e.OrderID),
-		State:     notify.Pending,
-		CreatedAt: now,
 		Retention: s.config.HistoryRetention,
 	}
 	if s.notifies(e.Caller) {
-		if err := notification.Check(); err != nil {
+		if err := s.notifier.Add(ctx, tx, notification); err != nil {
 			return err
 		}
-		notify.Add(tx, now, notification)
 	}
 
 	postings := entry(id, transit, MerchantAccount(e.MerchantID), amount, e.Currency)
@@ -210,10 +207,6 @@ func (s *System) finishNotification(ctx context.Context, eventID string) error {
 	if s.deps.Push == nil {
 		return nil
 	}
-	notification, err := s.reader.Notification(ctx, eventID)
-	if err != nil || notification == nil || notification.State != notify.Pending {
-		return err
-	}
 	return s.notifier.Finish(ctx, notificationKey(eventID))
 }
 
@@ -243,6 +236,6 @@ func (s *System) applyLostEvent(
 	return s.deps.DB.Update(ctx, store.Op{
 		Name:   "payments.replay",
 		Now:    s.deps.Clock.Now(),
-		Decide: func(tx *store.Tx) error { return s.credit(tx, event) },
+		Decide: func(tx *store.Tx) error { return s.credit(ctx, tx, event) },
 	})
 }

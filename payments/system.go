@@ -29,7 +29,7 @@ type System struct {
 	config   Config
 	client   *retryproof.Client[*store.Tx]
 	reader   Reader
-	notifier *notify.Notifier              // nil without Deps.Push
+	notifier *notify.Notifier[*store.Tx]   // nil without Deps.Push
 	shops    *webhook.Publisher[*store.Tx] // publishes webhooks to merchants; nil without Deps.Webhook
 
 	pressure    pressure

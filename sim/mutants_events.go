@@ -242,7 +242,7 @@ func ignoreSentState(func() time.Time) RowFilter {
 			return row
 		}
 		row = withColumn(key.Table, row, "state", store.S(notify.Pending))
-		return withColumn(key.Table, row, "next_attempt_at", store.Value{})
+		return withColumn(key.Table, row, "attempts", store.Value{})
 	}}
 }
 

@@ -48,10 +48,6 @@ func (r *dueRows) set(key store.Key, at time.Time, pending bool) {
 	}
 }
 
-// notifierDelay is how long the background notifier waits before it takes over an unsent
-// notification from the event consumer that created it.
-const notifierDelay = 5 * time.Minute
-
 // track updates the backlog of pending background work after a row was written, and wakes the
 // background loop that processes the row.
 func (w *World) track(key store.Key, row store.Row) {
@@ -67,10 +63,7 @@ func (w *World) track(key store.Key, row store.Row) {
 		w.backlog.leases.set(key, expires, !expires.IsZero())
 		w.wakeRole("relay")
 	case notificationsTable:
-		due := timeColumn(table, row, "next_attempt_at")
-		if due.IsZero() {
-			due = timeColumn(table, row, "created_at").Add(notifierDelay)
-		}
+		due := timeColumn(table, row, "due_at")
 		w.backlog.notifications.set(key, due, stateOf(table, row) == "PENDING")
 		w.wakeRole("notifier")
 	case changesTable:

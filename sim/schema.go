@@ -31,7 +31,7 @@ const (
 	opTakeover    = "operation.takeover"
 	opTransition  = "operation.transition"
 	opInboxApply  = "inbox.apply"
-	opNotifyClaim = "notify.claim"
+	opNotifyClaim = "notification.claim"
 )
 
 func tableNamed(name string) *store.Schema {

@@ -128,6 +128,15 @@ func (d *Destination) Open() bool {
 	return !d.openedAt.IsZero()
 }
 
+// Record records the result of an attempt that was made at began.
+func (d *Destination) Record(began, now time.Time, result Result) {
+	if result.Cause != nil {
+		d.Failed(began, now, result.Cause, result.Unrepeatable)
+	} else if result.Done {
+		d.Succeeded(began, now)
+	}
+}
+
 // Succeeded records that the destination has handled a call that was made at began.
 func (d *Destination) Succeeded(began, now time.Time) {
 	d.mu.Lock()

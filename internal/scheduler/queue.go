@@ -195,12 +195,7 @@ func (q *Queue[T]) attempt(ctx context.Context, row *T) Result {
 
 	result := q.Attempt(ctx, row)
 	wasOpen := destination.Open()
-	if result.Cause != nil {
-		destination.Failed(began, q.Clock.Now(), result.Cause, result.Unrepeatable)
-	} else if result.Done {
-		destination.Succeeded(began, q.Clock.Now())
-	}
-
+	destination.Record(began, q.Clock.Now(), result)
 	if destination.Open() && !wasOpen {
 		q.Logger.Warn("calls keep failing; slowing down until one succeeds", q.Table.Kind, q.Name, "error", result.Cause)
 	}

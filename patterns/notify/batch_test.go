@@ -36,9 +36,10 @@ func (c *countingProvider) Send(_ context.Context, n push.Notification) error {
 func TestRunOnce_CrashDuplicatesOnlyTheCurrentNotification(t *testing.T) {
 	t.Parallel()
 	now, db, provider := clocktest.New(start), memory.New(), &countingProvider{got: map[string]int{}}
+	writer := newNotifier(t, newClient(t, db, retryproof.Config{Clock: now}), "push", provider, notify.Config{})
 	for i := range 100 {
 		who := fmt.Sprintf("u%d", i+1)
-		if err := notify.In(db).Add(t.Context(), start, notify.Record{Key: notify.Key{EventID: "news:" + who, Channel: "push"}, To: who, Title: "News"}); err != nil {
+		if err := writer.add(t.Context(), notify.Record{Key: notify.Key{EventID: "news:" + who, Channel: "push"}, To: who, Title: "News"}); err != nil {
 			t.Fatal(err)
 		}
 	}

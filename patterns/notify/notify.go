@@ -1,43 +1,34 @@
-// Package notify sends notifications reliably. A notification is stored in the same transaction as
-// the change that it announces, sent after the commit, and then marked as sent. Call [Notifier.Submit]
-// after each commit. retryproof.Client.Run does the sending, and retries what failed or was
-// interrupted by a crash.
+// Package notify sends notifications reliably. [Notifier.Add] stores one in the same transaction as
+// the change that it announces. retryproof.Client.Run sends it after the commit, marks it as sent, and
+// retries what failed or was interrupted by a crash.
 //
 // The client's observers receive the Component "notify", the channel as Name and the event's ID.
-// The Event is "sent", "failed", "rejected" (once per notification), or "skipped" if the
-// notification is finished, not yet due, or deferred because sends to its recipient keep failing.
+// The Event is "sent", "failed", "rejected" (once per notification), or "skipped" if
+// [Notifier.Finish] has not sent it.
 //
 // Guarantees:
 //   - A SENT or REJECTED notification is never sent again.
 //   - A PENDING notification is retried until the provider accepts it, rejects it permanently, or
 //     has failed for Config.GiveUpAfter.
-//   - A failed attempt does not block the queue: it is recorded and Finish returns nil.
 //   - A recipient whose sends fail or hang uses a bounded share of the concurrency.
 //
-// Limitations: delivery is unordered and at least once. A crash before the result is stored, or
-// Finish racing with RunOnce, sends a duplicate. It has the same Record.ReplaceID and so replaces
-// the first copy on screen.
-//
-// Crash points:
-//   - Before the result is stored: PENDING; RunOnce or the redelivered event sends it, possibly again.
-//   - After a failure is stored: PENDING with NextAt; RunOnce retries it.
-//   - After RunOnce claims it: retried when the lease expires (1 min, or 20 s during Client.Run).
-//   - After success is stored: SENT.
+// Limitations: delivery is unordered and at least once. A crash before the result is stored, or an
+// unknown outcome, sends a duplicate. It has the same Record.ReplaceID and so replaces the first copy
+// on screen. For email and SMS, use package delivery, which limits the copies.
 package notify
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -56,11 +47,9 @@ var ErrNoRetry = errors.New("the notification is not retried, to avoid a duplica
 
 // Config configures a [Notifier]. The zero value is valid.
 type Config struct {
-	// Overdue is the age at which RunOnce picks up a notification that was never attempted. It
-	// should exceed the message queue's redelivery delay, so that RunOnce does not race with a
-	// consumer that calls Finish. Defaults to 5 min. During retryproof.Client.Run, a fixed 20 s
-	// applies instead.
-	Overdue time.Duration
+	// Timeout limits one call of the Sender. A send that it interrupts may be repeated although the
+	// provider has accepted it. Defaults to 30 s.
+	Timeout time.Duration
 
 	// Concurrency limits the sends in progress during retryproof.Client.Run. One recipient may
 	// use an eighth of it. Defaults to 256.
@@ -76,252 +65,227 @@ type Config struct {
 	Outdated func(ctx context.Context, rec Record) bool
 }
 
-// Limits of RunOnce: the notifications claimed at a time, the timeout of one send, and how long the
-// claim lasts. batch × sendTimeout must be less than lease, so that a lease outlasts its batch.
-// During Client.Run, loadBatch and ownedFor replace batch and lease.
-const (
-	batch       = 10
-	sendTimeout = 5 * time.Second
-	lease       = time.Minute
-)
+// overdue is how long a notification that was added outside Client.Run is left to [Notifier.Finish]. It
+// exceeds the usual redelivery delay of a message queue.
+const overdue = 5 * time.Minute
 
 // retryBackoff is the delay between attempts for one notification.
 var retryBackoff = backoff.Doubling{Min: 2 * time.Second, Max: 5 * time.Minute}
 
-// maxRetryAfter is the longest retry delay that a provider can request with Retry-After.
-const maxRetryAfter = time.Hour
-
-// breakerThreshold is the number of consecutive failures that opens a recipient's circuit breaker.
-// While it is open, [Notifier.Finish] leaves the recipient's notifications for later, and
-// background sends go to the recipient one at a time.
-const breakerThreshold = 3
-
-// breakerBackoff is how long a recipient's circuit breaker stays open after consecutive failed
-// sends.
-var breakerBackoff = backoff.Doubling{Min: time.Second, Max: time.Minute}
-
-// Notifier sends the notifications of one channel. It is safe for concurrent use.
-type Notifier struct {
-	records  Records
-	client   retryproof.Config
-	observer retryproof.Observer
-	sender   Sender
-	channel  string
-	config   Config
-
-	dispatcher atomic.Pointer[dispatcher] // sends in the background; nil outside Client.Run
-
-	mu       sync.Mutex
-	breakers map[string]breaker // circuit breakers, by recipient
+// Notifier stores the notifications of one channel in transactions of type Tx, and sends them. It is
+// safe for concurrent use.
+type Notifier[Tx any] struct {
+	client *retryproof.Client[Tx]
+	queue  *scheduler.Queue[row]
+	sender Sender
+	config Config
 }
 
-type breaker struct {
-	failures  int // consecutive failed sends to the recipient
-	openUntil time.Time
-}
-
-// maxBreakers caps the number of per-recipient circuit breakers, to limit memory during an outage
-// in which every recipient fails.
-const maxBreakers = 10_000
-
-// New returns a notifier for a channel, for example "orders.email". A channel belongs to the first
-// service that runs it; in another service on that database, the notifier's tasks fail. The payment
-// service uses "push".
+// New returns a notifier for a channel, for example "orders.email". The payment service uses "push".
 //
-// New adds [Notifier.RunOnce] to the client's background work as the task "notify:<channel>", and
-// the deletion of expired rows, including those of a delivery.Sender, as "expire:<channel>". The
-// client's database must have [Tables].
-func New[Tx any](client *retryproof.Client[Tx], channel string, sender Sender, config Config) (*Notifier, error) {
+// New adds the sending to the client's background work as the task "notify:<channel>", and the deletion
+// of expired rows, including those of a delivery.Sender, as "expire:<channel>". The client's database
+// must have [Tables].
+func New[Tx any](client *retryproof.Client[Tx], channel string, sender Sender, config Config) (*Notifier[Tx], error) {
 	if channel == "" || sender == nil {
 		return nil, errors.New("notify: New requires a channel and a Sender")
 	}
-	if config.Overdue <= 0 {
-		config.Overdue = 5 * time.Minute
+	if config.Timeout < 0 || config.Concurrency < 0 || config.GiveUpAfter < 0 {
+		return nil, errors.New("notify: Config.Timeout, Concurrency and GiveUpAfter must not be negative")
 	}
-	if config.Concurrency <= 0 {
-		config.Concurrency = 256
-	}
-	if config.GiveUpAfter <= 0 {
-		config.GiveUpAfter = 24 * time.Hour
-	}
-	if config.Outdated == nil {
-		config.Outdated = func(context.Context, Record) bool { return false }
-	}
+	config.Concurrency = cmp.Or(config.Concurrency, 256)
+	config.GiveUpAfter = cmp.Or(config.GiveUpAfter, 24*time.Hour)
 
-	n := &Notifier{
-		records:  In(client.DB()),
-		client:   client.Config(),
-		observer: client,
-		sender:   sender,
-		channel:  channel,
-		config:   config,
-		breakers: map[string]breaker{},
+	n := &Notifier[Tx]{client: client, sender: sender, config: config}
+	n.queue = &scheduler.Queue[row]{
+		Scheduler:   client.Control().Scheduler,
+		Table:       notifications,
+		Name:        channel,
+		Timeout:     cmp.Or(config.Timeout, 30*time.Second),
+		Backoff:     retryBackoff,
+		Concurrency: config.Concurrency,
+		PerTenant:   max(1, config.Concurrency/8),
+		Run:         n.attempt,
+		Abandon:     n.abandon,
 	}
-	return n, errors.Join(
-		client.AddTask(retryproof.Task{Name: "notify:" + channel, RunOnce: n.RunOnce, Interval: 2 * time.Second}),
-		client.AddTask(retryproof.Task{Name: "expire:" + channel, RunOnce: n.prune, Interval: time.Minute}),
-	)
+	if err := client.AddTask(retryproof.Task{Name: "expire:" + channel, RunOnce: n.prune, Interval: time.Minute}); err != nil {
+		return nil, err
+	}
+	n.queue.Add("notify:"+channel, 2*time.Second)
+	return n, nil
 }
 
-// ownChannel returns an error if the channel belongs to another service, whose notifications this
-// one would send through the wrong provider.
-func (n *Notifier) ownChannel(ctx context.Context) error {
-	owner, err := store.Identify(ctx, n.records.db, "notify channel "+n.channel, n.client.Service)
-	if err == nil && owner != n.client.Service {
-		err = store.Invalid(fmt.Sprintf("notify: channel %q belongs to the service %q; use another name", n.channel, owner))
-	}
-	return err
-}
-
-func (n *Notifier) prune(ctx context.Context) (int, error) {
+func (n *Notifier[Tx]) prune(ctx context.Context) (int, error) {
 	tables := Tables()
 	if sender, ok := n.sender.(interface{ Tables() []*store.Schema }); ok {
 		tables = append(tables, sender.Tables()...)
 	}
-	pruned, err := store.Prune(ctx, n.records.db, n.client.Clock.Now(), tables, nil)
-	return pruned, errors.Join(err, n.ownChannel(ctx))
+	return store.Prune(ctx, n.queue.DB, n.queue.Clock.Now(), tables, nil)
 }
 
-// Finish sends the pending notification of an event, if there is one. It returns nil when the event
-// can be acknowledged: the notification is SENT or REJECTED, or RunOnce will send it later because
-// an attempt failed or recent sends to the recipient did. An error means that the store failed;
-// call Finish again. k.Channel is set to the notifier's channel.
-func (n *Notifier) Finish(ctx context.Context, k Key) error {
-	k.Channel = n.channel
-	notification, err := n.records.Get(ctx, k)
-	if err != nil || notification == nil {
+// Add inserts a PENDING notification on the notifier's channel in tx, unless its key exists. CreatedAt
+// defaults to now. It fails with CodeInvalid if [Record.Check] does, or another service has used the key.
+//
+// A process that does not call retryproof.Client.Run, such as a Lambda function, calls
+// [Notifier.Finish] after the commit. Otherwise the notification waits for five minutes.
+func (n *Notifier[Tx]) Add(ctx context.Context, tx Tx, rec Record) error {
+	q, now := n.queue, n.queue.Clock.Now()
+	rec.Channel, rec.CreatedAt = q.Name, cmp.Or(rec.CreatedAt, now)
+	rec.State, rec.SentAt, rec.Reason = Pending, time.Time{}, ""
+	if err := rec.Check(); err != nil {
 		return err
 	}
 
-	scheduled := !notification.NextAt.IsZero() // RunOnce handles retries
-	if notification.State != Pending || scheduled || n.circuitOpen(notification.To) {
-		n.observe("skipped", notification.Key)
+	added := row{Record: rec, service: q.Service}
+	if !q.Tasks.Running() {
+		added.item.NextAt = rec.CreatedAt.Add(overdue)
+	}
+	defer n.client.Control().WakeAfterCommit(ctx, q.Wake())
+
+	return n.client.DB().Within(tx).Update(ctx, store.Op{Name: "notify.add", Now: now, Decide: func(tx *store.Tx) error {
+		switch stored := notifications.GetFresh(tx, rec.at()...); {
+		case stored == nil:
+			notifications.Save(tx, &added, now)
+		case stored.service != q.Service:
+			return store.Invalid(fmt.Sprintf("notify: the service %q uses channel %q too; choose another name", stored.service, q.Name))
+		}
+		return nil
+	}})
+}
+
+// Finish makes the first attempt at the notification of an event, if there is one. During
+// retryproof.Client.Run it does nothing. k.Channel is set to the notifier's channel.
+//
+// It returns nil when the event can be acknowledged: the notification is SENT or REJECTED, or the
+// notifier's task will send it because an attempt has failed or recent sends to the recipient did. An
+// error means that the store failed; call Finish again. It takes no lease, so that a redelivered event
+// completes an interrupted send immediately.
+func (n *Notifier[Tx]) Finish(ctx context.Context, k Key) error {
+	q := n.queue
+	if q.Tasks.Running() {
 		return nil
 	}
 
-	_, cause, err := n.attempt(ctx, *notification)
-	if err != nil {
-		return errors.Join(err, cause)
+	k.Channel = q.Name
+	r, err := notifications.Find(ctx, q.DB, k.at()...)
+	if err != nil || r == nil || r.service != q.Service {
+		return err
+	}
+
+	began, recipient := q.Clock.Now(), q.Destination(r.To)
+	if room, _ := recipient.Room(began); r.State != Pending || r.item.Tries > 0 || room == 0 && recipient.Open() {
+		n.observe("skipped", k)
+		return nil
+	}
+	recipient.Start(began)
+	defer recipient.End()
+
+	ctx, cancel := q.Clock.WithTimeout(ctx, q.Timeout)
+	defer cancel()
+	result := n.attempt(ctx, r)
+	recipient.Record(began, q.Clock.Now(), result)
+	if result.Err != nil {
+		return errors.Join(result.Err, result.Cause)
 	}
 	return nil
 }
 
-// RunOnce sends one batch of notifications that are due for a retry or were not attempted within
-// Config.Overdue. It returns how many reached a final state, and the errors of the other attempts.
-// Several processes may call it concurrently; each batch is leased for one minute.
-//
-// During retryproof.Client.Run, it queues the batch and returns its size and the latest send error.
-func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
-	if worker.Running(ctx) && n.dispatcher.Load() == nil {
-		if err := n.ownChannel(ctx); err != nil {
-			return 0, err
-		}
-		worker.Defer(ctx, n.start())
-	}
-	if d := n.dispatcher.Load(); d != nil {
-		return d.claim(ctx)
-	}
-
-	due, until, err := n.claim(ctx, n.config.Overdue, lease, batch)
-	if err != nil {
-		return 0, err
-	}
-
-	done := 0
-	var errs []error
-	for _, notification := range due {
-		if ctx.Err() != nil || clock.Stale(until, n.client.Clock.Now().Add(sendTimeout), 0) {
-			break // the rest become due again when the lease expires
-		}
-		finished, cause, err := n.attempt(ctx, notification)
-		if finished {
-			done++
-			continue
-		}
-		errs = append(errs, fmt.Errorf("notify: event %s: %w",
-			notification.EventID, errors.Join(cause, err)))
-	}
-	return done, errors.Join(errs...)
-}
-
-// claim leases up to limit due notifications and returns them with the end of the lease.
-func (n *Notifier) claim(ctx context.Context, overdue, lease time.Duration, limit int) ([]Record, time.Time, error) {
-	now := n.client.Clock.Now()
-	until := now.Add(lease)
-
-	ctx, cancel := n.client.Clock.WithTimeout(ctx, lease/2)
-	defer cancel()
-	due, err := n.records.claim(ctx, claimParams{
-		Channel:   n.channel,
-		Now:       now,
-		OverdueAt: now.Add(-overdue),
-		Until:     until,
-		Limit:     limit,
-	})
-	return due, until, err
-}
-
-// attempt sends a notification once and records the outcome. It returns whether the notification
-// reached a final state, the provider's error (cause) and the store's error (err).
-func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, cause, err error) {
-	replaceID := rec.ReplaceID
-	if replaceID != "" { // an empty ID replaces nothing
-		replaceID = rec.Installation.Name(replaceID)
-	}
-	if cause = errOutdated; !n.config.Outdated(ctx, rec) {
-		timed, cancel := n.client.Clock.WithTimeout(ctx, sendTimeout) // leaves time to store the result
-		cause = n.sender.Send(timed, push.Notification{
-			ID:        rec.Installation.Name(rec.id()),
-			Type:      rec.Type,
-			To:        rec.To,
-			ReplaceID: replaceID,
-			Title:     rec.Title,
-			Body:      rec.Body,
-		})
-		cancel()
-	}
-
-	now := n.client.Clock.Now()
-	n.recordResult(rec.To, cause, now)
+// attempt sends a notification once and records the outcome. A permanent error does not count against
+// the recipient, because it shows that the provider is responding.
+func (n *Notifier[Tx]) attempt(ctx context.Context, held *row) scheduler.Result {
+	cause, tries := n.send(ctx, held.Record), max(held.item.Tries, 1)
 	if cause == nil {
-		n.observe("sent", rec.Key)
-		if _, err := n.records.markSent(ctx, rec.Key, now); err != nil {
-			// The store's error may be NotDone, which would hide the send.
-			return false, nil, &retrytype.Error{
-				Code:    retrytype.CodeUnknown,
-				Message: "notify: the notification was sent but could not be marked as sent",
-				Err:     err,
-			}
+		n.observe("sent", held.Key)
+		err := n.markSent(ctx, held.Key)
+		return scheduler.Result{Done: err == nil, Err: err}
+	}
+
+	rejected := isPermanent(cause) || retryBackoff.AtLeast(tries, retryBackoff.Max) >= n.config.GiveUpAfter
+	next := n.queue.Next(&held.item, n.queue.Clock.Now(), cause)
+	stored, err := n.update(ctx, "fail", held, func(r *row, now time.Time) {
+		r.item.Tries, r.Reason = tries, clip.Text(cause.Error(), clip.Reason)
+		if r.item.Release(now, next, cause); rejected {
+			r.end(Rejected, r.CreatedAt)
 		}
-		return true, nil, nil
-	}
+	})
 
-	wait := retryBackoff.Drawn(rec.Attempts+1, n.client.Rand)
-	if e := (*retrytype.Error)(nil); errors.As(cause, &e) {
-		wait = max(wait, min(e.RetryAfter, maxRetryAfter))
+	n.observe("failed", held.Key)
+	if rejected && stored {
+		n.observe("rejected", held.Key)
+		n.queue.Logger.Warn("notification failed permanently; the reason is stored with it",
+			"channel", held.Channel, "event", held.EventID)
 	}
-
-	f := failure{
-		Key:      rec.Key,
-		Attempts: rec.Attempts,
-		NextAt:   now.Add(wait),
-		Reason:   clip.Text(cause.Error(), clip.Reason),
+	if isPermanent(cause) {
+		cause = nil
 	}
-
-	f.Rejected = isPermanent(cause) ||
-		retryBackoff.AtLeast(rec.Attempts+1, retryBackoff.Max) >= n.config.GiveUpAfter
-	recorded, err := n.records.fail(ctx, f)
-	n.observe("failed", rec.Key)
-	if f.Rejected && recorded && err == nil {
-		n.observe("rejected", rec.Key)
-		n.client.Logger.Warn("notification failed permanently; the reason is stored with it",
-			"channel", n.channel, "event", rec.EventID)
-	}
-	return f.Rejected && err == nil, cause, err
+	return scheduler.Result{Done: rejected && err == nil, Cause: cause, Err: err}
 }
 
-func (n *Notifier) observe(event string, k Key) {
-	n.observer.Observe(retryproof.Observation{Component: "notify", Name: n.channel, Event: event, ID: k.EventID})
+func (n *Notifier[Tx]) send(ctx context.Context, rec Record) error {
+	if n.config.Outdated != nil && n.config.Outdated(ctx, rec) {
+		return errOutdated
+	}
+	if rec.ReplaceID != "" { // an empty ID replaces nothing
+		rec.ReplaceID = rec.Installation.Name(rec.ReplaceID)
+	}
+	return n.sender.Send(ctx, push.Notification{
+		ID:        rec.Installation.Name(rec.id()),
+		Type:      rec.Type,
+		To:        rec.To,
+		ReplaceID: rec.ReplaceID,
+		Title:     rec.Title,
+		Body:      rec.Body,
+	})
+}
+
+// markSent records a successful send, even if ctx is canceled or another attempt has the lease.
+func (n *Notifier[Tx]) markSent(ctx context.Context, k Key) error {
+	ctx, cancel := n.queue.Clock.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	defer cancel()
+
+	now := n.queue.Clock.Now()
+	op := store.Op{Name: "notification.sent", Now: now, Reads: []store.Key{notifications.At(k.at()...)}}
+	op.Decide = func(tx *store.Tx) error {
+		if r := notifications.Get(tx, k.at()...); r != nil && r.State == Pending {
+			r.SentAt, r.item.Tries = now, max(r.item.Tries, 1)
+			r.end(Sent, now)
+			notifications.Save(tx, r, now)
+		}
+		return nil
+	}
+
+	if err := n.queue.DB.Update(ctx, op); err != nil { // it may be NotDone, which would hide the send
+		return &retrytype.Error{Code: retrytype.CodeUnknown, Message: "notify: the notification was sent but could not be marked as sent", Err: err}
+	}
+	return nil
+}
+
+// update changes a notification unless it has ended or been attempted since held was read, and reports
+// whether it did.
+func (n *Notifier[Tx]) update(ctx context.Context, name string, held *row, change func(*row, time.Time)) (bool, error) {
+	var current atomic.Bool // the function may outlive a call that times out
+	ours, err := n.queue.Update(ctx, name, held, func(tx *store.Tx, r *row, now time.Time) {
+		if current.Store(r.State == Pending && r.item.Tries == held.item.Tries); current.Load() {
+			change(r, now)
+			notifications.Save(tx, r, now)
+		}
+	})
+	return ours && current.Load(), err
+}
+
+func (n *Notifier[Tx]) abandon(ctx context.Context, held *row, actor, reason string) error {
+	stored, err := n.update(ctx, "cancel", held, func(r *row, _ time.Time) {
+		r.Reason = clip.Text("canceled by "+actor+": "+reason, clip.Reason)
+		r.end(Rejected, r.CreatedAt)
+	})
+	if err == nil && !stored {
+		return scheduler.ErrRunning
+	}
+	return err
+}
+
+func (n *Notifier[Tx]) observe(event string, k Key) {
+	n.client.Observe(retryproof.Observation{Component: "notify", Name: k.Channel, Event: event, ID: k.EventID})
 }
 
 var errOutdated = retrytype.Reject(retrytype.CodePermanent, "the notification was not sent because it is outdated", nil)
@@ -334,31 +298,4 @@ func isPermanent(err error) bool {
 	code := retrytype.CodeOf(err)
 	return retrytype.OutcomeOf(err) == retrytype.NotDone &&
 		(code == retrytype.CodePermanent || code == retrytype.CodeInvalid)
-}
-
-// recordResult updates a recipient's circuit breaker with the error of a send. Success closes the
-// breaker, and so does a permanent error, because it shows that the provider is responding.
-func (n *Notifier) recordResult(recipient string, cause error, now time.Time) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if cause == nil || isPermanent(cause) {
-		delete(n.breakers, recipient)
-		return
-	}
-	if len(n.breakers) >= maxBreakers {
-		clear(n.breakers)
-	}
-
-	b := n.breakers[recipient]
-	if b.failures++; b.failures >= breakerThreshold {
-		b.openUntil = now.Add(breakerBackoff.After(b.failures - breakerThreshold + 1))
-	}
-	n.breakers[recipient] = b
-}
-
-func (n *Notifier) circuitOpen(recipient string) bool {
-	now := n.client.Clock.Now()
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return now.Before(n.breakers[recipient].openUntil)
 }

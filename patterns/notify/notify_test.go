@@ -59,7 +59,7 @@ type faultyDB struct {
 }
 
 func (db *faultyDB) Update(ctx context.Context, op store.Op) error {
-	errs := map[string]error{"notify.mark_sent": db.markErr, "notify.fail": db.failErr, "notify.claim": db.claimErr}
+	errs := map[string]error{"notification.sent": db.markErr, "notification.fail": db.failErr, "notification.claim": db.claimErr}
 	if err := errs[op.Name]; err != nil {
 		return err
 	}
@@ -83,20 +83,37 @@ func newClient(t *testing.T, db store.DB, config retryproof.Config) *retryproof.
 	return client
 }
 
-func newNotifier(t *testing.T, client *retryproof.Client[*store.Tx], channel string, to notify.Sender, config notify.Config) *notify.Notifier {
+// process is a notifier and its client.
+type process struct {
+	*notify.Notifier[*store.Tx]
+	client *retryproof.Client[*store.Tx]
+}
+
+func newNotifier(t *testing.T, client *retryproof.Client[*store.Tx], channel string, to notify.Sender, config notify.Config) process {
 	t.Helper()
 	n, err := notify.New(client, channel, to, config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return n
+	return process{n, client}
+}
+
+func (p process) add(ctx context.Context, rec notify.Record) error {
+	return p.client.Transact(ctx, func(ctx context.Context, tx *store.Tx) error { return p.Add(ctx, tx, rec) })
+}
+
+func (p process) RunOnce(ctx context.Context) (int, error) { return p.task(ctx, "notify:push") }
+
+func (p process) task(ctx context.Context, name string) (int, error) {
+	tasks := p.client.Tasks()
+	return tasks[slices.IndexFunc(tasks, func(t retryproof.Task) bool { return t.Name == name })].RunOnce(ctx)
 }
 
 type fixture struct {
 	memory   *memory.Store
 	store    *faultyDB
 	provider *provider
-	notifier *notify.Notifier
+	notifier process
 	clock    *clocktest.Clock
 	seen     []string
 }
@@ -119,7 +136,7 @@ func newFixture(t *testing.T) *fixture {
 }
 
 // process returns a notifier that represents another process.
-func (b *fixture) process(t *testing.T) *notify.Notifier {
+func (b *fixture) process(t *testing.T) process {
 	t.Helper()
 	client := newClient(t, b.store, retryproof.Config{Clock: b.clock, Rand: half{}, Observer: b})
 	return newNotifier(t, client, "push", b.provider, notify.Config{})
@@ -141,8 +158,9 @@ func (b *fixture) add(t *testing.T, event, to string) {
 		To:        to,
 		Title:     "Paid",
 		Body:      "$30.00",
+		CreatedAt: start,
 	}
-	if err := notify.In(b.memory).Add(t.Context(), start, rec); err != nil {
+	if err := b.notifier.add(t.Context(), rec); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -154,7 +172,7 @@ func (b *fixture) finish(t *testing.T, event string) {
 	}
 }
 
-func (b *fixture) runs(t *testing.T, n *notify.Notifier, want int) {
+func (b *fixture) runs(t *testing.T, n process, want int) {
 	t.Helper()
 	if got, err := n.RunOnce(context.Background()); got != want || err != nil {
 		t.Errorf("got %d, %v, want %d done", got, err, want)

@@ -70,14 +70,12 @@ type Record struct {
 	// that, the notification is sent again. Defaults to 90 days.
 	Retention time.Duration
 
-	// Attempts counts the recorded attempts to send the notification. It excludes attempts
-	// interrupted by a crash.
+	// Attempts counts the attempts to send the notification.
 	Attempts  int
 	CreatedAt time.Time
 	SentAt    time.Time
 
-	// NextAt is when a PENDING notification is next due to be sent. It is zero until an attempt
-	// fails or [Notifier.RunOnce] leases the notification.
+	// NextAt is when a PENDING notification is next due to be sent. It is zero before the first attempt.
 	NextAt time.Time
 
 	// Reason is the error message of the last failed attempt to send the notification, or empty.
@@ -107,34 +105,4 @@ func (rec Record) Check() error {
 		rec.Title,
 		rec.Body,
 	)
-}
-
-// claimParams selects the notifications that [Records.claim] leases.
-type claimParams struct {
-	Channel string
-	// Now is the current time. It selects notifications whose next attempt (Record.NextAt) is due
-	// by then.
-	Now time.Time
-	// OverdueAt selects notifications that have no attempt scheduled (NextAt is zero) and were
-	// created at or before this time.
-	OverdueAt time.Time
-	// Until is the end of the lease. It is stored as NextAt, so that a claimed notification becomes
-	// due again at that time.
-	Until time.Time
-	// Limit is the maximum number of notifications to claim. Zero or less claims none.
-	Limit int
-}
-
-// failure describes a failed attempt to send a notification, for [Records.fail] to record.
-type failure struct {
-	Key
-	// Attempts is the value of Record.Attempts before the failed send. [Records.fail] requires it to
-	// match, so that only one of two concurrent attempts is recorded.
-	Attempts int
-	// NextAt is when to retry sending the notification.
-	NextAt time.Time
-	// Rejected stops further attempts by moving the notification to REJECTED.
-	Rejected bool
-	// Reason is the error message of the failed send. It must be UTF-8 without NUL bytes.
-	Reason string
 }

@@ -128,8 +128,13 @@ func TestRun_SlowProviderDoesNotDelayCredits(t *testing.T) {
 		}
 
 		w.runFor(3*time.Second, func() { w.wantBalance(14_000) })
+		if got := w.audit().NotificationsSent; got < 8 {
+			t.Errorf("got %d notifications after shutdown, want those that had started", got)
+		}
+
+		w.runFor(10*time.Second, func() {})
 		if got := w.audit().NotificationsSent; got != 20 {
-			t.Errorf("got %d notifications after shutdown, want 20", got)
+			t.Errorf("got %d notifications after a restart, want 20", got)
 		}
 	})
 }

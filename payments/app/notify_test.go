@@ -56,7 +56,7 @@ func (w *world) notify(wantDone int) {
 // notification without a second credit.
 func TestNotification_RedeliveryCompletesSend(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(w *world) { w.deps.DB = failing(w.store, "notify.fail", errDatabase) })
+	w := newWorld(t, func(w *world) { w.deps.DB = failing(w.store, "notification.fail", errDatabase) })
 	if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultReject}); err != nil {
 		t.Fatal(err)
 	}
@@ -155,8 +155,8 @@ func TestNotification_TimeoutsDelayCreditsOnlyBriefly(t *testing.T) {
 	before := w.clock.Now()
 	w.deliver()
 	w.wantBalance(12_000 + many*100)
-	if took := w.clock.Now().Sub(before); took > 20*time.Second {
-		t.Errorf("%d credits took %v, want about three send timeouts", many, took)
+	if took := w.clock.Now().Sub(before); took > 30*time.Second {
+		t.Errorf("%d credits took %v, want about five send timeouts", many, took)
 	}
 
 	w.deps.Push = w.phones

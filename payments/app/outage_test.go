@@ -15,6 +15,7 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // The key must also be usable as soon as the database is back.
@@ -317,14 +318,14 @@ func TestPrune_KeepsNotificationsOfOtherServices(t *testing.T) {
 
 	ctx, records := t.Context(), notify.In(w.deps.DB)
 	other := notify.Key{EventID: "e1", Channel: "orders.email"}
-	if err := records.Add(ctx, w.clock.Now(), notify.Record{Key: other, To: "u2", Title: "Shipped"}); err != nil {
-		t.Fatal(err)
-	}
 	notifier, err := notify.New(w.system.Client(), other.Channel, w.deps.Push, notify.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := notifier.Finish(ctx, other); err != nil {
+	err = w.system.Client().Transact(ctx, func(ctx context.Context, tx *store.Tx) error {
+		return notifier.Add(ctx, tx, notify.Record{Key: other, To: "u2", Title: "Shipped"})
+	})
+	if err := errors.Join(err, notifier.Finish(ctx, other)); err != nil {
 		t.Fatal(err)
 	}
 

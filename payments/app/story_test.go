@@ -134,7 +134,7 @@ func TestStory_RelayAndWorkerCrashes(t *testing.T) {
 
 	dying := w.deps
 	dying.DB = faultyDB{DB: w.store, before: func(op string) error {
-		if op == "outbox.finish" || op == "notify.mark_sent" {
+		if op == "outbox.finish" || op == "notification.sent" {
 			panic(crash{})
 		}
 		return nil

@@ -22,7 +22,7 @@ const (
 	opTransition       = "operation.transition"
 	opFinishOutbox     = "outbox.finish"
 	opApplyMessage     = "inbox.apply"
-	opMarkSent         = "notify.mark_sent"
+	opMarkSent         = "notification.sent"
 	opReadClaim        = "read " + claimsTable
 	opReadOperation    = "read " + operationsTable
 	opReadNotification = "read " + notificationsTable

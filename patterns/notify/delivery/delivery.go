@@ -9,11 +9,11 @@
 //   - A provider whose calls time out gets few concurrent calls, so it does not delay the others.
 //
 // Limitations: AtLeastOnce can send duplicates. Phones and browsers collapse them by replace ID; a
-// mailbox shows both.
+// mailbox shows each, so it gets at most three unless processes crash.
 //
 // Crash points: after a crash between the send and the recording of its outcome, the AtLeastOnce
 // policy sends again. The other policies leave a record in the state SENDING, which is treated as
-// an unknown outcome after one minute. Once success is recorded, the state is SENT.
+// an unknown outcome after Config.Timeout and 35 seconds. Once success is recorded, the state is SENT.
 package delivery
 
 import (
@@ -53,8 +53,8 @@ type Policy int
 
 const (
 	// AtLeastOnce is the [Policy] that sends a message again after an unknown outcome, and risks a
-	// duplicate. Use it for providers that collapse duplicates by ReplaceID, and for messages that
-	// must arrive, such as receipts.
+	// duplicate. It does so after a minute and after another hour, and then stops, unless
+	// Channel.Collapses applies. Use it for messages that must arrive, such as receipts.
 	AtLeastOnce Policy = iota
 	// AtMostOnce is the [Policy] that does not send a message again after an unknown outcome, and
 	// risks losing it. Use it for messages that the recipient can request again, such as one-time
@@ -78,7 +78,14 @@ type Channel struct {
 	// Direct means that every notification is sent through this provider with the recipient's ID as
 	// the address, so it needs no device registration. Defaults to false.
 	Direct bool
+	// Collapses means that the recipient sees one copy of the notifications that have the same
+	// ReplaceID, as with push services. [AtLeastOnce] then sends those again without limit.
+	Collapses bool
 }
+
+// copyDelays are the delays before each further visible copy that [AtLeastOnce] sends after an unknown
+// outcome. They are long, so that a short outage does not use up the copies.
+var copyDelays = []time.Duration{time.Minute, time.Hour}
 
 func (c Channel) policyFor(n push.Notification) Policy {
 	if policy, ok := c.PolicyByType[n.Type]; ok {
@@ -96,8 +103,8 @@ type Config struct {
 	// delivery settings. Required.
 	Channels map[string]Channel
 	// Timeout limits one notification across all devices. Each device gets an equal share, at
-	// least 1 s; devices not reached in time wait for the next attempt. Defaults to 4 s, so that
-	// the last send ends within the notifier's 5 s limit.
+	// least 1 s; devices not reached in time wait for the next attempt. Defaults to 25 s, so that
+	// the last send ends within the notifier's default timeout.
 	Timeout time.Duration
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
@@ -116,8 +123,8 @@ type Sender struct {
 const minTimeout = time.Second
 
 // lease is how long a delivery in the SENDING state blocks other attempts for the same message and
-// device. After that, its process is presumed to have crashed.
-const lease = time.Minute
+// device, in addition to Config.Timeout. After that, its process is presumed to have crashed.
+const lease = 35 * time.Second
 
 // New validates c and returns a Sender.
 func New(c Config) (*Sender, error) {
@@ -137,7 +144,7 @@ func New(c Config) (*Sender, error) {
 	}
 
 	if c.Timeout <= 0 {
-		c.Timeout = 4 * time.Second
+		c.Timeout = 25 * time.Second
 	}
 
 	c.Clock = cmp.Or(c.Clock, clock.System())
@@ -200,8 +207,8 @@ func (s *Sender) Sends(ctx context.Context, message string) ([]Send, error) {
 
 // Send implements [notify.Sender]: it sends n to each of the recipient's devices that still needs
 // it. It returns nil if at least one device received the message and none needs a retry. If no
-// device is known to have received it and none needs a retry, but a send under the [AtMostOnce]
-// policy has an unknown outcome, the error has the outcome Unknown and wraps [notify.ErrNoRetry].
+// device is known to have received it and none needs a retry, but a send with an unknown
+// outcome may not be repeated, the error has the outcome Unknown and wraps [notify.ErrNoRetry].
 // If the recipient has no devices, or all of them rejected n, the error has CodePermanent.
 func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 	to, err := devicesOf(ctx, s.DB, n.To)
@@ -270,7 +277,7 @@ var (
 	errInProgress  = &retrytype.Error{
 		Outcome:    retrytype.NotDone,
 		Code:       retrytype.CodeInProgress,
-		RetryAfter: lease,
+		RetryAfter: time.Minute,
 		Message:    "delivery: another process is sending the message",
 	}
 )
@@ -290,10 +297,11 @@ func maybeSent(err error) error {
 }
 
 // finished reports whether n must not be sent to the device d again, given its delivery record b:
-// it was sent or rejected, or its outcome is unknown under the AtMostOnce policy.
+// it was sent or rejected, or its outcome is unknown and the policy allows no further copy.
 func (s *Sender) finished(n push.Notification, b Send, d Device) bool {
 	if b.State == Unknown {
-		return s.Channels[d.Provider].policyFor(n) == AtMostOnce
+		policy := s.Channels[d.Provider].policyFor(n)
+		return policy == AtMostOnce || policy == AtLeastOnce && b.copies > len(copyDelays)
 	}
 	return b.State == Sent || b.State == Rejected
 }
@@ -323,7 +331,7 @@ func (s *Sender) deliver(
 
 	r := Send{Message: n.ID, Device: d.ID, Provider: d.Provider}
 	if channel.Policy != AtLeastOnce {
-		if before.State == Sending && !clock.Stale(before.At, s.Clock.Now(), lease) {
+		if before.State == Sending && !clock.Stale(before.At, s.Clock.Now(), s.Timeout+lease) {
 			return "", errInProgress
 		}
 		if before.State == Sending && channel.Policy == AtMostOnce {
@@ -356,6 +364,9 @@ func (s *Sender) deliver(
 
 	r.MessageID = clip.Text(receipt.MessageID, retrytype.MaxIDBytes)
 	r.Replaces = receipt.Replaces
+	if !channel.Collapses || n.ReplaceID == "" {
+		r.copies = before.copies + 1
+	}
 	return s.recordOutcome(ctx, r, d, channel.Policy, err)
 }
 
@@ -398,11 +409,13 @@ func (s *Sender) recordOutcome(
 
 	case notDone:
 		return "", errors.Join(cause, s.release(ctx, r))
-	case policy == AtLeastOnce:
+	case policy == AtLeastOnce && r.copies == 0:
 		return Unknown, cause
 
-	case policy == AtMostOnce:
+	case policy == AtMostOnce || policy == AtLeastOnce && r.copies > len(copyDelays):
 		return Unknown, maybeSent(s.record(ctx, r, Unknown, cause))
+	case policy == AtLeastOnce:
+		cause = &retrytype.Error{Code: retrytype.CodeUnknown, Message: "delivery: the message may have been sent", RetryAfter: copyDelays[r.copies-1], Err: cause}
 	}
 	return Unknown, errors.Join(cause, s.record(ctx, r, Unknown, cause))
 }

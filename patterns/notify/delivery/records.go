@@ -54,6 +54,8 @@ type Send struct {
 	Reason              string
 	// At is when State was last written to the database.
 	At time.Time
+
+	copies int // how many visible copies the device may have received
 }
 
 const (
@@ -98,6 +100,7 @@ var sends = store.NewTable("deliveries", func(s *Send, c *store.Columns) {
 	store.Text(c, "replaces", &s.Replaces)
 	store.Text(c, "reason", &s.Reason)
 	c.Time("at", &s.At)
+	store.Int(c, "copies", &s.copies)
 },
 	store.Index{Name: "at", By: []string{"at"}},
 ).Expires(store.Expiry{Index: "at", After: 90 * 24 * time.Hour})

@@ -38,11 +38,11 @@ var pushProviders = map[string]func(o *emulators, s *secrets) (delivery.Channel,
 			Topic:  s.need("APNS_TOPIC"),
 			URL:    s.get("APNS_URL"),
 		})
-		return delivery.Channel{Provider: c}, err
+		return delivery.Channel{Provider: c, Collapses: true}, err
 	},
 	"fcm": func(_ *emulators, s *secrets) (delivery.Channel, error) {
 		c, err := fcm.New(fcm.Config{Credentials: []byte(s.need("FCM_CREDENTIALS")), URL: s.get("FCM_URL")})
-		return delivery.Channel{Provider: c}, err
+		return delivery.Channel{Provider: c, Collapses: true}, err
 	},
 	"webpush": func(o *emulators, s *secrets) (delivery.Channel, error) {
 		o.webPushKey = s.need("VAPID_PUBLIC_KEY")
@@ -52,7 +52,7 @@ var pushProviders = map[string]func(o *emulators, s *secrets) (delivery.Channel,
 			Contact:    s.need("VAPID_CONTACT"),
 			Hosts:      append(strings.Fields(strings.ReplaceAll(s.get("WEBPUSH_HOSTS"), ",", " ")), webpush.Browsers...),
 		})
-		return delivery.Channel{Provider: c}, err
+		return delivery.Channel{Provider: c, Collapses: true}, err
 	},
 	"smtp": func(_ *emulators, s *secrets) (delivery.Channel, error) {
 		c, err := smtp.New(smtp.Config{URL: s.need("SMTP_URL"), From: s.need("SMTP_FROM")})
@@ -194,7 +194,7 @@ func (s *service) openPush(ctx context.Context) error {
 			}
 		}
 
-		channels[name] = delivery.Channel{Provider: userProvider{s.deps.Push}, Direct: true}
+		channels[name] = delivery.Channel{Provider: userProvider{s.deps.Push}, Direct: true, Collapses: true}
 	}
 
 	if len(names) == 1 && s.deps.Push != nil {

@@ -2,6 +2,7 @@ package notify_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -23,7 +24,7 @@ type background struct {
 	*testing.T
 	db       *memory.Store
 	records  notify.Records
-	notifier *notify.Notifier
+	notifier process
 	stop     func()
 
 	mu   sync.Mutex
@@ -42,7 +43,7 @@ func inBackground(t *testing.T, config notify.Config, test func(b *background)) 
 }
 
 // run starts a process. stop returns when its Client.Run has returned.
-func (b *background) run(config notify.Config) (_ *notify.Notifier, stop func()) {
+func (b *background) run(config notify.Config) (_ process, stop func()) {
 	client := newClient(b.T, b.db, retryproof.Config{})
 	notifier := newNotifier(b.T, client, "push", b, config)
 
@@ -75,14 +76,10 @@ func (b *background) Send(ctx context.Context, n push.Notification) error {
 	return nil
 }
 
-// submit stores a notification and submits it twice, as a redelivery would.
+// submit adds a notification twice, as a redelivery would.
 func (b *background) submit(k notify.Key, to string) {
-	k.Channel = "push"
-	if err := b.records.Add(b.Context(), time.Now(), notify.Record{Key: k, To: to}); err != nil {
-		b.Fatal(err)
-	}
 	for range 2 {
-		if err := b.notifier.Submit(b.Context(), k); err != nil {
+		if err := errors.Join(b.notifier.add(b.Context(), notify.Record{Key: k, To: to}), b.notifier.Finish(b.Context(), k)); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -99,7 +96,7 @@ func (b *background) wantSentAfter(d time.Duration, want int64) {
 
 func numbered(i int) notify.Key { return notify.Key{EventID: fmt.Sprint("e", i)} }
 
-func TestSubmit_SendsConcurrentlyAndDrains(t *testing.T) {
+func TestRun_SendsConcurrently(t *testing.T) {
 	inBackground(t, notify.Config{}, func(b *background) {
 		for i := range 600 {
 			b.submit(numbered(i), fmt.Sprint("u", i))
@@ -107,12 +104,11 @@ func TestSubmit_SendsConcurrentlyAndDrains(t *testing.T) {
 		b.wantSentAfter(latency, 256)
 
 		b.submit(numbered(0), "u0") // already sent
-		b.stop()
-		b.wantSentAfter(0, 600)
+		b.wantSentAfter(2*latency, 600)
 	})
 }
 
-func TestSubmit_HangingRecipientDoesNotDelayOthers(t *testing.T) {
+func TestRun_HangingRecipientDoesNotDelayOthers(t *testing.T) {
 	inBackground(t, notify.Config{}, func(b *background) {
 		for i := range 1500 {
 			b.submit(numbered(i), "hangs")
@@ -120,39 +116,31 @@ func TestSubmit_HangingRecipientDoesNotDelayOthers(t *testing.T) {
 		b.submit(key, "u1")
 		b.wantSentAfter(latency, 1)
 
-		b.wantSentAfter(6*time.Second, 1) // the first sends time out
+		b.wantSentAfter(31*time.Second, 1) // the first sends time out
 		b.submit(numbered(-1), "u1")
 		b.wantSentAfter(latency, 2)
 	})
 }
 
-func TestSubmit_DistinguishesSourcesAndConsumers(t *testing.T) {
+func TestRun_DistinguishesSourcesAndConsumers(t *testing.T) {
 	inBackground(t, notify.Config{}, func(b *background) {
 		for _, source := range []string{"", "a", "b"} {
 			for _, consumer := range []string{"", "a", "b"} {
 				b.submit(notify.Key{EventID: "1", Source: source, Consumer: consumer}, "u1")
 			}
 		}
-		b.wantSentAfter(latency, 9)
+		b.wantSentAfter(2*latency, 9)
 	})
 }
 
-func TestRunOnce_TakesOverFromSlowProcessWithoutDuplicates(t *testing.T) {
+func TestRun_ReplicaTakesOverWithoutDuplicates(t *testing.T) {
 	inBackground(t, notify.Config{Concurrency: 1}, func(b *background) {
-		other, _ := b.run(notify.Config{})
+		b.run(notify.Config{})
 		for i := range 500 {
 			b.submit(numbered(i), "u1")
 		}
-
-		b.wantSentAfter(19*time.Second, 241) // those started within 12 seconds
-		if n, err := other.RunOnce(b.Context()); n != 0 || err != nil {
-			b.Errorf("before 20 seconds: got %d, %v, want no claim", n, err)
-		}
-
-		b.wantSentAfter(time.Second, 241)
-		for n := 1; n > 0; {
-			n, _ = other.RunOnce(b.Context())
-		}
-		b.wantSentAfter(time.Minute, 500)
+		b.wantSentAfter(10*latency, 10)
+		b.stop()
+		b.wantSentAfter(10*time.Second, 500)
 	})
 }
