@@ -72,6 +72,11 @@ func (i *Item) Leased(now time.Time, skew time.Duration) bool {
 	return i.Owner != "" && !clock.Stale(i.Until, now, skew)
 }
 
+// Extend moves the end of the lease, and with it the attempt that follows if this one never ends.
+func (i *Item) Extend(until time.Time) {
+	i.NextAt, i.Until = until.Add(max(0, i.NextAt.Sub(i.Until))), until
+}
+
 // Due returns when the stored row is due.
 func (i *Item) Due() time.Time { return i.due }
 

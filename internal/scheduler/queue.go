@@ -231,11 +231,7 @@ func (q *Queue[T]) Renew(row *T, timeout time.Duration) (stop func()) {
 		for q.Clock.Sleep(ctx, maxLease/3) == nil {
 			// After an error, the next renewal may still be in time.
 			_, _ = q.Update(ctx, "renew", &held, func(tx *store.Tx, row *T, now time.Time) {
-				i := q.Table.item(row)
-				if until := now.Add(maxLease); i.NextAt.After(i.Until) {
-					i.NextAt = until.Add(i.NextAt.Sub(i.Until))
-				}
-				i.Until = now.Add(maxLease)
+				q.Table.item(row).Extend(now.Add(maxLease))
 				q.Table.Save(tx, row, now)
 			})
 		}

@@ -10,15 +10,19 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
 // advance runs a leased saga until it is final, must wait, or loses its lease. It reports whether
 // the saga made progress.
-func (r *Runner) advance(ctx context.Context, rec Record) (Record, bool, error) {
-	d := r.definitions[rec.Name]
-	moved := false
+func (r *Runner) advance(ctx context.Context, row *sagaRow) (Record, bool, error) {
+	if _, err := row.record(); err != nil {
+		return row.Record, false, err
+	}
+
+	rec, d, moved := row.Record, r.definitions[row.Name], false
+	rec.NextAt = r.client.Clock.Now() // it was due, or an operator has made it so
 	for rec.Owner != "" {
 		now := r.client.Clock.Now()
 		next := Next(d, rec, now)
@@ -35,7 +39,7 @@ func (r *Runner) advance(ctx context.Context, rec Record) (Record, bool, error) 
 			rec, held, err = r.move(ctx, rec, next, now)
 			got = held
 		case Wait:
-			rec, held, err = r.release(ctx, rec, next.Until)
+			rec, held, err = r.release(ctx, rec, next.Until, nil)
 		default:
 			rec, held, err = r.incompatible(ctx, rec, next, now)
 		}
@@ -52,12 +56,12 @@ func (r *Runner) advance(ctx context.Context, rec Record) (Record, bool, error) 
 // not stored because another [Runner] took over the saga or the write failed.
 func (r *Runner) move(ctx context.Context, rec Record, d Decision, now time.Time) (Record, bool, error) {
 	next := rec
-	next.State, next.NextAt, next.Until = d.To, now, now.Add(r.config.Lease)
+	next.State, next.NextAt = d.To, now
 	if d.Command == Compensate {
 		next.Reason = d.Problem
 	}
 
-	after, held, err := r.save(ctx, rec, next)
+	after, held, err := r.save(ctx, rec, next, nil)
 	if held {
 		events := map[State]string{
 			Compensating: ObservedCompensating,
@@ -69,10 +73,10 @@ func (r *Runner) move(ctx context.Context, rec Record, d Decision, now time.Time
 	return after, held, err
 }
 
-func (r *Runner) release(ctx context.Context, rec Record, nextAt time.Time) (Record, bool, error) {
+func (r *Runner) release(ctx context.Context, rec Record, nextAt time.Time, cause error) (Record, bool, error) {
 	next := rec
-	next.NextAt, next.Until = nextAt, time.Time{}
-	return r.save(ctx, rec, next)
+	next.NextAt, next.Owner = nextAt, ""
+	return r.save(ctx, rec, next, cause)
 }
 
 // incompatible handles a saga whose stored log does not match its definition. It alerts an operator
@@ -84,7 +88,7 @@ func (r *Runner) incompatible(
 	now time.Time,
 ) (Record, bool, error) {
 	_ = r.reportStranded(ctx, rec, errors.New(d.Problem)) // it is logged, and reported again when next due
-	return r.release(ctx, rec, now.Add(r.config.MaxBackoff))
+	return r.release(ctx, rec, now.Add(r.config.MaxBackoff), errors.New(d.Problem))
 }
 
 // act makes one attempt at an action or compensation, and records it in the saga's log before and
@@ -105,8 +109,7 @@ func (r *Runner) act(
 			errors.New("the process that ran the step's previous attempt stopped before recording its outcome"))
 	}
 
-	started.Until = now.Add(r.config.Lease)
-	rec, held, err = r.save(ctx, rec, started)
+	rec, held, err = r.save(ctx, rec, started, nil)
 	if err != nil || !held {
 		return rec, held, false, err
 	}
@@ -118,15 +121,16 @@ func (r *Runner) act(
 	now = r.client.Clock.Now()
 	ended, definite := conclude(rec, i, result, callErr, now)
 	r.observeEnd(ended, i)
-	ended.NextAt, ended.Until = now, now.Add(r.config.Lease)
+	ended.NextAt = now
 	if !definite {
 		ended.Log[i].Alerted = r.alert(ctx, ended, ended.Log[i], callErr)
 		if Next(d, ended, now).Command != Compensate {
-			ended.NextAt, ended.Until = now.Add(r.wait(ended.Log[i].Attempts, callErr)), time.Time{}
+			wait := r.queues[rec.Name].Backoff.Drawn(ended.Log[i].Attempts, r.client.Rand)
+			ended.NextAt, ended.Owner = now.Add(max(wait, min(scheduler.RetryAfter(callErr), r.config.MaxBackoff))), ""
 		}
 	}
 
-	after, held, err = r.save(ctx, rec, ended)
+	after, held, err = r.save(ctx, rec, ended, callErr)
 	return after, held, definite && held, err
 }
 
@@ -190,16 +194,4 @@ func (r *Runner) alert(ctx context.Context, rec Record, e Entry, cause error) in
 	}
 	r.config.Alert(ctx, Alarm{Saga: rec, Entry: e, Cause: cause})
 	return e.Attempts
-}
-
-// wait returns the jittered delay before the next attempt of a call. It honors the error's
-// RetryAfter up to MaxBackoff.
-func (r *Runner) wait(attempts int, err error) time.Duration {
-	policy := backoff.Doubling{Min: r.config.MinBackoff, Max: r.config.MaxBackoff}
-	wait := policy.Drawn(attempts, r.client.Rand)
-	var e *retrytype.Error
-	if errors.As(err, &e) {
-		wait = max(wait, min(e.RetryAfter, r.config.MaxBackoff))
-	}
-	return wait
 }

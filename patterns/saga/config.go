@@ -10,20 +10,11 @@ import (
 
 // Config configures a [Runner]. The zero value is valid.
 type Config struct {
-	// Batch is how many sagas one RunOnce advances. Defaults to 20.
-	Batch int
+	// Concurrency limits the sagas of one definition that a process advances at a time. Defaults to 64.
+	Concurrency int
 
 	// CallTimeout limits one attempt of an action or compensation. Defaults to 20 s.
 	CallTimeout time.Duration
-
-	// WriteTimeout limits one write of a saga's progress to the database. Shutdown does not cancel
-	// such a write. Defaults to 5 s.
-	WriteTimeout time.Duration
-
-	// Lease is how long a [Runner] has exclusive ownership of a saga. It is renewed before every
-	// action or compensation and must be at least CallTimeout + WriteTimeout. Another runner takes
-	// over once the lease and the client's ClockSkew have passed. Defaults to 30 s.
-	Lease time.Duration
 
 	// MinBackoff is the delay before the first retry of an action or compensation. It doubles with
 	// each attempt and is jittered to between 50% and 100%. Defaults to 2 s.
@@ -119,25 +110,17 @@ const (
 
 func (c Config) withDefaults() Config {
 	c.CallTimeout = cmp.Or(c.CallTimeout, 20*time.Second)
-	c.WriteTimeout = cmp.Or(c.WriteTimeout, 5*time.Second)
-	c.Lease = cmp.Or(c.Lease, 30*time.Second)
 	c.MinBackoff = cmp.Or(c.MinBackoff, 2*time.Second)
 	c.MaxBackoff = cmp.Or(c.MaxBackoff, 15*time.Minute)
-	c.Batch = cmp.Or(c.Batch, 20)
+	c.Concurrency = cmp.Or(c.Concurrency, 64)
 	c.AlertAfter = cmp.Or(c.AlertAfter, 10)
 	return c
 }
 
 func (c Config) validate() error {
 	var errs []error
-	if c.Batch < 0 || c.AlertAfter < 0 {
-		errs = append(errs, fmt.Errorf("saga: Batch %d and AlertAfter %d must not be negative",
-			c.Batch, c.AlertAfter))
-	}
-	if c.CallTimeout < 0 || c.WriteTimeout < 0 || c.Lease < c.CallTimeout+c.WriteTimeout {
-		errs = append(errs, fmt.Errorf(
-			"saga: CallTimeout (%v) and WriteTimeout (%v) must not be negative or add up to more than Lease (%v)",
-			c.CallTimeout, c.WriteTimeout, c.Lease))
+	if c.Concurrency < 0 || c.CallTimeout < 0 || c.AlertAfter < 0 {
+		errs = append(errs, errors.New("saga: Concurrency, CallTimeout and AlertAfter must not be negative"))
 	}
 	if c.MinBackoff < 0 || c.MaxBackoff < c.MinBackoff {
 		errs = append(errs, fmt.Errorf("saga: MinBackoff (%v) must be between 0 and MaxBackoff (%v)",

@@ -48,15 +48,15 @@ func TestNew_ReportsAllErrors(t *testing.T) {
 	t.Parallel()
 	d := saga.Definition{Name: "order", Steps: []saga.Step{{Name: "seat", Action: done}}}
 	_, err := saga.New(newFixture(t).client(), saga.Config{
-		Lease:      1,
-		MaxBackoff: 1,
-		AlertAfter: -1,
+		CallTimeout: -1,
+		MaxBackoff:  1,
+		AlertAfter:  -1,
 	}, d, d, saga.Definition{})
 	if err == nil {
 		t.Fatal("got no error, want one")
 	}
 
-	for _, want := range []string{"Lease", "MinBackoff", "AlertAfter", `"order"`, "Steps"} {
+	for _, want := range []string{"CallTimeout", "MinBackoff", "AlertAfter", `"order"`, "Steps"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want it to contain %q", err, want)
 		}

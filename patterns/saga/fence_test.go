@@ -26,7 +26,7 @@ func (h hookedDB) Update(ctx context.Context, op store.Op) error {
 			return err
 		}
 	}
-	if op.Name == "saga.lease" && h.leased != nil {
+	if op.Name == "saga.claim" && h.leased != nil {
 		defer h.leased()
 	}
 	return h.DB.Update(ctx, op)
@@ -53,12 +53,10 @@ func TestRunner_FencedOwnerMakesNoCall(t *testing.T) {
 			saga.Completed,
 		},
 		"leased elsewhere, response lost": {lost, func(l *fixture, _ *saga.Runner) {
-			_, _ = saga.In(l.memory).Lease(l.t.Context(), saga.Lease{
-				Check: saga.Named("order"),
-				Owner: "B",
-				Now:   l.clock.Now(),
-				Until: l.clock.Now().Add(time.Minute),
-			})
+			d := newShop().definition()
+			d.Steps[0].Action = func(context.Context, saga.Call) ([]byte, error) { die(); return nil, nil }
+			l.store = l.memory
+			l.once(l.runner(d))
 		}, saga.Running},
 	}
 
@@ -78,7 +76,7 @@ func TestRunner_FencedOwnerMakesNoCall(t *testing.T) {
 				},
 				leased: func() {
 					if leases++; leases == 1 {
-						l.clock.Advance(31*time.Second + time.Microsecond)
+						l.clock.Advance(time.Hour)
 						test.meanwhile(l, other)
 					}
 				},

@@ -3,28 +3,39 @@ package saga
 import (
 	"cmp"
 	"context"
-	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
-// sagaRow is the stored form of a saga. The indexed field due equals NextAt, and is zero once the
-// saga has finished.
+// sagaRow is the stored form of a saga. Its item holds the Owner and NextAt of its Record.
 type sagaRow struct {
 	Record
-	log []byte
-	due time.Time
+	service string
+	log     []byte
+	item    scheduler.Item
+
+	// savedBy is the lease token of the latest write of progress, which shows whether a write whose
+	// COMMIT was not acknowledged took effect.
+	savedBy string
+
 	// ended is when the saga reached a final state, until the row has shrunk.
 	ended time.Time
 }
 
-var sagas = store.NewTable("sagas", func(r *sagaRow, c *store.Columns) {
+// Each saga is a tenant and a destination of its own. Its steps call different participants, so the
+// failures of other sagas must not slow it down.
+var sagas = &scheduler.Table[sagaRow]{Table: table, Kind: "saga", Describe: func(r *sagaRow) (*scheduler.Item, scheduler.Work) {
+	return &r.item, scheduler.Work{Service: r.service, Queue: r.Name, Tenant: string(r.ID), Input: r.Input, Done: r.State.Final()}
+}}
+
+var table = store.NewTable("sagas", func(r *sagaRow, c *store.Columns) {
 	store.Text(c, "id", &r.ID)
 	c.Key()
 	c.Installation(&r.Installation)
+	store.Text(c, "service", &r.service)
 	store.Text(c, "name", &r.Name)
 	store.Text(c, "fingerprint", &r.Fingerprint)
 	store.Text(c, "steps", &r.steps)
@@ -35,15 +46,12 @@ var sagas = store.NewTable("sagas", func(r *sagaRow, c *store.Columns) {
 	c.Bytes("log", &r.log)
 	store.Text(c, "reason", &r.Reason)
 	store.Int(c, "version", &r.Version)
-	store.Text(c, "lease_owner", &r.Owner)
-	c.Time("lease_expires_at", &r.Until)
-	store.Text(c, "saved_by", &r.SavedBy)
-	c.Time("next_attempt_at", &r.NextAt)
+	store.Text(c, "saved_by", &r.savedBy)
 	c.Time("updated_at", &r.UpdatedAt)
-	c.Time("due_at", &r.due)
 	c.Time("ended_at", &r.ended)
+	r.item.Columns(c)
 },
-	store.Index{Name: "due", By: []string{"due_at"}},
+	scheduler.Index,
 	store.Index{Name: "created", By: []string{"created_at"}},
 	store.Index{Name: "ended", By: []string{"ended_at"}},
 ).Expires(store.Expiry{Index: "ended", After: 90 * 24 * time.Hour}).EndedBy(shrink)
@@ -69,36 +77,18 @@ var barriers = store.NewTable("saga_barriers", func(m *Barrier, c *store.Columns
 // Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{sagas.Schema, barriers.Schema} }
 
-func (r *sagaRow) put(tx *store.Tx) error {
-	var err error
-	if r.due = r.NextAt; r.State.Final() {
-		r.due, r.ended = time.Time{}, r.UpdatedAt
-	}
-	r.log, err = EncodeLog(r.Log)
-	sagas.Put(tx, r)
-	return err
-}
-
 func (r *sagaRow) record() (*Record, error) {
 	if r == nil {
 		return nil, nil
 	}
 	var err error
 	r.Log, err = DecodeLog(r.log)
+	r.Owner, r.NextAt = r.item.Owner, r.item.NextAt
 	return &r.Record, err
 }
 
-// check decodes the row's log and passes the saga to accept.
-func (r *sagaRow) check(accept func(*Record) error) error {
-	rec, err := r.record()
-	if err != nil {
-		return err
-	}
-	return accept(rec)
-}
-
-// Records reads and writes the tables directly, for listing sagas, and for starting a saga or
-// writing a [Barrier] in the application's own transaction.
+// Records reads and writes the tables directly, for listing sagas, and for writing a [Barrier]
+// in the application's own transaction.
 //
 // After an error with the outcome NotDone, nothing was written; after any other, the write may have
 // committed. Every method is safe to retry with the same arguments.
@@ -107,108 +97,6 @@ type Records struct{ db store.DB }
 // In returns a Records that reads and writes db. To use it inside your own transaction, pass the
 // result of store.Transactor.Within.
 func In(db store.DB) Records { return Records{db} }
-
-// Start inserts a RUNNING saga unless its ID exists. It returns the stored saga, whose name or
-// fingerprint may then differ from those in s.
-func (r Records) Start(ctx context.Context, s Start) (Record, error) {
-	if err := s.check(); err != nil {
-		return Record{}, err
-	}
-
-	db := store.Named(r.db, "saga.start")
-	return store.UpdateResult(ctx, db, s.Now, func(tx *store.Tx) (Record, error) {
-		row := sagas.GetFresh(tx, store.S(s.ID))
-		if row == nil {
-			row = &sagaRow{Record: Record{
-				ID:           s.ID,
-				Installation: r.db.ID(),
-				Name:         s.Name,
-				Fingerprint:  s.Fingerprint,
-				Input:        s.Input,
-				steps:        strings.Join(s.Steps, " "),
-				State:        Running,
-				Version:      1,
-				NextAt:       s.Now,
-				CreatedAt:    s.Now,
-				UpdatedAt:    s.Now,
-			}}
-			if err := row.put(tx); err != nil {
-				return Record{}, err
-			}
-		}
-
-		rec, err := sagas.Get(tx, store.S(s.ID)).record()
-		return *rec, err
-	})
-}
-
-// lease makes l.Owner the owner of one due saga, or of the saga l.ID, and returns that saga. It
-// returns nil if none is available.
-func (r Records) lease(ctx context.Context, l leaseRequest) (*Record, error) {
-	if err := l.check(); err != nil {
-		return nil, err
-	}
-
-	free := func(row *sagaRow) bool {
-		return row != nil && !row.State.Final() && (row.Owner == "" || clock.Stale(row.Until, l.Now, l.ClockSkew)) &&
-			(l.ID != "" || !row.NextAt.After(l.Now)) && row.check(l.Check) == nil
-	}
-
-	ids := []retrytype.ID{l.ID}
-	if l.ID == "" {
-		ids = nil
-		err := sagas.Each(ctx, r.db, store.List{Index: "due", Limit: 50}, func(row *sagaRow) bool {
-			if free(row) {
-				ids = append(ids, row.ID)
-			}
-			return len(ids) < 10 && !row.due.After(l.Now)
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-
-	for _, id := range ids { // another runner may lease a candidate first
-		db := store.Named(r.db, "saga.lease")
-		rec, err := store.UpdateResult(ctx, db, l.Now, func(tx *store.Tx) (*Record, error) {
-			row := sagas.Get(tx, store.S(id))
-			if !free(row) {
-				return nil, nil
-			}
-
-			row.Owner, row.Until, row.SavedBy = l.Owner, l.Until, ""
-			row.Version++
-			return &row.Record, row.put(tx)
-		}, sagas.At(store.S(id)))
-		if err != nil || rec != nil {
-			return rec, err
-		}
-	}
-	return nil, nil
-}
-
-// save writes a saga's progress. It returns false, and writes nothing, if the saga has finished or
-// its owner or version differs from s.
-func (r Records) save(ctx context.Context, s saveRequest) (bool, error) {
-	if err := s.check(); err != nil {
-		return false, err
-	}
-
-	db := store.Named(r.db, "saga.save")
-	return store.UpdateResult(ctx, db, s.Now, func(tx *store.Tx) (bool, error) {
-		row := sagas.Get(tx, store.S(s.ID))
-		if row == nil || row.State.Final() || row.Owner != s.Owner || row.Version != s.Version {
-			return false, nil
-		}
-		row.State, row.Log, row.Reason = s.State, s.Log, s.Reason
-		row.NextAt, row.UpdatedAt, row.SavedBy = s.NextAt, s.Now, s.Owner
-		row.Version++
-		if row.Owner, row.Until = "", (time.Time{}); s.keepsLease() {
-			row.Owner, row.Until = s.Owner, s.Until
-		}
-		return true, row.put(tx)
-	}, sagas.At(store.S(s.ID)))
-}
 
 // Read returns the saga with the given ID, or nil if it does not exist.
 func (r Records) Read(ctx context.Context, id retrytype.ID) (*Record, error) {

@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/control"
-	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -23,25 +23,27 @@ import (
 // concurrent use; several runners may share a database.
 type Runner struct {
 	records     Records
-	client      retryproof.Config
+	client      *scheduler.Scheduler
 	observer    retryproof.Observer
 	config      Config
-	definitions map[string]Definition // by name and by former name
+	definitions map[string]Definition                // by name and by former name
+	queues      map[string]*scheduler.Queue[sagaRow] // by the same names
 	control     *control.Service
 }
 
-// New validates the configuration and definitions, whose names must be unique, and adds
-// [Runner.RunOnce] to the client's background work as the task "sagas". The client's database must
+// New validates the configuration and definitions, whose names must be unique, and adds each to the
+// client's background work as the task "saga:<name>". The client's database must
 // have [Tables]. Runners that share a database may have different definitions; each leases only the
 // sagas that it can run.
 func New[Tx any](client *retryproof.Client[Tx], config Config, definitions ...Definition) (*Runner, error) {
 	r := &Runner{
 		records:     In(client.DB()),
-		client:      client.Config(),
+		client:      client.Control().Scheduler,
 		observer:    client,
 		control:     client.Control(),
 		config:      config.withDefaults(),
 		definitions: map[string]Definition{},
+		queues:      map[string]*scheduler.Queue[sagaRow]{},
 	}
 	if config.Alert == nil {
 		r.config.Alert = r.logAlarm
@@ -66,11 +68,45 @@ func New[Tx any](client *retryproof.Client[Tx], config Config, definitions ...De
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
+	for _, name := range slices.Sorted(maps.Keys(r.definitions)) {
+		r.addQueue(name)
+	}
 	return r, errors.Join(
-		client.AddTask(retryproof.Task{Name: "sagas", RunOnce: r.RunOnce}),
 		client.AddTask(retryproof.Task{Name: "sagas:stranded", RunOnce: r.findStranded, Interval: time.Minute}),
 		client.AddTask(retryproof.Task{Name: "sagas:prune", RunOnce: r.prune, Interval: time.Minute}),
 	)
+}
+
+const (
+	// writeTimeout limits one write of a saga's progress, with its retries.
+	writeTimeout = 5 * time.Second
+
+	// writeMargin is how long a lease that is not being renewed outlasts a call, to store its outcome.
+	writeMargin = time.Second
+)
+
+func (r *Runner) addQueue(name string) {
+	calls := time.Duration(2 * len(r.definitions[name].Steps)) // every action and its compensation
+	q := &scheduler.Queue[sagaRow]{
+		Scheduler:   r.client,
+		Table:       sagas,
+		Name:        name,
+		Timeout:     calls * (r.config.CallTimeout + 2*writeTimeout),
+		Backoff:     backoff.Doubling{Min: r.config.MinBackoff, Max: r.config.MaxBackoff},
+		Concurrency: r.config.Concurrency,
+		PerTenant:   1,
+		Skip:        func(row *sagaRow) bool { return r.canRun(row) != nil },
+		Run: func(ctx context.Context, row *sagaRow) scheduler.Result {
+			_, moved, err := r.advance(ctx, row)
+			return scheduler.Result{Done: moved, Err: err}
+		},
+		Abandon: func(ctx context.Context, row *sagaRow, actor, reason string) error {
+			_, err := r.Cancel(ctx, row.ID, "canceled by "+actor+": "+reason)
+			return err
+		},
+	}
+	q.Add("saga:"+name, 2*time.Second)
+	r.queues[name] = q
 }
 
 func (r *Runner) prune(ctx context.Context) (int, error) {
@@ -91,43 +127,51 @@ func (r *Runner) logAlarm(ctx context.Context, a Alarm) {
 //
 // An ID that contains ':' is rejected with CodeInvalid, because step "refund" of saga
 // "pay_7:cancel" would share its idempotency key with compensation "refund" of saga "pay_7".
-func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
+func (r *Runner) Start(ctx context.Context, s Start) (rec Record, err error) {
+	err = r.retry(ctx, Record{ID: s.ID, Name: s.Name}, func() (err error) {
+		rec, err = r.StartIn(ctx, r.records.db, s)
+		return err
+	})
+	return rec, err
+}
+
+// StartIn is like [Runner.Start] in your own transaction. tx is the result of store.Transactor.Within.
+func (r *Runner) StartIn(ctx context.Context, tx store.DB, s Start) (Record, error) {
 	d, known := r.definitions[s.Name]
 	if !known {
-		return Record{}, store.Invalid(fmt.Sprintf("saga: no definition named %q; pass it to New",
-			s.Name))
+		return Record{}, store.Invalid(fmt.Sprintf("saga: no definition named %q; pass it to New", s.Name))
 	}
-	s.Name, s.Steps = d.Name, nil
-	for _, step := range d.Steps {
-		s.Steps = append(s.Steps, step.Name)
-	}
-	if s.Fingerprint == "" {
-		s.Fingerprint = retrytype.FingerprintOf(retrytype.Text("input", string(s.Input)))
-	}
-	if s.Now.IsZero() {
-		s.Now = r.client.Clock.Now()
-	}
-
 	if err := s.check(); err != nil {
 		return Record{}, err
 	}
-	if strings.Contains(string(s.ID), ":") {
-		return Record{}, store.Invalid("saga: Start.ID must not contain ':', the separator in the steps' idempotency keys")
+
+	now := cmp.Or(s.Now, r.client.Clock.Now())
+	row := sagaRow{service: r.client.Service, log: []byte("[]"), item: scheduler.Item{NextAt: now}, Record: Record{
+		ID:          s.ID,
+		Name:        d.Name,
+		Fingerprint: cmp.Or(s.Fingerprint, retrytype.FingerprintOf(retrytype.Text("input", string(s.Input)))),
+		Input:       s.Input,
+		State:       Running,
+		Version:     1,
+		CreatedAt:   now,
+		UpdatedAt:   now,
+	}}
+	for _, step := range d.Steps {
+		row.steps += step.Name + " "
 	}
 
-	var rec Record
-	_, err := r.retry(ctx, Record{ID: s.ID, Name: s.Name}, func() (err error) {
-		rec, err = r.records.Start(ctx, s)
-		return err
+	defer r.control.WakeAfterCommit(ctx, r.queues[d.Name].Wake())
+	return store.UpdateResult(ctx, store.Named(tx, "saga.start"), now, func(tx *store.Tx) (Record, error) {
+		if sagas.GetFresh(tx, store.S(s.ID)) == nil {
+			sagas.Save(tx, &row, now)
+		}
+
+		rec, err := sagas.Get(tx, store.S(s.ID)).record()
+		if rec.Name != row.Name || !rec.Fingerprint.Same(row.Fingerprint) {
+			err = retrytype.Reject(retrytype.CodeKeyReused, "saga: Start.ID was already used with a different saga name or input", nil)
+		}
+		return *rec, err
 	})
-	if err != nil {
-		return Record{}, err
-	}
-	if rec.Name != s.Name || !rec.Fingerprint.Same(s.Fingerprint) {
-		return Record{}, retrytype.Reject(retrytype.CodeKeyReused,
-			"saga: Start.ID was already used with a different saga name or input", nil)
-	}
-	return rec, nil
 }
 
 // Read returns a saga, or nil if it does not exist. Check [State.Final] before relying on the
@@ -136,39 +180,31 @@ func (r *Runner) Read(ctx context.Context, id retrytype.ID) (*Record, error) {
 	return r.records.Read(ctx, id)
 }
 
-// RunOnce advances up to Config.Batch sagas as far as possible. It returns the number of sagas that
+// RunOnce advances up to 20 sagas of each definition as far as possible. It returns the number of sagas that
 // made progress: an action or compensation succeeded or was permanently rejected, or the saga's
 // state changed.
-func (r *Runner) RunOnce(ctx context.Context) (int, error) {
-	moved := 0
-	for n := 0; n < r.config.Batch && ctx.Err() == nil; n++ {
-		rec, err := r.lease(ctx, "")
-		if err != nil || rec == nil {
-			return moved, err
-		}
-		_, got, err := r.advance(ctx, *rec)
-		if got {
-			moved++
-		}
-		if err != nil { // a store error would affect the other sagas too
-			return moved, err
-		}
+func (r *Runner) RunOnce(ctx context.Context) (moved int, err error) {
+	for _, name := range slices.Sorted(maps.Keys(r.queues)) {
+		n, failed := r.queues[name].RunOnce(ctx)
+		moved, err = moved+n, errors.Join(err, failed)
 	}
-	return moved, nil
+	return moved, err
 }
 
 // Advance runs one saga synchronously as far as possible, for example after Start. It returns the
 // current record even if the saga is backing off or leased by another runner, so check its State.
 func (r *Runner) Advance(ctx context.Context, id retrytype.ID) (Record, error) {
-	rec, err := r.lease(ctx, id)
+	row, err := r.lease(ctx, id, false)
 	if err != nil {
 		return Record{}, err
 	}
-	if rec == nil {
+	if row == nil {
 		return r.found(ctx, id)
 	}
 
-	after, _, err := r.advance(ctx, *rec)
+	q := r.queues[row.Name]
+	defer q.Renew(row, q.Timeout)()
+	after, _, err := r.advance(ctx, row)
 	if err == nil && after.Owner != "" { // another runner took over
 		return r.found(ctx, id)
 	}
@@ -182,7 +218,7 @@ func (r *Runner) Advance(ctx context.Context, id retrytype.ID) (Record, error) {
 // while a step without a compensation has an unknown outcome; retry later. It fails with
 // CodePermanent if the saga is COMPLETED.
 func (r *Runner) Cancel(ctx context.Context, id retrytype.ID, reason string) (Record, error) {
-	leased, err := r.lease(ctx, id)
+	leased, err := r.lease(ctx, id, true)
 	if err != nil {
 		return Record{}, err
 	}
@@ -194,7 +230,7 @@ func (r *Runner) Cancel(ctx context.Context, id retrytype.ID, reason string) (Re
 		return rec, cancelError(rec)
 	}
 
-	rec := *leased
+	rec := leased.Record
 	next := rec
 	var rejection error
 	if rec.State == Running {
@@ -206,8 +242,9 @@ func (r *Runner) Cancel(ctx context.Context, id retrytype.ID, reason string) (Re
 		}
 	}
 
-	next.Until = time.Time{}
-	after, held, err := r.save(ctx, rec, next)
+	defer r.queues[rec.Name].Wake().Notify()
+	next.Owner = ""
+	after, held, err := r.save(ctx, rec, next, nil)
 	if err != nil || rejection != nil {
 		return after, errors.Join(err, rejection)
 	}
@@ -265,54 +302,71 @@ func (r *Runner) found(ctx context.Context, id retrytype.ID) (Record, error) {
 	return *rec, nil
 }
 
-// lease acquires the saga with the given ID, or any due saga if id is empty, under a new lease
-// token. It returns nil if none is available. If the store's response is lost, no step runs and the
-// lease expires.
-func (r *Runner) lease(ctx context.Context, id retrytype.ID) (*Record, error) {
-	now := r.client.Clock.Now()
-	l := leaseRequest{
-		Check:     r.canRun,
-		ID:        id,
-		Owner:     "saga-" + entropy.Token(r.client.Rand),
-		Now:       now,
-		Until:     now.Add(r.config.Lease),
-		ClockSkew: r.client.ClockSkew,
+// lease acquires a saga, and returns it with the NextAt that it had before. It returns nil if the saga
+// is leased, this runner cannot run it or, unless early is set, it is not due.
+func (r *Runner) lease(ctx context.Context, id retrytype.ID, early bool) (*sagaRow, error) {
+	ctx, cancel := r.client.Clock.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+
+	seen, err := sagas.Find(ctx, r.records.db, store.S(id))
+	if seen == nil || seen.State.Final() || r.canRun(seen) != nil || !early && seen.item.NextAt.After(r.client.Clock.Now()) {
+		return nil, err
 	}
 
-	ctx, cancel := r.client.Clock.WithTimeout(ctx, r.config.WriteTimeout)
-	defer cancel()
-	return r.records.lease(ctx, l)
+	row, err := r.queues[seen.Name].Acquire(ctx, store.S(id))
+	if row == nil {
+		return nil, err
+	}
+	_, err = row.record()
+	row.NextAt = seen.item.NextAt
+	return row, err
 }
 
-// save replaces the stored saga rec with next. It retries an unacknowledged COMMIT and uses
-// Record.SavedBy to detect whether the first write committed. held is false if another runner owns
-// the saga; the caller must then stop.
-func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held bool, err error) {
-	ctx, cancel := r.client.Clock.WithTimeout(context.WithoutCancel(ctx), r.config.WriteTimeout)
+// save replaces the stored saga rec with next. It extends the lease, or releases it if next has no
+// Owner; cause is then the error that operators see. It retries an unacknowledged COMMIT. held is false
+// if another runner owns the saga; the caller must then stop.
+func (r *Runner) save(ctx context.Context, rec, next Record, cause error) (after Record, held bool, err error) {
+	ctx, cancel := r.client.Clock.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
 	defer cancel()
 
-	next.NextAt = next.NextAt.Truncate(clock.Precision)
-	next.Until = next.Until.Truncate(clock.Precision)
-	s := saveRequest{
-		ID:      rec.ID,
-		Owner:   rec.Owner,
-		Version: rec.Version,
-		Now:     r.client.Clock.Now(),
-		State:   next.State,
-		Log:     next.Log,
-		Reason:  next.Reason,
-		NextAt:  next.NextAt,
-		Until:   next.Until,
+	next.Version, next.UpdatedAt = rec.Version+1, r.client.Clock.Now()
+	if next.NextAt = next.NextAt.Truncate(clock.Precision); next.State.Final() {
+		next.Owner = ""
+	}
+	log, err := EncodeLog(next.Log)
+	if err != nil {
+		return rec, false, err
 	}
 
-	var moved bool
-	lost, err := r.retry(ctx, rec, func() (err error) {
-		moved, err = r.records.save(ctx, s)
+	now, lease := next.UpdatedAt, r.client.Lease(r.config.CallTimeout+writeMargin)
+	write := func(tx *store.Tx) (event string, _ error) {
+		row := sagas.Get(tx, store.S(rec.ID))
+		switch {
+		case row == nil:
+			return ObservedFenced, nil
+		case row.savedBy == rec.Owner && row.Version == next.Version && (next.Owner == "" || row.item.Owner == rec.Owner):
+			return ObservedReadBack, nil
+		case row.item.Owner != rec.Owner || row.Version != rec.Version:
+			return ObservedFenced, nil
+
+		case next.State.Final():
+			row.ended = now
+			row.item.Finish()
+		case next.Owner == "":
+			row.item.Release(now, next.NextAt, cause)
+		default:
+			row.item.Extend(now.Add(lease))
+		}
+		row.Record, row.log, row.savedBy = next, log, rec.Owner
+		sagas.Save(tx, row, now)
+		return "", nil
+	}
+
+	var event string
+	err = r.retry(ctx, rec, func() (err error) {
+		event, err = store.UpdateResult(ctx, store.Named(r.records.db, "saga.save"), now, write, sagas.At(store.S(rec.ID)))
 		return err
 	})
-	if err == nil && !moved && lost {
-		moved, err = r.committed(ctx, rec)
-	}
 	if err != nil {
 		return rec, false, &retrytype.Error{
 			Code:       retrytype.CodeUnknown,
@@ -323,43 +377,19 @@ func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held
 		}
 	}
 
-	if !moved {
-		r.observe(ObservedFenced, rec, Entry{})
-		return rec, false, nil
+	if event != "" {
+		r.observe(event, rec, Entry{})
 	}
-
-	next.Version, next.SavedBy, next.UpdatedAt = rec.Version+1, rec.Owner, s.Now
-	if !s.keepsLease() {
-		next.Owner, next.Until = "", time.Time{}
+	if event == ObservedFenced {
+		return rec, false, nil
 	}
 	return next, true, nil
 }
 
-// committed rereads the saga and reports whether its latest write is the one that replaced rec,
-// whose COMMIT was not acknowledged.
-func (r *Runner) committed(ctx context.Context, rec Record) (bool, error) {
-	var found *Record
-	_, err := r.retry(ctx, rec, func() (err error) {
-		found, err = r.records.Read(ctx, rec.ID)
-		return err
-	})
-	if err != nil || found == nil || found.Version != rec.Version+1 || found.SavedBy != rec.Owner {
-		return false, err
-	}
-	r.observe(ObservedReadBack, rec, Entry{})
-	return true, nil
-}
-
-// retry calls attempt, a read or write of rec, and repeats it after write conflicts and unknown
-// outcomes. lost reports whether any outcome was unknown, in which case an earlier try may have
-// committed.
-func (r *Runner) retry(ctx context.Context, rec Record, attempt func() error) (lost bool, err error) {
+// retry calls attempt, a write of rec, and repeats it after write conflicts and unknown outcomes.
+func (r *Runner) retry(ctx context.Context, rec Record, attempt func() error) error {
 	const retries = 4
-	err = backoff.Retry(ctx, r.client.Clock, r.client.Rand, retries, attempt, func() {
-		lost = true
-		r.observe(ObservedLostCommit, rec, Entry{})
-	})
-	return lost, err
+	return backoff.Retry(ctx, r.client.Clock, r.client.Rand, retries, attempt, func() { r.observe(ObservedLostCommit, rec, Entry{}) })
 }
 
 func (r *Runner) observe(what string, rec Record, e Entry) {

@@ -296,7 +296,7 @@ func TestRunner_TakesOverAfterLeaseAndClockSkew(t *testing.T) {
 	_, crashed := l.once(r)
 	check(t, "crashed", crashed, true)
 	r = l.runner(s.definition())
-	l.clock.Advance(31 * time.Second)
+	l.clock.Advance(22 * time.Second)
 	check(t, "moved at lease + margin", first(l.once(r)), 0)
 	l.clock.Advance(time.Microsecond)
 	check(t, "moved after it", first(l.once(r)), 1)
@@ -308,7 +308,7 @@ func TestRunner_StartsNoCallAfterCancel(t *testing.T) {
 	l, s := newFixture(t), newShop()
 	ctx, stop := context.WithCancel(t.Context())
 	d := s.definition()
-	d.Steps[0].Action = func(context.Context, saga.Call) ([]byte, error) { stop(); return nil, nil }
+	d.Steps[0].Action = func(ctx context.Context, _ saga.Call) ([]byte, error) { stop(); <-ctx.Done(); return nil, nil }
 	r := l.runner(d)
 	l.start(r, "order", "o_1")
 	if n, err := r.RunOnce(ctx); n != 1 || err != nil {

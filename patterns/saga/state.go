@@ -102,7 +102,8 @@ type Record struct {
 	Input       []byte
 	State       State
 
-	// steps is Start.Steps, separated by spaces.
+	// steps names the steps that the saga needs, separated by spaces. A release whose definition lacks one
+	// leaves the saga to other replicas, instead of completing it without that step.
 	steps string
 
 	// Log lists actions and compensations in the order in which they started.
@@ -111,20 +112,12 @@ type Record struct {
 	// Reason explains why compensation started, or is empty.
 	Reason string
 
-	// Version starts at 1 and increases with every write, including the one that acquires a lease.
+	// Version starts at 1 and increases with every write of progress.
 	Version int64
 
 	// Owner is the random token that identifies the current lease on the saga, or empty if no [Runner]
 	// holds one.
 	Owner string
-
-	// Until is the end of the owner's lease; zero without an owner.
-	Until time.Time
-
-	// SavedBy is the lease token under which the saga was last saved, or empty if it has been leased
-	// again since or was never saved. After an unacknowledged COMMIT, a [Runner] reads it to learn
-	// whether its write took effect.
-	SavedBy string
 
 	// NextAt is the earliest time at which a [Runner] attempts the saga's next action or compensation.
 	NextAt    time.Time

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -15,11 +16,18 @@ const (
 	// as those of a newer release, before it is reported.
 	strandedAfter = 10 * time.Minute
 
-	maxExamined = 1000 // overdue sagas per call of findStranded
+	maxExamined = 1000 // sagas of each name per call of findStranded
 )
 
-// canRun returns an error if this runner lacks the saga's definition or one of its steps.
-func (r *Runner) canRun(rec *Record) error {
+// canRun returns an error if this runner cannot read the saga's log, or lacks its definition or one of
+// its steps.
+func (r *Runner) canRun(rec *sagaRow) error {
+	if len(rec.log) > 0 { // the scheduler's scans omit a long one
+		if _, err := DecodeLog(rec.log); err != nil {
+			return err
+		}
+	}
+
 	d, known := r.definitions[rec.Name]
 	if !known {
 		return errors.New("no process runs its definition; restore it, or declare its rename with RenamedFrom")
@@ -32,20 +40,25 @@ func (r *Runner) canRun(rec *Record) error {
 	return nil
 }
 
-// findStranded reports, for each name, the longest overdue saga that this runner cannot run.
+// findStranded reports, for each name, an overdue saga that this runner cannot run.
 func (r *Runner) findStranded(ctx context.Context) (int, error) {
 	ctx, cancel := r.client.Clock.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
-	overdue, reported := r.client.Clock.Now().Add(-strandedAfter), map[string]bool{}
-	rows, err := sagas.Rows(ctx, r.records.db, store.List{Index: "due", Limit: maxExamined})
-	for _, row := range rows {
-		if problem := row.check(r.canRun); problem != nil && row.due.Before(overdue) && !reported[row.Name] {
-			reported[row.Name] = true
-			err = errors.Join(err, r.reportStranded(ctx, row.Record, problem))
+	overdue, service := r.client.Clock.Now().Add(-strandedAfter), store.Value{Kind: store.Blob, Text: r.client.Service}
+	list, reported := store.List{Index: scheduler.Index.Name, Prefix: []store.Value{service}, Limit: maxExamined}, ""
+	for {
+		rows, err := sagas.Rows(ctx, r.records.db, list)
+		for _, row := range rows {
+			if problem := r.canRun(row); problem != nil && row.item.Due().Before(overdue) && row.Name != reported {
+				reported, err = row.Name, errors.Join(err, r.reportStranded(ctx, row.Record, problem))
+			}
+			list.After = []store.Value{service, {Kind: store.Blob, Text: row.Name}}
+		}
+		if err != nil || len(rows) < maxExamined {
+			return 0, err
 		}
 	}
-	return 0, err
 }
 
 // reportStranded opens a conflict for the saga's name and, unless one was open, calls Config.Alert.

@@ -17,7 +17,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// sagaWriteTimeout limits one write to the saga log.
+// sagaWriteTimeout is how long a saga's lease outlasts a call, to write its outcome.
 const sagaWriteTimeout = time.Second
 
 // bookingID is the saga's ID, derived from the client's idempotency key.
@@ -46,10 +46,8 @@ func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner) {
 	st := f.st
 	p, d := st.w.AddProcess(name)
 	c := saga.Config{
-		CallTimeout:  st.p.Deadline,
-		WriteTimeout: sagaWriteTimeout,
-		Lease:        st.p.Deadline + sagaWriteTimeout,
-		MinBackoff:   time.Millisecond,
+		CallTimeout: st.p.Deadline,
+		MinBackoff:  time.Millisecond,
 	}
 	client := st.sagaClient(d.DB, d)
 	client.AddObserver(sagaLog{st, tag})

@@ -134,7 +134,6 @@ func (n *naive) saga(s server, id retrytype.ID, charge func(saga.Call) error) er
 	nothing := func(context.Context, saga.Call) ([]byte, error) { return nil, nil }
 	r, err := saga.New(n.st.sagaClient(n.st.store, s.d), saga.Config{
 		CallTimeout: n.st.p.Deadline,
-		Lease:       n.st.p.Deadline + 5*time.Second,
 		MinBackoff:  time.Millisecond,
 	}, saga.Definition{
 		Name: "order",
