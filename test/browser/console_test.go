@@ -84,7 +84,7 @@ func TestConsole_ResolvesPaymentAndDismissesConflict(t *testing.T) {
 		p.follow("[value=VOID]")
 		p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "the processor has no charge, ticket 4711"+kb.Enter))
 		p.inspect("actions")
-		resolved, _ = evaluate[bool](p, `document.querySelector('.badge').textContent === 'done'`)
+		resolved, _ = evaluate[bool](p, `document.querySelector('main .badge').textContent === 'done'`)
 	}
 	p.follow("a[href^='request?id=']")
 	p.inspect("request")
