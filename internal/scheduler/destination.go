@@ -170,11 +170,11 @@ func (d *Destination) Failed(began, now time.Time, cause error, unrepeatable boo
 
 	limit, limited := d.window(), retrytype.CodeOf(cause) == retrytype.CodeRateLimited
 	switch {
-	case limited && !began.Before(d.limitedAt):
+	case limited && began.After(d.limitedAt): // calls that began together lower it once
 		d.limit, d.limitedAt = max(limit*0.85, 0.001), now
 		d.pause(now.Add(paceSlack))
 	case limited || errors.Is(cause, context.DeadlineExceeded):
-		d.limit = max(limit-1, min(limit, 1))
+		d.limit = max(limit-1, limit*0.85, min(limit, 1))
 	}
 	if wait := RetryAfter(cause); wait > 0 {
 		d.pause(now.Add(min(wait, maxPause)))
