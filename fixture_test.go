@@ -54,7 +54,10 @@ type faultyDB struct {
 	lastTx    atomic.Pointer[store.TxOptions]
 
 	lists, listed atomic.Int64
+	timeline      atomic.Int64 // if set, the driver reports failovers, each of which increments it
 }
+
+func (f *faultyDB) Lineage() string { return strings.Repeat("/", int(f.timeline.Load())) }
 
 func (f *faultyDB) call(name string, call func() error) error {
 	if f.intercept == nil {

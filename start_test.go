@@ -237,6 +237,7 @@ func TestStart_DueBeforeLostCommitsIsUnknown(t *testing.T) {
 		calls := 1
 		if want == retrytype.StateUnknown {
 			calls = 0
+			m.must(m.op.RetryNow(t.Context(), m.op.ID(scope), "olga"))
 			m.wantError(m.op.Cancel(t.Context(), scope), retrytype.NotDone, retrytype.CodeStateChanged)
 		}
 		m.after(time.Hour, calls, want)
@@ -245,6 +246,22 @@ func TestStart_DueBeforeLostCommitsIsUnknown(t *testing.T) {
 		m.must(err)
 		equal(t, "listed as unknown", len(unknown.Items), 1-calls)
 	}
+}
+
+func TestStart_FailoverDuringClaimCallsNothing(t *testing.T) {
+	t.Parallel()
+	m := newMailer(newApp(t))
+	m.db.timeline.Store(1)
+	m.must(m.start("ann"))
+	m.db.intercept = func(name string, call func() error) error {
+		if name == "operation.claim" {
+			m.db.timeline.Store(2)
+		}
+		return call()
+	}
+
+	m.after(time.Second, 0, retrytype.StateScheduled)
+	m.after(time.Second, 0, retrytype.StateUnknown)
 }
 
 func TestStart_UnreadableInputStaysScheduled(t *testing.T) {

@@ -112,7 +112,7 @@ func (r *Resolver) run(ctx context.Context, row *guardRow) scheduler.Result {
 	}
 	if err == nil && f.decisive() {
 		done, err := r.commit(ctx, g, f)
-		return scheduler.Result{Done: done, Err: err}
+		return scheduler.Result{Done: done, Local: f.Source == "" || g.SavedReply != nil, Err: err}
 	}
 
 	next := Unknown

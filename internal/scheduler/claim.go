@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -31,6 +32,7 @@ type turn[T any] struct {
 	*Queue[T]
 	now  time.Time
 	free int
+	from int64 // Queue.cursor before the claim
 
 	keys  []store.Key
 	taken map[*Destination]int
@@ -57,17 +59,14 @@ func (q *Queue[T]) claim(ctx context.Context, limit int) (rows []*T, wait time.D
 	ctx, cancel := q.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 
-	// Record the database's lineage before there is work, so that every later backup has it.
-	if q.settings.at.IsZero() && q.lineage() != "" {
-		if q.settings, err = q.refresh(ctx, q.id(), q.settings); err != nil {
-			return nil, 0, err
-		}
+	if err := q.recordLineage(ctx, q.id()); err != nil {
+		return nil, 0, err
 	}
 
 	// Set first, so that an attempt that ends during the claim wakes the queue again.
 	q.mu.Lock()
 	q.more = true
-	t := &turn[T]{Queue: q, now: q.Clock.Now(), free: min(limit, maxClaim, q.Concurrency-q.running), taken: map[*Destination]int{}}
+	t := &turn[T]{Queue: q, now: q.Clock.Now(), free: min(limit, maxClaim, q.Concurrency-q.running), from: q.cursor, taken: map[*Destination]int{}}
 	q.mu.Unlock()
 
 	if q.PerTenant == 0 {
@@ -152,12 +151,13 @@ func (t *turn[T]) find(ctx context.Context) error {
 		page = slices.DeleteFunc(page, func(row *T) bool { return !t.ready(row) })
 		if probing && len(page) > 0 {
 			lane := t.Table.item(page[0]).lane
+			ended = ended && lane == t.Table.item(page[len(page)-1]).lane
 			page = slices.DeleteFunc(page, func(row *T) bool { return t.Table.item(row).lane != lane })
 			slices.Reverse(page)
 		}
 
 		left := t.choose(page, list, !probing)
-		if n := len(left) - pageSize/4; n > 0 && t.Table.item(left[n]).lane == laterLane {
+		if n := len(left); n > pageSize/4 && t.Table.item(left[n-1]).lane == laterLane {
 			err = t.spread(ctx)
 		}
 		t.unseen = t.unseen || len(left) > 0 || !ended
@@ -266,7 +266,7 @@ func (t *turn[T]) lease(ctx context.Context) (_ []*T, err error) {
 	}
 
 	// Decide may outlive this call, so it shares nothing that changes afterwards.
-	owner, now, restoredAt := t.newOwner(), t.Clock.Now(), t.settings.database.restoredAt
+	owner, now, known := t.newOwner(), t.Clock.Now(), t.settings
 	jitter := entropy.Fraction(t.Rand)
 	var result atomic.Pointer[claimed[T]]
 	result.Store(&claimed[T]{})
@@ -275,9 +275,12 @@ func (t *turn[T]) lease(ctx context.Context) (_ []*T, err error) {
 		op.Reads = append(op.Reads, t.settingsKey(t.id()))
 	}
 	op.Decide = func(tx *store.Tx) error {
+		if !t.current(known) { // these rows may have lost a claim
+			return store.Conflict(errors.New("the database failed over during a claim"))
+		}
 		c := t.decide(tx, now, func(row *T) {
 			item := t.Table.item(row)
-			lost := item.due.Before(restoredAt)
+			lost := item.due.Before(known.database.restoredAt)
 			t.acquire(item, owner, now, jitter)
 			if t.Claimed != nil {
 				t.Claimed(row, now, lost)
@@ -296,8 +299,8 @@ func (t *turn[T]) lease(ctx context.Context) (_ []*T, err error) {
 		return nil, err
 	}
 
-	if c.wait > 0 {
-		t.wait, t.unseen = c.wait, true
+	if c.wait > 0 { // the lanes that Queue.Rate held back keep their turn
+		t.wait, t.unseen, t.cursor = c.wait, true, cmp.Or(c.lane, t.from)
 	} else if len(c.rows) == 0 { // another replica was faster
 		t.wait = paceSlack / 5
 	}
@@ -307,6 +310,7 @@ func (t *turn[T]) lease(ctx context.Context) (_ []*T, err error) {
 // claimed is the result of a claim's transaction.
 type claimed[T any] struct {
 	rows []*T
+	lane int64         // where the last of them was
 	wait time.Duration // the time until Queue.Rate allows the rest
 }
 
@@ -324,9 +328,14 @@ func (t *turn[T]) decide(tx *store.Tx, now time.Time, acquire func(*T)) (c claim
 		}
 	})
 
+	slices.SortStableFunc(fetched, func(a, b *T) int {
+		i, j := t.Table.item(a), t.Table.item(b)
+		return cmp.Or(cmp.Compare(i.lane, j.lane), i.due.Compare(j.due))
+	})
+
 	room := maps.Clone(t.taken)
 	for _, row := range fetched {
-		_, work := t.Table.Describe(row)
+		item, work := t.Table.Describe(row)
 		d := t.Destination(work.Tenant)
 		if !t.ready(row) || t.skips(row) || room[d] == 0 {
 			continue
@@ -336,6 +345,7 @@ func (t *turn[T]) decide(tx *store.Tx, now time.Time, acquire func(*T)) (c claim
 		}
 
 		room[d]--
+		c.lane = item.lane
 		acquire(row)
 		t.Table.Save(tx, row, now)
 		c.rows = append(c.rows, row)
@@ -378,6 +388,9 @@ func (q *Queue[T]) acquire(item *Item, owner string, now time.Time, jitter float
 
 // committed reports whether a claim whose COMMIT was not acknowledged has leased its rows.
 func (q *Queue[T]) committed(ctx context.Context, row *T, owner string) bool {
+	ctx, cancel := q.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout) // the claim may have timed out
+	defer cancel()
+
 	stored, _ := q.Table.Find(ctx, q.DB, q.Table.key(row).Values()...) // after an error, the leases expire
 	return stored != nil && q.Table.item(stored).Owner == owner
 }

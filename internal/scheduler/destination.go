@@ -132,7 +132,7 @@ func (d *Destination) Open() bool {
 func (d *Destination) Record(began, now time.Time, result Result) {
 	if result.Cause != nil {
 		d.Failed(began, now, result.Cause, result.Unrepeatable)
-	} else if result.Done {
+	} else if result.Done && !result.Local {
 		d.Succeeded(began, now)
 	}
 }

@@ -76,8 +76,8 @@ type Queue[T any] struct {
 
 // Result is the result of an attempt.
 type Result struct {
-	// Done reports that the destination handled the call, and the work has advanced.
-	Done bool
+	// Done reports that the work has advanced. Unless Local is set, the destination handled a call.
+	Done, Local bool
 
 	// Cause is the destination's error. It is nil if the attempt failed for a reason of its own.
 	Cause error

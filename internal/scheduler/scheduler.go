@@ -1,11 +1,13 @@
 package scheduler
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -22,6 +24,8 @@ type Scheduler struct {
 	Rand    rand.Source
 	Logger  *slog.Logger
 	Tasks   *worker.Group
+
+	recorded atomic.Value // the lineage that this process last found in the database
 
 	mu      sync.Mutex
 	sources []Source
@@ -76,10 +80,11 @@ func addPoll[T any](s *Scheduler, t *Table[T], interval time.Duration) {
 		ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
 		defer cancel()
 
-		return 0, t.dueQueues(ctx, s.DB, s.Service, s.Clock.Now(), func(name string) {
+		err := t.dueQueues(ctx, s.DB, s.Service, s.Clock.Now(), func(name string) {
 			wake, _ := s.signal(queueID{t.Kind, name})
 			wake.Notify()
 		})
+		return 0, cmp.Or(err, s.recordLineage(ctx, queueID{kind: t.Kind}))
 	}})
 }
 
@@ -188,6 +193,23 @@ func (s *Scheduler) lineage() string {
 	return ""
 }
 
+// recordLineage stores a new lineage without waiting for work. Every later backup then has it, and work
+// that becomes due long after a failover does not count as lost in it.
+func (s *Scheduler) recordLineage(ctx context.Context, id queueID) error {
+	if lineage := s.lineage(); lineage == "" || lineage == s.recorded.Load() {
+		return nil
+	}
+	known, err := s.refresh(ctx, id, shared{})
+	s.recorded.Store(known.database.lineage)
+	return err
+}
+
+// current reports whether the driver has seen no failover since known was read.
+func (s *Scheduler) current(known shared) bool {
+	lineage := s.lineage()
+	return lineage == "" || lineage == known.database.lineage
+}
+
 // shared is what a process has last read of a queue's settings.
 type shared struct {
 	at       time.Time
@@ -197,9 +219,7 @@ type shared struct {
 
 // refresh returns known, or the stored settings if it is a second old or the lineage has changed.
 func (s *Scheduler) refresh(ctx context.Context, id queueID, known shared) (shared, error) {
-	now, lineage := s.Clock.Now(), s.lineage()
-	current := func() bool { return lineage == "" || lineage == known.database.lineage }
-	if now.Sub(known.at) < time.Second && current() {
+	if s.Clock.Now().Sub(known.at) < time.Second && s.current(known) {
 		return known, nil
 	}
 
@@ -207,7 +227,8 @@ func (s *Scheduler) refresh(ctx context.Context, id queueID, known shared) (shar
 	if err != nil {
 		return shared{}, err
 	}
-	if known = (shared{now, s.decode(id, rows[0]).paused, *s.decode(queueID{}, rows[1])}); current() {
+	now, lineage := s.Clock.Now(), s.lineage()
+	if known = (shared{now, s.decode(id, rows[0]).paused, *s.decode(queueID{}, rows[1])}); s.current(known) {
 		return known, nil
 	}
 

@@ -124,8 +124,9 @@ func (q *Queue[T]) Retry(ctx context.Context, id string) error {
 
 	defer q.wake.Notify()
 	_, err = q.Update(ctx, "retry", row, func(tx *store.Tx, row *T, now time.Time) {
-		if q.holds(row) {
-			q.Table.item(row).NextAt = now
+		// Work that is due keeps its time, which shows whether it may have lost attempts; see [Queue.Lost].
+		if i := q.Table.item(row); q.holds(row) && i.due.After(now) {
+			i.NextAt = now
 			q.Table.Save(tx, row, now)
 		}
 	})
