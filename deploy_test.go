@@ -305,3 +305,23 @@ func TestRecovery_NewRetryForDoesNotRepeatOlderCalls(t *testing.T) {
 		equal(t, fmt.Sprintf("calls after RetryFor changed from %v to %v", tt.before, tt.after), calls, 1)
 	}
 }
+
+func TestRecovery_NeverCommitsLossyReply(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	newer, err := retryproof.Define(a.Client, "charge", retryproof.Operation[store.DB, int, withCurrency, int]{
+		Call:   func(context.Context, string, int) (withCurrency, error) { return withCurrency{3000, "JPY"}, nil },
+		Commit: func(context.Context, store.DB, int, withCurrency) (int, error) { return 0, errBoom },
+	})
+	a.must(err)
+	a.wantError(errOf(newer.Do(t.Context(), scope, 1)), retrytype.Unknown, retrytype.CodeUnknown)
+
+	b := a.replica()
+	_, err = retryproof.Define(b.Client, "charge", retryproof.Operation[store.DB, int, amountOnly, int]{
+		Call:   func(context.Context, string, int) (amountOnly, error) { return amountOnly{}, errBoom },
+		Commit: func(context.Context, store.DB, int, amountOnly) (int, error) { return 0, nil },
+	})
+	a.must(err)
+	b.wantStep("recover:charge", 0)
+	b.wantEvent("operation stuck")
+}

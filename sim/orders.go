@@ -48,6 +48,7 @@ type orderIntent struct {
 	notDone   []string       // IDs of the attempts that were reported as having had no effect
 	entries   []journalEntry // side effects committed by the request's handler
 	shipments int
+	emails    int
 	charged   int
 	money     string // what the card processor charged
 	declined  bool
@@ -195,6 +196,8 @@ func (i *orderIntent) violation() (rule, problem string) {
 		return ViolationDoubleEffect, "committed its database writes more than once"
 	case i.shipments > applied:
 		return ViolationDoubleEffect, fmt.Sprintf("caused %d shipments but committed only %d orders", i.shipments, applied)
+	case i.emails > i.shipments:
+		return ViolationDoubleEffect, fmt.Sprintf("sent %d emails for %d shipments", i.emails, i.shipments)
 	case i.charges && applied > i.charged:
 		return ViolationLostEffect, "recorded an order as paid, but the card was never charged"
 	case applied == 1 && i.entries[0].money != i.money:
@@ -211,11 +214,19 @@ func (i *orderIntent) violation() (rule, problem string) {
 	return "", ""
 }
 
-// unshipped returns the number of orders whose event has not been handled.
+// unshipped returns the number of orders whose event has not been handled, or whose email has
+// not been attempted.
 func (a *orderAuditor) unshipped() (n int) {
 	_ = a.load() // the final check reports the error
 	for _, intent := range a.intents {
 		if intent.publishes && intent.shipments == 0 {
+			n++
+		}
+	}
+
+	operations, _ := a.w.home.List(background, store.List{Table: operationsTable, Limit: 1000})
+	for _, row := range operations {
+		if stateOf(operationsTable, row) == string(retrytype.StateScheduled) {
 			n++
 		}
 	}

@@ -18,6 +18,7 @@ type orderService struct {
 	env    Env
 	cards  *cardProcessor
 	client *retryproof.Client[store.DB]
+	email  *retryproof.Runner[store.DB, string, string, string]
 }
 
 // journalEntry is a row that records one side effect of the order service. Its ID is random, so
@@ -73,6 +74,19 @@ func newOrderService(env Env, cards *cardProcessor, version release) (http.Handl
 
 	keys := idempotency.New(client, idempotency.Config{Caller: orderCaller})
 	topUps, err := version(s, keys)
+	if err != nil {
+		return nil, err
+	}
+
+	// The mail server does not deduplicate.
+	s.email, err = retryproof.Define(client, "email", retryproof.Operation[store.DB, string, string, string]{
+		Call: func(ctx context.Context, _, intent string) (string, error) {
+			return s.external(ctx, "mail send", func() error {
+				cards.audit.byName[intent].emails++
+				return nil
+			})
+		},
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -154,8 +168,10 @@ func (s *orderService) changeOrder(status int) func(http.ResponseWriter, *http.R
 }
 
 func (s *orderService) ship(ctx context.Context, tx store.DB, m retryproof.Message) error {
-	_, err := s.write(ctx, tx, journalEntry{intent: string(m.Body), shipped: true})
-	return err
+	if _, err := s.write(ctx, tx, journalEntry{intent: string(m.Body), shipped: true}); err != nil {
+		return err
+	}
+	return s.email.Start(ctx, tx, m.Scope(), string(m.Body))
 }
 
 func (s *orderService) deposit(r *http.Request) (string, error) {

@@ -103,6 +103,13 @@ var libraryBugs = []struct{ name, file, anchor, code, rule string }{
 		rule:   sim.ViolationFalseNotDone,
 	},
 	{
+		name:   "crashed-job-reruns",
+		file:   "internal/engine/resolver.go",
+		anchor: "g.State, g.UpdatedAt = Unknown, now",
+		code:   "if BUG && g.State == Pending { first = true }",
+		rule:   sim.ViolationDoubleEffect,
+	},
+	{
 		name:   "lossy-decoding",
 		file:   "internal/codec/lossless.go",
 		anchor: "again, err := marshal()",

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -451,19 +452,21 @@ func TestAlert_SurvivesCrashAndRecurs(t *testing.T) {
 	}
 }
 
-// A step that is taken as rejected is not compensated, although its call succeeded.
 func TestRunner_InnerErrorIsNotARejection(t *testing.T) {
 	t.Parallel()
-	l := newFixture(t)
-	r := l.runner(saga.Definition{Name: "order", Steps: []saga.Step{{
-		Name: "charge",
-		Action: func(context.Context, saga.Call) ([]byte, error) {
-			return nil, fmt.Errorf("record the charge: %w", retrytype.CheckText("note", "\x00"))
-		},
-	}}})
+	declined := &core.Inner{Err: &retryproof.Failure{Code: "declined"}} // as Runner.Do returns it
+	for _, inner := range []error{retrytype.CheckText("note", "\x00"), declined} {
+		l := newFixture(t)
+		r := l.runner(saga.Definition{Name: "order", Steps: []saga.Step{{
+			Name: "charge",
+			Action: func(context.Context, saga.Call) ([]byte, error) {
+				return nil, fmt.Errorf("record the charge: %w", inner)
+			},
+		}}})
 
-	l.start(r, "order", "o_1")
-	l.once(r)
-	entry, _ := l.read("o_1").Entry("charge", false)
-	check(t, "state", entry.State, saga.Unknown)
+		l.start(r, "order", "o_1")
+		l.once(r)
+		entry, _ := l.read("o_1").Entry("charge", false)
+		check(t, "state", entry.State, saga.Unknown)
+	}
 }
