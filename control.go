@@ -68,8 +68,10 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 		Types: map[string]reflect.Type{
 			"input": reflect.TypeFor[In](), "reply": reflect.TypeFor[Reply](), "result": reflect.TypeFor[Out](),
 		},
-		Retry:         r.resolver.RetryNow,
-		Cancel:        r.resolver.Cancel,
+		Retry: r.resolver.RetryNow,
+		Cancel: func(ctx context.Context, id retrytype.ID, actor, reason string) error {
+			return r.resolver.Cancel(ctx, r.records, id, actor, reason)
+		},
 		Resolve:       r.resolveAction,
 		ReplyTemplate: codec.Template[Reply],
 	}

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/codec"
@@ -80,6 +81,10 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 		if callErr == nil || unreadable || core.IsStated[*WaitError](callErr) || retrytype.CodeOf(callErr) == retrytype.CodeRateLimited {
 			return f, callErr // a lookup would add nothing, or be rejected too
 		}
+	}
+	if last := g.LastError(); r.op.Lookup == nil && last != "" && errors.Is(callErr, errNoRepeat) {
+		const suffix = " (not repeated)" // operators still need the error of the real call
+		return f, errors.New(strings.TrimSuffix(last, suffix) + suffix)
 	}
 	if r.op.Lookup == nil {
 		return f, fmt.Errorf("%w; the outcome cannot be looked up because Operation.Lookup is not set", callErr)

@@ -206,7 +206,7 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id retrytype.I
 	case retrytype.StateFailed:
 		f, err = r.finding("operator", resolution.Reply, cmp.Or(resolution.Failure, &Failure{}))
 	default:
-		f = r.resolver.Voided
+		f = engine.Finding{State: engine.Void, Commit: withResult(r.resolver.Abort, nil)}
 	}
 	if err != nil {
 		return err

@@ -103,7 +103,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		Engine:     r.engine,
 		Records:    r.records,
 		Query:      r.query,
-		Voided:     engine.Finding{State: engine.Void, Commit: withResult(r.abortHook(engine.Void, nil), nil)},
+		Abort:      r.abortHook(engine.Void, nil),
 		AlertAfter: op.Recovery.AlertAfter,
 	}
 	q := &r.resolver.Queue

@@ -57,13 +57,8 @@ func (r *Runner[Tx, In, Reply, Out]) Start(ctx context.Context, tx Tx, scope ret
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
-	records, now := r.records, c.config.Clock.Now()
-	records.DB = c.db.Within(tx)
-	records.Transact = func(ctx context.Context, _ store.TxOptions, f func(context.Context, store.DB) error) error {
-		return f(store.ContextWithTx(ctx, c.db, tx), records.DB)
-	}
-
-	g, err := records.Schedule(ctx, engine.BeginParams{
+	now := c.config.Clock.Now()
+	g, err := r.within(tx).Schedule(ctx, engine.BeginParams{
 		Scope:       request.Scope,
 		GuardID:     request.GuardID,
 		Fingerprint: request.Fingerprint,
@@ -75,14 +70,8 @@ func (r *Runner[Tx, In, Reply, Out]) Start(ctx context.Context, tx Tx, scope ret
 		DueAt:       slices.MaxFunc([]time.Time{now, options.at}, time.Time.Compare),
 		GiveUpAt:    options.giveUpAt,
 	})
-	if hook, ok := errors.AsType[*engine.HookError](err); ok {
-		if state, ok := ctx.Value(txStateKey{c.db.ID()}).(*txState); ok { // the request is stored already
-			state.failed.CompareAndSwap(nil, &err)
-		}
-		return asInner(hook.Err)
-	}
 	if err != nil {
-		return err
+		return c.failedHook(ctx, err)
 	}
 
 	if !options.at.After(now) {
@@ -91,18 +80,45 @@ func (r *Runner[Tx, In, Reply, Out]) Start(ctx context.Context, tx Tx, scope ret
 	return g.Accepts(request.Fingerprint)
 }
 
-// Cancel voids a started operation that is still SCHEDULED, and runs Operation.Abort. Repeating it is
-// not an error. It returns [retrytype.CodeStateChanged] if the call may have been made, and
-// [retrytype.CodeNotFound] if no Start has committed. It must not be called inside a transaction.
-func (r *Runner[Tx, In, Reply, Out]) Cancel(ctx context.Context, scope retrytype.Scope) error {
-	request, err := r.newRequest(ctx, scope)
-	if err != nil {
+// Cancel voids a started operation that is still SCHEDULED, and runs Operation.Abort, in tx. tx is as in
+// [Runner.Start]. Repeating it is not an error.
+//
+// It returns [retrytype.CodeStateChanged] if the call may have been made, and [retrytype.CodeNotFound] if
+// there is no such operation. tx can still commit after those two.
+func (r *Runner[Tx, In, Reply, Out]) Cancel(ctx context.Context, tx Tx, scope retrytype.Scope) error {
+	c := r.client
+	tx, missing := c.orContextTx(ctx, tx)
+	request, err := r.identify(scope)
+	if err = cmp.Or(missing, err); err != nil {
 		return err
 	}
 
-	ctx, cancel := r.client.bound(ctx)
+	ctx, cancel := c.bound(ctx)
 	defer cancel()
-	return asInner(r.resolver.Cancel(ctx, request.GuardID, r.client.config.Service, "canceled before the first attempt"))
+	return c.failedHook(ctx, r.resolver.Cancel(ctx, r.within(tx), request.GuardID, c.config.Service, "canceled before the first attempt"))
+}
+
+// within returns the operation's records in the application's transaction.
+func (r *Runner[Tx, In, Reply, Out]) within(tx Tx) engine.Records {
+	records, db := r.records, r.client.db
+	records.DB = db.Within(tx)
+	records.Transact = func(ctx context.Context, _ store.TxOptions, f func(context.Context, store.DB) error) error {
+		return f(store.ContextWithTx(ctx, db, tx), records.DB)
+	}
+	return records
+}
+
+// failedHook returns err or, if that is from Operation.Prepare or Abort, their error. The transaction
+// must then roll back, because it has changed the operation already.
+func (c *Client[Tx]) failedHook(ctx context.Context, err error) error {
+	hook, ok := errors.AsType[*engine.HookError](err)
+	if !ok {
+		return err
+	}
+	if state, ok := ctx.Value(txStateKey{c.db.ID()}).(*txState); ok {
+		state.failed.CompareAndSwap(nil, &err)
+	}
+	return asInner(hook.Err)
 }
 
 // firstCall makes the first call of a started operation.

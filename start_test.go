@@ -51,6 +51,10 @@ func (m *mailer) start(to string, opts ...retryproof.StartOption) error {
 	})
 }
 
+func (m *mailer) cancel() error {
+	return m.Transact(m.Context(), func(ctx context.Context, tx store.DB) error { return m.op.Cancel(ctx, tx, scope) })
+}
+
 // after advances the clock, runs the background task and checks the result.
 func (m *mailer) after(d time.Duration, calls int, state retrytype.State) {
 	m.Helper()
@@ -133,12 +137,17 @@ func TestStart_TakesTransactionFromContext(t *testing.T) {
 func TestStart_WaitsAndCanBeCanceled(t *testing.T) {
 	t.Parallel()
 	m := newMailer(newApp(t))
-	m.wantError(m.op.Cancel(t.Context(), scope), retrytype.NotDone, retrytype.CodeNotFound)
+	m.wantError(m.cancel(), retrytype.NotDone, retrytype.CodeNotFound)
 	m.must(m.start("ann", retryproof.At(start.Add(time.Hour))))
+	_ = m.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+		m.must(m.op.Cancel(ctx, tx, scope))
+		m.aborted = nil
+		return errBoom
+	})
 	m.after(59*time.Minute, 0, retrytype.StateScheduled)
 
-	m.must(m.op.Cancel(t.Context(), scope))
-	m.must(m.op.Cancel(t.Context(), scope))
+	m.must(m.cancel())
+	m.must(m.cancel())
 	m.must(m.start("ann"))
 	m.after(time.Hour, 0, retrytype.StateVoid)
 	equal(t, "aborts", len(m.aborted), 1)
@@ -148,7 +157,7 @@ func TestCancel_RejectedOnceTheCallBegins(t *testing.T) {
 	t.Parallel()
 	m := newMailer(newApp(t))
 	m.send = func() error {
-		m.wantError(m.op.Cancel(t.Context(), scope), retrytype.NotDone, retrytype.CodeStateChanged)
+		m.wantError(m.cancel(), retrytype.NotDone, retrytype.CodeStateChanged)
 		return nil
 	}
 	m.must(m.start("ann"))
@@ -238,7 +247,7 @@ func TestStart_DueBeforeLostCommitsIsUnknown(t *testing.T) {
 		if want == retrytype.StateUnknown {
 			calls = 0
 			m.must(m.op.RetryNow(t.Context(), m.op.ID(scope), "olga"))
-			m.wantError(m.op.Cancel(t.Context(), scope), retrytype.NotDone, retrytype.CodeStateChanged)
+			m.wantError(m.cancel(), retrytype.NotDone, retrytype.CodeStateChanged)
 		}
 		m.after(time.Hour, calls, want)
 

@@ -193,12 +193,7 @@ func (r Records) transition(ctx context.Context, s TransitionParams) (Transition
 		}
 
 		if out.Moved {
-			c.note(s.Evidence)
-			g.move(s)
-			c.schedulePruning(s.Keep)
-			if g.State.Final() && g.Input != nil && c.Redact != nil {
-				g.Input = c.Redact(g.Input)
-			}
+			c.move(s)
 		}
 		g.Halted = g.Halted || s.Halt
 		if saved := g.saveReply(s); saved || s.Halt || out.Moved || out.Noted {
@@ -208,6 +203,16 @@ func (r Records) transition(ctx context.Context, s TransitionParams) (Transition
 		out.Guard = c.row.out()
 		return out, nil
 	})
+}
+
+func (c *change) move(s TransitionParams) {
+	g := &c.row.guard
+	c.note(s.Evidence)
+	g.move(s)
+	c.schedulePruning(s.Keep)
+	if g.State.Final() && g.Input != nil && c.Redact != nil {
+		g.Input = c.Redact(g.Input)
+	}
 }
 
 func (c *change) insert(b BeginParams) {

@@ -27,8 +27,8 @@ type Resolver struct {
 	// An error leaves the outcome unknown, unless it is the core.NoEffect of a first call.
 	Query func(ctx context.Context, g Guard) (Finding, error)
 
-	// Voided is the finding with which an operation is voided.
-	Voided Finding
+	// Abort, if set, runs in the transaction that cancels an operation.
+	Abort Hook
 
 	// AlertAfter is the number of inconclusive recovery attempts before an operator is alerted.
 	AlertAfter int
@@ -39,7 +39,7 @@ func (r *Resolver) Add(task string, interval time.Duration) {
 	q := &r.Queue
 	q.Table, q.Name, q.Claimed, q.Run = work, r.Records.Name, r.claimed, r.run
 	q.Abandon = func(ctx context.Context, row *guardRow, actor, reason string) error {
-		return r.Cancel(ctx, row.guard.ID, actor, reason)
+		return r.Cancel(ctx, r.Records, row.guard.ID, actor, reason)
 	}
 	q.Backoff = backoff.Doubling{Min: 2 * time.Second, Max: 15 * time.Minute}
 	q.Add(task, interval)
@@ -212,34 +212,30 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, next retrytype.State
 	return err
 }
 
-// Cancel voids an operation that has never been attempted. Repeating
-// it is not an error.
-func (r *Resolver) Cancel(ctx context.Context, id retrytype.ID, by, reason string) error {
-	e := r.Engine
-	g, err := r.Records.Find(ctx, id)
-	lost := false
-	if g != nil && g.State == Scheduled {
-		lost, err = r.Queue.Lost(ctx, &g.Item)
-	}
-
-	if err == nil && g != nil && !lost {
-		s := r.Voided.transition(id, by, e.config.Clock.Now())
-		s.From, s.Note, s.Evidence = []retrytype.State{Scheduled}, nil, NewEvidence(EvidenceResolution, "", by, reason, s.Now)
-
-		var out TransitionResult
-		out, err = e.Transition(ctx, s)
-		g = out.Guard
-	}
-
-	switch {
-	case err != nil:
+// Cancel voids an operation in records that has never been attempted. Repeating it is not an error.
+func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID, by, reason string) error {
+	lost, err := r.Queue.LostBefore(ctx, records.DB)
+	if err != nil {
 		return err
-	case g == nil:
-		return ErrNotFound
-	case g.State != Void:
-		return retrytype.Reject(retrytype.CodeStateChanged, "the operation may have been attempted, so it cannot be canceled", nil)
 	}
-	return nil
+
+	now := r.Queue.Clock.Now()
+	_, err = update(ctx, records, opOn("operation.cancel", id, now), id, r.Abort, func(c *change) (bool, error) {
+		switch {
+		case !c.owns(c.row) || c.row.guard.State == Released:
+			return false, ErrNotFound
+		case c.row.guard.State == Void:
+			return false, nil
+		case c.row.guard.State != Scheduled || c.row.guard.Due().Before(lost):
+			return false, retrytype.Reject(retrytype.CodeStateChanged, "the operation may have been attempted, so it cannot be canceled", nil)
+		}
+
+		c.hooked = c.row.out()
+		c.move(TransitionParams{To: Void, By: by, Now: now, Evidence: NewEvidence(EvidenceResolution, "", by, reason, now)})
+		c.put()
+		return true, nil
+	})
+	return err
 }
 
 // alert returns a TransitionParams.Note that alerts an operator once, unless the operation has
@@ -264,7 +260,7 @@ var ErrUnreadable = errors.New("this release cannot read the stored operation")
 func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, f Finding, by, reason string) error {
 	e := r.Engine
 	if g, _ := r.Records.Find(ctx, id); g != nil && g.State == Scheduled && f.State == Void { // an error recurs below
-		return r.Cancel(ctx, id, by, reason)
+		return r.Cancel(ctx, r.Records, id, by, reason)
 	}
 	if err := r.leaseFor(ctx, id, by, f.State != Succeeded); err != nil {
 		return err

@@ -275,8 +275,17 @@ func (q *Queue[T]) Update(ctx context.Context, name string, held *T, change func
 	}, key)
 }
 
-// Lost reports whether an item was due before the database lost commits, as for Queue.Claimed.
-func (q *Queue[T]) Lost(ctx context.Context, item *Item) (bool, error) {
-	known, err := q.refresh(ctx, q.id(), shared{})
-	return item.due.Before(known.database.restoredAt), err
+// LostBefore returns the time before which due work may lack attempts, as for Queue.Claimed. db may be
+// a transaction.
+func (s *Scheduler) LostBefore(ctx context.Context, db store.DB) (time.Time, error) {
+	rows, err := db.Read(ctx, s.settingsKey(queueID{}))
+	if err != nil {
+		return time.Time{}, err
+	}
+
+	known := s.decode(queueID{}, rows[0])
+	if lineage := s.lineage(); lineage != "" && known.lineage != "" && lineage != known.lineage {
+		return s.Clock.Now(), nil // no queue has recorded the failover yet
+	}
+	return known.restoredAt, nil
 }

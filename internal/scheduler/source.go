@@ -124,7 +124,7 @@ func (q *Queue[T]) Retry(ctx context.Context, id string) error {
 
 	defer q.wake.Notify()
 	_, err = q.Update(ctx, "retry", row, func(tx *store.Tx, row *T, now time.Time) {
-		// Work that is due keeps its time, which shows whether it may have lost attempts; see [Queue.Lost].
+		// Work that is due keeps its time, which shows whether it may have lost attempts; see [Scheduler.LostBefore].
 		if i := q.Table.item(row); q.holds(row) && i.due.After(now) {
 			i.NextAt = now
 			q.Table.Save(tx, row, now)

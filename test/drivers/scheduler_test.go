@@ -70,8 +70,12 @@ func runStarted[Tx any](t *testing.T, db store.Transactor[Tx]) {
 			Observer: commits(committed),
 		})
 		must(t, err)
+		var calls atomic.Int32
 		op, err = retryproof.Define(replica, "mail", retryproof.Operation[Tx, int, int, int]{
 			Call: func(_ context.Context, _ string, n int) (int, error) {
+				if calls.Add(1) <= 8 { // an outage opens this replica's breaker
+					return 0, retryproof.NoEffect(nil)
+				}
 				if n%10 == 0 && rejections[n].Add(1) == 1 {
 					return 0, retryproof.NoEffect(nil)
 				}
@@ -96,6 +100,16 @@ func runStarted[Tx any](t *testing.T, db store.Transactor[Tx]) {
 		must(t, start(n, n))
 		must(t, start(n/2, n/2))
 	}
+
+	reminder := retrytype.Scope{Caller: "ann", Key: "reminder"}
+	must(t, client.Transact(ctx, func(ctx context.Context, tx Tx) error {
+		return op.Start(ctx, tx, reminder, -1, retryproof.At(time.Now().Add(time.Hour)))
+	}))
+	must(t, client.Transact(ctx, func(ctx context.Context, tx Tx) error { return op.Cancel(ctx, tx, reminder) }))
+	if record, err := op.Get(ctx, op.ID(reminder)); record.State != retrytype.StateVoid {
+		t.Errorf("after Cancel: got %s, %v; want VOID", record.State, err)
+	}
+
 	if err := start(1, 2); retrytype.CodeOf(err) != retrytype.CodeKeyReused {
 		t.Errorf("Start with another input: got %v, want %s", err, retrytype.CodeKeyReused)
 	}
