@@ -5,6 +5,7 @@ package retryproof_test
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -16,7 +17,10 @@ import (
 func inBothOrders(t *testing.T, f func(t *testing.T, hog, other string)) {
 	t.Parallel()
 	for hog, other := range map[string]string{"a": "b", "b": "a"} {
-		t.Run(hog, func(t *testing.T) { bubble(t, func(t *testing.T) { f(t, hog, other) }) })
+		t.Run(hog, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { f(t, hog, other) })
+		})
 	}
 }
 
@@ -30,7 +34,7 @@ func TestRate_TenantsTakeTurns(t *testing.T) {
 		}
 		w.run()
 
-		time.Sleep(11 * time.Second)
+		elapse(11 * time.Second)
 		p.with(func() {
 			equal(t, "finished for the other tenant", len(p.doneAt)-1, 10)
 			equal(t, "calls beyond the rate", max(p.calls-23, 0), 0)
@@ -39,16 +43,17 @@ func TestRate_TenantsTakeTurns(t *testing.T) {
 }
 
 func TestRate_OldestGoesFirst(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		p := &provider{}
 		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.Recovery.Rate = 2 })
 		for i := range 40 {
 			w.start(1, "a", fmt.Sprint(i))
-			time.Sleep(time.Millisecond)
+			elapse(time.Millisecond)
 		}
 		w.run()
 
-		time.Sleep(11 * time.Second)
+		elapse(11 * time.Second)
 		p.with(func() {
 			for i := range 20 {
 				equal(t, fmt.Sprint("unfinished ", i), p.doneAt[fmt.Sprint(i)].IsZero(), false)
@@ -64,13 +69,14 @@ func TestBreaker_HangingProbeDelaysNoOtherTenant(t *testing.T) {
 		w.start(100, hog, "hangs")
 		w.run()
 
-		time.Sleep(13 * time.Second)
+		elapse(13 * time.Second)
 		w.wantDone(p, other, 5*time.Second)
 	})
 }
 
 func TestBacklog_LastLaneIsSeenBehindShortBacklog(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		p := &provider{}
 		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.Timeout = time.Minute })
 		w.start(8+28, "a", "hangs")
@@ -80,14 +86,15 @@ func TestBacklog_LastLaneIsSeenBehindShortBacklog(t *testing.T) {
 }
 
 func TestBreaker_ExpiryDoesNotCloseIt(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		p := &provider{down: true}
 		w := newWorker(t, memory.New(), p)
 		w.start(500, "a", "")
 		w.run()
 
 		for range 6 {
-			time.Sleep(10 * time.Second)
+			elapse(10 * time.Second)
 			w.start(1, "b", "", retryproof.GiveUpAt(time.Now()))
 		}
 		p.with(func() { equal(t, "calls beyond one per second", max(p.calls-80, 0), 0) })
@@ -95,28 +102,30 @@ func TestBreaker_ExpiryDoesNotCloseIt(t *testing.T) {
 }
 
 func TestStart_AfterIdleFailoverIsCalled(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		p := &provider{}
 		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.RetryFor = 0 })
 		w.db.timeline.Store(1)
 		w.run()
-		time.Sleep(time.Minute)
+		elapse(time.Minute)
 
 		w.db.timeline.Store(2)
-		time.Sleep(time.Minute)
+		elapse(time.Minute)
 		w.wantDone(p, "a", 5*time.Second, retryproof.At(time.Now().Add(time.Millisecond)))
 	})
 }
 
 func TestStart_TimedOutClaimStillCalls(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		p := &provider{}
 		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.RetryFor = 0 })
 		w.db.intercept = func(name string, call func() error) error {
 			if err := call(); err != nil || name != "operation.claim" {
 				return err
 			}
-			time.Sleep(11 * time.Second)
+			elapse(11 * time.Second)
 			return store.Unconfirmed(errBoom)
 		}
 		w.run().wantDone(p, "a", time.Minute)

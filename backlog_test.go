@@ -13,12 +13,16 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
 const latency = 200 * time.Millisecond
+
+// elapse lets virtual time pass, in a function that runs only under synctest.Test.
+func elapse(d time.Duration) { _ = clock.System().Sleep(context.Background(), d) }
 
 // provider has a token bucket. Its other responses depend on the input.
 type provider struct {
@@ -61,7 +65,7 @@ func (p *provider) call(ctx context.Context, _, in string) (string, error) {
 		<-ctx.Done()
 		return "", ctx.Err()
 	}
-	time.Sleep(latency)
+	elapse(latency)
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -125,13 +129,8 @@ func (w *worker) start(n int, tenant, in string, opts ...retryproof.StartOption)
 func (w *worker) wantDone(p *provider, tenant string, within time.Duration, opts ...retryproof.StartOption) {
 	w.Helper()
 	w.start(1, tenant, "urgent", opts...)
-	time.Sleep(within)
+	elapse(within)
 	p.with(func() { equal(w, "done in time", p.doneAt["urgent"].IsZero(), false) })
-}
-
-func bubble(t *testing.T, f func(t *testing.T)) {
-	t.Parallel()
-	synctest.Test(t, f)
 }
 
 func TestBacklog_DrainsAtProvidersRate(t *testing.T) {
@@ -145,7 +144,8 @@ func TestBacklog_DrainsAtProvidersRate(t *testing.T) {
 		{300, 300, time.Second, 1}, {300, 30, 0, 1},
 	} {
 		t.Run(fmt.Sprint(tt), func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
 				const seconds = 40
 				db, p := memory.New(), &provider{rate: tt.rate, burst: tt.burst, retryAfter: tt.retryAfter}
 				newWorker(t, db, p).start(int(tt.rate)*(seconds+2), "a", "")
@@ -170,7 +170,8 @@ func TestBacklog_DrainsAtProvidersRate(t *testing.T) {
 }
 
 func TestBacklog_HonorsRetryAfter(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		p := &provider{rate: 1e-9, retryAfter: time.Minute}
 		w := newWorker(t, memory.New(), p)
 		w.start(30, "a", "")
@@ -186,7 +187,8 @@ func TestBacklog_DelaysNoOtherTenant(t *testing.T) {
 	for _, in := range []string{"slow", "bad", "hangs"} {
 		for _, due := range []time.Duration{0, time.Second} {
 			t.Run(fmt.Sprint(in, " ", due), func(t *testing.T) {
-				bubble(t, func(t *testing.T) {
+				t.Parallel()
+				synctest.Test(t, func(t *testing.T) {
 					p := &provider{rate: 25, burst: 25}
 					w := newWorker(t, memory.New(), p)
 					w.start(1500, "a", in, retryproof.At(time.Now().Add(due)))
@@ -201,7 +203,8 @@ func TestBacklog_DelaysNoOtherTenant(t *testing.T) {
 }
 
 func TestBreaker_BadItemsDoNotHoldItOpen(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		p := &provider{}
 		w := newWorker(t, memory.New(), p)
 		w.start(200, "a", "bad")
@@ -215,7 +218,8 @@ func TestBreaker_BadItemsDoNotHoldItOpen(t *testing.T) {
 }
 
 func TestBreaker_OutageCostsFewCallsAndEndsQuickly(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		p := &provider{down: true}
 		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.RetryFor = 0 })
 		w.start(2000, "a", "")
@@ -233,7 +237,8 @@ func TestBreaker_OutageCostsFewCallsAndEndsQuickly(t *testing.T) {
 }
 
 func TestPause_StopsEveryReplicaUntilResumed(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		db, p := memory.New(), &provider{}
 		w, operator := newWorker(t, db, p), newWorker(t, db, p).client.Control().Scheduler
 		equal(t, "error", operator.SetPaused(t.Context(), "operation", "call", true), nil)
@@ -247,7 +252,8 @@ func TestPause_StopsEveryReplicaUntilResumed(t *testing.T) {
 }
 
 func TestRun_ShutdownStartsNothing(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		p := &provider{}
 		w := newWorker(t, memory.New(), p)
 		w.start(100, "a", "")
@@ -264,7 +270,8 @@ func TestLease_IsRenewedOnlyWhileTheProcessLives(t *testing.T) {
 	t.Parallel()
 	for _, live := range []bool{false, true} {
 		t.Run(fmt.Sprint("Do ", live), func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
 				db, p := memory.New(), &provider{}
 				slow := func(op *mailOperation) { op.Timeout = 5 * time.Minute }
 				first, second := newWorker(t, db, p, slow), newWorker(t, db, p, slow)
