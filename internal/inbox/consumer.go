@@ -140,6 +140,10 @@ const (
 	// together. Their number adapts to it, so that neither they nor database locks are held for long.
 	batchTarget = 250 * time.Millisecond
 
+	// singleTarget replaces batchTarget if each message has its own transaction. It is longer, because
+	// no lock is held that long, and under load small receives would add to the load.
+	singleTarget = time.Second
+
 	// growthPause is how long the batch size may not grow after a batch has failed for a reason other
 	// than one of its messages, such as a deadlock.
 	growthPause = 30 * time.Second
@@ -230,11 +234,14 @@ func (c *Consumer) resize(n int, began time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	limit := max(c.config.MaxBatch, maxReceived)
+	limit, target := max(c.config.MaxBatch, maxReceived), batchTarget
+	if c.config.MaxBatch == 1 {
+		target = singleTarget
+	}
 	if now.Before(c.growAfter) {
 		limit = c.size
 	}
-	c.size = min(limit, worker.NextBatch(c.size, n, now.Sub(began), batchTarget))
+	c.size = min(limit, worker.NextBatch(c.size, n, now.Sub(began), target))
 }
 
 // shrink reduces the batch size to at most n/4 and pauses its growth, after a batch of n messages
