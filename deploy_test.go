@@ -183,7 +183,7 @@ func TestRecovery_HandsUnreadableRecordToAnotherRelease(t *testing.T) {
 	}
 	unknown, err := admin.New(older.Client).Unknown(t.Context(), admin.Filter{})
 	a.must(err)
-	if got := unknown.Items[0]; got.Attempts > 9 || !strings.Contains(got.LastError, "Currency") {
+	if got := unknown.Items[0]; got.Attempts > 11 || !strings.Contains(got.LastError, "Currency") {
 		t.Errorf("got %d attempts in 100 s and the error %q, want a backoff and the field's name", got.Attempts, got.LastError)
 	}
 	older.wantEvent("operation stuck")

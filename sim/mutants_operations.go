@@ -198,7 +198,7 @@ func withoutFencing(role string) func(*Incarnation) {
 		in.filter(RowFilter{
 			Write: func(op string, writes []store.Write) []store.Write {
 				for _, w := range writes {
-					if (op == opBegin || op == opTakeover) && w.Key.Table == operationsTable {
+					if (op == opBegin || op == opTakeover || op == opClaimWork) && w.Key.Table == operationsTable {
 						leased[lease{in.w.current, w.Key}] = w.Row
 					}
 				}

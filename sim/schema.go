@@ -28,6 +28,7 @@ var (
 // The names (store.Op.Name) of the database updates that the auditor and the mutants inspect.
 const (
 	opBegin       = "operation.begin"
+	opClaimWork   = "operation.claim"
 	opTakeover    = "operation.takeover"
 	opTransition  = "operation.transition"
 	opInboxApply  = "inbox.apply"

@@ -86,7 +86,7 @@ const (
 	alertRejected = 10
 
 	// unreadablePause is the longest delay of an operation that this release cannot read, so that a
-	// replica that can read it soon gets a turn.
+	// replica that can read it soon gets a turn. It has jitter, or the same replica's poll could always come first.
 	unreadablePause = 30 * time.Second
 )
 
@@ -201,7 +201,7 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, next retrytype.State
 	case f.Mismatch != "":
 		s.Note, s.Cause = f.conflict(g.Owner, now), errors.New(f.Mismatch)
 	case errors.Is(cause, ErrUnreadable):
-		noLater(now.Add(unreadablePause))
+		noLater(now.Add(backoff.Doubling{Min: unreadablePause, Max: unreadablePause}.Drawn(1, e.config.Rand)))
 		s.Note = alert("unreadable", g.Owner, ErrUnreadable.Error()+"; deploy one that can", now)
 	case next == Scheduled && g.Tries >= alertRejected:
 		s.Note = alert("rejected", g.Owner, fmt.Sprintf("the provider has rejected %d calls", g.Tries), now)
