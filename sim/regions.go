@@ -84,6 +84,7 @@ func (w *World) FailHome() {
 	w.replicas.Replica(0).Fail()
 	w.sites[0].failed, w.homeFailed, w.home = true, true, w.sites[1].db
 	w.audit.failover(w.now - r.Lag)
+	w.seenChanges = nil // the replica cannot redeliver a change that it never received
 	w.After(r.PromoteAfter, w.promote)
 
 	var last *Process
