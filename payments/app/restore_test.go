@@ -311,7 +311,7 @@ func TestReconcileOnce_RunsDailyInOneProcess(t *testing.T) {
 	other := w.process(w.deps)
 	wantDays := func(s *app.App, want int) {
 		t.Helper()
-		if got, err := s.Repair.ReconcileOnce(t.Context()); got != want || err != nil {
+		if got, err := s.ReconcileOnce(t.Context()); got != want || err != nil {
 			t.Errorf("got %d days, %v, want %d", got, err, want)
 		}
 	}

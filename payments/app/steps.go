@@ -32,6 +32,9 @@ func (a *App) WorkOnce(ctx context.Context) (int, error) { return a.runTasks(ctx
 // interrupted or have an unknown outcome. It returns how many it finished.
 func (a *App) ResolveOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "recover:") }
 
+// ReconcileOnce reconciles the next day that is due with the processor, and returns 1 if there was one.
+func (a *App) ReconcileOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "reconcile") }
+
 // PruneOnce deletes one batch of expired rows from each table.
 func (a *App) PruneOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "prune") }
 

@@ -66,14 +66,16 @@ func New(system *payments.System, job *totals.Job) (*Service, error) {
 	tasks := []retryproof.Task{
 		{Name: "replay", RunOnce: s.ReplayOnce, Interval: time.Minute},
 		{Name: "compare", RunOnce: s.pacedCompare, Interval: 5 * time.Second},
-		{Name: "reconcile", RunOnce: s.ReconcileOnce, Interval: 10 * time.Minute, Timeout: dailyTimeout},
+	}
+	if s.deps.Lister != nil {
+		reconcile.Daily(system.Client(), s.reconcileDay)
 	}
 	return s, errors.Join(conv.Each(tasks, system.Client().AddTask)...)
 }
 
 // Tables returns the schemas of the package's tables.
 func Tables() []*store.Schema {
-	return []*store.Schema{comparisons.Schema, missingRecords.Schema, dailyRuns.Schema}
+	return append(reconcile.Tables(), comparisons.Schema, missingRecords.Schema)
 }
 
 // operation repairs either the payments or the refunds.
