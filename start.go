@@ -128,7 +128,7 @@ func (r *Runner[Tx, In, Reply, Out]) firstCall(ctx context.Context, g engine.Gua
 		return engine.Finding{}, &core.NoEffect{Err: err}
 	}
 
-	if !g.GiveUpAt.IsZero() && !config.Clock.Now().Before(g.GiveUpAt) {
+	if g.GivesUp(config.Clock.Now()) {
 		config.Logger.Error("giving up on an operation that the provider never accepted", "operation", r.label, "id", g.ID)
 		return r.finding("", *new(Reply), &Failure{Code: "expired", Message: "the provider accepted no call in time"})
 	}

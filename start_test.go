@@ -177,6 +177,16 @@ func TestStart_RetriesRejectionsUntilItGivesUp(t *testing.T) {
 	equal(t, "failure", m.aborted[0].Code, "expired")
 }
 
+func TestStart_CrashWhileGivingUpCallsNothing(t *testing.T) {
+	t.Parallel()
+	m := newMailer(newApp(t), func(op *mailOperation) { op.RetryFor = month })
+	m.must(m.start("ann", retryproof.GiveUpAt(start.Add(time.Minute))))
+
+	m.db.on("operation.transition", func(func() error) error { return store.Unavailable(errBoom) })
+	m.after(time.Hour, 0, retrytype.StatePending)
+	m.after(time.Hour, 0, retrytype.StateUnknown)
+}
+
 func TestStart_UnknownOutcomeIsNeverRepeated(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(*mailer){

@@ -58,6 +58,9 @@ func (r *Resolver) claimed(row *guardRow, now time.Time, lost bool) {
 	case first:
 		g.State, g.RanBy, g.CreatedAt = Pending, g.Owner, now
 		g.Timeout, g.RetryFor = r.Records.Timeout, r.Records.RetryFor
+		if g.GivesUp(now) { // a crash before that is recorded must not lead to a late call
+			g.RetryFor = 0
+		}
 	}
 }
 

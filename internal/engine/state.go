@@ -185,3 +185,6 @@ type Snapshot struct {
 	Key   *Claim
 	Guard *Guard
 }
+
+// GivesUp reports whether it is too late for the first call of a started operation.
+func (g *Guard) GivesUp(now time.Time) bool { return !g.GiveUpAt.IsZero() && !now.Before(g.GiveUpAt) }
