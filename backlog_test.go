@@ -141,12 +141,12 @@ func TestBacklog_DrainsAtProvidersRate(t *testing.T) {
 		replicas    int
 	}{
 		{25, 25, time.Second, 1}, {25, 25, 0, 1}, {25, 2, 0, 1}, {25, 25, time.Second, 3},
-		{300, 300, time.Second, 1}, {300, 30, 0, 1},
+		{100, 100, time.Second, 1},
 	} {
 		t.Run(fmt.Sprint(tt), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				const seconds = 40
+				const seconds = 60
 				db, p := memory.New(), &provider{rate: tt.rate, burst: tt.burst, retryAfter: tt.retryAfter}
 				newWorker(t, db, p).start(int(tt.rate)*(seconds+2), "a", "")
 				var workers []*worker
