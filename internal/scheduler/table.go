@@ -26,7 +26,7 @@ type Table[T any] struct {
 // Work describes a row to the scheduler and to operators.
 type Work struct {
 	Service string
-	Queue   string // at most 255 bytes
+	Queue   string // at most 64 bytes
 	Tenant  string // whom the work is for
 	Input   []byte
 	Done    bool // the work has finished, and is not scheduled again

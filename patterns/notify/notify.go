@@ -87,8 +87,8 @@ type Notifier[Tx any] struct {
 // of expired rows, including those of a delivery.Sender, as "expire:<channel>". The client's database
 // must have [Tables].
 func New[Tx any](client *retryproof.Client[Tx], channel string, sender Sender, config Config) (*Notifier[Tx], error) {
-	if channel == "" || sender == nil {
-		return nil, errors.New("notify: New requires a channel and a Sender")
+	if channel == "" || len(channel) > 64 || sender == nil {
+		return nil, errors.New("notify: New requires a channel of 1 to 64 bytes and a Sender")
 	}
 	if config.Timeout < 0 || config.Concurrency < 0 || config.GiveUpAfter < 0 {
 		return nil, errors.New("notify: Config.Timeout, Concurrency and GiveUpAfter must not be negative")

@@ -32,9 +32,10 @@ var notifications = &scheduler.Table[row]{Table: table, Kind: "notification", De
 var table = store.NewTable("notifications", func(r *row, c *store.Columns) {
 	store.Text(c, "event_id", &r.EventID)
 	store.Text(c, "channel", &r.Channel)
+	store.Text(c, "scope", new(r.scope()))
+	c.Key()
 	store.Text(c, "source", &r.Source)
 	store.Text(c, "consumer", &r.Consumer)
-	c.Key()
 	c.Installation(&r.Installation)
 	store.Text(c, "service", &r.service)
 	store.Text(c, "replace_id", &r.ReplaceID)
@@ -59,7 +60,15 @@ var table = store.NewTable("notifications", func(r *row, c *store.Columns) {
 func Tables() []*store.Schema { return []*store.Schema{notifications.Schema} }
 
 func (k Key) at() []store.Value {
-	return []store.Value{store.S(k.EventID), store.S(k.Channel), store.S(k.Source), store.S(k.Consumer)}
+	return []store.Value{store.S(k.EventID), store.S(k.Channel), store.S(k.scope())}
+}
+
+// scope stands for Source and Consumer in the primary key, which must fit in an index entry.
+func (k Key) scope() string {
+	if k.Source == "" && k.Consumer == "" {
+		return ""
+	}
+	return k.id()
 }
 
 // end gives the notification a final state, and keeps it for its retention after the given time.

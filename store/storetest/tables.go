@@ -97,7 +97,7 @@ func extremeRow(t *store.Table[store.Row], n int) store.Row {
 			*v = store.S(text(map[bool]int{true: retrytype.MaxIDBytes, false: 5000}[indexed[i]]))
 		case n == 0 && !required[i] && !t.Sums: // NULL
 		case column.Kind == store.Blob && indexed[i]:
-			*v = store.Value{Kind: store.Blob, Text: text(retrytype.MaxIDBytes-2) + "\x00\xff"}
+			*v = store.Value{Kind: store.Blob, Text: text(62) + "\x00\xff"} // the longest name of a service or queue
 		case column.Kind == store.Blob:
 			*v = store.Value{Kind: store.Blob, Text: text(random.IntN(9000)) + "\x00\xff"}
 		default:
