@@ -38,7 +38,7 @@ func TestTables_MessageKeysHoldTheWholeIdentity(t *testing.T) {
 		"inbox_failures":          "consumer id",
 		"inbox_dead_letters":      "service subscription digest",
 		"inbox_dead_letter_parts": "digest n",
-		"notifications":           "event_id channel source consumer",
+		"notifications":           "event_id channel scope", // a hash of the source and the consumer
 	}
 
 	for _, table := range slices.Concat(retryproof.Tables(), notify.Tables()) {
