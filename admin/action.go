@@ -29,7 +29,9 @@ const (
 	// Pause is the action that stops a queue in all replicas within about a second, until Resume.
 	// Running attempts finish, and requests such as Runner.Do are not affected. A pause does not extend
 	// Operation.RetryFor.
-	Pause  Kind = control.Pause
+	Pause Kind = control.Pause
+
+	// Resume is the action that ends a pause.
 	Resume Kind = control.Resume
 
 	// Restored is the action that records a restore from backup, before the service starts. SCHEDULED

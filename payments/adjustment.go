@@ -327,10 +327,10 @@ func (s *System) notifyReversal(ctx context.Context, tx *store.Tx, p *Payment, a
 		Retention: s.config.HistoryRetention,
 		CreatedAt: a.CreatedAt,
 	}
-	if !s.notifies(p.Caller) || n.Check() != nil { // an invalid recipient must not block the booking
-		return nil
+	if s.notifies(p.Caller) && n.Check() == nil { // an invalid recipient must not block the booking
+		return s.notifier.Add(ctx, tx, n)
 	}
-	return s.notifier.Add(ctx, tx, n)
+	return nil
 }
 
 // IsDispute reports whether a is a dispute or the reversal of one.

@@ -181,9 +181,6 @@ func Next(snapshot Snapshot, owner string, fingerprint retrytype.Fingerprint, no
 	case Succeeded, Failed:
 		d.Action = Replay
 		return d
-	case Scheduled:
-		d.Action, d.RetryAfter = Busy, time.Second
-		return d
 	case Unknown:
 		return unknownGuard(d, owner, now, p)
 	}
@@ -220,6 +217,8 @@ func withoutGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 
 func pendingGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 	switch g := d.Guard; {
+	case g.State == Scheduled:
+		d.Action, d.RetryAfter = Busy, time.Second
 	case g.Owner == owner:
 		d.Action = Run
 	case !clock.Stale(g.Until, now, p.Margin):

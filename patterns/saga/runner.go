@@ -339,7 +339,7 @@ func (r *Runner) save(ctx context.Context, rec, next Record, cause error) (after
 	}
 
 	now, lease := next.UpdatedAt, r.client.Lease(r.config.CallTimeout+writeMargin)
-	write := func(tx *store.Tx) (event string, _ error) {
+	write := func(tx *store.Tx) (event string, _ error) { //nolint:unparam // store.UpdateResult needs this signature
 		row := sagas.Get(tx, store.S(rec.ID))
 		switch {
 		case row == nil:

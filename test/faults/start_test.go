@@ -58,7 +58,7 @@ func openSender(ctx context.Context, store, provider string, deduplicates bool) 
 	if err != nil {
 		return s, err
 	}
-	context.AfterFunc(ctx, func() { db.Close() })
+	context.AfterFunc(ctx, func() { _ = db.Close() })
 	if s.client, err = retryproof.New(db, retryproof.Config{Service: "sender"}); err != nil {
 		return s, err
 	}
