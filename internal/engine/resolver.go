@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
@@ -32,6 +33,8 @@ type Resolver struct {
 
 	// AlertAfter is the number of inconclusive recovery attempts before an operator is alerted.
 	AlertAfter int
+
+	unreadableAt atomic.Int64 // when this process last failed to read an operation, in Unix seconds
 }
 
 // Add completes r.Queue and adds it to the client's tasks.
@@ -42,7 +45,16 @@ func (r *Resolver) Add(task string, interval time.Duration) {
 		return r.Cancel(ctx, r.Records, row.guard.ID, actor, reason)
 	}
 	q.Backoff = backoff.Doubling{Min: 2 * time.Second, Max: 15 * time.Minute}
+	q.Skip = r.yields
 	q.Add(task, interval)
+}
+
+// yields reports whether to leave a retry to other replicas for a few seconds, because this one has
+// recently failed to read an operation. Otherwise its poll could always come first.
+func (r *Resolver) yields(row *guardRow) bool {
+	now, g := r.Queue.Clock.Now(), &row.guard
+	recently := now.Sub(time.Unix(r.unreadableAt.Load(), 0)) < 2*unreadablePause
+	return recently && g.Tries > 0 && now.Sub(g.Due()) < 5*time.Second
 }
 
 // claimed makes a SCHEDULED operation PENDING before its first call, so that the call cannot go
@@ -89,7 +101,7 @@ const (
 	alertRejected = 10
 
 	// unreadablePause is the longest delay of an operation that this release cannot read, so that a
-	// replica that can read it soon gets a turn. It has jitter, or the same replica's poll could always come first.
+	// replica that can read it soon gets a turn.
 	unreadablePause = 30 * time.Second
 )
 
@@ -204,7 +216,8 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, next retrytype.State
 	case f.Mismatch != "":
 		s.Note, s.Cause = f.conflict(g.Owner, now), errors.New(f.Mismatch)
 	case errors.Is(cause, ErrUnreadable):
-		noLater(now.Add(backoff.Doubling{Min: unreadablePause, Max: unreadablePause}.Drawn(1, e.config.Rand)))
+		noLater(now.Add(unreadablePause))
+		r.unreadableAt.Store(now.Unix())
 		s.Note = alert("unreadable", g.Owner, ErrUnreadable.Error()+"; deploy one that can", now)
 	case next == Scheduled && g.Tries >= alertRejected:
 		s.Note = alert("rejected", g.Owner, fmt.Sprintf("the provider has rejected %d calls", g.Tries), now)
