@@ -215,10 +215,13 @@ func (n *Notifier[Tx]) attempt(ctx context.Context, held *row) scheduler.Result 
 		n.queue.Logger.Warn("notification failed permanently; the reason is stored with it",
 			"channel", held.Channel, "event", held.EventID)
 	}
-	if isPermanent(cause) {
-		cause = nil
+
+	// cause must not change, because the update may still be running after a timeout.
+	result := scheduler.Result{Done: rejected && err == nil, Err: err}
+	if !isPermanent(cause) {
+		result.Cause = cause
 	}
-	return scheduler.Result{Done: rejected && err == nil, Cause: cause, Err: err}
+	return result
 }
 
 func (n *Notifier[Tx]) send(ctx context.Context, rec Record) error {
