@@ -231,7 +231,10 @@ func TestBreaker_OutageCostsFewCallsAndEndsQuickly(t *testing.T) {
 			p.down = false
 		})
 
+		// An item that the breaker has tried several times waits for its own backoff.
 		time.Sleep(20 * time.Second)
+		p.with(func() { equal(t, "waiting beyond 1%", max(1980-p.accepted, 0), 0) })
+		time.Sleep(15 * time.Minute)
 		p.with(func() { equal(t, "accepted", p.accepted, 2000) })
 	})
 }
