@@ -45,6 +45,13 @@ func TestStart_TakesEffectOnceWithThreeReplicas(t *testing.T) {
 		runStarted(t, db)
 		pickDisjointRows(t, db)
 	})
+	t.Run("dynamodb", func(t *testing.T) {
+		t.Parallel()
+		db, err := newDynamoDB(t, retryproof.Tables())
+		must(t, err)
+		t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
+		runStarted(t, store.Portable(db))
+	})
 }
 
 // runStarted has three replicas work off started operations of several tenants, some of them delayed

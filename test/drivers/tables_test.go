@@ -80,12 +80,7 @@ func TestTables_HoldExtremeValuesOnEveryDriver(t *testing.T) {
 			return mysql.Open(t.Context(), mysql.Config{URL: newMySQLDatabase(t), Tables: tables, Migrate: true})
 		},
 		"dynamodb": func(t *testing.T) (database, error) {
-			client := sdk.New(sdk.Options{
-				Region:       "eu-central-1",
-				BaseEndpoint: new(testservice.DynamoDB(t)),
-				Credentials:  credentials.NewStaticCredentialsProvider("test", "test", ""),
-			})
-			return dynamodb.New(t.Context(), client, dynamodb.Config{Table: uniqueName(), Tables: tables, Migrate: true, Partitions: 2})
+			return newDynamoDB(t, tables)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -97,4 +92,14 @@ func TestTables_HoldExtremeValuesOnEveryDriver(t *testing.T) {
 			storetest.RunTables(t, db, tables)
 		})
 	}
+}
+
+func newDynamoDB(t *testing.T, tables []*store.Schema) (*dynamodb.Store, error) {
+	t.Helper()
+	client := sdk.New(sdk.Options{
+		Region:       "eu-central-1",
+		BaseEndpoint: new(testservice.DynamoDB(t)),
+		Credentials:  credentials.NewStaticCredentialsProvider("test", "test", ""),
+	})
+	return dynamodb.New(t.Context(), client, dynamodb.Config{Table: uniqueName(), Tables: tables, Migrate: true, Partitions: 2})
 }
