@@ -144,3 +144,15 @@ func TestRun_ReplicaTakesOverWithoutDuplicates(t *testing.T) {
 		b.wantSentAfter(10*time.Second, 500)
 	})
 }
+
+func TestRun_LimitsCopiesAfterTimeouts(t *testing.T) {
+	inBackground(t, notify.Config{}, func(b *background) {
+		b.submit(numbered(1), "hangs")
+		b.wantSentAfter(3*time.Hour, 0)
+
+		rec, err := b.records.Get(b.Context(), notify.Key{EventID: "e1", Channel: "push"})
+		if err != nil || rec.State != notify.Rejected || rec.Attempts != 3 {
+			b.Errorf("got %+v, %v; want REJECTED after 3 attempts", rec, err)
+		}
+	})
+}

@@ -14,7 +14,8 @@
 //
 // Limitations: delivery is unordered and at least once. A crash before the result is stored, or an
 // unknown outcome, sends a duplicate. It has the same Record.ReplaceID and so replaces the first copy
-// on screen. For email and SMS, use package delivery, which limits the copies.
+// on screen. Without a ReplaceID, as for email, timeouts cause at most three copies. Package delivery
+// offers stricter policies.
 package notify
 
 import (
@@ -47,8 +48,8 @@ var ErrNoRetry = errors.New("the notification is not retried, to avoid a duplica
 
 // Config configures a [Notifier]. The zero value is valid.
 type Config struct {
-	// Timeout limits one call of the Sender. A send that it interrupts may be repeated although the
-	// provider has accepted it. Defaults to 30 s.
+	// Timeout limits one call of the Sender. A send that it interrupts is repeated although the provider
+	// may have accepted it: as [CopyDelay] allows, unless it has a Record.ReplaceID. Defaults to 30 s.
 	Timeout time.Duration
 
 	// Concurrency limits the sends in progress during retryproof.Client.Run. One recipient may
@@ -71,6 +72,13 @@ const overdue = 5 * time.Minute
 
 // retryBackoff is the delay between attempts for one notification.
 var retryBackoff = backoff.Doubling{Min: 2 * time.Second, Max: 5 * time.Minute}
+
+// CopyDelay returns how long to wait before another visible copy of a notification, after the given number
+// of sends with an unknown outcome: a minute, and then an hour, so that a short outage does not use up the
+// copies. It returns zero if no further copy may be sent.
+func CopyDelay(copies int) time.Duration {
+	return map[int]time.Duration{1: time.Minute, 2: time.Hour}[copies]
+}
 
 // Notifier stores the notifications of one channel in transactions of type Tx, and sends them. It is
 // safe for concurrent use.
@@ -202,8 +210,16 @@ func (n *Notifier[Tx]) attempt(ctx context.Context, held *row) scheduler.Result 
 
 	rejected := isPermanent(cause) || retryBackoff.AtLeast(tries, retryBackoff.Max) >= n.config.GiveUpAfter
 	next := n.queue.Next(&held.item, n.queue.Clock.Now(), cause)
+
+	// The provider may have accepted a send that timed out, and nothing would replace that copy.
+	copies := held.copies
+	if held.ReplaceID == "" && errors.Is(context.Cause(ctx), context.DeadlineExceeded) && retrytype.OutcomeOf(cause) == retrytype.Unknown {
+		copies++
+		next, rejected = next.Add(CopyDelay(copies)), rejected || CopyDelay(copies) == 0
+	}
+
 	stored, err := n.update(ctx, "fail", held, func(r *row, now time.Time) {
-		r.item.Tries, r.Reason = tries, clip.Text(cause.Error(), clip.Reason)
+		r.item.Tries, r.copies, r.Reason = tries, copies, clip.Text(cause.Error(), clip.Reason)
 		if r.item.Release(now, next, cause); rejected {
 			r.end(Rejected, r.CreatedAt)
 		}

@@ -14,6 +14,7 @@ type row struct {
 	Record
 	service string
 	item    scheduler.Item
+	copies  int // sends without a ReplaceID that timed out
 
 	// expires is when a SENT or REJECTED notification may be deleted. Each row has its own, so that
 	// services with different retentions can share the table.
@@ -50,6 +51,7 @@ var table = store.NewTable("notifications", func(r *row, c *store.Columns) {
 	c.Time("sent_at", &r.SentAt)
 	store.Text(c, "reason", &r.Reason)
 	c.Time("expires_at", &r.expires)
+	store.Int(c, "copies", &r.copies)
 	r.item.Columns(c)
 },
 	scheduler.Index,

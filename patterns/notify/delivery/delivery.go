@@ -83,10 +83,6 @@ type Channel struct {
 	Collapses bool
 }
 
-// copyDelays are the delays before each further visible copy that [AtLeastOnce] sends after an unknown
-// outcome. They are long, so that a short outage does not use up the copies.
-var copyDelays = []time.Duration{time.Minute, time.Hour}
-
 func (c Channel) policyFor(n push.Notification) Policy {
 	if policy, ok := c.PolicyByType[n.Type]; ok {
 		return policy
@@ -301,7 +297,7 @@ func maybeSent(err error) error {
 func (s *Sender) finished(n push.Notification, b Send, d Device) bool {
 	if b.State == Unknown {
 		policy := s.Channels[d.Provider].policyFor(n)
-		return policy == AtMostOnce || policy == AtLeastOnce && b.copies > len(copyDelays)
+		return policy == AtMostOnce || policy == AtLeastOnce && b.copies > 0 && notify.CopyDelay(b.copies) == 0
 	}
 	return b.State == Sent || b.State == Rejected
 }
@@ -412,10 +408,10 @@ func (s *Sender) recordOutcome(
 	case policy == AtLeastOnce && r.copies == 0:
 		return Unknown, cause
 
-	case policy == AtMostOnce || policy == AtLeastOnce && r.copies > len(copyDelays):
+	case policy == AtMostOnce || policy == AtLeastOnce && notify.CopyDelay(r.copies) == 0:
 		return Unknown, maybeSent(s.record(ctx, r, Unknown, cause))
 	case policy == AtLeastOnce:
-		cause = &retrytype.Error{Code: retrytype.CodeUnknown, Message: "delivery: the message may have been sent", RetryAfter: copyDelays[r.copies-1], Err: cause}
+		cause = &retrytype.Error{Code: retrytype.CodeUnknown, Message: "delivery: the message may have been sent", RetryAfter: notify.CopyDelay(r.copies), Err: cause}
 	}
 	return Unknown, errors.Join(cause, s.record(ctx, r, Unknown, cause))
 }
