@@ -125,6 +125,17 @@ install() {
   return 1
 }
 
+# conda_install NAME SPEC...: installs conda-forge packages in $dir/NAME, where the server user
+# can run them. It fails without micromamba, which caches the downloads.
+conda_install() {
+  local prefix=$dir/$1
+  shift
+  command -v micromamba >/dev/null || return 1
+  log "installing $* from conda-forge"
+  micromamba create -y -q -p "$prefix" --override-channels -c conda-forge "$@" >"$prefix.log" 2>&1 ||
+    { log_of "$prefix.log" && return 1; }
+}
+
 used_ports=" "
 # free_port sets $port to an unused port below the ephemeral range.
 free_port() {
