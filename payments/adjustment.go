@@ -19,10 +19,10 @@ import (
 
 // Adjustment is money that moved at the card processor without a request from this service: a
 // dispute, a refund made in the processor's dashboard, or the reversal of a dispute or of any
-// refund. Once stored, it is never modified.
+// refund. Each is one of the processor's balance transactions. Once stored, it is never modified.
 type Adjustment struct {
-	// ID is derived from Ref and Type. The adjustment's ledger entry and its outbox event have the
-	// same ID.
+	// ID is derived from Ref, Type and a dispute's balance transaction. The adjustment's ledger entry
+	// and its outbox event have the same ID.
 	ID        retrytype.ID `json:"id"`
 	PaymentID retrytype.ID `json:"payment_id"`
 	// Type is EventDisputed, EventDisputeReversed, EventRefundedExternally or EventRefundReversed.
@@ -85,12 +85,14 @@ type Movement struct {
 	charge   Record
 }
 
-func (m *Movement) add(eventType, ref string, amount int64, currency, reason string) {
+// add appends an adjustment. transaction tells those of one type apart, and is empty for a refund,
+// which has only one.
+func (m *Movement) add(eventType, ref, transaction string, amount int64, currency, reason string) {
 	if amount <= 0 {
 		return
 	}
 	m.Adjustments = append(m.Adjustments, Adjustment{
-		ID:       retrytype.Derive(RefAdjustment, ref, eventType),
+		ID:       retrytype.Derive(RefAdjustment, ref, eventType+transaction),
 		Type:     eventType,
 		Ref:      ref,
 		Amount:   eventSigns[eventType] * amount,
@@ -103,8 +105,10 @@ func (m *Movement) add(eventType, ref string, amount int64, currency, reason str
 // processor and changes nothing.
 func (s *System) DisputeMovement(ctx context.Context, d psp.Dispute) (Movement, error) {
 	m := Movement{chargeID: d.ChargeID}
-	m.add(EventDisputed, d.ID, d.Withdrawn, d.Currency, d.Reason)
-	m.add(EventDisputeReversed, d.ID, d.Reinstated, d.Currency, d.Reason)
+	for _, t := range d.Transactions {
+		m.add(EventDisputed, d.ID, t.ID, -t.Amount, d.Currency, d.Reason)
+		m.add(EventDisputeReversed, d.ID, t.ID, t.Amount, d.Currency, d.Reason)
+	}
 	return s.withPayment(ctx, m)
 }
 
@@ -124,9 +128,9 @@ func (s *System) RefundMovement(ctx context.Context, r psp.Refund) (Movement, er
 	}
 
 	m := Movement{chargeID: r.ChargeID}
-	m.add(EventRefundedExternally, r.ID, r.Amount, r.Currency, "")
+	m.add(EventRefundedExternally, r.ID, "", r.Amount, r.Currency, "")
 	if r.State == psp.Failed {
-		m.add(EventRefundReversed, r.ID, r.Amount, r.Currency, r.FailureCode)
+		m.add(EventRefundReversed, r.ID, "", r.Amount, r.Currency, r.FailureCode)
 	}
 	m, err := s.withPayment(ctx, m)
 	if m.PaymentID == "" {
@@ -169,7 +173,7 @@ func (s *System) reversalOf(ctx context.Context, r psp.Refund) (Movement, error)
 	}
 
 	m := Movement{PaymentID: row.PaymentID}
-	m.add(EventRefundReversed, r.ID, row.Amount, row.Currency, cmp.Or(r.FailureCode, "unknown"))
+	m.add(EventRefundReversed, r.ID, "", row.Amount, row.Currency, cmp.Or(r.FailureCode, "unknown"))
 	m.Adjustments[0].RefundID = row.ID
 	return m, nil
 }
@@ -199,9 +203,9 @@ func processorUnavailable(cause error) error {
 }
 
 // ErrNotAdjustable means that a dispute or refund cannot be recorded on a payment, because the
-// payment has not succeeded or has a different charge or currency.
+// payment has not succeeded or has a different charge or currency, or it was recorded with another amount.
 var ErrNotAdjustable = retrytype.Reject(retrytype.CodeStateChanged,
-	"payments: cannot record the dispute or refund: the payment has not succeeded, or has a different charge or currency", nil)
+	"payments: the dispute or refund does not match the payment's charge, currency or recorded amounts", nil)
 
 // Book records those of m's adjustments that its payment does not have yet, and returns how many
 // it recorded. It returns CodeNotFound if there is no such payment. If m does not match the payment,
@@ -218,8 +222,8 @@ func (s *System) Book(ctx context.Context, m Movement, source string) (int, erro
 
 	booked, err := s.book(ctx, m, source)
 	if errors.Is(err, ErrNotAdjustable) {
-		detail := fmt.Sprintf("dispute or refund %s was not recorded, because its charge %s is not this payment's "+
-			"successful charge; check the charge at the processor",
+		detail := fmt.Sprintf("dispute or refund %s of charge %s does not match this payment's successful charge, "+
+			"or the amounts recorded for it; check it at the processor",
 			m.Adjustments[0].Ref, m.chargeID)
 		_, conflictErr := s.client.RecordConflict(ctx, m.PaymentID, source, detail)
 		err = cmp.Or(conflictErr, err)
@@ -234,7 +238,7 @@ func (s *System) Book(ctx context.Context, m Movement, source string) (int, erro
 func (s *System) book(ctx context.Context, m Movement, source string) (int, error) {
 	id := m.PaymentID
 	var booked []Adjustment
-	var exceeds bool
+	var exceeds, differs bool
 	err := s.client.Transact(ctx, func(ctx context.Context, tx *store.Tx) error {
 		p := PaymentsTable.Get(tx, store.S(id))
 		if p == nil {
@@ -244,9 +248,10 @@ func (s *System) book(ctx context.Context, m Movement, source string) (int, erro
 			return ErrNotAdjustable
 		}
 
-		booked = nil
+		booked, differs = nil, false
 		for _, a := range m.Adjustments {
-			if AdjustmentsTable.Get(tx, store.S(id), store.S(a.ID)) != nil {
+			if stored := AdjustmentsTable.Get(tx, store.S(id), store.S(a.ID)); stored != nil {
+				differs = differs || stored.Amount != a.Amount
 				continue
 			}
 			a.PaymentID, a.Source, a.CreatedAt = id, retrytype.EscapeID(source), s.deps.Clock.Now()
@@ -267,7 +272,9 @@ func (s *System) book(ctx context.Context, m Movement, source string) (int, erro
 		s.deps.Logger.Warn("adjustment booked", "payment", id, "type", a.Type, "processor_id", a.Ref,
 			"amount", a.Amount, "currency", a.Currency, "reason", a.Reason)
 	}
-	if exceeds {
+	if differs {
+		err = ErrNotAdjustable
+	} else if exceeds {
 		detail := "after dispute or refund " + m.Adjustments[0].Ref + ", refunds and disputes exceed the payment's amount"
 		_, err = s.client.RecordConflict(ctx, id, source, detail)
 	}

@@ -157,7 +157,9 @@ func ChargeRecord(c psp.Charge) Record {
 	return r
 }
 
-// RefundRecord returns the Record of a refund.
+// RefundRecord returns the Record of a refund. One whose funds were returned has succeeded, and its
+// return is an [Adjustment]. The merchant thus gets the same events whenever the service looks, also
+// after a restore has lost the success.
 func RefundRecord(r psp.Refund) Record {
 	out := Record{
 		Outcome:   Outcome{State: stateOf(r.State), Ref: r.ID, Code: r.FailureCode},
@@ -167,6 +169,9 @@ func RefundRecord(r psp.Refund) Record {
 		CreatedAt: r.Created,
 		Backup:    r.Backup,
 		replayed:  r.Replayed,
+	}
+	if r.Returned {
+		out.State = retrytype.StateSucceeded
 	}
 	if r.State == psp.Failed && r.ID == "" {
 		out.rejection = replayedRejection(r.FailureCode, r.RequestID)

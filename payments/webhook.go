@@ -188,7 +188,7 @@ func (o *Operation) isExpectedChange(ctx context.Context, stored retryproof.Reco
 		return false, nil
 	case stored.Input.RefundID == "":
 		return r.confirmable, nil
-	case r.State == retrytype.StateFailed:
+	case r.Code != "": // it has failed or was returned
 		return true, nil
 	}
 
@@ -197,7 +197,7 @@ func (o *Operation) isExpectedChange(ctx context.Context, stored retryproof.Reco
 	if err != nil {
 		return false, processorUnavailable(err)
 	}
-	return current.State == retrytype.StateFailed, nil
+	return current.Code != "", nil
 }
 
 // HeaderVerifier is implemented by a card processor client ([PSP]) that can reject a webhook from

@@ -133,11 +133,17 @@ func (w *World) adjustCharge(charge emulator.ChargeRecord) {
 		return
 	}
 
-	var id string
+	id, amount := "", 1+w.rand.Int64N(charge.Amount)
 	step(func() {
 		w.drawChargeFaults()
-		id, _ = w.core.OpenDispute(background, charge.Intent, 1+w.rand.Int64N(charge.Amount))
+		id, _ = w.core.OpenDispute(background, charge.Intent, amount)
 	})
+	for range w.rand.IntN(4) { // partial returns, which are often equal, and second withdrawals
+		step(func() {
+			w.drawChargeFaults()
+			_ = w.core.MoveDisputedFunds(background, id, amount/[]int64{3, 3, 2, -3}[w.rand.IntN(4)])
+		})
+	}
 	step(func() {
 		w.drawChargeFaults()
 		_ = w.core.CloseDispute(background, id, w.rand.IntN(2) == 0)

@@ -1,6 +1,7 @@
 package app_test
 
 import (
+	"bytes"
 	"math/rand/v2"
 	"net/http"
 	"slices"
@@ -184,7 +185,7 @@ func TestAdjustments_ReversedRefundCanBeMadeAgain(t *testing.T) {
 	w.wantProcessorBalance(0)
 }
 
-func TestAdjustments_FailureBeforeTheSuccessOfAnUnknownRefundBooksNothing(t *testing.T) {
+func TestAdjustments_FailureBeforeTheSuccessOfAnUnknownRefundLeavesTheBalance(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.send(request{key: keyK1})
@@ -244,4 +245,81 @@ func TestAdjustments_PartialRefundKeepsTheOrder(t *testing.T) {
 
 	w.postWebhooks()
 	want(t, w.send(sale("b", "7", "pm_1")), http.StatusConflict, retrytype.CodeStateChanged)
+}
+
+func TestAdjustments_BookEachBalanceTransactionOfADispute(t *testing.T) {
+	t.Parallel()
+	for name, learn := range map[string]func(*world){
+		"webhooks":       (*world).postWebhooks,
+		"reconciliation": func(w *world) { w.reconcileAll(true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t, listing)
+			w.send(request{key: keyK1})
+			id, balance := w.dispute(3000), int64(0)
+
+			for _, amount := range []int64{1000, 1000, -500, 200} {
+				if err := w.core.MoveDisputedFunds(t.Context(), id, amount); err != nil {
+					t.Fatal(err)
+				}
+				learn(w)
+				balance += amount
+				w.wantProcessorBalance(balance)
+			}
+
+			w.closeDispute(id, true)
+			learn(w)
+			w.wantProcessorBalance(3000)
+			w.wantConflicts(0)
+			if got := w.reconcileAll(false).Adjustments; got.Matched != 6 || got.Missing != 0 {
+				t.Errorf("got %+v, want 6 matched", got)
+			}
+		})
+	}
+}
+
+func TestAdjustments_AnotherAmountIsAConflict(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, listing)
+	w.send(request{key: keyK1})
+	w.dispute(1000)
+	sent := w.webhooks()
+	withdrawn := sent[len(sent)-1]
+
+	wantWebhook(t, w.post(bytes.ReplaceAll(withdrawn, []byte(":-1000"), []byte(":-900"))), "applied")
+	wantWebhook(t, w.post(withdrawn), "conflict")
+	w.wantConflicts(1)
+}
+
+// The shop has been told of the refund, so only a reversal brings its books back.
+func TestAdjustments_RefundThatBouncesAfterARestoreIsReversed(t *testing.T) {
+	t.Parallel()
+	for _, inBackup := range []bool{false, true} {
+		events := &eventLog{}
+		w := newWorld(t, listing, events.attach)
+		w.send(request{key: keyK1})
+		w.deliver()
+
+		restore := w.backUp()
+		w.failNextRefundLater()
+		if inBackup {
+			w.fault(pspemulator.Fault{Operation: pspemulator.OperationRefund, Do: pspemulator.LoseReply})
+		}
+		if w.send(refundK1("a", "400")); inBackup {
+			restore = w.backUp()
+		}
+		w.postWebhooks()
+
+		restore()
+		w.clock.Advance(time.Minute)
+		w.postWebhooks()
+		w.catchUp()
+
+		w.wantProcessorBalance(3000)
+		w.wantConflicts(0)
+		if got := strings.Join(events.types, " "); got != "payment.succeeded refund.succeeded refund.reversed" {
+			t.Errorf("in the backup %v: got events %s", inBackup, got)
+		}
+	}
 }

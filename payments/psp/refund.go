@@ -90,6 +90,8 @@ type Refund struct {
 	State State
 	// FailureCode is the reason for the failure if State is Failed.
 	FailureCode string
+	// Returned reports that the funds of a Failed refund had left the PSP account and came back.
+	Returned bool
 	// RequestID is the PSP's ID of the API request, to quote to its support team. It is set if the
 	// PSP rejected the request; see [RejectedRefund].
 	RequestID string

@@ -59,9 +59,36 @@ func (c *Core) OpenDispute(ctx context.Context, payment string, amount int64) (i
 	return id, err
 }
 
-// CloseDispute closes an open dispute as won or lost by the merchant. If it is won, the withdrawn
-// funds are returned.
+// MoveDisputedFunds adds a balance transaction to an open dispute. A positive amount, in minor units,
+// returns that much of the withdrawn funds, and a negative one withdraws returned funds again.
+func (c *Core) MoveDisputedFunds(ctx context.Context, id string, amount int64) error {
+	return c.changeDispute(ctx, id, func(k *call, w *writeRecord, now time.Time) error {
+		if d := w.Intent.Dispute; amount == 0 || amount > d.held() || amount < d.held()-d.Amount {
+			return fmt.Errorf("emulator: cannot move %d: the dispute withholds %d of %d", amount, d.held(), d.Amount)
+		}
+		c.moveFunds(k, w, amount, now)
+		return nil
+	})
+}
+
+// CloseDispute closes an open dispute as won or lost by the merchant. If it is won, the funds that
+// it still withholds are returned.
 func (c *Core) CloseDispute(ctx context.Context, id string, won bool) error {
+	return c.changeDispute(ctx, id, func(k *call, w *writeRecord, now time.Time) error {
+		d := w.Intent.Dispute
+		if d.Status = disputeLost; won {
+			d.Status = disputeWon
+		}
+		if won && d.held() > 0 {
+			c.moveFunds(k, w, d.held(), now)
+		}
+		c.queueEvent(k, w, "charge.dispute.closed", w.Intent.renderDispute(), now)
+		return nil
+	})
+}
+
+// changeDispute is like [Core.change] for an open dispute, of which f gets a copy.
+func (c *Core) changeDispute(ctx context.Context, id string, f func(*call, *writeRecord, time.Time) error) error {
 	c.mu.Lock()
 	intentID := cmp.Or(c.disputed[id], id)
 	c.mu.Unlock()
@@ -71,15 +98,8 @@ func (c *Core) CloseDispute(ctx context.Context, id string, won bool) error {
 		if i.Dispute == nil || i.Dispute.Status != disputeOpen {
 			return fmt.Errorf("emulator: %s is not an open dispute", id)
 		}
-
-		closed := *i.Dispute
-		closed.Status, i.Dispute = disputeLost, &closed
-		if won {
-			closed.Status = disputeWon
-			c.queueEvent(k, w, "charge.dispute.funds_reinstated", i.renderDispute(), now)
-		}
-		c.queueEvent(k, w, "charge.dispute.closed", i.renderDispute(), now)
-		return nil
+		i.Dispute = new(*i.Dispute)
+		return f(k, w, now)
 	})
 }
 
@@ -177,6 +197,9 @@ func (h *Handler) addControls() {
 	})
 	h.control("POST /_emulator/disputes", func(r *http.Request, in controlBody) (string, error) {
 		return h.core.OpenDispute(r.Context(), in.Payment, in.Amount)
+	})
+	h.control("POST /_emulator/disputes/{id}/funds", func(r *http.Request, in controlBody) (string, error) {
+		return r.PathValue("id"), h.core.MoveDisputedFunds(r.Context(), r.PathValue("id"), in.Amount)
 	})
 	h.control("POST /_emulator/disputes/{id}/close", func(r *http.Request, in controlBody) (string, error) {
 		if in.Status != disputeWon && in.Status != disputeLost {

@@ -1,6 +1,8 @@
 package emulator
 
 import (
+	"slices"
+	"strconv"
 	"time"
 
 	"github.com/retryproof/retryproof/retrytype"
@@ -22,15 +24,19 @@ type dispute struct {
 	Reason  string    `json:"reason"`
 	Status  string    `json:"status"`
 	Created time.Time `json:"created"`
+	// Moves holds the amounts of the dispute's balance transactions. A withdrawal is negative.
+	Moves []int64 `json:"moves,omitempty"`
 }
 
 // held returns the amount that the dispute currently withholds from the processor account's
 // balance. d may be nil.
-func (d *dispute) held() int64 {
-	if d == nil || d.Status == disputeInquiry || d.Status == disputeWon {
-		return 0
+func (d *dispute) held() (total int64) {
+	if d != nil {
+		for _, amount := range d.Moves {
+			total -= amount
+		}
 	}
-	return d.Amount
+	return total
 }
 
 type balanceTransactionJSON struct {
@@ -70,19 +76,13 @@ func (i *intent) renderDispute() *disputeJSON {
 		Status:              d.Status,
 	}
 
-	move := func(name string, amount int64) {
+	for n, amount := range d.Moves {
 		j.BalanceTransactions = append(j.BalanceTransactions, balanceTransactionJSON{
-			ID:       string(retrytype.Derive("txn", d.ID, name)),
+			ID:       string(retrytype.Derive("txn", d.ID, strconv.Itoa(n))),
 			Object:   "balance_transaction",
 			Amount:   amount,
 			Currency: i.Currency,
 		})
-	}
-	if d.Status != disputeInquiry {
-		move("withdrawn", -d.Amount)
-	}
-	if d.Status == disputeWon {
-		move("reinstated", d.Amount)
 	}
 	return j
 }
@@ -95,9 +95,18 @@ func (c *Core) openDispute(k *call, w *writeRecord, d dispute) {
 	i.Dispute = &d
 
 	c.queueEvent(k, w, "charge.dispute.created", i.renderDispute(), d.Created)
-	if d.held() > 0 {
-		c.queueEvent(k, w, "charge.dispute.funds_withdrawn", i.renderDispute(), d.Created)
+	if d.Status != disputeInquiry {
+		c.moveFunds(k, w, -d.Amount, d.Created)
 	}
+}
+
+// moveFunds adds a balance transaction to the dispute in w and queues its webhook. c.mu must be held.
+func (c *Core) moveFunds(k *call, w *writeRecord, amount int64, now time.Time) {
+	d, kind := w.Intent.Dispute, "charge.dispute.funds_reinstated"
+	if d.Moves = append(slices.Clip(d.Moves), amount); amount < 0 {
+		kind = "charge.dispute.funds_withdrawn"
+	}
+	c.queueEvent(k, w, kind, w.Intent.renderDispute(), now)
 }
 
 func listDisputes(c *Core, k *call, _ time.Time) ([]byte, *failure) {

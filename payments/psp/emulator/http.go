@@ -38,6 +38,7 @@ type HandlerConfig struct {
 //	POST              /_emulator/methods   {"method": "pm_9", "decline_code": ""}
 //	POST              /_emulator/challenges           {"client_secret": "pi_…", "result": "pass"}, or "fail"
 //	POST              /_emulator/disputes             {"payment": "pay_…", "amount": 1000}
+//	POST              /_emulator/disputes/{id}/funds  {"amount": 1000} returns funds, -1000 withdraws them
 //	POST              /_emulator/disputes/{id}/close  {"status": "won"}, or "lost"
 //	POST              /_emulator/refunds              {"payment": "pay_…", "amount": 1000}
 //	GET               /_emulator/balance              see Core.Balance

@@ -13,7 +13,7 @@ type ChargeRecord struct {
 	// Reference is the value of the payment_id metadata key.
 	Reference string `json:"reference"`
 	// Amount, Refunded and Disputed are minor units of Currency. Failed refunds, inquiries and
-	// disputes that were won do not count.
+	// reinstated funds do not count.
 	Amount   int64  `json:"amount"`
 	Refunded int64  `json:"refunded"`
 	Disputed int64  `json:"disputed"`

@@ -72,6 +72,8 @@ type refundJSON struct {
 	PendingReason string            `json:"pending_reason,omitempty"`
 	Reason        *string           `json:"reason"`
 	Status        string            `json:"status"`
+
+	FailureBalanceTransaction string `json:"failure_balance_transaction,omitempty"`
 }
 
 func (r *refund) render(now time.Time) *refundJSON {
@@ -91,7 +93,9 @@ func (r *refund) render(now time.Time) *refundJSON {
 	case statusPending:
 		j.PendingReason = "processing"
 	case statusFailed:
-		j.FailureReason = r.Failure
+		if j.FailureReason = r.Failure; r.First == statusSucceeded {
+			j.FailureBalanceTransaction = "txn_" + r.ID
+		}
 	}
 	if j.Metadata == nil {
 		j.Metadata = map[string]string{}

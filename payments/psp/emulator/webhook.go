@@ -115,9 +115,13 @@ type eventJSON struct {
 // held.
 func (c *Core) queueEvent(k *call, w *writeRecord, kind string, object any, due time.Time) {
 	e := event{Seq: c.nextSeq(), Type: kind, Due: due, Times: 1}
-	// Attempts or Refunded changes with every write, which makes the ID unique per write while
-	// a retry after a journal error derives the same ID.
-	e.ID = string(retrytype.Derive("evt", kind, w.Intent.ID, strconv.Itoa(w.Intent.Attempts),
+	// Attempts, Refunded or the dispute's Moves changes with every write, which makes the ID unique
+	// per write while a retry after a journal error derives the same ID.
+	name := kind
+	if d := w.Intent.Dispute; d != nil {
+		name += strconv.Itoa(len(d.Moves))
+	}
+	e.ID = string(retrytype.Derive("evt", name, w.Intent.ID, strconv.Itoa(w.Intent.Attempts),
 		strconv.FormatInt(w.Intent.Refunded, 10)))
 	j := eventJSON{
 		ID:              e.ID,

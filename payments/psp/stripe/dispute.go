@@ -1,8 +1,10 @@
 package stripe
 
 import (
+	"cmp"
 	"context"
-	"math/big"
+	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -42,25 +44,27 @@ func disputeOf(d *stripesdk.Dispute) psp.Dispute {
 		out.ChargeID = d.PaymentIntent.ID
 	}
 
-	converted := false
-	for _, t := range d.BalanceTransactions {
-		if t == nil {
-			continue
-		}
-		converted = converted || t.Currency != d.Currency
-		out.Withdrawn += max(0, -t.Amount)
-		out.Reinstated += max(0, t.Amount)
-	}
-	if !converted || out.Withdrawn == 0 {
-		return out
-	}
+	moved := slices.DeleteFunc(d.BalanceTransactions, func(t *stripesdk.BalanceTransaction) bool { return t == nil || t.Amount == 0 })
+	slices.SortStableFunc(moved, func(a, b *stripesdk.BalanceTransaction) int { return cmp.Compare(a.Created, b.Created) })
 
-	// The transactions are in the settlement currency, each at its own exchange rate. A win returns
-	// the whole disputed amount. Otherwise the share is estimated from their ratio.
-	if out.Reinstated > 0 && d.Status == stripesdk.DisputeStatusWon {
-		out.Reinstated = out.Withdrawn
+	held := int64(0)
+	for _, t := range moved {
+		amount := t.Amount
+		if t.Currency != d.Currency {
+			// The first transaction withdraws d.Amount, which gives the scale. Rounding and a missing
+			// rate must not leave a remainder once everything has been returned.
+			amount = int64(math.Round(float64(d.Amount) * unconverted(t) / math.Abs(unconverted(moved[0]))))
+			if rest := held - amount; max(rest, -rest) < d.Amount/50 {
+				amount = held
+			}
+		}
+		held -= amount
+		out.Transactions = append(out.Transactions, psp.BalanceTransaction{ID: t.ID, Amount: amount})
 	}
-	share := new(big.Int).Mul(big.NewInt(d.Amount), big.NewInt(min(out.Reinstated, out.Withdrawn)))
-	out.Withdrawn, out.Reinstated = d.Amount, share.Quo(share, big.NewInt(out.Withdrawn)).Int64()
 	return out
+}
+
+// unconverted returns the amount of t before its conversion to the settlement currency.
+func unconverted(t *stripesdk.BalanceTransaction) float64 {
+	return float64(t.Amount) / cmp.Or(t.ExchangeRate, 1)
 }

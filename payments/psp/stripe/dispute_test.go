@@ -3,6 +3,7 @@ package stripe_test
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"testing"
 
 	"github.com/retryproof/retryproof/payments/psp/emulator"
@@ -16,22 +17,31 @@ func TestWebhook_DisputeAmountsAreInTheChargesCurrency(t *testing.T) {
 
 	w := newWorld(t)
 	for name, tt := range map[string]struct {
-		status, transactions  string
-		withdrawn, reinstated int64
+		status, transactions string
+		want                 []int64
 	}{
-		"inquiry":               {"warning_needs_response", "", 0, 0},
-		"open":                  {"needs_response", usd, 3000, 0},
-		"won before the return": {"won", usd, 3000, 0},
-		"partly returned":       {"lost", usd + `,{"amount":1000,"currency":"usd"}`, 3000, 1000},
-		"converted":             {"lost", eur, 3000, 0},
-		"won at another rate":   {"won", eur + `,{"amount":2650,"currency":"eur"}`, 3000, 3000},
+		"inquiry":               {"warning_needs_response", "", nil},
+		"open":                  {"needs_response", usd, []int64{-3000}},
+		"won before the return": {"won", usd, []int64{-3000}},
+		"only a fee":            {"lost", usd + `,{"amount":0,"fee":1500,"currency":"usd"}`, []int64{-3000}},
+		"partly returned":       {"lost", usd + `,{"amount":1000,"currency":"usd"}`, []int64{-3000, 1000}},
+		"converted":             {"lost", eur, []int64{-3000}},
+		"won at another rate":   {"won", eur + `,{"amount":2650,"currency":"eur"}`, []int64{-3000, 3000}},
+		"returned in parts at other rates, newest first": {"under_review", `
+			{"amount":1601,"currency":"eur","exchange_rate":0.8,"created":3},
+			{"amount":950,"currency":"eur","exchange_rate":0.95,"created":2},
+			{"amount":-2700,"currency":"eur","exchange_rate":0.9,"created":1}`, []int64{-3000, 1000, 2000}},
 	} {
 		payload := fmt.Appendf(nil, event, tt.status, tt.transactions)
 		header := http.Header{emulator.SignatureHeader: {emulator.Sign(webhookSecret, payload, w.clock.Now())}}
 
 		got, err := w.adapter().Webhook(payload, header, w.clock.Now())
-		if d := got.Dispute; err != nil || d.ChargeID != "pi_1" || d.Withdrawn != tt.withdrawn || d.Reinstated != tt.reinstated {
-			t.Errorf("%s: got %+v (%v), want %d and %d", name, d, err, tt.withdrawn, tt.reinstated)
+		var amounts []int64
+		for _, transaction := range got.Dispute.Transactions {
+			amounts = append(amounts, transaction.Amount)
+		}
+		if err != nil || got.Dispute.ChargeID != "pi_1" || !slices.Equal(amounts, tt.want) {
+			t.Errorf("%s: got %+v (%v), want %v", name, got.Dispute, err, tt.want)
 		}
 	}
 }

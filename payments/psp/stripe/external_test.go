@@ -245,7 +245,7 @@ func (b behavior) dispute(t *testing.T) {
 	b.eventually(t, "the dispute", func() bool {
 		page, _, _ := b.ListDisputes(t.Context(), charge.Created, charge.Created.Add(time.Hour), "", 0)
 		for _, d := range page {
-			if d.ChargeID == charge.ID && d.Withdrawn == 3000 && d.Reinstated == 0 {
+			if d.ChargeID == charge.ID && len(d.Transactions) == 1 && d.Transactions[0].Amount == -3000 {
 				return true
 			}
 		}

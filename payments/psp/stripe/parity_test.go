@@ -3,6 +3,7 @@ package stripe_test
 import (
 	"context"
 	"net/http"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -93,7 +94,7 @@ func assertParity(t *testing.T, run func(pick func(*world) *stripe.Client) []any
 		t.Fatalf("got %d and %d results", len(inProcess), len(overHTTP))
 	}
 	for i := range inProcess {
-		if got, want := inProcess[i], overHTTP[i]; got != want {
+		if got, want := inProcess[i], overHTTP[i]; !reflect.DeepEqual(got, want) {
 			t.Errorf("%d: in process %+v, over HTTP %+v", i, got, want)
 		}
 	}

@@ -155,8 +155,8 @@ func refundOf(r *stripesdk.Refund, wasReplayed bool) psp.Refund {
 	case stripesdk.RefundStatusSucceeded:
 		out.State = psp.Succeeded
 	case stripesdk.RefundStatusFailed, stripesdk.RefundStatusCanceled:
-		out.State, out.FailureCode = psp.Failed, string(r.FailureReason)
-		out.FailureCode = cmp.Or(out.FailureCode, string(r.Status))
+		out.State, out.FailureCode = psp.Failed, cmp.Or(string(r.FailureReason), string(r.Status))
+		out.Returned = r.FailureBalanceTransaction != nil
 	}
 	return out
 }

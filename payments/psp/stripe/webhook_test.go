@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -141,14 +142,14 @@ func TestWebhook_ParsesRefundEvents(t *testing.T) {
 	}
 
 	failed := made
-	failed.State, failed.FailureCode = psp.Failed, "expired_or_canceled_card"
+	failed.State, failed.FailureCode, failed.Returned = psp.Failed, "expired_or_canceled_card", true
 	for i, want := range []psp.WebhookEvent{
 		{Type: "payment_intent.succeeded", Charge: charge}, {Type: "refund.created", Refund: made},
 		{Type: "charge.refunded"}, {Type: "refund.failed", Refund: failed},
 	} {
 		got, err := c.Webhook(w.hooks.payloads[i], w.hooks.headers[i], w.clock.Now())
 		want.ID, want.At = got.ID, got.At
-		if err != nil || got != want || got.ID == "" || stripe.Ignored(got) != (want.Type == "charge.refunded") {
+		if err != nil || !reflect.DeepEqual(got, want) || got.ID == "" || stripe.Ignored(got) != (want.Type == "charge.refunded") {
 			t.Errorf("%d: got %+v %v, want %+v", i, got, err, want)
 		}
 	}
