@@ -42,11 +42,8 @@ type Config struct {
 	// Members is the cluster size. Defaults to 1.
 	Members int
 	// PeerAddress maps a member's listen address to the address that its peers dial, for example
-	// that of a [DelayProxy]. Defaults to the listen address.
+	// that of a proxy. Defaults to the listen address.
 	PeerAddress func(address string) string
-	// Heartbeat is the leader's heartbeat interval; the election timeout is ten times as long.
-	// It should be at least the round-trip time between members. The default and minimum is 100 ms.
-	Heartbeat time.Duration
 	// CertFile and KeyFile are the paths of a self-signed certificate and its private key. The etcd
 	// members use it for mutual TLS: they present it and also require it from clients.
 	CertFile, KeyFile string
@@ -59,7 +56,6 @@ func Run(t testing.TB, c Config) *Cluster {
 	if c.PeerAddress == nil {
 		c.PeerAddress = func(address string) string { return address }
 	}
-	beat := max(c.Heartbeat, 100*time.Millisecond).Milliseconds()
 	log, err := os.Create(filepath.Join(dir, "etcd.log"))
 	if err != nil {
 		t.Fatal(err)
@@ -80,8 +76,7 @@ func Run(t testing.TB, c Config) *Cluster {
 			"--name", fmt.Sprint("m", i), "--data-dir", filepath.Join(dir, fmt.Sprint("m", i)), "--logger", "zap", "--log-level", "error",
 			"--listen-client-urls", client, "--advertise-client-urls", client,
 			"--listen-peer-urls", "http://" + addresses[count+i], "--initial-advertise-peer-urls", reached,
-			"--initial-cluster", strings.Join(peers, ","), "--initial-cluster-token", dir,
-			"--heartbeat-interval", fmt.Sprint(beat), "--election-timeout", fmt.Sprint(10 * beat)}})
+			"--initial-cluster", strings.Join(peers, ","), "--initial-cluster-token", dir}})
 		if c.CertFile != "" {
 			cluster.Members[i].listenTLS(addresses[2*count+i], c)
 		}

@@ -8,7 +8,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 )
 
 // A Case pairs a parser with its worst-case input.
@@ -76,28 +75,18 @@ func (c Case) memory(size int) float64 {
 	return float64(least) / float64(len(text))
 }
 
-// Time benchmarks each parser and reports the metric "x/linear": the time per byte of a long input
-// divided by that of a short one. It is about 1 for a linear parser and 16 for a quadratic one.
+// Time benchmarks each parser on a short and a long input. A linear parser has about the same MB/s on
+// both, and a quadratic one is 16 times slower on the second.
 func Time(b *testing.B, cases ...Case) {
-	b.Helper()
 	for _, c := range cases {
-		b.Run(c.Name, func(b *testing.B) {
-			few, many := c.Input(short), c.Input(short*factor)
-			var forFew, forMany time.Duration
-			b.SetBytes(int64(len(many)))
-			b.ReportAllocs()
-			for b.Loop() {
-				start := time.Now()
-				for range factor {
-					c.Parse(few)
+		for _, size := range []int{short, short * factor} {
+			b.Run(fmt.Sprint(c.Name, "/", size), func(b *testing.B) {
+				text := c.Input(size)
+				b.SetBytes(int64(len(text)))
+				for b.Loop() {
+					c.Parse(text)
 				}
-				forFew += time.Since(start)
-				start = time.Now()
-				c.Parse(many)
-				forMany += time.Since(start)
-			}
-			perByte := func(d time.Duration, bytes int) float64 { return float64(d) / float64(bytes) }
-			b.ReportMetric(perByte(forMany, len(many))/perByte(forFew, factor*len(few)), "x/linear")
-		})
+			})
+		}
 	}
 }

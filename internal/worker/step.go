@@ -52,16 +52,6 @@ func Repeat(ctx context.Context, interval time.Duration, f func(context.Context)
 	return stop
 }
 
-// Defer calls f when the loop that runs the step shuts down. [Run] waits for f. ctx must be
-// [Running].
-func Defer(ctx context.Context, f func()) {
-	c := runnerOf(ctx)
-	c.running.Go(func() {
-		<-c.ctx.Done()
-		f()
-	})
-}
-
 // Expect calls [Signal.Expect] for the loop that runs the step, if there is one.
 func Expect(ctx context.Context, d time.Duration) {
 	if c := runnerOf(ctx); c != nil {

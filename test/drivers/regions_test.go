@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/Shopify/toxiproxy/v2"
+	"github.com/rs/zerolog"
+
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/engine"
@@ -30,12 +33,17 @@ const latency = 20 * time.Millisecond
 // remote returns an address that reaches the given one with inter-Region latency.
 func remote(b *testing.B, address string) string {
 	b.Helper()
-	l, err := etcdtest.DelayProxy(address, latency)
-	if err != nil {
-		b.Fatal(err)
+	api := toxiproxy.NewServer(toxiproxy.NewMetricsContainer(nil), zerolog.Nop())
+	proxy := toxiproxy.NewProxy(api, address, "127.0.0.1:0", address)
+	for _, stream := range []string{"upstream", "downstream"} {
+		toxic := fmt.Sprintf(`{"type":"latency","stream":%q,"attributes":{"latency":%d}}`, stream, latency.Milliseconds())
+		_, err := proxy.Toxics.AddToxicJson(strings.NewReader(toxic))
+		must(b, err)
 	}
-	b.Cleanup(func() { _ = l.Close() })
-	return l.Addr().String()
+
+	must(b, proxy.Start())
+	b.Cleanup(proxy.Stop)
+	return proxy.Listen
 }
 
 // median reports the median duration of do in milliseconds.
