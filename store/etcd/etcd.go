@@ -13,7 +13,6 @@ package etcd
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/url"
@@ -46,10 +45,6 @@ type Config struct {
 	// Timeout limits each request to etcd. Defaults to 1 second, so requests may time out during an
 	// etcd leader election, which takes 1 to 2 seconds.
 	Timeout time.Duration
-
-	// TLS configures etcds:// connections, as an alternative to the URL's cacert, cert and key
-	// parameters. Defaults to trusting the system's root certificates.
-	TLS *tls.Config
 }
 
 // DB is an etcd key store. It is safe for concurrent use.
@@ -97,7 +92,7 @@ func Open(c Config) (*DB, error) {
 	}
 	db := &cluster{prefix: cmp.Or(c.Prefix, "retryproof:"), timeout: cmp.Or(c.Timeout, time.Second)}
 
-	secure, err := tlsConfig(u, c.TLS)
+	secure, err := tlsConfig(u)
 	if err != nil {
 		return nil, err
 	}

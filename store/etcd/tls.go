@@ -10,7 +10,7 @@ import (
 )
 
 // tlsConfig returns the TLS configuration for a URL, or nil for etcd://.
-func tlsConfig(u *url.URL, given *tls.Config) (*tls.Config, error) {
+func tlsConfig(u *url.URL) (*tls.Config, error) {
 	query, err := url.ParseQuery(u.RawQuery)
 	if err != nil {
 		return nil, errors.New("etcd: the URL's parameters are malformed; percent-encode special characters")
@@ -22,14 +22,10 @@ func tlsConfig(u *url.URL, given *tls.Config) (*tls.Config, error) {
 	}
 
 	switch {
-	case u.Scheme != "etcds" && (len(query) > 0 || given != nil):
+	case u.Scheme != "etcds" && len(query) > 0:
 		return nil, errors.New("etcd: TLS is configured, but etcd:// is not encrypted; use etcds://")
 	case u.Scheme != "etcds":
 		return nil, nil
-	case given != nil && len(query) > 0:
-		return nil, errors.New("etcd: both Config.TLS and the URL's parameters are set; use one of them")
-	case given != nil:
-		return given, nil
 	}
 
 	files := transport.TLSInfo{TrustedCAFile: query.Get("cacert"), CertFile: query.Get("cert"), KeyFile: query.Get("key")}

@@ -1,7 +1,6 @@
 package etcd_test
 
 import (
-	"crypto/tls"
 	"crypto/x509"
 	"net/url"
 	"path/filepath"
@@ -48,15 +47,13 @@ func TestOpen_RejectsUnusableTLSSettings(t *testing.T) {
 	t.Parallel()
 	for _, c := range []etcd.Config{
 		{URL: "etcd://h?cacert=ca.pem"},
-		{URL: "etcd://h", TLS: &tls.Config{}},
-		{URL: "etcds://h?cacert=ca.pem", TLS: &tls.Config{}},
 		{URL: "etcds://h?cacert=missing.pem"},
 		{URL: "etcds://h?cert=client.pem"},
 		{URL: "etcds://h?ca=ca.pem"},
 		{URL: "etcds://h?cacert=%"},
 	} {
 		if _, err := etcd.Open(c); err == nil {
-			t.Errorf("%s with Config.TLS set: %t: got no error", c.URL, c.TLS != nil)
+			t.Errorf("%s: got no error", c.URL)
 		}
 	}
 }
