@@ -29,6 +29,9 @@ type Client[Tx any] struct {
 
 	keyring core.Keyring
 
+	region string // the part of Config.Service after "@", if any
+	fence  fence  // nil unless there is a Region and callers have homes
+
 	control   *control.Service // carries out the operator actions submitted through package admin
 	observers atomic.Pointer[[]Observer]
 
@@ -67,6 +70,10 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 		operations: map[string]bool{},
 		consumers:  map[string]*subscription{},
 	}
+	if err := c.initRegion(); err != nil {
+		return nil, err
+	}
+
 	c.AddObserver(config.Observer)
 	c.initControl()
 	c.tasks.Add(worker.Loop{Name: "prune", Idle: time.Minute, MinBatch: minPruned, Step: c.prune})

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -22,6 +23,9 @@ type Config struct {
 	// Replicas use the same name, and services that share a database use different ones.
 	// Idempotency keys are stored under this name, so it must never change: to [Once] and to
 	// subscriptions, a renamed service is a new one. Operations detect it; see OtherServices.
+	//
+	// If Regions write to their own replicas of the database, append the Region, as in "orders@eu".
+	// Keys are then shared, and each Region runs its own background work. See docs/guides/scaling-out.md.
 	Service string
 
 	// OtherServices names the services in the same database that have an operation with the same name
@@ -75,9 +79,9 @@ type Config struct {
 	KeyStore store.DB
 
 	// StrongClaims makes KeyStore, rather than the main database, decide which attempt holds the
-	// idempotency key of an [Operation]; it does not affect [Once]. Set it if the service runs in
-	// several cloud regions that each write to their own replica of the main database. KeyStore
-	// must then be linearizable across regions, as etcd is, and [Runner.Do] fails while it is down.
+	// idempotency key of an [Operation]. KeyStore must then be linearizable across Regions, as etcd
+	// is, and [Runner.Do] fails while it is down. If Service names a Region and callers have no homes,
+	// each key, including those of [Once] and [Runner.Start], stays with the first Region that uses it.
 	StrongClaims bool
 
 	// FingerprintSecrets are optional HMAC keys for the stored fingerprints (hashes) of requests.
@@ -130,8 +134,10 @@ func (c Config) withDefaults() Config {
 }
 
 func (c Config) validate() error {
+	service, region, regional := strings.Cut(c.Service, "@")
 	return errors.Join(
-		checkName("Config.Service", c.Service),
+		checkName("Config.Service", service),
+		require(!regional || namePattern.MatchString(region), "the Region in Config.Service is not a valid name"),
 		notNegative("Config.InboxRetention", c.InboxRetention),
 		notNegative("Config.Timeout", c.Timeout),
 		notNegative("Config.ClockSkew", c.ClockSkew),

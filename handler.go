@@ -48,7 +48,7 @@ func (b *batchCall[Tx]) run(ctx context.Context) error {
 	for i, d := range deliveries {
 		b.blame(i)
 		m := newMessage(d.Message, d.Attempt)
-		m.SentAt, m.consumer = d.SentAt, b.consumer
+		m.SentAt, m.consumer = d.SentAt, b.identity
 		if !b.types.Has(m.Type) {
 			return ErrUnknownType
 		}
@@ -114,7 +114,7 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 	keys := make([]core.InboxEntry, len(b.messages))
 	for i, m := range b.messages {
 		keys[i] = core.InboxEntry{
-			Consumer:  b.consumer,
+			Consumer:  b.identity,
 			Source:    m.Source,
 			Type:      m.Type,
 			EventID:   m.ID,
@@ -173,7 +173,7 @@ func (b *batchCall[Tx]) handleNew(ctx context.Context, tx Tx, first []bool) erro
 		if b.tooOld(m) {
 			return errTooOld
 		}
-		if err := b.handle(own, tx, m); err != nil {
+		if err := b.handle(b.client.withEventTime(own, m), tx, m); err != nil {
 			return err
 		}
 		b.batch.Current.Store(nil)

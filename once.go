@@ -38,7 +38,7 @@ func Once[Tx, In, Out any](
 	fn func(ctx context.Context, tx Tx) (Out, error), opts ...OnceOption,
 ) (_ Out, err error) {
 	var zero Out
-	call := &onceCall[Tx]{options: core.Apply(opts), client: c, id: engine.OnceID(c.config.Service, scope), caller: scope.Caller}
+	call := &onceCall[Tx]{options: core.Apply(opts), client: c, id: engine.OnceID(c.config.Service, scope), scope: scope}
 	call.info = infoOf(call.options)
 	*call.info = Info{ID: call.id}
 
@@ -97,7 +97,7 @@ type onceCall[Tx any] struct {
 	info        *Info
 	client      *Client[Tx]
 	id          retrytype.ID
-	caller      string
+	scope       retrytype.Scope
 	fingerprint retrytype.Fingerprint
 	redacted    []byte // redacted copy of the result, kept if the caller's data is erased
 	failed      bool   // the result reports a final failure
@@ -110,6 +110,9 @@ type onceFunc[Tx any] func(context.Context, Tx) ([]byte, error)
 var errInProgress = engine.Decision{Action: engine.Busy, RetryAfter: time.Second}.Err()
 
 func (o *onceCall[Tx]) runOrWait(ctx context.Context, fn onceFunc[Tx]) (row *engine.OnceKey, err error) {
+	if err := o.client.reserve(ctx, o.id, o.scope); err != nil {
+		return o.readBack(ctx, err)
+	}
 	if o.options.Void {
 		return o.void(ctx)
 	}
@@ -188,7 +191,7 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*engine.O
 		if o.failed {
 			row.State = engine.Failed
 		}
-		return putKey(ctx, db, row, existing != nil, now)
+		return o.putKey(ctx, db, row, existing != nil, now)
 	})
 	if found, ok := errors.AsType[*keyExists](err); ok {
 		o.duplicate = true
@@ -202,7 +205,7 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*engine.O
 //
 // An expired row is replaced, not deleted beforehand, so that a status check still finds the earlier
 // request if this one rolls back.
-func putKey(ctx context.Context, db store.DB, row *engine.OnceKey, replace bool, now time.Time) error {
+func (o *onceCall[Tx]) putKey(ctx context.Context, db store.DB, row *engine.OnceKey, replace bool, now time.Time) error {
 	get := engine.OnceKeys.GetFresh
 	if replace {
 		get = engine.OnceKeys.Get
@@ -215,7 +218,7 @@ func putKey(ctx context.Context, db store.DB, row *engine.OnceKey, replace bool,
 				return store.Conflict(nil)
 			}
 			engine.OnceKeys.Put(tx, row)
-			return nil
+			return o.client.admit(tx, o.scope)
 		},
 	})
 }
@@ -253,11 +256,12 @@ func (o *onceCall[Tx]) block(ctx context.Context, state retrytype.State) (*engin
 	err := o.client.db.Update(ctx, store.Op{
 		Name: "once.block",
 		Decide: func(tx *store.Tx) error {
-			if row = engine.OnceKeys.Get(tx, store.S(o.id)); row == nil {
-				row = o.newRow(state)
-				engine.OnceKeys.Put(tx, row)
+			if row = engine.OnceKeys.Get(tx, store.S(o.id)); row != nil {
+				return nil
 			}
-			return nil
+			row = o.newRow(state)
+			engine.OnceKeys.Put(tx, row)
+			return o.client.admit(tx, o.scope)
 		},
 	})
 	if err != nil {
@@ -269,8 +273,8 @@ func (o *onceCall[Tx]) block(ctx context.Context, state retrytype.State) (*engin
 func (o *onceCall[Tx]) newRow(state retrytype.State) *engine.OnceKey {
 	return &engine.OnceKey{
 		ID:          o.id,
-		Service:     o.client.config.Service,
-		Caller:      o.caller,
+		Service:     core.WithoutRegion(o.client.config.Service),
+		Caller:      o.scope.Caller,
 		Fingerprint: core.StoredForm(o.fingerprint),
 		State:       state,
 	}

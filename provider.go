@@ -66,6 +66,9 @@ func (r *Runner[Tx, In, Reply, Out]) call(ctx, values context.Context, g engine.
 // query makes one background attempt at the unfinished operation g. If its outcome is unknown, query
 // repeats Operation.Call if that is safe, and falls back to Operation.Lookup.
 func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) (engine.Finding, error) {
+	if f, err := r.client.followCaller(ctx, g.Scope); err != nil {
+		return f, &core.NoEffect{Err: err}
+	}
 	if g.State == engine.Pending {
 		return r.firstCall(ctx, g)
 	}

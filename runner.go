@@ -164,6 +164,7 @@ func (c *Client[Tx]) records(operation string) engine.Records {
 		DB:      c.db,
 		Service: c.config.Service,
 		Name:    operation,
+		Admit:   c.admit,
 		Transact: func(ctx context.Context, opts store.TxOptions, f func(context.Context, store.DB) error) error {
 			return c.transactWithRetry(core.HideFromPool(ctx), opts, func(ctx context.Context, tx Tx) error {
 				return f(store.ContextWithTx(ctx, c.db, tx), c.db.Within(tx))
@@ -349,6 +350,9 @@ func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope retry
 	}
 	if err = cmp.Or(CheckExternalCall(ctx), err); err == nil && !r.definition.Verified() {
 		err = r.verify()
+	}
+	if err == nil {
+		err = r.reserve(ctx, request)
 	}
 	return request, err
 }

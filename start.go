@@ -47,10 +47,13 @@ func (r *Runner[Tx, In, Reply, Out]) Start(ctx context.Context, tx Tx, scope ret
 	err = cmp.Or(
 		missing,
 		err,
-		require(!c.config.StrongClaims, "Start cannot take a claim in Config.KeyStore, as StrongClaims requires; use Do"),
+		require(!c.config.StrongClaims || c.region != "", "with StrongClaims, Start requires a Region in Config.Service"),
 		r.definition.Disabled(), // verifying it here could wait for tx; the background task does that
 	)
-	if err = cmp.Or(err, r.setInput(ctx, &request, in, "")); err != nil {
+	if err = cmp.Or(err, r.setInput(ctx, &request, in, "")); err == nil {
+		err = r.reserve(ctx, request)
+	}
+	if err != nil {
 		return err
 	}
 
@@ -58,6 +61,7 @@ func (r *Runner[Tx, In, Reply, Out]) Start(ctx context.Context, tx Tx, scope ret
 	defer cancel()
 
 	now := c.config.Clock.Now()
+	since, _ := ctx.Value(eventTimeKey{}).(time.Time)
 	g, err := r.within(tx).Schedule(ctx, engine.BeginParams{
 		Scope:       request.Scope,
 		GuardID:     request.GuardID,
@@ -67,7 +71,7 @@ func (r *Runner[Tx, In, Reply, Out]) Start(ctx context.Context, tx Tx, scope ret
 		Prepare:     request.Prepare,
 		Replace:     true,
 		Now:         now,
-		DueAt:       slices.MaxFunc([]time.Time{now, options.at}, time.Time.Compare),
+		DueAt:       slices.MaxFunc([]time.Time{cmp.Or(since, now), options.at}, time.Time.Compare),
 		GiveUpAt:    options.giveUpAt,
 	})
 	if err != nil {

@@ -46,8 +46,10 @@ type Message struct {
 // differs between subscriptions.
 func (m Message) Scope() retrytype.Scope {
 	key := retrytype.Derive("msg", m.Source, m.Service, m.Type, m.ID)
-	return retrytype.Scope{Endpoint: "subscription " + m.consumer, Key: retrytype.Key(key)}
+	return retrytype.Scope{Endpoint: messageEndpoint + m.consumer, Key: retrytype.Key(key)}
 }
+
+const messageEndpoint = "subscription "
 
 func newMessage(m queue.Message, attempt int) Message {
 	message := Message{
@@ -78,7 +80,8 @@ type SubscribeOption func(*subscription)
 type subscription struct {
 	*inbox.Consumer
 
-	consumer    string // the subscription's full name at the broker and in the inbox
+	consumer    string // the subscription's full name at the broker
+	identity    string // its name in the inbox, which has no Region
 	types       outbox.Types
 	formerName  string
 	concurrency int
@@ -168,7 +171,7 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	}
 	stored := cmp.Or(s.formerName, name)
 	records := inbox.Records{DB: c.db, Service: c.config.Service, Subscription: stored}
-	s.consumer = records.Name()
+	s.consumer, s.identity = records.Name(), core.WithoutRegion(records.Service)+"/"+stored
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -178,6 +181,8 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 		require(handle != nil, "Subscribe requires a handler"),
 		require(c.source() != nil, "cannot subscribe: the value in Config.Queue has no methods for receiving messages; "+
 			"set it to a full queue.Queue, or to nil to deliver events through the database"),
+		require(c.region == "" || c.config.Queue == nil, "a service with a Region cannot subscribe at a broker, "+
+			"which could redeliver a message to another Region; set Config.Queue to nil"),
 		require(c.consumers[name] == nil && c.consumers[stored] == nil, "Subscribe was already called with this name; use a unique name"),
 		require(s.concurrency > 0, "the argument of WithConcurrency must be positive"),
 		require(s.types == nil || len(s.types) > 0, "Types requires at least one type"),

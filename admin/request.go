@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
@@ -148,7 +149,7 @@ func (a *Admin) otherRequest(ctx context.Context, id retrytype.ID) (Request, err
 	}
 
 	key, err := engine.OnceKeys.Find(ctx, a.service.DB, store.S(id))
-	if key == nil || key.Service != a.service.Name {
+	if key == nil || key.Service != core.WithoutRegion(a.service.Name) {
 		return Request{}, cmp.Or(err, notFound("request not found; it may have expired or not arrived yet"))
 	}
 

@@ -3,13 +3,14 @@
 #
 #   scripts/services.sh run [--only LIST] -- CMD [ARG]...
 #
-# LIST is comma-separated: postgres, replica, pgbouncer, nats, kafka, rabbitmq, dynamodb, sqs,
+# LIST is comma-separated: postgres, replica, postgres16, pgbouncer, nats, kafka, rabbitmq, dynamodb, sqs,
 # mysql, valkey, stripe, etcd, chromium, interop. The default is all. The script exports the variables below and
 # exits with CMD's status. If a variable is already set, its service is not started.
 #
 #   RETRYPROOF_TEST_POSTGRES          PostgreSQL with default durability (fsync on)
 #   RETRYPROOF_TEST_POSTGRES_REPLICA  a read-only hot standby
 #   RETRYPROOF_TEST_POSTGRES_PAIR     command that starts a primary and standby and prints their URLs
+#   RETRYPROOF_TEST_POSTGRES_16       binaries of PostgreSQL 16 or later, from conda-forge if necessary
 #   RETRYPROOF_TEST_PGBOUNCER         PgBouncer with pool_mode=transaction
 #   RETRYPROOF_TEST_MYSQL             MariaDB, or the MySQL server binary that $MYSQLD names
 #   RETRYPROOF_TEST_MYSQL_SPARE       a second server, whose global settings a test may change
@@ -271,6 +272,18 @@ new_pair() {
   new_standby "$home/standby" "$primary"
   pg_url "$primary"
   pg_url "$port"
+}
+
+# Logical replication in both directions needs version 16.
+find_or_install_postgres16() {
+  local pg_bin # the other servers keep theirs
+  if find_postgres && (($("$pg_bin/postgres" -V | grep -oE '[0-9]+' | head -n 1) >= 16)); then
+    export RETRYPROOF_TEST_POSTGRES_16=$pg_bin
+  elif conda_install postgres16 'postgresql>=16'; then
+    export RETRYPROOF_TEST_POSTGRES_16=$dir/postgres16/bin
+  else
+    missing "PostgreSQL 16" "install it or a later version, or install micromamba"
+  fi
 }
 
 find_or_install_patroni() {
@@ -695,7 +708,7 @@ run_command() {
 }
 
 main() {
-  local all=postgres,replica,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd,chromium,interop
+  local all=postgres,replica,postgres16,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd,chromium,interop
   local service
   only=$all
   [[ ${1:-} == run ]] || usage
@@ -723,6 +736,7 @@ main() {
   install_tools
   if wanted postgres RETRYPROOF_TEST_POSTGRES; then start_postgres; fi
   if wanted replica RETRYPROOF_TEST_POSTGRES_REPLICA; then start_replica; fi
+  if wanted postgres16 RETRYPROOF_TEST_POSTGRES_16; then find_or_install_postgres16; fi
   if wanted pgbouncer RETRYPROOF_TEST_PGBOUNCER; then start_pgbouncer; fi
   if wanted mysql RETRYPROOF_TEST_MYSQL; then start_mysql; fi
   if wanted nats RETRYPROOF_TEST_NATS; then start_nats; fi

@@ -105,6 +105,8 @@ func (p portable) Transact(ctx context.Context, opts TxOptions, f func(context.C
 	})
 }
 
+func (p portable) Unwrap() any { return p.DB }
+
 func (portable) Within(tx *Tx) DB { return rowTx{tx} }
 
 // rowTx adapts an open transaction to the [DB] interface, so that code written for a DB reads and

@@ -11,6 +11,7 @@ require (
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/retryproof/retryproof v0.0.0
+	github.com/retryproof/retryproof/examples v0.0.0
 	github.com/retryproof/retryproof/patterns v0.0.0
 	github.com/retryproof/retryproof/payments v0.0.0
 	github.com/retryproof/retryproof/queue/kafka v0.0.0
@@ -31,7 +32,11 @@ require (
 	github.com/aws/aws-sdk-go-v2/service/sqs v1.54.1 // indirect
 	github.com/jackc/pgio v1.0.0 // indirect
 	github.com/jackc/pglogrepl v0.0.0-20251213150135-2e8d0df862c1 // indirect
+	github.com/jinzhu/inflection v1.0.0 // indirect
+	github.com/jinzhu/now v1.1.5 // indirect
+	github.com/standard-webhooks/standard-webhooks/libraries v1.3.0 // indirect
 	github.com/stripe/stripe-go/v85 v85.0.0 // indirect
+	gorm.io/gorm v1.31.2 // indirect
 )
 
 require (
@@ -97,9 +102,9 @@ require (
 	golang.org/x/sync v0.25.0 // indirect
 	golang.org/x/sys v0.51.0 // indirect
 	golang.org/x/text v0.45.0 // indirect
-	google.golang.org/genproto/googleapis/api v0.0.0-20260817212433-ac3dfec99bb1 // indirect
-	google.golang.org/genproto/googleapis/rpc v0.0.0-20261202194610-22e8acf14972 // indirect
-	google.golang.org/grpc v1.85.0 // indirect
+	google.golang.org/genproto/googleapis/api v0.0.0-20260921155816-b14227669459 // indirect
+	google.golang.org/genproto/googleapis/rpc v0.0.0-20261208174415-ec42e8b014cb // indirect
+	google.golang.org/grpc v1.86.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
 	gopkg.in/tomb.v1 v1.0.0-20141024135613-dd632973f1e7 // indirect
 	modernc.org/libc v1.80.1 // indirect
@@ -110,6 +115,12 @@ require (
 
 replace (
 	github.com/retryproof/retryproof => ..
+	github.com/retryproof/retryproof/contrib/connect => ../contrib/connect
+	github.com/retryproof/retryproof/contrib/echo => ../contrib/echo
+	github.com/retryproof/retryproof/contrib/gin => ../contrib/gin
+	github.com/retryproof/retryproof/contrib/grpc => ../contrib/grpc
+	github.com/retryproof/retryproof/contrib/internal/rpc => ../contrib/internal/rpc
+	github.com/retryproof/retryproof/examples => ../examples
 	github.com/retryproof/retryproof/patterns => ../patterns
 	github.com/retryproof/retryproof/payments => ../payments
 	github.com/retryproof/retryproof/queue/kafka => ../queue/kafka

@@ -37,7 +37,7 @@ func (s *Service) receiveDeposit(w http.ResponseWriter, r *http.Request) {
 	// The signature covers Webhook-Id, and redeliveries keep it.
 	scope := retrytype.Scope{
 		Endpoint: "deposit-webhook",
-		Caller:   "bank",
+		Caller:   in.Account, // whose rows it updates, which decides the home Region
 		Key:      retrytype.Key(r.Header.Get("Webhook-Id")),
 	}
 	apply := func(ctx context.Context, tx pgx.Tx) (int64, error) {

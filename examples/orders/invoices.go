@@ -33,8 +33,8 @@ func (s *Service) invoiceToday(ctx context.Context) (int, error) {
 	today := s.client.Config().Clock.Now().UTC().Format(time.DateOnly)
 
 	_, err := s.Invoice(ctx, today)
-	if retrytype.CodeOf(err) == retrytype.CodeInProgress {
-		return 0, nil // another replica is running it; the next tick checks again
+	if code := retrytype.CodeOf(err); code == retrytype.CodeInProgress || code == retrytype.CodeOtherRegion {
+		return 0, nil // another replica or Region is running it; the next tick checks again
 	}
 	return 0, err
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -68,7 +69,7 @@ type Claims struct {
 }
 
 func (k Claims) id(s retrytype.Scope) string {
-	return string(retrytype.Derive("scope", k.Service, k.Name, s.Endpoint, s.Caller, string(s.Key)))
+	return string(retrytype.Derive("scope", core.WithoutRegion(k.Service), k.Name, s.Endpoint, s.Caller, string(s.Key)))
 }
 
 // updateClaim runs decide in one transaction on the row of a claim, which is nil if it is absent.

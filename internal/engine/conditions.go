@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -83,6 +84,7 @@ func (g *Guard) takeOver(a TakeOverParams) bool {
 // first check with s.Moves that the change is allowed.
 func (g *Guard) move(s TransitionParams) {
 	g.State, g.ChangedBy, g.UpdatedAt = s.To, s.By, micro(s.Now)
+	g.Service = cmp.Or(s.Service, g.Service)
 	g.Release(s.Now, s.NextAt, s.Cause)
 	g.Halted = g.Halted && !s.Manual
 	if !s.WaitUntil.IsZero() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -79,9 +80,13 @@ func (d *Definition) Verify(ctx context.Context) error {
 		return nil
 	}
 
-	var own, missing, namesake *definition
+	var own, missing, namesake, stranger *definition
 	err := definitions.Each(ctx, r.DB, store.List{}, func(stored *definition) bool {
 		switch {
+		case inOtherRegion(stored.service, r.Service):
+			if stored.name == r.Name && stored.sample != d.Sample() {
+				stranger = stored
+			}
 		case stored.service != r.Service:
 			if stored.name == r.Name && !slices.Contains(d.OtherServices, stored.service) {
 				namesake = stored
@@ -96,6 +101,9 @@ func (d *Definition) Verify(ctx context.Context) error {
 
 	switch {
 	case err != nil:
+	case stranger != nil:
+		return d.disable(ctx, fmt.Errorf("operation %q derives other keys in %q; "+
+			"create each Region's database as a copy, so that it has the same installation ID", r.Name, stranger.service))
 	case own == nil && missing != nil:
 		return d.disable(ctx, fmt.Errorf("operation %q is new and %q is no longer defined; "+
 			"set Operation.RenamedFrom, or list %[2]q in Config.OtherOperations", r.Name, missing.name))
@@ -116,6 +124,11 @@ func (d *Definition) Verify(ctx context.Context) error {
 
 	d.renewAt.Store(new(now.Add(seenInterval)))
 	return nil
+}
+
+func inOtherRegion(other, service string) bool {
+	name, _, regional := strings.Cut(service, "@")
+	return regional && other != service && strings.HasPrefix(other, name+"@")
 }
 
 // disable reports an unsafe change. It returns an error whose outcome is Unknown, since an earlier

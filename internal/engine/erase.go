@@ -37,7 +37,7 @@ func Scan(ctx context.Context, db store.DB, service, cursor string) (b Batch, er
 		if len(b.Keys) == ScanPage {
 			b.Next = keysCursor + string(b.Keys[ScanPage-1].ID)
 		}
-		b.Keys = slices.DeleteFunc(b.Keys, func(k *OnceKey) bool { return k.Service != service })
+		b.Keys = slices.DeleteFunc(b.Keys, func(k *OnceKey) bool { return !sameService(k.Service, service) })
 		return b, err
 	}
 

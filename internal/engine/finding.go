@@ -18,6 +18,7 @@ type Finding struct {
 	Reference string          // the provider's ID for the call, such as a charge ID, if known
 
 	WaitUntil time.Time // if set, when the provider expects to have decided
+	Service   string    // if set, the service in another Region that must continue the operation
 
 	// Mismatch, if set, describes how the provider's record differs from the operation's input. Such
 	// a finding is recorded as a conflict and does not decide the outcome.

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -10,8 +11,18 @@ import (
 
 // belongsTo reports whether the row is an operation of the service. A tombstone no longer says.
 func (r *guardRow) belongsTo(service string) bool {
-	return r.guard.State != Released && (r.guard.Service == service || r.guard.Tombstone())
+	return r.guard.State != Released && (sameService(r.guard.Service, service) || r.guard.Tombstone())
 }
+
+func sameService(a, b string) bool { return core.WithoutRegion(a) == core.WithoutRegion(b) }
+
+// foreign reports whether the row is an operation that another Region runs. This copy may be out of
+// date, and writing it would overwrite the original. r may be nil.
+func (r *guardRow) foreign(service string) bool {
+	return r != nil && r.guard.State != Released && !r.guard.Tombstone() && r.guard.Service != service
+}
+
+var errForeign = retrytype.Reject(retrytype.CodeOtherRegion, "another Region runs this operation", nil)
 
 // FindGuard returns the [Guard] with the given ID, or nil if the service has no such operation.
 func FindGuard(ctx context.Context, db store.DB, service string, id retrytype.ID) (*Guard, error) {
@@ -52,7 +63,7 @@ func AddConflict(ctx context.Context, db store.DB, service string, id retrytype.
 		conflict := Conflict{Service: service, ID: id, Detail: e.Detail, At: e.At}
 		isNew := conflicts.Get(tx, store.S(service), store.S(id)) == nil
 
-		if row := guards.Get(tx, store.S(id)); row != nil && row.belongsTo(service) {
+		if row := guards.Get(tx, store.S(id)); row != nil && row.belongsTo(service) && !row.foreign(service) {
 			conflict.Operation = row.guard.Name
 			if isNew = addEvidence(tx, id, e); isNew {
 				row.noted = true

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -64,5 +65,5 @@ func ShortID(kind string, parts ...string) retrytype.ID {
 // OnceID returns the primary key of the [OnceKey] record for a retryproof.Once call. It is a hash
 // of the service name and the request's endpoint, caller and idempotency key.
 func OnceID(service string, s retrytype.Scope) retrytype.ID {
-	return ShortID("key", service, s.Endpoint, s.Caller, string(s.Key))
+	return ShortID("key", core.WithoutRegion(service), s.Endpoint, s.Caller, string(s.Key))
 }

@@ -34,6 +34,10 @@ type Records struct {
 	// Redact, if set, returns what a finished operation keeps of its input.
 	Redact func(input []byte) []byte
 
+	// Admit, if set, rejects an update that takes or frees a key, or runs application code, outside the
+	// home Region of the scope's caller.
+	Admit func(*store.Tx, retrytype.Scope) error
+
 	// Transact runs f in an application transaction. f receives a context that carries the
 	// transaction, and a db whose calls join it. It is needed only for updates that run application
 	// code: a [Hook] or TransitionParams.Commit.
@@ -70,7 +74,7 @@ type change struct {
 	now time.Time
 	row *guardRow // nil if it is absent
 
-	hooked *Guard // the guard that the transaction inserted or released, to be passed to the [Hook]
+	hooked *Guard // the guard for Records.Admit and the [Hook], if the transaction needs them
 }
 
 // update runs decide as the update op on the operation id. If decide inserts or releases the
@@ -84,7 +88,9 @@ func update[T any](
 	op.Decide = func(tx *store.Tx) (err error) {
 		c := &change{Records: r, tx: tx, now: op.Now, row: guards.GetFresh(tx, store.S(id))}
 		result, err = decide(c)
-		hooked = c.hooked
+		if hooked = c.hooked; err == nil && hooked != nil && r.Admit != nil {
+			err = r.Admit(tx, hooked.Scope)
+		}
 		return err
 	}
 
@@ -148,6 +154,8 @@ func (r Records) TakeOverGuard(ctx context.Context, a TakeOverParams) (*Guard, e
 
 	return update(ctx, r, opOn("operation.takeover", a.GuardID, a.Now), a.GuardID, hook, func(c *change) (*Guard, error) {
 		switch {
+		case c.row.foreign(r.Service):
+			return nil, errForeign
 		case a.Insert && (c.row == nil || c.row.guard.State == Released && c.row.guard.Owner == a.GuardFrom):
 			c.insert(a.BeginParams)
 		case c.row != nil && c.row.guard.takeOver(a):
@@ -183,6 +191,9 @@ func (r Records) transition(ctx context.Context, s TransitionParams) (Transition
 			// Do not record s.Inbox either, so that a redelivery of the message can still be applied.
 			return out, nil
 		}
+		if c.row.foreign(r.Service) {
+			return out, errForeign
+		}
 
 		g := &c.row.guard
 		out.Repeat = s.Inbox != nil && !inbox.Once(c.tx, *s.Inbox)
@@ -193,7 +204,9 @@ func (r Records) transition(ctx context.Context, s TransitionParams) (Transition
 		}
 
 		if out.Moved {
-			c.move(s)
+			if c.move(s); s.Commit != nil {
+				c.hooked = g
+			}
 		}
 		g.Halted = g.Halted || s.Halt
 		if saved := g.saveReply(s); saved || s.Halt || out.Moved || out.Noted {
@@ -284,5 +297,5 @@ func (r Records) Find(ctx context.Context, id retrytype.ID) (*Guard, error) {
 }
 
 func (r Records) owns(row *guardRow) bool {
-	return row != nil && (row.guard.Tombstone() || row.guard.Service == r.Service && row.guard.Name == r.Name)
+	return row != nil && (row.guard.Tombstone() || sameService(row.guard.Service, r.Service) && row.guard.Name == r.Name)
 }

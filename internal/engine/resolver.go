@@ -192,7 +192,7 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, next retrytype.State
 		e.observe(ObservedStillUnknown, g.ID)
 	}
 
-	s := TransitionParams{ID: g.ID, From: []retrytype.State{g.State}, To: next, By: g.Owner, Fenced: true, Now: now}
+	s := TransitionParams{ID: g.ID, From: []retrytype.State{g.State}, To: next, By: g.Owner, Fenced: true, Now: now, Service: f.Service}
 	s.NextAt, s.Cause, s.Halt = r.Queue.Next(&g.Item, now, cause), cause, errors.Is(cause, core.ErrEnded)
 	noLater := func(limit time.Time) { s.NextAt = slices.MinFunc([]time.Time{s.NextAt, limit}, time.Time.Compare) }
 
@@ -242,11 +242,15 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 			return false, ErrNotFound
 		case c.row.guard.State == Void:
 			return false, nil
+		case c.row.foreign(records.Service):
+			return false, errForeign
 		case c.row.guard.State != Scheduled || c.row.guard.Due().Before(lost):
 			return false, retrytype.Reject(retrytype.CodeStateChanged, "the operation may have been attempted, so it cannot be canceled", nil)
 		}
 
-		c.hooked = c.row.out()
+		if r.Abort != nil {
+			c.hooked = c.row.out()
+		}
 		c.move(TransitionParams{To: Void, By: by, Now: now, Evidence: NewEvidence(EvidenceResolution, "", by, reason, now)})
 		c.put()
 		return true, nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -132,5 +133,5 @@ func (r *Routes) owners(ctx context.Context, owner string, group uint32) ([]stri
 
 // OperationID returns the default ID of a request to the named operation.
 func OperationID(service, name string, s retrytype.Scope) retrytype.ID {
-	return ShortID("op", service, name, s.Endpoint, s.Caller, string(s.Key))
+	return ShortID("op", core.WithoutRegion(service), name, s.Endpoint, s.Caller, string(s.Key))
 }

@@ -127,6 +127,9 @@ type TransitionParams struct {
 	Fenced bool   // require By to hold the lease, or to be reporting the outcome of its own call
 	Now    time.Time
 
+	// Service, if set, hands the operation over to that service in another Region.
+	Service string
+
 	// Manual marks an operator's decision, which clears Guard.Halted. Halt sets that flag, even if the
 	// state change is rejected, so that only an operator can run the application's Commit function
 	// again.

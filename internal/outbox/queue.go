@@ -199,7 +199,7 @@ func (q *Queue) lease(ctx context.Context, rows []Row, now time.Time) ([]queue.D
 
 func (q *Queue) delivery(row *Row) queue.Delivery {
 	m := row.Message()
-	m.Source = q.Service
+	m.Source = core.WithoutRegion(q.Service)
 	return queue.Delivery{
 		Message:      m,
 		Subscription: row.Owner,

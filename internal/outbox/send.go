@@ -182,7 +182,7 @@ func (r *Row) Message() queue.Message {
 	}
 
 	return queue.Message{
-		Source:  r.Owner,
+		Source:  core.WithoutRegion(r.Owner),
 		ID:      r.Installation.Name(r.ID),
 		Type:    r.Type,
 		Group:   r.Installation.Name(r.Group),

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/store"
 )
@@ -187,7 +188,7 @@ func (s *Scheduler) MarkRestored(ctx context.Context) error {
 // lineage returns a value that changes when the database may have lost commits, as in a failover, or
 // "" if the driver cannot tell.
 func (s *Scheduler) lineage() string {
-	if db, ok := s.DB.(interface{ Lineage() string }); ok {
+	if db, ok := core.As[interface{ Lineage() string }](s.DB); ok {
 		return db.Lineage()
 	}
 	return ""

@@ -18,6 +18,7 @@ const (
 	EnvPostgres        = "RETRYPROOF_TEST_POSTGRES"
 	EnvPostgresReplica = "RETRYPROOF_TEST_POSTGRES_REPLICA"
 	EnvPostgresPair    = "RETRYPROOF_TEST_POSTGRES_PAIR"
+	EnvPostgres16      = "RETRYPROOF_TEST_POSTGRES_16"
 	EnvPgBouncer       = "RETRYPROOF_TEST_PGBOUNCER"
 	EnvMySQL           = "RETRYPROOF_TEST_MYSQL"
 	EnvMySQLSpare      = "RETRYPROOF_TEST_MYSQL_SPARE"
@@ -58,6 +59,12 @@ func PostgresPair(t testing.TB) (primary, standby string) {
 
 	t.Fatalf("%s: %v\n%s", EnvPostgresPair, err, output)
 	return "", ""
+}
+
+// Postgres16 returns the directory of the binaries of PostgreSQL 16 or later.
+func Postgres16(t testing.TB) string {
+	t.Helper()
+	return need(t, EnvPostgres16, "PostgreSQL 16")
 }
 
 // StripeMock returns the http:// URL of stripe-mock.

@@ -20,13 +20,12 @@ import (
 //  2. The row replicates to the new home after all earlier commits.
 //  3. [Fence.Enter] commits in the new home, which starts accepting the caller.
 //
-// During the move, requests fail with a retryable error. Operations in flight in the old home can
-// no longer commit there. The new home takes them over, with the same derived keys, when their
-// leases expire.
+// Commits must replicate in order, as they do in PostgreSQL. During the move, requests fail with a
+// retryable error.
 //
-// The fence applies to contexts marked by [WithCaller], which [Router] does for each request.
-// Background tasks have no caller, so run operation recovery in only one Region. Use [NewFenced]
-// to pass a fenced database to retryproof.New.
+// The fence applies to contexts marked by [WithCaller], which [Router] does for each request. Use
+// [NewFenced] to pass a fenced database to retryproof.New. If Config.Service names a Region, the
+// fence also applies to the Scope.Caller of every key, and unfinished operations follow their caller.
 type Fence struct {
 	store.DB
 	// Here is the name of this Region.
@@ -34,20 +33,13 @@ type Fence struct {
 	// Homes assigns each caller (a user or account) its initial home Region. The caller's first
 	// write stores that assignment, so later changes to Homes do not move the caller.
 	Homes Homes
-	// Replicated reports whether this Region has received all writes that a user's or account's
-	// previous home Region (the parameter from) made before [Fence.Leave]. If nil, commits are
-	// assumed to replicate in order, as in PostgreSQL. DynamoDB global tables replicate out of
-	// order, so for them return true only after waiting longer than the replication lag.
-	Replicated func(ctx context.Context, from string) (bool, error)
 }
 
 // homeRow holds the home Region of a caller (a user or account) and, while the caller is being
 // moved, the destination Region.
 type homeRow struct {
 	caller, home, next string
-	// commits counts the transactions that [Fenced.Transact] has committed for this user or
-	// account. Each increments it in order to lock this row against a concurrent move to another
-	// Region.
+	// commits counts the calls of [Fence.Admit], which writes it to lock the row against a move.
 	commits int64
 }
 
@@ -115,6 +107,23 @@ func (f Fence) Update(ctx context.Context, op store.Op) error {
 	return f.DB.Update(ctx, op)
 }
 
+// Admit makes tx conditional on this Region being the home of caller, a user or account. It fails
+// like [Fence.Update].
+func (f Fence) Admit(tx *store.Tx, caller string) error {
+	p, err := f.checkHome(tx, caller)
+	if err == nil {
+		p.commits++ // A driver may release the locks of an update that writes nothing.
+		callerHomes.Put(tx, p)
+	}
+	return err
+}
+
+// Region returns f.Here, for retryproof.New.
+func (f Fence) Region() string { return f.Here }
+
+// Unwrap returns f.DB, so that the library can still detect its failovers and replication.
+func (f Fence) Unwrap() any { return f.DB }
+
 // checkHome returns the row that stores the home Region of caller, a user or account. It also
 // returns an error if the home is not this Region or the caller is being moved. It inserts the row
 // if it is missing: databases cannot lock an absent row, so [Fence.Leave] would otherwise not
@@ -167,16 +176,6 @@ func (f Fence) Leave(ctx context.Context, caller, to string) error {
 // [Fence.Leave] started in the old home Region. It is idempotent. Until Leave and all earlier
 // writes have been replicated here, it changes nothing and returns CodeConflict; retry later.
 func (f Fence) Enter(ctx context.Context, caller string) error {
-	seen, err := callerHomes.Find(ctx, f.DB, store.S(caller))
-	if err != nil {
-		return err
-	}
-	if seen != nil && f.Replicated != nil && seen.next == f.Here {
-		if all, err := f.Replicated(ctx, seen.home); err != nil || !all {
-			return store.Conflict(err)
-		}
-	}
-
 	return f.DB.Update(ctx, store.Op{
 		Name:  "region.enter",
 		Reads: []store.Key{callerHomes.At(store.S(caller))},
@@ -185,7 +184,7 @@ func (f Fence) Enter(ctx context.Context, caller string) error {
 			switch {
 			case p != nil && p.home == f.Here && p.next == "":
 				return nil
-			case p == nil || p.next != f.Here, seen == nil || *p != *seen: // Replicated checked only the row read above
+			case p == nil || p.next != f.Here:
 				return retrytype.Reject(retrytype.CodeConflict,
 					"region: Fence.Leave was not called in the caller's old home Region, or has not replicated here yet", nil)
 			}
@@ -249,15 +248,10 @@ func (f Fenced[T]) Transact(
 		if err := do(ctx, tx); err != nil {
 			return err
 		}
-		return fence.Update(ctx, store.Op{
-			Name: "region.check",
-			Decide: func(tx *store.Tx) error {
-				// A driver may release the locks of an update that writes nothing.
-				row := callerHomes.Get(tx, store.S(caller))
-				row.commits++
-				callerHomes.Put(tx, row)
-				return nil
-			},
+		return fence.DB.Update(ctx, store.Op{
+			Name:   "region.check",
+			Reads:  []store.Key{callerHomes.At(store.S(caller))},
+			Decide: func(tx *store.Tx) error { return f.Admit(tx, caller) },
 		})
 	})
 }

@@ -172,10 +172,6 @@ func TestFence_MoveReturnsRetryableErrors(t *testing.T) {
 	code(retrytype.CodeConflict, next.Enter(t.Context(), "ann")) // not replicated yet
 	c.committed(home, nil)
 	c.replicate(1-home, 1)
-	drained := false
-	next.Replicated = func(_ context.Context, from string) (bool, error) { return drained && from == old.Here, nil }
-	code(retrytype.CodeConflict, next.Enter(t.Context(), "ann"))
-	drained = true
 	for range 2 {
 		code("", next.Enter(t.Context(), "ann"))
 	}
@@ -203,36 +199,5 @@ func TestFenced_AppliesInsideTransactions(t *testing.T) {
 		if got := retrytype.CodeOf(err); got != c.want {
 			t.Errorf("%s: got %v, want %q", c.here, err, c.want)
 		}
-	}
-}
-
-// afterRead calls then after each Read.
-type afterRead struct {
-	store.DB
-	then func()
-}
-
-func (db afterRead) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	defer db.then()
-	return db.DB.Read(ctx, keys...)
-}
-
-func TestEnter_ConcurrentLeaveStillWaitsForReplication(t *testing.T) {
-	t.Parallel()
-	db, homes := memory.New(), Homes{Regions: []string{"R1"}}
-	leave := func() {
-		if err := (Fence{DB: db, Here: "R1", Homes: homes}).Leave(t.Context(), "ann", "R2"); err != nil {
-			t.Error(err)
-		}
-	}
-
-	next := Fence{
-		DB:         afterRead{db, leave},
-		Here:       "R2",
-		Homes:      homes,
-		Replicated: func(context.Context, string) (bool, error) { return false, nil },
-	}
-	if err := next.Enter(t.Context(), "ann"); retrytype.CodeOf(err) != retrytype.CodeConflict {
-		t.Errorf("got %v, want %q", err, retrytype.CodeConflict)
 	}
 }

@@ -160,6 +160,3 @@ func (s *Store) Lineage() string {
 	}
 	return fmt.Sprint(p.cluster, "/", p.timeline)
 }
-
-// Lineage is like [Store.Lineage].
-func (s *SQL) Lineage() string { return s.base.Lineage() }

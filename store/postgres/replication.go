@@ -2,6 +2,8 @@ package postgres
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -9,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 )
 
@@ -81,3 +84,27 @@ func (d *database) awaitReplication(ctx context.Context, conn *pgxpool.Conn) err
 	d.unconfirmed.CompareAndSwap(seen, 0)
 	return nil
 }
+
+// selectRegions returns NULL unless logical replication writes to the schema $1. Otherwise it lists the
+// publications of the whole schema, provided that every subscription also covers all of it.
+const selectRegions = `WITH tables AS (
+		SELECT oid FROM pg_class WHERE relkind = 'r' AND relnamespace = to_regnamespace($1::text)),
+	subscribed AS (
+		SELECT count(*) FILTER (WHERE srsubstate = 'r') FROM pg_subscription_rel JOIN tables ON oid = srrelid GROUP BY srsubid)
+	SELECT CASE WHEN EXISTS (TABLE subscribed) THEN ARRAY(
+		SELECT pubname::text FROM pg_publication_tables WHERE schemaname = $1::text GROUP BY pubname
+		HAVING count(*) = ALL (SELECT count(*) FROM tables UNION TABLE subscribed)) END`
+
+// CheckRegion returns an error if logical replication wrote to the store's tables when it was opened,
+// unless they were all replicated, and published under the Region's name. retryproof.New calls it.
+func (s *Store) CheckRegion(region string) error {
+	if s.db.regions == nil || slices.Contains(s.db.regions, region) {
+		return nil
+	}
+	return store.Invalid(fmt.Sprintf("postgres: another server replicates to this database, so Config.Service must end "+
+		"in @ and the name of a publication here (found %q), and every table must be replicated; "+
+		"see docs/guides/scaling-out.md", s.db.regions))
+}
+
+// Unwrap returns the [Store] that s is built on, for retryproof.New.
+func (s *SQL) Unwrap() any { return s.base }

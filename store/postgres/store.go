@@ -35,6 +35,7 @@ type database struct {
 	pool     *pgxpool.Pool
 	config   Config
 	settings settings
+	regions  []string // the result of selectRegions
 	tables   sync.Map // maps each *store.Schema to its generated *statements
 
 	// hiddenRoles is set once the application has switched database roles in a way that the store
@@ -185,6 +186,9 @@ func (s *Store) initialize(ctx context.Context) error {
 
 	if err := d.settings.scan(d.pool.QueryRow(setup, selectSettings)); err != nil {
 		return err
+	}
+	if err := d.pool.QueryRow(setup, selectRegions, d.config.Schema).Scan(&d.regions); err != nil {
+		return withServerMessage(notDone(err))
 	}
 	if d.settings.noFsync {
 		d.config.Logger.Warn("postgres: fsync is off, so a power failure can lose commits and repeat requests; turn it on")

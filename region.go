@@ -1,0 +1,120 @@
+package retryproof
+
+// This file gives each row one writer when Regions write to their own replicas of the database.
+// Background work belongs to the Region in Config.Service. A key belongs to the home of its caller or,
+// with strong claims, to the first Region that uses it.
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// fence is a database that stores the home Region of each caller; see package patterns/region.
+type fence interface {
+	Region() string
+	Home(ctx context.Context, caller string) (string, error)
+	Admit(tx *store.Tx, caller string) error
+}
+
+// initRegion rejects a configuration in which two Regions could write the same row.
+func (c *Client[Tx]) initRegion() error {
+	_, c.region, _ = strings.Cut(c.config.Service, "@")
+	if db, ok := core.As[interface{ CheckRegion(string) error }](c.db); ok {
+		if err := db.CheckRegion(c.region); err != nil {
+			return err
+		}
+	}
+	if c.region == "" {
+		return nil
+	}
+
+	if c.fence, _ = core.As[fence](c.db); c.fence != nil {
+		return require(c.fence.Region() == c.region, "Config.Service and Fence.Here name different Regions")
+	}
+	return require(c.config.StrongClaims, "a service with a Region requires region.NewFenced or Config.StrongClaims")
+}
+
+// shared reports whether several Regions can use a scope. Only one handles the message of a [Message.Scope].
+func (c *Client[Tx]) shared(scope retrytype.Scope) bool {
+	return c.region != "" && !strings.HasPrefix(scope.Endpoint, messageEndpoint+core.WithoutRegion(c.config.Service)+"/")
+}
+
+// admit makes tx conditional on this Region being the home of the scope's caller, if there are homes.
+func (c *Client[Tx]) admit(tx *store.Tx, scope retrytype.Scope) error {
+	if c.fence == nil || !c.shared(scope) {
+		return nil
+	}
+	return c.fence.Admit(tx, scope.Caller)
+}
+
+// followCaller returns an error if the scope's caller has left this Region. Once the caller has a new
+// home, the finding hands the operation over to it.
+func (c *Client[Tx]) followCaller(ctx context.Context, scope retrytype.Scope) (f engine.Finding, _ error) {
+	if c.fence == nil || !c.shared(scope) {
+		return f, nil
+	}
+
+	home, err := c.fence.Home(ctx, scope.Caller)
+	if err == nil && home != c.region {
+		f.Service = core.WithoutRegion(c.config.Service) + "@" + home
+		err = retrytype.Reject(retrytype.CodeOtherRegion, "the caller has moved to Region "+home, nil)
+	}
+	return f, err
+}
+
+// reserve assigns a request to this Region, unless there are homes, and returns an error if another Region
+// was first. Unlike a lease, the assignment cannot be taken over, so it holds at any replication lag.
+func (c *Client[Tx]) reserve(ctx context.Context, id retrytype.ID, scope retrytype.Scope) error {
+	if c.fence != nil || !c.shared(scope) {
+		return nil
+	}
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+
+	claim, err := engine.Claims{DB: c.config.KeyStore}.ClaimKey(ctx, engine.BeginParams{
+		Scope: retrytype.Scope{Key: retrytype.Key(id)},
+		Owner: c.region,
+		Until: c.config.Clock.Now(),
+		Keep:  c.config.Retention,
+	})
+	switch {
+	case err != nil:
+		return &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the key store is unavailable", Err: err}
+	case claim.Owner != c.region:
+		return &retrytype.Error{
+			Code:       retrytype.CodeInProgress,
+			Message:    "this key belongs to Region " + claim.Owner + ", and no result has arrived from there",
+			RetryAfter: time.Second,
+		}
+	}
+	return nil
+}
+
+// reserve is like Client.reserve, but accepts another Region's request if this one could only read it.
+func (r *Runner[Tx, In, Reply, Out]) reserve(ctx context.Context, request engine.Request) error {
+	err := r.client.reserve(ctx, request.GuardID, request.Scope)
+	if err != nil {
+		if g, _ := r.find(ctx, request.GuardID); g != nil && (g.State.Final() || g.State == engine.Scheduled) {
+			return nil
+		}
+	}
+	return err
+}
+
+type eventTimeKey struct{}
+
+// withEventTime makes the operations that the handler of m starts due since the event. A lost Region
+// may have handled m already, so they then count as unknown, like its other due work.
+func (c *Client[Tx]) withEventTime(ctx context.Context, m Message) context.Context {
+	at, err := time.Parse(time.RFC3339, m.Headers["ce-time"])
+	if c.region == "" || err != nil || at.After(c.config.Clock.Now()) {
+		return ctx
+	}
+	return context.WithValue(ctx, eventTimeKey{}, at)
+}

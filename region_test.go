@@ -1,0 +1,79 @@
+package retryproof_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// These tests share one database, as if replication had no lag. Package test/regions has the lag.
+
+func inRegion(name string, keys store.DB) func(*retryproof.Config) {
+	return func(c *retryproof.Config) {
+		c.Service, c.KeyStore, c.StrongClaims = "shop@"+name, keys, true
+		c.OtherServices = []string{"shop"}
+	}
+}
+
+func TestRegion_KeysFromBeforeStayValid(t *testing.T) {
+	t.Parallel()
+	before := newApp(t)
+	after := before.replica(inRegion("east", memory.New()))
+
+	runs := 0
+	for _, a := range []*app{before, after} {
+		_, err := retryproof.Once(t.Context(), a.Client, scope, 1, func(context.Context, store.DB) (int, error) {
+			runs++
+			return runs, nil
+		})
+		a.must(err)
+	}
+	equal(t, "runs", runs, 1)
+
+	first, second := newTopUp(before), newTopUp(after)
+	first.must(first.do())
+	second.must(second.do())
+	equal(t, "calls after the change", len(second.keys), 0)
+	second.must(errOf(after.Record(t.Context(), second.op.ID(scope))))
+}
+
+// A request that is lost in one Region may run again in another, and publish the same event.
+func TestRegion_EventHasOneIdentity(t *testing.T) {
+	t.Parallel()
+	keys := memory.New()
+	east := newApp(t, inRegion("east", keys))
+	west := east.replica(inRegion("west", keys))
+
+	var scopes []retrytype.Scope
+	for _, a := range []*app{east, west} {
+		a.must(a.Subscribe("mail", func(_ context.Context, _ store.DB, m retryproof.Message) error {
+			scopes = append(scopes, m.Scope())
+			equal(t, "Message.Service", m.Service, "shop")
+			return nil
+		}))
+		a.must(a.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+			return a.Publish(ctx, tx, retryproof.Event{ID: "order-1"})
+		}))
+
+		for range 2 {
+			for _, task := range a.Tasks() {
+				a.must(errOf(task.RunOnce(t.Context())))
+			}
+		}
+	}
+
+	equal(t, "messages handled", len(scopes), 1)
+	equal(t, "endpoint", scopes[0].Endpoint, "subscription shop/mail")
+}
+
+func TestNew_RejectsMalformedRegion(t *testing.T) {
+	t.Parallel()
+	for _, service := range []string{"shop@", "@east", "shop@east@west", "shop@east/1"} {
+		_, err := retryproof.New(memory.New(), retryproof.Config{Service: service, KeyStore: memory.New(), StrongClaims: true})
+		equal(t, service, retrytype.CodeOf(err), retrytype.CodeInvalid)
+	}
+}
