@@ -2,8 +2,8 @@
 // requests. Without this, two asynchronously replicated Regions could both execute the same
 // request.
 //
-//	homes := region.Homes{Regions: []string{"R1", "R2"}}
-//	router, err := region.New(region.Config{Here: "R1", Homes: homes, Regions: addresses, Caller: signedIn})
+//	fence := region.NewFenced(db, region.Fence{Here: "R1", Homes: region.Homes{Regions: []string{"R1", "R2"}}})
+//	router, err := region.New(region.Config{Here: "R1", Home: fence.Home, Regions: addresses, Caller: signedIn})
 //	http.Handle("/orders", router.Handler(orders))
 //
 // [Homes] maps callers to Regions and [Router] routes requests accordingly. [Fence] moves a caller

@@ -146,6 +146,11 @@ func (f Fence) checkHome(tx *store.Tx, caller string) (*homeRow, error) {
 	return p, nil
 }
 
+// updateHome runs an update of the row that stores the home of caller.
+func updateHome(ctx context.Context, db store.DB, name, caller string, decide func(*store.Tx) error) error {
+	return db.Update(ctx, store.Op{Name: name, Reads: []store.Key{callerHomes.At(store.S(caller))}, Decide: decide})
+}
+
 // Leave starts moving caller, a user or account, from this Region to another one. It is idempotent.
 // It changes nothing and returns CodeOtherRegion if this Region is not the caller's home, or
 // CodeUnavailable if the caller is already moving to a different Region.
@@ -155,20 +160,16 @@ func (f Fence) Leave(ctx context.Context, caller, to string) error {
 			"region: cannot move the caller: the destination Region is empty or is this Region", nil)
 	}
 
-	return f.DB.Update(ctx, store.Op{
-		Name:  "region.leave",
-		Reads: []store.Key{callerHomes.At(store.S(caller))},
-		Decide: func(tx *store.Tx) error {
-			p, err := f.checkHome(tx, caller)
-			if p.home == f.Here && p.next == to {
-				return nil // a retry of a committed Leave
-			}
-			if err == nil {
-				p.next = to
-				callerHomes.Put(tx, p)
-			}
-			return err
-		},
+	return updateHome(ctx, f.DB, "region.leave", caller, func(tx *store.Tx) error {
+		p, err := f.checkHome(tx, caller)
+		if p.home == f.Here && p.next == to {
+			return nil // a retry of a committed Leave
+		}
+		if err == nil {
+			p.next = to
+			callerHomes.Put(tx, p)
+		}
+		return err
 	})
 }
 
@@ -176,22 +177,18 @@ func (f Fence) Leave(ctx context.Context, caller, to string) error {
 // [Fence.Leave] started in the old home Region. It is idempotent. Until Leave and all earlier
 // writes have been replicated here, it changes nothing and returns CodeConflict; retry later.
 func (f Fence) Enter(ctx context.Context, caller string) error {
-	return f.DB.Update(ctx, store.Op{
-		Name:  "region.enter",
-		Reads: []store.Key{callerHomes.At(store.S(caller))},
-		Decide: func(tx *store.Tx) error {
-			p := callerHomes.Get(tx, store.S(caller))
-			switch {
-			case p != nil && p.home == f.Here && p.next == "":
-				return nil
-			case p == nil || p.next != f.Here:
-				return retrytype.Reject(retrytype.CodeConflict,
-					"region: Fence.Leave was not called in the caller's old home Region, or has not replicated here yet", nil)
-			}
-			p.home, p.next = f.Here, ""
-			callerHomes.Put(tx, p)
+	return updateHome(ctx, f.DB, "region.enter", caller, func(tx *store.Tx) error {
+		p := callerHomes.Get(tx, store.S(caller))
+		switch {
+		case p != nil && p.home == f.Here && p.next == "":
 			return nil
-		},
+		case p == nil || p.next != f.Here:
+			return retrytype.Reject(retrytype.CodeConflict,
+				"region: Fence.Leave was not called in the caller's old home Region, or has not replicated here yet", nil)
+		}
+		p.home, p.next = f.Here, ""
+		callerHomes.Put(tx, p)
+		return nil
 	})
 }
 
@@ -248,10 +245,6 @@ func (f Fenced[T]) Transact(
 		if err := do(ctx, tx); err != nil {
 			return err
 		}
-		return fence.DB.Update(ctx, store.Op{
-			Name:   "region.check",
-			Reads:  []store.Key{callerHomes.At(store.S(caller))},
-			Decide: func(tx *store.Tx) error { return f.Admit(tx, caller) },
-		})
+		return updateHome(ctx, fence.DB, "region.check", caller, func(tx *store.Tx) error { return f.Admit(tx, caller) })
 	})
 }

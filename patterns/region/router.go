@@ -65,12 +65,8 @@ type Config struct {
 	// Region, or "" for an unknown one, and must not block. Defaults to a lookup in Regions.
 	Address func(name string) string
 
-	// Homes assigns each user or account the Region that serves it. By default, this Region serves
-	// them all.
-	Homes Homes
-
-	// Home returns the Region that serves caller, a user or account, and takes precedence over
-	// Homes. Use [Fence.Home] if callers can move between Regions. Defaults to Homes.Of.
+	// Home returns the Region that serves caller, a user or account. Use [Fence.Home]. Required
+	// with Regions; otherwise this Region serves them all.
 	Home func(ctx context.Context, caller string) (string, error)
 
 	// Caller returns the ID of the request's authenticated user or account, like the function of
@@ -104,8 +100,7 @@ func (c Config) withDefaults() Config {
 		c.Arrived = func(*http.Request) time.Time { return c.Clock.Now() }
 	}
 	if c.Home == nil {
-		homes := c.Homes
-		c.Home = func(_ context.Context, caller string) (string, error) { return homes.Of(caller), nil }
+		c.Home = func(context.Context, string) (string, error) { return "", nil }
 	}
 	if c.Address == nil {
 		regions := maps.Clone(c.Regions)
@@ -142,26 +137,11 @@ func New(c Config) (*Router, error) {
 		}
 	}
 
-	known := func(what, name string) {
-		if r.config.Address(name) == "" {
-			errs = append(errs, fmt.Errorf("region: Config.%s refers to %q, which has no address in Config.Regions "+
-				"(or in Config.Address, if set)",
-				what, name))
-		}
+	if len(c.Regions) > 0 && r.config.Address(c.Here) == "" {
+		errs = append(errs, fmt.Errorf("region: Config.Here is %q, which has no address in Config.Regions", c.Here))
 	}
-
-	for _, name := range c.Homes.Regions {
-		known("Homes", name)
-	}
-
-	for _, name := range c.Homes.Table { // order: every error is reported
-		known("Homes", name)
-	}
-
-	if len(c.Regions) > 0 {
-		if known("Here", c.Here); c.Caller == nil {
-			errs = append(errs, errors.New("region: Config.Caller is required when Config.Regions is set"))
-		}
+	if len(c.Regions) > 0 && (c.Caller == nil || c.Home == nil) {
+		errs = append(errs, errors.New("region: Config.Caller and Config.Home are required when Config.Regions is set"))
 	}
 	if c.Timeout < 0 {
 		errs = append(errs, fmt.Errorf("region: Timeout is %v, must not be negative", c.Timeout))

@@ -47,7 +47,7 @@ func newFixture(t *testing.T, how region.Routing, homes map[string]region.Homes)
 		router, err := region.New(region.Config{
 			Here:    name,
 			Regions: w.addresses,
-			Homes:   believed,
+			Home:    fixed(believed),
 			Routing: how,
 			Timeout: 5 * time.Second,
 			Caller: func(r *http.Request) (string, error) {
@@ -124,6 +124,10 @@ func (w *fixture) wantRan(want ...string) {
 	w.ran = nil
 }
 
+func fixed(homes region.Homes) func(context.Context, string) (string, error) {
+	return func(_ context.Context, caller string) (string, error) { return homes.Of(caller), nil }
+}
+
 var atR1 = region.Homes{Regions: []string{"R1"}}
 
 func TestRouter_ForwardsKeyAndArrivalTime(t *testing.T) {
@@ -195,7 +199,7 @@ func TestRouter_DialErrorAfterSendIsUnknown(t *testing.T) {
 	t.Cleanup(home.Close)
 	router, err := region.New(region.Config{
 		Here:      "R2",
-		Homes:     atR1,
+		Home:      fixed(atR1),
 		Regions:   map[string]string{"R1": home.URL, "R2": "https://r2.example"},
 		Caller:    func(*http.Request) (string, error) { return "ann", nil },
 		Transport: &http.Transport{},
@@ -230,7 +234,7 @@ func TestRouter_DefaultTransportKeepsConcurrentConnections(t *testing.T) {
 
 	router, err := region.New(region.Config{
 		Here:    "R2",
-		Homes:   atR1,
+		Home:    fixed(atR1),
 		Regions: map[string]string{"R1": home.URL, "R2": "https://r2.example"},
 		Caller:  func(*http.Request) (string, error) { return "ann", nil },
 	})
@@ -264,7 +268,7 @@ func TestRouter_UnreachableHomeIsUnavailable(t *testing.T) {
 	const gone = "http://127.0.0.1:1" // a closed server's port could be reused by another test
 	router, err := region.New(region.Config{
 		Here:    "R2",
-		Homes:   atR1,
+		Home:    fixed(atR1),
 		Regions: map[string]string{"R1": gone, "R2": "https://r2.example"},
 		Caller:  func(*http.Request) (string, error) { return "ann", nil },
 	})
@@ -333,12 +337,11 @@ func TestNew_RejectsInsecureAndUnknownRegions(t *testing.T) {
 	t.Parallel()
 	_, err := region.New(region.Config{
 		Here:    "R3",
-		Homes:   region.Homes{Regions: []string{"R1", "R4"}},
 		Timeout: -1,
 		Regions: map[string]string{"R1": "http://r1.example", "R2": "r2.example"},
 	})
 
-	for _, want := range []string{"R1:", "R2:", "Homes", "R4", "Here", "R3", "Timeout", "Caller"} {
+	for _, want := range []string{"R1:", "R2:", "Home", "Here", "R3", "Timeout", "Caller"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}

@@ -1,6 +1,7 @@
 package drivers
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -139,7 +140,7 @@ func BenchmarkRegions(b *testing.B) {
 	home := startService(b, nil, region.Config{})
 	elsewhere := startService(b, nil, region.Config{
 		Here:    "R2",
-		Homes:   region.Homes{Regions: []string{"R1"}},
+		Home:    func(context.Context, string) (string, error) { return "R1", nil },
 		Regions: map[string]string{"R1": "http://" + remote(b, home.Listener.Addr().String()), "R2": "https://r2.example"},
 	})
 	b.Run("home", func(b *testing.B) { median(b, order(home)) })

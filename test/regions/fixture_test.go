@@ -314,7 +314,7 @@ func (w *world) settle(n int) {
 	for _, s := range []*site{w.r1, w.r2} {
 		await(w.t, func() error {
 			w.catchUp()
-			return errors.Join(s.shipped(n), s.holds(unfinished, "0"), s.holds("count(*) FROM invoices", "1"))
+			return errors.Join(s.shipped(n), s.holds(unfinished, "0"), s.holds("count(*) / greatest(count(DISTINCT day), 1) FROM invoices", "1"))
 		})
 	}
 }

@@ -227,7 +227,7 @@ func TestRegions_OperationsFollowTheirCaller(t *testing.T) {
 	must(t, errors.Join(w.effects(1, 3), w.r1.balanced(1, 1), w.r2.balanced(1, 1)))
 }
 
-// load is clients that send each order and top-up to both Regions at once, until both succeed.
+// load is clients that send each order and top-up to both Regions concurrently.
 type load struct {
 	w       *world
 	keys    atomic.Int64
@@ -379,17 +379,16 @@ func TestRegions_LostRegionRepeatsNoEffect(t *testing.T) {
 	w.deploy(w.r1)
 	w.r1.work()
 
+	// The emails that r1 may have sent wait for an operator.
+	w.r2.until(`count(*) = 2 FROM retryproof.operations
+		WHERE operation = 'orders@r1/confirmation' AND state = 'UNKNOWN' AND lease_owner IS NULL`)
+
 	// The provider recognizes both top-ups, and new work proceeds.
 	retried := w.r2.topUp("ann", "lost")
 	charge, _, _ := strings.Cut(lost.body, ",")
 	must(t, cmp.Or(retried.succeeded(), equal("the same charge", strings.HasPrefix(retried.body, charge), true)))
 	must(t, w.r2.order("ann", "new").succeeded())
 	await(t, func() error { return errors.Join(w.effects(2, 4), w.r2.balanced(2, 2), w.r2.shipped(2)) })
-
-	// The emails that r1 may have sent wait for an operator.
-	w.r2.until(`count(*) = 2 FROM retryproof.operations
-		WHERE operation = 'orders@r1/confirmation' AND state = 'UNKNOWN' AND lease_owner IS NULL`)
-	must(t, w.effects(2, 4))
 
 	old.start()
 	changes := old.psql(guide(t, lostCommitsSQL), "position="+position)
