@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -16,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/retryproof/retryproof/internal/testservice"
 )
 
 // Cluster is a set of etcd processes (members) that listen on the loopback interface.
@@ -64,7 +65,10 @@ func Run(t testing.TB, c Config) *Cluster {
 	cluster := &Cluster{}
 	t.Cleanup(cluster.Stop)
 	count := max(c.Members, 1)
-	addresses := freeAddresses(t, 3*count)
+	addresses := make([]string, 3*count)
+	for i := range addresses {
+		addresses[i] = fmt.Sprint("127.0.0.1:", testservice.FreePort(t))
+	}
 	var peers []string
 	for i := range count {
 		peers = append(peers, fmt.Sprintf("m%d=http://%s", i, c.PeerAddress(addresses[count+i])))
@@ -181,16 +185,3 @@ func (m *Member) Freeze() error { return m.process.Process.Signal(syscall.SIGSTO
 
 // Thaw resumes a paused member.
 func (m *Member) Thaw() error { return m.process.Process.Signal(syscall.SIGCONT) }
-
-// freeAddresses returns n loopback addresses that are currently unused.
-func freeAddresses(t testing.TB, n int) (all []string) {
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() { _ = l.Close() }()
-		all = append(all, l.Addr().String())
-	}
-	return all
-}

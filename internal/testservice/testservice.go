@@ -7,9 +7,12 @@
 package testservice
 
 import (
+	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 	"testing"
 )
 
@@ -182,4 +185,23 @@ func need(t testing.TB, env, name string) string {
 		Missing(t, name, "run scripts/services.sh run -- go test ./..., or set "+env)
 	}
 	return value
+}
+
+// portsTried gives each FreePort call a different port.
+var portsTried atomic.Int64
+
+// FreePort returns an unused port on 127.0.0.1, below the ephemeral range. An ephemeral port could be
+// taken by another test before the server starts or while it restarts.
+func FreePort(t testing.TB) int {
+	t.Helper()
+	for range 1000 {
+		port := 10_000 + (os.Getpid()*101+int(portsTried.Add(1)))%10_000
+		c, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", port))
+		if err != nil {
+			return port
+		}
+		_ = c.Close()
+	}
+	t.Fatal("no port is free")
+	return 0
 }

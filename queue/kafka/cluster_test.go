@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/kafka"
 )
@@ -23,7 +24,7 @@ func TestCluster_SurvivesNodeLoss(t *testing.T) {
 	var voters, addresses []string
 	var kill func()
 	for i := range 3 {
-		dir, port, controller := t.TempDir(), fmt.Sprint(brokertest.FreePort(t)), fmt.Sprint(brokertest.FreePort(t))
+		dir, port, controller := t.TempDir(), fmt.Sprint(testservice.FreePort(t)), fmt.Sprint(testservice.FreePort(t))
 		nodes = append(nodes, exec.CommandContext(t.Context(), script, strings.TrimSpace(string(jars)), dir, port, controller))
 		voters, addresses = append(voters, fmt.Sprint(i, "@127.0.0.1:", controller)), append(addresses, "127.0.0.1:"+port)
 

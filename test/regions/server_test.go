@@ -7,7 +7,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -110,15 +109,12 @@ func (s *server) run(input, program string, args ...string) string {
 
 // start starts the server on a new port.
 func (s *server) start() {
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	must(s.t, err)
-	s.port = free.Addr().(*net.TCPAddr).Port
-	must(s.t, free.Close())
-
+	s.port = testservice.FreePort(s.t)
 	s.process = s.command("postgres", "-D", "data", "-h", "127.0.0.1", "-p", fmt.Sprint(s.port), "-k", "",
 		"--wal_level=logical", "--wal_retrieve_retry_interval=200ms")
 	must(s.t, s.process.Start())
 
+	var err error
 	s.pool, err = pgxpool.New(s.t.Context(), s.url())
 	must(s.t, err)
 	s.until("true")

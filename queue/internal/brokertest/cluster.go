@@ -1,7 +1,6 @@
 package brokertest
 
 import (
-	"net"
 	"os"
 	"slices"
 	"sync"
@@ -35,15 +34,6 @@ func NodeLoss(t *testing.T, q queue.Queue, kill func()) {
 		}
 		Eventually(t, "the broker to accept a batch of messages", func() bool { return q.Send(t.Context(), batch...) == nil })
 	}
-}
-
-// FreePort returns a TCP port that is currently unused.
-func FreePort(t testing.TB) int {
-	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	Check(t, err)
-	Check(t, listener.Close())
-	return listener.Addr().(*net.TCPAddr).Port
 }
 
 // RequireCluster skips a test that starts several brokers unless RETRYPROOF_TEST_CLUSTER is set.

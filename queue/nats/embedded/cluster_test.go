@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
+	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/nats"
 )
@@ -14,7 +15,7 @@ import (
 func TestCluster_SurvivesNodeLoss(t *testing.T) {
 	t.Parallel()
 	brokertest.RequireCluster(t)
-	ports := []int{brokertest.FreePort(t), brokertest.FreePort(t), brokertest.FreePort(t)}
+	ports := []int{testservice.FreePort(t), testservice.FreePort(t), testservice.FreePort(t)}
 	routes := fmt.Sprintf("nats://127.0.0.1:%d,nats://127.0.0.1:%d", ports[0], ports[1])
 
 	var nodes []*server.Server
