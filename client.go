@@ -111,6 +111,7 @@ type Task struct {
 	// Name identifies the task in logs. The client's own tasks are:
 	//
 	//	admin                   runs the actions that operators have queued
+	//	check                   runs the function of RequireCheck
 	//	prune                   deletes expired rows
 	//	subscriptions           marks subscriptions as live, and reports abandoned ones
 	//	relay                   sends outbox events

@@ -52,6 +52,12 @@ type Operation[Tx, In, Reply, Out any] struct {
 	// establishes stays unknown until [Runner.Report] or [Runner.Resolve] supplies it.
 	Lookup func(ctx context.Context, key string, in In) (Reply, error)
 
+	// CallAfterRestore replaces a repeated Call if the database has lost commits since the request began.
+	// They may have included its end, after which the client paid in another way. So it must return the
+	// earlier call's result, or else make sure that no call takes effect and return a Failure. Set it to Call
+	// if a late effect is harmless. If it is nil, only Lookup is used. It needs [Client.RequireCheck].
+	CallAfterRestore func(ctx context.Context, key string, in In) (Reply, error)
+
 	// Commit writes the application's rows and events for a successful call. Its transaction also
 	// stores the result, and commits exactly once. If it fails or panics, recovery runs it again.
 	// It may be nil if Reply and Out are the same type.

@@ -35,7 +35,7 @@ func (r *Runner[Tx, In, Reply, Out]) providerKey(id retrytype.ID) string {
 }
 
 var errNoRepeat = errors.New("the provider call cannot be repeated safely because Operation.RetryFor " +
-	"is zero or has elapsed, or it needs the client's request")
+	"is zero or has elapsed, it needs the client's request, or the database has lost commits")
 
 // call runs Operation.Call, or reuses a reply saved by an earlier attempt, and returns the outcome.
 // If repeat is set, it returns errNoRepeat instead of calling when Operation.RetryFor is zero or
@@ -45,7 +45,14 @@ func (r *Runner[Tx, In, Reply, Out]) call(ctx, values context.Context, g engine.
 		return r.restore(g.SavedReply)
 	}
 	window := min(r.op.RetryFor, g.RetryFor) // an earlier release may not have sent the key
-	if repeat && (window == 0 || clock.TooLate(g.CreatedAt.Add(window), r.client.config.Clock.Now())) {
+	call, s := r.op.Call, r.client.control.Scheduler
+	if err := s.Open(ctx); err != nil { // the claim may have been the first write after a failover
+		return engine.Finding{}, err
+	}
+	if repeat && s.RequiresCheck() && s.Lost(g.CreatedAt) {
+		call = r.op.CallAfterRestore
+	}
+	if repeat && (call == nil || window == 0 || clock.TooLate(g.CreatedAt.Add(window), r.client.config.Clock.Now())) {
 		return engine.Finding{}, errNoRepeat
 	}
 
@@ -58,7 +65,7 @@ func (r *Runner[Tx, In, Reply, Out]) call(ctx, values context.Context, g engine.
 	}
 
 	ctx, end := r.startSpan(r.withTrace(ctx, g), "call", g.ID)
-	reply, err := r.op.Call(withAttempt(ctx, g, g.State, repeat), r.providerKey(g.ID), in)
+	reply, err := call(withAttempt(ctx, g, g.State, repeat), r.providerKey(g.ID), in)
 	end(err)
 	return r.finding("call", reply, err)
 }

@@ -10,6 +10,22 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
+// RequireCheck keeps operations away from a database that may have lost commits, until check has
+// succeeded. Meanwhile [Runner.Do] and [Runner.Void] return the error of [Client.Checked], and recovery
+// waits. Call it once in every replica, before [Client.Run].
+//
+// check must pass the provider's recent requests to [Runner.Restore]. It runs with lost set after a
+// failover or a restore, once the calls in flight have ended, and after a minute without any replica.
+// A process also runs it when it starts and after a database outage, but then only that process waits,
+// and only until it sees another replica's heartbeat, a write every two seconds.
+func (c *Client[Tx]) RequireCheck(check func(ctx context.Context, lost bool) error) {
+	c.control.Scheduler.RequireCheck(check)
+}
+
+// Checked returns [retrytype.CodeUnavailable] while [Client.RequireCheck] holds back operations. Use it for
+// readiness, and before and after a read that reports something as absent. It rarely performs I/O.
+func (c *Client[Tx]) Checked(ctx context.Context) error { return c.control.Scheduler.Checked(ctx) }
+
 // Restore recreates a request that reached the provider but is missing from the database, as after
 // a restore from backup or an asynchronous failover. Until it is recreated, [Runner.Void] would
 // wrongly void its key, and [Runner.Do] would treat a retry as new.
@@ -20,7 +36,8 @@ import (
 // (Operation.RetryFor) starts then, so the call is not repeated after the provider has expired its
 // idempotency key.
 //
-// It reports false, and changes nothing, if the request has a record. It is safe to repeat.
+// It reports false, and changes nothing, if the request has a record. Otherwise it also records that
+// the database has lost commits. It is safe to repeat.
 func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytype.Scope, in In, createdAt time.Time) (bool, error) {
 	request, err := r.newRequest(ctx, scope)
 	if err != nil {
@@ -48,6 +65,13 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 
 	ctx, cancel := r.client.bound(ctx)
 	defer cancel()
+
+	if g, err := r.records.Find(ctx, request.GuardID); g != nil || err != nil {
+		return false, err
+	}
+	if err := r.client.control.Scheduler.FoundLost(ctx, createdAt); err != nil {
+		return false, err
+	}
 
 	// The key store is bypassed, because it may still hold the lost request's claim.
 	guard, err := r.records.RecordGuard(ctx, begin)

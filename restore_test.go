@@ -54,3 +54,36 @@ func TestRestore_ErrorLeavesNoRecord(t *testing.T) {
 	equal(t, "error", errOf(u.op.Restore(u.Context(), scope, 10, start)), errBoom)
 	u.wantError(errOf(u.op.Get(u.Context(), u.id)), retrytype.NotDone, retrytype.CodeNotFound)
 }
+
+func TestRequireCheck_HoldsRequestsAndNeverRepeatsAnOlderCall(t *testing.T) {
+	t.Parallel()
+	m := newMailer(newApp(t), func(op *mailOperation) { op.RetryFor = month })
+	m.db.timeline.Store(1)
+	var failure error
+	var losses int
+	m.RequireCheck(func(_ context.Context, lost bool) error {
+		if lost && failure == nil {
+			losses++
+		}
+		return failure
+	})
+
+	m.send = func() error { return errBoom }
+	m.wantError(errOf(m.op.Do(t.Context(), scope, "ann")), retrytype.Unknown, retrytype.CodeUnknown)
+	m.send = func() error { return nil }
+	m.db.timeline.Add(1)
+
+	// The check waits for the calls in flight, and then has to succeed.
+	other := retrytype.Scope{Caller: "bob", Key: "k2"}
+	for _, failure = range []error{nil, errBoom} {
+		m.wantError(errOf(m.op.Do(t.Context(), other, "bob")), retrytype.Unknown, retrytype.CodeUnavailable)
+		_, _, err := m.op.Void(t.Context(), other)
+		m.wantError(err, retrytype.Unknown, retrytype.CodeUnavailable)
+		m.clock.Advance(time.Minute)
+	}
+
+	failure = nil
+	m.after(time.Minute, 1, retrytype.StateUnknown)
+	m.must(errOf(m.op.Do(t.Context(), other, "bob")))
+	equal(t, "checks after a loss", losses, 1)
+}

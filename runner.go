@@ -109,6 +109,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	q := &r.resolver.Queue
 	q.Scheduler, q.Check = c.control.Scheduler, func(context.Context) error { return r.verify() }
 	q.Rate, q.Concurrency, q.Timeout = op.Recovery.Rate, op.Recovery.Concurrency, op.Recovery.Timeout
+	q.AllowCall(max(op.Timeout, op.Recovery.Timeout/2))
 
 	sample := retrytype.Scope{Caller: "sample", Key: "sample"}
 	r.definition = &engine.Definition{
@@ -211,6 +212,9 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	ctx, end := r.startSpan(ctx, "request", request.GuardID)
 	defer endSpan(end, &err)
 
+	if err = r.client.Checked(ctx); err != nil {
+		return zero, err
+	}
 	if options.Rejection != nil {
 		return r.replayOrReject(ctx, info, options)
 	}
@@ -301,6 +305,9 @@ func (r *Runner[Tx, In, Reply, Out]) readFirstInput(ctx context.Context, d engin
 func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope retrytype.Scope) (out Out, info Info, err error) {
 	request, err := r.newRequest(ctx, scope)
 	info.ID = request.GuardID
+	if err == nil {
+		err = r.client.Checked(ctx)
+	}
 	if err != nil {
 		return out, info, err
 	}

@@ -45,7 +45,7 @@ func (r *Resolver) Add(task string, interval time.Duration) {
 		return r.Cancel(ctx, r.Records, row.guard.ID, actor, reason)
 	}
 	q.Backoff = backoff.Doubling{Min: 2 * time.Second, Max: 15 * time.Minute}
-	q.Skip = r.yields
+	q.Skip, q.Guarded = r.yields, true
 	q.Add(task, interval)
 }
 

@@ -56,6 +56,9 @@ func (q *Queue[T]) claim(ctx context.Context, limit int) (rows []*T, wait time.D
 			return nil, 0, err
 		}
 	}
+	if held := q.Guarded && q.Checked(ctx) != nil; held {
+		return nil, time.Second, nil
+	}
 	ctx, cancel := q.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 

@@ -43,6 +43,9 @@ type Queue[T any] struct {
 	// Check, if set, is called before each claim. An error stops the queue.
 	Check func(context.Context) error
 
+	// Guarded stops the queue while the database needs a check; see [Scheduler.RequireCheck].
+	Guarded bool
+
 	// Skip, if set, reports that this process must leave a row to another one. Such rows need tenants of
 	// their own, or they hold back the others.
 	Skip func(*T) bool
@@ -273,19 +276,4 @@ func (q *Queue[T]) Update(ctx context.Context, name string, held *T, change func
 		}
 		return ours, nil
 	}, key)
-}
-
-// LostBefore returns the time before which due work may lack attempts, as for Queue.Claimed. db may be
-// a transaction.
-func (s *Scheduler) LostBefore(ctx context.Context, db store.DB) (time.Time, error) {
-	rows, err := db.Read(ctx, s.settingsKey(queueID{}))
-	if err != nil {
-		return time.Time{}, err
-	}
-
-	known := s.decode(queueID{}, rows[0])
-	if lineage := s.lineage(); lineage != "" && known.lineage != "" && lineage != known.lineage {
-		return s.Clock.Now(), nil // no queue has recorded the failover yet
-	}
-	return known.restoredAt, nil
 }

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/store"
 )
@@ -26,7 +25,13 @@ type Scheduler struct {
 	Logger  *slog.Logger
 	Tasks   *worker.Group
 
+	// Veto, if set, reports that the process has other evidence that its database is out of date.
+	// [Scheduler.Open] then fails.
+	Veto func() bool
+
 	recorded atomic.Value // the lineage that this process last found in the database
+	lost     atomic.Int64 // the bound of [Scheduler.Lost], in Unix microseconds
+	guard    guard
 
 	mu      sync.Mutex
 	sources []Source
@@ -112,6 +117,12 @@ type settings struct {
 
 	lineage    string    // the latest value that the driver has reported; see [Scheduler.lineage]
 	restoredAt time.Time // when the database was last found to have lost commits
+
+	// These are used with [Scheduler.RequireCheck].
+	closedAt  time.Time // when the database began to need a check, or zero if it needs none
+	checkedAt time.Time // when it last passed that check
+	beats     int64     // a counter that only lost commits can decrease
+	beatAt    time.Time // when that was last increased
 }
 
 var queues = store.NewTable("work_queues", func(s *settings, c *store.Columns) {
@@ -124,6 +135,10 @@ var queues = store.NewTable("work_queues", func(s *settings, c *store.Columns) {
 	c.Time("rate_at", &s.rateAt)
 	store.Text(c, "lineage", &s.lineage)
 	c.Time("restored_at", &s.restoredAt)
+	c.Time("closed_at", &s.closedAt)
+	c.Time("checked_at", &s.checkedAt)
+	store.Int(c, "beats", &s.beats)
+	c.Time("beat_at", &s.beatAt)
 })
 
 // Tables returns the scheduler's own table.
@@ -178,39 +193,6 @@ func (s *Scheduler) EachRegistered(ctx context.Context, f func(kind, name string
 	return err
 }
 
-// MarkRestored records that the database has lost commits. Work that was due before now may then
-// have been attempted, whatever its row says.
-func (s *Scheduler) MarkRestored(ctx context.Context) error {
-	now := s.Clock.Now()
-	return s.configure(ctx, queueID{}, func(row *settings) { row.restoredAt = now })
-}
-
-// lineage returns a value that changes when the database may have lost commits, as in a failover, or
-// "" if the driver cannot tell.
-func (s *Scheduler) lineage() string {
-	if db, ok := core.As[interface{ Lineage() string }](s.DB); ok {
-		return db.Lineage()
-	}
-	return ""
-}
-
-// recordLineage stores a new lineage without waiting for work. Every later backup then has it, and work
-// that becomes due long after a failover does not count as lost in it.
-func (s *Scheduler) recordLineage(ctx context.Context, id queueID) error {
-	if lineage := s.lineage(); lineage == "" || lineage == s.recorded.Load() {
-		return nil
-	}
-	known, err := s.refresh(ctx, id, shared{})
-	s.recorded.Store(known.database.lineage)
-	return err
-}
-
-// current reports whether the driver has seen no failover since known was read.
-func (s *Scheduler) current(known shared) bool {
-	lineage := s.lineage()
-	return lineage == "" || lineage == known.database.lineage
-}
-
 // shared is what a process has last read of a queue's settings.
 type shared struct {
 	at       time.Time
@@ -230,12 +212,13 @@ func (s *Scheduler) refresh(ctx context.Context, id queueID, known shared) (shar
 	}
 	now, lineage := s.Clock.Now(), s.lineage()
 	if known = (shared{now, s.decode(id, rows[0]).paused, *s.decode(queueID{}, rows[1])}); s.current(known) {
+		s.lost.Store(max(known.database.restoredAt.UnixMicro(), known.database.checkedAt.UnixMicro()))
 		return known, nil
 	}
 
 	err = s.configure(ctx, queueID{}, func(row *settings) {
 		if row.lineage != "" && row.lineage != lineage {
-			row.restoredAt = now
+			row.restoredAt, row.closedAt = now, now
 		}
 		row.lineage = lineage
 	})

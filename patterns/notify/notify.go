@@ -113,6 +113,7 @@ func New[Tx any](client *retryproof.Client[Tx], channel string, sender Sender, c
 		Backoff:     retryBackoff,
 		Concurrency: config.Concurrency,
 		PerTenant:   max(1, config.Concurrency/8),
+		Guarded:     true,
 		Run:         n.attempt,
 		Abandon:     n.abandon,
 	}
@@ -254,6 +255,7 @@ func (n *Notifier[Tx]) send(ctx context.Context, rec Record) error {
 		ReplaceID: rec.ReplaceID,
 		Title:     rec.Title,
 		Body:      rec.Body,
+		MaybeSent: n.queue.Lost(rec.CreatedAt),
 	})
 }
 

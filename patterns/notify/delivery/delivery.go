@@ -231,6 +231,12 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 		states[b.State] = true
 	}
 
+	for _, d := range to {
+		if n.MaybeSent && known[d.ID].State == "" {
+			known[d.ID], states[Unknown] = Send{State: Unknown}, true
+		}
+	}
+
 	left := slices.DeleteFunc(to, func(d Device) bool { return s.finished(n, known[d.ID], d) })
 	now := s.Clock.Now()
 	until, offset := now.Add(s.Timeout), 0
