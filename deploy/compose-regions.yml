@@ -60,7 +60,7 @@ services:
 
   r1: &region
     image: retryproof
-    command: [serve, --region=r1, --cross-region=local, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens/buyers.json, --operators=/tokens/operators.json, "--psp=http://processor:8080", --push=emulator]
+    command: [serve, --region=r1, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens/buyers.json, --operators=/tokens/operators.json, "--psp=http://processor:8080", --push=emulator]
     environment:
       <<: [*keys, *store]
     volumes: ["r1:/data", "./tokens:/tokens:ro,z"]
@@ -71,7 +71,7 @@ services:
 
   r2:
     <<: *region
-    command: [serve, --region=r2, --cross-region=local, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens/buyers.json, --operators=/tokens/operators.json, "--psp=http://processor:8080", --push=emulator]
+    command: [serve, --region=r2, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens/buyers.json, --operators=/tokens/operators.json, "--psp=http://processor:8080", --push=emulator]
     volumes: ["r2:/data", "./tokens:/tokens:ro,z"]
     ports: ["127.0.0.1:8082:8080"]
 

@@ -66,7 +66,7 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 		{serve("--margin", "99ms"), "--margin must be at least 100ms"},
 		{serve("--psp", "http://u:hunter2@x"), "must have no user"},
 		{[]string{"serve", "--colour"}, "COMMAND --help"},
-		{serve("--cross-region", "local"), "requires --region"},
+		{serve("--cross-region", "forward"), "requires --region"},
 		{serve("--region", "R1"), "Regions require --store"},
 		{serve("--keys", "etcd://u:hunter2@h/x"), "etcd:"},
 		{serve("--tls-cert", "cert.pem"), "both a certificate and a key"},

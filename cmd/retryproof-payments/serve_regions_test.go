@@ -45,7 +45,7 @@ func (i *installation) newDatabase() string {
 }
 
 func (i *installation) flags(name, path string) []string {
-	return []string{"--region", name, "--listen", i.listen[name], "--store", "sqlite:" + path}
+	return []string{"--region", name, "--cross-region", "forward", "--listen", i.listen[name], "--store", "sqlite:" + path}
 }
 
 // want runs a command and checks its exit code and a part of its output.

@@ -26,8 +26,8 @@ func TestPhone_ShowsRespondingRegion(t *testing.T) {
 	run("regions", "add", "R1", "http://127.0.0.1:1")
 	run("regions", "add", "R2", "http://127.0.0.1:1")
 
-	away := startServerWith(t, env, "--region", "R2")
-	home := startServerWith(t, env, "--region", "R1", "--psp", away.URL, "--push", away.URL+"/outside/push")
+	away := startServerWith(t, env, "--cross-region", "forward", "--region", "R2")
+	home := startServerWith(t, env, "--cross-region", "forward", "--region", "R1", "--psp", away.URL, "--push", away.URL+"/outside/push")
 	run("regions", "add", "R1", home.URL)
 	run("regions", "move", "--merchant", "m1", "--to", "R1", "--force")
 	away.kill()

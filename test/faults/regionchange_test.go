@@ -144,7 +144,7 @@ func TestRegions_AddingRegionChargesNoOneTwice(t *testing.T) {
 
 func (c *regionChange) flags() []string {
 	// The long deadline keeps recovery from finishing the payment that moveDuringCharge holds.
-	return []string{"--psp", c.processor.url, "--deadline", "2m"}
+	return []string{"--cross-region", "forward", "--psp", c.processor.url, "--deadline", "2m"}
 }
 
 func (c *regionChange) addRegion(name string) *process {

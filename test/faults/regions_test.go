@@ -109,7 +109,7 @@ const idleMerchants = 200
 // startHomeRegions starts Regions that forward to each merchant's home, and adds the faults that
 // change that home.
 func startHomeRegions(d *deployment, store, routedStore string) {
-	regions := startRegions(d, store, routedStore, func(int) []string { return nil })
+	regions := startRegions(d, store, routedStore, func(int) []string { return []string{"--cross-region", "forward"} })
 
 	home := 0
 	assign := []string{"regions", "move", "--to", regionNames[home], "--merchant", "m1", "--merchant", "m2"}
@@ -163,7 +163,7 @@ func startStrongClaims(d *deployment) {
 	d.addFreeze(connect(d.t, store))
 	d.addPostgresRestore(func() string { return store })
 	startRegions(d, store, d.routePostgres(store), func(i int) []string {
-		return []string{"--cross-region", "local", "--keys", cluster.URL(i)}
+		return []string{"--keys", cluster.URL(i)}
 	})
 
 	var killed *etcdtest.Member

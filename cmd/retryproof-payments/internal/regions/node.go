@@ -14,13 +14,14 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/store"
 )
 
 const (
 	heartbeatInterval = 2 * time.Second
-	checkInterval     = 30 * time.Second
+	checkInterval     = 5 * time.Second
 	stepTimeout       = 15 * time.Second
 )
 
@@ -37,7 +38,8 @@ type Config struct {
 //
 // If a node finds that another Region has different settings or uses another database, it fails to
 // start (see [Node.cannotStart] for an exception on restarts). A node that is already running only
-// logs the difference, so that one misconfigured process cannot take down all Regions.
+// logs the difference, so that one misconfigured process cannot take down all Regions. The
+// exception is a split brain; see [Node.Superseded].
 type Node struct {
 	config    Config
 	directory region.Directory
@@ -45,6 +47,7 @@ type Node struct {
 
 	members       atomic.Pointer[[]region.Member]
 	heartbeat     atomic.Pointer[heartbeat]
+	promoted      atomic.Pointer[string] // a peer's lineage that supersedes this process's
 	serving       atomic.Bool
 	joined        atomic.Bool
 	disagreements atomic.Int64
@@ -122,6 +125,15 @@ func (n *Node) Address(name string) string { return find(*n.members.Load(), name
 // other Regions with a different database or settings.
 func (n *Node) Disagreements() int64 { return n.disagreements.Load() }
 
+// Superseded reports that another Region writes to a primary that was promoted in place of this server's.
+// That holds, even if the other Region stops responding, until this server reaches the new primary.
+func (n *Node) Superseded() bool {
+	promoted := n.promoted.Load()
+	return promoted != nil && supersedes(*promoted, n.lineage())
+}
+
+func (n *Node) lineage() string { return core.Lineage(n.directory.DB) }
+
 // ServeHTTP responds with the name, installation (database) ID, settings and latest heartbeat of
 // this server's Region as JSON, for the other Regions (deployments) to compare with their own.
 func (n *Node) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
@@ -129,6 +141,7 @@ func (n *Node) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 		Region:       n.config.Name,
 		Installation: n.directory.DB.ID(),
 		Settings:     n.config.Settings,
+		Lineage:      n.lineage(),
 	}
 
 	// A failover or a restore may have lost an older heartbeat.
@@ -203,7 +216,7 @@ func (n *Node) recheck(ctx context.Context) (int, error) {
 type disagreement struct {
 	error
 	// foreign is true if the server at a Region's listed URL turned out to be a different Region,
-	// or part of a different installation.
+	// part of a different installation, or on a former primary.
 	foreign bool
 }
 
@@ -235,6 +248,9 @@ func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 		return found, err
 	}
 
+	if !n.Superseded() {
+		n.promoted.Store(nil)
+	}
 	for i, peer := range peers {
 		m := find(after, before[i].Name)
 		if peer == nil || m.URL != before[i].URL {
@@ -242,8 +258,13 @@ func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 		}
 		if err := peer.is(m, n.directory.DB.ID()); err != nil {
 			found = append(found, disagreement{err, true})
-		} else if err := peer.agrees(m, n.config.Settings); err != nil {
+		} else if supersedes(peer.Lineage, n.lineage()) {
+			n.promoted.Store(&peer.Lineage)
+			err := fmt.Errorf("the database of Region %s has been promoted, so this Region takes no payments: "+
+				"stop the former primary, and point --store at the new one", m.Name)
 			found = append(found, disagreement{err, false})
+		} else if err := peer.agrees(m, n.config.Settings); err != nil {
+			found = append(found, disagreement{err, supersedes(n.lineage(), peer.Lineage)})
 		}
 	}
 	return found, nil
@@ -264,7 +285,9 @@ func (n *Node) cannotStart(found []disagreement) error {
 }
 
 func (n *Node) report(found []disagreement) {
-	n.disagreements.Store(int64(len(found)))
+	if n.disagreements.Swap(int64(len(found))) == int64(len(found)) {
+		return // the gauge keeps showing them
+	}
 	for _, d := range found {
 		n.config.Logger.Error("Regions disagree on their configuration; correct the mismatch", "error", d.error)
 	}

@@ -1,6 +1,7 @@
 package regions
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/httppool"
@@ -30,9 +32,18 @@ type description struct {
 	Region       string                   `json:"region"`
 	Installation retrytype.InstallationID `json:"installation"`
 	Settings     Settings                 `json:"settings"`
+	// Lineage is the cluster and the timeline of the Region's primary, such as "7301/2", if it has them.
+	Lineage string `json:"lineage,omitempty"`
 	// Heartbeat is a timestamp that the reporting Region wrote to its database moments ago. If
 	// another Region finds an older one in its own database, the two are using separate copies.
 	Heartbeat time.Time `json:"heartbeat,omitzero"`
+}
+
+// supersedes reports whether a is a later timeline than b of the same cluster.
+func supersedes(a, b string) bool {
+	clusterA, timelineA, _ := strings.Cut(a, "/")
+	clusterB, timelineB, _ := strings.Cut(b, "/")
+	return clusterA == clusterB && cmp.Or(len(timelineA)-len(timelineB), strings.Compare(timelineA, timelineB)) > 0
 }
 
 // fetchTimeout limits connecting to another Region and fetching its settings. It is short, because

@@ -15,7 +15,7 @@ import (
 // regionFlags configure this server as one of several Regions: deployments that share a database.
 type regionFlags struct {
 	Region  string `group:"Regions:" advanced:"" placeholder:"NAME" help:"This server's Region, as added with 'regions add'. All Regions must use the same --store."`
-	Routing string `group:"Regions:" advanced:"" enum:"forward,redirect,reject,local" name:"cross-region" default:"forward" help:"What to do with a request for another Region's merchant: forward, redirect (307), reject (409 with that Region's URL) or local (any Region serves any merchant)."`
+	Routing string `group:"Regions:" advanced:"" enum:"forward,redirect,reject,local" name:"cross-region" default:"local" help:"What to do with a request for another Region's merchant: local (serve it; merchants have no home Region), forward, redirect (307) or reject (409 with that Region's URL)."`
 }
 
 // routings maps each --cross-region value to what a server does with a request whose merchant is
@@ -50,7 +50,7 @@ func (c *Command) admitRegion(ctx context.Context, log *slog.Logger) error {
 	switch {
 	case c.Region != "":
 		return regions.Admit(ctx, c.Store, c.regionConfig(log))
-	case c.Routing != "forward":
+	case c.Routing != "local":
 		return cli.Misusef("--cross-region requires --region")
 	}
 	return nil

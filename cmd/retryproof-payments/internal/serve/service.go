@@ -109,6 +109,10 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		return cli.Misuse(err)
 	}
 
+	if s.region != nil {
+		s.system.Client().Control().Scheduler.Veto = s.region.Superseded
+	}
+
 	for _, m := range s.config.API.Merchants {
 		if err := s.system.OpenMerchant(ctx, m, "USD", demoOpening[m]); err != nil {
 			return fmt.Errorf("opening balances: %w", err)
