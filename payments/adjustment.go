@@ -216,7 +216,7 @@ func (s *System) Book(ctx context.Context, m Movement, source string) (int, erro
 	}
 
 	// If the payment is unresolved or lost, the charge resolves or rebuilds it.
-	if err := s.Charges.Apply(ctx, m.charge, "lookup"); err != nil {
+	if _, err := s.Charges.Apply(ctx, m.charge, "lookup"); err != nil {
 		return 0, err
 	}
 

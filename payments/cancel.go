@@ -68,22 +68,35 @@ func freeKey(tx *store.Tx, id retrytype.ID) error {
 	return nil
 }
 
-// chargeUnlessCanceled sends a charge request to the processor. On a retry for a payment that has
-// since been canceled, it sets [psp.ChargeRequest].Unconfirmed, which uses up the idempotency key
+// afterRestoreKey marks the context of [System.chargeAfterRestore].
+type afterRestoreKey struct{}
+
+// chargeAfterRestore repeats the call for a payment whose cancellation, or any other end, the database may
+// have lost. It learns the outcome of a charge that has reached the processor, and cancels any other.
+func (s *System) chargeAfterRestore(ctx context.Context, key string, t Transfer) (string, error) {
+	return s.Charges.call(context.WithValue(ctx, afterRestoreKey{}, true), key, t)
+}
+
+// chargeUnlessCanceled sends a charge request to the processor. On a retry for a payment that may have
+// been canceled, it sets [psp.ChargeRequest].Unconfirmed, which uses up the idempotency key
 // without charging the card. If the processor reports that an earlier attempt already used the key,
 // it resends the original request to get that attempt's stored result.
-func (s *System) chargeUnlessCanceled(ctx context.Context, id retrytype.ID, r psp.ChargeRequest) (psp.Charge, error) {
-	if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Repeat {
-		var err error
+func (s *System) chargeUnlessCanceled(ctx context.Context, id retrytype.ID, r psp.ChargeRequest) (_ psp.Charge, err error) {
+	afterRestore := ctx.Value(afterRestoreKey{}) != nil
+	r.Unconfirmed = afterRestore
+	if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Repeat && !afterRestore {
 		if r.Unconfirmed, err = s.cancelRequested(ctx, id); err != nil {
 			return psp.Charge{}, fmt.Errorf("payments: check for a cancellation: %w", err)
 		}
 	}
 
 	charge, err := s.deps.PSP.Charge(ctx, r)
-	if r.Unconfirmed && retrytype.CodeOf(err) == retrytype.CodeKeyReused {
+	switch {
+	case r.Unconfirmed && retrytype.CodeOf(err) == retrytype.CodeKeyReused:
 		r.Unconfirmed = false
 		return s.deps.PSP.Charge(ctx, r)
+	case afterRestore && err == nil:
+		_, err = s.recordCancellation(ctx, id)
 	}
 	return charge, err
 }

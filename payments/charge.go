@@ -17,6 +17,7 @@ func (s *System) defineCharge() error {
 	s.Charges = &Operation{
 		direction:    charging{s},
 		Kind:         "payment",
+		afterRestore: s.chargeAfterRestore,
 		from:         accountPSP,
 		to:           accountTransit,
 		eventType:    EventSucceeded,

@@ -135,6 +135,9 @@ func (s *System) credit(ctx context.Context, tx *store.Tx, e eventBody) error {
 		Body:      s.deps.Currencies.Format(e.Amount, e.Currency) + " for order " + conv.Printable(e.OrderID),
 		Retention: s.config.HistoryRetention,
 	}
+	if s.lost(e.At) {
+		notification.CreatedAt = e.At // tells the notifier that it may have been sent
+	}
 	if s.notifies(e.Caller) {
 		if err := s.notifier.Add(ctx, tx, notification); err != nil {
 			return err
@@ -221,7 +224,7 @@ func (s *System) applyLostEvent(
 		return err
 	}
 
-	event := stored.Input.succeededAt(stored.UpdatedAt)
+	event := s.successOf(stored.Input, stored.CreatedAt, stored.UpdatedAt)
 	event.DuplicateOf, err = store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"), s.deps.Clock.Now(),
 		func(tx *store.Tx) (retrytype.ID, error) { return duplicateOf(tx, stored.Input) })
 	if err != nil {

@@ -41,6 +41,9 @@ type Operation struct {
 	direction
 	s *System
 
+	// afterRestore is nil for refunds, because the processor cannot use up their key without making one.
+	afterRestore func(ctx context.Context, key string, t Transfer) (string, error)
+
 	from, to     string // the ledger accounts between which a successful call moves the money
 	eventType    string
 	failedType   string // the type of the event published when a payment or refund fails
@@ -82,6 +85,8 @@ func (s *System) define(name string, o *Operation) (err error) {
 		Commit:    o.commit,
 		Abort:     o.abort,
 		Reference: func(ref string) string { return ref },
+
+		CallAfterRestore: o.afterRestore,
 
 		KeepForever: true, // reconciliation and replay read the input
 		Redact:      Transfer.withoutContact,
@@ -272,7 +277,7 @@ func (o *Operation) commit(ctx context.Context, tx *store.Tx, t Transfer, ref st
 		return nil, err
 	}
 
-	event := t.succeededAt(now)
+	event := o.s.successOf(t, attempt.CreatedAt, now)
 	event.DuplicateOf = first
 	return t.Result(success), o.s.publish(ctx, tx, o.eventType, event)
 }

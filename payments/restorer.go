@@ -2,8 +2,11 @@ package payments
 
 import (
 	"context"
+	"strconv"
+	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/sequence"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -38,10 +41,46 @@ func (noRestorer) Rebuild(context.Context, Record, string) (bool, error)        
 
 // Apply copies the outcome of r, a charge or refund at the processor, to the matching payment or
 // refund in the database. If the database has lost that payment or refund, it is rebuilt.
-func (o *Operation) Apply(ctx context.Context, r Record, source string) error {
-	_, err := o.Report(ctx, r.LocalID(), retryproof.Report[string]{Source: source}, r)
+func (o *Operation) Apply(ctx context.Context, r Record, source string) (rebuilt bool, err error) {
+	_, err = o.Report(ctx, r.LocalID(), retryproof.Report[string]{Source: source}, r)
 	if errs.IsNotFound(err) {
-		_, err = o.Restorer.Rebuild(ctx, r, source)
+		return o.Restorer.Rebuild(ctx, r, source)
 	}
-	return err
+	return false, err
+}
+
+// lost reports whether the database may have lost what happened to a request that began at t.
+func (s *System) lost(t time.Time) bool { return s.client.Control().Scheduler.Lost(t) }
+
+// successOf returns the event of a success that was recorded at the given time. If that may repeat a lost
+// commit, the event is dated when the request began, like that of a rebuilt request.
+func (s *System) successOf(t Transfer, began, at time.Time) eventBody {
+	if s.lost(began) {
+		at = began
+	}
+	return t.succeededAt(at)
+}
+
+// RecordAction links the sequence number of a device to the payment t, and reports false if another
+// payment has it.
+//
+// Package sequence keeps only the latest entry for each [sequence.Write].Subject, so the number
+// itself is the Subject and its entry is never replaced. With one entry per device, a number whose
+// payment was deleted would hide earlier numbers. With one per payment, a number could have two
+// payments.
+func (s *System) RecordAction(ctx context.Context, t Transfer) (bool, error) {
+	got, err := sequence.In(s.deps.DB).Apply(ctx, sequence.Write{
+		CounterID: DeviceCounter(t.Buyer, t.Device),
+		Subject:   strconv.FormatInt(t.DeviceAction, 10),
+		Version:   t.DeviceAction,
+		Action:    string(t.PaymentID),
+		Value:     []byte(t.PaymentID),
+		Now:       s.deps.Clock.Now(),
+	})
+	return got.Status != sequence.Mismatch, err
+}
+
+// DeviceCounter returns the counter with which a buyer's device numbers its payments.
+func DeviceCounter(buyer, device string) sequence.CounterID {
+	return sequence.CounterID{Stream: "payments", Caller: buyer, Device: device}
 }

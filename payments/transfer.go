@@ -34,6 +34,10 @@ type Transfer struct {
 	// for its customer, which is unrelated to the names of authenticated buyers.
 	ByMerchant bool `json:"by_merchant,omitempty"`
 
+	// Device and DeviceAction are the buyer's device and its number for the payment, if it sent them.
+	Device       string `json:"device,omitempty"`
+	DeviceAction int64  `json:"device_action,omitempty"`
+
 	// Customer, Description and ReceiptEmail are optional and are passed to the processor with a
 	// charge.
 	Customer     string `json:"customer,omitempty"`

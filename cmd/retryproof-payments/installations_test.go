@@ -262,6 +262,7 @@ func TestInstallations_RestoreFromBackupIsDetected(t *testing.T) {
 		}
 
 		for range 2 {
+			m.clock.Advance(10 * time.Second) // the check waits for the calls in flight
 			if _, err := back.system.Repair.CompareOnce(t.Context()); err != nil {
 				t.Fatal(err)
 			}

@@ -111,7 +111,7 @@ func TestLiveOrder_RebuiltPaymentOutlastsARestoredChallenge(t *testing.T) {
 	want(t, w.send(sale("b", "42", "pm_1")), http.StatusCreated, "")
 
 	restore()
-	w.runTask("compare")
+	w.compare()
 	w.postWebhooks()
 
 	w.wantProcessorBalance(3000)

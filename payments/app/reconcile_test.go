@@ -103,7 +103,6 @@ func withDifferences(t *testing.T) (*world, []string) {
 
 	missing := w.open("missing")
 	wantAction(t, w.resolveManually(string(missing), "SUCCEEDED", "ch_missing", "confirmed by support"), admin.Done)
-	w.chargeDirectly("pay_elsewhere", 700)
 	void := idOf("u1", "void")
 	wantBodyState(t, w.resolveKey("void"), http.StatusOK, "VOID")
 	w.chargeDirectly(void, 3000)
@@ -117,6 +116,9 @@ func withDifferences(t *testing.T) (*world, []string) {
 	w.psp.set(nil)
 	w.clock.Advance(2 * time.Minute)
 	w.chargeDirectly(late, 3000)
+	w.chargeDirectly("pay_elsewhere", 700)
+	w.compare()
+	w.awaitCheck()
 
 	return w, []string{
 		"unresolved " + string(unresolved),

@@ -20,7 +20,7 @@ func (w *world) catchUp() {
 	w.t.Helper()
 	for range 3 {
 		w.recoverFor(time.Minute)
-		w.runTask("compare")
+		w.compare()
 		w.deliver()
 	}
 }
@@ -46,7 +46,7 @@ func TestRestore_BooksLostAdjustments(t *testing.T) {
 	t.Run("after a failover", func(t *testing.T) {
 		t.Parallel()
 		w := newWorld(t, withLister)
-		w.runTask("compare")
+		w.compare()
 		restore := w.backUp()
 		w.send(request{key: keyK1})
 		w.adjustEverything()
@@ -95,7 +95,7 @@ func TestRestore_OrderStaysWithItsLatestPayment(t *testing.T) {
 			want(t, w.send(sale("b", "7", "pm_1")), http.StatusCreated, "")
 			restore()
 
-			w.runTask("compare")
+			w.compare()
 			w.catchUp()
 			want(t, w.send(sale("c", "7", "pm_1")), http.StatusConflict, retrytype.CodeStateChanged)
 			w.wantProcessorBalance(3000)
@@ -117,7 +117,7 @@ func TestRestore_FlagsOnlyOrdersThatWerePaidTwice(t *testing.T) {
 		want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 		restore()
 
-		w.runTask("compare")
+		w.compare()
 		w.catchUp()
 		w.wantMetric("retryproof_duplicate_orders_total ", float64(conflicts))
 	}

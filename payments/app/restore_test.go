@@ -64,6 +64,15 @@ func (w *world) runTask(name string) {
 	}
 }
 
+// compare lets the comparison become due, and runs it again after the wait that follows a loss.
+func (w *world) compare() {
+	w.t.Helper()
+	for range 2 {
+		w.clock.Advance(10 * time.Second)
+		w.runTask("compare")
+	}
+}
+
 func lostRefund(key string) request {
 	return request{path: "/payments/" + string(idOf("u1", keyK1)) + "/refunds", key: key, body: `{"amount":1000}`}
 }
@@ -80,7 +89,7 @@ func losePayment(t *testing.T, wait time.Duration, tune ...func(*world)) (w *wor
 	w.deliver()
 
 	w.clock.Advance(wait)
-	w.runTask("compare")
+	w.compare()
 	restore()
 	w.clock.Advance(time.Second)
 	w.wantBalance(12_000)
@@ -89,7 +98,7 @@ func losePayment(t *testing.T, wait time.Duration, tune ...func(*world)) (w *wor
 
 func (w *world) wantRebuilt() {
 	w.t.Helper()
-	w.runTask("compare")
+	w.compare()
 	w.deliver()
 
 	w.wantCharges(1)
@@ -106,6 +115,7 @@ func TestRestore_NoVoidAndNoSecondCharge(t *testing.T) {
 		t.Run(fmt.Sprint("resolve after ", wait), func(t *testing.T) {
 			t.Parallel()
 			w, _, _ := losePayment(t, wait)
+			w.awaitCheck()
 			for _, r := range []request{
 				{path: "/payments/resolve", key: keyK1},
 				{path: lostRefund("").path + "/resolve", key: keyK2},
@@ -120,6 +130,7 @@ func TestRestore_NoVoidAndNoSecondCharge(t *testing.T) {
 		t.Run(fmt.Sprint("retry after ", wait), func(t *testing.T) {
 			t.Parallel()
 			w, payment, refund := losePayment(t, wait)
+			w.awaitCheck()
 			if got := w.send(request{key: keyK1}); got.body != payment.body {
 				t.Errorf("payment: got %d %s, want %s", got.status, got.body, payment.body)
 			}
@@ -148,6 +159,7 @@ func TestRestore_NoVoidAndNoSecondCharge(t *testing.T) {
 func TestRestore_KeyStoreOutlivesTheRecord(t *testing.T) {
 	t.Parallel()
 	w, payment, _ := losePayment(t, time.Minute, func(w *world) { w.deps.KeyStore = memory.New() })
+	w.awaitCheck()
 	wantSame(t, w.send(request{key: keyK1}), payment)
 	w.wantRebuilt()
 }
@@ -174,7 +186,7 @@ func TestRestore_ReconciliationBooksEveryPage(t *testing.T) {
 	}
 
 	for name, book := range map[string]func(*world){
-		"comparison": func(w *world) { w.runTask("compare") },
+		"comparison": func(w *world) { w.compare() },
 		"reconciliation": func(w *world) {
 			got, err := w.system.Repair.Reconcile(t.Context(), "olga", start, start.Add(time.Hour), reconcile.Config{Settle: true})
 			if err != nil || got.Payments.Settled != lost || got.Payments.Open() {
@@ -207,7 +219,7 @@ func TestRestore_ProcessingChargeIsNotSentAgain(t *testing.T) {
 	restore()
 
 	w.clock.Advance(25 * time.Hour)
-	w.runTask("compare")
+	w.compare()
 	w.clock.Advance(time.Minute)
 	w.resolve(0)
 
@@ -226,6 +238,8 @@ func TestRestore_DeclineStaysFinal(t *testing.T) {
 	restore()
 
 	w.clock.Advance(25 * time.Hour)
+	wantUnchecked(t, w.send(request{key: keyK1}))
+	w.awaitCheck()
 	wantSame(t, w.send(request{key: keyK1}), declined)
 	w.wantCharges(0)
 }
@@ -243,8 +257,9 @@ func TestRestore_WithoutBackupNeedsTheClientOrAnOperator(t *testing.T) {
 	// Later payments move the comparison past the charge.
 	for i := range 2 {
 		w.clock.Advance(25 * time.Hour)
+		w.awaitCheck()
 		want(t, w.send(request{key: fmt.Sprint("later-", i)}), http.StatusCreated, "")
-		w.runTask("compare")
+		w.compare()
 	}
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
 
@@ -300,7 +315,7 @@ func TestBackup_HidesTheBuyerAndIsBoundToItsCharge(t *testing.T) {
 	if _, err := w.psp.Client.Charge(t.Context(), forged); err != nil {
 		t.Fatal(err)
 	}
-	w.runTask("compare")
+	w.compare()
 	w.wantMetric("retryproof_rebuilt_total ", 0)
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
 }

@@ -85,7 +85,7 @@ func TestTotals_ConvergeAfterRestoreUnderRunningJob(t *testing.T) {
 	w.wantTotalSum(3000)
 
 	restore()
-	w.runTask("compare")
+	w.compare()
 	w.countFor(time.Minute, nil)
 	w.wantTotalSum(3000)
 }
@@ -141,7 +141,7 @@ func TestExternalTotals_ConvergeAfterRestore(t *testing.T) {
 	job.write(3000, 1)
 	restore()
 
-	w.runTask("compare")
+	w.compare()
 	w.countFor(2*time.Minute, job.checkpoint)
 	w.wantTotalSum(3000)
 }

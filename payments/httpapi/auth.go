@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"strings"
@@ -99,17 +100,22 @@ func (s *Server) forMerchant(r *http.Request, merchant string) error {
 }
 
 // authorizedPayment reads the payment whose ID is in the URL path. A payment that the client may
-// not see is reported as not found.
+// not see is reported as not found. A database that has not been checked reports nothing as not found.
 func (s *Server) authorizedPayment(r *http.Request) (payments.Payment, principal, error) {
 	who, err := s.authenticate(r)
 	if err != nil {
 		return payments.Payment{}, who, err
 	}
 
+	unchecked := s.client.Checked(r.Context())
+
 	// For merchants and operators, who.buyer is empty, which equals AnyCaller.
 	p, err := s.reader.Payment(r.Context(), retrytype.ID(r.PathValue("id")), who.buyer)
 	if err == nil && who.merchant != "" && p.MerchantID != who.merchant {
-		return payments.Payment{}, who, payments.ErrPaymentNotFound
+		p, err = payments.Payment{}, payments.ErrPaymentNotFound
+	}
+	if errs.IsNotFound(err) {
+		err = cmp.Or(unchecked, s.client.Checked(r.Context()), err)
 	}
 	return p, who, err
 }

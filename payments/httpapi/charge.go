@@ -36,14 +36,15 @@ func (s *Server) decodePayment(r *http.Request, scope retrytype.Scope, body []by
 		return payments.Transfer{}, errs.Invalid(HeaderDevice + " requires a buyer's bearer token")
 	}
 
-	// Record the action before the claim. Otherwise recovery could charge a payment that is not
-	// the device's last action. An action without a payment is harmless.
-	id := s.system.Charges.ID(scope)
-	if err := s.recordAction(r.Context(), device, id, scope.Caller); err != nil {
-		return payments.Transfer{}, err
+	t, err := s.system.PreparePayment(r.Context(), scope, order)
+	if err != nil {
+		return t, err
 	}
 
-	return s.system.PreparePayment(r.Context(), scope, order)
+	// Record the action before the claim. Otherwise recovery could charge a payment that is not
+	// the device's last action. An action without a payment is harmless.
+	t.Device, t.DeviceAction = device.device, device.number
+	return t, s.recordAction(r.Context(), t)
 }
 
 func (s *Server) describePayment(ctx context.Context, id retrytype.ID) string {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/retryproof/retryproof/patterns/sequence"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -29,8 +28,7 @@ const (
 )
 
 const (
-	maxDevice      = 64
-	streamPayments = "payments"
+	maxDevice = 64
 	// actionsPage is the page size for reading a device's numbered payments, highest number first.
 	// The first entry is usually the one needed.
 	actionsPage = 20
@@ -75,25 +73,14 @@ func readDevice(h http.Header) (deviceAction, error) {
 
 const deviceIDRule = "a device ID must have 1 to 64 visible ASCII characters and no comma, slash, backslash or %"
 
-// acceptedAction records which payment was sent with a given Device-Action header, the sequence
-// number that a device gives each of its payments.
-type acceptedAction struct {
-	PaymentID retrytype.ID `json:"payment_id"`
-}
-
 // recordAction links a device's sequence number to a payment. A number below the latest one is
 // accepted too, but one that another payment has used is rejected.
-//
-// Package sequence keeps only the latest entry for each [sequence.Write].Subject, so the number
-// itself is the Subject and its entry is never replaced. With one entry per device, a number whose
-// payment was deleted would hide earlier numbers. With one per payment, a number could have two
-// payments.
-func (s *Server) recordAction(ctx context.Context, d deviceAction, id retrytype.ID, caller string) error {
-	if d.device == "" {
+func (s *Server) recordAction(ctx context.Context, t payments.Transfer) error {
+	if t.Device == "" {
 		return nil
 	}
 
-	_, err := s.reader.Payment(ctx, id, caller)
+	_, err := s.reader.Payment(ctx, t.PaymentID, t.Buyer)
 	if err == nil {
 		return nil // a retry or a reused key; the first request recorded its number
 	}
@@ -102,22 +89,14 @@ func (s *Server) recordAction(ctx context.Context, d deviceAction, id retrytype.
 			"the database could not be checked for an earlier payment with this idempotency key", err)
 	}
 
-	if err := s.system.CheckDeclines(caller, ""); err != nil {
+	if err := s.system.CheckDeclines(t.Buyer, ""); err != nil {
 		return err // reject before storing the number, which is kept forever
 	}
 
-	got, err := sequence.In(s.deps.DB).Apply(ctx, sequence.Write{
-		CounterID: sequence.CounterID{Stream: streamPayments, Caller: caller, Device: d.device},
-		Subject:   strconv.FormatInt(d.number, 10),
-		Version:   d.number,
-		Action:    string(id),
-		Value:     conv.JSON(acceptedAction{id}),
-		Now:       s.deps.Clock.Now(),
-	})
-	switch {
+	switch recorded, err := s.system.RecordAction(ctx, t); {
 	case err != nil:
 		return retrytype.Reject(retrytype.CodeUnavailable, "the Device-Action sequence number could not be stored", err)
-	case got.Status == sequence.Mismatch:
+	case !recorded:
 		return errs.Invalid(HeaderDeviceAction + " was already used for another payment; " +
 			"send a number above the counter that GET /devices/{device}/last-action returns")
 	}
@@ -151,7 +130,7 @@ func (s *Server) lastAction(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.findLastAction(r.Context(), sequence.CounterID{Stream: streamPayments, Caller: caller, Device: device})
+	return s.findLastAction(r.Context(), payments.DeviceCounter(caller, device))
 }
 
 // findLastAction returns a device's latest payment and its sequence number, which the device sent

@@ -50,7 +50,7 @@ func (s *Server) ready(r *http.Request) (any, error) {
 	case last.events != nil && exclude == "":
 		return nil, last.events
 	}
-	return map[string]string{"status": "ready"}, nil
+	return map[string]string{"status": "ready"}, s.client.Checked(r.Context())
 }
 
 func (s *Server) probe(ctx context.Context, now time.Time) *probeResult {

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/http"
 	"strings"
@@ -28,21 +29,21 @@ func (s *Server) routes() http.Handler {
 	m := http.NewServeMux()
 	for pattern, serve := range map[string]http.Handler{ // order: irrelevant to the mux
 		"POST /payments":                      pay,
-		"GET /payments":                       endpoint(s.listPayments),
+		"GET /payments":                       s.checked(s.listPayments),
 		"POST /webhooks/psp":                  endpoint(s.webhook),
 		"POST /payments/resolve":              endpoint(s.resolvePayment),
 		"POST /payments/{id}/refunds":         refund,
 		"POST /payments/{id}/cancel":          endpoint(s.cancelPayment),
 		"POST /payments/{id}/refunds/resolve": endpoint(s.resolveRefund),
-		"GET /payments/{id}/refunds":          endpoint(s.showRefunds),
+		"GET /payments/{id}/refunds":          s.checked(s.showRefunds),
 		"GET /payments/{id}":                  endpoint(s.showPayment),
-		"GET /payments/{id}/adjustments":      endpoint(s.showAdjustments),
+		"GET /payments/{id}/adjustments":      s.checked(s.showAdjustments),
 		"GET /payments/{id}/hops":             endpoint(s.showHops),
-		"GET /devices/{device}/last-action":   endpoint(s.lastAction),
+		"GET /devices/{device}/last-action":   s.checked(s.lastAction),
 		"PUT /devices/{device}/address":       endpoint(s.registerDevice),
 		"DELETE /devices/{device}/address":    endpoint(s.unregisterDevice),
-		"GET /merchants/{id}/balance":         endpoint(s.showBalance),
-		"GET /merchants/{id}/totals":          endpoint(s.showTotals),
+		"GET /merchants/{id}/balance":         s.checked(s.showBalance),
+		"GET /merchants/{id}/totals":          s.checked(s.showTotals),
 		"GET /currencies":                     endpoint(s.showCurrencies),
 		"GET /openapi.yaml":                   http.HandlerFunc(s.describe),
 		"GET /healthz":                        endpoint(s.healthy),
@@ -78,6 +79,19 @@ const catchAll = "/"
 // endpoint is an HTTP handler that returns either a body to write as JSON with status 200, or an
 // error to write as problem details.
 type endpoint func(*http.Request) (any, error)
+
+// checked withholds the response of an endpoint that would be incomplete if the database had lost commits.
+// The endpoint's own read may be the first to reach a new primary, so the check is repeated after it.
+func (s *Server) checked(e endpoint) endpoint {
+	return func(r *http.Request) (any, error) {
+		before := s.client.Checked(r.Context())
+		body, err := e(r)
+		if err == nil || errs.IsNotFound(err) {
+			err = cmp.Or(before, s.client.Checked(r.Context()), err)
+		}
+		return body, err
+	}
+}
 
 // noContent is an [endpoint] result that is sent as status 204 without a body.
 type noContent struct{}

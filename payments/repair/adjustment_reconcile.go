@@ -98,20 +98,16 @@ func compareListed[T any](
 	list func(ctx context.Context, from, to time.Time, after string, limit int) ([]T, string, error),
 	movementOf func(context.Context, T) (payments.Movement, error),
 ) error {
-	for after := ""; ; {
-		page, next, err := list(ctx, from, to, after, 0)
+	all := func(ctx context.Context, from, to time.Time, after string) ([]T, string, error) {
+		return list(ctx, from, to, after, 0)
+	}
+	return eachPage(ctx, r.Service, from, to, all, func(page []T) (err error) {
 		for i := 0; i < len(page) && err == nil; i++ {
 			var m payments.Movement
 			if m, err = movementOf(ctx, page[i]); err == nil {
 				err = r.compare(ctx, m)
 			}
 		}
-		if err != nil || next == "" {
-			return err
-		}
-		if next == after {
-			return errors.New("payments: cannot page through the card processor's records: it returned the same cursor twice")
-		}
-		after = next
-	}
+		return err
+	})
 }

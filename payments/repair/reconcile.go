@@ -40,11 +40,10 @@ func (s *Service) Reconcile(
 
 	adjusted := adjustmentRun{s, actor, c.Settle, &out.Adjustments, map[string]bool{}}
 	compare := func(op *operation) (reconcile.Report, error) {
-		remote := remoteBook{op, &out.OtherInstallations, map[string]payments.Record{}, adjusted.explained}
+		remote := &remoteBook{operation: op, settle: c.Settle, adjusted: adjusted.explained}
 		report, err := reconcile.Run(ctx, localBook{op, actor}, remote, from, to, c)
-		if err == nil && c.Settle {
-			remote.rebuildMissing(ctx, &report)
-		}
+		report.Settled += remote.rebuilt
+		out.OtherInstallations += remote.skipped
 		return report, err
 	}
 	if out.Payments, err = compare(s.charges); err != nil {
@@ -67,50 +66,31 @@ func (s *Service) entry(e reconcile.Entry) reconcile.Entry {
 // refunds, except those of other installations.
 type remoteBook struct {
 	*operation
-	skipped *int
-	ours    map[string]payments.Record // this installation's records listed so far, by the processor's ID
+	settle           bool // rebuild lost records as they are listed
+	skipped, rebuilt int
 
 	// adjusted holds the processor's IDs of the refunds that must not be reported as differences:
 	// those recorded as an [payments.Adjustment], and those made on another installation's charges.
 	adjusted map[string]bool
 }
 
-// rebuildMissing rebuilds the charges or refunds that report shows as missing from the database,
-// and adds the results to report.
-func (b remoteBook) rebuildMissing(ctx context.Context, report *reconcile.Report) {
-	for i := range report.Differences {
-		d := &report.Differences[i]
-		if d.Kind != reconcile.MissingLocal || d.Remote.Reference == "" {
-			continue
-		}
-
-		rebuilt, err := b.Rebuild(ctx, b.ours[d.Remote.Ref], "reconciliation")
-		switch {
-		case err != nil:
-			d.Error = err.Error()
-			report.Failed++
-		case rebuilt:
-			d.Settled = true
-			report.Settled++
-		}
-	}
-}
-
 // List implements [reconcile.Remote]: it returns one page of the processor's charges or refunds. It
 // omits other installations' records, and refunds made outside this service that are already
 // recorded as an [payments.Adjustment].
-func (b remoteBook) List(ctx context.Context, from, to time.Time, after string) ([]reconcile.Entry, string, error) {
+func (b *remoteBook) List(ctx context.Context, from, to time.Time, after string) ([]reconcile.Entry, string, error) {
 	page, next, err := b.listRemote(ctx, from, to, after)
+	if err == nil && b.settle {
+		var rebuilt int
+		rebuilt, err = b.rebuildLost(ctx, page, "reconciliation")
+		b.rebuilt += rebuilt
+	}
 
 	var entries []reconcile.Entry
 	for _, r := range page {
 		installation, id, ok := retrytype.CutInstallation(r.Reference)
 		if ok && installation != b.s.deps.DB.ID() {
-			*b.skipped++
+			b.skipped++
 			continue
-		}
-		if ok {
-			b.ours[r.Ref] = r
 		}
 		if b.adjusted[r.Ref] {
 			if !ok {

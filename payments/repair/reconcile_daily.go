@@ -30,8 +30,7 @@ func (s *Service) reconcileDay(ctx context.Context, from, to time.Time) error {
 	}
 
 	// Older disputes and refunds may have been reversed since their day was reconciled.
-	late := adjustmentRun{s, dailyActor, true, &result.Adjustments, map[string]bool{}}
-	if err := late.reconcile(ctx, from.Add(-reversalPeriod), from); err != nil {
+	if err := s.bookAdjustments(ctx, dailyActor, from.Add(-reversalPeriod), from); err != nil {
 		return err
 	}
 
@@ -44,6 +43,11 @@ func (s *Service) reconcileDay(ctx context.Context, from, to time.Time) error {
 	s.deps.Logger.Info("day reconciled", "day", from.Format(time.DateOnly),
 		"differences", len(differences), "settled", result.Payments.Settled+result.Refunds.Settled)
 	return nil
+}
+
+// bookAdjustments records the missing movements of the disputes and refunds created in [from, to).
+func (s *Service) bookAdjustments(ctx context.Context, actor string, from, to time.Time) error {
+	return adjustmentRun{s, actor, true, &AdjustmentReport{}, map[string]bool{}}.reconcile(ctx, from, to)
 }
 
 // flagDifference records a conflict for an operator to review, if a difference found by the daily
@@ -73,15 +77,11 @@ type Checked struct {
 // Progress returns how far [Service.CompareOnce] and the daily reconciliation have checked the database
 // against the processor.
 func Progress(ctx context.Context, db store.DB) (checked Checked, err error) {
-	err = comparisons.Each(ctx, db, store.List{}, func(c *comparison) bool {
-		if checked.Compared.IsZero() || c.checkedAt.Before(checked.Compared) {
-			checked.Compared = c.checkedAt
-		}
-		return true
-	})
-	if err != nil {
+	c, err := comparisons.Find(ctx, db, store.S(payments.ServiceName))
+	if c == nil {
 		return checked, err
 	}
+	checked.Compared = c.checkedAt
 
 	checked.Reconciled, err = reconcile.NextDay(ctx, db, payments.ServiceName)
 	return checked, err

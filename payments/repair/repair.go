@@ -2,7 +2,8 @@
 // processor and the queue that normal processing cannot prevent.
 //
 //   - A restore or a failover loses commits. [Service.CompareOnce] lists the processor's new charges
-//     and refunds, and rebuilds those that the database lacks from a copy of each request.
+//     and refunds, and rebuilds those that the database lacks from a copy of each request. After a loss,
+//     the service takes no payment until that is done.
 //   - A queue loses events. [Service.Replay] applies them from the database.
 //   - A webhook never arrives. [Service.Reconcile] compares amounts and outcomes with the processor.
 //
@@ -39,6 +40,8 @@ type Service struct {
 
 	charges, refunds *operation
 	replayedUntil    atomic.Int64 // how far ReplayOnce has checked for lost events, in Unix microseconds
+	calledAt         atomic.Int64 // when the latest call to the processor ended, in Unix microseconds
+	hasMissing       atomic.Bool  // comparison.hasMissing, as last read
 }
 
 // New returns a Service, makes it the [payments.Restorer] of the system's operations, and adds its
@@ -65,9 +68,10 @@ func New(system *payments.System, job *totals.Job) (*Service, error) {
 
 	tasks := []retryproof.Task{
 		{Name: "replay", RunOnce: s.ReplayOnce, Interval: time.Minute},
-		{Name: "compare", RunOnce: s.pacedCompare, Interval: 5 * time.Second},
+		{Name: "compare", RunOnce: s.CompareOnce, Interval: 5 * time.Second, Timeout: 6 * time.Hour},
 	}
 	if s.deps.Lister != nil {
+		system.Client().RequireCheck(s.check)
 		reconcile.Daily(system.Client(), s.reconcileDay)
 	}
 	return s, errors.Join(conv.Each(tasks, system.Client().AddTask)...)
@@ -88,10 +92,6 @@ type operation struct {
 	// one page of the database's, after the one with the given ID and creation time.
 	listRemote func(ctx context.Context, from, to time.Time, after string) (_ []payments.Record, next string, _ error)
 	listLocal  func(ctx context.Context, from, to time.Time, id retrytype.ID, at time.Time) ([]reconcile.Entry, error)
-
-	calledAt atomic.Int64 // when the latest call to the processor ended, in Unix microseconds
-	cached   atomic.Pointer[cachedRow]
-	started  atomic.Bool // this process has completed a comparison
 }
 
 func (s *Service) remoteCharges(ctx context.Context, from, to time.Time, after string) ([]payments.Record, string, error) {
@@ -141,4 +141,37 @@ func (s *Service) localRefunds(
 			At:        r.CreatedAt,
 		}
 	}), err
+}
+
+// eachPage calls f for each page of the processor's records created in [from, to), until the first error.
+// It retries the later pages, so that one failed call does not waste a long listing.
+func eachPage[T any](
+	ctx context.Context,
+	s *Service,
+	from, to time.Time,
+	list func(ctx context.Context, from, to time.Time, after string) ([]T, string, error),
+	f func([]T) error,
+) error {
+	const retries = 5
+
+	for after, failures := "", 0; ; {
+		callCtx, cancel := s.deps.Clock.WithTimeout(ctx, payments.RecoveryTimeout)
+		page, next, err := list(callCtx, from, to, after)
+		cancel()
+
+		if err != nil && after != "" && failures < retries && s.deps.Clock.Sleep(ctx, time.Second<<failures) == nil {
+			failures++
+			continue
+		}
+		if err == nil {
+			err = f(page)
+		}
+		if err != nil || next == "" {
+			return err
+		}
+		if next == after {
+			return errors.New("payments: cannot page through the card processor's records: it returned the same cursor twice")
+		}
+		after, failures = next, 0
+	}
 }

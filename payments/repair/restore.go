@@ -4,19 +4,60 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
-// A restore or an asynchronous failover loses commits, and nothing in the database shows it. A key
-// without a record may therefore have been charged. This file rebuilds such requests, and checks the
-// processor before the two actions that rely on a missing record: a void, and a first call that the
-// processor might no longer deduplicate. compare.go finds the other lost requests.
+// rebuildLost rebuilds the records in a page from the processor that were made through this database but
+// no longer have a row in it, and returns how many it could. A row is committed before the processor is
+// called, so a request in flight is never mistaken for a lost one.
+func (o *operation) rebuildLost(ctx context.Context, page []payments.Record, source string) (count int, _ error) {
+	ours := slices.DeleteFunc(slices.Clone(page), func(r payments.Record) bool {
+		return r.LocalID() == "" || r.Reference != o.s.system.Reference(r.LocalID())
+	})
+	if len(ours) == 0 {
+		return 0, nil
+	}
+
+	var rows []store.Row
+	keys := conv.Each(ours, func(r payments.Record) store.Key { return o.table.At(store.S(r.LocalID())) })
+	err := store.InParts(keys, func(part []store.Key) error {
+		found, err := o.s.deps.DB.Read(ctx, part...)
+		rows = append(rows, found...)
+		return err
+	})
+
+	for i := 0; i < len(ours) && err == nil; i++ {
+		if rows[i] != nil {
+			continue
+		}
+		var rebuilt bool
+		if rebuilt, err = o.Apply(ctx, ours[i], source); rebuilt { // a voided key has no row either
+			count++
+		}
+	}
+	return count, err
+}
+
+// rebuildSince rebuilds the lost records that the processor has created since from, and returns the latest
+// creation time in its list.
+func (o *operation) rebuildSince(ctx context.Context, from time.Time) (newest time.Time, err error) {
+	err = eachPage(ctx, o.s, from, o.s.deps.Clock.Now().Add(processorSkew), o.listRemote, func(page []payments.Record) error {
+		for _, r := range page {
+			newest = later(newest, r.CreatedAt)
+		}
+		_, err := o.rebuildLost(ctx, page, sourceList)
+		return err
+	})
+	return newest, err
+}
 
 // Rebuild implements [payments.Restorer]. It recreates a lost payment or refund from the copy of the
 // request in the processor's record r. If that is impossible, it notes the loss in the
@@ -50,11 +91,17 @@ func (o *operation) restore(ctx context.Context, b backup, r payments.Record, so
 	t := b.Transfer
 	t.RebuiltFrom = r.CreatedAt
 
-	if err := o.recordLoss(ctx); err != nil {
+	if err := o.s.recordLoss(ctx); err != nil {
 		return err
 	}
 	if t.RefundID != "" {
 		if err := o.s.ensureCharged(ctx, t, source); err != nil {
+			return err
+		}
+	}
+
+	if t.Device != "" {
+		if _, err := o.s.system.RecordAction(ctx, t); err != nil {
 			return err
 		}
 	}
@@ -88,7 +135,8 @@ func (s *Service) ensureCharged(ctx context.Context, refund payments.Transfer, s
 	if err != nil {
 		return err
 	}
-	return s.charges.Apply(ctx, payments.ChargeRecord(charge), source)
+	_, err = s.charges.Apply(ctx, payments.ChargeRecord(charge), source)
+	return err
 }
 
 // missingRecord is a charge or refund that the processor has, and that the database has lost and
@@ -124,10 +172,19 @@ func (o *operation) recordMissing(ctx context.Context, r payments.Record, source
 		}
 	}
 
-	return o.updateComparison(ctx, func(tx *store.Tx, c *comparison) {
-		c.hasMissing = true
+	// The database then stays closed for long enough that every process reads hasMissing first.
+	if _, err := o.s.update(ctx, func(c *comparison) { c.hasMissing = true }); err != nil {
+		return err
+	}
+	if known == nil {
+		if err := o.s.system.Client().Control().Scheduler.MarkRestored(ctx); err != nil {
+			return err
+		}
+	}
+	return o.s.deps.DB.Update(ctx, store.Op{Name: "payments.missing", Decide: func(tx *store.Tx) error {
 		missingRecords.Put(tx, &missingRecord{id, r.State})
-	})
+		return nil
+	}})
 }
 
 // recordConflict flags for an operator that a payment or refund contradicts the processor's
@@ -140,80 +197,42 @@ func (s *Service) recordConflict(ctx context.Context, id retrytype.ID, source, d
 	return err
 }
 
-// BeforeClaim implements [payments.Restorer]. If the database may have lost an earlier request with
-// the same idempotency key, it looks for that request at the card processor and restores it.
+// BeforeClaim implements [payments.Restorer]. If the processor has a record for the request that could not
+// be rebuilt, the client's retry takes the place of the missing copy.
 func (o *operation) BeforeClaim(ctx context.Context, scope retrytype.Scope, t payments.Transfer) error {
-	if o.s.deps.Lister == nil {
-		return nil
+	if err := o.s.system.Client().Checked(ctx); err != nil || !o.s.hasMissing.Load() || o.s.deps.Lister == nil {
+		return err
 	}
 	ctx, cancel := o.s.deps.Clock.WithTimeout(ctx, o.s.config.Deadline)
 	defer cancel()
 
-	return notChecked(o.lookUpIfLost(ctx, backup{scope.Endpoint, scope.Caller, scope.Key, t}))
+	if err := o.checkMissing(ctx, t.ID()); !errors.Is(err, errMissingRecord) {
+		return notChecked(err)
+	}
+
+	// A search is enough: a record that is too new to be indexed is still deduplicated.
+	found, err := o.Find(ctx, t)
+	if err != nil || len(found) == 0 {
+		return notChecked(err)
+	}
+	success := slices.IndexFunc(found, func(r payments.Record) bool { return r.State == retrytype.StateSucceeded })
+	return notChecked(o.restore(ctx, backup{scope.Endpoint, scope.Caller, scope.Key, t}, found[max(success, 0)], "lookup"))
 }
 
-// lookUpIfLost searches the card processor for an earlier attempt at request that the database may
-// have lost, and restores it. Normally it skips the search: a background task has rebuilt the
-// requests lost before its last run, and the processor deduplicates later ones. It searches only if
-// that run is nearly as old as the processor's idempotency key lifetime (Config.PSPWindow), or the
-// request is known to be lost and could not be rebuilt.
-func (o *operation) lookUpIfLost(ctx context.Context, request backup) error {
-	c, err := o.cachedComparison(ctx)
-	if err != nil {
+// checkMissing returns errMissingRecord if only the processor has a record of the request id.
+func (o *operation) checkMissing(ctx context.Context, id retrytype.ID) error {
+	if m, err := missingRecords.Find(ctx, o.s.deps.DB, store.S(id)); m == nil {
 		return err
-	}
-
-	id := request.Transfer.ID()
-	suspect := o.s.deps.Clock.Now().Sub(c.checkedAt) >= o.s.config.PSPWindow-o.s.config.PSPWindowMargin
-	if !suspect && c.hasMissing {
-		if suspect, err = o.isMissing(ctx, id); err != nil {
-			return err
-		}
-	}
-	if !suspect {
-		return nil
 	}
 	if _, err := o.Runner.Get(ctx, id); !errs.IsNotFound(err) {
 		return err
 	}
-
-	// A search is enough: a record that is too new to be indexed is still deduplicated.
-	found, err := o.Find(ctx, request.Transfer)
-	if err != nil || len(found) == 0 {
-		return err
-	}
-	return o.restoreFound(ctx, request, found)
-}
-
-// restoreFound recreates a payment or refund that the database has lost. Of the matching charges or
-// refunds found at the processor, it prefers a successful one. It uses the copy of the original
-// request stored there or, if that is unreadable, the client's current retry.
-func (o *operation) restoreFound(ctx context.Context, retry backup, found []payments.Record) error {
-	decisive := found[0]
-	for _, r := range found {
-		if r.State == retrytype.StateSucceeded {
-			decisive = r
-		}
-	}
-
-	key, err := o.s.keyring.Key(ctx)
-	if err != nil {
-		return err
-	}
-	if original, err := openBackup(key, decisive); err == nil {
-		retry = original
-	}
-	return o.restore(ctx, retry, decisive, "lookup")
-}
-
-func (o *operation) isMissing(ctx context.Context, id retrytype.ID) (bool, error) {
-	m, err := missingRecords.Find(ctx, o.s.deps.DB, store.S(id))
-	return m != nil, err
+	return errMissingRecord
 }
 
 // BeforeVoid implements [payments.Restorer]. It returns nil if the request is in the database, has
-// been rebuilt, or never reached the card processor. It lists the processor's charges or refunds
-// that have not been checked against the database yet, because a search may miss recent ones.
+// been rebuilt, or never reached the card processor. It lists the processor's latest records,
+// because a database that has lost only a moment's commits may show no sign of that.
 func (o *operation) BeforeVoid(ctx context.Context, id retrytype.ID) error {
 	if o.s.deps.Lister == nil {
 		return nil
@@ -225,54 +244,21 @@ func (o *operation) BeforeVoid(ctx context.Context, id retrytype.ID) error {
 }
 
 func (o *operation) checkUnused(ctx context.Context, id retrytype.ID) error {
+	if err := o.s.system.Client().Checked(ctx); err != nil {
+		return err
+	}
 	if _, err := o.Runner.Get(ctx, id); !errs.IsNotFound(err) {
 		return err
 	}
-	c, err := o.readComparison(ctx)
-	if err != nil {
-		return err
-	}
 
-	r, err := o.findListed(ctx, id, c.from)
-	if err == nil && r != nil {
-		var rebuilt bool
-		if rebuilt, err = o.Rebuild(ctx, *r, sourceList); rebuilt {
-			return nil
-		}
+	c, err := o.s.progress(ctx)
+	if err == nil {
+		_, err = o.rebuildSince(ctx, c.from)
 	}
 	if err != nil {
 		return err
 	}
-
-	if missing, err := o.isMissing(ctx, id); err != nil || !missing {
-		return err
-	}
-	return errMissingRecord
-}
-
-// maxVoidPages limits how many pages of the processor's records are listed to confirm that an
-// idempotency key is unused before it is voided. If there are more, the background task that checks
-// those records against the database has fallen behind, and the void fails.
-const maxVoidPages = 50
-
-// findListed looks for the payment or refund id by listing the processor's records created since
-// from. It returns nil if there is no such record.
-func (o *operation) findListed(ctx context.Context, id retrytype.ID, from time.Time) (*payments.Record, error) {
-	to, after := o.s.deps.Clock.Now().Add(processorSkew), ""
-	for range maxVoidPages {
-		page, next, err := o.listRemote(ctx, from, to, after)
-		for _, r := range page {
-			if r.Reference == o.s.system.Reference(id) {
-				return &r, nil
-			}
-		}
-		if err != nil || next == "" {
-			return nil, err
-		}
-		after = next
-	}
-	return nil, errors.New("gave up searching the card processor's charges or refunds for this request: " +
-		"the list has too many pages; retry later")
+	return o.checkMissing(ctx, id)
 }
 
 var errMissingRecord = &retrytype.Error{
