@@ -288,6 +288,9 @@ func TestAdjustments_AnotherAmountIsAConflict(t *testing.T) {
 	withdrawn := sent[len(sent)-1]
 
 	wantWebhook(t, w.post(bytes.ReplaceAll(withdrawn, []byte(":-1000"), []byte(":-900"))), "applied")
+	if got := w.reconcileAll(false).Adjustments; got.Matched != 0 || got.Missing != 1 {
+		t.Errorf("got %+v, want one difference", got)
+	}
 	wantWebhook(t, w.post(withdrawn), "conflict")
 	w.wantConflicts(1)
 }

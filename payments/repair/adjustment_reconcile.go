@@ -19,7 +19,7 @@ type AdjustmentReport struct {
 	Matched int `json:"matched"`
 	Booked  int `json:"booked"`
 	// Missing counts the adjustments, such as disputes, that the processor reports and the database
-	// still lacks. Differences lists the first 1,000 of them.
+	// still lacks, or has with another amount. Differences lists the first 1,000 of them.
 	Missing     int                   `json:"missing"`
 	Differences []payments.Adjustment `json:"differences,omitempty"`
 }
@@ -65,7 +65,7 @@ func (r adjustmentRun) compare(ctx context.Context, m payments.Movement) error {
 		if err != nil {
 			return err
 		}
-		if a.PaymentID = id; row == nil {
+		if a.PaymentID = id; row == nil || row.Amount != a.Amount {
 			missing = append(missing, a)
 		}
 	}
