@@ -42,15 +42,12 @@ type pressure struct {
 // Config.MaxLag.
 type latePeriod struct{ first, last time.Time }
 
-// admit rejects a new payment if its merchant is unknown, its sender has had too many declines, or
-// the service is overloaded. It runs when the idempotency key is claimed, so a rejection charges
+// admit rejects a new payment if its merchant is unknown or the service is overloaded.
+// It runs when the idempotency key is claimed, so a rejection charges
 // nothing, leaves the key unused and never affects retries of accepted payments.
 func (s *System) admit(t Transfer) error {
 	if !s.deps.IsMerchant(t.MerchantID) {
 		return ErrUnknownMerchant
-	}
-	if err := s.CheckDeclines(t.caller(), t.namedBuyer()); err != nil {
-		return err
 	}
 
 	p := &s.pressure

@@ -39,7 +39,6 @@ func (s charging) advance(ctx context.Context, t Transfer, r Record) (Record, er
 	}
 
 	s.logProcessorError(ctx, t.PaymentID, r.rejection)
-	declined := r.confirmable && r.rejection == nil
 
 	var reason psp.CancelReason
 	if !r.State.Final() {
@@ -68,11 +67,7 @@ func (s charging) advance(ctx context.Context, t Transfer, r Record) (Record, er
 		r = after
 	}
 
-	closed, err := s.setChallenge(ctx, t.PaymentID, r.Ref, "")
-	if closed != nil && declined { // countDecline ran before this decline was known
-		s.limits.declines.use(declineKey(closed.Caller, closed.Buyer), s.deps.Clock.Now(), 1)
-	}
-	return r, err
+	return r, s.setChallenge(ctx, t.PaymentID, r.Ref, "")
 }
 
 // reasonToCancel returns why an unfinished charge must be canceled: its payment was canceled, or
@@ -95,7 +90,7 @@ func (s charging) reasonToCancel(ctx context.Context, t Transfer, r Record) (psp
 	}
 
 	if p.ChargeID == "" {
-		if _, err := s.setChallenge(ctx, p.ID, r.Ref, r.secret); err != nil {
+		if err := s.setChallenge(ctx, p.ID, r.Ref, r.secret); err != nil {
 			return "", err
 		}
 	}
@@ -115,23 +110,18 @@ func (s *System) CloseCharge(ctx context.Context, id retrytype.ID, chargeID stri
 }
 
 // setChallenge opens the 3-D Secure challenge of an unresolved payment by storing its charge ID and
-// client secret. An empty secret closes the challenge permanently. It returns the payment if this
-// call closed an open challenge, and otherwise nil.
-func (s *System) setChallenge(ctx context.Context, id retrytype.ID, chargeID, secret string) (*Payment, error) {
-	db := store.Named(s.deps.DB, "payments.challenge")
-	return store.UpdateResult(ctx, db, s.deps.Clock.Now(), func(tx *store.Tx) (closed *Payment, _ error) {
+// client secret. An empty secret closes the challenge permanently.
+func (s *System) setChallenge(ctx context.Context, id retrytype.ID, chargeID, secret string) error {
+	return s.deps.DB.Update(ctx, store.Op{Name: "payments.challenge", Now: s.deps.Clock.Now(), Decide: func(tx *store.Tx) error {
 		p := PaymentsTable.Get(tx, store.S(id))
 		if p == nil || p.State.Final() || p.ChargeID != "" && (p.ChargeID != chargeID || secret != "") {
-			return nil, nil
+			return nil
 		}
 
-		if p.ClientSecret != "" {
-			closed = p
-		}
 		p.ChargeID, p.ClientSecret = chargeID, secret
 		PaymentsTable.Put(tx, p)
-		return closed, nil
-	})
+		return nil
+	}})
 }
 
 // CheckChallenge updates a payment that has an open 3-D Secure challenge from its charge at the

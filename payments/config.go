@@ -32,14 +32,10 @@ type Config struct {
 	// seconds, its new payments get 429; if all messages do, all get 503. Defaults to 30 seconds.
 	MaxLag time.Duration
 
-	// MaxDeclines is the number of declines after which a buyer's new payments get 429. Like
-	// MaxMerchantDeclines and MaxVoids, it is counted per process, refills gradually over 10 minutes,
+	// MaxDeclines is the number of declines, unfinished challenges and running requests at which a buyer's
+	// new payments get 429. Like MaxVoids, it is counted per process, refills gradually over 10 minutes,
 	// and is disabled by a negative value. Defaults to 10.
 	MaxDeclines int
-	// MaxMerchantDeclines is the number of declines, among the payments that a merchant creates
-	// without 3-D Secure, after which its new payments get 429. Each success offsets one decline.
-	// Defaults to 50.
-	MaxMerchantDeclines int
 	// MaxVoids is the number of unused idempotency keys that a caller can void (block permanently)
 	// before it gets 429. The limit exists because each is stored forever. Defaults to 100.
 	MaxVoids int
@@ -96,7 +92,6 @@ func (c Config) withDefaults() Config {
 	c.MaxBacklog = cmp.Or(c.MaxBacklog, 100_000)
 	c.MaxLag = cmp.Or(c.MaxLag, 30*time.Second)
 	c.MaxDeclines = cmp.Or(c.MaxDeclines, 10)
-	c.MaxMerchantDeclines = cmp.Or(c.MaxMerchantDeclines, 50)
 	c.MaxVoids = cmp.Or(c.MaxVoids, 100)
 
 	c.PSPWindow = cmp.Or(c.PSPWindow, 24*time.Hour)

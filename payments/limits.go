@@ -1,10 +1,12 @@
 package payments
 
 import (
+	"context"
 	"maps"
 	"sync"
 	"time"
 
+	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -16,6 +18,10 @@ const (
 
 	// maxLimited is the most callers that one rate limiter tracks in memory.
 	maxLimited = 100_000
+
+	// cardTestingAlert is how many of a merchant's payments, less its successful ones, are declined
+	// in limitWindow before an alert.
+	cardTestingAlert = 50
 )
 
 // limits holds this process's per-caller rate limits on declined payments and on voiding
@@ -23,7 +29,7 @@ const (
 // costs no database writes.
 type limits struct {
 	declines         allowance // limits declined payments, per buyer
-	merchantDeclines allowance // limits declines of the payments that a merchant creates, per merchant
+	merchantDeclines allowance // only alerts: with a limit per merchant, an attacker could close the shop
 	voids            allowance // limits how many unused idempotency keys each caller can void (block)
 }
 
@@ -34,16 +40,14 @@ type allowance struct {
 
 	mu     sync.Mutex
 	fullAt map[string]time.Time // when each caller's token bucket will be full again; full ones are absent
+	held   map[string]int       // the tokens that each caller's running requests have reserved
 }
 
 // wait returns how long the caller must wait for a token, which is 0 if it has one.
 func (a *allowance) wait(caller string, now time.Time) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.waitLocked(caller, now)
-}
 
-func (a *allowance) waitLocked(caller string, now time.Time) time.Duration {
 	fullAt, used := a.fullAt[caller]
 	if !used {
 		return 0
@@ -51,28 +55,37 @@ func (a *allowance) waitLocked(caller string, now time.Time) time.Duration {
 	return max(0, fullAt.Sub(now)+limitWindow/time.Duration(a.size)-limitWindow)
 }
 
-// take removes a token from the caller's bucket and returns 0. If the bucket is empty, it returns
-// how long the caller must wait.
-func (a *allowance) take(caller string, now time.Time) time.Duration {
+// hold reserves a token for a request that may use it, and reports whether there was one. If so, call
+// release when the request has ended.
+func (a *allowance) hold(caller string, now time.Time) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	wait := a.waitLocked(caller, now)
-	if wait == 0 {
-		a.useLocked(caller, now, 1)
+	held := time.Duration(a.held[caller]+1) * (limitWindow / time.Duration(a.size))
+	if max(0, a.fullAt[caller].Sub(now))+held > limitWindow {
+		return false
 	}
-	return wait
+	if a.held == nil {
+		a.held = map[string]int{}
+	}
+	a.held[caller]++
+	return true
 }
 
-// use takes n tokens from the caller's bucket, or puts tokens back if n is negative. Concurrent
-// requests can overdraw a bucket by up to its size.
+func (a *allowance) release(caller string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if a.held[caller]--; a.held[caller] == 0 {
+		delete(a.held, caller)
+	}
+}
+
+// use takes n tokens from the caller's bucket, or puts tokens back if n is negative.
 func (a *allowance) use(caller string, now time.Time, n int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.useLocked(caller, now, n)
-}
 
-func (a *allowance) useLocked(caller string, now time.Time, n int) {
 	if a.size < 0 {
 		return
 	}
@@ -92,42 +105,70 @@ func (a *allowance) useLocked(caller string, now time.Time, n int) {
 	if a.fullAt == nil {
 		a.fullAt = map[string]time.Time{}
 	}
-	a.fullAt[caller] = now.Add(min(used, 2*limitWindow))
+	a.fullAt[caller] = now.Add(min(used, limitWindow))
 }
 
-// declineKey returns the rate-limit key under which a buyer's declines are counted. A newline is a
-// safe separator, because names contain no control characters.
-func declineKey(caller, buyer string) string { return caller + "\n" + buyer }
+// declineKey returns the key under which the declines of t's buyer are counted. A newline is a safe
+// separator, because names contain no control characters.
+func (t Transfer) declineKey() string { return t.caller() + "\n" + t.namedBuyer() }
 
-// CheckDeclines rejects a new payment of a buyer or merchant with too many recent declines, which
-// can mean that an attacker is testing stolen cards. caller and buyer are as in [Payment].
-func (s *System) CheckDeclines(caller, buyer string) error {
-	now := s.deps.Clock.Now()
-	if wait := s.limits.declines.wait(declineKey(caller, buyer), now); wait > 0 {
-		return s.limited("declines", "too many of this buyer's recent payments were declined", wait)
+// ReserveAttempt reserves one of the declines that Config.MaxDeclines allows t's buyer, so that
+// concurrent requests cannot test more stolen cards than consecutive ones. Call release when the request
+// has ended. It waits briefly for the buyer's other requests, and then returns CodeRateLimited. A retry
+// is never limited.
+func (s *System) ReserveAttempt(ctx context.Context, t Transfer) (release func(), _ error) {
+	const poll = 10 * time.Millisecond
+
+	declines, buyer, clock := &s.limits.declines, t.declineKey(), s.deps.Clock
+	for began, first := clock.Now(), true; !declines.hold(buyer, clock.Now()); first = false {
+		wait := declines.wait(buyer, clock.Now())
+		giveUp := wait > 0 || clock.Now().Sub(began) >= s.config.Deadline/5
+		if first || giveUp {
+			switch known, err := s.hasRecord(ctx, t.PaymentID); {
+			case known || err != nil:
+				return func() {}, err
+			case giveUp:
+				return func() {}, s.limited("declines", "too many of this buyer's payments were declined or are in progress", wait)
+			}
+		}
+		_ = clock.Sleep(context.WithoutCancel(ctx), poll) // it cannot fail
 	}
-	if wait := s.limits.merchantDeclines.wait(caller, now); wait > 0 {
-		return s.limited("merchant_declines", "too many of this merchant's recent payments were declined", wait)
-	}
-	return nil
+	return func() { declines.release(buyer) }, nil
 }
 
-// countDecline updates the rate limits on declined card charges with the result of charge. A
-// decline counts against the buyer, and also against the merchant if the merchant created the
-// payment. A successful merchant-created charge subtracts one from the merchant's count, so that a
-// busy shop with a normal decline rate is not blocked.
+// hasRecord reports whether the idempotency key of the request id has been used.
+func (s *System) hasRecord(ctx context.Context, id retrytype.ID) (bool, error) {
+	_, err := s.client.Record(ctx, id)
+	if err == nil || errs.IsNotFound(err) {
+		return err == nil, nil
+	}
+	return false, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database is unavailable", RetryAfter: time.Second, Err: err}
+}
+
+// countDecline counts the processor's first response to a charge. A challenge counts as a decline until
+// it is passed. A success offsets one of the merchant's declines, so that a busy shop raises no alert.
 func (s *System) countDecline(t Transfer, charge psp.Charge) {
-	now := s.deps.Clock.Now()
+	now, merchants := s.deps.Clock.Now(), &s.limits.merchantDeclines
 	switch {
 	case charge.Replayed:
-	case charge.State == psp.Declined:
-		s.limits.declines.use(declineKey(t.caller(), t.namedBuyer()), now, 1)
-		if t.ByMerchant {
-			s.limits.merchantDeclines.use(t.caller(), now, 1)
-		}
-	case charge.State == psp.Succeeded && t.ByMerchant:
-		s.limits.merchantDeclines.use(t.caller(), now, -1)
+	case charge.State == psp.Declined || charge.State == psp.RequiresAction:
+		s.limits.declines.use(t.declineKey(), now, 1)
+		merchants.use(t.MerchantID, now, 1)
+	case charge.State == psp.Succeeded:
+		merchants.use(t.MerchantID, now, -1)
 	}
+
+	if merchants.wait(t.MerchantID, now) > 0 {
+		merchants.use(t.MerchantID, now, -cardTestingAlert)
+		s.deps.Metrics.Add("retryproof_card_testing_alerts_total", 1)
+		s.deps.Logger.Error("many payments were declined; an attacker may be testing cards", "merchant", t.MerchantID)
+	}
+}
+
+// countPassed takes back the decline that the challenge of t was counted as.
+func (s *System) countPassed(t Transfer) {
+	s.limits.declines.use(t.declineKey(), s.deps.Clock.Now(), -1)
+	s.limits.merchantDeclines.use(t.MerchantID, s.deps.Clock.Now(), -1)
 }
 
 func (s *System) limited(limit, message string, wait time.Duration) error {
@@ -137,6 +178,6 @@ func (s *System) limited(limit, message string, wait time.Duration) error {
 		Code:       retrytype.CodeRateLimited,
 		Message:    message,
 		Hint:       "nothing was changed; retry later with the same idempotency key",
-		RetryAfter: wait,
+		RetryAfter: max(wait, time.Second),
 	}
 }

@@ -50,7 +50,7 @@ func New(deps Deps, config Config) (*System, error) {
 	s.hops.DB, s.hops.Clock = s.deps.DB, s.deps.Clock
 	s.pressure.late = map[string]latePeriod{}
 	s.limits.declines.size = s.config.MaxDeclines
-	s.limits.merchantDeclines.size = s.config.MaxMerchantDeclines
+	s.limits.merchantDeclines.size = cardTestingAlert
 	s.limits.voids.size = s.config.MaxVoids
 	if err := s.initClient(); err != nil {
 		return nil, err

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -13,14 +12,15 @@ import (
 // key, so that a delayed request with it can never run. It returns the ID and state of the key's
 // payment or refund, or CodeInProgress. See also Config.MaxVoids.
 func (o *Operation) Void(ctx context.Context, scope retrytype.Scope) (retryproof.Info, error) {
-	voids := &o.s.limits.voids
-	wait := voids.take(scope.Caller, o.s.deps.Clock.Now())
-	if wait > 0 { // a key that has a record is not voided, so it can always be checked
-		if _, err := o.s.client.Record(ctx, o.id(scope)); errs.IsNotFound(err) {
-			return retryproof.Info{}, o.s.limited("voids", "this caller has voided too many unused idempotency keys", wait)
-		} else if err != nil {
-			return retryproof.Info{}, err
-		}
+	voids, now := &o.s.limits.voids, o.s.deps.Clock.Now()
+	held := voids.hold(scope.Caller, now)
+	if held {
+		defer voids.release(scope.Caller)
+	} else if known, err := o.s.hasRecord(ctx, o.id(scope)); err != nil {
+		return retryproof.Info{}, err
+	} else if !known { // a key that has a record is not voided, so it can always be checked
+		const message = "this caller has voided too many unused idempotency keys"
+		return retryproof.Info{}, o.s.limited("voids", message, voids.wait(scope.Caller, now))
 	}
 
 	var info retryproof.Info
@@ -28,8 +28,8 @@ func (o *Operation) Void(ctx context.Context, scope retrytype.Scope) (retryproof
 	if err == nil {
 		_, info, err = o.Runner.Void(ctx, scope)
 	}
-	if wait == 0 && info.State != retrytype.StateVoid {
-		voids.use(scope.Caller, o.s.deps.Clock.Now(), -1)
+	if held && info.State == retrytype.StateVoid {
+		voids.use(scope.Caller, now, 1)
 	}
 	if info.State != "" && retrytype.CodeOf(err) != retrytype.CodeInProgress {
 		err = nil // the error only describes the state, such as a decline

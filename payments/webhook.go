@@ -169,6 +169,9 @@ func (o *Operation) Report(
 	}
 
 	result, err := o.Runner.Report(ctx, id, report)
+	if result == retryproof.ReportApplied && report.Err == nil && o == o.s.Charges && !stored.WaitUntil.IsZero() {
+		o.s.countPassed(stored.Input)
+	}
 	switch {
 	case result != retryproof.ReportIgnored:
 		return string(result), err

@@ -53,6 +53,13 @@ groups:
           summary: "The card processor returned errors ({{ $labels.code }}) that are not declines"
           runbook_url: docs/runbooks/RetryproofProcessorErrors.md
 
+      - alert: RetryproofCardTesting
+        expr: sum by (job) (increase(retryproof_card_testing_alerts_total[1h])) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "Many of a merchant's payments are declined"
+          runbook_url: docs/runbooks/RetryproofCardTesting.md
+
       - alert: RetryproofAdjustment
         expr: |
           sum by (job, type) (increase(retryproof_adjustments_total{type=~"payment.disputed|refund.reversed"}[1h]) > 0

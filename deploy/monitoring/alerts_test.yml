@@ -79,6 +79,7 @@ tests:
       - {series: 'http_server_request_duration_seconds_count{job="retryproof",http_response_status_code="503"}', values: '0+10x30'}
       - {series: 'retryproof_unknown_alerts_total{job="retryproof"}', values: '0x20 1x10'}
       - {series: 'retryproof_duplicate_orders_total{job="retryproof"}', values: '0x20 1x10'}
+      - {series: 'retryproof_card_testing_alerts_total{job="retryproof"}', values: '0x20 1x10'}
       - {series: 'retryproof_outbox_dead_letters{job="retryproof"}', values: '0x10 1x20'}
       - {series: 'retryproof_outbox_oldest_event_age_seconds{job="retryproof"}', values: '0+60x30'}
       - {series: 'retryproof_outbox_events_total{job="retryproof",result="sent"}', values: '0+100x30'}
@@ -94,6 +95,7 @@ tests:
           - {labels: '{alertname="RetryproofHighErrorRate"}', value: 1}
           - {labels: '{alertname="RetryproofOutcomeUnknown"}', value: 1}
           - {labels: '{alertname="RetryproofConflict"}', value: 1}
+          - {labels: '{alertname="RetryproofCardTesting"}', value: 1}
           - {labels: '{alertname="RetryproofDeadLetters"}', value: 1}
           - {labels: '{alertname="RetryproofOutboxBacklog"}', value: 1}
           - {labels: '{alertname="RetryproofConsumerStalled"}', value: 1}

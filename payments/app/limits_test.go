@@ -1,11 +1,15 @@
 package app_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -50,22 +54,67 @@ func TestDeclines_OneCustomerDoesNotBlockItsShop(t *testing.T) {
 	want(t, w.send(saleTo("ann", 100, "pm_1")), 201, "")
 }
 
-func TestDeclines_AreLimitedPerMerchantUnlessMostPaymentsSucceed(t *testing.T) {
+func TestDeclines_OfManyBuyersAlertButDoNotBlockTheShop(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	for i := 0; i < 120; i += 2 {
 		want(t, w.send(saleTo(fmt.Sprint("b", i), i, "pm_declined")), 402, "")
 		want(t, w.send(saleTo(fmt.Sprint("b", i), i+1, "pm_1")), 201, "")
 	}
+	w.wantMetric("retryproof_card_testing_alerts_total ", 0)
 
-	for i := 200; i < 250; i++ {
+	for i := 200; i < 260; i++ {
 		want(t, w.send(saleTo(fmt.Sprint("b", i), i, "pm_declined")), 402, "")
 	}
-	next := saleTo("new", 250, "pm_declined")
-	want(t, w.send(next), 429, retrytype.CodeRateLimited)
+	w.wantMetric("retryproof_card_testing_alerts_total ", 1)
+	want(t, w.send(saleTo("ann", 260, "pm_1")), 201, "")
+}
 
-	next.token = "t-m2"
-	want(t, w.send(next), 402, "")
+// Each request is sent while all earlier ones are at the processor.
+func TestDeclines_AreReservedBeforeTheCall(t *testing.T) {
+	t.Parallel()
+	for _, card := range []string{"pm_declined", challengeCard} {
+		w := newWorld(t)
+		sent := 0
+		w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
+			if sent++; sent < 30 {
+				w.send(saleTo("mallory", sent, card))
+			}
+			return next(ctx, r)
+		})
+		w.send(saleTo("mallory", 0, card))
+
+		w.wantCalls(10)
+		want(t, w.send(saleTo("mallory", 100, card)), 429, retrytype.CodeRateLimited)
+		w.psp.set(nil)
+		want(t, w.send(saleTo("ann", 10, "pm_1")), 201, "") // the rejected request left its key and order unused
+	}
+}
+
+func TestDeclines_PassedChallengesDoNotCount(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	for i := range 30 {
+		sale := saleTo("ann", i, challengeCard)
+		want(t, w.send(sale), 202, "")
+		p, err := w.system.Reader().Payment(t.Context(), idOf("merchant m1", sale.key), "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.endChallenge(p.ClientSecret, true)
+		w.postWebhooks()
+	}
+	w.wantCharges(30)
+}
+
+func TestDeclines_ConcurrentPaymentsOfAGoodBuyerWaitTheirTurn(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, func(w *world) { w.deps.Clock, w.config.Deadline = clock.System(), 10*time.Minute })
+	var requests sync.WaitGroup
+	for i := range 100 {
+		requests.Go(func() { want(t, w.send(saleTo("ann", i, "pm_1")), 201, "") })
+	}
+	requests.Wait()
 }
 
 func TestVoids_AreLimitedButStatusChecksAreNot(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 
 func TestPayment_TwoAmountsRaceForOneKey(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newWorld(t, func(w *world) { w.config.MaxDeclines = -1 })
 	const keys = 50
 	var racers sync.WaitGroup
 	responses := make([][2]response, keys)

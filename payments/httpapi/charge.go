@@ -40,11 +40,27 @@ func (s *Server) decodePayment(r *http.Request, scope retrytype.Scope, body []by
 	if err != nil {
 		return t, err
 	}
+	release := r.Context().Value(releaseKey{}).(*func())
+	if *release, err = s.system.ReserveAttempt(r.Context(), t); err != nil {
+		return t, err
+	}
 
 	// Record the action before the claim. Otherwise recovery could charge a payment that is not
 	// the device's last action. An action without a payment is harmless.
 	t.Device, t.DeviceAction = device.device, device.number
 	return t, s.recordAction(r.Context(), t)
+}
+
+// releaseKey is the context key of the function that ends a request's reservation.
+type releaseKey struct{}
+
+// releasing ends the reservation that [Server.decodePayment] makes once next has responded.
+func releasing(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		release := func() {}
+		defer func() { release() }() //nolint:gocritic // next replaces it
+		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), releaseKey{}, &release)))
+	})
 }
 
 func (s *Server) describePayment(ctx context.Context, id retrytype.ID) string {

@@ -89,10 +89,6 @@ func (s *Server) recordAction(ctx context.Context, t payments.Transfer) error {
 			"the database could not be checked for an earlier payment with this idempotency key", err)
 	}
 
-	if err := s.system.CheckDeclines(t.Buyer, ""); err != nil {
-		return err // reject before storing the number, which is kept forever
-	}
-
 	switch recorded, err := s.system.RecordAction(ctx, t); {
 	case err != nil:
 		return retrytype.Reject(retrytype.CodeUnavailable, "the Device-Action sequence number could not be stored", err)

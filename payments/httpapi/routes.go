@@ -28,7 +28,7 @@ func (s *Server) routes() http.Handler {
 
 	m := http.NewServeMux()
 	for pattern, serve := range map[string]http.Handler{ // order: irrelevant to the mux
-		"POST /payments":                      pay,
+		"POST /payments":                      releasing(pay),
 		"GET /payments":                       s.checked(s.listPayments),
 		"POST /webhooks/psp":                  endpoint(s.webhook),
 		"POST /payments/resolve":              endpoint(s.resolvePayment),

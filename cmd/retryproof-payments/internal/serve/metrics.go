@@ -19,12 +19,13 @@ func newPromMetrics() *promMetrics {
 var fromZero = []string{
 	"retryproof_unknown_alerts_total", "retryproof_psp_conflicts_total",
 	"retryproof_duplicate_orders_total", "retryproof_unauthorized_total",
-	"retryproof_overload_checks_total", "retryproof_rebuilt_total",
+	"retryproof_overload_checks_total", "retryproof_rebuilt_total", "retryproof_card_testing_alerts_total",
 }
 
 // metricHelp holds each metric's help text. A test keeps it in sync with the metrics in use.
 var metricHelp = map[string]string{
 	"retryproof_arrivals_total":                  "Load balancer timestamps of when a request arrived (--arrival-header), by whether they were used or why they were ignored.",
+	"retryproof_card_testing_alerts_total":       "Times that a merchant had 50 more declined than successful payments within minutes. The log names it.",
 	"retryproof_comparison_age_seconds":          "Age of the last complete scan of the provider's records for charges and refunds that are missing from the database.",
 	"retryproof_reconciliation_age_seconds":      "Time since the start of the oldest day not yet reconciled with the provider's records. It normally peaks at 25 hours.",
 	"retryproof_consumer_lag_seconds":            "Longest time that a message received in the last 30 seconds waited in the queue.",

@@ -63,15 +63,13 @@ type Command struct {
 // limitFlags limit how many declined payments each caller may have in 10 minutes, and how many
 // unused idempotency keys it may void (block from ever running).
 type limitFlags struct {
-	MaxDeclines         int `group:"Limits:" advanced:"" name:"max-declines" default:"10" help:"Declines per buyer and server in 10 minutes, after which its payments get 429. 0 means no limit."`
-	MaxMerchantDeclines int `group:"Limits:" advanced:"" name:"max-merchant-declines" default:"50" help:"The same for payments that a merchant creates. Each success offsets one, and declines after 3-D Secure do not count."`
-	MaxVoids            int `group:"Limits:" advanced:"" name:"max-voids" default:"100" help:"Unused idempotency keys that a client may void per server in 10 minutes. 0 means no limit."`
+	MaxDeclines int `group:"Limits:" advanced:"" name:"max-declines" default:"10" help:"Declines per buyer and server in 10 minutes, after which its payments get 429. 0 means no limit."`
+	MaxVoids    int `group:"Limits:" advanced:"" name:"max-voids" default:"100" help:"Unused idempotency keys that a client may void per server in 10 minutes. 0 means no limit."`
 }
 
 func (f limitFlags) apply(config *payments.Config) {
 	const unlimited = -1
 	config.MaxDeclines = cmp.Or(f.MaxDeclines, unlimited)
-	config.MaxMerchantDeclines = cmp.Or(f.MaxMerchantDeclines, unlimited)
 	config.MaxVoids = cmp.Or(f.MaxVoids, unlimited)
 }
 
@@ -203,8 +201,8 @@ func (c *Command) check() error {
 		errs = append(errs,
 			fmt.Errorf("--max-connections %d must be %d or more", c.MaxConnections, server.MinConnections))
 	}
-	if min(c.MaxDeclines, c.MaxMerchantDeclines, c.MaxVoids) < 0 {
-		errs = append(errs, errors.New("--max-declines, --max-merchant-declines and --max-voids must not be negative"))
+	if min(c.MaxDeclines, c.MaxVoids) < 0 {
+		errs = append(errs, errors.New("--max-declines and --max-voids must not be negative"))
 	}
 	if c.Totals == "decoding" && !open.IsPostgres(c.Store) {
 		errs = append(errs, errors.New("--totals decoding uses PostgreSQL logical decoding and "+
