@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/errs"
@@ -21,9 +23,13 @@ func (s *System) Cancel(ctx context.Context, p Payment) (Payment, error) {
 	if p.State.Final() {
 		return p, nil
 	}
+	first := !p.CancelRequested
 	p, err := s.recordCancellation(ctx, p.ID)
 	if err != nil {
 		return p, err
+	}
+	if first && p.ClientSecret == "" {
+		_ = s.Charges.Runner.RetryNow(ctx, p.ID, "cancellation") // it only skips recovery's backoff
 	}
 	return s.CheckChallenge(ctx, p), nil
 }
@@ -54,6 +60,43 @@ func (s *System) recordCancellation(ctx context.Context, id retrytype.ID) (Payme
 func (s *System) cancelRequested(ctx context.Context, id retrytype.ID) (bool, error) {
 	p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(id))
 	return p != nil && p.CancelRequested, err
+}
+
+// The limits of the evidence that a canceled payment was never charged.
+const (
+	listSkew  = 5 * time.Minute // between our clock and the processor's; webhooks fail beyond it
+	listPages = 50
+	searchLag = time.Hour // the longest that Stripe documents
+)
+
+// neverCreated reports whether the payment is canceled and the processor's list, which unlike its search
+// is strongly consistent, lacks the charge. That is evidence only if the key cannot run again. Should the
+// processor still complete the charge later, its webhook or reconciliation opens a conflict.
+func (s *System) neverCreated(ctx context.Context, id retrytype.ID) bool {
+	if canceled, _ := s.cancelRequested(ctx, id); !canceled || s.deps.Lister == nil {
+		return false
+	}
+
+	attempt, _ := retryproof.AttemptFromContext(ctx)
+	from, to, after := attempt.CreatedAt.Add(-listSkew), s.deps.Clock.Now().Add(listSkew), ""
+	for range listPages {
+		page, next, err := s.deps.Lister.List(ctx, from, to, after, 0)
+		if err != nil || slices.ContainsFunc(page, func(c psp.Charge) bool { return c.Reference == s.Reference(id) }) {
+			return false
+		}
+		if after = next; after == "" {
+			return true
+		}
+	}
+	return false
+}
+
+// searchIsFinal reports whether the payment is canceled, and its last call so old that an empty search
+// is evidence.
+func (s *System) searchIsFinal(ctx context.Context, id retrytype.ID) bool {
+	attempt, _ := retryproof.AttemptFromContext(ctx)
+	canceled, _ := s.cancelRequested(ctx, id)
+	return canceled && s.deps.Clock.Now().Sub(attempt.CreatedAt) > s.config.PSPWindow+searchLag
 }
 
 // freeKey deletes a payment that the processor did not accept, so that its idempotency key can be

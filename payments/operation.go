@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -143,6 +144,8 @@ func (o *Operation) call(ctx context.Context, key string, t Transfer) (string, e
 	switch {
 	case err == nil:
 		return o.decide(ctx, t, r)
+	case errors.Is(err, psp.ErrKeySpent) && t.RefundID == "" && o.s.neverCreated(ctx, t.PaymentID):
+		return "", &retryproof.Failure{Code: psp.Requested.DeclineCode()}
 	case attempt.Repeat:
 		return "", err // a rejected retry proves nothing about the earlier call
 	}
@@ -201,6 +204,8 @@ func (o *Operation) lookup(ctx context.Context, _ string, t Transfer) (string, e
 		return o.verify(t, succeeded[0])
 	case len(found) == 1:
 		return o.decide(ctx, t, found[0])
+	case len(found) == 0 && t.RefundID == "" && o.s.searchIsFinal(ctx, t.PaymentID):
+		return "", &retryproof.Failure{Code: psp.Requested.DeclineCode()}
 	}
 	return "", fmt.Errorf("the outcome is still unknown: a search at the card processor found "+
 		"%d matching charges or refunds, none of them successful", len(found))

@@ -59,7 +59,8 @@ func TestShop_ExampleSurvivesKills(t *testing.T) {
 	}
 
 	w.checkout("second-card", "pm_card_chargeDeclined", "FAILED")
-	disputed := w.checkout("second-card", "pm_card_visa", "SUCCEEDED")
+	w.post(w.processor+"/_emulator/methods", `{"method":"pm_card_chargeDeclined"}`) // a top-up
+	disputed := w.checkout("second-card", "pm_card_chargeDeclined", "SUCCEEDED")
 
 	for _, result := range []string{"pass", "fail"} {
 		challenge := w.checkout("challenge-"+result, "pm_card_authenticationRequired", "REQUIRES_ACTION")

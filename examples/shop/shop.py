@@ -38,6 +38,7 @@ db = sqlite3.connect(os.environ.get("SHOP_DB", "shop.db"), check_same_thread=Fal
 db.executescript("""
     CREATE TABLE IF NOT EXISTS orders (id TEXT PRIMARY KEY, buyer TEXT, amount INTEGER);
     CREATE TABLE IF NOT EXISTS events (id TEXT PRIMARY KEY, type TEXT, change INTEGER);
+    CREATE TABLE IF NOT EXISTS failures (order_id TEXT, payment_id TEXT, PRIMARY KEY (order_id, payment_id));
     CREATE TABLE IF NOT EXISTS shipments (order_id TEXT, payment_id TEXT);
 """)
 
@@ -74,16 +75,21 @@ def checkout(form):
         order = (form["order"], form["buyer"], PRICES[form["item"]])
         db.execute("INSERT OR IGNORE INTO orders VALUES (?, ?, ?)", order)
         buyer, amount = db.execute("SELECT buyer, amount FROM orders WHERE id = ?", order[:1]).fetchone()
+        (attempt,) = db.execute("SELECT count(*) FROM failures WHERE order_id = ?", order[:1]).fetchone()
 
-    # A double click or a restart repeats the key. Another card is a new attempt with a new key.
+    # A double click or a restart repeats the key. After a failure, even the same card gets a new one.
     # If the state is REQUIRES_ACTION, the browser passes client_secret to Stripe.js.
-    return call("/payments", f"{form['order']}:{form['payment_method']}", {
+    status, payment = call("/payments", f"{form['order']}:{attempt}:{form['payment_method']}", {
         "order_id": form["order"],
         "buyer": buyer,
         "amount": amount,
         "currency": "USD",
         "payment_method": form["payment_method"],
     })
+    if payment.get("state") == "FAILED":
+        with lock, db:
+            db.execute("INSERT OR IGNORE INTO failures VALUES (?, ?)", (form["order"], payment["id"]))
+    return status, payment
 
 
 def refund(form):
@@ -109,6 +115,8 @@ def receive(body, headers):
         row = (headers["webhook-id"], event["type"], SIGNS.get(event["type"], 0) * data["amount"])
         is_new = db.execute("INSERT OR IGNORE INTO events VALUES (?, ?, ?)", row).rowcount
 
+        if event["type"] == "payment.failed":
+            db.execute("INSERT OR IGNORE INTO failures VALUES (?, ?)", (data["order_id"], data["payment_id"]))
         if is_new and event["type"] == "payment.succeeded" and data["currency"] == "USD":
             db.execute(
                 "INSERT INTO shipments SELECT id, ? FROM orders WHERE id = ? AND amount = ?",

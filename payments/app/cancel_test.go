@@ -99,3 +99,38 @@ func TestCancel_NeedsNoPermissionToRefund(t *testing.T) {
 
 	wantFields(t, w.send(request{path: cancelPath()}), http.StatusOK, map[string]any{"state": "FAILED"})
 }
+
+func TestCancel_FreesAnOrderWhoseKeyReplaysAnError(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		when pspemulator.When
+		wait time.Duration
+		paid bool
+	}{
+		"not charged":                   {when: pspemulator.BeforeEffect, wait: time.Hour},
+		"not charged, after the window": {when: pspemulator.BeforeEffect, wait: 26 * time.Hour},
+		"charged, not yet in search":    {when: pspemulator.AfterEffect, wait: time.Minute, paid: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t, withLister)
+			w.fault(pspemulator.Fault{Do: pspemulator.Error500, When: tt.when})
+			if tt.paid {
+				w.fault(pspemulator.Fault{Operation: pspemulator.OperationSearch, Do: pspemulator.Error500, Always: true})
+			}
+			want(t, w.send(sale("a", "42", "pm_1")), http.StatusAccepted, "")
+			w.recoverFor(tt.wait)
+			w.wantOrderTaken()
+
+			want(t, w.send(cancelSale("a")), http.StatusAccepted, "")
+			w.recoverFor(10 * time.Second)
+			if tt.paid {
+				w.wantOrderTaken()
+				return
+			}
+			wantFields(t, w.send(cancelSale("a")), http.StatusOK, map[string]any{"state": "FAILED", "decline_code": "canceled"})
+			w.wantOrderFree()
+			w.wantCharges(1)
+		})
+	}
+}

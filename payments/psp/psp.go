@@ -4,11 +4,16 @@
 package psp
 
 import (
+	"errors"
 	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/retrytype"
 )
+
+// ErrKeySpent is wrapped by a server error that the PSP has stored under the idempotency key and
+// replayed. The outcome is unknown, but that request has ended and no retry will run.
+var ErrKeySpent = errors.New("the idempotency key cannot run again")
 
 // Account identifies the PSP account that a client's credentials belong to.
 type Account struct {

@@ -129,6 +129,9 @@ func classifyResponse(e *stripesdk.Error) *retrytype.Error {
 	case status >= 500:
 		out.Hint = "the PSP replays this error for every retry with the same idempotency key: " +
 			"look up the outcome by the payment's or refund's reference"
+		if replayed(e.LastResponse) {
+			out.Err = psp.ErrKeySpent
+		}
 	}
 	return out
 }
