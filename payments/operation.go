@@ -114,6 +114,9 @@ func (o *Operation) prepare(ctx context.Context, tx *store.Tx, t Transfer) error
 			return err
 		}
 	}
+	if err := claimCustomer(tx, t); err != nil {
+		return err
+	}
 
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	return o.save(tx, attempt, t, Outcome{State: retrytype.StatePending})

@@ -176,7 +176,7 @@ func serviceTables() []*store.Schema {
 	return slices.Concat(
 		[]*store.Schema{PaymentsTable.Schema, RefundsTable.Schema, hops.Table.Schema},
 		[]*store.Schema{paidOrders.Schema, liveOrders.Schema},
-		[]*store.Schema{AdjustmentsTable.Schema},
+		[]*store.Schema{AdjustmentsTable.Schema, customers.Schema},
 		ledger.Tables(),
 		notify.Tables(),
 		delivery.Tables(),

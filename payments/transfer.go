@@ -45,9 +45,9 @@ type Transfer struct {
 	ReceiptEmail string `json:"receipt_email,omitempty"`
 }
 
-// withoutContact returns t without the buyer's address, which only a repeated charge needs.
+// withoutContact returns t without the details about the buyer that only a repeated charge needs.
 func (t Transfer) withoutContact() Transfer {
-	t.ReceiptEmail = ""
+	t.Customer, t.Description, t.ReceiptEmail = "", "", ""
 	return t
 }
 

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
@@ -79,12 +79,6 @@ func TestMerchantPayment_PassesOnAndFingerprintsDetails(t *testing.T) {
 	}
 
 	want(t, w.send(sale(keyK1, "42", "pm_1", details...)), 201, "")
-	for _, table := range slices.Concat(retryproof.Tables(), app.Tables()) {
-		rows, err := w.deps.DB.List(t.Context(), store.List{Table: table, Limit: 100})
-		if err != nil || strings.Contains(fmt.Sprint(rows), "ann@example.com") {
-			t.Errorf("table %s keeps the address of a finished payment (%v)", table.Name, err)
-		}
-	}
 
 	for i := range details {
 		fewer := slices.Delete(slices.Clone(details), i, i+1)
@@ -276,4 +270,51 @@ func TestListPayments_PagesAndFilters(t *testing.T) {
 		got := w.send(request{method: http.MethodGet, path: "/payments?" + query, token: "t-m1"})
 		want(t, got, 400, retrytype.CodeInvalid)
 	}
+}
+
+func TestCustomer_BelongsToOneMerchant(t *testing.T) {
+	t.Parallel()
+	const saved = `"customer":"cus_1"`
+	w := newWorld(t, withLister)
+	restore := w.backUp()
+	want(t, w.send(sale("a", "1", "pm_1", saved)), 201, "")
+
+	other := sale("b", "2", "pm_1", saved)
+	other.token = "t-m2"
+	want(t, w.send(other), 403, retrytype.CodeForbidden)
+
+	restore()
+	w.catchUp()
+	want(t, w.send(other), 403, retrytype.CodeForbidden)
+	want(t, w.send(sale("c", "3", "pm_1", saved)), 201, "")
+	w.wantCharges(2)
+}
+
+func TestContactDetails_AreDeletedWithEveryFinalOutcome(t *testing.T) {
+	t.Parallel()
+	details := []string{`"customer":"cus_ann"`, `"description":"Tea for Ann, 1 High St"`, `"receipt_email":"ann@example.com"`}
+	w := newWorld(t, withLister)
+	restore := w.backUp()
+	want(t, w.send(sale("rebuilt", "0", "pm_1", details...)), 201, "")
+	restore()
+	w.catchUp()
+
+	want(t, w.send(sale("paid", "1", "pm_1", details...)), 201, "")
+	want(t, w.send(sale("declined", "2", "pm_declined", details...)), 402, "")
+	want(t, w.send(sale("canceled", "3", challengeCard, details...)), 202, "")
+	want(t, w.send(cancelSale("canceled")), 200, "")
+	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
+	want(t, w.send(sale("recovered", "4", "pm_1", details...)), 202, "")
+	w.recoverFor(time.Minute)
+
+	for _, table := range app.Tables() {
+		rows, err := w.store.List(t.Context(), store.List{Table: table, Limit: 1000})
+		for _, text := range []string{"cus_ann", "High St", "ann@example.com"} {
+			if err != nil || strings.Contains(fmt.Sprint(rows), text) {
+				t.Errorf("table %s keeps %q (%v)", table.Name, text, err)
+			}
+		}
+	}
+	want(t, w.send(sale("paid", "1", "pm_1", details...)), 201, "")
+	w.wantProcessorBalance(9000)
 }
