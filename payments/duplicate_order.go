@@ -1,7 +1,6 @@
 package payments
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -62,77 +61,14 @@ func (s *System) orderIsTaken(ctx context.Context, t Transfer) bool {
 	return false
 }
 
-// paidOrder is a row that links a buyer's order to a successful payment. An order has several rows
-// only if it was paid more than once. Each payment tries to insert the order's first row, so a key
-// conflict reveals a second payment without a separate query.
-type paidOrder struct{ order, payment retrytype.ID }
-
-var paidOrders = store.NewTable("paid_orders", func(o *paidOrder, c *store.Columns) {
-	store.Text(c, "order_key", &o.order)
-	c.Key()
-	c.ChangesRarely()
-	store.Text(c, "payment_id", &o.payment)
-})
-
-// maxOrderSlots is the most paidOrder rows that are read or stored for one order. The row of a
-// fully refunded payment can be reused. If none is available, a further payment of the order is
-// reported as a duplicate but gets no row.
-const maxOrderSlots = 4
-
-// markOrderPaid records that t has paid its order, and returns the payment that paid the order
-// before t did, or "" if there is none.
-func markOrderPaid(tx *store.Tx, t Transfer) (retrytype.ID, error) {
-	if t.RefundID != "" {
+// duplicateOf returns an earlier payment of t's order, or "" if there is none. It also returns "" if t
+// was rebuilt from the processor's records after a database restore, because the earlier payment may
+// have a refund that is yet to be rebuilt; [System.FlagIfDuplicate] checks t later.
+func duplicateOf(tx *store.Tx, t Transfer) (retrytype.ID, error) {
+	if t.rebuilt() || t.RefundID != "" {
 		return "", nil
 	}
-	if t.ByMerchant {
-		return otherLivePayment(tx, t)
-	}
-
-	var earlier, free retrytype.ID // free is the first unused slot after all live payments
-	key := retrytype.Derive("order", t.Buyer, t.MerchantID, t.OrderID)
-
-	for range maxOrderSlots {
-		slot := paidOrders.GetFresh(tx, store.S(key))
-		if slot == nil {
-			free = cmp.Or(free, key)
-			break
-		}
-
-		switch {
-		case fullyRefunded(tx, t.PaymentID):
-			return "", nil
-		case slot.payment == t.PaymentID:
-			return earlier, nil
-		case fullyRefunded(tx, slot.payment):
-			free = cmp.Or(free, key)
-		default:
-			earlier, free = cmp.Or(earlier, slot.payment), ""
-		}
-		key = retrytype.Derive("order", string(key))
-	}
-
-	if free != "" {
-		paidOrders.Put(tx, &paidOrder{free, t.PaymentID})
-	}
-	return earlier, nil
-}
-
-func fullyRefunded(tx *store.Tx, id retrytype.ID) bool {
-	p := PaymentsTable.Get(tx, store.S(id))
-	return p != nil && p.Refunded >= p.Amount
-}
-
-// duplicateOf records that t has paid its order and returns an earlier payment of the same order,
-// or "" if there is none. It also returns "" if t was rebuilt from the processor's records after a
-// database restore, because the earlier payment may have a refund that is yet to be rebuilt;
-// [System.FlagIfDuplicate] checks t later.
-func duplicateOf(tx *store.Tx, t Transfer) (retrytype.ID, error) {
-	first, err := markOrderPaid(tx, t)
-	if t.rebuilt() {
-		return "", err
-	}
-	return first, err
+	return otherLivePayment(tx, t)
 }
 
 // FlagIfDuplicate flags a successful payment for an operator to review if it was rebuilt after a
@@ -147,7 +83,7 @@ func (s *System) FlagIfDuplicate(ctx context.Context, id retrytype.ID) error {
 	}
 
 	first, err := store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"), s.deps.Clock.Now(),
-		func(tx *store.Tx) (retrytype.ID, error) { return markOrderPaid(tx, stored.Input) })
+		func(tx *store.Tx) (retrytype.ID, error) { return otherLivePayment(tx, stored.Input) })
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// liveOrder links a merchant's order to its live payments: those that may still succeed, or have
+// liveOrder links an order to its live payments: those that may still succeed, or have
 // succeeded and are not fully refunded. The row is written in the same transaction as the payment,
 // so its primary key lets only one of two concurrent payments reach the processor.
 //
@@ -18,22 +18,21 @@ import (
 // payment is rebuilt after a database restore, because neither can be rejected. The order cannot be
 // paid again until it has no live payment.
 //
-// Only payments that the merchant creates have a row. Otherwise a buyer, who chooses the order ID
-// and the amount, could block other buyers' orders.
+// Each caller has its own orders. Otherwise a buyer, who chooses the order ID and the amount, could
+// block others. A buyer's payment joins its order only on success, so a second one is flagged, not rejected.
 type liveOrder struct {
-	merchant, order string
-	holders         []byte // the order's live payments, as a JSON array of orderHolder
+	key     retrytype.ID
+	holders []byte // the order's live payments, as a JSON array of orderHolder
 }
 
 var liveOrders = store.NewTable("live_orders", func(o *liveOrder, c *store.Columns) {
-	store.Text(c, "merchant_id", &o.merchant)
-	store.Text(c, "order_id", &o.order)
+	store.Text(c, "order_key", &o.key)
 	c.Key()
 	c.ChangesRarely()
 	c.Bytes("holders", &o.holders)
 })
 
-// orderHolder is a payment that keeps a merchant's order from being paid again. An order's holders
+// orderHolder is a payment that keeps an order from being paid again. An order's holders
 // are stored as a list, in which successful payments appear in the order of their commits.
 type orderHolder struct {
 	Payment retrytype.ID `json:"payment_id"`
@@ -45,6 +44,9 @@ type orderHolder struct {
 
 type orderHolders []orderHolder
 
+// maxHolders bounds the row of an order that a buyer pays again and again. It keeps the latest.
+const maxHolders = 16
+
 func (h orderHolders) index(payment retrytype.ID) int {
 	return slices.IndexFunc(h, func(holder orderHolder) bool { return holder.Payment == payment })
 }
@@ -54,13 +56,13 @@ func holdersOf(row *liveOrder) (holders orderHolders, _ error) {
 		return nil, nil
 	}
 	if err := json.Unmarshal(row.holders, &holders); err != nil {
-		return nil, fmt.Errorf("payments: decode the stored list of payments for order %q: %w", row.order, err)
+		return nil, fmt.Errorf("payments: decode the stored list of payments for %s: %w", row.key, err)
 	}
 	return holders, nil
 }
 
-func (t Transfer) orderKey() []store.Value {
-	return []store.Value{store.S(t.MerchantID), store.S(t.OrderID)}
+func (t Transfer) orderKey() retrytype.ID {
+	return retrytype.Derive("order", t.caller(), t.MerchantID, t.OrderID)
 }
 
 // putHolders stores the payments that keep t's order from being paid again. It drops the fully
@@ -68,25 +70,25 @@ func (t Transfer) orderKey() []store.Value {
 func putHolders(tx *store.Tx, t Transfer, holders orderHolders) {
 	holders = slices.DeleteFunc(holders, func(h orderHolder) bool { return h.Unrefunded == 0 })
 	if len(holders) == 0 {
-		liveOrders.Delete(tx, t.orderKey()...)
+		liveOrders.Delete(tx, store.S(t.orderKey()))
 		return
 	}
-	liveOrders.Put(tx, &liveOrder{t.MerchantID, t.OrderID, conv.JSON(holders)})
+	liveOrders.Put(tx, &liveOrder{t.orderKey(), conv.JSON(holders[max(0, len(holders)-maxHolders):])})
 }
 
-// holdOrder reserves a merchant's order for a payment that is pending or has succeeded, and
+// holdOrder reserves an order for a payment that is pending or has succeeded, and
 // releases it if the payment has failed or is being deleted (an empty state). It rejects a new
 // payment if another one holds the order.
 func holdOrder(tx *store.Tx, t Transfer, state retrytype.State) error {
-	if !t.ByMerchant {
+	if !t.ByMerchant && state != retrytype.StateSucceeded {
 		return nil
 	}
 
 	get := liveOrders.Get
-	if state == retrytype.StatePending {
+	if state == retrytype.StatePending || !t.ByMerchant {
 		get = liveOrders.GetFresh
 	}
-	holders, err := holdersOf(get(tx, t.orderKey()...))
+	holders, err := holdersOf(get(tx, store.S(t.orderKey())))
 	if err != nil {
 		return err
 	}
@@ -120,11 +122,11 @@ func orderTaken(by retrytype.ID) error {
 	}
 }
 
-// otherLivePayment returns an earlier successful payment of the same order as the merchant-created
+// otherLivePayment returns an earlier successful payment of the same order as the
 // payment t, or "" if there is none or either payment is fully refunded. It writes nothing, because
 // [Operation.ReplayEvent] may call it after t has been refunded.
 func otherLivePayment(tx *store.Tx, t Transfer) (retrytype.ID, error) {
-	holders, err := holdersOf(liveOrders.Get(tx, t.orderKey()...))
+	holders, err := holdersOf(liveOrders.Get(tx, store.S(t.orderKey())))
 	for _, earlier := range holders[:max(0, holders.index(t.PaymentID))] {
 		p := PaymentsTable.Get(tx, store.S(earlier.Payment))
 		if earlier.Unrefunded > 0 && p != nil && p.State == retrytype.StateSucceeded {
@@ -134,14 +136,11 @@ func otherLivePayment(tx *store.Tx, t Transfer) (retrytype.ID, error) {
 	return "", err
 }
 
-// refundOrder subtracts a successful refund from the amount paid for a merchant's order. Once that
+// refundOrder subtracts a successful refund from the amount paid for an order. Once that
 // is zero, the order can be paid again. A negative amount reverses a refund and blocks further
 // payments of the order again. Refunds and reversals may be recorded in any sequence.
 func refundOrder(tx *store.Tx, refund Transfer) error {
-	if !refund.ByMerchant {
-		return nil
-	}
-	holders, err := holdersOf(liveOrders.Get(tx, refund.orderKey()...))
+	holders, err := holdersOf(liveOrders.Get(tx, store.S(refund.orderKey())))
 	if err != nil {
 		return err
 	}

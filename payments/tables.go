@@ -175,8 +175,7 @@ func Tables() []*store.Schema { return slices.Concat(serviceTables(), retryproof
 func serviceTables() []*store.Schema {
 	return slices.Concat(
 		[]*store.Schema{PaymentsTable.Schema, RefundsTable.Schema, hops.Table.Schema},
-		[]*store.Schema{paidOrders.Schema, liveOrders.Schema},
-		[]*store.Schema{AdjustmentsTable.Schema, customers.Schema},
+		[]*store.Schema{liveOrders.Schema, AdjustmentsTable.Schema, customers.Schema},
 		ledger.Tables(),
 		notify.Tables(),
 		delivery.Tables(),
