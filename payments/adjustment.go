@@ -11,7 +11,6 @@ import (
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
-	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -311,8 +310,7 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, 
 		}
 	}
 
-	postings := entry(string(a.ID), accountPSP, MerchantAccount(p.MerchantID), a.Amount, a.Currency)
-	if err := ledger.Post(tx, postings, a.CreatedAt); err != nil {
+	if err := post(tx, string(a.ID), accountPSP, MerchantAccount(p.MerchantID), a.Amount, a.Currency, a.CreatedAt); err != nil {
 		return err
 	}
 

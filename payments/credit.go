@@ -144,8 +144,7 @@ func (s *System) credit(ctx context.Context, tx *store.Tx, e eventBody) error {
 		}
 	}
 
-	postings := entry(id, transit, MerchantAccount(e.MerchantID), amount, e.Currency)
-	return ledger.Post(tx, postings, cmp.Or(e.At, now))
+	return post(tx, id, transit, MerchantAccount(e.MerchantID), amount, e.Currency, cmp.Or(e.At, now))
 }
 
 // notifies reports whether the creator of a payment gets push notifications. Only buyers do, and

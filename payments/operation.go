@@ -10,7 +10,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/conv"
-	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -276,7 +275,7 @@ func (o *Operation) commit(ctx context.Context, tx *store.Tx, t Transfer, ref st
 	}
 
 	now := o.s.deps.Clock.Now()
-	if err := ledger.Post(tx, entry(string(t.ID()), o.from, o.to, t.Amount, t.Currency), now); err != nil {
+	if err := post(tx, string(t.ID()), o.from, o.to, t.Amount, t.Currency, now); err != nil {
 		return nil, err
 	}
 

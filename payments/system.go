@@ -11,7 +11,6 @@ import (
 	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/hops"
-	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -155,7 +154,7 @@ func (s *System) prune(ctx context.Context) (int, error) {
 	return store.Prune(ctx, s.deps.DB, s.deps.Clock.Now(), serviceTables(), keep)
 }
 
-// RefOpening is the prefix of [ledger.Posting].Ref in the entry for a merchant's opening balance.
+// RefOpening is the prefix of the ref of the ledger entry for a merchant's opening balance.
 const RefOpening = "opening:"
 
 // OpenMerchant posts a merchant's opening balance, in minor units. Repeating the call has no effect,
@@ -166,10 +165,11 @@ func (s *System) OpenMerchant(ctx context.Context, merchantID, currency string, 
 	}
 
 	now := s.deps.Clock.Now()
-	postings := entry(RefOpening+merchantID, accountOpening, MerchantAccount(merchantID), balance, currency)
 	return s.deps.DB.Update(ctx, store.Op{
-		Name:   "payments.open",
-		Now:    now,
-		Decide: func(tx *store.Tx) error { return ledger.Post(tx, postings, now) },
+		Name: "payments.open",
+		Now:  now,
+		Decide: func(tx *store.Tx) error {
+			return post(tx, RefOpening+merchantID, accountOpening, MerchantAccount(merchantID), balance, currency, now)
+		},
 	})
 }

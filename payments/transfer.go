@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // Transfer is the stored input of a charge or a refund. It holds everything needed to call the card
@@ -215,12 +216,9 @@ func MerchantOf(account string) (merchantID string, ok bool) {
 	return strings.CutPrefix(account, accountMerchant)
 }
 
-// entry returns the two ledger postings that move an amount from one account to another.
-func entry(ref, from, to string, amount int64, currency string) []ledger.Posting {
-	return []ledger.Posting{
-		{Account: from, Currency: currency, Amount: -amount, Ref: ref},
-		{Account: to, Currency: currency, Amount: amount, Ref: ref},
-	}
+// post writes the ledger entry that moves an amount from one account to another.
+func post(tx *store.Tx, ref, from, to string, amount int64, currency string, at time.Time) error {
+	return ledger.Post(tx, from, ledger.Posting{Account: to, Currency: currency, Amount: amount, Ref: ref}, at)
 }
 
 // The event types for a successful payment and a successful refund. Events are ordered per merchant.

@@ -90,11 +90,10 @@ func (a *auditor) checkLedger() {
 	switch {
 	case err != nil:
 		a.violate(ViolationStuck, "auditing the ledger: %v", err)
-	case audit.Unbalanced > 0 || audit.WrongBalance > 0 || audit.WrongRefunded > 0:
+	case audit.WrongBalance > 0 || audit.WrongRefunded > 0:
 		a.violate(ViolationUnbalanced,
-			"the ledger has %d unbalanced entries, %d accounts with a wrong balance and %d payments with a "+
-				"wrong refunded total",
-			audit.Unbalanced, audit.WrongBalance, audit.WrongRefunded)
+			"the ledger has %d accounts with a wrong balance and %d payments with a wrong refunded total",
+			audit.WrongBalance, audit.WrongRefunded)
 	case audit.DebitSum != audit.RefundedSum:
 		a.violate(ViolationUnbalanced, "merchants were debited %d for refunds that sum to %d",
 			audit.DebitSum, audit.RefundedSum)

@@ -36,7 +36,6 @@ type auditReport struct {
 	Debits                int64 `json:"debits"`
 	DebitSum              int64 `json:"debit_sum"`
 	WrongRefunded         int64 `json:"wrong_reservations"`
-	Unbalanced            int64 `json:"unbalanced_entries"`
 	WrongBalances         int64 `json:"wrong_balances"`
 	OutboxWaiting         int64 `json:"outbox_waiting"`
 	OutboxDeadLetters     int64 `json:"outbox_dead_letters"`
@@ -92,7 +91,6 @@ func report(a repair.AuditReport) auditReport {
 		SucceededSum:          a.SucceededSum,
 		Credits:               a.Credits,
 		CreditSum:             a.CreditSum,
-		Unbalanced:            a.Unbalanced,
 		Refunds:               a.RefundsByState[retrytype.StateSucceeded],
 		RefundsOpen:           a.RefundsByState[retrytype.StatePending] + a.RefundsByState[retrytype.StateUnknown],
 		RefundedSum:           a.RefundedSum,
@@ -122,7 +120,6 @@ func report(a repair.AuditReport) auditReport {
 		}
 	}
 
-	disagree(a.Unbalanced > 0, "%d ledger entries have postings that do not sum to 0", a.Unbalanced)
 	disagree(a.WrongBalance > 0, "%d account balances differ from the sum of their postings", a.WrongBalance)
 	disagree(a.Credits > r.Payments.Succeeded, "the ledger has %d credits for %d succeeded payments; expected at most one each",
 		a.Credits, r.Payments.Succeeded)
@@ -161,7 +158,6 @@ func (r auditReport) print(out cli.Output) {
 		{"debits", r.Debits},
 		{"debit total, minor currency units", r.DebitSum},
 		{"payments with a wrong refunded sum", r.WrongRefunded},
-		{"unbalanced entries", r.Unbalanced},
 		{"incorrect balances", r.WrongBalances},
 		{"events waiting", r.OutboxWaiting},
 		{"outbox dead letters", r.OutboxDeadLetters},

@@ -29,11 +29,8 @@ func TestDecoding_SurvivesModeChangesAndLostSlot(t *testing.T) {
 	post := func() {
 		posted++
 		ref := fmt.Sprint("pay_", posted)
-		list := []ledger.Posting{
-			{Account: "transit", Currency: "USD", Amount: -5, Ref: ref},
-			{Account: payments.MerchantAccount("m2"), Currency: "USD", Amount: 5, Ref: ref},
-		}
-		if err := db.DB.Update(t.Context(), store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, list, at) }}); err != nil {
+		posting := ledger.Posting{Account: payments.MerchantAccount("m2"), Currency: "USD", Amount: 5, Ref: ref}
+		if err := db.DB.Update(t.Context(), store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, "transit", posting, at) }}); err != nil {
 			t.Fatal(err)
 		}
 	}

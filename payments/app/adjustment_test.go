@@ -58,7 +58,7 @@ func (w *world) wantProcessorBalance(want int64) {
 
 	w.wantBalance(12_000 + want)
 	a := w.audit()
-	if a.WrongRefunded+a.Unbalanced+a.WrongBalance+a.InboxDeadLetters > 0 || a.AdjustedSum != a.AdjustmentSum {
+	if a.WrongRefunded+a.WrongBalance+a.InboxDeadLetters > 0 || a.AdjustedSum != a.AdjustmentSum {
 		w.t.Errorf("audit: got %+v", a)
 	}
 }

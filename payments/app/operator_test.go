@@ -215,7 +215,7 @@ func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
 				!e.At.Equal(start.Add(time.Hour)) {
 				t.Errorf("got %+v, want the operator, time and reason", e)
 			}
-			if a := w.audit(); a.Unbalanced != 0 || a.WrongBalance != 0 {
+			if a := w.audit(); a.WrongBalance != 0 {
 				t.Errorf("got %+v", a)
 			}
 			want(t, w.send(request{key: keyK2}), http.StatusCreated, "") // a new key still works

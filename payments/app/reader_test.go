@@ -310,14 +310,14 @@ func TestAudit_CountsAndDetectsCorruption(t *testing.T) {
 
 	for _, c := range []struct {
 		table, column string
-		want          [3]int64 // WrongRefunded, WrongBalance, Unbalanced
+		want          [2]int64 // WrongRefunded, WrongBalance
 	}{
-		{"payments", "refunded", [3]int64{2, 0, 0}},
-		{"balances", "amount", [3]int64{0, 1, 0}},
-		{"postings", "amount", [3]int64{0, 1, 5}},
+		{"payments", "refunded", [2]int64{2, 0}},
+		{"balances", "amount", [2]int64{0, 1}},
+		{"postings", "amount", [2]int64{0, 1}},
 	} {
 		a, err := repair.Audit(t.Context(), corrupted{w.store, c.table, c.column})
-		if got := [3]int64{a.WrongRefunded, a.WrongBalance, a.Unbalanced}; err != nil || got != c.want {
+		if got := [2]int64{a.WrongRefunded, a.WrongBalance}; err != nil || got != c.want {
 			t.Errorf("%s.%s: got %v, %v, want %v", c.table, c.column, got, err, c.want)
 		}
 	}

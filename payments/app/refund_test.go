@@ -57,7 +57,7 @@ func (w *world) wantRefunds(refunded int64, states map[retrytype.State]int64) {
 	}
 
 	a := w.audit()
-	if fmt.Sprint(a.RefundsByState) != fmt.Sprint(states) || a.WrongRefunded != 0 || a.Unbalanced != 0 ||
+	if fmt.Sprint(a.RefundsByState) != fmt.Sprint(states) || a.WrongRefunded != 0 ||
 		a.WrongBalance != 0 {
 		w.t.Errorf("got %v, %+v, want refunds %v", a.RefundsByState, a, states)
 	}

@@ -35,13 +35,10 @@ func (w *world) wantTotals(query, want string) {
 // moved posts money for m1 at a time.
 func (w *world) moved(ref string, amount int64, at time.Time) {
 	w.t.Helper()
-	entry := []ledger.Posting{
-		{Account: "payments:transit", Currency: "USD", Amount: -amount, Ref: ref},
-		{Account: payments.MerchantAccount("m1"), Currency: "USD", Amount: amount, Ref: ref},
-	}
+	posting := ledger.Posting{Account: payments.MerchantAccount("m1"), Currency: "USD", Amount: amount, Ref: ref}
 
 	err := w.store.Update(w.t.Context(), store.Op{Now: at, Decide: func(tx *store.Tx) error {
-		return ledger.Post(tx, entry, at)
+		return ledger.Post(tx, "payments:transit", posting, at)
 	}})
 	if err != nil {
 		w.t.Fatal(err)

@@ -1,22 +1,22 @@
 package ledger
 
 import (
-	"cmp"
 	"context"
+	"math"
 	"math/big"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
-// line is a stored posting. The lines of a journal entry are numbered from 0 in account order. An
-// entry is written atomically, so it exists exactly if its line 0 does.
+// line is a stored entry: a posting, and the account that has the opposite one.
 type line struct {
 	Posting
-	n  int
-	at time.Time
+	from string
+	at   time.Time
 	// merchantAt equals at for a merchant account. For other accounts it is zero, which leaves the
 	// line out of the index of merchant postings.
 	merchantAt time.Time
@@ -24,9 +24,9 @@ type line struct {
 
 var postings = store.NewTable("postings", func(l *line, c *store.Columns) {
 	store.Text(c, "ref", &l.Ref)
-	store.Int(c, "line", &l.n)
 	c.Key()
 	store.Text(c, "account", &l.Account)
+	store.Text(c, "from_account", &l.from)
 	store.Text(c, "currency", &l.Currency)
 	store.Int(c, "amount", &l.Amount)
 	c.Time("created_at", &l.at)
@@ -73,61 +73,38 @@ func Tables() []*store.Schema {
 	return []*store.Schema{postings.Schema, balances.Schema, changes.Schema}
 }
 
-// Post validates list with [Check] and writes it in tx, dated at, as one journal entry per Ref. It
-// skips an entry that already exists with the same postings, in any order. If the existing entry
-// has different postings, it returns an error with outcome NotDone and CodeInvalid.
-func Post(tx *store.Tx, list []Posting, at time.Time) error {
-	if err := Check(list); err != nil {
+// Post writes in tx the entry, dated at, that moves p.Amount from the account from to p.Account. Only
+// the latter may be a merchant's. Repeating an entry has no effect. Another one with the same Ref, a
+// missing field or one longer than retrytype.MaxIDBytes is an error with outcome NotDone and CodeInvalid.
+func Post(tx *store.Tx, from string, p Posting, at time.Time) error {
+	if slices.Contains([]string{from, p.Account, p.Currency, p.Ref}, "") || p.Amount == 0 || p.Amount == math.MinInt64 ||
+		from == p.Account || keepsBalance(from) {
+		return store.Invalid("ledger: an entry needs a ref, an amount, a currency and two accounts, the first not a merchant's")
+	}
+	if err := retrytype.CheckIDs("ledger: an account, currency or ref", from, p.Account, p.Currency, p.Ref); err != nil {
 		return err
 	}
 
-	sorted := slices.SortedFunc(slices.Values(list), func(a, b Posting) int {
-		return cmp.Or(cmp.Compare(a.Ref, b.Ref), cmp.Compare(a.Account, b.Account))
-	})
-	for len(sorted) > 0 {
-		n := 1
-		for n < len(sorted) && sorted[n].Ref == sorted[0].Ref {
-			n++
-		}
-		if err := postEntry(tx, sorted[:n], at); err != nil {
-			return err
-		}
-		sorted = sorted[n:]
-	}
-	return nil
-}
-
-func postEntry(tx *store.Tx, entry []Posting, at time.Time) error {
-	ref := store.S(entry[0].Ref)
-	if postings.GetFresh(tx, ref, store.N(0)) == nil {
-		for n, p := range entry {
-			l := line{Posting: p, n: n, at: at}
-			if keepsBalance(p.Account) {
-				l.merchantAt = at
-				balances.Add(tx, &p)
-				changes.Insert(tx, &Change{p, at, tx.Stamp()})
-			}
-			postings.Insert(tx, &l)
+	if stored := postings.GetFresh(tx, store.S(p.Ref)); stored != nil {
+		if stored.Posting != p || stored.from != from {
+			return store.Invalid("ledger: another journal entry has this ref")
 		}
 		return nil
 	}
 
-	for n, p := range entry {
-		if stored := postings.Get(tx, ref, store.N(n)); stored == nil || stored.Posting != p {
-			return errRefReused
-		}
+	l := line{Posting: p, from: from, at: at}
+	if keepsBalance(p.Account) {
+		l.merchantAt = at
+		balances.Add(tx, &p)
+		changes.Insert(tx, &Change{p, at, tx.Stamp()})
 	}
-	if postings.Get(tx, ref, store.N(len(entry))) != nil {
-		return errRefReused
-	}
+	postings.Insert(tx, &l)
 	return nil
 }
 
-var errRefReused = store.Invalid("ledger: a journal entry with this Ref already exists and has different postings")
-
 // Posted reports whether the journal has an entry whose Ref is ref.
 func Posted(ctx context.Context, db store.DB, ref string) (bool, error) {
-	first, err := postings.Find(ctx, db, store.S(ref), store.N(0))
+	first, err := postings.Find(ctx, db, store.S(ref))
 	return first != nil, err
 }
 
@@ -155,9 +132,13 @@ func Balance(ctx context.Context, db store.DB, account, currency string) (int64,
 	return sum.Int64(), err
 }
 
-// Each calls f for every posting, ordered by ref and account.
+// Each calls f for both postings of every entry, ordered by ref.
 func Each(ctx context.Context, db store.DB, f func(Posting)) error {
-	return postings.Each(ctx, db, store.List{}, func(l *line) bool { f(l.Posting); return true })
+	return postings.Each(ctx, db, store.List{}, func(l *line) bool {
+		f(Posting{l.from, l.Currency, -l.Amount, l.Ref})
+		f(l.Posting)
+		return true
+	})
 }
 
 // EachBalance calls f with the running balance of every merchant account and currency.

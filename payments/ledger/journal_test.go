@@ -1,10 +1,12 @@
 package ledger_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -32,27 +34,29 @@ func (j journal) is(got, want any) {
 	}
 }
 
+// entry holds the arguments of ledger.Post.
+type entry struct {
+	from string
+	ledger.Posting
+}
+
+func (e entry) post(tx *store.Tx) error { return ledger.Post(tx, e.from, e.Posting, time.Unix(1, 0)) }
+
 // moves is an entry that takes an amount from one account to another.
-func moves(ref, from, to string, amount int64) []ledger.Posting {
-	return []ledger.Posting{
-		{Account: from, Currency: "USD", Amount: -amount, Ref: ref},
-		{Account: to, Currency: "USD", Amount: amount, Ref: ref},
-	}
+func moves(ref, from, to string, amount int64) entry {
+	return entry{from, ledger.Posting{Account: to, Currency: "USD", Amount: amount, Ref: ref}}
 }
 
 // posts writes entries and returns the error code, if any. A rejected call writes nothing.
-func (j journal) posts(entries ...[]ledger.Posting) retrytype.Code {
+func (j journal) posts(entries ...entry) retrytype.Code {
 	j.Helper()
-	var all []ledger.Posting
-	for _, e := range entries {
-		all = append(all, e...)
-	}
-
 	before := j.lines()
-	err := j.db.Update(
-		j.Context(),
-		store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, all, time.Unix(1, 0)) }},
-	)
+	err := j.db.Update(j.Context(), store.Op{Decide: func(tx *store.Tx) (err error) {
+		for _, e := range entries {
+			err = cmp.Or(err, e.post(tx))
+		}
+		return err
+	}})
 	if err != nil && (retrytype.OutcomeOf(err) != retrytype.NotDone || j.lines() != before) {
 		j.Errorf("got %v and %d lines, want nothing written beside the %d", err, j.lines(), before)
 	}
@@ -83,22 +87,23 @@ func TestPost_OneEntryPerRef(t *testing.T) {
 		j.is(j.posts(first), "")
 	}
 
-	j.is(j.posts([]ledger.Posting{first[1], first[0]}, moves("r2", "transit", "merchant:m1", 5)), "")
+	j.is(j.posts(first, moves("r2", "transit", "merchant:m1", 5)), "")
 	j.is(j.balance("merchant:m1", "USD"), 105)
-	long := append(moves("r3", "a", "b", 3), moves("r3", "c", "d", 4)...)
-	j.is(j.posts(long), "")
-	for _, other := range [][]ledger.Posting{
-		moves("r1", "transit", "merchant:m1", 99), moves("r1", "merchant:m1", "transit", 100), moves("r1", "transit", "merchant:m2", 100), moves("r1", "a", "z", 100),
-		append(moves("r1", "transit", "merchant:m1", 100), moves("r1", "y", "z", 1)...), long[:2], long[2:],
+	for _, other := range []entry{
+		moves("r1", "transit", "merchant:m1", 99), moves("r1", "transit", "merchant:m2", 100), moves("r1", "a", "merchant:m1", 100),
+		// These are invalid under any ref.
+		moves("", "a", "b", 1), moves("r3", "", "b", 1), moves("r3", "a", "", 1), moves("r3", "a", "a", 1),
+		moves("r3", "a", "b", 0), moves("r3", "a", "b", math.MinInt64), moves("r3", "merchant:m1", "b", 1),
+		moves(strings.Repeat("r", 1000), "a", "b", 1),
 	} {
 		j.is(j.posts(moves("new", "transit", "merchant:m1", 7), other), retrytype.CodeInvalid)
 	}
 
 	euros := moves("r1", "transit", "merchant:m1", 100)
-	euros[0].Currency, euros[1].Currency = "EUR", "EUR"
+	euros.Currency = "EUR"
 	j.is(j.posts(euros), retrytype.CodeInvalid)
 	j.is(j.balance("merchant:m1", "USD"), 105)
-	j.is(j.lines(), 8)
+	j.is(j.lines(), 4)
 }
 
 func TestBalance_SumsByAccountAndCurrency(t *testing.T) {
@@ -144,9 +149,7 @@ func TestFeed_DeliversLateCommits(t *testing.T) {
 	}
 
 	err := j.db.Transact(t.Context(), store.TxOptions{}, func(_ context.Context, slow store.DB) error {
-		post := func(tx *store.Tx) error {
-			return ledger.Post(tx, moves("slow", "transit", "merchant:m1", 1), time.Unix(1, 0))
-		}
+		post := moves("slow", "transit", "merchant:m1", 1).post
 		if err := slow.Update(t.Context(), store.Op{Decide: post}); err != nil {
 			return err
 		}

@@ -39,8 +39,6 @@ type AuditReport struct {
 	// refunds and [payments.Adjustment] rows (such as disputes), or on which this service refunded more than
 	// was paid.
 	WrongRefunded int64
-	// Unbalanced counts ledger entries that do not sum to zero in each currency.
-	Unbalanced int64
 	// WrongBalance counts accounts whose running balance differs from the sum of their postings.
 	WrongBalance int64
 
@@ -135,29 +133,13 @@ func (r auditor) auditAmounts(ctx context.Context, a *AuditReport) error {
 	})
 }
 
-// auditJournal totals the merchants' credits and debits in a, and counts the accounting journal's
-// entries that do not sum to zero and the merchant balances that differ from their postings.
+// auditJournal totals the merchants' credits and debits in a, and counts the merchant balances that
+// differ from their postings.
 func (r auditor) auditJournal(ctx context.Context, a *AuditReport) error {
 	type account struct{ name, currency string }
 	balances := map[account]int64{}
 
-	ref, entrySums := "", map[string]int64{}
-	endEntry := func() {
-		for _, sum := range entrySums { // order: any nonzero sum is enough
-			if sum != 0 {
-				a.Unbalanced++
-				break
-			}
-		}
-		clear(entrySums)
-	}
-
 	err := ledger.Each(ctx, r.db, func(p ledger.Posting) {
-		if p.Ref != ref {
-			endEntry()
-			ref = p.Ref
-		}
-		entrySums[p.Currency] += p.Amount
 		if _, ok := payments.MerchantOf(p.Account); !ok {
 			return
 		}
@@ -177,7 +159,6 @@ func (r auditor) auditJournal(ctx context.Context, a *AuditReport) error {
 	if err != nil {
 		return err
 	}
-	endEntry()
 
 	return ledger.EachBalance(ctx, r.db, func(p ledger.Posting) {
 		if balances[account{p.Account, p.Currency}] != p.Amount {

@@ -81,15 +81,12 @@ func (st *stage) postCorrection() {
 // the payment service.
 func (st *stage) creditMerchant(db store.DB, from, ref string, n int64) {
 	now := sim.Epoch.Add(st.w.Now())
-	postings := []ledger.Posting{
-		{Account: from, Currency: currency, Amount: -n, Ref: ref},
-		{Account: payments.MerchantAccount(merchant), Currency: currency, Amount: n, Ref: ref},
-	}
+	posting := ledger.Posting{Account: payments.MerchantAccount(merchant), Currency: currency, Amount: n, Ref: ref}
 
 	st.recordErr(db.Update(background, store.Op{
 		Name:   "ledger.post",
 		Now:    now,
-		Decide: func(tx *store.Tx) error { return ledger.Post(tx, postings, now) },
+		Decide: func(tx *store.Tx) error { return ledger.Post(tx, from, posting, now) },
 	}))
 }
 

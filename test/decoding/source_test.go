@@ -364,9 +364,8 @@ func TestSource_ComputesTotalsFromPostings(t *testing.T) {
 		if _, err := job.RunOnce(t.Context()); err != nil { // the first call creates the slot
 			t.Fatal(err)
 		}
-		list := []ledger.Posting{{Account: "transit", Currency: "USD", Amount: -5, Ref: fmt.Sprint("pay_", n)},
-			{Account: payments.MerchantAccount("m1"), Currency: "USD", Amount: 5, Ref: fmt.Sprint("pay_", n)}}
-		if err := db.Update(t.Context(), store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, list, at) }}); err != nil {
+		posting := ledger.Posting{Account: payments.MerchantAccount("m1"), Currency: "USD", Amount: 5, Ref: fmt.Sprint("pay_", n)}
+		if err := db.Update(t.Context(), store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, "transit", posting, at) }}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -145,7 +145,6 @@ type audit struct {
 
 	Credits               int64 `json:"credits"`
 	CreditSum             int64 `json:"credit_sum"`
-	Unbalanced            int64 `json:"unbalanced_entries"`
 	WrongBalances         int64 `json:"wrong_balances"`
 	OutboxWaiting         int64 `json:"outbox_waiting"`
 	OutboxDeadLetters     int64 `json:"outbox_dead_letters"`

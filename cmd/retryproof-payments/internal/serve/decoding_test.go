@@ -37,13 +37,10 @@ func TestDecoding_StaleRecordsUseChangesTable(t *testing.T) {
 	d.clock = times
 	at := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	post := func(ref string) ledger.Change {
-		list := []ledger.Posting{
-			{Account: payments.MerchantAccount("m 1"), Currency: "USD", Amount: -5, Ref: ref},
-			{Account: "transit", Currency: "USD", Amount: 5, Ref: ref},
-		}
+		posting := ledger.Posting{Account: payments.MerchantAccount("m 1"), Currency: "USD", Amount: -5, Ref: ref}
 		must(s.store.DB.Update(t.Context(),
-			store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, list, at) }}))
-		return ledger.Change{Posting: list[0], At: at}
+			store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, "transit", posting, at) }}))
+		return ledger.Change{Posting: posting, At: at}
 	}
 
 	comesNext := func(want ledger.Change) {
