@@ -100,7 +100,9 @@ func (s charging) send(ctx context.Context, key string, t Transfer) (Record, err
 		return Record{}, err
 	}
 
-	s.hops.Count(t.PaymentID, hops.PSP, "calls")
+	if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Repeat {
+		s.hops.Count(t.PaymentID, hops.PSP, "calls")
+	}
 	charge, err := s.chargeUnlessCanceled(ctx, t.PaymentID, psp.ChargeRequest{
 		Key:          key,
 		Reference:    s.Reference(t.PaymentID),

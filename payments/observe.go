@@ -26,9 +26,11 @@ func (s observer) Observe(o retryproof.Observation) {
 		s.hops.Count(paymentOf(o.ID), hops.Relay, sendCounters[o.Event])
 	case "inbox":
 		s.deps.Metrics.Add("retryproof_inbox_messages_total", 1, "result", o.Event)
-		if o.Event != "late" { // a late delivery has already been counted
+		if o.Event != "applied" && o.Event != "late" { // a late delivery has already been counted
 			s.hops.Count(paymentOf(o.ID), hops.Queue, "deliveries")
-			s.hops.Count(paymentOf(o.ID), hops.Worker, workerCounters[o.Event])
+		}
+		if o.Event == "duplicate" {
+			s.hops.Count(paymentOf(o.ID), hops.Worker, "duplicates dropped")
 		}
 	case "notify":
 		s.deps.Metrics.Add("retryproof_notifications_total", 1, "result", o.Event)
@@ -42,7 +44,6 @@ func (s observer) Observe(o retryproof.Observation) {
 // into the names of the per-payment counters shown by GET /payments/{id}/hops.
 var (
 	requestCounters = map[string]struct{ hop, counter string }{
-		"first":       {hops.API, "first requests"},
 		"replay":      {hops.API, "retries served"},
 		"pending":     {hops.API, "retries served"},
 		"in_progress": {hops.API, "retries served"},
@@ -52,14 +53,10 @@ var (
 		"unknown":     {hops.PSP, "unknown outcomes"},
 	}
 	sendCounters = map[string]string{
-		"sent":     "sends",
+		"fenced":   "sends", // the relay that took over has sent it too
 		"failed":   "failed sends",
 		"skipped":  "duplicates dropped",
 		"rejected": "rejected",
-	}
-	workerCounters = map[string]string{
-		"applied":   "credits",
-		"duplicate": "duplicates dropped",
 	}
 )
 

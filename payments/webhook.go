@@ -69,7 +69,9 @@ func (s *System) ApplyWebhook(ctx context.Context, event psp.WebhookEvent) (stri
 	if err != nil {
 		return "", err
 	}
-	s.hops.Count(retrytype.ID(id), hops.Webhook, result)
+	if result != webhookLate {
+		s.hops.Count(retrytype.ID(id), hops.Webhook, result)
+	}
 
 	// This follows the report, so that it also sees a success that has raced with the report.
 	reversal, err := s.reversalOf(ctx, event.Refund)

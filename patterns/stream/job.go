@@ -238,13 +238,12 @@ func (j *Job[R, E]) RunOnce(ctx context.Context) (int, error) {
 
 	n, err := j.read(ctx, now)
 	now = j.config.Clock.Now()
-	if err == nil && now.Sub(j.writtenAt) >= j.config.WriteEvery {
+	switch {
+	case err != nil:
+	case now.Sub(j.last.savedAt) >= j.config.CheckpointEvery || j.maxEvents > 0 && j.events >= j.maxEvents:
+		err = j.save(ctx, now) // it writes the results too
+	case now.Sub(j.writtenAt) >= j.config.WriteEvery:
 		err = j.write(ctx, now)
-	}
-	if err == nil &&
-		(now.Sub(j.last.savedAt) >= j.config.CheckpointEvery ||
-			j.maxEvents > 0 && j.events >= j.maxEvents) {
-		err = j.save(ctx, now)
 	}
 
 	j.handleError(err)

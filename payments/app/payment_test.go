@@ -171,7 +171,6 @@ func TestHops_CountsEachHop(t *testing.T) {
 				{"payment API", "mismatches rejected", 1},
 				{"card processor", "calls", 1},
 				{"card processor", "charges", 1},
-				{"webhook", "late", 1},
 				{"webhook", "duplicate", 1},
 				{"outbox relay", "sends", 1},
 				{"queue", "deliveries", 1},

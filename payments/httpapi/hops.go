@@ -6,9 +6,11 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/notify/delivery"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/hops"
+	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
@@ -28,7 +30,7 @@ type Hop struct {
 	// Counts holds the component's diagnostic counters for the payment, by name, such as "first
 	// requests" and "duplicates dropped".
 	Counts map[string]int64 `json:"counts"`
-	// LastAt is when any of the counters in Counts last changed.
+	// LastAt is when the component last saw a retry, a duplicate or a failure.
 	LastAt *time.Time `json:"last_at,omitempty"`
 	// Messages holds the push provider's result for each device.
 	Messages []HopMessage `json:"messages,omitempty"`
@@ -71,12 +73,33 @@ func (s *Server) hops(ctx context.Context, p payments.Payment) ([]Hop, error) {
 		return nil, err
 	}
 
+	credited, err := ledger.Posted(ctx, s.deps.DB, p.ID.Sub("SUCCEEDED"))
+	if err != nil {
+		return nil, err
+	}
+
+	// These steps happen once to every payment, so only their repetitions are stored.
+	first := map[string]struct {
+		counter string
+		done    bool
+	}{
+		hops.API:    {"first requests", p.Amount > 0},
+		hops.PSP:    {"calls", p.Amount > 0},
+		hops.Relay:  {"sends", credited},
+		hops.Queue:  {"deliveries", credited},
+		hops.Worker: {"credits", credited},
+		hops.Push:   {"sends", push.State == string(notify.Sent)},
+	}
+
 	table := append(s.describeHops(p), push)
 	for i := range table {
 		hop := &table[i]
 		hop.Counts = map[string]int64{}
+		if step := first[hop.Hop]; step.done {
+			hop.Counts[step.counter] = 1
+		}
 		for name, counter := range counters[hop.Hop] { // order: irrelevant to a maximum
-			hop.Counts[name] = counter[0]
+			hop.Counts[name] += counter[0]
 			if at := time.UnixMicro(counter[1]).UTC(); hop.LastAt == nil || at.After(*hop.LastAt) {
 				hop.LastAt = &at
 			}

@@ -1,4 +1,5 @@
-// Package hops counts what happens to each payment in the components that it passes through. The
+// Package hops counts the retries, duplicates and failures of each payment in the components that it
+// passes through. A payment without any has no row, because its other rows show what happened. The
 // counters are diagnostics; no guarantee depends on them.
 package hops
 

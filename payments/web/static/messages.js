@@ -114,7 +114,7 @@ export function proof(id, hops, notes) {
   const worker = of('worker');
   return {
     charged: of('card processor').charges ?? 0,
-    // A crash can lose the counter, but a dropped duplicate proves that the credit committed.
+    // A dropped duplicate also proves that the credit committed.
     credited: worker.credits ?? (worker['duplicates dropped'] ? 1 : 0),
     notified: notes.filter((n) => n.replace_id.endsWith(id)).length,
   };
