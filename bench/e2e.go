@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -8,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"time"
 
@@ -20,6 +22,8 @@ import (
 type e2e struct {
 	merchants   int
 	pushLatency time.Duration
+	clients     int           // defaults to e2eClients
+	roundTrip   time.Duration // added to each database round trip of the service
 }
 
 var e2eUnits = []string{
@@ -29,6 +33,9 @@ var e2eUnits = []string{
 	"ms until notified, p50",
 	"ms until notified, p99",
 	"responses with 429 or 503",
+	"% of the cores in use, with the load generator",
+	"row writes per payment",
+	"permanent bytes per payment",
 }
 
 // e2eStore is a database for the end-to-end benchmark.
@@ -68,8 +75,19 @@ func (e e2e) onPostgres(t *trial) ([]float64, error) {
 	if err != nil {
 		return nil, err
 	}
+	if e.roundTrip > 0 {
+		if _, err := t.interpose(&store.url, e.roundTrip); err != nil {
+			return nil, err
+		}
+	}
 	return e.run(t, store)
 }
+
+// selectCost returns the rows that the service has written, and the size of the tables and indexes
+// whose rows never expire.
+const selectCost = `SELECT sum(n_tup_ins + n_tup_upd + n_tup_del),
+	sum(pg_total_relation_size(relid)) FILTER (WHERE relname !~ '^(inbox|outbox|notif|deliv|hop_|ledger_ch|stream_ids)')
+	FROM pg_stat_user_tables WHERE schemaname = 'retryproof'`
 
 func (e e2e) onSQLite(t *trial) ([]float64, error) {
 	dir, err := t.tempDir()
@@ -126,11 +144,18 @@ func (e e2e) run(t *trial, store e2eStore) ([]float64, error) {
 		return nil, err
 	}
 
+	var writes, bytes [2]float64
+	_ = t.pool.QueryRow(t.ctx, selectCost).Scan(&writes[0], &bytes[0]) // SQLite has no such figures
+
 	t.running.Go(func() { load.logProgress(t.ctx, t.duration, s.pid) })
 	processes := append([]int{s.pid}, store.servers...)
-	used, began := cpuTime(processes...), time.Now()
-	latencies, err := load.run(t.ctx, e2eClients, t.duration)
-	elapsed, used := time.Since(began), cpuTime(processes...)-used
+	everything := append([]int{os.Getpid()}, store.servers...)
+	used, busy, began := cpuTime(processes...), cpuTime(everything...), time.Now()
+	latencies, err := load.run(t.ctx, cmp.Or(e.clients, e2eClients), t.duration)
+	elapsed, used, busy := time.Since(began), cpuTime(processes...)-used, cpuTime(everything...)-busy
+	if err == nil && store.servers != nil { // the totals catch up, and idle connections report their statistics
+		err = cmp.Or(t.sleep(14*time.Second), t.pool.QueryRow(t.ctx, selectCost).Scan(&writes[1], &bytes[1]))
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -145,6 +170,9 @@ func (e e2e) run(t *trial, store e2eStore) ([]float64, error) {
 		1000 * latencies[n/2].Seconds(),
 		1000 * latencies[n*99/100].Seconds(),
 		float64(load.rejected.Load()),
+		100 * busy.Seconds() / elapsed.Seconds() / float64(runtime.NumCPU()),
+		(writes[1] - writes[0]) / float64(n),
+		(bytes[1] - bytes[0]) / float64(n),
 	}, nil
 }
 

@@ -47,7 +47,13 @@ func scenarios() []scenario {
 		{"e2e-postgresql", "Request to notification on PostgreSQL", e2eUnits, []*contender{
 			{name: "1 merchant, 50 ms push", run: busyMerchant.onPostgres},
 		}},
-		{"e2e-sqlite", "Request to notification on SQLite", e2eUnits, []*contender{
+		{"cost", "Cost of a payment", e2eUnits, []*contender{
+			{name: "350 clients, 5 ms", run: e2e{merchants: 1, clients: 350, roundTrip: 5 * time.Millisecond}.onPostgres},
+			{name: "64 clients, 5 ms", run: e2e{merchants: 1, roundTrip: 5 * time.Millisecond}.onPostgres},
+			{name: "64 clients", run: e2e{merchants: 1}.onPostgres},
+			{name: "64 clients, 1,000 merchants", run: e2e{merchants: 1000}.onPostgres},
+		}},
+		{"e2e-sqlite", "Request to notification on SQLite", e2eUnits[:7], []*contender{
 			{name: "1 merchant, 50 ms push", run: busyMerchant.onSQLite},
 		}},
 		{"idle", "Idle payment service", []string{"database round trips/s", "% of a core"}, []*contender{
