@@ -71,6 +71,7 @@ func TestHops_WriteFailureDoesNotAffectPayment(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world) { w.deps.DB = failing(w.store, "payments.hops", errDatabase) })
 	want(t, w.send(request{key: keyK1}), 201, "")
+	want(t, w.send(request{key: keyK1}), 201, "")
 	if err := w.flushHops(); err == nil {
 		t.Error("flush: got no error")
 	}
