@@ -27,6 +27,7 @@ type webhookData struct {
 	RefundID     retrytype.ID `json:"refund_id,omitempty"`
 	AdjustmentID retrytype.ID `json:"adjustment_id,omitempty"`
 	Reason       string       `json:"reason,omitempty"`
+	DuplicateOf  retrytype.ID `json:"duplicate_of,omitempty"`
 }
 
 func (s *System) initShopWebhooks() (err error) {
@@ -67,6 +68,7 @@ func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType str
 		RefundID:     e.RefundID,
 		AdjustmentID: e.AdjustmentID,
 		Reason:       e.Reason,
+		DuplicateOf:  e.DuplicateOf,
 	}
 	return s.shops.Publish(ctx, tx, retryproof.Event{
 		ID:    id,

@@ -117,7 +117,7 @@ def receive(body, headers):
 
         if event["type"] == "payment.failed":
             db.execute("INSERT OR IGNORE INTO failures VALUES (?, ?)", (data["order_id"], data["payment_id"]))
-        if is_new and event["type"] == "payment.succeeded" and data["currency"] == "USD":
+        if is_new and event["type"] == "payment.succeeded" and data["currency"] == "USD" and "duplicate_of" not in data:
             db.execute(
                 "INSERT INTO shipments SELECT id, ? FROM orders WHERE id = ? AND amount = ?",
                 (data["payment_id"], data["order_id"], data["amount"]),

@@ -16,8 +16,9 @@ import (
 
 // shopEndpoint is the webhook endpoint of m1.
 type shopEndpoint struct {
-	status int
-	got    []string // the acknowledged events
+	status     int
+	got        []string // the acknowledged events
+	duplicates int
 }
 
 func (e *shopEndpoint) install(w *world) {
@@ -34,6 +35,9 @@ func (e *shopEndpoint) RoundTrip(r *http.Request) (*http.Response, error) {
 		Data map[string]any
 	}
 	err := json.NewDecoder(r.Body).Decode(&event)
+	if event.Data["duplicate_of"] != nil {
+		e.duplicates++
+	}
 	if e.status == http.StatusOK {
 		e.got = append(e.got, fmt.Sprintf("%s %v %v %v", event.Type, event.Data["order_id"], event.Data["buyer"], event.Data["amount"]))
 	}
@@ -103,5 +107,18 @@ func TestShopWebhooks_OperatorRedrivesDeadLetter(t *testing.T) {
 	w.sendShopWebhooks()
 	if len(shop.got) != 1 {
 		t.Errorf("got %q, want the event", shop.got)
+	}
+}
+
+func TestShopWebhooks_MarkASecondPaymentOfAnOrder(t *testing.T) {
+	t.Parallel()
+	shop := &shopEndpoint{status: http.StatusOK}
+	w := newWorld(t, shop.install)
+	w.send(request{key: keyK1})
+	w.send(request{key: keyK2})
+
+	w.sendShopWebhooks()
+	if len(shop.got) != 2 || shop.duplicates != 1 {
+		t.Errorf("got %q with %d duplicates, want one of two", shop.got, shop.duplicates)
 	}
 }

@@ -284,6 +284,7 @@ components:
             currency: {type: string, pattern: "^[A-Z]{3}$"}
             refund_id: {type: string, description: For a refund made through this API}
             adjustment_id: {type: string, description: "For a dispute, a dashboard refund or a reversal"}
+            duplicate_of: {type: string, description: "The payment that has already paid the order. Refund this one instead of fulfilling it."}
             reason: {type: string, description: "For a failure, a dispute or a reversal"}
     RefundOrder:
       type: object # other members are ignored
