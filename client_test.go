@@ -97,7 +97,7 @@ func TestTransact_BacksOffBetweenConflicts(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
 	err := a.Transact(t.Context(), func(ctx context.Context, _ store.DB) error {
-		a.must(errOf(a.deposit(ctx, scope, 10, nil, retryproof.WithIsolation(retryproof.ReadCommitted))))
+		a.must(errOf(a.deposit(ctx, scope, 10, nil, retryproof.WithIsolation(store.ReadCommitted))))
 		return store.Conflict(nil)
 	})
 	a.wantError(err, retrytype.NotDone, retrytype.CodeConflict)

@@ -48,7 +48,6 @@ func infoOf(options core.Options) *Info {
 
 // The isolation levels for [WithIsolation].
 const (
-	ReadCommitted  = store.ReadCommitted
 	RepeatableRead = store.RepeatableRead
 	Serializable   = store.Serializable
 )

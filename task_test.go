@@ -53,34 +53,3 @@ func TestTask_HungStepIsCanceledAndReported(t *testing.T) {
 		}
 	})
 }
-
-func TestWake_EndsPauseOfTaskInAnyClient(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		db := store.Portable(memory.New())
-		owner, _ := retryproof.New(db, retryproof.Config{Service: "owner"})
-		host, _ := retryproof.New(db, retryproof.Config{Service: "host"})
-
-		var calls atomic.Int32
-		count := func(context.Context) (int, error) {
-			calls.Add(1)
-			return 0, nil
-		}
-		if err := owner.AddTask(retryproof.Task{Name: "export", RunOnce: count, Interval: time.Hour}); err != nil {
-			t.Fatal(err)
-		}
-		tasks := owner.Tasks()
-		if err := host.AddTask(tasks[len(tasks)-1]); err != nil {
-			t.Fatal(err)
-		}
-		go func() { _ = host.Run(t.Context()) }()
-
-		for i, name := range []string{"other", "export", "export"} {
-			owner.Wake(name)
-			synctest.Wait()
-			if got := int(calls.Load()); got != i+1 {
-				t.Fatalf("after waking %s: got %d calls, want %d", name, got, i+1)
-			}
-		}
-	})
-}

@@ -10,11 +10,7 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// Ready is a readiness check: it returns an error unless the database accepts a write within 2
-// seconds. A lock conflict with another writer counts as success. Ready ignores the broker and
-// providers: requests are safe without them, and their outage would mark every replica as unready
-// at the same time.
-func (a *Admin) Ready(ctx context.Context) error {
+func (a *Admin) ready(ctx context.Context) error {
 	ctx, cancel := a.service.Clock.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 
@@ -24,8 +20,11 @@ func (a *Admin) Ready(ctx context.Context) error {
 	return nil
 }
 
-// ReadyHandler responds with 200 if [Admin.Ready] succeeds and with 503 otherwise. It needs no
-// authorization, because it reveals no details and checks the database at most once per second.
+// ReadyHandler is a readiness check. It responds with 200 if the database accepts a write within 2
+// seconds, or has another writer, and with 503 otherwise. It ignores the broker and providers: requests
+// are safe without them, and their outage would mark every replica as unready at the same time.
+//
+// It needs no authorization, because it reveals no details and checks the database at most once per second.
 func (a *Admin) ReadyHandler() http.Handler { return &readiness{admin: a} }
 
 type readiness struct {
@@ -52,7 +51,7 @@ func (p *readiness) check(ctx context.Context) error {
 	defer p.mu.Unlock()
 
 	if p.admin.now().Sub(p.at).Abs() >= time.Second {
-		p.err = p.admin.Ready(ctx)
+		p.err = p.admin.ready(ctx)
 		p.at = p.admin.now()
 	}
 	return p.err

@@ -163,8 +163,8 @@ type Journal interface {
 	Prune(ctx context.Context, before time.Time) (int, error)
 }
 
-// NewMemoryJournal returns a Journal whose entries are lost when the process exits.
-func NewMemoryJournal() Journal { return &memoryJournal{entries: map[string]Entry{}} }
+// newMemoryJournal returns a Journal whose entries are lost when the process exits.
+func newMemoryJournal() Journal { return &memoryJournal{entries: map[string]Entry{}} }
 
 type memoryJournal struct {
 	mu      sync.Mutex

@@ -17,7 +17,7 @@ import (
 func journals(t *testing.T, test func(t *testing.T, j Journal)) {
 	t.Run("memory", func(t *testing.T) {
 		t.Parallel()
-		test(t, NewMemoryJournal())
+		test(t, newMemoryJournal())
 	})
 
 	t.Run("file", func(t *testing.T) {
@@ -117,7 +117,7 @@ func TestJournal_StaleSaveChangesNothing(t *testing.T) {
 func TestJournal_PruneKeepsLiveKey(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	shared := NewMemoryJournal()
+	shared := newMemoryJournal()
 	for name, journal := range map[string]func() Journal{
 		"memory": func() Journal { return shared },
 		"file":   func() Journal { return openJournal(t, dir) }, // as another process would
@@ -180,7 +180,7 @@ func TestJournal_PendingIsOldestFirst(t *testing.T) {
 func TestJournal_ConcurrentOpenReturnsOneKey(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	shared := NewMemoryJournal()
+	shared := newMemoryJournal()
 	for name, journal := range map[string]func() Journal{
 		"memory": func() Journal { return shared },
 		"file":   func() Journal { return openJournal(t, dir) }, // as another process would

@@ -27,7 +27,7 @@ type Config struct {
 	Base http.RoundTripper
 
 	// Journal stores each request's idempotency key before the request is sent. Defaults to
-	// [NewMemoryJournal]. Use [OpenFileJournal] if keys must survive a crash.
+	// a journal in memory. Use [OpenFileJournal] if keys must survive a crash.
 	Journal Journal
 
 	// Methods lists the HTTP methods whose requests always get an idempotency key. A request with
@@ -101,7 +101,7 @@ func (c Config) withDefaults() Config {
 	c.Clock = cmp.Or(c.Clock, clock.System())
 
 	if c.Journal == nil {
-		c.Journal = NewMemoryJournal()
+		c.Journal = newMemoryJournal()
 	}
 	if c.Rand == nil {
 		c.Rand = entropy.System()
