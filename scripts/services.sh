@@ -24,6 +24,7 @@
 #   RETRYPROOF_TEST_STRIPE_MOCK       stripe-mock, which validates requests to Stripe's API
 #   RETRYPROOF_TEST_ETCD              path of the etcd binary (not started)
 #   RETRYPROOF_TEST_PATRONI           PostgreSQL binaries for Patroni (only if LIST has patroni)
+#   RETRYPROOF_TEST_VITESS            command that controls a Vitess cluster (only if LIST has vitess)
 #   RETRYPROOF_TEST_CHROMIUM          path of the Chromium binary (not started)
 #   RETRYPROOF_TEST_INTEROP           lets tests download third-party libraries into bin/
 #
@@ -36,6 +37,7 @@ set -euo pipefail
 readonly NATS_VERSION=v2.15.2 # standalone server; independent of the embedded version
 readonly STRIPE_MOCK_VERSION=v0.203.0
 readonly ETCD_VERSION=v3.7.4
+readonly VITESS_VERSION=v0.24.4
 readonly MOTO_VERSION=5.2.5
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 readonly repo
@@ -646,6 +648,38 @@ find_or_build_etcd() {
   log "etcd $ETCD_VERSION at $bin/etcd"
 }
 
+# --- Vitess ------------------------------------------------------------------
+
+# build_vitess DIR: builds inside the downloaded module, which works even if it has replace directives.
+build_vitess() (
+  export GOWORK=off CGO_ENABLED=0 GOBIN=$1.part
+  cd / && cd "$(go mod download -json "vitess.io/vitess@$VITESS_VERSION" | sed -n 's/.*"Dir": "\(.*\)",/\1/p')" &&
+    go install -trimpath -ldflags='-s -w' ./go/cmd/{vtgate,vttablet,vtctld,vtctldclient} && mv "$1.part" "$1"
+)
+
+start_vitess() {
+  local bin=$repo/bin/vitess-$VITESS_VERSION
+  [[ -n ${RETRYPROOF_TEST_ETCD:-} ]] || find_or_build_etcd
+  if [[ -z ${RETRYPROOF_TEST_ETCD:-} ]] || ! conda_install mysql8 mysql-server=8.4; then
+    missing Vitess "it needs etcd, and micromamba to install MySQL 8.4"
+    return
+  fi
+  if [[ ! -d $bin ]] && log "building Vitess $VITESS_VERSION, which takes about 8 CPU minutes" &&
+    ! build_vitess "$bin" >"$dir/vitess-build.log" 2>&1; then
+    log_of "$dir/vitess-build.log"
+    missing Vitess "it could not be built"
+    return
+  fi
+
+  cp -R "$bin" "$dir/vitess-bin" # the unprivileged user may be unable to read the repository
+  cp "$RETRYPROOF_TEST_ETCD" "$dir/vitess-bin/etcd"
+  printf '#!/usr/bin/env bash\nexec %q %q "$@"\n' "$repo/scripts/vitess.sh" "$dir" >"$dir/vitess"
+  chmod 755 "$dir/vitess"
+  "$dir/vitess" up
+  export RETRYPROOF_TEST_VITESS=$dir/vitess
+  log "Vitess $VITESS_VERSION on MySQL 8.4 at $("$dir/vitess" address vtgate)"
+}
+
 # --- Chromium ----------------------------------------------------------------
 
 find_chromium() {
@@ -721,7 +755,7 @@ main() {
   [[ ${1:-} == -- && $# -ge 2 ]] || usage
   shift
   for service in ${only//,/ }; do
-    [[ ,$all,patroni, == *,$service,* ]] || die "unknown service $service; choose from $all,patroni"
+    [[ ,$all,patroni,vitess, == *,$service,* ]] || die "unknown service $service; choose from $all,patroni,vitess"
   done
 
   trap cleanup EXIT
@@ -748,6 +782,7 @@ main() {
   if wanted stripe RETRYPROOF_TEST_STRIPE_MOCK; then start_stripe_mock; fi
   if wanted etcd RETRYPROOF_TEST_ETCD; then find_or_build_etcd; fi
   if wanted patroni RETRYPROOF_TEST_PATRONI; then find_or_install_patroni; fi
+  if wanted vitess RETRYPROOF_TEST_VITESS; then start_vitess; fi
   if wanted chromium RETRYPROOF_TEST_CHROMIUM; then find_or_install_chromium; fi
   if wanted interop RETRYPROOF_TEST_INTEROP; then allow_interop; fi
 

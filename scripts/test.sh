@@ -3,7 +3,7 @@
 #
 #   scripts/test.sh [--all | --only GROUP,...] [--run REGEX] [PACKAGE]... [-- GO-TEST-FLAG...]
 #
-# Groups (the default is go; --all selects every group):
+# Groups (the default is go; --all selects all of these):
 #   go        Go tests of every module, on in-memory and embedded backends
 #   services  Go tests on PostgreSQL, NATS, Kafka, RabbitMQ, Valkey, etcd, stripe-mock and AWS emulators
 #   browser   Go tests that drive Chromium
@@ -13,6 +13,9 @@
 #   js        JavaScript tests (need Node.js)
 #   flink     Flink job tests (need JDK 17 and Maven)
 #   lint      golangci-lint, actionlint and go.mod checks
+#
+# The group vitess is not part of --all. It tests the MySQL driver on a sharded Vitess cluster, and needs
+# micromamba. It takes about 6 minutes, after building Vitess once in about 8 CPU minutes.
 #
 # services, browser, interop, mutation and race imply go. scripts/services.sh installs
 # missing servers with apt-get when run as root. A missing server or tool is listed at the end;
@@ -61,7 +64,7 @@ parse_arguments() {
 
   local group
   for group in ${groups//,/ }; do
-    [[ ,$ALL_GROUPS, == *,$group,* ]] || die "unknown group $group"
+    [[ ,$ALL_GROUPS,vitess, == *,$group,* ]] || die "unknown group $group"
   done
 
   # Tests fail instead of skipping when CI is set, which is only right for a complete run.
@@ -77,6 +80,7 @@ start_services() {
   if selected browser; then list+=,chromium; fi
   if selected interop; then list+=,interop; fi
   if selected flink; then list+=,postgres,kafka; fi
+  if selected vitess; then list+=,vitess; fi
 
   if [[ -z $list ]]; then
     unset "${!RETRYPROOF_TEST_@}"
@@ -175,6 +179,11 @@ test_flink() {
   return "$status"
 }
 
+test_vitess() {
+  [[ -n ${RETRYPROOF_TEST_VITESS:-} ]] || { echo "test.sh: Vitess did not start" >&2 && return 1; }
+  go list ./store/mysql >"$tmp/vitess" && go_test vitess -count=1 '-run=^TestVitess'
+}
+
 test_lint() { scripts/lint.sh ${patterns[@]+"${patterns[@]}"}; }
 
 summary() {
@@ -199,7 +208,7 @@ tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-test.XXXXXX")
 trap 'rm -rf "$tmp"' EXIT
 trap 'exit 130' INT
 
-for group in go js flink lint; do
+for group in go js flink vitess lint; do
   selected "$group" || continue
   echo "== $group"
   started=$SECONDS failed_before=$failed
