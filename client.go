@@ -14,6 +14,7 @@ import (
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/store"
 )
@@ -46,7 +47,7 @@ type Client[Tx any] struct {
 
 	subscribed atomic.Int64 // the number of subscriptions that createSubscriptions has created
 
-	wakeRelay worker.Signal
+	wakeRelay *worker.Signal
 	local     *outbox.Queue // stores the subscriptions and, if Config.Queue is nil, their messages
 
 	mu         sync.Mutex
@@ -58,7 +59,12 @@ type Client[Tx any] struct {
 // It performs no I/O. The error names every invalid field of config.
 func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 	config = config.withDefaults()
-	if err := errors.Join(require(db != nil, "db is required"), config.validate()); err != nil {
+	err := errors.Join(
+		require(db != nil, "db is required"),
+		require(config.ShardKey != nil || core.Shards[store.DB](db) == nil, "Config.ShardKey is required on a sharded database"),
+		config.validate(),
+	)
+	if err != nil {
 		return nil, err
 	}
 
@@ -76,11 +82,15 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 
 	c.AddObserver(config.Observer)
 	c.initControl()
-	c.tasks.Add(worker.Loop{Name: "prune", Idle: time.Minute, MinBatch: minPruned, Step: c.prune})
+	c.wakeRelay = c.control.Scheduler.Signal("outbox", config.Service)
+	c.control.Scheduler.EachShard("prune", nil, func(shard *scheduler.Scheduler) {
+		step := func(ctx context.Context) (int, error) { return c.prune(ctx, shard.DB) }
+		shard.AddTask(worker.Loop{Name: "prune", Idle: time.Minute, MinBatch: minPruned, Step: step})
+	})
 	c.tasks.Add(worker.Loop{Name: "subscriptions", Idle: time.Minute, Step: c.checkSubscriptions})
 
 	if config.Queue != nil {
-		c.addRelays(config.Queue)
+		c.addRelays()
 	}
 	return c, nil
 }
@@ -119,6 +129,8 @@ type Task struct {
 	//	poll:<kind>             wakes the tasks that have due work, during Run
 	//	recover:<operation>     runs started operations and resolves unknown outcomes
 	//	consume:<subscription>  handles messages
+	//
+	// On a sharded database, most have a copy for each shard, such as "relay@shop:-80".
 	Name string
 
 	// RunOnce does a bounded amount of work and returns the number of items processed. If that
@@ -157,14 +169,9 @@ func (c *Client[Tx]) AddTask(t Task) error {
 	loop.Name, loop.Step, loop.Concurrency = t.Name, t.RunOnce, t.Concurrency
 	loop.Idle = cmp.Or(t.Interval, time.Second)
 	loop.Timeout = cmp.Or(t.Timeout, 10*time.Minute)
-	loop.Wake = cmp.Or(loop.Wake, new(worker.Signal))
 	c.tasks.Add(loop)
 	return nil
 }
-
-// Wake ends the pause of the task that was added with the given name, so that [Client.Run] calls it
-// without waiting for Task.Interval. It affects only this process, and does not block.
-func (c *Client[Tx]) Wake(task string) { c.tasks.Wake(task) }
 
 // Tasks returns the background tasks that [Client.Run] executes. Programs without a long-running
 // process, such as tests and AWS Lambda functions, call each task's RunOnce instead of Run.
@@ -194,11 +201,11 @@ func (c *Client[Tx]) FailingTasks(d time.Duration) []string {
 // trickle of rows a few at a time.
 const minPruned = 500
 
-func (c *Client[Tx]) prune(ctx context.Context) (int, error) {
+func (c *Client[Tx]) prune(ctx context.Context, db store.DB) (int, error) {
 	ctx, cancel := c.config.Clock.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
-	n, err := store.Prune(ctx, c.db, c.config.Clock.Now(), Tables(), nil)
+	n, err := store.Prune(ctx, db, c.config.Clock.Now(), Tables(), nil)
 	if n < minPruned && err == nil {
 		err = errors.Join(c.warnIfUnsent(ctx), c.reportAbandoned(ctx))
 	}

@@ -84,6 +84,14 @@ type Config struct {
 	// each key, including those of [Once] and [Runner.Start], stays with the first Region that uses it.
 	StrongClaims bool
 
+	// ShardKey returns the value by which a sharded database places the application's rows for a request,
+	// usually its tenant. The library's rows get the same value, and so do the request's events. It is
+	// required on a sharded database. Keys are unique only within a shard, so it must depend on nothing
+	// but the scope, and never change. Scopes for which it returns "" share one key.
+	//
+	// Vitess stores the keys even before it is sharded; other databases ignore them.
+	ShardKey func(retrytype.Scope) string
+
 	// FingerprintSecrets are optional HMAC keys for the stored fingerprints (hashes) of requests.
 	// Without a secret, fingerprints are plain hashes, from which anyone who can read the database
 	// can recover a guessable field, such as a card number. Each secret must be random and have at

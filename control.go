@@ -53,7 +53,7 @@ func (c *Client[Tx]) inspect(kind, name string) scheduler.Source {
 	case "operation":
 		return engine.Inspect(c.control.Scheduler, name)
 	case "outbox":
-		return c.outbox().Work(gate, &c.wakeRelay)
+		return c.outbox().Work(gate, c.wakeRelay)
 	case "subscription":
 		records := inbox.Records{DB: c.db, Service: c.config.Service, Subscription: name}
 		return inbox.Work{Gate: gate, Records: records, Queued: c.local.Work(gate, records.Name())}

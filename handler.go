@@ -66,6 +66,10 @@ func (b *batchCall[Tx]) run(ctx context.Context) error {
 
 		m.Source, m.Service = retrytype.EscapeID(m.Source), retrytype.EscapeID(m.Service)
 		m.ID, m.Type, m.Group = retrytype.EscapeID(m.ID), retrytype.EscapeID(m.Type), retrytype.EscapeID(m.Group)
+		if b.client.config.ShardKey != nil {
+			m.shardKey = b.shardBy(m)
+			ctx = b.client.route(ctx, m.Scope()) // the batch has no other message
+		}
 		b.messages[i] = m
 	}
 	return b.enter(ctx, 0)

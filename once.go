@@ -42,7 +42,7 @@ func Once[Tx, In, Out any](
 	call.info = infoOf(call.options)
 	*call.info = Info{ID: call.id}
 
-	ctx, end := c.startSpan(ctx, Observation{Component: "once", Event: "request", ID: string(call.id)})
+	ctx, end := c.startSpan(c.route(ctx, scope), Observation{Component: "once", Event: "request", ID: string(call.id)})
 	defer endSpan(end, &err)
 
 	fingerprint, err := fingerprintOf(in)

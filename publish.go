@@ -74,7 +74,7 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 	}
 
 	c.published.Store(true)
-	c.wakeAfterCommit(ctx, &c.wakeRelay)
+	c.wakeAfterCommit(ctx, c.wakeRelay)
 	return nil
 }
 
@@ -162,27 +162,33 @@ func (c OutboxConfig) validate() error {
 
 func (c OutboxConfig) pollInterval() time.Duration { return cmp.Or(c.PollInterval, time.Second) }
 
-func (c *Client[Tx]) addRelays(to Sender) {
-	config := outbox.Config{
+// addRelays adds the tasks that send events to Config.Queue or, without one, to the database's queue.
+func (c *Client[Tx]) addRelays() {
+	shared := outbox.Config{
 		Lease:   cmp.Or(c.config.Outbox.Lease, 15*time.Second),
 		Policy:  &poison.Policy{MaxAttempts: c.config.Outbox.MaxAttempts},
 		Gate:    &scheduler.Gate{Scheduler: c.control.Scheduler, Kind: "outbox", Name: c.config.Service},
-		Wake:    &c.wakeRelay,
-		Backlog: new(worker.Signal),
 		Observe: c.observeEvent,
 		Clock:   c.config.Clock,
 		Rand:    c.config.Rand,
 	}
-	c.control.Scheduler.AddSource(c.outbox().Work(config.Gate, &c.wakeRelay))
+	c.control.Scheduler.AddSource(c.outbox().Work(shared.Gate, c.wakeRelay))
 
-	idle := c.config.Outbox.pollInterval()
-	for range cmp.Or(c.config.Outbox.Relays, 1) {
-		step := c.afterSubscribing(outbox.NewRelay(c.outbox(), to.Send, config).RunOnce)
-		c.tasks.Add(worker.Loop{Name: "relay", Step: step, Idle: idle, Polls: true, Wake: config.Wake})
+	c.control.Scheduler.EachShard("relay", c.wakeRelay, func(shard *scheduler.Scheduler) {
+		config, idle, to := shared, c.config.Outbox.pollInterval(), c.config.Queue
+		config.Wake, config.Backlog = shard.Signal("outbox", c.config.Service), new(worker.Signal)
+		if to == nil {
+			to = c.local.On(shard.Shard, shard.DB)
+		}
 
-		// Only a backlog wakes the additional relays, which would otherwise compete for a few events.
-		config.Wake, idle = config.Backlog, 30*c.config.Outbox.pollInterval()
-	}
+		for range cmp.Or(c.config.Outbox.Relays, 1) {
+			step := c.afterSubscribing(outbox.NewRelay(outbox.In(shard.DB, c.config.Service), to.Send, config).RunOnce)
+			shard.AddTask(worker.Loop{Name: "relay", Step: shard.Batching(step), Idle: idle, Polls: true, Wake: config.Wake})
+
+			// Only a backlog wakes the additional relays, which would otherwise compete for a few events.
+			config.Wake, idle = config.Backlog, 30*c.config.Outbox.pollInterval()
+		}
+	})
 }
 
 func (c *Client[Tx]) observeEvent(event string, e core.Event) {

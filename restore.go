@@ -63,7 +63,7 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 		return false, err
 	}
 
-	ctx, cancel := r.client.bound(ctx)
+	ctx, cancel := r.client.bound(r.client.route(ctx, request.Scope))
 	defer cancel()
 
 	if g, err := r.records.Find(ctx, request.GuardID); g != nil || err != nil {

@@ -209,7 +209,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 		return zero, err
 	}
 
-	ctx, end := r.startSpan(ctx, "request", request.GuardID)
+	ctx, end := r.startSpan(r.client.route(ctx, request.Scope), "request", request.GuardID)
 	defer endSpan(end, &err)
 
 	if err = r.client.Checked(ctx); err != nil {
@@ -312,6 +312,7 @@ func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope retrytype.S
 		return out, info, err
 	}
 
+	ctx = r.client.route(ctx, request.Scope)
 	d, err := r.engine.Void(ctx, request)
 	if err == nil {
 		out, err = r.result(ctx, d, &info)

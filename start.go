@@ -57,7 +57,7 @@ func (r *Runner[Tx, In, Reply, Out]) Start(ctx context.Context, tx Tx, scope ret
 		return err
 	}
 
-	ctx, cancel := c.bound(ctx)
+	ctx, cancel := c.bound(c.route(ctx, request.Scope))
 	defer cancel()
 
 	now := c.config.Clock.Now()
@@ -97,7 +97,7 @@ func (r *Runner[Tx, In, Reply, Out]) Cancel(ctx context.Context, tx Tx, scope re
 		return err
 	}
 
-	ctx, cancel := c.bound(ctx)
+	ctx, cancel := c.bound(c.route(ctx, request.Scope))
 	defer cancel()
 	return c.failedHook(ctx, r.resolver.Cancel(ctx, r.within(tx), request.GuardID, c.config.Service, "canceled before the first attempt"))
 }

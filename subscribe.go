@@ -38,15 +38,15 @@ type Message struct {
 	Attempt int       // the number of this delivery, starting at 1
 	SentAt  time.Time // when the message was sent to the queue; zero if unknown or in a [DeadLetter]
 
-	consumer string
+	consumer, shardKey string
 }
 
 // Scope returns an idempotency scope for work that the message causes, such as an operation that the
 // handler starts. It is the same for every redelivery and duplicate, also after [RenamedFrom], and
-// differs between subscriptions.
+// differs between subscriptions. Its caller is the message's shard key, if Config.ShardKey is set.
 func (m Message) Scope() retrytype.Scope {
 	key := retrytype.Derive("msg", m.Source, m.Service, m.Type, m.ID)
-	return retrytype.Scope{Endpoint: messageEndpoint + m.consumer, Key: retrytype.Key(key)}
+	return retrytype.Scope{Endpoint: messageEndpoint + m.consumer, Caller: m.shardKey, Key: retrytype.Key(key)}
 }
 
 const messageEndpoint = "subscription "
@@ -87,6 +87,7 @@ type subscription struct {
 	concurrency int
 	batchSize   int
 	identify    func(Message) (string, error)
+	shardBy     func(Message) string
 	maxAttempts int
 	timeout     time.Duration
 	middleware  []func(context.Context, Message, func(context.Context) error) error
@@ -115,7 +116,7 @@ func WithConcurrency(n int) SubscribeOption { return func(s *subscription) { s.c
 // WithBatchSize lets up to n waiting messages share a transaction, which is faster for handlers that
 // only insert rows. The default is 1. A message never waits for a batch to fill, and batches shrink
 // if they are slow or conflict. Do not use it if the handler updates rows that other messages update
-// too, or changes transaction-wide state, as SET LOCAL does.
+// too, or changes transaction-wide state, as SET LOCAL does. With Config.ShardKey it has no effect.
 //
 // In a batch, the middleware calls of all messages are nested around the one transaction.
 // Middleware must then not hold a lock while it calls next, because next runs the middleware for
@@ -165,9 +166,12 @@ func WithMiddleware(m func(ctx context.Context, m Message, next func(context.Con
 // An error from [retrytype.Reject] with [retrytype.CodePermanent] or [retrytype.CodeInvalid] dead-letters it immediately. handle
 // must have no effect outside tx.
 func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx Tx, m Message) error, opts ...SubscribeOption) error {
-	s := &subscription{concurrency: 16}
+	s := &subscription{concurrency: 16, shardBy: publisherShardKey}
 	for _, opt := range opts {
 		opt(s)
+	}
+	if c.config.ShardKey != nil {
+		s.batchSize = min(s.batchSize, 1)
 	}
 	stored := cmp.Or(s.formerName, name)
 	records := inbox.Records{DB: c.db, Service: c.config.Service, Subscription: stored}
@@ -220,49 +224,61 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	}
 	c.control.Scheduler.AddSource(c.inspect(gate.Kind, stored))
 	c.consumers[name], c.consumers[stored] = s, s
-	c.tasks.Add(c.consumeLoop(name, s))
+	c.addConsumer("consume:"+name, s)
 	return nil
 }
 
-func (c *Client[Tx]) consumeLoop(name string, s *subscription) worker.Loop {
-	loop := worker.Loop{
-		Name:        "consume:" + name,
-		Step:        c.afterSubscribing(func(ctx context.Context) (int, error) { return s.RunOnce(ctx, c.source()) }),
-		Idle:        20 * time.Millisecond, // a broker's Receive blocks
-		Concurrency: s.concurrency,
-		SlowAfter:   500 * time.Millisecond,
+func (c *Client[Tx]) addConsumer(task string, s *subscription) {
+	loop := func(source inbox.Source) worker.Loop {
+		return worker.Loop{
+			Name:        task,
+			Step:        c.afterSubscribing(func(ctx context.Context) (int, error) { return s.RunOnce(ctx, source) }),
+			Idle:        20 * time.Millisecond, // a broker's Receive blocks
+			Concurrency: s.concurrency,
+			SlowAfter:   500 * time.Millisecond,
+		}
 	}
-	if c.config.Queue == nil {
-		loop.Idle, loop.Wake = c.config.Outbox.pollInterval(), c.local.Signal(s.consumer)
-		loop.Passive = true // see pollQueue
+	if c.config.Queue != nil {
+		c.tasks.Add(loop(c.source()))
+		return
 	}
-	return loop
+
+	c.control.Scheduler.EachShard(task, c.local.Signal(s.consumer), func(shard *scheduler.Scheduler) {
+		local := c.local.On(shard.Shard, shard.DB)
+		l := loop(local)
+		l.Idle, l.Wake, l.Passive = c.config.Outbox.pollInterval(), local.Signal(s.consumer), true // see pollQueue
+		shard.AddTask(l)
+	})
 }
 
 // addQueueTasks adds the tasks that all subscriptions share.
 func (c *Client[Tx]) addQueueTasks() {
-	poll := worker.Loop{Name: "queue", Step: c.afterSubscribing(c.pollQueue), Idle: time.Minute, Polls: true}
+	idle := time.Minute
 	if c.config.Queue == nil {
-		c.addRelays(c.local)
-		poll.Idle = 2 * c.config.Outbox.pollInterval() // it finds only what other processes have left
+		c.addRelays()
+		idle = 2 * c.config.Outbox.pollInterval() // it finds only what other processes have left
 	}
-	c.tasks.Add(poll)
+
+	c.control.Scheduler.EachShard("queue", nil, func(shard *scheduler.Scheduler) {
+		step := func(ctx context.Context) (int, error) { return c.pollQueue(ctx, c.local.On(shard.Shard, shard.DB)) }
+		shard.AddTask(worker.Loop{Name: "queue", Step: c.afterSubscribing(step), Idle: idle, Polls: true})
+	})
 }
 
 // pollQueue wakes the subscriptions that have messages in the database. If the service has switched
 // to a broker, it handles them itself. Replicas that have not switched yet may add more.
-func (c *Client[Tx]) pollQueue(ctx context.Context) (handled int, _ error) {
+func (c *Client[Tx]) pollQueue(ctx context.Context, local *outbox.Queue) (handled int, _ error) {
 	bounded, cancel := c.bound(ctx)
 	defer cancel()
 
 	all := c.subscriptions()
-	waiting, err := c.local.Waiting(bounded, slices.Sorted(maps.Keys(all)))
+	waiting, err := local.Waiting(bounded, slices.Sorted(maps.Keys(all)))
 	for _, name := range waiting {
 		if c.config.Queue == nil {
-			c.local.Signal(name).Notify()
+			local.Signal(name).Notify()
 			continue
 		}
-		n, failed := all[name].RunOnce(ctx, c.local)
+		n, failed := all[name].RunOnce(ctx, local)
 		handled, err = handled+n, errors.Join(err, failed)
 	}
 	return handled, err

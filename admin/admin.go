@@ -60,7 +60,11 @@ func Open(ctx context.Context, db store.DB, service string) (*Admin, error) {
 		return nil, err
 	}
 
-	config := retryproof.Config{Service: service, Logger: slog.New(slog.DiscardHandler)}
+	config := retryproof.Config{
+		Service:  service,
+		Logger:   slog.New(slog.DiscardHandler),
+		ShardKey: func(retrytype.Scope) string { return "" }, // the tool makes no requests
+	}
 	c, err := retryproof.New(store.Portable(db), config)
 	if err != nil {
 		return nil, err

@@ -258,8 +258,13 @@ func (c *Columns) ChangesRarely() {
 func (c *Columns) Optional() { c.optional = true }
 
 // ShardKey declares the column by which a sharded database keeps a row with the application's rows.
-// Call it directly after [Columns.Key]. No driver shards yet, so the column is NULL and takes no space.
-func (c *Columns) ShardKey() { c.Bytes("shard_key", new([]byte)) }
+// Call it before [Columns.Changes]. If *p is empty in a new row, a driver that shards stores the key of
+// the transaction. Otherwise the column is then NULL, and takes no space.
+func (c *Columns) ShardKey(p *string) {
+	defer func(before bool) { c.optional = before }(c.optional)
+	c.optional = true
+	Raw(c, "shard_key", p)
+}
 
 // Sums makes the integer columns declared after this call counters, which [Table.Add] increments
 // without reading the row. Call it directly after [Columns.Key].

@@ -16,6 +16,10 @@ func TestMigrateGenerate_PrintsSelectedFeaturesWithoutDrops(t *testing.T) {
 		t.Errorf("got %d, %q, %q", code, out, stderr)
 	}
 
+	_, out, _ = runHere(t, "migrate", "generate", "--dialect", "mysql", "--global-keyspace", "settings")
+	if !strings.Contains(out, `"column": "shard_key"`) || !strings.Contains(out, "`settings`.`retryproof_identities`") {
+		t.Errorf("got %s, want a VSchema and tables in the global keyspace", out)
+	}
 	if _, out, _ := runHere(t, "migrate", "generate", "--dialect", "sqlite"); !strings.Contains(out, "outbox_events") {
 		t.Errorf("got %q, want all features by default", out)
 	}

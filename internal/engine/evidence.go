@@ -126,8 +126,9 @@ func ListConflicts(ctx context.Context, db store.DB, service string, after retry
 // a retry and does nothing: any conflict that is open now was raised after the dismissal.
 func DismissConflict(ctx context.Context, db store.DB, service string, id retrytype.ID, action *Evidence) error {
 	return db.Update(ctx, store.Op{
-		Name: "conflict.dismiss",
-		Now:  action.At,
+		Name:  "conflict.dismiss",
+		Now:   action.At,
+		Reads: []store.Key{conflicts.At(store.S(service), store.S(id))},
 		Decide: func(tx *store.Tx) error {
 			if !addEvidence(tx, id, action) {
 				return nil

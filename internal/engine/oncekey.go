@@ -31,7 +31,7 @@ type OnceKey struct {
 var OnceKeys = store.NewTable("idempotency_keys", func(r *OnceKey, c *store.Columns) {
 	store.Text(c, "id", &r.ID)
 	c.Key()
-	c.ShardKey()
+	c.ShardKey(new(string))
 	c.ChangesRarely()
 	c.Time("expires_at", &r.ExpiresAt)
 	store.Text(c, "service", &r.Service)

@@ -107,7 +107,8 @@ const (
 
 // run makes one attempt at a leased operation and records what it finds.
 func (r *Resolver) run(ctx context.Context, row *guardRow) scheduler.Result {
-	e, g := r.Engine, row.guard
+	e, g, callCtx := r.Engine, row.guard, ctx
+	ctx = core.WithShardKey(ctx, row.shardKey)
 	first := g.State == Pending
 	if first {
 		e.observe(ObservedFirst, g.ID)
@@ -123,7 +124,7 @@ func (r *Resolver) run(ctx context.Context, row *guardRow) scheduler.Result {
 	// After the lease, an operator may have resolved the operation, so no call may start.
 	f, err := Finding{}, error(&core.NoEffect{Err: errLeaseExpired})
 	if !r.Queue.Expired(row) {
-		f, err = r.query(ctx, g)
+		f, err = r.query(callCtx, g)
 	}
 	if err == nil && f.decisive() {
 		done, err := r.commit(ctx, g, f)

@@ -18,7 +18,8 @@ func Tables() []*store.Schema {
 // guardRow is the database row of a [Guard], with the columns that index it for recovery and
 // cleanup.
 type guardRow struct {
-	guard Guard
+	guard    Guard
+	shardKey string
 
 	noted    bool      // the operation has audit trail entries, so its key must not be released
 	deleteAt time.Time // when the row is deleted; zero means never
@@ -34,7 +35,7 @@ var guards = store.NewTable("operations", guardColumns,
 	store.Index{Name: "prune", By: []string{"prune_at"}},
 ).Expires(store.Expiry{Index: "prune"}).EndedBy(pruneGuard)
 
-var work = &scheduler.Table[guardRow]{Table: guards, Kind: "operation", Actor: "resolver", Describe: describe}
+var work = &scheduler.Table[guardRow]{Table: guards, Kind: "operation", Actor: "resolver", Describe: describe, HasShardKey: true}
 
 func describe(r *guardRow) (*scheduler.Item, scheduler.Work) {
 	g := &r.guard
@@ -47,7 +48,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	g := &r.guard
 	store.Text(c, "id", &g.ID)
 	c.Key()
-	c.ShardKey()
+	c.ShardKey(&r.shardKey)
 	c.Installation(&g.Installation)
 	c.Optional()
 
@@ -128,7 +129,7 @@ var evidences = store.NewTable("operation_evidence", func(e *Evidence, c *store.
 	store.Text(c, "operation_id", &e.GuardID)
 	store.Text(c, "name", &e.Name)
 	c.Key()
-	c.ShardKey()
+	c.ShardKey(new(string))
 	store.Text(c, "kind", &e.Kind)
 	store.Text(c, "actor", &e.Actor)
 	c.Time("created_at", &e.At)
@@ -144,7 +145,7 @@ var conflicts = store.NewTable("conflicts", func(r *Conflict, c *store.Columns) 
 	store.Text(c, "service", &r.Service)
 	store.Text(c, "operation_id", &r.ID)
 	c.Key()
-	c.ShardKey()
+	c.ShardKey(new(string))
 	store.Text(c, "operation", &r.Operation)
 	c.Time("created_at", &r.At)
 

@@ -17,7 +17,7 @@ var messages = store.NewTable("inbox", func(m *core.InboxEntry, c *store.Columns
 	store.Text(c, "event_id", &m.EventID)
 	store.Text(c, "type", &m.Type)
 	c.Key()
-	c.ShardKey()
+	c.ShardKey(new(string))
 	c.Changes()
 	c.Time("expires_at", &m.ExpiresAt)
 }, store.Index{Name: "expiry", By: []string{"expires_at"}}).Expires(store.Expiry{Index: "expiry"})

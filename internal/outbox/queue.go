@@ -29,6 +29,18 @@ type Queue struct {
 	Rand    entropy.Source
 
 	readers sync.Map //nolint:forbidigo // subscription name -> *reader; never iterated
+
+	onShard bool     // DB is one shard, which does not hold the subscriptions
+	shards  sync.Map //nolint:forbidigo // shard name -> *Queue; never iterated
+}
+
+// On returns the part of the queue that is on the named shard, db. Without a name it returns q.
+func (q *Queue) On(shard string, db store.DB) *Queue {
+	if shard == "" {
+		return q
+	}
+	part, _ := q.shards.LoadOrStore(shard, &Queue{DB: db, Service: q.Service, Clock: q.Clock, Rand: q.Rand, onShard: true})
+	return part.(*Queue)
 }
 
 // reader holds this process's scan position and wake-up signal for one subscription of a [Queue].
@@ -84,7 +96,9 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 				for _, m := range part {
 					if wanted(seen[name], m.Type) {
 						e := core.Event{ID: q.local(m.ID), Type: m.Type, Group: q.local(m.Group), Headers: m.Headers, Body: m.Body, At: now}
-						queued.Insert(tx, newRow(tx, name, e))
+						row := newRow(tx, name, e)
+						row.shardKey = m.Headers[core.ShardKeyHeader]
+						queued.Insert(tx, row)
 						wake.Add(q.Signal(name))
 					}
 				}

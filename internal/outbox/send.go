@@ -180,6 +180,9 @@ func (r *Row) Message() queue.Message {
 	if r.Trace != "" {
 		headers[core.TraceParent] = r.Trace
 	}
+	if r.shardKey != "" {
+		headers[core.ShardKeyHeader] = r.shardKey
+	}
 
 	return queue.Message{
 		Source:  core.WithoutRegion(r.Owner),

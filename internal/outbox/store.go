@@ -25,6 +25,8 @@ type Row struct {
 	// [Queue] delivers the row.
 	retries scheduler.Item
 
+	shardKey string // that of the publishing transaction, if the database stores it
+
 	size    int    // length of Body in bytes; known even if a scan omitted Body
 	receipt string // identifies the current delivery of the row to a [Queue] consumer
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -87,7 +88,18 @@ func (t *topic) decode() (seen Subscriptions, err error) {
 
 // updateTopic lets change modify the service's subscriptions. Send also calls it to rewrite the
 // row, so that new messages get higher sequence numbers than those of earlier sends from any host.
+//
+// A shard's transaction cannot include that row, so there change may only read the subscriptions. The
+// shard numbers its messages itself.
 func (q *Queue) updateTopic(ctx context.Context, op string, change func(*store.Tx, Subscriptions) error) error {
+	if q.onShard {
+		seen, err := q.Subscriptions(ctx)
+		if err != nil {
+			return err
+		}
+		return q.DB.Update(ctx, store.Op{Name: op, Decide: func(tx *store.Tx) error { return change(tx, seen) }})
+	}
+
 	key := store.S(q.Service)
 	return q.DB.Update(ctx, store.Op{Name: op, Now: q.Clock.Now(), Reads: []store.Key{topics.At(key)}, Decide: func(tx *store.Tx) error {
 		seen, err := topics.Get(tx, key).decode()
@@ -144,6 +156,11 @@ func (q *Queue) Unsubscribe(ctx context.Context, name string) error {
 			}
 			return nil
 		})
+		for shard, db := range core.Shards(q.DB) { // order: shards are independent
+			if err == nil {
+				err = q.On(shard, db).Unsubscribe(ctx, name)
+			}
+		}
 		if err != nil {
 			return err
 		}

@@ -45,7 +45,7 @@ func waitingColumns(owner string, r *Row, c *store.Columns) {
 	c.Sequence("seq", &r.Seq)
 	store.Text(c, "event_id", &r.ID)
 	c.Key()
-	c.ShardKey()
+	c.ShardKey(&r.shardKey)
 	eventColumns(r, c)
 	c.Changes()
 }
@@ -101,6 +101,7 @@ var deadLetters = store.NewTable("outbox_dead_letters", func(p *DeadLetter, c *s
 	store.Int(c, "attempts", &p.Attempts)
 	store.Text(c, "reason", &p.Reason)
 	c.Time("dead_lettered_at", &p.DeadLetteredAt)
+	c.ShardKey(&p.shardKey)
 }, store.Index{Name: "age", By: []string{"service", "dead_lettered_at"}})
 
 // queued is the table in which the database-backed [Queue] stores its messages, one row per message

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/store"
@@ -114,8 +115,14 @@ func (w Work) Cancel(ctx context.Context, id, actor, reason string) error {
 func (w Work) change(ctx context.Context, id string, f func(*store.Tx, *Row, time.Time)) error {
 	defer w.wake.Notify()
 
-	at, now := w.parse(id), w.Scheduler.Clock.Now()
-	return w.Scheduler.DB.Update(ctx, store.Op{Name: "outbox.change", Now: now, Decide: func(tx *store.Tx) error {
+	at, now, db := w.parse(id), w.Scheduler.Clock.Now(), w.Scheduler.DB
+	for _, db = range core.Shards(db) { // order: one shard has the row, and with it the lease
+		if row, _ := w.table.Find(ctx, db, at.key()...); row != nil {
+			break
+		}
+	}
+
+	return db.Update(ctx, store.Op{Name: "outbox.change", Now: now, Decide: func(tx *store.Tx) error {
 		if w.table == events {
 			if leases.Get(tx, store.S(w.owner), store.N(at.Slot)).held(now) {
 				return scheduler.ErrRunning

@@ -56,7 +56,7 @@ func (q *Queue[T]) claim(ctx context.Context, limit int) (rows []*T, wait time.D
 			return nil, 0, err
 		}
 	}
-	if held := q.Guarded && q.Checked(ctx) != nil; held {
+	if held := q.Guarded && q.root().Checked(ctx) != nil; held {
 		return nil, time.Second, nil
 	}
 	ctx, cancel := q.Clock.WithTimeout(ctx, storeTimeout)
@@ -263,8 +263,12 @@ func (t *turn[T]) spread(ctx context.Context) error {
 // lease claims the chosen rows in one transaction. An SQL database may substitute the next ones for
 // those that another replica is claiming.
 func (t *turn[T]) lease(ctx context.Context) (_ []*T, err error) {
-	if t.settings, err = t.refresh(ctx, t.id(), t.settings); err != nil || t.settings.paused {
+	if t.settings, err = t.root().refresh(ctx, t.id(), t.settings); err != nil || t.settings.paused {
 		t.unseen = false
+		return nil, err
+	}
+
+	if err := t.reserve(ctx); err != nil || len(t.keys) == 0 {
 		return nil, err
 	}
 
@@ -274,7 +278,7 @@ func (t *turn[T]) lease(ctx context.Context) (_ []*T, err error) {
 	var result atomic.Pointer[claimed[T]]
 	result.Store(&claimed[T]{})
 	op := store.Op{Name: t.Table.Kind + ".claim", Now: now, Reads: t.keys, Pick: t.pick}
-	if t.Rate > 0 {
+	if t.Rate > 0 && t.Shard == "" {
 		op.Reads = append(op.Reads, t.settingsKey(t.id()))
 	}
 	op.Decide = func(tx *store.Tx) error {
@@ -310,6 +314,26 @@ func (t *turn[T]) lease(ctx context.Context) (_ []*T, err error) {
 	return c.rows, nil
 }
 
+// reserve counts a shard's attempts against Queue.Rate, and drops those that exceed it. The rate is not
+// stored on the shard, so this cannot be part of the claim's transaction.
+func (t *turn[T]) reserve(ctx context.Context) error {
+	if t.Rate == 0 || t.Shard == "" {
+		return nil
+	}
+
+	now, wanted := t.Clock.Now(), len(t.keys)
+	granted, err := store.UpdateResult(ctx, t.DB, now, func(tx *store.Tx) (n int, _ error) {
+		for n < wanted && t.spend(tx, now) == 0 {
+			n++
+		}
+		return n, nil
+	}, t.settingsKey(t.id()))
+	if granted < wanted {
+		t.keys, t.pick, t.wait, t.unseen = t.keys[:granted], nil, time.Duration(float64(time.Second)/t.Rate), true
+	}
+	return err
+}
+
 // claimed is the result of a claim's transaction.
 type claimed[T any] struct {
 	rows []*T
@@ -343,8 +367,10 @@ func (t *turn[T]) decide(tx *store.Tx, now time.Time, acquire func(*T)) (c claim
 		if !t.ready(row) || t.skips(row) || room[d] == 0 {
 			continue
 		}
-		if c.wait = t.spend(tx, now); c.wait > 0 {
-			break
+		if t.Shard == "" {
+			if c.wait = t.spend(tx, now); c.wait > 0 {
+				break
+			}
 		}
 
 		room[d]--

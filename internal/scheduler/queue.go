@@ -68,7 +68,7 @@ type Queue[T any] struct {
 	probe    bool  // alternates the lanes in which an open breaker looks for an item
 	settings shared
 
-	mu      sync.Mutex
+	mu      *sync.Mutex
 	more    bool                    // due work is waiting for a free worker
 	running int                     // attempts in progress
 	busy    map[string]int          // those of each tenant
@@ -95,13 +95,30 @@ type Result struct {
 // Add adds the queue to the client's tasks, under the given name. Work that this process does not
 // announce with [Queue.Wake] is found within interval, which the table's first queue determines.
 func (q *Queue[T]) Add(task string, interval time.Duration) {
-	q.wake, _ = q.signal(q.id())
+	settings := *q
+	q.init(q.Scheduler)
+	q.AddSource(q)
+	if !q.Table.HasShardKey || !q.Sharded() {
+		q.start(task, interval)
+		return
+	}
+
+	q.EachShard(task, q.wake, func(shard *Scheduler) {
+		own := settings
+		own.init(shard)
+		own.start(task, interval)
+	})
+}
+
+func (q *Queue[T]) init(s *Scheduler) {
+	q.Scheduler, q.wake, q.mu = s, s.Signal(q.Table.Kind, q.Name), new(sync.Mutex)
 	q.shared, q.tenants = &Destination{Max: q.Concurrency}, map[string]*Destination{}
 	q.claiming, q.busy = make(chan struct{}, 1), map[string]int{}
+}
 
+func (q *Queue[T]) start(task string, interval time.Duration) {
 	addPoll(q.Scheduler, q.Table, interval)
-	q.AddSource(q)
-	q.Tasks.Add(worker.Loop{Name: task, Step: q.RunOnce, Idle: interval, Passive: true, MinBatch: math.MaxInt, Wake: q.wake})
+	q.AddTask(worker.Loop{Name: task, Step: q.RunOnce, Idle: interval, Passive: true, MinBatch: math.MaxInt, Wake: q.wake})
 }
 
 func (q *Queue[T]) id() queueID { return queueID{q.Table.Kind, q.Name} }

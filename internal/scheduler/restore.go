@@ -66,6 +66,9 @@ func (s *Scheduler) current(known shared) bool {
 // LostBefore returns the time before which due work may lack attempts, as for Queue.Claimed. db may be
 // a transaction.
 func (s *Scheduler) LostBefore(ctx context.Context, db store.DB) (time.Time, error) {
+	if s.Sharded() {
+		db = s.DB // the settings are not on the transaction's shard
+	}
 	rows, err := db.Read(ctx, s.settingsKey(queueID{}))
 	if err != nil {
 		return time.Time{}, err

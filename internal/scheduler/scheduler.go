@@ -29,6 +29,11 @@ type Scheduler struct {
 	// [Scheduler.Open] then fails.
 	Veto func() bool
 
+	// Shard is set if DB is one shard; see [Scheduler.EachShard].
+	Shard  string
+	whole  *Scheduler
+	shards sync.Map //nolint:forbidigo // name -> *Scheduler; never iterated
+
 	recorded atomic.Value // the lineage that this process last found in the database
 	lost     atomic.Int64 // the bound of [Scheduler.Lost], in Unix microseconds
 	guard    guard
@@ -58,6 +63,12 @@ func (s *Scheduler) Sources() []Source {
 	return slices.Clone(s.sources)
 }
 
+// Signal returns the signal that wakes a queue in this process.
+func (s *Scheduler) Signal(kind, name string) *worker.Signal {
+	wake, _ := s.signal(queueID{kind, name})
+	return wake
+}
+
 // signal returns the signal that wakes a queue, and whether this call created it.
 func (s *Scheduler) signal(id queueID) (_ *worker.Signal, created bool) {
 	s.mu.Lock()
@@ -79,17 +90,14 @@ func addPoll[T any](s *Scheduler, t *Table[T], interval time.Duration) {
 		return
 	}
 
-	s.Tasks.Add(worker.Loop{Name: "poll:" + t.Kind, Idle: interval, Polls: true, Step: func(ctx context.Context) (int, error) {
+	s.AddTask(worker.Loop{Name: "poll:" + t.Kind, Idle: interval, Polls: true, Step: func(ctx context.Context) (int, error) {
 		if !s.Tasks.Running() {
 			return 0, nil // whoever calls the tasks calls the queues too
 		}
 		ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
 		defer cancel()
 
-		err := t.dueQueues(ctx, s.DB, s.Service, s.Clock.Now(), func(name string) {
-			wake, _ := s.signal(queueID{t.Kind, name})
-			wake.Notify()
-		})
+		err := t.dueQueues(ctx, s.DB, s.Service, s.Clock.Now(), func(name string) { s.Signal(t.Kind, name).Notify() })
 		return 0, cmp.Or(err, s.recordLineage(ctx, queueID{kind: t.Kind}))
 	}})
 }

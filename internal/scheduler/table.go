@@ -19,6 +19,9 @@ type Table[T any] struct {
 	// Actor begins each lease token, and so names the attempt in an audit trail. Defaults to "worker".
 	Actor string
 
+	// HasShardKey reports that the table declares a shard key, so that its queues run on each shard.
+	HasShardKey bool
+
 	// Describe returns the row's item and description. Scans omit the large binary columns of a row.
 	Describe func(*T) (*Item, Work)
 }

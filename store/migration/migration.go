@@ -37,6 +37,10 @@ type Config struct {
 	// the driver's Config.Schema or Config.Prefix, and has the same default.
 	Namespace string
 
+	// GlobalKeyspace is the MySQL driver's Config.GlobalKeyspace. If it is set, the migration is for a
+	// sharded Vitess keyspace, and begins with its VSchema in a comment.
+	GlobalKeyspace string
+
 	// Existing is the application's migration directory. The new migration is numbered after the
 	// last one in it. Defaults to an empty directory.
 	Existing fs.FS
@@ -66,7 +70,12 @@ func Generate(config Config) ([]File, error) {
 		return nil, fmt.Errorf("migration: read existing migrations: %w", err)
 	}
 
-	up, down := schema.script(sqltable.Select(config.Features, config.Tables), past)
+	tables := sqltable.Select(config.Features, config.Tables)
+	up, down := schema.script(tables, past)
+	if up != "" && config.GlobalKeyspace != "" {
+		up = "/* Add this to the keyspace's VSchema first, with the vindex of your own tables:\n" + config.mysql().VSchema(tables) + "\n*/\n" + up
+	}
+
 	name := fmt.Sprintf("%0*d_retryproof", past.digits, past.version+1)
 	switch {
 	case up == "":
@@ -84,6 +93,8 @@ func (c Config) validate() error {
 		return fmt.Errorf("migration: dialect must be postgres, mysql or sqlite, got %q", c.Dialect)
 	case !slices.Contains([]string{"", "goose", "golang-migrate"}, c.Format):
 		return fmt.Errorf("migration: format must be goose or golang-migrate, got %q", c.Format)
+	case c.GlobalKeyspace != "" && c.Dialect != "mysql":
+		return fmt.Errorf("migration: a global keyspace requires the dialect mysql, got %q", c.Dialect)
 	case !validNamespace.MatchString(c.Namespace):
 		return fmt.Errorf("migration: namespace %q must be a lower-case identifier of at most 41 characters",
 			c.Namespace)
@@ -103,11 +114,15 @@ type schema struct {
 	indexName func(*store.Schema, string) string
 }
 
+func (c Config) mysql() sqltable.MySQL {
+	return sqltable.MySQL{Prefix: cmp.Or(c.Namespace, "retryproof_"), Global: c.GlobalKeyspace}
+}
+
 func (c Config) schema() schema {
 	prefix := cmp.Or(c.Namespace, "retryproof_")
 	switch c.Dialect {
 	case "mysql":
-		d := sqltable.MySQL{Prefix: prefix}
+		d := c.mysql()
 		return schema{target: "mysql/" + prefix, steps: d.Steps, indexName: d.IndexName}
 	case "sqlite":
 		d := sqltable.SQLite(prefix)

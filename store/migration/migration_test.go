@@ -48,6 +48,7 @@ func TestGenerate_RejectsInvalidConfig(t *testing.T) {
 	for _, config := range []migration.Config{
 		{},
 		{Dialect: "mysql", Format: "flyway"},
+		{Dialect: "sqlite", GlobalKeyspace: "settings"},
 		{Dialect: "mysql", Namespace: "a; b"},
 		{Dialect: "mysql", Features: []store.Feature{"key"}},
 	} {

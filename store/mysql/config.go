@@ -20,7 +20,8 @@ import (
 // Config configures a store. The zero value is valid for [New] on a database that has been migrated.
 type Config struct {
 	// URL has the form mysql://user:password@host:port/database?tls=true. Its parameters are those
-	// of go-sql-driver/mysql, plus allowUnsafe=NAME,NAME. [Open] requires it, and [New] rejects it.
+	// of go-sql-driver/mysql, plus allowUnsafe=NAME,NAME and globalKeyspace=NAME. [Open] requires it,
+	// and [New] rejects it.
 	URL string
 
 	// Features lists the library features that the application uses, such as [store.FeatureOutbox].
@@ -46,13 +47,17 @@ type Config struct {
 	// it finds such a variable or table that is not listed.
 	AllowUnsafe []string
 
-	// DisableXA is for servers and proxies that reject XA statements, such as Vitess. It saves two
-	// round trips per [Store.Transact], which then rejects CALL, EXECUTE, SET and every other statement
+	// DisableXA is for servers and proxies that reject XA statements, and is implied on Vitess. It saves
+	// two round trips per [Store.Transact], which then rejects CALL, EXECUTE, SET and every other statement
 	// that could end the transaction unnoticed.
 	DisableXA bool
 
+	// GlobalKeyspace is required if the database is a sharded Vitess keyspace. It names an unsharded one
+	// for the tables without a shard key, which hold settings, operator actions and failing messages.
+	GlobalKeyspace string
+
 	// LockTimeout limits how long Update waits for a lock before failing with CodeConflict. It is
-	// rounded up to whole seconds. Defaults to 10 seconds.
+	// rounded up to whole seconds, and ignored on Vitess. Defaults to 10 seconds.
 	LockTimeout time.Duration
 
 	// Timeout limits each Read and List and the start of a transaction. An Update or commit may take
@@ -90,27 +95,30 @@ func (c Config) validate() error {
 // password.
 var errURL = store.Invalid("mysql: invalid URL; want mysql://user:password@host:port/database")
 
-func parseURL(address string) (config *gomysql.Config, allowUnsafe []string, err error) {
-	u, err := url.Parse(address)
+// takeURL clears c.URL, applies the store's own parameters to c, and returns the rest.
+func (c *Config) takeURL() (config *gomysql.Config, err error) {
+	u, err := url.Parse(c.URL)
 	if err != nil || u.Scheme != "mysql" || u.Hostname() == "" {
-		return nil, nil, errURL
+		return nil, errURL
 	}
 	params, err := url.ParseQuery(u.RawQuery)
 	if err != nil || params.Has("strict") { // The driver panics on this obsolete parameter.
-		return nil, nil, errURL
+		return nil, errURL
 	}
 
-	allowUnsafe = strings.Split(params.Get("allowUnsafe"), ",")
+	c.URL, c.GlobalKeyspace = "", cmp.Or(c.GlobalKeyspace, params.Get("globalKeyspace"))
+	c.AllowUnsafe = append(strings.Split(params.Get("allowUnsafe"), ","), c.AllowUnsafe...)
 	params.Del("allowUnsafe")
+	params.Del("globalKeyspace")
 
 	host := net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "3306"))
 	if config, err = gomysql.ParseDSN("tcp(" + host + ")/?" + params.Encode()); err != nil {
-		return nil, nil, store.Invalid("mysql: invalid URL parameter: " + err.Error())
+		return nil, store.Invalid("mysql: invalid URL parameter: " + err.Error())
 	}
 
 	config.User = u.User.Username()
 	config.Passwd, _ = u.User.Password()
 	config.DBName = strings.TrimPrefix(u.Path, "/")
 	config.Logger = &gomysql.NopLogger{} // Failures are returned as errors.
-	return config, allowUnsafe, nil
+	return config, nil
 }

@@ -24,25 +24,40 @@ type conn struct {
 	executor
 	raw *sql.Conn
 
-	pending []string // session variable assignments that begin sends in one SET statement
-	undo    []string // assignments that restore the session variables on release
-	open    bool     // a transaction may be open, so release must discard the connection
-	xid     string   // the quoted ID of the XA transaction; empty for an ordinary transaction
+	pending  []string // session variable assignments that begin sends in one SET statement
+	undo     []string // assignments that restore the session variables on release
+	open     bool     // a transaction may be open, so release must discard the connection
+	targeted bool     // release must restore the default database
+	xid      string   // the quoted ID of the XA transaction; empty for an ordinary transaction
 }
 
-func (d *database) acquire(ctx context.Context) (*conn, error) {
+// acquire borrows a connection. Unless target is empty, its statements go to that Vitess keyspace or shard.
+func (d *database) acquire(ctx context.Context, target string) (*conn, error) {
 	raw, err := d.handle.Conn(ctx)
 	if err != nil {
 		return nil, setupError(err)
 	}
-	return &conn{executor: executor{db: d, target: raw}, raw: raw}, nil
+
+	c := &conn{executor: executor{db: d, target: raw}, raw: raw, targeted: target != ""}
+	if c.targeted && !c.use(ctx, target) {
+		c.release(ctx)
+		return nil, setupError(errors.New("cannot select " + target))
+	}
+	return c, nil
+}
+
+// use changes the connection's default database, even if ctx is canceled, and reports whether it did.
+func (c *conn) use(ctx context.Context, name string) bool {
+	ctx, cancel := sqltable.CleanupContext(ctx)
+	defer cancel()
+	return c.Exec(ctx, "USE `"+name+"`") == nil
 }
 
 // release restores the connection's session variables and returns it to the pool. It closes the
 // connection instead if that fails, a transaction may be open, or the server is read-only.
 func (c *conn) release(ctx context.Context) {
 	// Enabling autocommit would commit an open transaction.
-	if c.open || errors.Is(c.failure, errReadOnly) || c.restore(ctx) != nil {
+	if c.open || errors.Is(c.failure, errReadOnly) || c.restore(ctx) != nil || c.targeted && !c.use(ctx, c.db.settings.schema) {
 		sweep.Discard(c.raw)
 	}
 	if c.lost() {
@@ -77,8 +92,12 @@ func (c *conn) restore(ctx context.Context) error {
 }
 
 // setTimeout overrides the session variable name with d, rounded up to whole seconds. The value
-// takes effect in [conn.begin] and is restored in [conn.release].
+// takes effect in [conn.begin] and is restored in [conn.release]. Vitess has its own timeouts.
 func (c *conn) setTimeout(name string, d time.Duration) {
+	if c.db.settings.vitess {
+		return
+	}
+
 	seconds := max(1, int64((d-1)/time.Second)+1)
 	c.pending = append(c.pending, name+" = "+strconv.FormatInt(seconds, 10))
 	c.undo = append(c.undo, name+" = "+c.db.settings.variables[name])
@@ -117,11 +136,21 @@ func (c *conn) begin(ctx context.Context, isolation store.Isolation) error {
 		c.undo = append(c.undo, assign+isolationNames[s.isolation]+"'")
 	}
 
+	c.undo = append(c.undo, "autocommit = 1")
+	c.open = true
+
+	// Without BEGIN, vtgate would run a shard's locking reads outside the transaction.
+	if c.db.settings.vitess {
+		statements := []string{"SET " + strings.Join(c.pending, ", "), "BEGIN"}
+		if len(c.pending) == 0 {
+			statements = statements[1:]
+		}
+		return c.execAll(ctx, statements)
+	}
+
 	// On a replica this sets autocommit to 2, which fails. The check is needed because read_only
 	// alone does not stop administrators from writing.
 	c.pending = append(c.pending, "autocommit = 2 * "+readOnly)
-	c.undo = append(c.undo, "autocommit = 1")
-	c.open = true
 
 	err := c.Exec(ctx, "SET "+strings.Join(c.pending, ", "))
 	switch number(err) {
@@ -138,7 +167,7 @@ func (c *conn) begin(ctx context.Context, isolation store.Isolation) error {
 // XA transaction, the server rejects every other statement that would, even in a stored procedure.
 // It is never prepared, so it ends with its connection like an ordinary transaction.
 func (c *conn) beginGuarded(ctx context.Context, isolation store.Isolation) error {
-	if c.db.config.DisableXA {
+	if c.db.config.DisableXA || c.db.settings.vitess {
 		return c.begin(ctx, isolation)
 	}
 
@@ -158,6 +187,14 @@ func (c *conn) beginGuarded(ctx context.Context, isolation store.Isolation) erro
 	return notDone(err)
 }
 
+// ending completes COMMIT or ROLLBACK so that it overrides the server's completion_type setting.
+func (c *conn) ending(verb string) string {
+	if c.db.settings.vitess {
+		return verb
+	}
+	return verb + " AND NO CHAIN NO RELEASE"
+}
+
 func (c *conn) Commit(ctx context.Context, writes []store.Write) error {
 	ctx, cancel := c.db.bound(ctx, c.db.config.LockTimeout) // The writes may wait for locks.
 	defer cancel()
@@ -166,8 +203,7 @@ func (c *conn) Commit(ctx context.Context, writes []store.Write) error {
 		return err
 	}
 
-	// NO CHAIN NO RELEASE overrides the server's completion_type setting.
-	commit := "COMMIT AND NO CHAIN NO RELEASE"
+	commit := c.ending("COMMIT")
 	if c.xid != "" {
 		if err := c.Exec(ctx, "XA END "+c.xid); err != nil {
 			return notDone(err)
@@ -184,7 +220,7 @@ func (c *conn) Rollback(ctx context.Context, keys []store.Key) ([]store.Row, err
 	ctx, cancel := sqltable.CleanupContext(ctx)
 	defer cancel()
 
-	rollback := "ROLLBACK AND NO CHAIN NO RELEASE"
+	rollback := c.ending("ROLLBACK")
 	if c.xid != "" {
 		_ = c.Exec(ctx, "XA END "+c.xid) // Fails after a deadlock, when it is not needed.
 		rollback = "XA ROLLBACK " + c.xid

@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -15,13 +16,16 @@ import (
 
 // database implements store.DB on connections borrowed from the application's pool.
 type database struct {
-	store.Instance
+	*store.Instance
 	handle   *sql.DB
 	config   Config
 	dialect  sqltable.MySQL
-	settings settings
-	tables   sync.Map // maps each *store.Schema to its *table of cached SQL fragments
+	settings *settings
+	tables   *sync.Map // maps each *store.Schema to its *table of cached SQL fragments
 	sweep    sweep.Trigger
+
+	shards *atomic.Pointer[map[string]store.DB]
+	shard  string // set in the copy of the database that is a view of one shard, such as "shop:-80"
 }
 
 // bound returns a context that expires after Config.Timeout plus wait, the time that the call may
@@ -41,7 +45,7 @@ func (d *database) sweepOnRequest(ctx context.Context) {
 		// The timeout can be short, because a false alarm only costs a new connection.
 		ctx, cancel := context.WithTimeout(ctx, d.config.Timeout/5)
 		defer cancel()
-		sweep.Idle(ctx, d.handle, "DO 1")
+		sweep.Idle(ctx, d.handle, "SELECT 1")
 	})
 }
 
@@ -49,7 +53,7 @@ func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) 
 	ctx, cancel := d.bound(ctx, 0)
 	defer cancel()
 
-	c, err := d.acquire(ctx)
+	c, err := d.acquire(ctx, d.target(store.Key{Table: l.Table}))
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +66,7 @@ func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, er
 	defer cancel()
 
 	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
-		c, err := d.acquire(ctx)
+		c, err := d.acquire(ctx, d.target(keys...))
 		if err != nil {
 			return nil, err
 		}
@@ -84,8 +88,8 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 	ctx, cancel := d.bound(ctx, wait)
 	defer cancel()
 
-	return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) {
-		c, err := d.acquire(ctx)
+	return store.Run(ctx, d.Instance, op, func(ctx context.Context) (store.Session, error) {
+		c, err := d.acquire(ctx, d.target(op.Reads...))
 		if err != nil {
 			return nil, err
 		}
@@ -95,7 +99,18 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 		c.setTimeout("wait_timeout", d.config.Timeout+time.Second) // An update idles only between statements.
 
 		// READ COMMITTED does not lock the gaps around absent rows.
-		if err := c.begin(ctx, store.ReadCommitted); err != nil {
+		isolation := store.ReadCommitted
+		if d.settings.vitess { // Setting a variable would make every update depend on the first shard.
+			if isolation = d.settings.isolation; wait <= store.ShortWait {
+				c.noWait = " NOWAIT"
+			}
+		}
+		c.avoidGaps = isolation == store.RepeatableRead
+
+		if err = c.locate(ctx, op.Reads); err == nil {
+			err = c.begin(ctx, isolation)
+		}
+		if err != nil {
 			c.release(ctx)
 			return nil, err
 		}
@@ -107,13 +122,13 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 type session struct{ conn *conn }
 
 func (s session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
-	rows, err := s.conn.lock(ctx, keys)
+	rows, err := nestedSession{&s.conn.executor}.Read(ctx, keys)
 	return rows, retryDeadlock(err)
 }
 
 // Pick implements store.Op.Pick.
 func (s session) Pick(ctx context.Context, l store.List) ([]store.Row, error) {
-	rows, err := s.conn.scan(ctx, l.Table, s.conn.db.listQuery(l)+" FOR UPDATE SKIP LOCKED")
+	rows, err := s.conn.scan(ctx, l.Table, s.conn.listQuery(l)+" FOR UPDATE SKIP LOCKED")
 	return rows, retryDeadlock(err)
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	gomysql "github.com/go-sql-driver/mysql"
 
@@ -25,6 +26,7 @@ const (
 	erWrongValue      = 1231
 	erOptionPrevents  = 1290
 	erNoSuchSavepoint = 1305
+	erInterrupted     = 1317
 	erNoDefault       = 1364
 	erIncorrectValue  = 1366
 	erXAState         = 1399 // the statement is not allowed in the current state of an XA transaction
@@ -87,8 +89,12 @@ func notDone(err error) error {
 	switch number(err) {
 	case erDuplicateKey:
 		return store.ErrRaced
-	case erDeadlock, erXADeadlock, erLockTimeout, erRecordChanged:
+	case erDeadlock, erXADeadlock, erLockTimeout, erLockNowait, erRecordChanged:
 		return store.Conflict(redact(err))
+	case erInterrupted:
+		if strings.Contains(err.Error(), "multi-db transaction") {
+			return errSecondShard
+		}
 	case erXAState:
 		return errEndsTransaction
 	case erNoSuchSavepoint:
@@ -121,7 +127,7 @@ func commitError(err error) error {
 
 // mayHaveRolledBack reports whether the server may have undone the whole transaction rather than
 // one statement. MySQL has no query for this, so unfamiliar server errors count as rollbacks.
-func (s settings) mayHaveRolledBack(err error) bool {
+func (s *settings) mayHaveRolledBack(err error) bool {
 	e, ok := errors.AsType[*gomysql.MySQLError](err)
 	if !ok {
 		return false // Either nothing was sent, or the driver has closed the connection.
@@ -134,6 +140,8 @@ func (s settings) mayHaveRolledBack(err error) bool {
 		return false
 	}
 
-	// The SQLSTATE classes of invalid data, constraints, syntax and SIGNAL.
-	return !slices.Contains([]string{"01", "02", "21", "22", "23", "42", "45"}, string(e.SQLState[:2]))
+	// The SQLSTATE classes of invalid data, constraints, syntax and SIGNAL. vtgate also reports an
+	// exhausted resource as 42000, after rolling back.
+	class := string(e.SQLState[:2])
+	return !slices.Contains([]string{"01", "02", "21", "22", "23", "42", "45"}, class) || s.vitess && class == "42"
 }

@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"context"
 	"encoding/hex"
 	"fmt"
 	"strconv"
@@ -67,12 +68,21 @@ func (q *query) match(key store.Key) *query {
 	return q
 }
 
+// whereAny adds a WHERE clause that selects the rows with the given keys.
+func (q *query) whereAny(keys []store.Key) *query {
+	q.add(" WHERE (")
+	for i, key := range keys {
+		q.separate(i, " OR ").match(key)
+	}
+	return q.add(")")
+}
+
 // from adds FROM and WHERE clauses that select the rows of t with the given keys. Several keys are
 // joined rather than combined with OR, because MariaDB's range scan would also lock the row after
-// each key, and wait for the transaction that has inserted it.
+// each key, and wait for the transaction that has inserted it. Vitess cannot route such a join.
 func (q *query) from(t *table, keys []store.Key) *query {
-	if len(keys) == 1 {
-		return q.add(" FROM ", t.byKey, " WHERE ").match(keys[0])
+	if len(keys) == 1 || t.vitess {
+		return q.add(" FROM ", t.byKey).whereAny(keys)
 	}
 
 	q.add(" FROM (")
@@ -95,6 +105,8 @@ type table struct {
 	*store.Schema
 	name, columns string
 	widths        []int
+	shardKey      int // the position of that column, or -1
+	vitess        bool
 
 	// byKey is the table name with FORCE INDEX (PRIMARY). Without the hint, MySQL may scan a small
 	// table and lock unrelated rows.
@@ -107,24 +119,26 @@ func (d *database) table(s *store.Schema) *table {
 	}
 
 	t := &table{
-		Schema:  s,
-		name:    d.dialect.Name(s),
-		columns: d.dialect.Quote(sqltable.Names(s.Columns)...),
-		widths:  d.dialect.Widths(s),
-		byKey:   d.dialect.Name(s) + " FORCE INDEX (PRIMARY)",
+		Schema:   s,
+		name:     d.dialect.Name(s),
+		columns:  d.dialect.Quote(sqltable.Names(s.Columns)...),
+		widths:   d.dialect.Widths(s),
+		shardKey: sqltable.ShardKey(s),
+		vitess:   d.settings.vitess,
+		byKey:    d.dialect.Name(s) + " FORCE INDEX (PRIMARY)",
 	}
 	d.tables.Store(s, t)
 	return t
 }
 
-func (d *database) listQuery(l store.List) string {
-	order := sqltable.Order(l.Table, l.Index)
+func (e *executor) listQuery(l store.List) string {
+	d, order := e.db, sqltable.Order(l.Table, l.Index)
 	q := newQuery("SELECT ", d.selectList(l), " FROM ")
 	if t := d.table(l.Table); l.Index == "" {
-		q.add(t.byKey, " WHERE ", onPrimary)
+		q.add(t.byKey, " WHERE ", e.where(t))
 	} else {
 		q.add(t.name, " FORCE INDEX (`", d.dialect.IndexName(l.Table, l.Index), "`)")
-		q.add(" WHERE ", onPrimary, " AND `", order[0], "` IS NOT NULL")
+		q.add(" WHERE ", e.where(t), " AND `", order[0], "` IS NOT NULL")
 	}
 	for i, v := range l.Prefix {
 		q.add(" AND `", order[i], "` = ").value(v)
@@ -161,9 +175,10 @@ func (d *database) selectList(l store.List) string {
 }
 
 // writeStatements returns the SQL statements that apply writes, which must be sorted by key.
-func (d *database) writeStatements(writes []store.Write) (statements []string, err error) {
-	for len(writes) > 0 {
-		t, batch := d.table(writes[0].Key.Table), writes[:batchLength(writes)]
+func (e *executor) writeStatements(ctx context.Context, writes []store.Write) (statements []string, err error) {
+	writes, err = e.withKeys(ctx, writes)
+	for len(writes) > 0 && err == nil {
+		t, batch := e.db.table(writes[0].Key.Table), writes[:batchLength(writes)]
 		writes = writes[len(batch):]
 		for _, w := range batch {
 			if err := t.check(w.Row); err != nil {
@@ -172,14 +187,17 @@ func (d *database) writeStatements(writes []store.Write) (statements []string, e
 		}
 
 		statement := t.write(batch)
-		if len(statement)+1 >= d.settings.maxPacket {
+		if w := batch[0]; t.vitess && statement != "" && !w.Insert && !w.Add {
+			statement += " AND " + e.where(t)
+		}
+		if len(statement)+1 >= e.db.settings.maxPacket {
 			return nil, store.TooLarge("mysql: a row of table " + t.Name + " exceeds half of max_allowed_packet; raise that setting")
 		}
 		if statement != "" {
 			statements = append(statements, statement)
 		}
 	}
-	return statements, nil
+	return statements, err
 }
 
 // batchLength returns how many writes at the start of the slice fit in one SQL statement. Only
@@ -219,6 +237,9 @@ func (t *table) write(batch []store.Write) string {
 		keys := make([]store.Key, len(batch))
 		for i := range batch {
 			keys[i] = batch[i].Key
+		}
+		if t.vitess { // It cannot pass on FORCE INDEX here.
+			return newQuery("DELETE /*+ INDEX(", t.name, " PRIMARY) */ FROM ", t.name).whereAny(keys).String()
 		}
 		return newQuery("DELETE ", t.name).from(t, keys).String()
 

@@ -15,6 +15,12 @@ type executor struct {
 	db     *database
 	target sqltable.Query
 
+	// key is the shard key of the rows, on Vitess. It comes from a context, or else from the first row
+	// that is read by its primary key.
+	key string
+
+	noWait string // " NOWAIT" if locking a row must fail rather than wait
+
 	// failure is the error that prevents the transaction from committing, or nil.
 	failure error
 
@@ -50,7 +56,7 @@ func (e *executor) execAll(ctx context.Context, statements []string) error {
 }
 
 func (e *executor) Write(ctx context.Context, writes []store.Write) error {
-	statements, err := e.db.writeStatements(writes)
+	statements, err := e.writeStatements(ctx, writes)
 	if err != nil {
 		return err
 	}
@@ -58,8 +64,11 @@ func (e *executor) Write(ctx context.Context, writes []store.Write) error {
 }
 
 func (e *executor) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	if err := e.bind(ctx); err != nil {
+		return nil, err
+	}
 	return sqltable.ListResult(l, func(t *store.Schema) ([]store.Row, error) {
-		return e.scan(ctx, t, e.db.listQuery(l))
+		return e.scan(ctx, t, e.listQuery(l))
 	})
 }
 
@@ -68,15 +77,19 @@ func (e *executor) Read(ctx context.Context, keys []store.Key) ([]store.Row, err
 }
 
 func (e *executor) lock(ctx context.Context, keys []store.Key) ([]store.Row, error) {
-	return e.read(ctx, keys, " FOR UPDATE")
+	return e.read(ctx, keys, " FOR UPDATE"+e.noWait)
 }
 
 func (e *executor) read(ctx context.Context, keys []store.Key, suffix string) ([]store.Row, error) {
+	if err := e.bind(ctx); err != nil {
+		return nil, err
+	}
+
 	rows := make([]store.Row, len(keys))
 	for rest := keys; len(rest) > 0; {
 		t, n := e.db.table(rest[0].Table), readLength(rest)
 		q := newQuery("SELECT ", t.columns).from(t, rest[:n])
-		q.add(" AND ", onPrimary, " LIMIT ", strconv.Itoa(n), suffix)
+		q.add(" AND ", e.where(t), " LIMIT ", strconv.Itoa(n), suffix)
 		rest = rest[n:]
 
 		found, err := e.scan(ctx, t.Schema, q.String())
@@ -86,6 +99,9 @@ func (e *executor) read(ctx context.Context, keys []store.Key, suffix string) ([
 		for _, row := range found {
 			if i, ok := slices.BinarySearchFunc(keys, t.Of(row), store.CompareKeys); ok {
 				rows[i] = row
+			}
+			if e.key == "" && t.shardKey >= 0 {
+				e.key = row[t.shardKey].Text
 			}
 		}
 	}
@@ -188,7 +204,7 @@ func (s nestedSession) Read(ctx context.Context, keys []store.Key) ([]store.Row,
 }
 
 func (s nestedSession) Write(ctx context.Context, writes []store.Write) error {
-	statements, err := s.db.writeStatements(writes)
+	statements, err := s.writeStatements(ctx, writes)
 	if err != nil {
 		return err
 	}

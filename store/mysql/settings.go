@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -19,6 +20,7 @@ type settings struct {
 	isolationVariable string
 	maxPacket         int
 	schema            string // name of the connections' default database
+	vitess            bool
 }
 
 var isolationNames = []string{
@@ -57,7 +59,7 @@ var requirements = []requirement{
 		risk:   "the server rejects writes in READ COMMITTED transactions",
 		binlog: true,
 	},
-	{name: "autocommit", safe: []string{"ON"}, risk: "pooled connections keep a transaction open and read stale data"},
+	{name: "autocommit", safe: []string{"ON", "1"}, risk: "pooled connections keep a transaction open and read stale data"},
 	{name: "unique_checks", safe: []string{"ON"}, risk: "duplicate keys may go undetected"},
 	{name: "wsrep_on", safe: []string{"OFF"},
 		risk: "duplicate requests can run on different Galera nodes, which do not share row locks"},
@@ -72,22 +74,45 @@ const noSelectLimit = "18446744073709551615"
 
 func (d *database) loadSettings(ctx context.Context) error {
 	// LIMIT overrides sql_select_limit, which would silently truncate every other query.
-	schema, err := d.catalog(ctx, "SELECT DATABASE(), @@sql_select_limit LIMIT 1")
-	if err != nil {
-		return err
-	}
-	if limit := schema[0][1]; limit != noSelectLimit {
-		return unsafeSetup("sql_select_limit is "+limit+", so queries can miss rows", "set sql_select_limit to DEFAULT")
-	}
-	if schema[0][0] == "" {
-		return store.Invalid("mysql: no database is selected; add its name to the URL or DSN")
-	}
-	variables, err := d.catalog(ctx, "SHOW SESSION VARIABLES")
+	rows, err := d.query(ctx, "", "SELECT DATABASE(), @@sql_select_limit, @@version LIMIT 1")
 	if err != nil {
 		return err
 	}
 
-	s := settings{variables: map[string]string{}, schema: schema[0][0]}
+	s, limit := d.settings, rows[0][1]
+	s.schema, s.vitess = rows[0][0], strings.Contains(rows[0][2], "Vitess")
+	switch {
+	case limit != noSelectLimit && (limit != "0" || !s.vitess):
+		return unsafeSetup("sql_select_limit is "+limit+", so queries can miss rows", "set sql_select_limit to DEFAULT")
+	case s.schema == "":
+		return store.Invalid("mysql: no database is selected; add its name to the URL or DSN")
+	case s.vitess:
+		err = d.checkKeyspace(ctx)
+	case d.sharded():
+		return store.Invalid("mysql: Config.GlobalKeyspace requires Vitess")
+	}
+
+	if err == nil {
+		err = d.loadVariables(ctx, d.config.GlobalKeyspace)
+	}
+	for shard := range *d.shards.Load() {
+		// A shard that is down must not keep the service from starting.
+		if failed := d.loadVariables(ctx, shard); retrytype.CodeOf(failed) != retrytype.CodeUnavailable {
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
+}
+
+// loadVariables reads and checks the variables of the server behind target; see [database.acquire].
+func (d *database) loadVariables(ctx context.Context, target string) error {
+	variables, err := d.query(ctx, target, "SHOW SESSION VARIABLES")
+	if err != nil {
+		return err
+	}
+
+	s := d.settings
+	s.variables = map[string]string{}
 	for _, row := range variables {
 		s.variables[row[0]] = row[1]
 	}
@@ -101,13 +126,12 @@ func (d *database) loadSettings(ctx context.Context) error {
 		return unsafeSetup("the server did not report max_allowed_packet", "check that the server is MySQL or MariaDB")
 	}
 
-	d.settings = s
 	return s.check(d.config.AllowUnsafe)
 }
 
 // check returns an error for every server setting that is unsafe, except those that may be waived
 // and are named in allowed.
-func (s settings) check(allowed []string) error {
+func (s *settings) check(allowed []string) error {
 	if s.variables["read_only"] != "OFF" || s.variables["innodb_read_only"] == "ON" {
 		return errReadOnly
 	}

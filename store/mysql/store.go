@@ -1,4 +1,4 @@
-// Package mysql is the store for MySQL and MariaDB with InnoDB. Use [New] with your own
+// Package mysql is the store for MySQL, MariaDB and Vitess, with InnoDB. Use [New] with your own
 // go-sql-driver/mysql handle, or [Open] with a URL.
 //
 // Keys compare bytewise and are never truncated, whatever the collation and sql_mode. Application
@@ -11,7 +11,8 @@
 // closes its connection to a demoted server.
 //
 // A transaction changes session variables and restores them before the connection returns to the
-// pool. A proxy in front of the server must preserve session state.
+// pool. A proxy in front of the server must preserve session state. Vitess is detected, and differs
+// as docs/guides/scaling-out.md describes.
 package mysql
 
 import (
@@ -19,7 +20,8 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
-	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	gomysql "github.com/go-sql-driver/mysql"
@@ -43,9 +45,9 @@ type Store struct {
 var _ store.Transactor[*sql.Tx] = (*Store)(nil)
 
 // Open connects to config.URL. It is like [New], but creates and owns a pool of up to 16
-// connections.
+// connections, or without a limit on a sharded keyspace.
 func Open(ctx context.Context, config Config) (*Store, error) {
-	parsed, allowUnsafe, err := parseURL(config.URL)
+	parsed, err := config.takeURL()
 	if err != nil {
 		return nil, err
 	}
@@ -60,11 +62,12 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	handle.SetMaxIdleConns(maxConns)
 	handle.SetConnMaxLifetime(5 * time.Minute)
 
-	config.URL = ""
-	config.AllowUnsafe = slices.Concat(config.AllowUnsafe, allowUnsafe)
 	s, err := New(ctx, handle, config)
 	if err != nil {
 		return nil, errors.Join(err, handle.Close())
+	}
+	if s.db.sharded() {
+		handle.SetMaxOpenConns(0) // Calls to a slow shard would take every connection.
 	}
 	s.ownsHandle = true
 	return s, nil
@@ -98,29 +101,43 @@ func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 		return nil, err
 	}
 
-	d := &database{handle: handle, config: config.withDefaults(), sweep: sweep.NewTrigger()}
-	d.dialect.Prefix = d.config.Prefix
+	config = config.withDefaults()
+	d := &database{
+		Instance: new(store.Instance),
+		handle:   handle,
+		config:   config,
+		dialect:  sqltable.MySQL{Prefix: config.Prefix, Global: config.GlobalKeyspace},
+		settings: new(settings),
+		tables:   new(sync.Map),
+		sweep:    sweep.NewTrigger(),
+		shards:   new(atomic.Pointer[map[string]store.DB]),
+	}
 	d.Start(clock.System().Now())
+	d.shards.Store(new(map[string]store.DB))
+	if err := d.loadSettings(ctx); err != nil {
+		return nil, err
+	}
 
-	grouped := store.GroupCommit(d, store.GroupConfig{Lanes: 2})
-	s := &Store{DB: sqltable.Partial(grouped, d.config.Tables, d.exists), db: d}
+	db := store.DB(d)
+	if !d.settings.vitess { // A group could span shards, and has no short lock timeout there.
+		db = store.GroupCommit(d, store.GroupConfig{Lanes: 2})
+	}
+	s := &Store{DB: sqltable.Partial(db, config.Tables, d.exists), db: d}
 	if err := s.initialize(ctx); err != nil {
 		return nil, err
 	}
 
-	s.pool = apptx.NewSQLPool(s, &d.Instance, apptx.From(handle), func(tx *sql.Tx) apptx.Rows {
+	s.pool = apptx.NewSQLPool(s, d.Instance, apptx.From(handle), func(tx *sql.Tx) apptx.Rows {
 		return ownTx{&executor{db: d, target: tx, avoidGaps: true}}
 	})
 	ctx, s.stopSweeps = context.WithCancel(context.WithoutCancel(ctx))
 	go d.sweepOnRequest(ctx)
+	go d.followShards(ctx)
 	return s, nil
 }
 
 func (s *Store) initialize(ctx context.Context) error {
 	d := s.db
-	if err := d.loadSettings(ctx); err != nil {
-		return err
-	}
 	if d.config.Migrate {
 		if err := s.Migrate(ctx); err != nil {
 			return err
@@ -133,7 +150,7 @@ func (s *Store) initialize(ctx context.Context) error {
 	if err := s.checkTables(ctx); err != nil {
 		return err
 	}
-	return store.LoadID(ctx, d, &d.Instance, d.config.Rand)
+	return store.LoadID(ctx, d, d.Instance, d.config.Rand)
 }
 
 // Pool returns a handle for the application's tables that joins the transaction in the context, if

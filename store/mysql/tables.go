@@ -86,6 +86,11 @@ func (s *Store) checkTables(ctx context.Context) error {
 	}
 
 	errs := []error{sqltable.Missing(steps, `set Config.Migrate or apply the output of "retryproof migrate generate"`)}
+	for _, t := range s.db.config.Tables {
+		if s.db.sharded() && !s.db.dialect.IsGlobal(t) {
+			errs = append(errs, s.db.checkVSchema(ctx, s.db.table(t)))
+		}
+	}
 	for _, row := range tables {
 		problem := fmt.Sprintf("table %s uses the %s engine, so its writes may survive a rollback and repeat on retry",
 			row[0], row[1])
@@ -142,7 +147,7 @@ func (d *database) apply(ctx context.Context, steps []store.MigrationStep) error
 	setup, cancel := d.bound(ctx, 0)
 	defer cancel()
 
-	c, err := d.acquire(setup)
+	c, err := d.acquire(setup, "")
 	if err != nil {
 		return err
 	}
@@ -176,13 +181,36 @@ func (d *database) exists(ctx context.Context, t *store.Schema) (bool, error) {
 	return len(rows) > 0, err
 }
 
-// catalog runs a query for schema metadata that selects up to three columns, and returns its rows
-// as strings. NULL becomes "".
-func (d *database) catalog(ctx context.Context, query string, args ...any) (out [][3]string, err error) {
+// catalog runs a query of information_schema. On a sharded keyspace, it combines the rows of the global
+// keyspace with those of any shard that responds.
+func (d *database) catalog(ctx context.Context, query string, args ...any) ([][3]string, error) {
+	rows, err := d.query(ctx, d.config.GlobalKeyspace, query, args...)
+	if err != nil {
+		return nil, err
+	}
+
+	for shard := range *d.shards.Load() {
+		var more [][3]string
+		if more, err = d.query(ctx, shard, query, args...); err == nil {
+			return append(rows, more...), nil
+		}
+	}
+	return rows, err
+}
+
+// query runs a query for metadata on target; see [database.acquire]. It returns the first three of up to
+// five columns as strings. NULL becomes "".
+func (d *database) query(ctx context.Context, target, query string, args ...any) (out [][3]string, err error) {
 	ctx, cancel := d.bound(ctx, 2*d.config.Timeout) // The catalog is slow on a server with many tables.
 	defer cancel()
 
-	rows, err := d.handle.QueryContext(ctx, query, args...)
+	conn, err := d.acquire(ctx, target)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.release(ctx)
+
+	rows, err := conn.raw.QueryContext(ctx, query, args...)
 	if err != nil {
 		return nil, setupError(err)
 	}
@@ -191,7 +219,7 @@ func (d *database) catalog(ctx context.Context, query string, args ...any) (out 
 	columns, err := rows.Columns()
 	for err == nil && rows.Next() {
 		var a, b, c sql.NullString
-		err = rows.Scan([]any{&a, &b, &c}[:len(columns)]...)
+		err = rows.Scan([]any{&a, &b, &c, new(any), new(any)}[:len(columns)]...)
 		out = append(out, [3]string{a.String, b.String, c.String})
 	}
 	return out, setupError(errors.Join(err, rows.Err()))

@@ -26,7 +26,7 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	starting, cancel := s.db.bound(ctx, 0)
 	defer cancel()
 
-	c, err := s.db.acquire(core.ForPool(starting))
+	c, err := s.db.acquire(core.ForPool(starting), "")
 	if err != nil {
 		return err
 	}
@@ -35,7 +35,7 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 
 	config := apptx.Config{
 		Conn:      c,
-		Instance:  &s.db.Instance,
+		Instance:  s.db.Instance,
 		Isolation: min(max(opts.Isolation, s.db.settings.isolation), store.Serializable),
 		Now:       opts.Now,
 		Keys:      store.SortedKeys(opts.Reads),
@@ -52,7 +52,7 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 
 	c.expireWith(ctx)
 	missing := len(config.Rows) == 0 || slices.ContainsFunc(config.Rows, func(r store.Row) bool { return r == nil })
-	if opts.Lock != "" && missing {
+	if opts.Lock != "" && missing && !s.db.settings.vitess { // It would take every lock on one shard.
 		// The addition overflows if another connection holds the lock. Failing the SET statement that
 		// way saves a round trip for reading the result.
 		c.pending = append(c.pending, "@retryproof = ~0 + (GET_LOCK("+c.userLock(opts.Lock)+", 0) = 0)")
@@ -81,7 +81,8 @@ var errInProgress = &retrytype.Error{
 
 // Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx
 // may also be a transaction that you began yourself on the same database. Each update then first
-// checks, in two round trips, that the server has not ended it, as it does after a deadlock.
+// checks, in two round trips, that the server has not ended it, as it does after a deadlock. On
+// Vitess, which cannot tell, such an update fails.
 func (s *Store) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
 
 // ownTx implements apptx.Rows for a transaction that the application began.
@@ -90,6 +91,9 @@ type ownTx struct{ *executor }
 // Session fails if the transaction has ended, because each write would then commit by itself. MySQL
 // has no query for this, but it keeps a savepoint only inside a transaction.
 func (t ownTx) Session(ctx context.Context) (store.Session, error) {
+	if t.db.settings.vitess {
+		return nil, errOwnTx
+	}
 	if err := t.execAll(ctx, []string{"SAVEPOINT retryproof", "RELEASE SAVEPOINT retryproof"}); err != nil {
 		return nil, err
 	}
@@ -103,7 +107,7 @@ func (c *conn) intercept(_ context.Context, statement string, run func() error) 
 	case effect == endsTransaction:
 		c.failure = errEndsTransaction
 	case effect == mayEndTransaction && c.xid == "":
-		c.failure = apptx.Aborted("with Config.DisableXA, a transaction cannot run CALL, EXECUTE, SET " +
+		c.failure = apptx.Aborted("on Vitess or with Config.DisableXA, a transaction cannot run CALL, EXECUTE, SET " +
 			"or another statement that could commit")
 	default:
 		if err := c.observe(run()); number(err) != erXAState {

@@ -36,6 +36,7 @@ var things = store.NewTable("suite_things", func(t *thing, c *store.Columns) {
 	store.Text(c, "kind", &t.kind)
 	store.Int(c, "number", &t.number)
 	c.Key()
+	c.ShardKey(new(string))
 	store.Text(c, "label", &t.label)
 	c.Changes()
 	store.Int(c, "size", &t.size)

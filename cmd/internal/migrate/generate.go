@@ -14,11 +14,12 @@ import (
 // generateFlags holds the flags of "migrate generate", which writes SQL migrations for
 // goose or golang-migrate.
 type generateFlags struct {
-	Dialect   string          `help:"SQL dialect: postgres, mysql or sqlite (required)." placeholder:"NAME"`
-	Format    string          `help:"Migration tool: goose (default) or golang-migrate." placeholder:"TOOL"`
-	Features  []store.Feature `placeholder:"NAME" help:"keys, operations, outbox or inbox (default: all). Subscribing needs inbox, and also outbox if there is no broker."`
-	Namespace string          `placeholder:"NAME" help:"PostgreSQL schema, or table prefix for MySQL and SQLite. Set it if your store overrides the default."`
-	Dir       string          `placeholder:"DIR" help:"Migration directory to add to (default: print to stdout). A migration with the next number is added if the existing ones lack part of the schema."`
+	Dialect        string          `help:"SQL dialect: postgres, mysql or sqlite (required)." placeholder:"NAME"`
+	Format         string          `help:"Migration tool: goose (default) or golang-migrate." placeholder:"TOOL"`
+	Features       []store.Feature `placeholder:"NAME" help:"keys, operations, outbox or inbox (default: all). Subscribing needs inbox, and also outbox if there is no broker."`
+	Namespace      string          `placeholder:"NAME" help:"PostgreSQL schema, or table prefix for MySQL and SQLite. Set it if your store overrides the default."`
+	GlobalKeyspace string          `placeholder:"NAME" help:"For a sharded Vitess keyspace: the unsharded one for shared settings. Also prints the VSchema."`
+	Dir            string          `placeholder:"DIR" help:"Migration directory to add to (default: print to stdout). A migration with the next number is added if the existing ones lack part of the schema."`
 }
 
 func (g generateFlags) run(out cli.Output, tables []*store.Schema) error {
@@ -28,6 +29,8 @@ func (g generateFlags) run(out cli.Output, tables []*store.Schema) error {
 		Features:  g.Features,
 		Namespace: g.Namespace,
 		Tables:    tables,
+
+		GlobalKeyspace: g.GlobalKeyspace,
 	}
 	if g.Dir != "" {
 		if info, err := os.Stat(g.Dir); err != nil || !info.IsDir() {

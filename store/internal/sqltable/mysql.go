@@ -10,10 +10,44 @@ import (
 
 // MySQL generates the schema for MySQL and MariaDB. All strings are binary, because text collations
 // ignore case or trailing spaces and depend on the connection's character set.
-type MySQL struct{ Prefix string }
+type MySQL struct {
+	Prefix string
+
+	// Global is set on a sharded Vitess keyspace. It is the unsharded keyspace for the other tables.
+	Global string
+}
+
+// ShardKey returns the position of the column that store.Columns.ShardKey declares, or -1.
+func ShardKey(t *store.Schema) int { return slices.Index(Names(t.Columns), "shard_key") }
+
+// IsGlobal reports whether t is in the keyspace m.Global. Each shard has its own relay leases, which
+// commit with its events.
+func (m MySQL) IsGlobal(t *store.Schema) bool {
+	return m.Global != "" && ShardKey(t) < 0 && t.Name != "outbox_slots"
+}
 
 // Name returns the quoted name of t.
-func (m MySQL) Name(t *store.Schema) string { return "`" + m.Prefix + t.Name + "`" }
+func (m MySQL) Name(t *store.Schema) string {
+	if m.IsGlobal(t) {
+		return m.Quote(m.Global) + "." + m.Quote(m.Prefix+t.Name)
+	}
+	return m.Quote(m.Prefix + t.Name)
+}
+
+// VSchema returns the sharded keyspace's VSchema as JSON. Resharding does not copy a reference table.
+func (m MySQL) VSchema(tables []*store.Schema) string {
+	var entries []string
+	for _, t := range tables {
+		rule := `{"column_vindexes": [{"column": "shard_key", "name": "xxhash"}]}`
+		if ShardKey(t) < 0 {
+			rule = `{"type": "reference"}`
+		}
+		if !m.IsGlobal(t) {
+			entries = append(entries, fmt.Sprintf("\n  %q: %s", m.Prefix+t.Name, rule))
+		}
+	}
+	return `{"sharded": true, "vindexes": {"xxhash": {"type": "xxhash"}}, "tables": {` + strings.Join(entries, ",") + "\n}}"
+}
 
 // IndexName returns the unquoted name of a secondary index.
 func (MySQL) IndexName(t *store.Schema, index string) string { return t.Name + "_" + index }

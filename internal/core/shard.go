@@ -1,0 +1,40 @@
+package core
+
+import "context"
+
+const (
+	// ShardKeyHeader is the message header that carries the shard key of an event's transaction.
+	ShardKeyHeader = "shardkey"
+
+	// DefaultShardKey is the shard key of work that belongs to no tenant.
+	DefaultShardKey = "-"
+)
+
+type shardKey struct{}
+
+// WithShardKey returns a copy of ctx whose database calls concern the rows with the given shard key.
+// If that is empty, it returns ctx.
+func WithShardKey(ctx context.Context, key string) context.Context {
+	if key == "" {
+		return ctx
+	}
+	return context.WithValue(ctx, shardKey{}, key)
+}
+
+// ShardKey returns the key that [WithShardKey] stored in ctx, or "".
+func ShardKey(ctx context.Context) string {
+	key, _ := ctx.Value(shardKey{}).(string)
+	return key
+}
+
+// Shards returns the current shards of a store.DB by name, or nil if it is not sharded. It performs
+// no I/O.
+//
+// Each shard is a view of the rows that are on it now, whatever their shard keys. It also reaches the
+// tables that are not sharded, but not in an update of those that are.
+func Shards[DB any](db DB) map[string]DB {
+	if sharded, ok := As[interface{ Shards() map[string]DB }](db); ok {
+		return sharded.Shards()
+	}
+	return nil
+}

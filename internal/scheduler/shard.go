@@ -1,0 +1,88 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/worker"
+)
+
+// wakePause is the time between waking a task on one shard and on the next. A commit does not say
+// which shard it was on, so this keeps a process's polls from growing with the number of shards.
+const wakePause = 50 * time.Millisecond
+
+// Sharded reports whether s is the scheduler of a whole sharded database.
+func (s *Scheduler) Sharded() bool { return core.Shards(s.DB) != nil }
+
+// root returns the scheduler that knows whether the database has lost commits.
+func (s *Scheduler) root() *Scheduler { return cmp.Or(s.whole, s) }
+
+// EachShard calls add with the scheduler of each shard, now and whenever resharding creates one. If the
+// database is not sharded, that is s itself. add passes a task with the given name to [Scheduler.AddTask].
+// wake, which may be nil, wakes it on every shard.
+//
+// Shards thus share no worker, cursor or breaker, and one that is slow delays no other.
+func (s *Scheduler) EachShard(task string, wake *worker.Signal, add func(shard *Scheduler)) {
+	if !s.Sharded() {
+		add(s)
+		return
+	}
+
+	var added sync.Map //nolint:forbidigo // never iterated
+	discover := func() {
+		for name, db := range core.Shards(s.DB) { // order: shards are independent
+			shard, _ := s.shards.LoadOrStore(name, &Scheduler{
+				DB: db, Service: s.Service, Skew: s.Skew, Clock: s.Clock, Rand: s.Rand, Logger: s.Logger, Tasks: s.Tasks,
+				Shard: name, whole: s,
+			})
+			if _, known := added.LoadOrStore(name, nil); !known {
+				add(shard.(*Scheduler))
+			}
+		}
+	}
+
+	discover()
+	s.Tasks.Add(worker.Loop{Name: task, Idle: 10 * time.Second, Wake: wake, Step: func(ctx context.Context) (int, error) {
+		discover()
+		for name := range core.Shards(s.DB) { // order: each gets a turn
+			s.Tasks.Wake(task + "@" + name)
+			_ = s.Clock.Sleep(ctx, wakePause)
+		}
+		return 0, nil
+	}})
+}
+
+// AddTask adds a task to the client. That of a shard has the shard's name appended, and does nothing
+// once resharding has replaced the shard.
+func (s *Scheduler) AddTask(l worker.Loop) {
+	if step := l.Step; s.Shard != "" {
+		l.Name += "@" + s.Shard
+		l.Step = func(ctx context.Context) (int, error) {
+			if core.Shards(s.whole.DB)[s.Shard] == nil {
+				return 0, nil
+			}
+			return step(ctx)
+		}
+	}
+	s.Tasks.Add(l)
+}
+
+// Batching makes a shard's step pause after a small batch, for as long as the other shards' steps would take,
+// and at most a second. Otherwise more shards would mean smaller batches, and so more statements.
+func (s *Scheduler) Batching(step func(context.Context) (int, error)) func(context.Context) (int, error) {
+	if s.Shard == "" {
+		return step
+	}
+
+	return func(ctx context.Context) (int, error) {
+		began := s.Clock.Now()
+		n, err := step(ctx)
+		if others := time.Duration(len(core.Shards(s.whole.DB)) - 1); n > 0 && n < pageSize {
+			_ = s.Clock.Sleep(ctx, min(others*s.Clock.Now().Sub(began), time.Second))
+		}
+		return n, err
+	}
+}

@@ -1,0 +1,146 @@
+package retryproof_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// cluster is a sharded database in memory, with a shard for each shard key. store/mysql tests a real one.
+type cluster struct {
+	store.DB // the tables without a shard key
+	shards   atomic.Pointer[map[string]store.DB]
+	frozen   atomic.Value // the name of a shard that does not respond
+}
+
+type clusterShard struct {
+	store.DB
+	cluster *cluster
+	name    string
+}
+
+func (c *cluster) Shards() map[string]store.DB { return *c.shards.Load() }
+
+func (c *cluster) add(name string) {
+	db := memory.New()
+	db.SetID(c.ID())
+
+	shards := map[string]store.DB{name: clusterShard{db, c, name}}
+	if old := c.shards.Load(); old != nil {
+		maps.Copy(shards, *old)
+	}
+	c.shards.Store(&shards)
+}
+
+func (c *cluster) Update(ctx context.Context, op store.Op) error {
+	if key := core.ShardKey(ctx); key != "" {
+		return c.Shards()[key].Update(ctx, op)
+	}
+	return c.DB.Update(ctx, op)
+}
+
+// Update gives new rows the shard's key, as a driver does.
+func (s clusterShard) Update(ctx context.Context, op store.Op) error {
+	if s.cluster.frozen.Load() == s.name {
+		<-ctx.Done()
+		return store.Unavailable(ctx.Err())
+	}
+
+	decide := op.Decide
+	op.Decide = func(tx *store.Tx) error {
+		err := decide(tx)
+		tx.EachRow(func(key store.Key, _, row store.Row, _, written bool) {
+			if i := slices.Index(key.Table.Columns, store.Column{Name: "shard_key", Kind: store.Blob}); written && row != nil && i >= 0 {
+				row[i] = store.Value{Kind: store.Blob, Text: s.name}
+			}
+		})
+		return err
+	}
+	return s.DB.Update(ctx, op)
+}
+
+func (s clusterShard) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	if keys[0].Table.Name == "inbox_subscriptions" {
+		return s.cluster.Read(ctx, keys...)
+	}
+	return s.DB.Read(ctx, keys...)
+}
+
+func TestShards_RunBackgroundWorkIndependently(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := &cluster{DB: memory.New()}
+		db.add("ann")
+		db.add("bob")
+
+		config := retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)}
+		if _, err := retryproof.New(store.Portable(db), config); retrytype.CodeOf(err) != retrytype.CodeInvalid {
+			t.Errorf("without a shard key: got %v, want CodeInvalid", err)
+		}
+		config.ShardKey = func(s retrytype.Scope) string { return s.Caller }
+		client, newErr := retryproof.New(store.Portable(db), config)
+
+		var mu sync.Mutex
+		var emailed []string
+		email, defineErr := retryproof.Define(client, "email", retryproof.Operation[*store.Tx, string, int, int]{
+			Call: func(_ context.Context, _, to string) (int, error) {
+				mu.Lock()
+				defer mu.Unlock()
+				emailed = append(emailed, to)
+				return 0, nil
+			},
+		})
+		err := client.Subscribe("receipts", func(ctx context.Context, tx *store.Tx, m retryproof.Message) error {
+			return email.Start(ctx, tx, m.Scope(), m.Scope().Caller)
+		})
+		if err := errors.Join(newErr, defineErr, err); err != nil {
+			t.Fatal(err)
+		}
+
+		order := func(tenant string) {
+			scope := retrytype.Scope{Endpoint: "order", Caller: tenant, Key: "k1"}
+			_, err := retryproof.Once(t.Context(), client, scope, 0, func(ctx context.Context, tx *store.Tx) (int, error) {
+				return 0, client.Publish(ctx, tx, retryproof.Event{})
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		want := func(after time.Duration, tenants string) {
+			t.Helper()
+			time.Sleep(after)
+			mu.Lock()
+			defer mu.Unlock()
+			if got := strings.Join(emailed, " "); got != tenants {
+				t.Fatalf("emailed %q, want %q", got, tenants)
+			}
+		}
+
+		order("ann")
+		order("bob")
+		db.frozen.Store("ann")
+		go func() { _ = client.Run(t.Context()) }()
+		want(time.Second, "bob")
+
+		db.add("cy") // as in resharding
+		order("cy")
+		want(15*time.Second, "bob cy")
+
+		db.frozen.Store("")
+		want(time.Minute, "bob cy ann")
+	})
+}

@@ -1,0 +1,165 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// On a sharded keyspace, vtgate does the routing. A request's statements name its shard key, like the
+// application's. Background work selects a shard with USE, and covers every key that is on it.
+
+var (
+	errSecondShard = apptx.Aborted("a transaction cannot use two shard keys or write to two shards")
+	errNoShardKey  = store.Invalid("mysql: the transaction has no shard key; begin it with retryproof.WithShardKey")
+	errOwnTx       = store.Invalid("mysql: Vitess does not report whether a transaction is still open; begin it with Client.Transact")
+)
+
+// Shards returns a view of each shard by name, for the client's background work. It is nil unless the
+// database is a sharded Vitess keyspace, and follows resharding within 5 seconds.
+func (s *Store) Shards() map[string]store.DB { return *s.db.shards.Load() }
+
+func (d *database) sharded() bool { return d.config.GlobalKeyspace != "" }
+
+// checkKeyspace returns an error unless transactions are atomic and the keyspace is as configured.
+func (d *database) checkKeyspace(ctx context.Context) error {
+	name := d.settings.schema
+	if strings.ContainsAny(name, ":@[/") {
+		return unsafeSetup("database "+name+" names a shard or tablet type", "select only a keyspace")
+	}
+
+	mode, err := d.query(ctx, "", "SELECT @@transaction_mode")
+	if err != nil {
+		return err
+	}
+	if mode[0][0] != "SINGLE" {
+		return unsafeSetup("transaction_mode is "+mode[0][0]+", so a transaction can span shards",
+			"start vtgate with --transaction-mode SINGLE, or add transaction_mode='single' to the DSN")
+	}
+
+	keyspaces, err := d.query(ctx, "", "SHOW VSCHEMA KEYSPACES")
+	sharded := slices.ContainsFunc(keyspaces, func(row [3]string) bool { return row[0] == name && row[1] == "true" })
+	switch {
+	case err != nil:
+		return err
+	case sharded != d.sharded():
+		return unsafeSetup("Config.GlobalKeyspace must be set if, and only if, keyspace "+name+" is sharded",
+			"it names an unsharded keyspace; in a URL, add globalKeyspace=NAME")
+	case sharded:
+		return d.loadShards(ctx)
+	}
+	return nil
+}
+
+func (d *database) loadShards(ctx context.Context) error {
+	rows, err := d.query(ctx, "", "SHOW VITESS_SHARDS")
+	shards := map[string]store.DB{}
+	for _, row := range rows {
+		if name, ok := strings.CutPrefix(row[0], d.settings.schema+"/"); ok {
+			view := *d
+			view.shard = d.settings.schema + ":" + name
+			shards[view.shard] = sqltable.Partial(&view, d.config.Tables, d.exists)
+		}
+	}
+
+	if err != nil || len(shards) == 0 {
+		return store.Unavailable(errors.Join(errors.New("vtgate lists no shards"), err))
+	}
+	d.shards.Store(&shards)
+	return nil
+}
+
+// followShards reloads the list of shards until ctx is canceled.
+func (d *database) followShards(ctx context.Context) {
+	for d.sharded() && clock.System().Sleep(ctx, 5*time.Second) == nil {
+		_ = d.loadShards(ctx) // The last list applies.
+	}
+}
+
+// checkVSchema returns an error unless vtgate routes t by its shard key, if it has one, and by nothing else.
+func (d *database) checkVSchema(ctx context.Context, t *table) error {
+	vindexes, err := d.query(ctx, "", "SHOW VSCHEMA VINDEXES ON "+t.name)
+	if err != nil && number(err) != erNoSuchTable {
+		return err
+	}
+	if byKey := len(vindexes) > 0 && vindexes[0][0] == "shard_key"; err != nil || byKey != (t.shardKey >= 0) {
+		return unsafeSetup("table "+t.name+" is not in the VSchema, or has the wrong primary vindex",
+			`apply the VSchema that "retryproof migrate generate" prints`)
+	}
+	return nil
+}
+
+// target returns the shard to select for a call that begins with the given rows, or "" for none.
+func (d *database) target(keys ...store.Key) string {
+	if len(keys) > 0 && d.dialect.IsGlobal(keys[0].Table) {
+		return ""
+	}
+	return d.shard
+}
+
+// bind gives the executor the shard key of ctx. Two keys are rejected even if they are on one shard,
+// because resharding may separate them.
+func (e *executor) bind(ctx context.Context) error {
+	key := core.ShardKey(ctx)
+	switch {
+	case key == "" || !e.db.settings.vitess:
+	case e.key == "":
+		e.key = key
+	case e.key != key:
+		return errSecondShard
+	}
+	return nil
+}
+
+// locate finds the shard key of an update that has none, by searching every shard for its rows.
+func (e *executor) locate(ctx context.Context, keys []store.Key) (err error) {
+	if e.db.sharded() && e.db.shard == "" && len(keys) > 0 && core.ShardKey(ctx) == "" {
+		if _, err = e.Read(ctx, store.SortedKeys(keys)); e.key == "" {
+			e.key = core.DefaultShardKey
+		}
+	}
+	return err
+}
+
+// where returns the condition that every query of t has. It selects the primary or, on Vitess, the
+// shard key.
+func (e *executor) where(t *table) string {
+	switch {
+	case !e.db.settings.vitess:
+		return onPrimary
+	case e.key == "" || t.shardKey < 0 || !e.db.sharded() || e.db.shard != "":
+		return "true"
+	}
+
+	q := newQuery("`shard_key` = ")
+	q.value(store.S(e.key))
+	return q.String()
+}
+
+// withKeys returns writes with the executor's shard key in each new row that has none of its own.
+func (e *executor) withKeys(ctx context.Context, writes []store.Write) ([]store.Write, error) {
+	if err := e.bind(ctx); err != nil || !e.db.settings.vitess {
+		return writes, err
+	}
+
+	writes = slices.Clone(writes)
+	for i, w := range writes {
+		switch at := e.db.table(w.Key.Table).shardKey; {
+		case !w.Insert || at < 0 || w.Row[at].Kind != store.Null:
+		case e.key != "":
+			writes[i].Row = slices.Clone(w.Row)
+			writes[i].Row[at] = store.S(e.key)
+		case e.db.sharded():
+			return nil, errNoShardKey
+		}
+	}
+	return writes, nil
+}
