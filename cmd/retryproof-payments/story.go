@@ -61,7 +61,7 @@ func (c *storyRunCommand) Run(out cli.Output) error {
 		return cli.Misusef("--brief requires --format text")
 	}
 
-	results, left, err := c.play()
+	results, skipped, err := c.play()
 	var wrong *story.MisuseError
 	switch {
 	case errors.As(err, &wrong):
@@ -70,8 +70,8 @@ func (c *storyRunCommand) Run(out cli.Output) error {
 		return err
 	}
 
-	for _, b := range left {
-		fmt.Fprintln(out.Stderr, "retryproof: skipped:", b.Why)
+	for _, why := range skipped {
+		fmt.Fprintln(out.Stderr, "retryproof: skipped:", why)
 	}
 
 	return c.print(out, results)
@@ -117,7 +117,7 @@ func (c *storyRunCommand) print(out cli.Output, results []story.Result) error {
 	return err
 }
 
-func (c *storyRunCommand) play() ([]story.Result, []story.Branch, error) {
+func (c *storyRunCommand) play() ([]story.Result, []string, error) {
 	if c.Branch == "all" {
 		return story.RunAll(c.Set...)
 	}

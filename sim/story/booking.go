@@ -5,15 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/retrytype"
-	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -36,25 +35,50 @@ type flight struct {
 	cancelled bool
 }
 
-func newFlight(st *stage) *flight {
-	st.names.register("book_7", string(bookingID))
-	return &flight{st: st, seat: "FREE"}
+// bookingServer is a simulated server that runs the booking saga.
+type bookingServer struct {
+	*flight
+	server
+	// tag labels the server's lines in the timeline.
+	tag         string
+	runner      *saga.Runner
+	participant *saga.Participant
 }
 
-// runner creates a simulated server process and the saga runner that executes bookings in it.
-func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner) {
-	st := f.st
-	p, d := st.w.AddProcess(name)
-	c := saga.Config{
-		CallTimeout: st.p.Deadline,
-		MinBackoff:  time.Millisecond,
-	}
-	client := st.sagaClient(d.DB, d)
-	client.AddObserver(sagaLog{st, tag})
+// addServer starts a server. Its saga holds the seat, charges the card and issues the ticket.
+func (f *flight) addServer(name, tag string) *bookingServer {
+	st, s := f.st, &bookingServer{flight: f, tag: tag}
+	s.p, s.d = st.w.AddProcess(name)
+	client := st.sagaClient(s.d.DB, s.d)
+	client.AddObserver(s)
 
-	r, err := saga.New(client, c, f.definition(d, tag))
+	s.participant = saga.NewParticipant(st.sagaClient(st.store, s.d))
+	seat := saga.Step{Name: "seat", Action: s.hold, CancelName: "release", Cancel: s.release}
+	if f.delayHold {
+		seat.MaxAttempts = 1
+	}
+	s.runner = st.sagaRunner(client, "booking", seat,
+		saga.Step{Name: "charge", Action: s.charge, CancelName: "refund", Cancel: s.refund},
+		saga.Step{Name: "ticket", Action: s.sell})
+	return s
+}
+
+// sagaRunner returns a runner for the saga with the given name and steps.
+func (st *stage) sagaRunner(client *retryproof.Client[*store.Tx], name string, steps ...saga.Step) *saga.Runner {
+	config := saga.Config{CallTimeout: st.p.Deadline, MinBackoff: time.Millisecond}
+	r, err := saga.New(client, config, saga.Definition{Name: name, Steps: steps})
 	st.recordErr(err)
-	return p, r
+	return r
+}
+
+// advanceSaga starts or resumes a saga, runs it as far as possible and returns its state.
+func (st *stage) advanceSaga(r *saga.Runner, start saga.Start) saga.State {
+	rec, err := r.Start(background, start)
+	if err == nil {
+		rec, err = r.Advance(background, start.ID)
+	}
+	st.recordErr(err)
+	return rec.State
 }
 
 // sagaClient returns a client on db for the sagas and barriers of the process that owns d.
@@ -65,13 +89,8 @@ func (st *stage) sagaClient(db store.DB, d payments.Deps) *retryproof.Client[*st
 	return client
 }
 
-// sagaLog adds a saga's progress, such as a started or compensated step, to the timeline.
-type sagaLog struct {
-	st  *stage
-	tag string
-}
-
-func (l sagaLog) Observe(o retryproof.Observation) {
+// Observe adds the saga's progress, such as a started or compensated step, to the timeline.
+func (s *bookingServer) Observe(o retryproof.Observation) {
 	what := map[string]string{
 		saga.ObservedCalled:       "STARTED, before the call",
 		saga.ObservedDone:         "DONE",
@@ -87,204 +106,162 @@ func (l sagaLog) Observe(o retryproof.Observation) {
 	}
 
 	if o.ID != string(bookingID) {
-		what = l.st.names.show(o.ID) + " " + what
+		what = s.st.names.show(o.ID) + " " + what
 	}
-	l.st.addLine("saga log", l.tag, "log", what)
+	s.st.addLine("saga log", s.tag, "log", "%s", what)
 }
 
-// definition returns the booking saga's steps: hold the seat, charge the card, issue the ticket.
-func (f *flight) definition(d payments.Deps, tag string) saga.Definition {
-	participant := saga.NewParticipant(f.st.sagaClient(f.st.store, d))
-	seat := saga.Step{
-		Name:       "seat",
-		CancelName: "release",
-		Action: func(ctx context.Context, c saga.Call) ([]byte, error) {
-			return f.hold(ctx, d, tag, participant, c)
-		},
-		Cancel: func(ctx context.Context, c saga.Call) ([]byte, error) {
-			return nil, f.release(ctx, d, tag, participant, c)
-		},
-	}
-	if f.delayHold {
-		seat.MaxAttempts = 1
-	}
-
-	charge := func(ctx context.Context, c saga.Call) func(context.Context) ([]byte, error) {
-		return func(context.Context) ([]byte, error) { return f.charge(ctx, d, c) }
-	}
-	return saga.Definition{
-		Name: "booking",
-		Steps: []saga.Step{seat, {
-			Name:       "charge",
-			CancelName: "refund",
-			Action: func(ctx context.Context, c saga.Call) ([]byte, error) {
-				return participant.Do(ctx, c, charge(ctx, c))
-			},
-			Cancel: func(ctx context.Context, c saga.Call) ([]byte, error) {
-				return nil, participant.Cancel(ctx, c, charge(ctx, c), func(context.Context) ([]byte, error) {
-					return f.refund(ctx, d, c)
-				})
-			},
-		},
-			{
-				Name: "ticket",
-				Action: func(ctx context.Context, _ saga.Call) ([]byte, error) {
-					return f.callAirline(ctx, d, func() ([]byte, error) { return nil, f.sell(tag) })
-				},
-			}},
-	}
-}
-
-// callAirline runs do with network latency in both directions.
-func (f *flight) callAirline(ctx context.Context, d payments.Deps, do func() ([]byte, error)) ([]byte, error) {
-	if err := d.Clock.Sleep(ctx, f.st.p.Network); err != nil {
+// callAirline runs do with network latency in both directions. The airline returns no data.
+func (s *bookingServer) callAirline(ctx context.Context, do func() error) ([]byte, error) {
+	if err := s.d.Clock.Sleep(ctx, s.st.p.Network); err != nil {
 		return nil, err
 	}
-	b, err := do()
-	if late := d.Clock.Sleep(ctx, f.st.p.Network); late != nil {
-		return nil, late
+	err := do()
+	return nil, cmp.Or(s.d.Clock.Sleep(ctx, s.st.p.Network), err)
+}
+
+// effect is an action that a saga participant runs behind its barrier.
+type effect = func(context.Context) ([]byte, error)
+
+// setSeat returns the effect that changes the state of the seat.
+func (s *bookingServer) setSeat(state string) effect {
+	return func(context.Context) ([]byte, error) {
+		s.seat = state
+		s.st.addLine("airline", s.tag, "seat", "seat 12A is %s", state)
+		return nil, nil
 	}
-	return b, err
 }
 
-func (f *flight) setSeat(tag, seat string) error {
-	f.seat = seat
-	f.st.addLine("airline", tag, "seat", "seat 12A is "+seat)
-	return nil
+func (s *bookingServer) sell(ctx context.Context, _ saga.Call) ([]byte, error) {
+	return s.callAirline(ctx, func() error {
+		if s.cancelled {
+			s.st.addLine("airline", s.tag, "seat", "the flight is cancelled: no ticket")
+			return &retryproof.Failure{Code: "flight-cancelled", Message: "the flight is cancelled"}
+		}
+		_, err := s.setSeat("SOLD")(ctx)
+		return err
+	})
 }
 
-func (f *flight) sell(tag string) error {
-	if f.cancelled {
-		f.st.addLine("airline", tag, "seat", "the flight is cancelled: no ticket")
-		return &retryproof.Failure{Code: "flight-cancelled", Message: "the flight is cancelled"}
+func (s *bookingServer) hold(ctx context.Context, c saga.Call) ([]byte, error) {
+	if s.delayHold {
+		s.delayHold = false
+		s.holdLate(c)
+		return nil, s.d.Clock.Sleep(ctx, 24*time.Hour*365) // blocks until the call times out
 	}
-	return f.setSeat(tag, "SOLD")
+
+	return s.callAirline(ctx, func() error {
+		_, err := s.participant.Do(background, c, s.setSeat("HELD"))
+		return err
+	})
 }
 
-func (f *flight) hold(
-	ctx context.Context, d payments.Deps, tag string, airline *saga.Participant, c saga.Call,
-) ([]byte, error) {
-	hold := func(context.Context) ([]byte, error) { return nil, f.setSeat(tag, "HELD") }
-	if f.delayHold {
-		f.delayHold = false
-		f.st.addLine("network", tag, "stuck",
-			"the reservation call is delayed until "+Seconds(f.st.p.LateAt).String())
-		p, there := f.st.w.AddProcess("airline")
-		f.st.w.Go(p, f.st.p.LateAt-f.st.w.Now(), func() {
-			f.st.addLine("airline", "late", "arrive",
-				"the delayed original arrives, key "+f.st.names.key(c.Key))
-			_, err := saga.NewParticipant(f.st.sagaClient(f.st.store, there)).Do(background, c, hold)
-			what := "done"
-			if err != nil {
-				what = err.Error()
-				if failure, ok := errors.AsType[*retryproof.Failure](err); ok {
-					what = "rejected, " + failure.Code
-				}
-				f.st.addLine("airline", "late", "mark",
-					"the barrier is CANCELLED: "+what+", seat 12A stays "+f.seat)
+// holdLate makes the reservation c reach the airline at Params.LateAt.
+func (s *bookingServer) holdLate(c saga.Call) {
+	st := s.st
+	st.addLine("network", s.tag, "stuck", "the reservation call is delayed until %s", Seconds(st.p.LateAt))
+
+	p, airline := st.w.AddProcess("airline")
+	st.w.Go(p, st.p.LateAt-st.w.Now(), func() {
+		st.addLine("airline", "late", "arrive", "the delayed original arrives, key %s", st.names.key(c.Key))
+		_, err := saga.NewParticipant(st.sagaClient(st.store, airline)).Do(background, c, s.setSeat("HELD"))
+		what := "done"
+		if err != nil {
+			what = err.Error()
+			if failure, ok := errors.AsType[*retryproof.Failure](err); ok {
+				what = "rejected, " + failure.Code
 			}
-			f.st.setFinal("the delayed original", what)
+			st.addLine("airline", "late", "mark", "the barrier is CANCELLED: %s, seat 12A stays %s", what, s.seat)
+		}
+		st.setFinal("the delayed original", what)
+	})
+}
+
+func (s *bookingServer) release(ctx context.Context, c saga.Call) ([]byte, error) {
+	return s.callAirline(ctx, func() error {
+		before := s.seat
+		err := s.participant.Cancel(background, c, s.setSeat("HELD"), s.setSeat("FREE"))
+		if before == s.seat {
+			s.st.addLine("airline", s.tag, "mark", "no seat is held: writes a CANCELLED barrier for %s",
+				s.st.names.key(c.OriginalKey))
+		}
+		return err
+	})
+}
+
+// chargeCard returns the effect that charges the card and returns the charge's ID.
+func (s *bookingServer) chargeCard(c saga.Call) effect {
+	return func(ctx context.Context) ([]byte, error) {
+		got, err := s.d.PSP.Charge(ctx, s.st.chargeRequest(c.OriginalKey, string(c.SagaID)))
+		if err == nil && got.State == psp.Declined {
+			return nil, &retryproof.Failure{Code: "card-declined", Message: "the card was declined"}
+		}
+		return []byte(got.ID), err
+	}
+}
+
+func (s *bookingServer) charge(ctx context.Context, c saga.Call) ([]byte, error) {
+	return s.participant.Do(ctx, c, s.chargeCard(c))
+}
+
+func (s *bookingServer) refund(ctx context.Context, c saga.Call) ([]byte, error) {
+	return nil, s.participant.Cancel(ctx, c, s.chargeCard(c), func(ctx context.Context) ([]byte, error) {
+		id, _ := c.Result("charge")
+		_, err := s.d.PSP.Refund(ctx, psp.RefundRequest{
+			Key:       c.Key,
+			Reference: string(c.SagaID) + ":refund",
+			ChargeID:  string(id),
+			Payment:   string(c.SagaID),
+			Amount:    s.st.p.Amount,
+			Currency:  currency,
 		})
-		return nil, d.Clock.Sleep(ctx, 24*time.Hour*365) // blocks until the call times out
-	}
-
-	return f.callAirline(ctx, d, func() ([]byte, error) { return airline.Do(background, c, hold) })
-}
-
-func (f *flight) release(
-	ctx context.Context, d payments.Deps, tag string, airline *saga.Participant, c saga.Call,
-) error {
-	free := func(context.Context) ([]byte, error) { return nil, f.setSeat(tag, "FREE") }
-	held := func(context.Context) ([]byte, error) { return nil, f.setSeat(tag, "HELD") }
-	_, err := f.callAirline(ctx, d, func() ([]byte, error) {
-		before := f.seat
-		err := airline.Cancel(background, c, held, free)
-		if before == f.seat {
-			f.st.addLine("airline", tag, "mark",
-				"no seat is held: writes a CANCELLED barrier for "+f.st.names.key(c.OriginalKey))
-		}
 		return nil, err
 	})
-	return err
 }
 
-func (f *flight) charge(ctx context.Context, d payments.Deps, c saga.Call) ([]byte, error) {
-	got, err := d.PSP.Charge(ctx, psp.ChargeRequest{
-		Key:       c.OriginalKey,
-		Reference: string(c.SagaID),
-		Amount:    f.st.p.Amount,
-		Currency:  currency,
-		Method:    method,
-	})
-	switch {
-	case err != nil:
-		return nil, err
-	case got.State == psp.Declined:
-		return nil, &retryproof.Failure{Code: "card-declined", Message: "the card was declined"}
-	}
-
-	return []byte(got.ID), nil
+// startBooking sends the phone's first booking request (A1) for flight f, and returns f.
+func (st *stage) startBooking(f *flight) *flight {
+	f.st, f.seat = st, "FREE"
+	st.names.register("book_7", string(bookingID))
+	f.book(0, "api-1", "A1")
+	return f
 }
 
-func (f *flight) refund(ctx context.Context, d payments.Deps, c saga.Call) ([]byte, error) {
-	id, _ := c.Result("charge")
-	_, err := d.PSP.Refund(ctx, psp.RefundRequest{
-		Key:       c.Key,
-		Reference: string(c.SagaID) + ":refund",
-		ChargeID:  string(id),
-		Payment:   string(c.SagaID),
-		Amount:    f.st.p.Amount,
-		Currency:  currency,
-	})
-	return nil, err
-}
-
-// book sends the phone's booking request to a server, which starts or resumes the booking saga and
-// runs it as far as possible.
-func (f *flight) book(tag, server string) {
-	st, sent := f.st, f.st.w.Now()
-	st.addLine("phone", tag, "tap",
-		fmt.Sprintf("sends %s: seat 12A, %s, key K1", tag, dollars(st.p.Amount)))
-	p, r := f.runner(server, tag)
-	st.w.Go(p, st.p.Network, func() {
-		st.addLine(server, tag, "start", "starts or resumes saga book_7, whose ID is derived from K1")
-		rec, err := r.Start(background, saga.Start{ID: bookingID, Name: "booking", Input: []byte("12A")})
-		if err == nil {
-			rec, err = r.Advance(background, bookingID)
-		}
-		st.recordErr(err)
-		a := Response{Request: tag, At: Seconds(sent), BodyState: string(rec.State)}
-		a.Status = cmp.Or(map[saga.State]int{saga.Completed: 201, saga.Compensated: 409}[rec.State], 202)
-		a.Lost = st.w.Now()+st.p.Network > sent+st.p.ClientTimeout
-		st.recordResponse(server, step{}, a, "")
+// book sends the phone's booking request to a server at the given time. The server starts or resumes
+// the booking saga and runs it as far as possible.
+func (f *flight) book(at time.Duration, node, tag string) {
+	st := f.st
+	st.runAt(at, func() {
+		s := f.addServer(node, tag)
+		what := fmt.Sprintf("sends %s: seat 12A, %s, key K1", tag, dollars(st.p.Amount))
+		st.call(request{tag: tag}, s.p, what, func(a *Response) {
+			st.addLine(node, tag, "start", "starts or resumes saga book_7, whose ID is derived from K1")
+			state := st.advanceSaga(s.runner, saga.Start{ID: bookingID, Name: "booking", Input: []byte("12A")})
+			a.Status = cmp.Or(map[saga.State]int{saga.Completed: 201, saga.Compensated: 409}[state], 202)
+			a.BodyState = string(state)
+		})
 	})
 }
 
-// recordFinals adds the final state of the booking saga, the seat and any refunds to the scenario's
-// result.
-func (f *flight) recordFinals() {
-	rec, err := saga.In(f.st.store).Read(background, bookingID)
-	f.st.recordErr(err)
-	state, log := "none", []string{}
-	if rec != nil {
-		state = string(rec.State)
-		for _, e := range rec.Log {
-			log = append(log, f.st.names.show(e.Key)+" "+string(e.State))
-		}
+// finish runs the simulation until the saga, whose last step starts at t, has ended. It adds the
+// final state of the saga, the seat and any refunds to the scenario's result.
+func (f *flight) finish(t time.Duration) {
+	st, p := f.st, f.st.p
+	st.runUntil(t + 2*p.Deadline + 6*p.Network + 4*p.PSPLatency + 5*time.Second)
+
+	if refunds := st.w.Processor().Refunds(); len(refunds) > 0 {
+		st.setFinal("refunds", listOf(refunds, func(r emulator.RefundRecord) string {
+			return fmt.Sprintf("%s (%s) %s at %s", st.names.refund(r.ID), st.names.key(r.Key),
+				amount(r.Amount), at(r.At))
+		}))
 	}
 
-	var back []string
-	for _, r := range f.st.w.Processor().Refunds() {
-		back = append(back,
-			fmt.Sprintf("%s (%s) %s at %s", f.st.names.refund(r.ID), f.st.names.key(r.Key),
-				amount(r.Amount), at(r.At)))
-	}
-
-	if len(back) > 0 {
-		f.st.setFinal("refunds", strings.Join(back, ", "))
-	}
-
-	f.st.setFinal("the saga", state)
-	f.st.setFinal("seat 12A", f.seat)
-	f.st.setFinal("the saga's log", strings.Join(log, ", "))
+	rec, err := saga.In(st.store).Read(background, bookingID)
+	st.recordErr(err)
+	rec = cmp.Or(rec, &saga.Record{State: "none"})
+	st.setFinal("the saga", rec.State)
+	st.setFinal("seat 12A", f.seat)
+	st.setFinal("the saga's log", listOf(rec.Log, func(e saga.Entry) string {
+		return st.names.show(e.Key) + " " + string(e.State)
+	}))
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
-	"github.com/retryproof/retryproof/store/memory"
 )
 
 // mailProvider is a simulated email provider, which can neither deduplicate nor replace an email.
@@ -37,7 +36,7 @@ func (b *mailProvider) Send(ctx context.Context, n push.Notification) (push.Rece
 		b.called = true
 		if !first || b.acceptsFirst {
 			b.mails++
-			b.st.addLine("mailbox", b.tag, "mail", fmt.Sprintf("email %d arrives", b.mails))
+			b.st.addLine("mailbox", b.tag, "mail", "email %d arrives", b.mails)
 		}
 		if first {
 			b.st.addLine("w1", b.tag, "lost", "the call to the email provider times out")
@@ -84,7 +83,7 @@ func runEmails(st *stage) {
 			p, d := st.w.AddProcess("w1")
 			box := &mailProvider{st: st, p: p, acceptsFirst: i == 0}
 			sender, err := delivery.New(delivery.Config{
-				DB:    memory.NewFrom(sim.FixedRand{}),
+				DB:    newDB(),
 				Clock: d.Clock,
 				Channels: map[string]delivery.Channel{
 					"mail": {Provider: box, Policy: row.policy, Direct: true},
@@ -98,7 +97,7 @@ func runEmails(st *stage) {
 					st.w.Go(p, 0, func() {
 						box.tag = fmt.Sprintf("%s, %s, delivery %d", row.name, first, again+1)
 						st.addLine("w1", box.tag, "receive",
-							"receives ev_7 and must email "+buyer+" a receipt: "+row.name)
+							"receives ev_7 and must email %s a receipt: %s", buyer, row.name)
 						if row.record {
 							_ = sender.Send(background, n) // the sender records the outcome
 						} else {
@@ -109,29 +108,23 @@ func runEmails(st *stage) {
 			}
 
 			st.runUntil(st.w.Now() + time.Second)
-			st.setFinal(row.name+", first attempt "+first+": emails", fmt.Sprint(box.mails))
+			st.setFinal(row.name+", first attempt "+first+": emails", box.mails)
 		}
 	}
 }
 
-func emailBranches() []scenario {
-	return []scenario{{
-		id:    "email",
-		title: "The email provider times out",
-		lesson: "An email cannot be replaced once sent. A send record stops known " +
-			"duplicates; after an unknown outcome, each message type must risk either two emails or none.",
-		program: runEmails,
-		expect: func(_ Params, r *Result, c *checks) {
-			for _, row := range mailRows {
-				for i, first := range mailCases {
-					of := row.name + ", first attempt " + first + ": emails"
-					check := c.chosen
-					if row.policy != delivery.Lookup && row.record {
-						check = c.given
-					}
-					check(of, r.final(of), row.want[i])
-				}
+var emailBranches = []scenario{{
+	id:    "email",
+	title: "The email provider times out",
+	lesson: "An email cannot be replaced once sent. A send record stops known " +
+		"duplicates; after an unknown outcome, each message type must risk either two emails or none.",
+	program: runEmails,
+	expect: func(_ Params, r *Result) {
+		for _, row := range mailRows {
+			for i, first := range mailCases {
+				prescribed := row.record && row.policy != delivery.Lookup
+				r.expectFinal(prescribed, row.name+", first attempt "+first+": emails", row.want[i])
 			}
-		},
-	}}
-}
+		}
+	},
+}}

@@ -1,40 +1,44 @@
 package story
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/retryproof/retryproof/sim"
 )
 
+// queuedStep returns the step that sends the first payment request (A1), which waits in a server's
+// queue until Params.QueuedUntil and then pauses before its call named op.
+func queuedStep(p Params, op string, pause time.Duration) step {
+	return send(0, request{
+		node:   "api-1",
+		tag:    "A1",
+		queued: p.QueuedUntil - p.Network,
+		held:   true,
+		faults: []sim.ScriptedFault{{Node: "api-1", Op: op, Do: sim.PauseBefore, For: pause}},
+	})
+}
+
+// payAgain is the buyer's second attempt, with a new idempotency key.
+var payAgain = send(0, request{node: "api-2", tag: "B1", key: keyK2})
+
 // lateSteps returns the steps in which the first payment request (A1) waits in a server's queue
 // until the phone has timed out and queried the payment's status with statusCheck. If that query
-// finds no payment, the buyer pays again with a new idempotency key.
-func lateSteps(p Params, statusCheck action) []step {
-	b1 := step{do: doPay, node: "api-2", tag: "B1", amount: p.Amount, key: keyK2}
-	done := max(p.QueuedUntil+p.HandOver, p.ClientTimeout+p.Network) + 2*p.PSPLatency
-	steps := []step{
-		{
-			at:     0,
-			do:     doPay,
-			node:   "api-1",
-			tag:    "A1",
-			amount: p.Amount,
-			queued: p.QueuedUntil - p.Network,
-			held:   true,
-			faults: []sim.ScriptedFault{
-				{Node: "api-1", Op: sim.OpPSPCharge, Do: sim.PauseBefore, For: p.HandOver},
-			},
-		},
-		{at: p.ClientTimeout, do: statusCheck, node: "api-2", tag: "ask", ifUnused: &b1},
-		{at: p.ClientTimeout + p.Network, do: doSnapshot, tag: "before A1", shown: p.ClientTimeout},
-		{at: done, do: doSnapshot, tag: "after A1", shown: p.QueuedUntil},
-	}
-	if p.QueuedUntil > p.ClientTimeout+10*time.Minute { // deliver B1's event while A1 waits
-		done = p.ClientTimeout + p.Network + 2*p.PSPLatency
-	}
+// finds no payment, the buyer pays again.
+func lateSteps(statusCheck requestKind) func(Params) []step {
+	return func(p Params) []step {
+		done := max(p.QueuedUntil+p.HandOver, p.ClientTimeout+p.Network) + 2*p.PSPLatency
+		steps := []step{
+			queuedStep(p, sim.OpPSPCharge, p.HandOver),
+			send(p.ClientTimeout, request{kind: statusCheck, node: "api-2", tag: "ask", ifUnused: payAgain}),
+			snapshot(p.ClientTimeout, "before A1", p.Network),
+			snapshot(p.QueuedUntil, "after A1", done-p.QueuedUntil),
+		}
+		if p.QueuedUntil > p.ClientTimeout+10*time.Minute { // deliver B1's event while A1 waits
+			done = p.ClientTimeout + p.Network + 2*p.PSPLatency
+		}
 
-	return append(steps, deliverySteps(p, done)...)
+		return append(steps, deliverySteps(p, done)...)
+	}
 }
 
 // lateConstraints require parameters under which the first request (A1) is still queued when the
@@ -77,134 +81,106 @@ func stampConstraints(p Params) []constraint {
 // from its arrival at the load balancer.
 func tooLate(p Params) bool { return p.QueuedUntil > p.Network+p.Deadline }
 
-func lateBranches() []scenario {
-	void := func(p Params) []step { return lateSteps(p, doVoid) }
-	unstamped := func(Params) environment { return environment{twoKeys: true, unstamped: true} }
-	race := func(Params) environment {
-		return environment{twoKeys: true, unstamped: true, separateKeys: true}
-	}
-	return []scenario{{
-		id:    "D-deadline",
-		title: "A delayed original is rejected by its deadline",
-		lesson: "The deadline counts from arrival at the load balancer. A1 has expired " +
-			"when it leaves the queue, so the second attempt is the only payment.",
-		constraints: stampConstraints,
-		world:       func(Params) environment { return environment{twoKeys: true} },
-		steps:       func(p Params) []step { return lateSteps(p, doGet) },
-		expect:      expectDeadline,
-	}, {
-		id:    "D-void",
-		title: "The status check voids the key",
-		lesson: "Even without a deadline, voiding an unused key guarantees that the " +
-			"delayed original never runs.",
-		constraints: lateConstraints,
-		world:       unstamped,
-		steps:       void,
-		expect:      expectVoid,
-	}, {
-		id:          "D-void-late",
-		title:       "A voided key stays void after its record expires",
-		lesson:      "The key record has expired, but the durable VOID row still rejects the request.",
-		defaults:    func(p *Params) { p.QueuedUntil = 3700 * time.Second },
-		constraints: lateConstraints,
-		world:       unstamped,
-		steps:       void,
-		expect:      expectVoid,
-	}, {
-		id:    "D-race",
-		title: "The status check races the original and loses",
-		lesson: "The first insert of the unique row wins. The original has it, so the " +
-			"status check reports in-progress and the phone keeps its key.",
-		defaults:    func(p *Params) { p.QueuedUntil = 9950 * time.Millisecond },
-		constraints: raceConstraints,
-		world:       race,
-		steps:       raceSteps,
-		expect:      expectRace,
-	}, {
-		id:    "D-race-void",
-		title: "The status check races the original and wins",
-		lesson: "The original has claimed the key but not inserted its row. The status " +
-			"check inserts a VOID row first, so the original is rejected despite its claim.",
-		defaults: func(p *Params) {
-			p.QueuedUntil, p.StatusCheckAt = 9950*time.Millisecond, 9960*time.Millisecond
-		},
-		constraints: raceConstraints,
-		world:       race,
-		steps:       raceSteps,
-		expect:      expectRace,
-	}}
-}
+var lateBranches = []scenario{{
+	id:    "D-deadline",
+	title: "A delayed original is rejected by its deadline",
+	lesson: "The deadline counts from arrival at the load balancer. A1 has expired " +
+		"when it leaves the queue, so the second attempt is the only payment.",
+	constraints: stampConstraints,
+	world:       environment{twoKeys: true},
+	steps:       lateSteps(getStatus),
+	expect:      expectDeadline,
+}, {
+	id:    "D-void",
+	title: "The status check voids the key",
+	lesson: "Even without a deadline, voiding an unused key guarantees that the " +
+		"delayed original never runs.",
+	constraints: lateConstraints,
+	world:       environment{twoKeys: true, unstamped: true},
+	steps:       lateSteps(voidIfUnused),
+	expect:      expectVoid,
+}, {
+	id:          "D-void-late",
+	title:       "A voided key stays void after its record expires",
+	lesson:      "The key record has expired, but the durable VOID row still rejects the request.",
+	defaults:    func(p *Params) { p.QueuedUntil = 3700 * time.Second },
+	constraints: lateConstraints,
+	world:       environment{twoKeys: true, unstamped: true},
+	steps:       lateSteps(voidIfUnused),
+	expect:      expectVoid,
+}, {
+	id:    "D-race",
+	title: "The status check races the original and loses",
+	lesson: "The first insert of the unique row wins. The original has it, so the " +
+		"status check reports in-progress and the phone keeps its key.",
+	defaults:    func(p *Params) { p.QueuedUntil = 9950 * time.Millisecond },
+	constraints: raceConstraints,
+	world:       environment{twoKeys: true, unstamped: true, separateKeys: true},
+	steps:       raceSteps,
+	expect:      expectRace,
+}, {
+	id:    "D-race-void",
+	title: "The status check races the original and wins",
+	lesson: "The original has claimed the key but not inserted its row. The status " +
+		"check inserts a VOID row first, so the original is rejected despite its claim.",
+	defaults: func(p *Params) {
+		p.QueuedUntil, p.StatusCheckAt = 9950*time.Millisecond, 9960*time.Millisecond
+	},
+	constraints: raceConstraints,
+	world:       environment{twoKeys: true, unstamped: true, separateKeys: true},
+	steps:       raceSteps,
+	expect:      expectRace,
+}}
 
 // lateCharges returns the expected charges: one for the buyer's second attempt with a new key (B1)
 // and, if runs is true, one for the delayed first request (A1).
 func lateCharges(p Params, runs bool) []Charge {
-	out := []Charge{
-		{Key: "pay_9:charge", At: Seconds(p.ClientTimeout + p.Network + p.PSPLatency), Amount: p.Amount},
-	}
+	out := []Charge{charge(p, "pay_9:charge", p.ClientTimeout+p.Network+p.PSPLatency)}
 	if runs {
-		out = append(out, Charge{
-			Key:    "pay_7:charge",
-			At:     Seconds(p.QueuedUntil + p.HandOver + p.PSPLatency),
-			Amount: p.Amount,
-		})
+		out = append(out, charge(p, "pay_7:charge", p.QueuedUntil+p.HandOver+p.PSPLatency))
 	}
 	return sortCharges(out)
 }
 
 // expectOriginal checks the charges and the merchant's balance after a delayed first request (A1).
 // runs reports whether that request is expected to execute.
-func expectOriginal(p Params, r *Result, c *checks, runs bool) {
+func expectOriginal(p Params, r *Result, runs bool) {
 	charges := lateCharges(p, runs)
-	n := int64(len(charges))
-	c.given("charges", chargeList(r.Charges), chargeList(charges))
-	c.given("total charged", dollars(r.ChargedTotal), dollars(p.Amount*n))
-	c.given("requests at the PSP", chargeRequests(r), n)
-	c.chosen("B1, the second attempt", r.response("B1"),
-		"201 SUCCEEDED at "+Seconds(p.ClientTimeout).String())
-	c.chosen("final balance of m1", r.Balances[merchant], p.Opening+p.Amount*n)
-	c.chosen("invariant violation", r.Violation,
-		choose(runs, "double-charge", "none"))
+	r.expectCharges(given, charges...)
+	r.expectTotal(given, p, len(charges))
+	r.given("requests at the PSP", chargeRequests(r), len(charges))
+	r.expectResponse(chosen, "B1, the second attempt", "B1", "201 SUCCEEDED", p.ClientTimeout)
+	r.expectBalance(chosen, p, len(charges))
+	r.expectViolation(choose(runs, "double-charge", "none"))
 }
 
-// lateSuccess returns the expected response to the delayed first request (A1) if it executes.
-func lateSuccess(p Params) string {
-	return "201 SUCCEEDED at " + Seconds(p.QueuedUntil+p.HandOver+2*p.PSPLatency).String()
-}
-
-func expectDeadline(p Params, r *Result, c *checks) {
+func expectDeadline(p Params, r *Result) {
 	late := tooLate(p)
-	want := lateSuccess(p)
+	want, at := "201 SUCCEEDED", p.QueuedUntil+p.HandOver+2*p.PSPLatency
 	if late {
-		want = "503 too-late at " + Seconds(p.QueuedUntil).String()
-		c.given("before any claim: K1's record after A1", r.snapshot("after A1").KeyRecord,
-			KeyRecord{State: "absent"})
-		c.given("A1's claims", timeList(r.timesInStep("A1", "claim")), "never")
-		c.chosen("payments in the ledger", stateList(r.Payments), "pay_9 SUCCEEDED")
+		want, at = "503 too-late", p.QueuedUntil
+		r.given("before any claim: K1's record after A1", r.snapshot("after A1").KeyRecord, keyAbsent)
+		r.given("A1's claims", r.timesInStep("A1", "claim"), "never")
+		r.expectPayments("pay_9 SUCCEEDED")
 	}
 
-	c.given("A1, from the queue", r.response("A1"), want)
-	c.given("response to the status check", r.response("ask"),
-		"404 not-found at "+Seconds(p.ClientTimeout).String())
-	expectOriginal(p, r, c, !late)
+	r.expectResponse(given, "A1, from the queue", "A1", want, at)
+	r.expectResponse(given, "response to the status check", "ask", "404 not-found", p.ClientTimeout)
+	expectOriginal(p, r, !late)
 }
 
-func expectVoid(p Params, r *Result, c *checks) {
+func expectVoid(p Params, r *Result) {
 	expires := p.ClientTimeout + p.KeyWindow
-	from := fromKeyRecord
-	if expires < p.QueuedUntil {
-		from = fromLedgerRow
-	}
+	from := choose(expires < p.QueuedUntil, fromLedgerRow, fromKeyRecord)
 
-	c.given("the status check voids K1", r.response("ask"),
-		"200 VOID at "+Seconds(p.ClientTimeout).String())
-	c.given("pay_7 transitions", transitionList(r.payment("pay_7").Transitions),
-		transitionList([]Transition{{At: Seconds(p.ClientTimeout), To: "VOID", By: "ask"}}))
-	c.given("K1's record before A1", r.snapshot("before A1").KeyRecord,
+	r.expectResponse(given, "the status check voids K1", "ask", "200 VOID", p.ClientTimeout)
+	r.expectTransitions(given, "pay_7 transitions", transition("VOID", p.ClientTimeout, "ask"))
+	r.given("K1's record before A1", r.snapshot("before A1").KeyRecord,
 		KeyRecord{State: "VOID", ExpiresAt: Seconds(expires)})
-	c.given("A1, from the queue", r.response("A1"), "409 void at "+Seconds(p.QueuedUntil).String())
-	c.given("A1 is rejected by", r.response("A1").From, from)
-	c.chosen("payments in the ledger", stateList(r.Payments), "pay_7 VOID, pay_9 SUCCEEDED")
-	expectOriginal(p, r, c, false)
+	r.expectResponse(given, "A1, from the queue", "A1", "409 void", p.QueuedUntil)
+	r.given("A1 is rejected by", r.response("A1").From, from)
+	r.expectPayments("pay_7 VOID, pay_9 SUCCEEDED")
+	expectOriginal(p, r, false)
 }
 
 // raceTimes returns when the delayed first request (A1) claims its idempotency key, inserts its
@@ -216,30 +192,11 @@ func raceTimes(p Params) (claim, row, settled time.Duration) {
 
 func raceSteps(p Params) []step {
 	_, _, settled := raceTimes(p)
-	again := step{do: doPay, node: "api-2", tag: "B1", amount: p.Amount, key: keyK2}
-	keep := step{
-		at:     max(p.StatusCheckAt, settled) + stepGap,
-		do:     doPay,
-		node:   "api-2",
-		tag:    "A2",
-		amount: p.Amount,
-	}
-	done := max(p.StatusCheckAt+p.Network+2*p.PSPLatency, keep.at+p.Network)
-	return append([]step{
-		{
-			at:     0,
-			do:     doPay,
-			node:   "api-1",
-			tag:    "A1",
-			amount: p.Amount,
-			queued: p.QueuedUntil - p.Network,
-			held:   true,
-			faults: []sim.ScriptedFault{
-				{Node: "api-1", Op: opBegin, Do: sim.PauseBefore, For: p.RowAfter},
-			},
-		},
-		{at: p.StatusCheckAt, do: doVoid, node: "api-2", tag: "ask", ifUnused: &again, ifPending: &keep},
-	}, deliverySteps(p, done)...)
+	retry := pay(max(p.StatusCheckAt, settled)+stepGap, "api-2", "A2")
+	ask := request{kind: voidIfUnused, node: "api-2", tag: "ask", ifUnused: payAgain, ifPending: retry}
+	done := max(p.StatusCheckAt+2*p.PSPLatency, retry.at) + p.Network
+	return append([]step{queuedStep(p, opBegin, p.RowAfter), send(p.StatusCheckAt, ask)},
+		deliverySteps(p, done)...)
 }
 
 func raceConstraints(p Params) []constraint {
@@ -263,58 +220,41 @@ func raceConstraints(p Params) []constraint {
 			p.RowAfter < 5*time.Second && p.RowAfter+2*p.PSPLatency < p.Deadline,
 			"row_after + 2·psp_latency < deadline and row_after < 5 s: the first request must finish in time",
 		},
-		{
-			2*p.Network+2*p.PSPLatency < p.WebhookAt,
-			"2·network + 2·psp_latency < webhook_at: the response must precede the webhook",
-		},
+		responseBeforeWebhook(p),
 	}
 }
 
 // expectRace checks the outcome of a race between a delayed payment request and a status query that
 // voids the request's idempotency key if it is unused. The first to insert the payment's unique row
 // wins.
-func expectRace(p Params, r *Result, c *checks) {
+func expectRace(p Params, r *Result) {
 	claim, row, settled := raceTimes(p)
-	ask := Seconds(p.StatusCheckAt)
-	original := p.StatusCheckAt > row
-	charge := Charge{
-		ID:     "ch_1",
-		Key:    "pay_9:charge",
-		At:     Seconds(p.StatusCheckAt + p.Network + p.PSPLatency),
-		Amount: p.Amount,
-	}
-	if original {
-		charge.Key, charge.At = "pay_7:charge", Seconds(row+p.PSPLatency)
-		c.given("the original wins: status check", r.response("ask"), "409 in-progress at "+ask.String())
-		c.given("pay_7 transitions", transitionList(r.payment("pay_7").Transitions),
-			transitionList([]Transition{
-				{At: Seconds(row), To: "PENDING", By: "A1"},
-				{At: Seconds(settled), To: "SUCCEEDED", By: "A1"},
-			}))
-		c.given("the phone keeps K1: A2", r.response("A2"),
-			fmt.Sprintf("201 SUCCEEDED at %s", Seconds(max(p.StatusCheckAt, settled)+stepGap)))
-		c.chosen("A1", r.response("A1"), "201 SUCCEEDED at "+Seconds(settled).String())
-		c.chosen("payments in the ledger", stateList(r.Payments), "pay_7 SUCCEEDED")
+	ask := p.StatusCheckAt
+	if ask > row {
+		r.expectResponse(given, "the original wins: status check", "ask", "409 in-progress", ask)
+		r.expectTransitions(given, "pay_7 transitions",
+			transition("PENDING", row, "A1"),
+			transition("SUCCEEDED", settled, "A1"))
+		r.expectResponse(given, "the phone keeps K1: A2", "A2", "201 SUCCEEDED", max(ask, settled)+stepGap)
+		r.expectResponse(chosen, "A1", "A1", "201 SUCCEEDED", settled)
+		r.expectPayments("pay_7 SUCCEEDED")
+		r.expectCharges(given, charge(p, "pay_7:charge", row+p.PSPLatency))
 	} else {
 		rejectedAt, from := row, fromLedgerRow
-		if p.StatusCheckAt < claim {
+		if ask < claim && claim <= ask+p.KeyWindow { // the claim finds the VOID key record
 			rejectedAt, from = claim, fromKeyRecord
-			if p.StatusCheckAt+p.KeyWindow < claim { // the VOID key record has expired
-				rejectedAt, from = row, fromLedgerRow
-			}
 		}
 
-		c.given("the status check wins", r.response("ask"), "200 VOID at "+ask.String())
-		c.given("pay_7 transitions", transitionList(r.payment("pay_7").Transitions),
-			transitionList([]Transition{{At: ask, To: "VOID", By: "ask"}}))
-		c.given("A1", r.response("A1"), "409 void at "+Seconds(rejectedAt).String())
-		c.given("A1 is rejected by", r.response("A1").From, from)
-		c.chosen("B1, the second attempt", r.response("B1"), "201 SUCCEEDED at "+ask.String())
-		c.chosen("payments in the ledger", stateList(r.Payments), "pay_7 VOID, pay_9 SUCCEEDED")
+		r.expectResponse(given, "the status check wins", "ask", "200 VOID", ask)
+		r.expectTransitions(given, "pay_7 transitions", transition("VOID", ask, "ask"))
+		r.expectResponse(given, "A1", "A1", "409 void", rejectedAt)
+		r.given("A1 is rejected by", r.response("A1").From, from)
+		r.expectResponse(chosen, "B1, the second attempt", "B1", "201 SUCCEEDED", ask)
+		r.expectPayments("pay_7 VOID, pay_9 SUCCEEDED")
+		r.expectCharges(given, charge(p, "pay_9:charge", ask+p.Network+p.PSPLatency))
 	}
 
-	c.given("charges", chargeList(r.Charges), chargeList([]Charge{charge}))
-	c.given("total charged", dollars(r.ChargedTotal), dollars(p.Amount))
-	c.chosen("final balance of m1", r.Balances[merchant], p.Opening+p.Amount)
-	c.chosen("invariant violation", r.Violation, "none")
+	r.expectTotal(given, p, 1)
+	r.expectBalance(chosen, p, 1)
+	r.expectViolation("none")
 }

@@ -13,102 +13,83 @@ import (
 // transactionalID is the Kafka transactional.id of the outbox relay's producer.
 const transactionalID = "relay-1"
 
-// levels maps isolation levels to their names in Kafka's configuration.
-var levels = map[topic.Isolation]string{
-	topic.ReadUncommitted: "read_uncommitted",
-	topic.ReadCommitted:   "read_committed",
-}
+// transactionalLog makes the relay a transactional producer, and the worker a read_committed
+// consumer.
+var transactionalLog = environment{log: &sim.Log{
+	Isolation:       topic.ReadCommitted,
+	TransactionalID: func(process string) string { return choose(process == "relay", transactionalID, "") },
+}}
 
 // logSteps returns the main scenario's steps until the payment settles, followed by three runs of
-// the outbox relay and two of a worker. crashes is the fault to inject into the relay's first run.
-func logSteps(p Params, crashes sim.ScriptedFault) []step {
-	return append(lostResponseSteps(p), []step{
-		{at: p.ResolveAt, do: doResolve, node: "resolver", tag: "resolve"},
-		{at: p.RelayAt, do: doRelay, node: "relay", tag: "relay 1", faults: []sim.ScriptedFault{crashes}},
-		{at: p.RelayAgainAt, do: doRelay, node: "relay", tag: "relay 2"},
-		{at: p.RelayLastAt, do: doRelay, node: "relay", tag: "relay 3"},
-		{at: p.WorkAt, do: doDrain, node: "w1", tag: "work 1"},
-		{at: p.RelayLastAt, do: doDrain, node: "w1", tag: "work 2"},
-	}...)
+// the outbox relay and two of a worker. The relay crashes in its first run: crash says whether
+// before or after its call named op.
+func logSteps(crash, op string) func(Params) []step {
+	fault := sim.ScriptedFault{Node: "relay", Op: op, Do: crash}
+	return func(p Params) []step {
+		return append(lostResponseSteps(p),
+			runOnce(p.RelayAt, "relay", "relay 1", fault),
+			runOnce(p.RelayAgainAt, "relay", "relay 2"),
+			runOnce(p.RelayLastAt, "relay", "relay 3"),
+			drain(p.WorkAt, "w1", "work 1"),
+			drain(p.RelayLastAt, "w1", "work 2"),
+		)
+	}
 }
 
-func logBranches() []scenario {
-	transactional := func(Params) environment {
-		return environment{
-			log: &sim.Log{
-				Isolation: topic.ReadCommitted,
-				TransactionalID: func(process string) string {
-					return map[string]string{"relay": transactionalID}[process]
-				},
-			},
-		}
-	}
-	return []scenario{{
-		id:    "K-idempotent",
-		title: "An idempotent producer restarts",
-		lesson: "The log deduplicates only within a producer session, and the restarted " +
-			"relay has a new one. The inbox prevents a second credit.",
-		constraints: mainConstraints,
-		world:       func(Params) environment { return environment{log: &sim.Log{}} },
-		steps: func(p Params) []step {
-			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: sim.OpLogAppend, Do: sim.CrashAfter})
-		},
-		expect: func(p Params, r *Result, c *checks) { expectLog(p, r, c, "session", false) },
-	}, {
-		id:    "K-txn-committed",
-		title: "A transactional producer crashes after its commit",
-		lesson: "The log's transaction does not cover the outbox row, so the event is " +
-			"sent again. The inbox prevents a second credit.",
-		constraints: mainConstraints,
-		world:       transactional,
-		steps: func(p Params) []step {
-			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: sim.OpLogCommit, Do: sim.CrashAfter})
-		},
-		expect: func(p Params, r *Result, c *checks) { expectLog(p, r, c, transactionalID, false) },
-	}, {
-		id:    "K-txn-open",
-		title: "A transactional producer crashes before its commit",
-		lesson: "The next session aborts the open transaction. Only read_committed " +
-			"consumers avoid the duplicate.",
-		constraints: mainConstraints,
-		world:       transactional,
-		steps: func(p Params) []step {
-			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: sim.OpLogCommit, Do: sim.CrashBefore})
-		},
-		expect: func(p Params, r *Result, c *checks) { expectLog(p, r, c, transactionalID, true) },
-	}}
-}
+var logBranches = []scenario{{
+	id:    "K-idempotent",
+	title: "An idempotent producer restarts",
+	lesson: "The log deduplicates only within a producer session, and the restarted " +
+		"relay has a new one. The inbox prevents a second credit.",
+	constraints: mainConstraints,
+	world:       environment{log: &sim.Log{}},
+	steps:       logSteps(sim.CrashAfter, sim.OpLogAppend),
+	expect:      func(p Params, r *Result) { expectLog(p, r, false, false) },
+}, {
+	id:    "K-txn-committed",
+	title: "A transactional producer crashes after its commit",
+	lesson: "The log's transaction does not cover the outbox row, so the event is " +
+		"sent again. The inbox prevents a second credit.",
+	constraints: mainConstraints,
+	world:       transactionalLog,
+	steps:       logSteps(sim.CrashAfter, sim.OpLogCommit),
+	expect:      func(p Params, r *Result) { expectLog(p, r, true, false) },
+}, {
+	id:    "K-txn-open",
+	title: "A transactional producer crashes before its commit",
+	lesson: "The next session aborts the open transaction. Only read_committed " +
+		"consumers avoid the duplicate.",
+	constraints: mainConstraints,
+	world:       transactionalLog,
+	steps:       logSteps(sim.CrashBefore, sim.OpLogCommit),
+	expect:      func(p Params, r *Result) { expectLog(p, r, true, true) },
+}}
 
-// readLog records what a new consumer of the Kafka-like log reads at each isolation level.
-func (st *stage) readLog() {
-	for _, level := range []topic.Isolation{topic.ReadUncommitted, topic.ReadCommitted} {
-		var sessions []topic.Session
-		var seen []string
-		for _, r := range st.w.ReadLog(level) {
-			if !slices.Contains(sessions, r.Session) {
-				sessions = append(sessions, r.Session)
-			}
-			by := fmt.Sprintf("session %d", slices.Index(sessions, r.Session)+1)
-			if st.env.log.TransactionalID != nil {
-				by = fmt.Sprintf("%s, epoch %d", transactionalID, r.Session.Epoch)
-			}
-			seen = append(seen, fmt.Sprintf("%s (%s)", st.names.show(r.ID), by))
+// readLog records what a new consumer of the Kafka-like log reads at an isolation level. name is the
+// level's name in Kafka's configuration.
+func (st *stage) readLog(name string, level topic.Isolation) {
+	var sessions []topic.Session
+	var seen []string
+	for _, r := range st.w.ReadLog(level) {
+		if !slices.Contains(sessions, r.Session) {
+			sessions = append(sessions, r.Session)
 		}
-
-		st.setFinal(levels[level]+" sees", strings.Join(seen, ", "))
+		by := fmt.Sprintf("session %d", slices.Index(sessions, r.Session)+1)
+		if st.env.log.TransactionalID != nil {
+			by = fmt.Sprintf("%s, epoch %d", transactionalID, r.Session.Epoch)
+		}
+		seen = append(seen, fmt.Sprintf("%s (%s)", st.names.show(r.ID), by))
 	}
+
+	st.setFinal(name+" sees", strings.Join(seen, ", "))
 }
 
 // expectLog checks the Kafka-like log after the outbox relay has crashed on its first run and
-// resent the event once its lease expired. by is the expected name of the records' producer. open
-// means that the crash left the first log transaction uncommitted.
-func expectLog(p Params, r *Result, c *checks, by string, open bool) {
+// resent the event once its lease expired. transactional reports whether its producer is
+// transactional, and open whether the crash left the first log transaction uncommitted.
+func expectLog(p Params, r *Result, transactional, open bool) {
 	settled := predict(p, byID).settledAt
-	sends := []time.Duration{p.RelayAt}
-	if settled > p.RelayAt {
-		sends = nil
-	}
-
+	sends := choose(settled > p.RelayAt, nil, instants{p.RelayAt})
 	for _, at := range []time.Duration{p.RelayAgainAt, p.RelayLastAt} {
 		if at >= settled && (len(sends) == 0 || at > p.RelayAt+p.RelayLease) {
 			sends = append(sends, at)
@@ -116,34 +97,25 @@ func expectLog(p Params, r *Result, c *checks, by string, open bool) {
 		}
 	}
 
-	var all []string
-	for i := range sends {
-		name := fmt.Sprintf("%s, epoch %d", by, i)
-		if by != transactionalID {
-			name = fmt.Sprintf("%s %d", by, i+1)
+	var all, committed []string
+	var deliveries instants
+	for i, at := range sends {
+		record := fmt.Sprintf("ev_7 (session %d)", i+1)
+		if transactional {
+			record = fmt.Sprintf("ev_7 (%s, epoch %d)", transactionalID, i)
 		}
-		all = append(all, "ev_7 ("+name+")")
-	}
-
-	seen, committed := sends, all
-	if open && len(sends) > 0 && sends[0] == p.RelayAt {
-		seen, committed = sends[1:], all[1:]
-	}
-
-	c.given("read_uncommitted sees", r.final("read_uncommitted sees"), strings.Join(all, ", "))
-	c.given("read_committed sees", r.final("read_committed sees"), strings.Join(committed, ", "))
-	var deliveries []time.Duration
-	for _, at := range seen {
-		when := p.WorkAt
-		if at > p.WorkAt {
-			when = p.RelayLastAt
+		all = append(all, record)
+		if !open || at != p.RelayAt {
+			committed = append(committed, record)
+			deliveries = append(deliveries, choose(at > p.WorkAt, p.RelayLastAt, p.WorkAt))
 		}
-		deliveries = append(deliveries, when)
 	}
 
-	c.chosen("deliveries", timeList(r.times("receive")), timeList(deliveries))
-	c.chosen("pushes", timeList(r.times("push")), timeList(deliveries[:min(1, len(deliveries))]))
-	expectEnd(p, r, c)
-	c.given("total charged", r.ChargedTotal, p.Amount)
-	c.chosen("invariant violation", r.Violation, "none")
+	r.expectFinal(given, "read_uncommitted sees", strings.Join(all, ", "))
+	r.expectFinal(given, "read_committed sees", strings.Join(committed, ", "))
+	r.chosen("deliveries", r.times("receive"), deliveries)
+	r.chosen("pushes", r.times("push"), deliveries[:min(1, len(deliveries))])
+	expectEnd(p, r)
+	r.given("total charged", r.ChargedTotal, p.Amount)
+	r.expectViolation("none")
 }

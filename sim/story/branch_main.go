@@ -16,85 +16,68 @@ var (
 	workerCrash = sim.ScriptedFault{Node: "w1", Op: sim.OpPushSend, Do: sim.CrashAfter}
 )
 
-// lostResponseSteps returns the first part of the main scenario (timeline events 1 to 9): the
-// payment provider charges the card, the provider's response is lost, and the buyer's phone
-// retries.
+// lostResponseSteps returns the first part of the main scenario (timeline events 1 to 11): the
+// payment provider charges the card, its response is lost, the buyer's phone retries, and
+// background recovery settles the payment.
 func lostResponseSteps(p Params) []step {
 	return []step{
-		{
-			at:     0,
-			do:     doPay,
-			node:   "api-1",
-			tag:    "A1",
-			amount: p.Amount,
-			lost:   true,
-			faults: []sim.ScriptedFault{loseReply},
-		},
-		{at: p.CopyAt, do: doDuplicate, node: "api-2", tag: "A1′", amount: p.Amount},
-		{at: p.CopyAt, do: doSnapshot, tag: "P1", shown: p.CopyAt},
-		{at: p.ClientTimeout, do: doPay, node: "api-2", tag: "A2", amount: p.Amount},
-		{at: p.ClientTimeout + 2*p.Network, do: doSnapshot, tag: "P2", shown: p.ClientTimeout},
+		send(0, request{node: "api-1", tag: "A1", lost: true, faults: []sim.ScriptedFault{loseReply}}),
+		duplicate(p.CopyAt, "api-2"),
+		snapshot(p.CopyAt, "P1", 0),
+		pay(p.ClientTimeout, "api-2", "A2"),
+		snapshot(p.ClientTimeout, "P2", 2*p.Network),
+		runOnce(p.ResolveAt, "resolver", "resolve"),
 	}
 }
 
-// recoverySteps returns the second part of the main scenario (timeline events 10 to 19): background
-// recovery settles the payment, the outbox relay sends the payment's event three times, and workers
-// consume it.
-func recoverySteps(p Params) []step {
-	return []step{
-		{at: p.ResolveAt, do: doResolve, node: "resolver", tag: "resolve"},
-		{
-			at:     p.RelayAt,
-			do:     doRelay,
-			node:   "relay",
-			tag:    "relay 1",
-			faults: []sim.ScriptedFault{relayCrash},
-		},
-		{
-			at:     p.RelayAgainAt,
-			do:     doRelay,
-			node:   "relay",
-			tag:    "relay 2",
-			faults: []sim.ScriptedFault{relayCrash},
-		},
-		{at: p.RelayAgainAt, do: doSnapshot, tag: "P3", shown: p.RelayAgainAt},
-		{at: p.WorkAt, do: doWork, node: "w1", tag: "work 1", faults: []sim.ScriptedFault{workerCrash}},
-		{at: p.WorkAt + p.Visibility, do: doDrain, node: "w2", tag: "work 2"},
-		{at: p.WorkAt + p.Visibility, do: doSnapshot, tag: "P4", shown: p.WorkAt + p.Visibility},
-		{at: p.RelayLastAt, do: doRelay, node: "relay", tag: "relay 3"},
-		{at: p.RelayLastAt, do: doDrain, node: "w2", tag: "work 3"},
-		{at: p.RelayLastAt, do: doSnapshot, tag: "after 19", shown: p.RelayLastAt},
-	}
+// redeliverySteps returns the main scenario up to timeline event 19. After [lostResponseSteps], the
+// outbox relay sends the payment's event three times, and workers consume it. fault is injected
+// into the first worker (w1).
+func redeliverySteps(p Params, fault sim.ScriptedFault) []step {
+	return append(lostResponseSteps(p),
+		runOnce(p.RelayAt, "relay", "relay 1", relayCrash),
+		runOnce(p.RelayAgainAt, "relay", "relay 2", relayCrash),
+		snapshot(p.RelayAgainAt, "P3", 0),
+		runOnce(p.WorkAt, "w1", "work 1", fault),
+		drain(p.WorkAt+p.Visibility, "w2", "work 2"),
+		snapshot(p.WorkAt+p.Visibility, "P4", 0),
+		runOnce(p.RelayLastAt, "relay", "relay 3"),
+		drain(p.RelayLastAt, "w2", "work 3"),
+		snapshot(p.RelayLastAt, "after 19", 0),
+	)
 }
 
 // mainSteps returns all steps of the main scenario, in which one payment is retried at every hop.
 func mainSteps(p Params) []step {
-	return append(append(lostResponseSteps(p), recoverySteps(p)...), []step{
-		{at: p.RetryAt, do: doPay, node: "api-1", tag: "A3", amount: p.Amount},
-		{at: p.RetryAt + 2*p.Network + 2*p.PSPLatency, do: doSnapshot, tag: "P6", shown: p.RetryAt},
-	}...)
+	return append(redeliverySteps(p, workerCrash),
+		pay(p.RetryAt, "api-1", "A3"),
+		snapshot(p.RetryAt, "P6", 2*p.Network+2*p.PSPLatency),
+	)
 }
 
 // mainNumbers holds the rules that group the lines of the main scenario's timeline into 20 numbered
 // events, from the buyer's first tap to the last retry.
 var mainNumbers = []eventRule{
-	{n: 1, tag: "A1", ops: []string{"tap"}},
-	{n: 2, tag: "A1", ops: []string{"claim"}, where: "api-1"},
-	{n: 3, tag: "A1", ops: []string{"row"}},
-	{n: 4, ops: []string{"charge"}},
+	{n: 1, tag: "A1", op: "tap"},
+	{n: 2, tag: "A1", op: "claim", where: "api-1"},
+	{n: 3, tag: "A1", op: "row"},
+	{n: 4, op: "charge"},
 	{n: 5, tag: "A1′", where: "api-2"},
-	{n: 6, ops: []string{"lost"}},
-	{n: 8, tag: "A1", ops: []string{"complete", "answer"}},
-	{n: 7, tag: "A1", ops: []string{"settle", "deadline"}},
+	{n: 6, op: "lost"},
+	{n: 8, tag: "A1", op: "complete"},
+	{n: 8, tag: "A1", op: "answer"},
+	{n: 7, tag: "A1", op: "settle"},
+	{n: 7, tag: "A1", op: "deadline"},
 	{n: 9, tag: "A2", where: "api-2"},
-	{n: 10, ops: []string{"adopt", "replay"}},
+	{n: 10, op: "adopt"},
+	{n: 10, op: "replay"},
 	{n: 11, tag: "resolver"},
 	{n: 11, tag: "resolve"},
 	{n: 12, tag: "relay 1"},
 	{n: 13, tag: "webhook"},
 	{n: 14, tag: "relay 2"},
-	{n: 15, tag: "work 1", ops: []string{"receive"}},
-	{n: 16, tag: "work 1", ops: []string{"inbox"}},
+	{n: 15, tag: "work 1", op: "receive"},
+	{n: 16, tag: "work 1", op: "inbox"},
 	{n: 17, tag: "work 1"},
 	{n: 18, tag: "work 2"},
 	{n: 19, tag: "relay 3"},
@@ -158,166 +141,130 @@ func notAtSettlement(p Params, sent time.Duration, what string) constraint {
 	}
 }
 
-func mainBranches() []scenario {
-	return []scenario{{
-		id:    "main",
-		title: "One payment, retried at every hop",
-		lesson: "Responses are lost at almost every hop, yet there is one charge, one " +
-			"credit and one notification.",
-		constraints: mainConstraints,
-		steps:       mainSteps,
-		numbers:     mainNumbers,
-		expect: func(p Params, r *Result, c *checks) {
-			q := predict(p, byID)
-			expectSettlement(p, r, c, q)
-			expectKeys(p, r, c, q)
-			expectDelivery(p, r, c, q)
-			hook := choose(q.settledBy == "resolver", "late", "moves")
-			c.given("the webhook", fmt.Sprint(r.Webhooks),
-				fmt.Sprint([]Webhook{{Seconds(p.WebhookAt), hook}}))
-			expectLate(p, r, c, q)
-		},
-	}}
+var mainBranch = scenario{
+	id:    "main",
+	title: "One payment, retried at every hop",
+	lesson: "Responses are lost at almost every hop, yet there is one charge, one " +
+		"credit and one notification.",
+	constraints: mainConstraints,
+	steps:       mainSteps,
+	numbers:     mainNumbers,
+	expect: func(p Params, r *Result) {
+		q := predict(p, byID)
+		expectSettlement(p, r, q)
+		expectKeys(p, r, q)
+		expectDelivery(p, r, q)
+		r.given("the webhook", r.Webhooks, []Webhook{q.webhook})
+		expectLate(p, r, q)
+	},
 }
 
 // expectSettlement checks that the card was charged once, and that the payment's state changes and
 // the responses to the network's duplicate (A1′) and the phone's retry (A2) are as predicted in q.
-func expectSettlement(p Params, r *Result, c *checks, q prediction) {
-	c.given("charges", chargeList(r.Charges),
-		fmt.Sprintf("ch_1 (pay_7:charge) %s at %s", amount(p.Amount), Seconds(q.chargedAt)))
-	c.given("total charged", r.ChargedTotal, p.Amount)
-	c.given("A1′, the network duplicate", r.response("A1′"),
-		fmt.Sprintf("%s at %s", q.duplicateResponse(p), Seconds(p.CopyAt)))
-	c.given("A2, the phone's retry", r.response("A2"),
-		fmt.Sprintf("%s at %s", q.retryResponse(p), Seconds(p.ClientTimeout)))
+func expectSettlement(p Params, r *Result, q prediction) {
+	r.expectCharges(given, firstCharge(p))
+	r.given("total charged", r.ChargedTotal, p.Amount)
+	r.expectResponse(given, "A1′, the network duplicate", "A1′",
+		choose(p.CopyAt < q.leaseEnd, "409 in-progress", "202 PROCESSING"), p.CopyAt)
+	r.expectResponse(given, "A2, the phone's retry", "A2", q.responseTo(p, p.ClientTimeout), p.ClientTimeout)
+
 	p1, p2 := r.snapshot("P1"), r.snapshot("P2")
+	chargedAtP1 := choose(p.Network+p.PSPLatency <= p.CopyAt, 1, 0)
 	if p.CopyAt < q.leaseEnd {
-		c.given("P1: the ledger", p1.Ledger, "PENDING")
-		c.given("P1: the phone's last response", p1.LastResponse, "nothing")
+		r.given("P1: the ledger", p1.Ledger, "PENDING")
+		r.given("P1: the phone's last response", p1.LastResponse, "nothing")
 	}
 
-	c.given("P1: charges", p1.Charges, countUntil([]time.Duration{q.chargedAt}, p.CopyAt))
-	if done := p.ClientTimeout + p.Network; done > q.leaseEnd && done < min(p.ResolveAt, p.WebhookAt) {
-		c.given("P2: the ledger", p2.Ledger, "UNKNOWN")
-		c.given("P2: requests at the PSP", p2.PSPRequests, 1)
+	r.given("P1: charges", p1.Charges, chargedAtP1)
+	if q.unknownAtRetry {
+		r.given("P2: the ledger", p2.Ledger, "UNKNOWN")
+		r.given("P2: requests at the PSP", p2.PSPRequests, 1)
 	}
 
-	transitions := r.payment("pay_7").Transitions
-	c.given("payment transitions", transitionList(transitions), expectedTransitions(q))
-	c.given("requests with the charge's key", chargeRequests(r), q.pspRequests)
-	c.given("P1: requests at the PSP", p1.PSPRequests, countUntil([]time.Duration{q.chargedAt}, p.CopyAt))
+	r.expectTransitions(given, "payment transitions",
+		transition("PENDING", p.Network, "A1"),
+		transition("UNKNOWN", q.leaseEnd, "A1"),
+		transition("SUCCEEDED", q.settledAt, q.settledBy))
+	r.given("requests with the charge's key", chargeRequests(r), q.pspRequests)
+	r.given("P1: requests at the PSP", p1.PSPRequests, chargedAtP1)
 	if q.pspRequests == 2 {
-		c.given("the resolver takes over", timeList(r.times("adopt")),
-			timeList([]time.Duration{p.ResolveAt}))
+		r.given("the resolver takes over", r.times("adopt"), instants{p.ResolveAt})
 	}
 
-	c.given("pay_7 is derived from the scope", r.id("pay_7"), retrytype.DeriveScoped("pay", scopeK1))
-	c.chosen("invariant violation", r.Violation, "none")
-}
-
-// expectedTransitions formats the payment's expected state changes: PENDING, then UNKNOWN if the
-// request's deadline passes before the payment settles, then SUCCEEDED.
-func expectedTransitions(q prediction) string {
-	transitions := []Transition{{At: Seconds(q.arrived), To: "PENDING", By: "A1"}}
-	if q.leaseEnd < q.settledAt {
-		transitions = append(transitions, Transition{At: Seconds(q.leaseEnd), To: "UNKNOWN", By: "A1"})
-	}
-	return transitionList(append(transitions,
-		Transition{At: Seconds(q.settledAt), To: "SUCCEEDED", By: q.settledBy}))
+	id := first(r.IDs, func(n Name) bool { return n.Name == "pay_7" }).ID
+	r.given("pay_7 is derived from the scope", id, retrytype.DeriveScoped("pay", scopeK1))
+	r.expectViolation("none")
 }
 
 // expectKeys checks the idempotency key's record while the first request is in progress and after
 // the phone's retry.
-func expectKeys(p Params, r *Result, c *checks, q prediction) {
+func expectKeys(p Params, r *Result, q prediction) {
 	if p.CopyAt < q.leaseEnd {
-		c.given("P1: the key record", r.snapshot("P1").KeyRecord,
+		r.given("P1: the key record", r.snapshot("P1").KeyRecord,
 			KeyRecord{State: "IN_PROGRESS", Owner: "A1", Until: Seconds(q.leaseEnd)})
 	}
-	if done := p.ClientTimeout + p.Network; done > q.leaseEnd && done < min(p.ResolveAt, p.WebhookAt) {
-		c.given("P2: the key record", r.snapshot("P2").KeyRecord,
-			KeyRecord{State: "COMPLETE", Holds: holdsPending, ExpiresAt: Seconds(q.expires)})
+	if q.unknownAtRetry {
+		r.given("P2: the key record", r.snapshot("P2").KeyRecord, q.pendingRecord())
 	}
 }
 
 // expectDelivery checks the delivery of the payment's event against the prediction q: the outbox
 // rows, the queue's messages, the merchant's credit and the buyer's notification.
-func expectDelivery(p Params, r *Result, c *checks, q prediction) {
+func expectDelivery(p Params, r *Result, q prediction) {
 	p3, p4, last := r.snapshot("P3"), r.snapshot("P4"), r.snapshot("after 19")
-	sent, stored := countUntil(q.sends, p.RelayAgainAt), countUntil(q.stored, p.RelayAgainAt)
-	c.given("P3: sends and messages", fmt.Sprint(p3.Queue.Sends, " ", p3.Queue.Stored),
-		fmt.Sprint(sent, " ", stored))
-	c.given("P3: outbox rows", p3.OutboxRows, outboxRows(q, p.RelayAgainAt))
-	work := p.WorkAt + p.Visibility
-	if work < p.RelayLastAt {
-		c.given("P4: m1", p4.Balances[merchant], p.Opening+p.Amount*credits(q, work))
-		c.given("P4: notifications shown, alerts",
-			fmt.Sprint(p4.Notifications.Shown, " ", p4.Notifications.Alerts),
-			fmt.Sprint(min(1, countUntil(q.alerts, work)), " ", countUntil(q.alerts, work)))
-		c.given("P4: outbox rows", p4.OutboxRows, outboxRows(q, work))
-		c.given("P4: the notification record", p4.Intent,
-			choose(credits(q, work) == 1, "SENT", "none"))
+	sent, stored := q.sends.countUntil(p.RelayAgainAt), q.stored.countUntil(p.RelayAgainAt)
+	r.given("P3: sends and messages", fmt.Sprint(p3.Queue.Sends, p3.Queue.Stored),
+		fmt.Sprint(sent, stored))
+	r.given("P3: outbox rows", p3.OutboxRows, choose(q.settledAt <= p.RelayAgainAt, 1, 0))
+	if work := p.WorkAt + p.Visibility; work < p.RelayLastAt {
+		credits, alerts := min(1, q.deliveries.countUntil(work)), q.alerts.countUntil(work)
+		r.given("P4: m1", p4.Balances[merchant], p.Opening+p.Amount*credits)
+		r.given("P4: notifications shown, alerts",
+			fmt.Sprint(p4.Notifications.Shown, p4.Notifications.Alerts),
+			fmt.Sprint(min(1, alerts), alerts))
+		r.given("P4: outbox rows", p4.OutboxRows, choose(q.settledAt <= work, 1, 0))
+		r.given("P4: the notification record", p4.Intent,
+			choose(credits == 1, "SENT", "none"))
 	}
 
-	c.given("after 19: sends and messages", fmt.Sprint(last.Queue.Sends, " ", last.Queue.Stored),
-		fmt.Sprint(len(q.sends), " ", len(q.stored)))
-	rows := outboxRows(q, p.RelayLastAt)
+	r.given("after 19: sends and messages", fmt.Sprint(last.Queue.Sends, last.Queue.Stored),
+		fmt.Sprint(len(q.sends), len(q.stored)))
+	rows := choose(q.settledAt <= p.RelayLastAt, 1, 0)
 	if n := len(q.sends); n > 0 && q.sends[n-1] == p.RelayLastAt {
 		rows = 0 // the relay survives this send and deletes the row
 	}
 
-	c.given("after 19: outbox rows", last.OutboxRows, rows)
-	c.given("deliveries", timeList(r.times("receive")), timeList(q.deliveries))
-	c.given("pushes", timeList(r.times("push")), timeList(q.alerts))
-	c.given("the screen", fmt.Sprint(r.Screen),
-		fmt.Sprint([]Shown{
-			{
-				ReplaceID: "pay_7",
-				Body:      fmt.Sprintf("USD %d.%02d for order %s", p.Amount/100, p.Amount%100, order),
-			},
-		}))
-	expectEnd(p, r, c)
+	r.given("after 19: outbox rows", last.OutboxRows, rows)
+	r.given("deliveries", r.times("receive"), q.deliveries)
+	r.given("pushes", r.times("push"), q.alerts)
+	body := fmt.Sprintf("USD %d.%02d for order %s", p.Amount/100, p.Amount%100, order)
+	r.given("the screen", r.Screen, []Shown{{ReplaceID: "pay_7", Body: body}})
+	expectEnd(p, r)
 }
 
 // expectEnd checks that a scenario ends with exactly one merchant credit and one notification.
-func expectEnd(p Params, r *Result, c *checks) {
-	c.given("credits", creditList(r.Credits), fmt.Sprintf("%s to m1 for ev_7", amount(p.Amount)))
-	c.given("final balance of m1", r.Balances[merchant], p.Opening+p.Amount)
-	c.given("notifications on the screen", r.Notifications.Shown, 1)
-}
-
-// outboxRows returns the expected number of outbox rows at the given time. That time must precede
-// the relay's third send of the payment's event, after which the row is deleted.
-func outboxRows(q prediction, at time.Duration) int {
-	if q.settledAt <= at {
-		return 1
-	}
-	return 0
-}
-
-func credits(q prediction, at time.Duration) int64 {
-	if q.credited > 0 && q.credited <= at {
-		return 1
-	}
-	return 0
+func expectEnd(p Params, r *Result) {
+	r.expectCredits(given, p, 1)
+	r.expectBalance(given, p, 1)
+	r.given("notifications on the screen", r.Notifications.Shown, 1)
 }
 
 // expectLate checks that the retry that the buyer sends hours later (A3) gets the payment's result
 // without a new charge.
-func expectLate(p Params, r *Result, c *checks, q prediction) {
+func expectLate(p Params, r *Result, q prediction) {
 	arrival := p.RetryAt + p.Network
-	c.given("A3, hours later", r.response("A3"),
-		fmt.Sprintf("%s at %s", q.responseAt(arrival), Seconds(p.RetryAt)))
-	c.given("source of A3's response", r.response("A3").From, q.lateRetrySource(p))
-	expires := Seconds(arrival + p.KeyWindow)
-	if q.keyRetained(arrival) {
-		expires = Seconds(q.expires)
-	}
+	r.expectResponse(given, "A3, hours later", "A3", q.responseTo(p, p.RetryAt), p.RetryAt)
 
-	if arrival >= q.settledAt && q.settledBy == "resolver" {
-		c.given("P6: the key record", r.snapshot("P6").KeyRecord,
+	// Recovery stores the final response in the key's record. A webhook does not.
+	stored, retained := arrival >= q.settledAt && q.settledBy == "resolver", q.keyRetained(arrival)
+	r.given("source of A3's response", r.response("A3").From,
+		choose(stored && retained, fromKeyRecord, fromLedgerRow))
+	if stored {
+		expires := Seconds(choose(retained, q.expires, arrival+p.KeyWindow))
+		r.given("P6: the key record", r.snapshot("P6").KeyRecord,
 			KeyRecord{State: "COMPLETE", Holds: holdsFinal, ExpiresAt: expires})
 	}
 
-	c.given("P6: requests at the PSP", r.snapshot("P6").PSPRequests, q.pspRequests)
-	c.given("P6: charges", r.snapshot("P6").Charges, 1)
+	r.given("P6: requests at the PSP", r.snapshot("P6").PSPRequests, q.pspRequests)
+	r.given("P6: charges", r.snapshot("P6").Charges, 1)
 }

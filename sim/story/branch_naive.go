@@ -1,7 +1,6 @@
 package story
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/sim"
+	"github.com/retryproof/retryproof/sim/topic"
 )
 
 // errPSPTimeout reports that the payment provider did not respond before the deadline. Only the
@@ -19,10 +19,11 @@ var errPSPTimeout = errors.New("the payment provider timed out")
 // server is a simulated API server that calls the payment provider directly. It runs one of the
 // simplified designs that are compared with the payment service.
 type server struct {
-	name string
-	p    *sim.Process
-	d    payments.Deps
+	p *sim.Process
+	d payments.Deps
 }
+
+func (s server) randomID(prefix string) string { return prefix + "-" + entropy.Token(s.d.Rand)[:8] }
 
 // naive is the harness for the simplified designs that are compared with the payment service, such
 // as charging without an idempotency key. It simulates two servers, the payment provider and a
@@ -32,7 +33,12 @@ type naive struct {
 	servers []server
 	// ordered reports whether the design under test created the buyer's order.
 	ordered bool
-	// records is the number of records in the Kafka-like log of the "exactly-once broker" design.
+	// locked reports whether a server of the "lock around the call" design holds the lock.
+	locked bool
+	// log and session are the Kafka-like log and the producer of the "exactly-once broker" design,
+	// and records is the number of records in that log.
+	log     *topic.Topic
+	session topic.Session
 	records int
 	// calls is the number of charge requests that were sent without a key.
 	calls int
@@ -43,10 +49,11 @@ type naive struct {
 const throwawayKey = "throwaway-"
 
 func newNaive(st *stage) *naive {
-	n := &naive{st: st}
+	n := &naive{st: st, log: topic.New(1, time.Minute)}
+	n.session = n.log.Open("")
 	for _, name := range []string{"api-1", "api-2"} {
 		p, d := st.w.AddProcess(name)
-		n.servers = append(n.servers, server{name, p, d})
+		n.servers = append(n.servers, server{p, d})
 	}
 
 	if st.p.Opening > 0 {
@@ -58,8 +65,10 @@ func newNaive(st *stage) *naive {
 // charge makes server s charge the card at the payment provider, within the request deadline. key
 // is the charge's idempotency key, or "" for none.
 func (n *naive) charge(s server, key string) error {
-	return n.chargeAs(s, key, "order-"+order+"-"+entropy.Token(s.d.Rand)[:8])
+	return n.chargeAs(s, key, s.randomID("order-"+order))
 }
+
+func (n *naive) chargeWithoutKey(s server) error { return n.charge(s, "") }
 
 // chargeAs charges the card like [naive.charge], but labels the charge with the given order
 // reference instead of a random one.
@@ -69,15 +78,9 @@ func (n *naive) chargeAs(s server, key, reference string) error {
 		key = fmt.Sprint(throwawayKey, n.calls)
 	}
 
-	ctx, cancel := s.d.Clock.WithTimeout(context.Background(), n.st.p.Deadline)
+	ctx, cancel := s.d.Clock.WithTimeout(background, n.st.p.Deadline)
 	defer cancel()
-	c, err := s.d.PSP.Charge(ctx, psp.ChargeRequest{
-		Key:       key,
-		Reference: reference,
-		Amount:    n.st.p.Amount,
-		Currency:  currency,
-		Method:    method,
-	})
+	c, err := s.d.PSP.Charge(ctx, n.st.chargeRequest(key, reference))
 	if err != nil {
 		return errPSPTimeout
 	}
@@ -88,31 +91,32 @@ func (n *naive) chargeAs(s server, key, reference string) error {
 	return nil
 }
 
+// chargeRequest returns the provider request for the scenario's payment.
+func (st *stage) chargeRequest(key, reference string) psp.ChargeRequest {
+	return psp.ChargeRequest{
+		Key:       key,
+		Reference: reference,
+		Amount:    st.p.Amount,
+		Currency:  currency,
+		Method:    method,
+	}
+}
+
 // pay sends a payment request from the buyer's phone to server s, which runs handle after the
-// network latency plus an extra delay of wait.
-func (n *naive) pay(tag string, s server, wait time.Duration, handle func(server) error) {
-	st, sent := n.st, n.st.w.Now()
-	st.addLine("phone", tag, "tap",
-		fmt.Sprintf("sends %s: order %s, %s, without a key", tag, order, dollars(st.p.Amount)))
-	st.w.Go(s.p, st.p.Network+wait, func() {
-		a := Response{
-			Request:   tag,
-			At:        Seconds(sent),
-			Status:    201,
-			BodyState: "SUCCEEDED",
-			From:      "charge",
-		}
-		if err := handle(s); err != nil {
-			a.Status, a.BodyState, a.From = 504, "", ""
-			a.Code = "timeout"
+// network latency plus an extra delay of wait. The order is created if handle returns nil.
+func (n *naive) pay(tag string, s server, wait time.Duration, handle func(*naive, server) error) {
+	what := fmt.Sprintf("sends %s: order %s, %s, without a key", tag, order, dollars(n.st.p.Amount))
+	n.st.call(request{tag: tag, queued: wait}, s.p, what, func(a *Response) {
+		if err := handle(n, s); err != nil {
+			a.Status, a.Code, a.Lost = 504, "timeout", true
+		} else {
+			a.Status, a.BodyState, a.From = 201, "SUCCEEDED", fromCharge
+			n.ordered = true
 		}
 
 		if wait > 0 {
-			a.At = st.now()
+			a.At = n.st.now()
 		}
-
-		a.Lost = a.Status == 504 || st.w.Now()+st.p.Network > sent+st.p.ClientTimeout
-		st.recordResponse(s.name, step{}, a, "")
 	})
 }
 
@@ -126,14 +130,10 @@ func (n *naive) finish() {
 // the buyer has paid again, so the card is charged twice.
 func runNaive(st *stage) {
 	n, p := newNaive(st), st.p
-	pay := func(s server) error { return n.order(n.charge(s, "")) }
 	wait := p.QueuedUntil - p.Network + p.HandOver
 	st.runAt(0, func() {
-		st.w.After(p.Network, func() {
-			st.addLine("api-1", "A1", "wait",
-				"A1 waits in the queue until "+Seconds(p.QueuedUntil).String())
-		})
-		n.pay("A1", n.servers[0], wait, pay)
+		st.recordWait()
+		n.pay("A1", n.servers[0], wait, (*naive).chargeWithoutKey)
 	})
 	st.runAt(p.ClientTimeout, func() {
 		if st.lastResponse != "nothing" {
@@ -144,9 +144,9 @@ func runNaive(st *stage) {
 			ask.Status, ask.Code, ask.BodyState = 200, "", "SUCCEEDED"
 		}
 		st.responses = append(st.responses, ask)
-		st.addLine("phone", "ask", "ask", "times out on A1 and checks its status: "+ask.summary())
+		st.addLine("phone", "ask", "ask", "times out on A1 and checks its status: %s", ask.summary())
 		if !n.ordered {
-			n.pay("B1", n.servers[1], 0, pay)
+			n.pay("B1", n.servers[1], 0, (*naive).chargeWithoutKey)
 		}
 	})
 	n.finish()
@@ -159,10 +159,7 @@ func naiveConstraints(p Params) []constraint {
 			p.QueuedUntil > p.Network,
 			"network < queued_until: a request cannot leave the server's queue before it arrives",
 		},
-		{
-			2*p.PSPLatency < p.Deadline,
-			"2·psp_latency < deadline: the payment provider must respond before the deadline",
-		},
+		providerInTime(p),
 		{
 			p.Network+p.Deadline < p.ClientTimeout,
 			"network + deadline < client_timeout: the server must time out before the phone",
@@ -175,42 +172,33 @@ func naiveConstraints(p Params) []constraint {
 	}
 }
 
-func naiveBranches() []scenario {
-	return []scenario{{
-		id:    "naive",
-		title: "No idempotency keys, and an original delayed past its retry",
-		lesson: "Every component behaves reasonably, but without a key none can detect " +
-			"that both requests are the same payment.",
-		constraints: naiveConstraints,
-		program:     runNaive,
-		expect:      expectNaive,
-	}}
-}
+var naiveBranches = []scenario{{
+	id:    "naive",
+	title: "No idempotency keys, and an original delayed past its retry",
+	lesson: "Every component behaves reasonably, but without a key none can detect " +
+		"that both requests are the same payment.",
+	constraints: naiveConstraints,
+	program:     runNaive,
+	expect:      expectNaive,
+}}
 
 // expectNaive checks the number and times of the charges in the scenario without idempotency keys.
-func expectNaive(p Params, r *Result, c *checks) {
-	late := p.QueuedUntil + p.HandOver
-	charges := []Charge{{At: Seconds(late + p.PSPLatency), Amount: p.Amount}}
-	again := false
-	if received := late + 2*p.PSPLatency + p.Network; received > p.ClientTimeout {
-		again = late+2*p.PSPLatency > p.ClientTimeout
-		want := "404 not-found"
-		if !again {
-			want = "200 SUCCEEDED"
-		}
-		c.given("response to the status check", r.response("ask"),
-			want+" at "+Seconds(p.ClientTimeout).String())
+func expectNaive(p Params, r *Result) {
+	charged := p.QueuedUntil + p.HandOver + p.PSPLatency
+	ordered := charged + p.PSPLatency
+	again := ordered > p.ClientTimeout
+	if ordered+p.Network > p.ClientTimeout {
+		r.expectResponse(given, "response to the status check", "ask",
+			choose(again, "404 not-found", "200 SUCCEEDED"), p.ClientTimeout)
 	}
 
+	charges := []Charge{charge(p, "", charged)}
 	if again {
-		charges = append(charges,
-			Charge{At: Seconds(p.ClientTimeout + p.Network + p.PSPLatency), Amount: p.Amount})
-		c.chosen("B1, the second attempt", r.response("B1"),
-			fmt.Sprintf("201 SUCCEEDED at %s", Seconds(p.ClientTimeout)))
+		charges = append(charges, charge(p, "", p.ClientTimeout+p.Network+p.PSPLatency))
+		r.expectResponse(chosen, "B1, the second attempt", "B1", "201 SUCCEEDED", p.ClientTimeout)
 	}
 
-	c.given("charges", chargeList(r.Charges), chargeList(sortCharges(charges)))
-	c.given("total charged", dollars(r.ChargedTotal), dollars(p.Amount*int64(len(charges))))
-	c.chosen("A1, from the queue", r.response("A1"),
-		fmt.Sprintf("201 SUCCEEDED at %s", Seconds(late+2*p.PSPLatency)))
+	r.expectCharges(given, charges...)
+	r.expectTotal(given, p, len(charges))
+	r.expectResponse(chosen, "A1, from the queue", "A1", "201 SUCCEEDED", ordered)
 }

@@ -1,21 +1,11 @@
 package story
 
 import (
-	"fmt"
-	"strings"
 	"time"
-
-	"github.com/retryproof/retryproof/sim"
 )
 
 // pollDelay is how long a continuously polling loop takes to notice new work.
 const pollDelay = 50 * time.Millisecond
-
-func twoRegions(mutants ...sim.Mutant) func(Params) environment {
-	return func(p Params) environment {
-		return environment{regions: &sim.Regions{Lag: p.Lag}, mutants: mutants}
-	}
-}
 
 // failConstraints require parameters under which the first Region (R1) fails after sending the
 // payment's event, and the second (R2) takes over after R1's leases have expired.
@@ -61,51 +51,114 @@ func failConstraints(p Params) []constraint {
 // failover to the second Region.
 func failSteps(p Params) []step {
 	over := p.TakeoverAt + 2*p.PSPLatency
-	return append(lostResponseSteps(p), []step{
-		{at: p.ResolveAt, do: doResolve, node: "resolver", tag: "resolve"},
-		{at: p.RelayAt, do: doRelay, node: "relay", tag: "relay 1"},
-		{at: p.FailAt, do: doRun, run: (*stage).failHome},
-		{at: p.TakeoverAt, do: doResolve, node: "resolver R2", tag: "takeover"},
-		{at: over + stepGap, do: doRelay, node: "relay R2", tag: "relay 2"},
-		{at: over + 2*stepGap, do: doDrain, node: "w R2", tag: "work 2"},
-		{at: p.BackAt, do: doDrain, node: "w1", tag: "leftover"},
-		{at: p.RetryAt, do: doPay, node: "api R2", tag: "A3", amount: p.Amount},
-	}...)
+	return append(lostResponseSteps(p),
+		runOnce(p.RelayAt, "relay", "relay 1"),
+		step{p.FailAt, (*stage).failHome},
+		runOnce(p.TakeoverAt, "resolver R2", "takeover"),
+		runOnce(over+stepGap, "relay R2", "relay 2"),
+		drain(over+2*stepGap, "w R2", "work 2"),
+		drain(p.BackAt, "w1", "leftover"),
+		pay(p.RetryAt, "api R2", "A3"),
+	)
 }
 
-func failoverBranches() []scenario {
-	return []scenario{{
-		id:    "F",
-		title: "A Region fails during replication",
-		lesson: "R1's last writes never reach R2. R2 derives the same PSP key and event " +
-			"ID, so the PSP and the inbox detect the duplicates.",
-		constraints: failConstraints,
-		steps:       failSteps,
-		world:       twoRegions(),
-		expect:      func(p Params, r *Result, c *checks) { expectFailure(p, r, c, 1, 1) },
-	}, {
-		id:          "F-attempt-key",
-		title:       "The PSP key includes the Region's name",
-		lesson:      "R2's key is new to the PSP, which charges again.",
-		constraints: failConstraints,
-		steps:       failSteps,
-		world:       twoRegions(without("region-free-key")),
-		expect:      func(p Params, r *Result, c *checks) { expectFailure(p, r, c, 2, 1) },
-	}, {
-		id:          "F-random-event",
-		title:       "Each Region generates a random event ID",
-		lesson:      "R1's event matches nothing in R2's inbox, so the merchant is credited twice.",
-		constraints: failConstraints,
-		steps:       failSteps,
-		world:       twoRegions(without("derived-event-id")),
-		expect:      func(p Params, r *Result, c *checks) { expectFailure(p, r, c, 1, 2) },
-	}}
-}
+var regionBranches = []scenario{{
+	id:    "F",
+	title: "A Region fails during replication",
+	lesson: "R1's last writes never reach R2. R2 derives the same PSP key and event " +
+		"ID, so the PSP and the inbox detect the duplicates.",
+	constraints: failConstraints,
+	steps:       failSteps,
+	world:       environment{twoRegions: true},
+	expect:      func(p Params, r *Result) { expectFailure(p, r, 1, 1) },
+}, {
+	id:          "F-attempt-key",
+	title:       "The PSP key includes the Region's name",
+	lesson:      "R2's key is new to the PSP, which charges again.",
+	constraints: failConstraints,
+	steps:       failSteps,
+	world:       environment{twoRegions: true, without: "region-free-key"},
+	expect:      func(p Params, r *Result) { expectFailure(p, r, 2, 1) },
+}, {
+	id:          "F-random-event",
+	title:       "Each Region generates a random event ID",
+	lesson:      "R1's event matches nothing in R2's inbox, so the merchant is credited twice.",
+	constraints: failConstraints,
+	steps:       failSteps,
+	world:       environment{twoRegions: true, without: "derived-event-id"},
+	expect:      func(p Params, r *Result) { expectFailure(p, r, 1, 2) },
+}, {
+	id:    "F2",
+	title: "Two Regions claim one key",
+	lesson: "Each Region checks its local replica, so both claims succeed. Only the " +
+		"PSP detects the duplicate, and the last write to m1's balance wins.",
+	constraints: claimConstraints,
+	steps:       claimSteps,
+	world: environment{
+		twoRegions:  true,
+		multiWriter: true,
+		without:     "home-region",
+	},
+	expect: func(p Params, r *Result) {
+		expectClaims(p, r, p.CopyAt < p.Network+p.Lag)
+	},
+}, {
+	id:          "F2-home",
+	title:       "One home Region per key",
+	lesson:      "R2 forwards the request to the key's home Region, where A1 is in progress.",
+	constraints: claimConstraints,
+	steps:       claimSteps,
+	world:       environment{twoRegions: true, routed: true},
+	expect: func(p Params, r *Result) {
+		expectClaims(p, r, false)
+		r.chosen("R2's forwarded request reaches R1", r.timesInStep("from api R2", "claim"),
+			instants{p.CopyAt + p.Network})
+	},
+}, {
+	id:    "F2-strong",
+	title: "A claim store that is consistent across Regions",
+	lesson: "Both Regions claim the key in one strongly consistent store, which " +
+		"rejects the second claim.",
+	constraints: claimConstraints,
+	steps:       claimSteps,
+	world: environment{
+		twoRegions:   true,
+		separateKeys: true,
+		multiWriter:  true,
+		without:      "home-region",
+	},
+	expect: func(p Params, r *Result) {
+		expectClaims(p, r, false)
+		r.expectFinal(chosen, "K1's record is in", "the shared key store")
+	},
+}, {
+	id:          "F2-single-writer",
+	title:       "One Region writes the ledger",
+	lesson:      "R2 claims the key in R1's database and finds A1 in progress.",
+	constraints: claimConstraints,
+	steps:       claimSteps,
+	world:       environment{twoRegions: true},
+	expect: func(p Params, r *Result) {
+		expectClaims(p, r, false)
+		r.expectFinal(chosen, "K1's record is in", "the ledger's database")
+		r.chosen("R2 attempts its claim", r.timesInStep("A1′", "claim"), instants{p.CopyAt})
+	},
+}, {
+	id:    "windows",
+	title: "Deduplication windows are local to a Region",
+	lesson: "R2's queue, cache and log start empty and accept duplicates as new. The " +
+		"inbox is replicated with the ledger and still rejects them.",
+	defaults:    func(p *Params) { p.FailAt = 20 * time.Second },
+	constraints: windowConstraints,
+	steps:       windowSteps,
+	world:       environment{twoRegions: true},
+	expect:      expectWindows,
+}}
 
 // expectFailure checks the outcome of a Region failover. charges and credits are the numbers of
 // card charges and merchant credits to expect if the payment's SUCCEEDED state was not replicated
 // before the failure.
-func expectFailure(p Params, r *Result, c *checks, charges, credits int) {
+func expectFailure(p Params, r *Result, charges, credits int) {
 	// Whether the settlement and the deletion of the outbox row reached R2.
 	settled, deleted := predict(p, byID).settledAt+p.Lag < p.FailAt, p.RelayAt+p.Lag < p.FailAt
 	attempts := []int{3 - charges + 1, 1}
@@ -113,25 +166,21 @@ func expectFailure(p Params, r *Result, c *checks, charges, credits int) {
 		charges, credits, attempts = 1, 1, []int{2}
 	}
 
-	want := []Charge{
-		{ID: "ch_1", Key: "pay_7:charge", At: Seconds(p.Network + p.PSPLatency), Amount: p.Amount},
-		{ID: "ch_2", Key: "pay_7:R2:1", At: Seconds(p.TakeoverAt + p.PSPLatency), Amount: p.Amount},
-	}[:charges]
-	c.given("charges", chargeList(r.Charges), chargeList(want))
-	c.given("total charged", r.ChargedTotal, p.Amount*int64(charges))
+	want := []Charge{firstCharge(p), charge(p, "pay_7:R2:1", p.TakeoverAt+p.PSPLatency)}
+	r.expectCharges(given, want[:charges]...)
+	r.given("total charged", r.ChargedTotal, p.Amount*int64(charges))
 	requests := mapSlice(r.Charges, func(c Charge) int { return c.Requests })
-	c.given("requests with each key", fmt.Sprint(requests), fmt.Sprint(attempts[:charges]))
-	c.given("credits", len(r.Credits), credits)
-	c.given("final balance of m1", r.Balances[merchant], p.Opening+p.Amount*int64(credits))
-	leftover := []time.Duration{p.BackAt}
+	r.given("requests with each key", requests, attempts[:charges])
+	r.given("credits", len(r.Credits), credits)
+	r.expectBalance(given, p, credits)
+	leftover := instants{p.BackAt}
 	if !deleted {
-		leftover = append([]time.Duration{p.TakeoverAt + 2*p.PSPLatency + 2*stepGap}, leftover...)
+		leftover = append(instants{p.TakeoverAt + 2*p.PSPLatency + 2*stepGap}, leftover...)
 	}
 
-	c.given("deliveries from R2's queue and R1's backlog", timeList(r.times("receive")),
-		timeList(leftover))
-	c.chosen("notifications shown, alerts", fmt.Sprint(r.Notifications), fmt.Sprint(Notifications{1, 1}))
-	c.chosen("A3, hours later, in R2", r.response("A3"), "201 SUCCEEDED at "+Seconds(p.RetryAt).String())
+	r.given("deliveries from R2's queue and R1's backlog", r.times("receive"), leftover)
+	r.chosen("notifications shown, alerts", r.Notifications, Notifications{1, 1})
+	r.expectResponse(chosen, "A3, hours later, in R2", "A3", "201 SUCCEEDED", p.RetryAt)
 	violation := "none"
 	switch {
 	case charges > 1:
@@ -140,7 +189,7 @@ func expectFailure(p Params, r *Result, c *checks, charges, credits int) {
 		violation = "double-credit"
 	}
 
-	c.chosen("invariant violation", r.Violation, violation)
+	r.expectViolation(violation)
 }
 
 // claimConstraints require parameters under which a duplicate request reaches the second Region
@@ -165,111 +214,39 @@ func claimConstraints(p Params) []constraint {
 func claimSteps(p Params) []step {
 	first, second := p.Network+2*p.PSPLatency, p.CopyAt+2*p.PSPLatency
 	return []step{
-		{at: 0, do: doPay, node: "api-1", tag: "A1", amount: p.Amount},
-		{at: p.CopyAt, do: doDuplicate, node: "api R2", tag: "A1′", amount: p.Amount},
-		{at: first + pollDelay, do: doRelay, node: "relay", tag: "relay 1"},
-		{at: first + 2*pollDelay, do: doDrain, node: "w1", tag: "work 1"},
-		{at: first + 3*pollDelay, do: doRun, run: (*stage).postCorrection},
-		{at: second + pollDelay, do: doRelay, node: "relay R2", tag: "relay 2"},
-		{at: second + 2*pollDelay, do: doDrain, node: "w R2", tag: "work 2"},
+		pay(0, "api-1", "A1"),
+		duplicate(p.CopyAt, "api R2"),
+		runOnce(first+pollDelay, "relay", "relay 1"),
+		drain(first+2*pollDelay, "w1", "work 1"),
+		{first + 3*pollDelay, (*stage).postCorrection},
+		runOnce(second+pollDelay, "relay R2", "relay 2"),
+		drain(second+2*pollDelay, "w R2", "work 2"),
 	}
-}
-
-func doubleClaimBranches() []scenario {
-	return []scenario{{
-		id:    "F2",
-		title: "Two Regions claim one key",
-		lesson: "Each Region checks its local replica, so both claims succeed. Only the " +
-			"PSP detects the duplicate, and the last write to m1's balance wins.",
-		constraints: claimConstraints,
-		steps:       claimSteps,
-		world: func(p Params) environment {
-			return environment{
-				regions:     &sim.Regions{Lag: p.Lag},
-				multiWriter: true,
-				mutants:     []sim.Mutant{without("home-region")},
-			}
-		},
-		expect: func(p Params, r *Result, c *checks) {
-			expectClaims(p, r, c, p.CopyAt < p.Network+p.Lag)
-		},
-	}, {
-		id:          "F2-home",
-		title:       "One home Region per key",
-		lesson:      "R2 forwards the request to the key's home Region, where A1 is in progress.",
-		constraints: claimConstraints,
-		steps:       claimSteps,
-		world: func(p Params) environment {
-			return environment{regions: &sim.Regions{Lag: p.Lag, Route: true}}
-		},
-		expect: func(p Params, r *Result, c *checks) {
-			expectClaims(p, r, c, false)
-			c.chosen("R2's forwarded request reaches R1",
-				timeList(r.timesInStep("from api R2", "claim")),
-				timeList([]time.Duration{p.CopyAt + p.Network}))
-		},
-	}, {
-		id:    "F2-strong",
-		title: "A claim store that is consistent across Regions",
-		lesson: "Both Regions claim the key in one strongly consistent store, which " +
-			"rejects the second claim.",
-		constraints: claimConstraints,
-		steps:       claimSteps,
-		world: func(p Params) environment {
-			return environment{
-				regions:      &sim.Regions{Lag: p.Lag},
-				separateKeys: true,
-				multiWriter:  true,
-				mutants:      []sim.Mutant{without("home-region")},
-			}
-		},
-		expect: func(p Params, r *Result, c *checks) {
-			expectClaims(p, r, c, false)
-			c.chosen("K1's record is in", r.final("K1's record is in"), "the shared key store")
-		},
-	}, {
-		id:          "F2-single-writer",
-		title:       "One Region writes the ledger",
-		lesson:      "R2 claims the key in R1's database and finds A1 in progress.",
-		constraints: claimConstraints,
-		steps:       claimSteps,
-		world:       twoRegions(),
-		expect: func(p Params, r *Result, c *checks) {
-			expectClaims(p, r, c, false)
-			c.chosen("K1's record is in", r.final("K1's record is in"), "the ledger's database")
-			c.chosen("R2 attempts its claim", timeList(r.timesInStep("A1′", "claim")),
-				timeList([]time.Duration{p.CopyAt}))
-		},
-	}}
 }
 
 // expectClaims checks the outcome when two Regions receive the same payment request. both is true
 // if each Region is expected to succeed in claiming the request's idempotency key.
-func expectClaims(p Params, r *Result, c *checks, both bool) {
-	calls, credits, response, violation, balance := 1, 1, "409 in-progress", "none", p.Opening+
-		p.Amount+p.OtherAmount
+func expectClaims(p Params, r *Result, both bool) {
+	calls, response, balance := 1, "409 in-progress", p.Opening+p.Amount+p.OtherAmount
 	if both {
 		// R2 updates a stale balance, overwriting the correction and one of the two credits.
 		calls, response, balance = 2, "201 SUCCEEDED", p.Opening+p.Amount
 	}
 
 	// If R2's claim replicates before A1 settles, it fences A1 and there is only one credit.
+	credits, violation := 1, "none"
 	if both && p.CopyAt+p.Lag > p.Network+2*p.PSPLatency {
 		credits, violation = 2, "double-credit"
 	}
 
-	c.given("A1′, the network duplicate, in R2", r.response("A1′"),
-		fmt.Sprintf("%s at %s", response, Seconds(p.CopyAt)))
-	c.given("charges", chargeList(r.Charges),
-		fmt.Sprintf("ch_1 (pay_7:charge) %s at %s", amount(p.Amount), Seconds(p.Network+p.PSPLatency)))
-	c.given("credits", creditList(r.Credits),
-		strings.Repeat(", "+amount(p.Amount)+" to m1 for ev_7", credits)[2:])
-	c.given("m1 in both Regions after replication", r.final("m1 in R1")+" "+r.final("m1 in R2"),
+	r.expectResponse(given, "A1′, the network duplicate, in R2", "A1′", response, p.CopyAt)
+	r.expectCharges(given, firstCharge(p))
+	r.expectCredits(given, p, credits)
+	r.given("m1 in both Regions after replication", r.final("m1 in R1")+" "+r.final("m1 in R2"),
 		amount(balance)+" "+amount(balance))
-	c.chosen("requests with the charge's key", chargeRequests(r), calls)
-	c.chosen("notifications shown, alerts", fmt.Sprint(r.Notifications),
-		fmt.Sprint(Notifications{1, int64(credits)}))
-	c.chosen("invariant violation", r.Violation, violation)
+	r.chosen("requests with the charge's key", chargeRequests(r), calls)
+	r.chosen("notifications shown, alerts", r.Notifications, Notifications{1, int64(credits)})
+	r.expectViolation(violation)
 }
 
 // windowConstraints require parameters under which the merchant's credit is replicated before the
@@ -295,69 +272,40 @@ func windowConstraints(p Params) []constraint {
 }
 
 func windowSteps(p Params) []step {
-	return append(lostResponseSteps(p), []step{
-		{at: p.ResolveAt, do: doResolve, node: "resolver", tag: "resolve"},
-		{
-			at:     p.RelayAt,
-			do:     doRelay,
-			node:   "relay",
-			tag:    "relay 1",
-			faults: []sim.ScriptedFault{relayCrash},
-		},
-		{
-			at:     p.RelayAgainAt,
-			do:     doRelay,
-			node:   "relay",
-			tag:    "relay 2",
-			faults: []sim.ScriptedFault{relayCrash},
-		},
-		{at: p.WorkAt, do: doDrain, node: "w1", tag: "work 1"},
-		{at: p.WorkAt + stepGap, do: doRun, run: offerReminder("w1", "a reminder in R1")},
-		{at: p.WorkAt + 2*stepGap, do: doRun, run: offerReminder("w1", "again in R1")},
-		{at: p.FailAt, do: doRun, run: (*stage).failHome},
-		{at: p.TakeoverAt, do: doRelay, node: "relay R2", tag: "relay 3"},
-		{at: p.TakeoverAt + stepGap, do: doDrain, node: "w R2", tag: "work 2"},
-		{at: p.TakeoverAt + 2*stepGap, do: doRun, run: offerReminder("w R2", "again in R2")},
-	}...)
+	return append(lostResponseSteps(p),
+		runOnce(p.RelayAt, "relay", "relay 1", relayCrash),
+		runOnce(p.RelayAgainAt, "relay", "relay 2", relayCrash),
+		drain(p.WorkAt, "w1", "work 1"),
+		step{p.WorkAt + stepGap, offerReminder("w1", "a reminder in R1")},
+		step{p.WorkAt + 2*stepGap, offerReminder("w1", "again in R1")},
+		step{p.FailAt, (*stage).failHome},
+		runOnce(p.TakeoverAt, "relay R2", "relay 3"),
+		drain(p.TakeoverAt+stepGap, "w R2", "work 2"),
+		step{p.TakeoverAt + 2*stepGap, offerReminder("w R2", "again in R2")},
+	)
 }
 
-func localWindowBranches() []scenario {
-	return []scenario{{
-		id:    "windows",
-		title: "Deduplication windows are local to a Region",
-		lesson: "R2's queue, cache and log start empty and accept duplicates as new. The " +
-			"inbox is replicated with the ledger and still rejects them.",
-		defaults:    func(p *Params) { p.FailAt = 20 * time.Second },
-		constraints: windowConstraints,
-		steps:       windowSteps,
-		world:       twoRegions(),
-		expect: func(p Params, r *Result, c *checks) {
-			again := p.RelayAgainAt-p.RelayAt >= p.QueueWindow
-			var sends []Send
-			for i, at := range []time.Duration{p.RelayAt, p.RelayAgainAt, p.TakeoverAt} {
-				sends = append(sends,
-					Send{At: Seconds(at), Event: "ev_7", Group: merchant, New: i != 1 || again})
-			}
+func expectWindows(p Params, r *Result) {
+	again := p.RelayAgainAt-p.RelayAt >= p.QueueWindow
+	var sends []Send
+	for i, at := range []time.Duration{p.RelayAt, p.RelayAgainAt, p.TakeoverAt} {
+		sends = append(sends,
+			Send{At: Seconds(at), Event: "ev_7", Group: merchant, New: i != 1 || again})
+	}
 
-			c.given("sends, the last to R2's queue", fmt.Sprint(r.Sends), fmt.Sprint(sends))
-			deliveries := []time.Duration{p.WorkAt, p.WorkAt, p.TakeoverAt + stepGap}
-			if !again {
-				deliveries = deliveries[1:]
-			}
+	r.given("sends, the last to R2's queue", r.Sends, sends)
+	deliveries := instants{p.WorkAt, p.WorkAt, p.TakeoverAt + stepGap}
+	if !again {
+		deliveries = deliveries[1:]
+	}
 
-			c.given("deliveries", timeList(r.times("receive")), timeList(deliveries))
-			known := "known to the cache, known to the log"
-			if p.RemindWindow < stepGap {
-				known = "new to the cache, known to the log"
-			}
-
-			c.given("duplicate reminder in R1", r.final("again in R1"), known)
-			c.given("duplicate reminder in R2", r.final("again in R2"),
-				"new to the cache, new to the log")
-			expectEnd(p, r, c)
-			c.given("total charged", r.ChargedTotal, p.Amount)
-			c.chosen("alerts", r.Notifications.Alerts, 1)
-			c.chosen("invariant violation", r.Violation, "none")
-		},
-	}}
+	r.given("deliveries", r.times("receive"), deliveries)
+	known := choose(p.RemindWindow < stepGap, "new", "known") + " to the cache, known to the log"
+	r.given("duplicate reminder in R1", r.final("again in R1"), known)
+	r.given("duplicate reminder in R2", r.final("again in R2"),
+		"new to the cache, new to the log")
+	expectEnd(p, r)
+	r.given("total charged", r.ChargedTotal, p.Amount)
+	r.chosen("alerts", r.Notifications.Alerts, 1)
+	r.expectViolation("none")
 }

@@ -5,42 +5,36 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/sim"
 )
 
 // jobStep returns a scenario step that calls do for the stream job that sums payments by merchant
 // and, if the scenario has one, for a deliberately broken copy of that job.
-func jobStep(at time.Duration, tag string, do func(*totals)) step {
-	return step{
-		at:  at,
-		do:  doRun,
-		tag: tag,
-		run: func(st *stage) {
-			if st.totals == nil {
-				st.newTotals()
-			}
-			for _, t := range st.totals {
-				do(t)
-			}
-		},
-	}
+func jobStep(at time.Duration, do func(*totals)) step {
+	return step{at, func(st *stage) {
+		if st.totals == nil {
+			st.newTotals()
+		}
+		for _, t := range st.totals {
+			do(t)
+		}
+	}}
 }
 
 func pollStep(at time.Duration, tag string) step {
-	return jobStep(at, tag, func(t *totals) { t.poll(tag) })
+	return jobStep(at, func(t *totals) { t.poll(tag) })
 }
 
 func startStep(at time.Duration, tag string) step {
-	return jobStep(at, tag, func(t *totals) {
+	return jobStep(at, func(t *totals) {
 		t.start()
-		t.addLine("stream job", "boot", fmt.Sprintf("version %d starts", t.version))
+		t.addLine("stream job", "boot", "version %d starts", t.version)
 		t.poll(tag)
 	})
 }
 
 func duplicateStep(at time.Duration) step {
-	return jobStep(at, "copy", func(t *totals) { t.copies = append(t.copies, t.st.changes[1]) })
+	return jobStep(at, func(t *totals) { t.copies = append(t.copies, t.st.changes[1]) })
 }
 
 // readAt returns when the stream job reads the successful payment (pay_7) from the ledger's change
@@ -53,11 +47,16 @@ func declinedReadAt(p Params) time.Duration {
 	return p.DeclineAt + p.Network + 2*p.PSPLatency + p.StreamDelay
 }
 
+// nextCheckpointAt returns when the stream job's second checkpoint is due.
+func nextCheckpointAt(p Params) time.Duration { return p.CheckpointAt + p.CheckpointEvery }
+
+// savedAt returns the first time at which a checkpoint can include the successful payment.
+func savedAt(p Params) time.Duration { return max(readAt(p), nextCheckpointAt(p)) }
+
 // paidSteps returns the main scenario's steps until the payment has settled and the stream job that
 // sums payments by merchant has read it.
 func paidSteps(p Params) []step {
 	return append(lostResponseSteps(p),
-		step{at: p.ResolveAt, do: doResolve, node: "resolver", tag: "resolve"},
 		startStep(p.CheckpointAt, "c"), pollStep(readAt(p), "S1"))
 }
 
@@ -65,33 +64,16 @@ func paidSteps(p Params) []step {
 // to a merchant's total and crashes. A fixed version then restores the last checkpoint and replays
 // the ledger changes made since.
 func restoreSteps(p Params) []step {
-	return append(paidSteps(p), []step{
-		{
-			at: p.DeclineAt,
-			do: doRun,
-			run: func(st *stage) {
-				st.declineNext = true
-				st.recordErr(st.w.Processor().AddFaults(emulator.Fault{
-					Operation: emulator.OperationCharge,
-					Do:        emulator.Decline,
-				}))
-			},
-		},
-		{
-			at:   p.DeclineAt,
-			do:   doPay,
-			node: "api-2",
-			tag:  "B1",
-			key:  keyK2,
-			body: fmt.Sprintf(
-				`{"order_id":"43","amount":%d,"currency":%q,"payment_method":%q,"merchant_id":"m2"}`,
-				p.DeclinedAmount, currency, method),
-		},
+	declined := fmt.Sprintf(`{"order_id":"43","amount":%d,"currency":%q,"payment_method":%q,"merchant_id":"m2"}`,
+		p.DeclinedAmount, currency, method)
+	return append(paidSteps(p),
+		step{p.DeclineAt, (*stage).declineCharge},
+		send(p.DeclineAt, request{node: "api-2", tag: "B1", key: keyK2, body: declined}),
 		pollStep(declinedReadAt(p), "S2"),
-		jobStep(p.CrashAt, "crash", func(t *totals) { t.addLine("stream job", "crash", "crashes") }),
+		jobStep(p.CrashAt, func(t *totals) { t.addLine("stream job", "crash", "crashes") }),
 		startStep(p.RestoreAt, "S3"),
 		pollStep(p.RestoreAt+2*pollDelay, "S4"),
-	}...)
+	)
 }
 
 func streamConstraints(p Params) []constraint {
@@ -117,7 +99,7 @@ func restoreConstraints(p Params) []constraint {
 			"the time the stream job has read both payments < crash_at < restore_at",
 		},
 		constraint{
-			p.RestoreAt+2*pollDelay < p.CheckpointAt+p.CheckpointEvery,
+			p.RestoreAt+2*pollDelay < nextCheckpointAt(p),
 			"restore_at + 0.10 < checkpoint_at + checkpoint_every: no second checkpoint may precede the restore",
 		},
 		constraint{p.Horizon > p.RestoreAt, "restore_at < horizon: no event may be rejected as too old"})
@@ -129,11 +111,11 @@ func copySteps(p Params) []step {
 	return append(paidSteps(p), pollStep(p.LateCopyAt-time.Second, "before"),
 		startStep(p.LateCopyAt-pollDelay, "restored"), duplicateStep(p.LateCopyAt),
 		pollStep(p.LateCopyAt+pollDelay, "after the duplicate"),
-		jobStep(p.LateCopyAt+2*pollDelay, "recount", func(t *totals) {
+		jobStep(p.LateCopyAt+2*pollDelay, func(t *totals) {
 			waiting, err := t.job.Recounts(background, 10)
 			t.st.recordErr(err)
 			if t.rule == "" {
-				t.st.setFinal("merchants awaiting a recount in the checkpoint", fmt.Sprint(len(waiting)))
+				t.st.setFinal("merchants awaiting a recount in the checkpoint", len(waiting))
 			}
 		}))
 }
@@ -141,7 +123,7 @@ func copySteps(p Params) []step {
 func copyConstraints(p Params) []constraint {
 	return append(streamConstraints(p),
 		constraint{
-			p.LateCopyAt-time.Second >= p.CheckpointAt+p.CheckpointEvery &&
+			p.LateCopyAt-time.Second >= nextCheckpointAt(p) &&
 				p.LateCopyAt > readAt(p)+2*time.Second,
 			"checkpoint_at + checkpoint_every + 1 s ≤ late_copy_at, over 2 s after the job reads the " +
 				"payment: a checkpoint must include the payment before its duplicate arrives",
@@ -154,196 +136,151 @@ func isLate(p Params) bool {
 	return predict(p, byID).settledAt+p.Horizon <= p.LateCopyAt-time.Second-p.StreamDelay
 }
 
-func streamBranches() []scenario {
-	return slices.Concat(restoreBranches(), horizonBranches(),
-		[]scenario{outageBranch(), transactionalSinkBranch()})
+var streamBranches = []scenario{{
+	id:    "S-main",
+	title: "The stream job restores a checkpoint",
+	lesson: "A full flush resets the sink to the checkpoint: m1 is rolled back and " +
+		"m2 is deleted. The replay then brings m1 up to date.",
+	constraints: restoreConstraints,
+	steps:       restoreSteps,
+	expect:      expectRestore,
+}, {
+	id:          "S",
+	title:       "Restore without the full flush",
+	lesson:      "The replay never writes m2, so its wrong total remains forever.",
+	world:       environment{streamMutant: "full-flush"},
+	constraints: restoreConstraints,
+	steps:       restoreSteps,
+	expect: func(p Params, r *Result) {
+		expectBrokenRestore(p, r, "full-flush", sinkWith(p, 1)+", m2 "+amount(p.DeclinedAmount))
+	},
+}, {
+	id:    "tag-by-completion",
+	title: "The sink tags rows with the last completed checkpoint",
+	lesson: "m2 is written before checkpoint c is reported complete, so its tag is older " +
+		"than c and the flush misses it.",
+	world:       environment{streamMutant: "barrier-tag"},
+	constraints: restoreConstraints,
+	steps:       restoreSteps,
+	expect: func(p Params, r *Result) {
+		expectBrokenRestore(p, r, "barrier-tag", sinkWith(p, 1)+", m2 "+amount(p.DeclinedAmount))
+	},
+}, {
+	id:    "seen-outside",
+	title: "Deduplication IDs are kept outside the checkpoint",
+	lesson: "A restore rewinds the state but not the cache. The replay is dropped as a " +
+		"duplicate, and m1's total is too low.",
+	world:       environment{streamMutant: "checkpointed-dedup"},
+	constraints: restoreConstraints,
+	steps:       restoreSteps,
+	expect: func(p Params, r *Result) {
+		expectBrokenRestore(p, r, "checkpointed-dedup", sinkWith(p, 0))
+	},
+}, {
+	id:    "horizon",
+	title: "A duplicate older than the acceptance horizon",
+	lesson: "The original's ID may have expired, so the event is rejected and its " +
+		"merchant is recounted.",
+	constraints: copyConstraints,
+	steps:       copySteps,
+	expect:      expectHorizon,
+}, {
+	id:    "no-floor",
+	title: "The watermark is not saved in the checkpoint",
+	lesson: "After a restore, a late duplicate appears to be on time. The original's ID " +
+		"has expired, so it is counted twice.",
+	world:       environment{streamMutant: "watermark-floor"},
+	constraints: copyConstraints,
+	steps:       copySteps,
+	expect: func(p Params, r *Result) {
+		r.given("without a saved watermark",
+			r.final("after the duplicate, without watermark-floor"), sinkWith(p, choose[int64](isLate(p), 2, 1)))
+		r.given("with a saved watermark", r.final("after the duplicate"), sinkWith(p, 1))
+	},
+}, {
+	id:       "processing-ttl",
+	title:    "Deduplication IDs expire by processing time",
+	lesson:   "The longer the outage, the more IDs expire and the more duplicates are counted.",
+	defaults: func(p *Params) { p.RestoreAt = 3 * time.Hour },
+	world:    environment{streamMutant: "event-time-expiry", rewindSource: true},
+	constraints: func(p Params) []constraint {
+		return append(streamConstraints(p),
+			constraint{
+				savedAt(p)+pollDelay < p.RestoreAt,
+				"checkpoint_at + checkpoint_every < restore_at: " +
+					"a checkpoint must include the payment before the stream job restarts",
+			},
+			constraint{
+				p.Horizon > savedAt(p),
+				"checkpoint_at + checkpoint_every < horizon: " +
+					"no event may be too old for the stream job at its second checkpoint",
+			})
+	},
+	steps: func(p Params) []step {
+		return append(paidSteps(p), pollStep(savedAt(p), "saved"),
+			startStep(p.RestoreAt, "restored"),
+			pollStep(p.RestoreAt+2*pollDelay, "old changes again"))
+	},
+	expect: func(p Params, r *Result) {
+		want := p.Opening + p.Amount
+		if p.RestoreAt-p.CheckpointAt > sim.IDRetention {
+			want += p.Opening
+		}
+		if p.RestoreAt-savedAt(p) > sim.IDRetention {
+			want += p.Amount
+		}
+		r.given("by processing time", r.final("old changes again, without event-time-expiry"),
+			"m1 "+amount(want))
+		r.given("by event time", r.final("old changes again"), sinkWith(p, 1))
+	},
+}, {
+	id:    "2pc-sink",
+	title: "The sink commits with each checkpoint",
+	lesson: "The totals are correct and never include m2, but they are only as fresh as " +
+		"the last checkpoint.",
+	world:       environment{transactionalSink: true},
+	constraints: restoreConstraints,
+	steps: func(p Params) []step {
+		return append(restoreSteps(p), pollStep(nextCheckpointAt(p), "the next checkpoint"))
+	},
+	expect: func(p Params, r *Result) {
+		r.expectFinal(given, "S2", sinkWith(p, 0))
+		r.expectFinal(given, "S4", sinkWith(p, 0))
+		r.expectFinal(given, "the next checkpoint", sinkWith(p, 1))
+		r.given("sink updates", r.times("sink"), instants{p.CheckpointAt, nextCheckpointAt(p)})
+	},
+}}
+
+// sinkWith returns the stream job's expected output when it has counted the payment n times.
+func sinkWith(p Params, n int64) string { return "m1 " + amount(p.Opening+n*p.Amount) }
+
+// expectBrokenRestore checks the final totals of the correct stream job and of the one without the
+// safeguard named rule, whose expected output is broken.
+func expectBrokenRestore(p Params, r *Result, rule, broken string) {
+	r.given("S4, without the safeguard", r.final("S4, without "+rule), broken)
+	r.given("S4, with the safeguard", r.final("S4"), sinkWith(p, 1))
 }
 
-// withStreamMutant returns a scenario setup that runs two stream jobs side by side: the correct
-// one, and one in which the safeguard named rule is disabled.
-func withStreamMutant(rule string) func(Params) environment {
-	return func(Params) environment { return environment{streamMutant: rule} }
-}
-
-func restoreBranches() []scenario {
-	withStaleRow := func(p Params) string {
-		return fmt.Sprintf("m1 %s, m2 %s", amount(p.Opening+p.Amount), amount(p.DeclinedAmount))
-	}
-
-	return []scenario{{
-		id:    "S-main",
-		title: "The stream job restores a checkpoint",
-		lesson: "A full flush resets the sink to the checkpoint: m1 is rolled back and " +
-			"m2 is deleted. The replay then brings m1 up to date.",
-		constraints: restoreConstraints,
-		steps:       restoreSteps,
-		expect:      func(p Params, r *Result, c *checks) { expectRestore(p, r, c, "", "") },
-	}, {
-		id:          "S",
-		title:       "Restore without the full flush",
-		lesson:      "The replay never writes m2, so its wrong total remains forever.",
-		world:       withStreamMutant("full-flush"),
-		constraints: restoreConstraints,
-		steps:       restoreSteps,
-		expect: func(p Params, r *Result, c *checks) {
-			expectRestore(p, r, c, "full-flush", withStaleRow(p))
-		},
-	}, {
-		id:    "tag-by-completion",
-		title: "The sink tags rows with the last completed checkpoint",
-		lesson: "m2 is written before checkpoint c is reported complete, so its tag is older " +
-			"than c and the flush misses it.",
-		world:       withStreamMutant("barrier-tag"),
-		constraints: restoreConstraints,
-		steps:       restoreSteps,
-		expect: func(p Params, r *Result, c *checks) {
-			expectRestore(p, r, c, "barrier-tag", withStaleRow(p))
-		},
-	}, {
-		id:    "seen-outside",
-		title: "Deduplication IDs are kept outside the checkpoint",
-		lesson: "A restore rewinds the state but not the cache. The replay is dropped as a " +
-			"duplicate, and m1's total is too low.",
-		world:       withStreamMutant("checkpointed-dedup"),
-		constraints: restoreConstraints,
-		steps:       restoreSteps,
-		expect: func(p Params, r *Result, c *checks) {
-			expectRestore(p, r, c, "checkpointed-dedup", "m1 "+amount(p.Opening))
-		},
-	}}
-}
-
-func horizonBranches() []scenario {
-	return []scenario{{
-		id:    "horizon",
-		title: "A duplicate older than the acceptance horizon",
-		lesson: "The original's ID may have expired, so the event is rejected and its " +
-			"merchant is recounted.",
-		constraints: copyConstraints,
-		steps:       copySteps,
-		expect:      expectHorizon,
-	}, {
-		id:    "no-floor",
-		title: "The watermark is not saved in the checkpoint",
-		lesson: "After a restore, a late duplicate appears to be on time. The original's ID " +
-			"has expired, so it is counted twice.",
-		world:       withStreamMutant("watermark-floor"),
-		constraints: copyConstraints,
-		steps:       copySteps,
-		expect: func(p Params, r *Result, c *checks) {
-			want := p.Opening + p.Amount
-			if isLate(p) {
-				want += p.Amount
-			}
-			c.given("without a saved watermark",
-				r.final("after the duplicate, without watermark-floor"), "m1 "+amount(want))
-			c.given("with a saved watermark", r.final("after the duplicate"),
-				"m1 "+amount(p.Opening+p.Amount))
-		},
-	}}
-}
-
-// expectRestore checks the stream job's output totals at each step of a crash and restore. If rule
-// names a disabled safeguard, it checks only the final totals; naive is then the expected output of
-// the job without that safeguard.
-func expectRestore(p Params, r *Result, c *checks, rule, naive string) {
-	before, right := "m1 "+amount(p.Opening), "m1 "+amount(p.Opening+p.Amount)
-	if rule != "" {
-		c.given("S4, without the safeguard", r.final("S4, without "+rule), naive)
-		c.given("S4, with the safeguard", r.final("S4"), right)
-		return
-	}
-
-	c.given("checkpoint c", r.final("c"), before)
-	c.given("S1: pay_7's change is read", r.final("S1"), right)
-	c.given("S1: the sink is updated after stream_delay", slices.Contains(r.times("sink"), readAt(p)),
+// expectRestore checks the stream job's output totals at each step of a crash and restore.
+func expectRestore(p Params, r *Result) {
+	before, right := sinkWith(p, 0), sinkWith(p, 1)
+	r.given("checkpoint c", r.final("c"), before)
+	r.given("S1: pay_7's change is read", r.final("S1"), right)
+	r.given("S1: the sink is updated after stream_delay", slices.Contains(r.times("sink"), readAt(p)),
 		true)
-	c.given("S2: version 1 counts a declined payment", r.final("S2"),
+	r.given("S2: version 1 counts a declined payment", r.final("S2"),
 		right+", m2 "+amount(p.DeclinedAmount))
-	c.given("S3: version 2 resets the sink", r.final("S3"), before)
-	c.given("S4: the replay", r.final("S4"), right)
-	c.given("the sink at the end", fmt.Sprint(r.Sink),
-		fmt.Sprint(map[string]int64{merchant: p.Opening + p.Amount}))
+	r.given("S3: version 2 resets the sink", r.final("S3"), before)
+	r.given("S4: the replay", r.final("S4"), right)
+	r.given("the sink at the end", r.Sink, map[string]int64{merchant: p.Opening + p.Amount})
 }
 
-func expectHorizon(p Params, r *Result, c *checks) {
-	late, duplicates := []time.Duration(nil), []time.Duration{p.LateCopyAt + pollDelay}
+func expectHorizon(p Params, r *Result) {
+	late, duplicates := instants{}, instants{p.LateCopyAt + pollDelay}
 	if isLate(p) {
 		late, duplicates = duplicates, late
 	}
-	c.given("rejected as late", timeList(r.times("late")), timeList(late))
-	c.given("deduplicated by ID", timeList(r.times("duplicate")), timeList(duplicates))
-	c.given("m1 after the duplicate", r.final("after the duplicate"), "m1 "+amount(p.Opening+p.Amount))
-}
-
-// outageBranch returns the scenario in which the stream job that sums payments is down for hours
-// and then receives ledger changes that it has already counted.
-func outageBranch() scenario {
-	saved := func(p Params) time.Duration { return max(readAt(p), p.CheckpointAt+p.CheckpointEvery) }
-	return scenario{
-		id:       "processing-ttl",
-		title:    "Deduplication IDs expire by processing time",
-		lesson:   "The longer the outage, the more IDs expire and the more duplicates are counted.",
-		defaults: func(p *Params) { p.RestoreAt = 3 * time.Hour },
-		world: func(Params) environment {
-			return environment{streamMutant: "event-time-expiry", rewindSource: true}
-		},
-		constraints: func(p Params) []constraint {
-			return append(streamConstraints(p),
-				constraint{
-					saved(p)+pollDelay < p.RestoreAt,
-					"checkpoint_at + checkpoint_every < restore_at: " +
-						"a checkpoint must include the payment before the stream job restarts",
-				},
-				constraint{
-					p.Horizon > saved(p),
-					"checkpoint_at + checkpoint_every < horizon: " +
-						"no event may be too old for the stream job at its second checkpoint",
-				})
-		},
-		steps: func(p Params) []step {
-			return append(paidSteps(p), pollStep(saved(p), "saved"),
-				startStep(p.RestoreAt, "restored"),
-				pollStep(p.RestoreAt+2*pollDelay, "old changes again"))
-		},
-		expect: func(p Params, r *Result, c *checks) {
-			want := p.Opening + p.Amount
-			if p.RestoreAt-p.CheckpointAt > sim.IDRetention {
-				want += p.Opening
-			}
-			if p.RestoreAt-saved(p) > sim.IDRetention {
-				want += p.Amount
-			}
-			c.given("by processing time", r.final("old changes again, without event-time-expiry"),
-				"m1 "+amount(want))
-			c.given("by event time", r.final("old changes again"), "m1 "+amount(p.Opening+p.Amount))
-		},
-	}
-}
-
-// transactionalSinkBranch returns the scenario in which the stream job commits its payment totals
-// only at checkpoints, so readers see them as of the last checkpoint.
-func transactionalSinkBranch() scenario {
-	next := func(p Params) time.Duration { return p.CheckpointAt + p.CheckpointEvery }
-	return scenario{
-		id:    "2pc-sink",
-		title: "The sink commits with each checkpoint",
-		lesson: "The totals are correct and never include m2, but they are only as fresh as " +
-			"the last checkpoint.",
-		world:       func(Params) environment { return environment{transactionalSink: true} },
-		constraints: restoreConstraints,
-		steps: func(p Params) []step {
-			return append(restoreSteps(p), pollStep(next(p), "the next checkpoint"))
-		},
-		expect: func(p Params, r *Result, c *checks) {
-			before := "m1 " + amount(p.Opening)
-			for _, tag := range []string{"S2", "S4"} {
-				c.given(tag, r.final(tag), before)
-			}
-			c.given("the next checkpoint", r.final("the next checkpoint"),
-				"m1 "+amount(p.Opening+p.Amount))
-			c.given("sink updates", timeList(r.times("sink")),
-				timeList([]time.Duration{p.CheckpointAt, next(p)}))
-		},
-	}
+	r.given("rejected as late", r.times("late"), late)
+	r.given("deduplicated by ID", r.times("duplicate"), duplicates)
+	r.given("m1 after the duplicate", r.final("after the duplicate"), sinkWith(p, 1))
 }

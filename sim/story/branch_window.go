@@ -8,9 +8,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/patterns/window"
 	"github.com/retryproof/retryproof/retrytype"
-	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/store/memory"
 )
 
 // reminder is the deduplication key of an overdue-invoice reminder. It consists of the recipient,
@@ -40,7 +38,7 @@ func (unreachableDB) List(context.Context, store.List) ([]store.Row, error) {
 // with an unreachable one. The recipient's frequency cap is kept in a separate database.
 func runReminders(st *stage) {
 	for _, name := range []string{"cache up", "cache down"} {
-		var cache store.DB = memory.NewFrom(sim.FixedRand{})
+		cache := newDB()
 		if name == "cache down" {
 			cache = unreachableDB{cache}
 		}
@@ -50,7 +48,7 @@ func runReminders(st *stage) {
 			DB:    cache,
 			Clock: d.Clock,
 			Observe: func(what string, _ error) {
-				st.addLine("cache", st.tags["w1"], "enter", map[string]string{
+				st.addLine("cache", st.tags["w1"], "enter", "%s", map[string]string{
 					window.ObservedEntered:  "new reminder: accepted",
 					window.ObservedRejected: "duplicate reminder: dropped",
 					window.ObservedFailedOpen: "unreachable: fails open, since a duplicate " +
@@ -58,14 +56,14 @@ func runReminders(st *stage) {
 				}[what])
 			},
 		}
-		caps := window.Window{DB: memory.NewFrom(sim.FixedRand{}), Clock: d.Clock}
+		caps := window.Window{DB: newDB(), Clock: d.Clock}
 		recipientCap := window.Entry{Key: "reminders to " + buyer, Length: capLength, Limit: 3}
 		sent, began := 0, st.w.Now()
 		for i, at := range []time.Duration{0, st.p.RemindAgainAt} {
 			request := fmt.Sprintf("%s, request %d", name, i+1)
 			st.runAt(began+at, func() {
 				st.tags["w1"] = request
-				st.addLine("billing", request, "ask", request+": "+reminder)
+				st.addLine("billing", request, "ask", "%s: %s", request, reminder)
 				st.w.Go(p, 0, func() {
 					if accept.Enter(background,
 						window.Entry{Key: reminder, Request: request, Length: st.p.RemindWindow}) != nil {
@@ -92,49 +90,37 @@ func runReminders(st *stage) {
 		// A rejected probe returns the requests that count against the cap.
 		recipientCap.Request, recipientCap.Limit = "probe", 1
 		st.w.Go(p, 0, func() {
-			st.setFinal(name+": reminders sent", fmt.Sprint(sent))
-			st.setFinal(name+": counted against the cap",
-				fmt.Sprint(len(caps.Enter(background, recipientCap))))
+			st.setFinal(name+": reminders sent", sent)
+			st.setFinal(name+": counted against the cap", len(caps.Enter(background, recipientCap)))
 		})
 		st.runUntil(st.w.Now())
 	}
 }
 
-func reminderBranches() []scenario {
-	return []scenario{{
-		id:    "window",
-		title: "Two reminders in one window",
-		lesson: "Two separate requests describe the same reminder. A cached key drops the " +
-			"second within the window; if the cache is down, both are sent.",
-		constraints: func(p Params) []constraint {
-			return []constraint{
-				{
-					p.RemindAgainAt > 0 && p.RemindWindow > 0 && p.RemindAgainAt != p.RemindWindow,
-					"remind_again_at > 0, remind_window > 0 and remind_again_at ≠ remind_window",
-				},
-				{
-					p.RemindAgainAt < capLength-time.Minute,
-					"remind_again_at < 7 days: both reminders must count towards the recipient's weekly limit",
-				},
-			}
-		},
-		program: runReminders,
-		expect: func(p Params, r *Result, c *checks) {
-			sent := 1
-			if p.RemindAgainAt > p.RemindWindow {
-				sent = 2
-			}
-
-			for _, row := range []struct {
-				name string
-				sent int
-			}{{"cache up", sent}, {"cache down", 2}} {
-				c.given(row.name+": reminders sent", r.final(row.name+": reminders sent"), row.sent)
-				c.given(row.name+": counted against the cap",
-					r.final(row.name+": counted against the cap"), row.sent)
-			}
-
-			c.chosen("alerts on the phone", r.Notifications.Alerts, sent+2)
-		},
-	}}
-}
+var reminderBranches = []scenario{{
+	id:    "window",
+	title: "Two reminders in one window",
+	lesson: "Two separate requests describe the same reminder. A cached key drops the " +
+		"second within the window; if the cache is down, both are sent.",
+	constraints: func(p Params) []constraint {
+		return []constraint{
+			{
+				p.RemindAgainAt > 0 && p.RemindWindow > 0 && p.RemindAgainAt != p.RemindWindow,
+				"remind_again_at > 0, remind_window > 0 and remind_again_at ≠ remind_window",
+			},
+			{
+				p.RemindAgainAt < capLength-time.Minute,
+				"remind_again_at < 7 days: both reminders must count towards the recipient's weekly limit",
+			},
+		}
+	},
+	program: runReminders,
+	expect: func(p Params, r *Result) {
+		sent := choose(p.RemindAgainAt > p.RemindWindow, 2, 1)
+		r.expectFinal(given, "cache up: reminders sent", sent)
+		r.expectFinal(given, "cache up: counted against the cap", sent)
+		r.expectFinal(given, "cache down: reminders sent", 2)
+		r.expectFinal(given, "cache down: counted against the cap", 2)
+		r.chosen("alerts on the phone", r.Notifications.Alerts, sent+2)
+	},
+}}

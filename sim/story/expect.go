@@ -8,21 +8,77 @@ import (
 	"time"
 )
 
-// checks collects expectations. Values are compared by their text representation.
-type checks []Check
-
-func (c *checks) add(given bool, what string, got, want any) {
+// check adds an expectation to r. Values are compared by their text representation.
+func (r *Result) check(given bool, what string, got, want any) {
 	g, w := fmt.Sprint(got), fmt.Sprint(want)
-	*c = append(*c, Check{What: what, Given: given, Got: g, Want: w, OK: g == w})
+	r.Checks = append(r.Checks, Check{What: what, Given: given, Got: g, Want: w, OK: g == w})
 }
 
-// given adds an expectation that the project's acceptance specification (the reference scenario)
-// prescribes. The report marks it [G].
-func (c *checks) given(what string, got, want any) { c.add(true, what, got, want) }
+// given adds an expectation that the reference scenario prescribes. The report marks it [G].
+func (r *Result) given(what string, got, want any) { r.check(given, what, got, want) }
 
-// chosen adds an expectation about behavior that the project's acceptance specification (the
-// reference scenario) leaves open.
-func (c *checks) chosen(what string, got, want any) { c.add(false, what, got, want) }
+// chosen adds an expectation about behavior that the reference scenario leaves open.
+func (r *Result) chosen(what string, got, want any) { r.check(chosen, what, got, want) }
+
+// expectResponse checks the response to the request with the given label. want is its summary, such
+// as "409 in-progress", and at its Response.At.
+func (r *Result) expectResponse(given bool, what, request, want string, at time.Duration) {
+	r.check(given, what, r.response(request), want+" at "+Seconds(at).String())
+}
+
+// expectCharges checks the charges that the provider made. want may be in any order.
+func (r *Result) expectCharges(given bool, want ...Charge) {
+	r.check(given, "charges", chargeList(r.Charges), chargeList(sortCharges(want)))
+}
+
+// expectTotal checks that the card was charged the payment's amount n times.
+func (r *Result) expectTotal(given bool, p Params, n int) {
+	r.check(given, "total charged", dollars(r.ChargedTotal), dollars(p.Amount*int64(n)))
+}
+
+// expectTransitions checks the state changes of the first payment (pay_7).
+func (r *Result) expectTransitions(given bool, what string, want ...Transition) {
+	got := first(r.Payments, func(p Payment) bool { return p.ID == "pay_7" }).Transitions
+	r.check(given, what, transitionList(got...), transitionList(want...))
+}
+
+// expectPayments checks the payments' final states, given as "pay_7 VOID, pay_9 SUCCEEDED".
+func (r *Result) expectPayments(want string) {
+	got := listOf(r.Payments, func(p Payment) string { return p.ID + " " + p.State })
+	r.chosen("payments in the ledger", got, want)
+}
+
+// expectCredits checks that the first payment's event credited the merchant n times.
+func (r *Result) expectCredits(given bool, p Params, n int) {
+	want := []Credit{{Merchant: merchant, Amount: p.Amount, Event: "ev_7"}}
+	r.check(given, "credits", creditList(r.Credits), creditList(slices.Repeat(want, n)))
+}
+
+// expectBalance checks that the merchant's balance has grown by n payments.
+func (r *Result) expectBalance(given bool, p Params, n int) {
+	r.check(given, "final balance of m1", r.Balances[merchant], p.Opening+p.Amount*int64(n))
+}
+
+// expectFinal checks the named entry of r.Finals.
+func (r *Result) expectFinal(given bool, name string, want any) {
+	r.check(given, name, r.final(name), want)
+}
+
+// expectViolation checks the first invariant violation that the simulator detected, or "none".
+func (r *Result) expectViolation(want string) { r.chosen("invariant violation", r.Violation, want) }
+
+// charge returns the expected charge of the payment's amount with the given key and time.
+func charge(p Params, key string, at time.Duration) Charge {
+	return Charge{Key: key, At: Seconds(at), Amount: p.Amount}
+}
+
+// firstCharge returns the charge that the first request (A1) makes if nothing delays it.
+func firstCharge(p Params) Charge { return charge(p, "pay_7:charge", p.Network+p.PSPLatency) }
+
+// transition returns the expected change to the given state.
+func transition(to string, at time.Duration, by string) Transition {
+	return Transition{At: Seconds(at), To: to, By: by}
+}
 
 // response returns the response to the request with the given label, such as "A1", or the zero
 // value.
@@ -30,18 +86,8 @@ func (r *Result) response(request string) Response {
 	return first(r.Responses, func(a Response) bool { return a.Request == request })
 }
 
-// payment returns the payment with the given display name, or the zero value.
-func (r *Result) payment(id string) Payment {
-	return first(r.Payments, func(p Payment) bool { return p.ID == id })
-}
-
 // snapshot returns the named snapshot, or an empty one if it was not taken.
-func (r *Result) snapshot(name string) Snapshot {
-	if s := r.Snapshots[name]; s != nil {
-		return *s
-	}
-	return Snapshot{Balances: map[string]int64{}}
-}
+func (r *Result) snapshot(name string) *Snapshot { return cmp.Or(r.Snapshots[name], &Snapshot{}) }
 
 // final returns the value of the named entry of r.Finals, or "nothing" if there is none.
 func (r *Result) final(of string) string {
@@ -53,20 +99,15 @@ func (r *Result) final(of string) string {
 	return "nothing"
 }
 
-// id returns the real ID for a display name such as pay_7, or "none".
-func (r *Result) id(name string) string {
-	return cmp.Or(first(r.IDs, func(n Name) bool { return n.Name == name }).ID, "none")
-}
-
 // times returns the times of all timeline lines whose Op is op.
-func (r *Result) times(op string) []time.Duration {
+func (r *Result) times(op string) instants {
 	return r.timesInStep("", op)
 }
 
 // timesInStep returns the times of the timeline lines with the given Op and Tag. An empty tag
 // matches every line.
-func (r *Result) timesInStep(tag, op string) []time.Duration {
-	var out []time.Duration
+func (r *Result) timesInStep(tag, op string) instants {
+	var out instants
 	for _, l := range r.lines {
 		if l.Op == op && (tag == "" || l.Tag == tag) {
 			out = append(out, time.Duration(l.At))
@@ -75,16 +116,27 @@ func (r *Result) timesInStep(tag, op string) []time.Duration {
 	return out
 }
 
-// timeList formats times as "at 0.28 10.28", or "never" if there are none.
-func timeList(list []time.Duration) string {
-	text := "never"
-	for i, at := range list {
-		if i == 0 {
-			text = "at"
-		}
+// instants is a list of times, as offsets from the first request.
+type instants []time.Duration
+
+// String formats the times as "at 0.28 10.28", or "never" if there are none.
+func (list instants) String() string {
+	text := choose(len(list) > 0, "at", "never")
+	for _, at := range list {
 		text += " " + Seconds(at).String()
 	}
 	return text
+}
+
+// countUntil counts the times up to and including at.
+func (list instants) countUntil(at time.Duration) int64 {
+	n := int64(0)
+	for _, m := range list {
+		if m <= at {
+			n++
+		}
+	}
+	return n
 }
 
 // sortCharges sorts list by time in place, sets the IDs to ch_1, ch_2 and so on, and returns it.
@@ -119,7 +171,7 @@ func mapSlice[T, U any](list []T, convert func(T) U) []U {
 }
 
 // choose returns yes if cond is true, and no otherwise.
-func choose(cond bool, yes, no string) string {
+func choose[T any](cond bool, yes, no T) T {
 	if cond {
 		return yes
 	}
@@ -140,7 +192,7 @@ func chargeList(list []Charge) string {
 }
 
 // transitionList formats transitions as "PENDING at 0.02 by A1, …".
-func transitionList(list []Transition) string {
+func transitionList(list ...Transition) string {
 	return listOf(list, func(m Transition) string {
 		return fmt.Sprintf("%s at %s by %s", m.To, m.At, m.By)
 	})
@@ -150,10 +202,6 @@ func creditList(list []Credit) string {
 	return listOf(list, func(c Credit) string {
 		return fmt.Sprintf("%s to %s for %s", amount(c.Amount), c.Merchant, c.Event)
 	})
-}
-
-func stateList(list []Payment) string {
-	return listOf(list, func(p Payment) string { return p.ID + " " + p.State })
 }
 
 func chargeTimes(list []Charge) string {

@@ -25,12 +25,10 @@ type changedSends struct {
 }
 
 func (c changedSends) Send(ctx context.Context, messages ...queue.Message) error {
-	return queue.SendEach(messages, func(m queue.Message) error { return c.sendOne(ctx, m) })
-}
-
-func (c changedSends) sendOne(ctx context.Context, m queue.Message) error {
-	*c.n++
-	return c.Queue.Send(ctx, c.change(m, *c.n))
+	return queue.SendEach(messages, func(m queue.Message) error {
+		*c.n++
+		return c.Queue.Send(ctx, c.change(m, *c.n))
+	})
 }
 
 // countedBody returns a deliberate defect (a mutant) that adds the attempt number to the body of

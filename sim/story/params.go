@@ -88,8 +88,8 @@ func (p *Params) fields() []field {
 	return append(p.commonFields(), p.branchFields()...)
 }
 
-// given and chosen are the values of field.given. A scenario parameter's default is given if the
-// project's acceptance specification prescribes it, and chosen otherwise.
+// A parameter's default or an expected value is given if the project's acceptance specification (the
+// reference scenario) prescribes it, and chosen otherwise.
 const given, chosen = true, false
 
 func (p *Params) commonFields() []field {

@@ -8,24 +8,27 @@ import (
 // prediction is the expected sequence of events in the main scenario, computed from the parameters
 // alone.
 type prediction struct {
-	arrived   time.Duration // when the first request (A1) reaches the load balancer
-	leaseEnd  time.Duration
-	chargedAt time.Duration
+	// leaseEnd is when the deadline of the first request (A1) passes.
+	leaseEnd time.Duration
 	// settledAt is when the payment becomes SUCCEEDED, and settledBy the cause: "webhook" or
 	// "resolver" (recovery).
 	settledAt time.Duration
 	settledBy string
+	// webhook is the first delivery of the provider's webhook.
+	webhook Webhook
 	// expires is when the record of the payment's idempotency key expires.
 	expires time.Duration
+	// unknownAtRetry reports whether the phone's retry (A2) finds the payment UNKNOWN, before
+	// recovery or the webhook has started to settle it.
+	unknownAtRetry bool
 	// pspRequests counts the requests that the payment provider receives with the charge's
 	// idempotency key.
 	pspRequests int
 	// sends are the times at which the relay sends the payment's event. stored are those of the
 	// sends that the queue does not drop as duplicates.
-	sends, stored []time.Duration
-	credited      time.Duration
+	sends, stored instants
 	// deliveries and alerts are the times of queue deliveries and push notifications.
-	deliveries, alerts []time.Duration
+	deliveries, alerts instants
 }
 
 // dedup describes how the queue treats a duplicate send.
@@ -42,12 +45,13 @@ const (
 // duplicates.
 func predict(p Params, d dedup) prediction {
 	q := prediction{
-		arrived:     p.Network,
 		leaseEnd:    p.Network + p.Deadline,
-		chargedAt:   p.Network + p.PSPLatency,
 		pspRequests: 1,
 	}
 	q.expires = q.leaseEnd + p.KeyWindow
+	retry := p.ClientTimeout + p.Network
+	q.unknownAtRetry = retry > q.leaseEnd && retry < min(p.ResolveAt, p.WebhookAt)
+
 	q.settledAt, q.settledBy = p.WebhookAt, "webhook"
 	if attempts := p.ResolveAt; attempts >= q.leaseEnd && attempts < p.WebhookAt {
 		q.pspRequests = 2
@@ -56,6 +60,7 @@ func predict(p Params, d dedup) prediction {
 		}
 	}
 
+	q.webhook = Webhook{Seconds(p.WebhookAt), choose(q.settledBy == "webhook", "moves", "late")}
 	q.predictRelay(p, d)
 	q.predictWorkers(p, d)
 	return q
@@ -100,10 +105,6 @@ func (q *prediction) predictWorkers(p Params, d dedup) {
 			}
 
 			q.deliveries = append(q.deliveries, at)
-			if q.credited == 0 {
-				q.credited = at
-			}
-
 			if !marked {
 				q.alerts = append(q.alerts, at)
 			}
@@ -120,7 +121,7 @@ func (q *prediction) predictWorkers(p Params, d dedup) {
 		return false
 	}
 	receive(p.WorkAt, true)
-	times := []time.Duration{p.WorkAt + p.Visibility, p.RelayLastAt}
+	times := instants{p.WorkAt + p.Visibility, p.RelayLastAt}
 	slices.Sort(times)
 	for _, at := range times {
 		for receive(at, false) {
@@ -128,54 +129,22 @@ func (q *prediction) predictWorkers(p Params, d dedup) {
 	}
 }
 
-// countUntil counts the times up to and including at.
-func countUntil(times []time.Duration, at time.Duration) int64 {
-	n := int64(0)
-	for _, m := range times {
-		if m <= at {
-			n++
-		}
-	}
-	return n
-}
-
-// duplicateResponse returns the expected response to the network's duplicate of the first request
-// (A1′).
-func (q prediction) duplicateResponse(p Params) string {
-	if p.CopyAt < q.leaseEnd {
-		return "409 in-progress"
-	}
-	return "202 PROCESSING"
-}
-
-// retryResponse returns the expected response to the retry that the phone sends after its timeout
-// (A2).
-func (q prediction) retryResponse(p Params) string {
-	return q.responseAt(p.ClientTimeout + p.Network)
-}
-
-// responseAt returns the expected response to a retry that arrives at the given time.
-func (q prediction) responseAt(at time.Duration) string {
-	switch {
-	case at >= q.settledAt:
+// responseTo returns the expected response to a retry that the phone sends at the given time.
+func (q prediction) responseTo(p Params, sent time.Duration) string {
+	switch arrival := sent + p.Network; {
+	case arrival >= q.settledAt:
 		return "201 SUCCEEDED"
-	case at > q.leaseEnd:
+	case arrival > q.leaseEnd:
 		return "202 PROCESSING"
 	}
 	return "409 in-progress"
 }
 
+// pendingRecord returns the idempotency key's record after the first request has timed out.
+func (q prediction) pendingRecord() KeyRecord {
+	return KeyRecord{State: keyComplete, Holds: holdsPending, ExpiresAt: Seconds(q.expires)}
+}
+
 // keyRetained reports whether the record of the payment's idempotency key is still valid at the
 // given time. The expiry time is inclusive.
 func (q prediction) keyRetained(at time.Duration) bool { return q.expires >= at }
-
-// lateRetrySource returns which record should supply the response to the buyer's last retry (A3):
-// the idempotency key's record while it holds the final response, otherwise the payment's ledger
-// row.
-func (q prediction) lateRetrySource(p Params) string {
-	at := p.RetryAt + p.Network
-	if q.settledBy == "resolver" && q.keyRetained(at) && at >= q.settledAt {
-		return "key record"
-	}
-	return "ledger row"
-}

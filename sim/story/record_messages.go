@@ -17,8 +17,8 @@ import (
 // sees the call's result.
 func (st *stage) instrument(l *sim.Incarnation) {
 	p := l.Process()
-	l.Queue = recordedQueue{l.Queue, st, p}
-	l.Push = recordedPush{l.Push, st, p}
+	l.Queue = recordedQueue{l.Queue, st, p.Name}
+	l.Push = recordedPush{l.Push, st, p.Name}
 	st.deps[p.Name] = l
 
 	l.KeyStore = l.DB // the story follows a key record that expires, which only a key store has
@@ -33,8 +33,8 @@ func (st *stage) instrument(l *sim.Incarnation) {
 
 type recordedQueue struct {
 	queue.Queue
-	st *stage
-	p  *sim.Process
+	st      *stage
+	process string
 }
 
 func (q recordedQueue) Send(ctx context.Context, messages ...queue.Message) error {
@@ -43,7 +43,7 @@ func (q recordedQueue) Send(ctx context.Context, messages ...queue.Message) erro
 
 func (q recordedQueue) sendOne(ctx context.Context, m queue.Message) error {
 	st := q.st
-	place, before, tag := st.w.Trace().Len(), st.queue(), st.tags[q.p.Name]
+	place, before, tag := st.w.Trace().Len(), st.queue(), st.tags[q.process]
 	defer func() {
 		after := st.queue()
 		id, group := st.names.show(m.ID), st.names.show(m.Group)
@@ -53,13 +53,12 @@ func (q recordedQueue) sendOne(ctx context.Context, m queue.Message) error {
 		}
 		switch {
 		case st.env.log != nil:
-			st.addLineAt(place, q.p.Name, tag, "send", fmt.Sprintf("sends %s, group %s", id, group))
+			st.addLineAt(place, q.process, tag, "send", "sends %s, group %s", id, group)
 		case after.Stored > before.Stored:
-			st.addLineAt(place, q.p.Name, tag, "send", fmt.Sprintf("sends %s, group %s", id, group))
+			st.addLineAt(place, q.process, tag, "send", "sends %s, group %s", id, group)
 			st.addLineAt(place, "queue", tag, "stored", "enqueues a new message")
 		case after.Dropped > before.Dropped:
-			st.addLineAt(place, q.p.Name, tag, "send",
-				"sends "+id+" again with the same deduplication ID")
+			st.addLineAt(place, q.process, tag, "send", "sends %s again with the same deduplication ID", id)
 			st.addLineAt(place, "queue", tag, "dropped",
 				"accepts and drops the duplicate: within the deduplication window")
 		}
@@ -74,7 +73,7 @@ func (q recordedQueue) Receive(ctx context.Context, name string, limit int, wait
 		if d.Attempt > 1 {
 			what += fmt.Sprintf(", delivery %d", d.Attempt)
 		}
-		q.st.addLine(q.p.Name, q.st.tags[q.p.Name], "receive", what)
+		q.st.addLine(q.process, q.st.tags[q.process], "receive", "%s", what)
 	}
 	return got, err
 }
@@ -83,22 +82,22 @@ func (q recordedQueue) Ack(ctx context.Context, ds ...queue.Delivery) (bool, err
 	deleted, err := q.Queue.Ack(ctx, ds...)
 	switch {
 	case deleted && q.st.env.log != nil:
-		q.st.addLine("log", q.st.tags[q.p.Name], "finish", "the consumer offset advances")
+		q.st.addLine("log", q.st.tags[q.process], "finish", "the consumer offset advances")
 	case deleted:
-		q.st.addLine("queue", q.st.tags[q.p.Name], "finish", "the message is deleted")
+		q.st.addLine("queue", q.st.tags[q.process], "finish", "the message is deleted")
 	}
 	return deleted, err
 }
 
 type recordedPush struct {
 	notify.Sender
-	st *stage
-	p  *sim.Process
+	st      *stage
+	process string
 }
 
 func (s recordedPush) Send(ctx context.Context, n push.Notification) error {
 	st := s.st
-	place, before, tag := st.w.Trace().Len(), st.notifications(), st.tags[s.p.Name]
+	place, before, tag := st.w.Trace().Len(), st.notifications(), st.tags[s.process]
 	defer func() {
 		after := st.notifications()
 		if after.Alerts == before.Alerts {
@@ -108,17 +107,14 @@ func (s recordedPush) Send(ctx context.Context, n push.Notification) error {
 		if n.ReplaceID != "" {
 			what = "pushes with replace ID " + st.names.show(n.ReplaceID)
 		}
-		st.addLineAt(place, s.p.Name, tag, "push", what)
-		st.addLineAt(place, "screen", tag, "screen",
-			fmt.Sprintf("%q: %d shown, %d %s so far", n.Body, after.Shown, after.Alerts,
-				plural(after.Alerts, "alert")))
+		st.addLineAt(place, s.process, tag, "push", "%s", what)
+		st.addLineAt(place, "screen", tag, "screen", "%q: %d shown, %s so far",
+			n.Body, after.Shown, plural(after.Alerts, "alert"))
 	}()
 	return s.Sender.Send(ctx, n)
 }
 
-func plural(n int64, word string) string {
-	if n == 1 {
-		return word
-	}
-	return word + "s"
+// plural formats a count and its noun, as in "1 alert" or "2 alerts".
+func plural[N int | int64](n N, noun string) string {
+	return fmt.Sprintf("%d %s%s", n, noun, choose(n == 1, "", "s"))
 }

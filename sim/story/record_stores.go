@@ -115,14 +115,13 @@ func (st *stage) recordClaim(claim access) {
 		if record.final() {
 			st.from[tag] = fromKeyRecord
 		}
-		st.addLine("keys", tag, "claim", fmt.Sprintf("%s is %s", scope, record))
+		st.addLine("keys", tag, "claim", "%s is %s", scope, record)
 	case record.State == keyVoid:
-		st.addLine("keys", tag, "void", fmt.Sprintf("%s %s", scope, record))
+		st.addLine("keys", tag, "void", "%s %s", scope, record)
 	default:
 		was := choose(claim.before.exists(), "had expired", "was absent")
 		fingerprint := st.names.fingerprint(claim.text("fingerprint"))
-		st.addLine("keys", tag, "claim",
-			fmt.Sprintf("%s %s: %s, fingerprint %s", scope, was, record, fingerprint))
+		st.addLine("keys", tag, "claim", "%s %s: %s, fingerprint %s", scope, was, record, fingerprint)
 	}
 }
 
@@ -130,7 +129,7 @@ func (st *stage) recordClaim(claim access) {
 // idempotency key.
 func (st *stage) recordCompletion(claim access) {
 	if claim.written && claim.text("endpoint") == scopeK1.Endpoint {
-		st.addLine("keys", st.tag(), "complete", st.decodeClaim(claim.row).String())
+		st.addLine("keys", st.tag(), "complete", "%s", st.decodeClaim(claim.row))
 	}
 }
 
@@ -153,14 +152,14 @@ func (st *stage) recordBegin(call sim.StoreCall) {
 
 	switch {
 	case !op.written:
-		st.addLine("ledger", tag, "row", fmt.Sprintf("%s is %s", name, op.state()))
+		st.addLine("ledger", tag, "row", "%s is %s", name, op.state())
 	case op.state() == retrytype.StateVoid:
 		st.addOperation(op.row, tag)
-		st.addLine("ledger", tag, "void", name+" VOID: it has not run and never will")
+		st.addLine("ledger", tag, "void", "%s VOID: it has not run and never will", name)
 	default:
 		st.owners[op.text("lease_owner")] = tag
 		st.addOperation(op.row, tag)
-		st.addLine("ledger", tag, "row", name+" PENDING, before any call")
+		st.addLine("ledger", tag, "row", "%s PENDING, before any call", name)
 	}
 }
 
@@ -172,9 +171,7 @@ func (st *stage) addOperation(op row, by string) {
 	}
 	st.transitions[op.id()] = []Transition{{At: st.now(), To: string(op.state()), By: by}}
 
-	if op.isRefund() {
-		st.refunds = append(st.refunds, op.id())
-	} else {
+	if !op.isRefund() {
 		st.ids = append(st.ids, op.id())
 	}
 }
@@ -190,15 +187,15 @@ func (st *stage) recordTakeover(call sim.StoreCall) {
 
 	// A retry keeps the operation PENDING. Recovery marks it UNKNOWN.
 	if op.state() == retrytype.StateUnknown {
-		st.addLine(call.Process.Name, tag, "adopt", fmt.Sprintf(
-			"takes over %s, UNKNOWN, and calls the PSP again with key %s:%s", name, name, op.name()))
+		st.addLine(call.Process.Name, tag, "adopt",
+			"takes over %s, UNKNOWN, and calls the PSP again with key %s:%s", name, name, op.name())
 		return
 	}
 
 	st.owners[op.text("lease_owner")] = tag
 	st.addOperation(op.row, tag)
-	st.addLine("ledger", tag, "adopt", fmt.Sprintf("%s takes over the expired lease and %s %s, %s",
-		tag, choose(op.before.exists(), "finds", "inserts"), name, op.state()))
+	st.addLine("ledger", tag, "adopt", "%s takes over the expired lease and %s %s, %s", tag,
+		choose(op.before.exists(), "finds", "inserts"), name, op.state())
 }
 
 // recordTransition adds to the timeline an attempt to change the state of a payment or refund.
@@ -216,15 +213,14 @@ func (st *stage) recordTransition(call sim.StoreCall) {
 		st.recordStateChange(call, op)
 	case webhook.inserted():
 		delivery = "late"
-		st.addLine("webhook", tag, "settle",
-			fmt.Sprintf("evt_1 is recorded; %s is already %s", name, op.state()))
+		st.addLine("webhook", tag, "settle", "evt_1 is recorded; %s is already %s", name, op.state())
 	case webhook.exists():
 		delivery = "dropped"
 		st.addLine("webhook", tag, "settle", "evt_1 is a duplicate: dropped")
 	case op.written && op.state() == retrytype.StateUnknown:
-		st.addLine("ledger", tag, "unknown", name+" stays UNKNOWN")
+		st.addLine("ledger", tag, "unknown", "%s stays UNKNOWN", name)
 	default:
-		st.addLine("ledger", tag, "settle", "the write is rejected: "+name+" has a different owner")
+		st.addLine("ledger", tag, "settle", "the write is rejected: %s has a different owner", name)
 	}
 
 	if webhook.exists() {
@@ -270,7 +266,7 @@ func (st *stage) recordStateChange(call sim.StoreCall, op access) {
 	if accessTo(call, evidenceTable).written {
 		what += ", audit record"
 	}
-	st.addLine("ledger", by, "settle", what)
+	st.addLine("ledger", by, "settle", "%s", what)
 }
 
 // recordSource notes whether a request's response will come from the idempotency key's record or
@@ -289,7 +285,7 @@ func (st *stage) recordOutboxDeletes(call sim.StoreCall) {
 		if a.Key.Table.Name == outboxTable && a.Written && a.New == nil {
 			// The delete may not have read the row, but the event ID is part of its key.
 			id := row{a.Key.Table, a.Key.Values()}.text("event_id")
-			st.addLine(call.Process.Name, st.tag(), "delete", "deletes outbox row "+st.names.show(id))
+			st.addLine(call.Process.Name, st.tag(), "delete", "deletes outbox row %s", st.names.show(id))
 		}
 	}
 }
@@ -300,7 +296,7 @@ func (st *stage) recordInbox(call sim.StoreCall) {
 	message := accessTo(call, inboxTable)
 	event := st.names.show(message.text("event_id"))
 	if !message.inserted() {
-		st.addLine("ledger", st.tag(), "inbox", "the inbox already has "+event+": no credit")
+		st.addLine("ledger", st.tag(), "inbox", "the inbox already has %s: no credit", event)
 		return
 	}
 
@@ -320,14 +316,14 @@ func (st *stage) recordInbox(call sim.StoreCall) {
 	if n := accessTo(call, notificationsTable); n.written {
 		what += ", " + st.describeNotification(n.row)
 	}
-	st.addLine("ledger", st.tag(), "inbox", what)
+	st.addLine("ledger", st.tag(), "inbox", "%s", what)
 }
 
 // recordNotification records that a notification was marked as sent, or was found already sent.
 func (st *stage) recordNotification(call sim.StoreCall) {
 	switch n := accessTo(call, notificationsTable); {
 	case n.written:
-		st.addLine("ledger", st.tag(), "mark", st.describeNotification(n.row))
+		st.addLine("ledger", st.tag(), "mark", "%s", st.describeNotification(n.row))
 	case notify.State(n.text("state")) == notify.Sent:
 		st.addLine(call.Process.Name, st.tag(), "intent", "the notification is already SENT")
 	}

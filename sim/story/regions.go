@@ -1,7 +1,6 @@
 package story
 
 import (
-	"fmt"
 	"strings"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/sim/topic"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/store/memory"
 )
 
 // region2 is the suffix of the names of all processes and timeline columns in the second Region.
@@ -31,7 +29,7 @@ func (st *stage) activeRegion() int {
 // laneFor returns the timeline column for the actor where. It appends " R2" to a database or queue
 // that belongs to the second Region.
 func (st *stage) laneFor(where string) string {
-	if st.env.regions == nil {
+	if !st.env.twoRegions {
 		return where
 	}
 	inDatabase := where == "ledger" || where == "keys" && st.keyStore == nil
@@ -45,7 +43,7 @@ func (st *stage) laneFor(where string) string {
 // openRegion2 starts the second Region, if the scenario has one, and replicates the merchant's
 // opening balance to it.
 func (st *stage) openRegion2() error {
-	if st.env.regions == nil {
+	if !st.env.twoRegions {
 		return nil
 	}
 	if err := st.w.Boot(1, false, nodesOfRegion2...); err != nil {
@@ -71,9 +69,8 @@ func (st *stage) postCorrection() {
 	p := st.w.NewProcess("operator")
 	st.w.Go(p, 0, func() {
 		st.creditMerchant(st.database(), "equity:corrections", "correction:1", st.p.OtherAmount)
-		st.addLine("operator", "correction", "post",
-			fmt.Sprintf("adds %s to m1's balance (now %s)", amount(st.p.OtherAmount),
-				amount(st.balances()[merchant])))
+		st.addLine("operator", "correction", "post", "adds %s to m1's balance (now %s)",
+			amount(st.p.OtherAmount), amount(st.balances()[merchant]))
 	})
 }
 
@@ -125,7 +122,7 @@ func offerReminder(node, tag string) func(*stage) {
 
 		at := st.localWindows[place]
 		if at == nil {
-			at = &localWindows{cache: memory.NewFrom(sim.FixedRand{}), log: topic.New(1, time.Minute)}
+			at = &localWindows{cache: newDB(), log: topic.New(1, time.Minute)}
 			at.session = at.log.Open("")
 			st.localWindows[place] = at
 		}
@@ -137,8 +134,8 @@ func offerReminder(node, tag string) func(*stage) {
 		written, err := at.log.Append(at.session, 0, queue.Message{ID: reminder}, c.Now())
 		st.recordErr(err)
 		label := map[bool]string{true: "new", false: "known"}
-		st.addLine(node, tag, "offer",
-			"the reminder is "+label[fresh]+" to the cache of "+place+", its record "+label[written]+" to the log")
+		st.addLine(node, tag, "offer", "the reminder is %s to the cache of %s, its record %s to the log",
+			label[fresh], place, label[written])
 		st.setFinal(tag, label[fresh]+" to the cache, "+label[written]+" to the log")
 	}
 }

@@ -5,9 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"slices"
 	"strconv"
-	"strings"
+	"time"
 
 	"github.com/retryproof/retryproof/patterns/deadline"
 	"github.com/retryproof/retryproof/payments/httpapi"
@@ -16,46 +15,68 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// isRequest reports whether the step sends an API request.
-func (s step) isRequest() bool {
-	return slices.Contains([]action{doPay, doDuplicate, doGet, doVoid, doLastAction, doRefund}, s.do)
+// requestKind is the purpose of an API request.
+type requestKind int
+
+const (
+	payment      requestKind = iota // the phone pays
+	networkCopy                     // the network delivers a duplicate of the first payment request
+	getStatus                       // the phone reads the payment's status
+	voidIfUnused                    // the phone checks its idempotency key, blocking it if still unused
+	lastAction                      // the phone looks up the last payment that it sent
+	fullRefund                      // the phone cancels the order
+)
+
+// request is an API request of a scenario.
+type request struct {
+	kind requestKind
+	// node is the server that receives the request, and tag its label in the timeline, such as "A1".
+	node, tag string
+	// key and body are those of a payment. They default to keyK1 and an order of Params.Amount.
+	key  retrytype.Key
+	body string
+	// lost drops the response, and held marks a request that is delayed on the server.
+	lost, held bool
+	// queued is how long the request waits between the load balancer and its handler.
+	queued time.Duration
+	// ifUnused and ifPending are the steps that may follow a status check. ifUnused runs
+	// immediately if the key is unknown or void. ifPending runs at its own time if the payment is
+	// still in progress.
+	ifUnused, ifPending step
+	// faults are the failures, such as a crash or a pause, to inject while the request runs.
+	faults []sim.ScriptedFault
 }
 
-// message returns the step's HTTP request and its description for the timeline.
-func (st *stage) message(s step) (sim.Message, string) {
-	s.key = cmp.Or(s.key, keyK1)
-	id := retrytype.DeriveScoped("pay", scopeOf(s.key))
-	m := sim.Message{Label: s.tag, Path: "/payments", Token: buyer, Queued: s.queued}
-	switch s.do {
-	case doGet:
-		m.Method, m.Path = http.MethodGet, "/payments/"+string(id)
-		return m, "times out on A1 and checks its status: GET /payments/" + st.names.payment(string(id))
-	case doVoid:
-		m.Path, m.Key = "/payments/resolve", string(s.key)
-		return m, "times out on A1 and resolves " + keyName(s.key) +
-			", voiding it if unused: POST /payments/resolve"
-	case doLastAction:
+// message returns the HTTP form of q and its description for the timeline.
+func (st *stage) message(q request) (sim.Message, string) {
+	id := string(retrytype.DeriveScoped("pay", scopeK1))
+	m := sim.Message{Label: q.tag, Path: "/payments", Token: buyer, Queued: q.queued}
+	switch q.kind {
+	case getStatus:
+		m.Method, m.Path = http.MethodGet, "/payments/"+id
+		return m, "times out on A1 and checks its status: GET /payments/" + st.names.payment(id)
+	case voidIfUnused:
+		m.Path, m.Key = "/payments/resolve", keyK1
+		return m, "times out on A1 and resolves K1, voiding it if unused: POST /payments/resolve"
+	case lastAction:
 		m.Method, m.Path = http.MethodGet, "/devices/"+device+"/last-action"
 		return m, "looks up its last action first: GET " + m.Path
-	case doRefund:
-		m.Path, m.Key = "/payments/"+string(id)+"/refunds", "cancel"
+	case fullRefund:
+		m.Path, m.Key = "/payments/"+id+"/refunds", "cancel"
 		m.Body = fmt.Appendf(nil, `{"amount":%d}`, st.p.Amount)
 		scope := retrytype.Scope{Endpoint: m.Path[1:], Caller: buyer, Key: retrytype.Key(m.Key)}
-		paid := st.names.payment(string(id))
+		paid := st.names.payment(id)
 		st.names.register(paid+":"+m.Key, string(retrytype.DeriveScoped("ref", scope)))
 		return m, "cancels the order with a full refund: POST /payments/" + paid + "/refunds"
 	}
 
-	m.Key, m.Body = string(s.key), []byte(s.body)
-	if s.body == "" {
-		m.Body = orderBody(s.amount)
-	}
+	m.Key, m.Body = string(cmp.Or(q.key, keyK1)), []byte(cmp.Or(q.body, orderBody(st.p.Amount)))
+	var body struct{ Amount int64 }
+	st.recordErr(json.Unmarshal(m.Body, &body))
 
-	what := fmt.Sprintf("sends %s: order %s, %s, key %s", s.tag, order, dollars(amountOf(m.Body)),
-		keyName(s.key))
+	what := fmt.Sprintf("sends %s: order %s, %s, key %s", q.tag, order, dollars(body.Amount), keyName(q.key))
 	if st.env.devices {
-		n, err := st.nextSequence()
-		st.recordErr(err)
+		n := st.nextSequence(st.counter)
 		m.Header = http.Header{
 			httpapi.HeaderDevice:       {device},
 			httpapi.HeaderDeviceAction: {strconv.FormatInt(n, 10)},
@@ -66,35 +87,46 @@ func (st *stage) message(s step) (sim.Message, string) {
 	return m, what
 }
 
-// send delivers the scenario step's HTTP request to node n. Requests for a payment's status, and
-// duplicates made by the network, arrive without network latency.
-func (st *stage) send(s step, n *sim.Node) {
-	m, what := st.message(s)
-	travel := st.p.Network
-	switch s.do {
-	case doDuplicate:
-		travel = 0
-		st.addLine("network", s.tag, "copy",
-			"delivers a duplicate of "+strings.TrimSuffix(s.tag, "′")+" to "+n.Name)
-	case doGet, doVoid, doLastAction:
-		travel = 0
-		st.addLine("phone", s.tag, "tap", what)
-	default:
-		st.addLine("phone", s.tag, "tap", what)
+// send delivers q to the payment service. Requests for a payment's status, and duplicates made by
+// the network, arrive without network latency.
+func (st *stage) send(q request) {
+	st.w.Script(q.faults...)
+	m, what := st.message(q)
+	if q.kind == networkCopy {
+		st.addLine("network", q.tag, "copy", "delivers a duplicate of A1 to %s", q.node)
+	} else {
+		st.addLine("phone", q.tag, "tap", "%s", what)
 	}
 
-	if s.queued > 0 {
-		st.w.After(travel, func() {
-			st.addLine(n.Name, s.tag, "wait",
-				s.tag+" waits in the queue until "+Seconds(st.w.Now()+s.queued).String())
-		})
+	sent, travel := st.w.Now(), choose(q.kind == payment || q.kind == fullRefund, st.p.Network, 0)
+	if q.queued > 0 {
+		st.recordWait()
 	}
-	st.w.Deliver(n, travel, m, func(r sim.Reply, err error) {
+	st.w.Deliver(st.w.Node(q.node), travel, m, func(r sim.Reply, err error) {
 		if err != nil {
-			st.addLine("network", s.tag, "refused", n.Name+" is down: "+s.tag+" cannot connect")
+			st.addLine("network", q.tag, "refused", "%s is down: %s cannot connect", q.node, q.tag)
 			return
 		}
-		st.handleResponse(s, n.Name, m, r)
+		st.handleResponse(q, sent, m, r)
+	})
+}
+
+// recordWait adds to the timeline, when the first request (A1) arrives, that it is queued.
+func (st *stage) recordWait() {
+	st.w.After(st.p.Network, func() {
+		st.addLine("api-1", "A1", "wait", "A1 waits in the queue until %s", Seconds(st.p.QueuedUntil))
+	})
+}
+
+// call sends q to process p, which runs a scenario's own program instead of the payment service.
+// what describes the request in the timeline, and handle fills in the response.
+func (st *stage) call(q request, p *sim.Process, what string, handle func(*Response)) {
+	a, timeout := Response{Request: q.tag, At: st.now()}, st.w.Now()+st.p.ClientTimeout
+	st.addLine("phone", q.tag, "tap", "%s", what)
+	st.w.Go(p, st.p.Network+q.queued, func() {
+		handle(&a)
+		a.Lost = a.Lost || q.lost || st.w.Now()+st.p.Network > timeout
+		st.recordResponse(p.Name, q, a, "")
 	})
 }
 
@@ -118,16 +150,10 @@ func (st *stage) gate(n *sim.Node) error {
 	return err
 }
 
-func orderBody(amount int64) []byte {
-	return fmt.Appendf(nil,
+func orderBody(amount int64) string {
+	return fmt.Sprintf(
 		`{"amount":%d,"currency":%q,"merchant_id":%q,"order_id":%q,"payment_method":%q}`, amount,
 		currency, merchant, order, method)
-}
-
-func amountOf(body []byte) int64 {
-	var b struct{ Amount int64 }
-	_ = json.Unmarshal(body, &b) // the scenario built the body
-	return b.Amount
 }
 
 // responseBody holds the response fields that the scenarios use.
@@ -141,24 +167,25 @@ type responseBody struct {
 	Payment struct{ ID, State string }
 }
 
-// handleResponse records a response and schedules the phone's next request.
-func (st *stage) handleResponse(s step, where string, m sim.Message, r sim.Reply) {
+// handleResponse records the response to q, which was sent at the given time, and schedules
+// the phone's next request.
+func (st *stage) handleResponse(q request, sent time.Duration, m sim.Message, r sim.Reply) {
 	var body responseBody
 	_ = json.Unmarshal(r.Body, &body) // an empty body leaves the fields zero
 	a := Response{
-		Request:   s.tag,
-		At:        Seconds(s.at),
+		Request:   q.tag,
+		At:        Seconds(sent),
 		Status:    r.Status,
 		Code:      body.Code,
 		BodyState: body.State,
-		From:      st.from[s.tag],
-		Lost:      s.lost,
+		From:      st.from[q.tag],
+		Lost:      q.lost,
 	}
-	if s.held {
-		a.At, a.Lost = Seconds(r.At), s.lost || r.At > s.at+st.p.ClientTimeout
+	if q.held {
+		a.At, a.Lost = Seconds(r.At), q.lost || r.At > sent+st.p.ClientTimeout
 	}
 
-	if s.do == doLastAction {
+	if q.kind == lastAction {
 		a.BodyState = body.Payment.State
 	}
 
@@ -178,46 +205,42 @@ func (st *stage) handleResponse(s step, where string, m sim.Message, r sim.Reply
 		why = ", not executed"
 	}
 
-	st.recordResponse(where, s, a, why)
-	st.followUp(s, a, body)
+	st.recordResponse(q.node, q, a, why)
+	st.followUp(q, a, body)
 }
 
 // recordResponse adds the API response a to the scenario's result and timeline. where names the
 // server that sent it, and why is appended to its description.
-func (st *stage) recordResponse(where string, s step, a Response, why string) {
+func (st *stage) recordResponse(where string, q request, a Response, why string) {
 	st.responses = append(st.responses, a)
 	what := "responds to " + a.Request + ": " + a.summary() + why
 	switch {
-	case s.lost:
+	case q.lost:
 		what += "; the response is lost"
 	case a.Lost:
 		what += "; the phone is no longer waiting, so the response is lost"
-	case s.do != doDuplicate:
+	case q.kind != networkCopy:
 		st.lastResponse = a.summary()
 	}
-	st.addLine(where, a.Request, "answer", what)
+	st.addLine(where, a.Request, "answer", "%s", what)
 }
 
-// followUp schedules the phone's next request after it has checked a payment's status in step s:
-// s.ifUnused if the idempotency key was unused or is void, or s.ifPending if the payment is still
+// followUp schedules the phone's next request after it has checked a payment's status with q:
+// q.ifUnused if the idempotency key was unused or is void, or q.ifPending if the payment is still
 // in progress.
-func (st *stage) followUp(s step, a Response, body responseBody) {
-	next := s.ifPending
+func (st *stage) followUp(q request, a Response, body responseBody) {
+	next := q.ifPending
 	switch {
-	case s.do == doLastAction:
+	case q.kind == lastAction:
 		st.restoreDevice(a, body)
 		return
 	case a.Status == http.StatusNotFound || a.BodyState == "VOID":
-		next = s.ifUnused
+		next = q.ifUnused
 	case a.Status == http.StatusOK:
 		return // the payment succeeded
 	}
 
-	if next == nil {
-		return
+	if next.run != nil {
+		st.w.After(max(next.at-st.w.Now(), 0), func() { next.run(st) })
 	}
-
-	then := *next
-	then.at = max(then.at, st.w.Now())
-	st.w.After(then.at-st.w.Now(), func() { st.begin(then) })
 }

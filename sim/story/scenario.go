@@ -7,9 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/queue/memory"
-	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 )
 
@@ -24,7 +22,7 @@ type scenario struct {
 	// be valid.
 	constraints func(Params) []constraint
 	// world configures the simulated environment.
-	world func(Params) environment
+	world environment
 	// steps returns the timed actions to run against the payment service.
 	steps func(Params) []step
 	// program, if set, runs instead of steps, for scenarios that do not drive the payment service
@@ -33,7 +31,7 @@ type scenario struct {
 	// numbers holds the rules that group the timeline's lines into numbered events.
 	numbers []eventRule
 	// expect computes the expected outcome and compares the result with it.
-	expect func(Params, *Result, *checks)
+	expect func(Params, *Result)
 }
 
 // constraint is a condition that a scenario's parameters must meet. formula describes it in the
@@ -47,8 +45,7 @@ type constraint struct {
 type environment struct {
 	queue memory.Config
 	// log, if set, makes the relay publish to a Kafka-like log instead of the queue.
-	log    *sim.Log
-	config payments.Config
+	log *sim.Log
 	// skipPending leaves PENDING payments to the phone's retry.
 	skipPending bool
 	// perGroup limits the queue's deduplication to one message group.
@@ -56,8 +53,10 @@ type environment struct {
 	// separateKeys moves the idempotency key records to a second database, which all Regions share.
 	// keysDown does the same, but makes that database unreachable.
 	separateKeys, keysDown bool
-	// mutants are the deliberate defects to apply. Each disables one safeguard.
-	mutants []sim.Mutant
+	// without names a safeguard to disable, as in "explore --without". mutant creates a deliberate
+	// defect that only the story uses. Mutants have state, so each run needs its own.
+	without string
+	mutant  func() sim.Mutant
 	// twoKeys is set if the phone may abandon its first idempotency key (K1) and pay again with a
 	// second (K2).
 	twoKeys bool
@@ -69,10 +68,9 @@ type environment struct {
 	// devices makes the phone send its device ID and an increasing sequence number with each payment
 	// request.
 	devices bool
-	// regions, if set, runs the service in two cloud Regions with a replicated database. multiWriter
-	// lets each Region write to its local replica.
-	regions     *sim.Regions
-	multiWriter bool
+	// twoRegions runs the service in two cloud Regions with a replicated database. routed forwards
+	// each request to its key's home Region, and multiWriter lets each Region write to its replica.
+	twoRegions, routed, multiWriter bool
 	// These fields configure the stream job that sums payments by merchant. streamMutant names a
 	// safeguard to disable in a second copy of the job. transactionalSink shows readers only
 	// checkpointed totals. rewindSource makes the job reread all ledger changes after a restart.
@@ -80,64 +78,12 @@ type environment struct {
 	transactionalSink, rewindSource bool
 }
 
-// action is what a scenario step does, such as sending a payment request or running the relay.
-type action int
-
-// The actions that a scenario step can perform.
-const (
-	doPay        action = iota // the phone sends a payment request
-	doDuplicate                // the network delivers a duplicate of a request
-	doGet                      // the phone reads the payment's status
-	doVoid                     // the phone checks its idempotency key, blocking it if still unused
-	doLastAction               // the phone looks up the last payment that it sent
-	doRefund                   // the phone requests a full refund
-	doReconcile                // the ledger is reconciled with the provider's records
-	doResolve                  // recovery of unknown outcomes runs once
-	doRelay                    // the relay publishes one batch
-	doWork                     // a worker handles one message
-	doDrain                    // a worker drains the queue
-	doSnapshot                 // the state of every component is recorded
-	doRun                      // the function in step.run is called
-)
-
-// step is one timed action of a scenario.
-type step struct {
-	at   time.Duration
-	do   action
-	node string
-	// tag is the step's label in the timeline, such as "A1" (the first request) or "relay 1". If the
-	// step takes a snapshot, shown is the time that the report displays for it.
-	tag   string
-	shown time.Duration
-	// amount, body, lost and held apply to steps that send a request. amount is the payment amount,
-	// and body, if set, replaces the default JSON body. lost drops the response, and held marks a
-	// request that is delayed on the server.
-	amount int64
-	body   string
-	lost   bool
-	held   bool
-	// key is the request's idempotency key. Defaults to keyK1.
-	key retrytype.Key
-	// queued is how long the request waits between the load balancer and its handler.
-	queued time.Duration
-	// ifUnused and ifPending are the steps that may follow a status check. ifUnused runs
-	// immediately if the key is unknown or void. ifPending runs at its own time if the payment is
-	// still in progress.
-	ifUnused, ifPending *step
-	// run is the function that a step with the action doRun calls.
-	run func(*stage)
-	// faults are the failures, such as a crash or a pause, to inject while the step runs.
-	faults []sim.ScriptedFault
-}
-
 // eventRule assigns event number n to matching timeline lines. The first matching rule wins.
 type eventRule struct {
 	n int
-	// tag and ops select timeline lines by Line.Tag and Line.Op; if empty, they match every line.
+	// tag and op select timeline lines by Line.Tag and Line.Op; if empty, they match every line.
 	// where, if set, overrides Event.Where, the component (such as "phone") shown for the event.
-	tag   string
-	ops   []string
-	where string
+	tag, op, where string
 }
 
 // scenarios returns all scenarios in display order.
@@ -149,16 +95,15 @@ func scenarios() []scenario {
 			all = append(all, s)
 		}
 	}
-	group("Main line", mainBranches())
-	group("Request branches", naiveBranches(), crashBranches(), crashAfterCallBranches(),
-		pauseBranches(), storeBranches(), webhookBranches(), lateBranches(), formulaBranches(),
-		deviceBranches(), mailBranches(), refundBranches())
-	group("Queue, log and notification branches", queueBranches(), logBranches(),
-		notificationBranches(), reminderBranches(), emailBranches())
-	group("Stream branches", streamBranches())
-	group("Region branches", failoverBranches(), doubleClaimBranches(), localWindowBranches())
-	group("Design comparison", designBranches())
-	group("Sagas", sagaBranches(), sagaFaultBranches())
+	group("Main line", []scenario{mainBranch})
+	group("Request branches", naiveBranches, crashBranches, keyBranches, lateBranches, formulaBranches,
+		deviceBranches, mailBranches, refundBranches)
+	group("Queue, log and notification branches", queueBranches, logBranches, notificationBranches,
+		reminderBranches, emailBranches)
+	group("Stream branches", streamBranches)
+	group("Region branches", regionBranches)
+	group("Design comparison", designBranches)
+	group("Sagas", sagaBranches)
 	return all
 }
 
@@ -167,8 +112,6 @@ type Branch struct {
 	ID    string `json:"id"`
 	Group string `json:"group"`
 	Title string `json:"title"`
-	// Why is the reason that [RunAll] skipped the scenario, if it did.
-	Why string `json:"why,omitempty"`
 }
 
 // List returns the ID, group and title of every scenario, in display order.
@@ -202,20 +145,20 @@ func Run(id string, set ...string) (Result, error) {
 }
 
 // RunAll runs every scenario in display order, with the given "name=value" parameter overrides.
-// Scenarios whose constraints the overrides violate are skipped and returned in the second result.
+// Scenarios whose constraints the overrides violate are skipped; the second result says why.
 // It returns a [*MisuseError] if an override is invalid or every scenario is skipped.
-func RunAll(set ...string) ([]Result, []Branch, error) {
+func RunAll(set ...string) ([]Result, []string, error) {
 	if err := new(Params).set(set...); err != nil {
 		return nil, nil, err
 	}
 	var out []Result
-	var left []Branch
+	var skipped []string
 	for _, s := range scenarios() {
 		r, err := Run(s.id, set...)
 		var misuse *MisuseError
 		switch {
 		case errors.As(err, &misuse):
-			left = append(left, Branch{ID: s.id, Group: s.group, Title: s.title, Why: misuse.What})
+			skipped = append(skipped, misuse.What)
 		case err != nil:
 			return nil, nil, err
 		default:
@@ -224,9 +167,9 @@ func RunAll(set ...string) ([]Result, []Branch, error) {
 	}
 
 	if len(out) == 0 {
-		return nil, nil, misuse("no branch can run with these parameters: %s", left[0].Why)
+		return nil, nil, misuse("no branch can run with these parameters: %s", skipped[0])
 	}
-	return out, left, nil
+	return out, skipped, nil
 }
 
 func find(id string) (scenario, error) {
@@ -297,10 +240,23 @@ func commonConstraints(p Params) []constraint {
 // verify evaluates the scenario's expectations against r and stores the results in r.Checks and
 // r.OK.
 func (s scenario) verify(p Params, r *Result) {
-	var c checks
-	s.expect(p, r, &c)
-	r.Checks, r.OK = c, len(c) > 0
-	for _, check := range c {
-		r.OK = r.OK && check.OK
+	r.Checks = nil
+	s.expect(p, r)
+	r.OK = len(r.Checks) > 0 && !slices.ContainsFunc(r.Checks, func(c Check) bool { return !c.OK })
+}
+
+// providerInTime requires that a request without faults gets the provider's response.
+func providerInTime(p Params) constraint {
+	return constraint{
+		2*p.PSPLatency < p.Deadline,
+		"2·psp_latency < deadline: the payment provider must respond before the deadline",
+	}
+}
+
+// responseBeforeWebhook requires that a request without faults settles its own payment.
+func responseBeforeWebhook(p Params) constraint {
+	return constraint{
+		2*p.Network+2*p.PSPLatency < p.WebhookAt,
+		"2·network + 2·psp_latency < webhook_at: the response must precede the webhook",
 	}
 }

@@ -137,11 +137,10 @@ func (st *stage) charges() []Charge {
 	return out
 }
 
-// result collects the outcome of the finished scenario.
-func (st *stage) result() Result {
+// result collects the outcome of the finished scenario. rules number the events of its timeline.
+func (st *stage) result(rules []eventRule) Result {
 	if st.baseline != nil {
 		r := *st.baseline
-		r.ID, r.Title, r.Lesson = st.s.id, st.s.title, st.s.lesson
 		r.Variants = st.variants
 		r.lines, r.lanes = nil, nil
 		r.Events, r.Snapshots = []Event{}, map[string]*Snapshot{}
@@ -149,9 +148,6 @@ func (st *stage) result() Result {
 	}
 
 	r := Result{
-		ID:            st.s.id,
-		Title:         st.s.title,
-		Lesson:        st.s.lesson,
 		Charges:       st.charges(),
 		Credits:       st.credits,
 		Balances:      st.balances(),
@@ -187,7 +183,7 @@ func (st *stage) result() Result {
 		r.Sink = st.totals[n-1].sink
 	}
 
-	st.narrate(&r)
+	st.narrate(&r, rules)
 	r.IDs = st.names.list()
 	return r
 }

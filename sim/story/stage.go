@@ -4,13 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
+	"fmt"
 	"time"
 
 	"github.com/retryproof/retryproof/patterns/sequence"
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
+	"github.com/retryproof/retryproof/sim/topic"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -33,22 +35,19 @@ func scopeOf(k retrytype.Key) retrytype.Scope {
 }
 
 // keyName returns the display name of an idempotency key: "K1" or "K2".
-func keyName(k retrytype.Key) string {
-	if k == keyK2 {
-		return "K2"
-	}
-	return "K1"
-}
+func keyName(k retrytype.Key) string { return choose(k == keyK2, "K2", "K1") }
 
 var background = context.Background()
+
+// newDB returns an empty database whose ID is the same in every run.
+func newDB() store.DB { return memory.NewFrom(sim.FixedRand{}) }
 
 // stage holds the state of a running scenario.
 type stage struct {
 	p     Params
-	s     scenario
 	env   environment
 	w     *sim.World
-	store *memory.Store
+	store store.DB
 	// keyStore is the separate database for idempotency key records, or nil if they are in the main
 	// database. claimKey is the row key of the first idempotency key's record.
 	keyStore store.DB
@@ -76,7 +75,6 @@ type stage struct {
 	variants     []Variant
 	baseline     *Result
 	lastResponse string
-	refunds      []retrytype.ID // IDs of the refunds, in order of creation
 	finals       []Final
 	// declineNext is set while the provider is due to decline the next charge.
 	declineNext bool
@@ -95,8 +93,8 @@ type stage struct {
 func (s scenario) run(p Params) (Result, error) {
 	st := &stage{
 		p:            p,
-		s:            s,
-		store:        memory.NewFrom(sim.FixedRand{}),
+		env:          s.world,
+		store:        newDB(),
 		names:        &names{},
 		deps:         map[string]*sim.Incarnation{},
 		tags:         map[string]string{},
@@ -111,9 +109,6 @@ func (s scenario) run(p Params) (Result, error) {
 		sends:        []Send{},
 		lastResponse: "nothing",
 		localWindows: map[string]*localWindows{},
-	}
-	if s.world != nil {
-		st.env = s.world(p)
 	}
 
 	st.names.prefix = st.store.ID().Name("")
@@ -132,39 +127,61 @@ func (s scenario) run(p Params) (Result, error) {
 	if s.program != nil {
 		s.program(st)
 	} else {
-		st.runSteps(s.steps(p))
+		if err := st.boot(); err != nil {
+			return Result{}, err
+		}
+		st.runSteps(s.steps(p)...)
 	}
 
 	if st.env.log != nil {
-		st.readLog()
+		st.readLog("read_uncommitted", topic.ReadUncommitted)
+		st.readLog("read_committed", topic.ReadCommitted)
 	}
 
-	if st.env.regions != nil {
+	if st.env.twoRegions {
 		st.recordReplicas()
 	}
 
-	r := st.result()
+	r := st.result(s.numbers)
+	r.ID, r.Title, r.Lesson = s.id, s.title, s.lesson
 	return r, st.err
 }
 
-// build creates the simulated world and starts its processes.
+// build creates the simulated world.
 func (st *stage) build() error {
 	p := st.p
 	q := st.env.queue
 	q.Features = p.queueFeatures(st.env.perGroup)
-	c := st.env.config
-	c.Deadline, c.Margin, c.ResponseTTL, c.PSPWindow = p.Deadline, p.Margin, p.KeyWindow, p.KeyMemory
-	c.RelayLease = p.RelayLease
+	c := payments.Config{
+		Deadline:    p.Deadline,
+		Margin:      p.Margin,
+		ResponseTTL: p.KeyWindow,
+		PSPWindow:   p.KeyMemory,
+		RelayLease:  p.RelayLease,
+		AlertAfter:  int(p.RetryBudget),
+	}
 
 	switch {
 	case st.env.keysDown:
-		st.keyStore = unreachableDB{memory.NewFrom(sim.FixedRand{})}
+		st.keyStore = unreachableDB{newDB()}
 	case st.env.separateKeys:
-		st.keyStore = memory.NewFrom(sim.FixedRand{})
+		st.keyStore = newDB()
 	}
 
 	// Instrumentation is applied first so that it records calls after mutants have changed them.
-	mutants := append([]sim.Mutant{{Deps: st.instrument}}, st.env.mutants...)
+	mutants := []sim.Mutant{{Deps: st.instrument}}
+	if st.env.mutant != nil {
+		mutants = append(mutants, st.env.mutant())
+	}
+	if st.env.without != "" {
+		mutants = append(mutants, without(st.env.without))
+	}
+
+	var regions *sim.Regions
+	if st.env.twoRegions {
+		regions = &sim.Regions{Lag: p.Lag, Route: st.env.routed}
+	}
+
 	w, err := sim.NewWorld(sim.Options{
 		Seed:         uint64(p.Seed),
 		Config:       c,
@@ -174,8 +191,8 @@ func (st *stage) build() error {
 		KeyRetention: p.KeyMemory,
 		DB:           st.store,
 		Observe:      st.observe,
-		Regions:      st.env.regions,
-		NoWebhooks:   st.env.regions != nil,
+		Regions:      regions,
+		NoWebhooks:   st.env.twoRegions,
 		KeepTrace:    true,
 		Latency:      map[string]time.Duration{"net": p.Network, "psp": p.PSPLatency},
 		Mutants:      mutants,
@@ -186,14 +203,12 @@ func (st *stage) build() error {
 
 	st.w = w
 	w.DisableFaults()
-	if err := st.scheduleWebhooks(); err != nil {
-		return err
-	}
+	return st.scheduleWebhooks()
+}
 
-	if st.s.program != nil {
-		return nil
-	}
-
+// boot starts the processes of the payment service and opens the merchant's account.
+func (st *stage) boot() error {
+	w := st.w
 	if err := w.Boot(0, false, "api-1", "api-2", "resolver", "relay", "w1", "w2"); err != nil {
 		return err
 	}
@@ -204,8 +219,10 @@ func (st *stage) build() error {
 
 	api := w.Node("api-1")
 	w.Go(api.Process(), 0, func() {
-		st.recordErr(api.System.OpenMerchant(background, merchant, currency, p.Opening))
+		st.recordErr(api.System.OpenMerchant(background, merchant, currency, st.p.Opening))
 	})
+
+	st.counter = st.newCounter("payments", st.p.FirstNumber-1)
 	return st.openRegion2()
 }
 
@@ -238,16 +255,6 @@ func (st *stage) scheduleWebhooks() error {
 // recordErr keeps the first non-nil error, which [Run] returns when the scenario ends.
 func (st *stage) recordErr(err error) { st.err = cmp.Or(st.err, err) }
 
-// runSteps runs the steps in chronological order.
-func (st *stage) runSteps(steps []step) {
-	slices.SortStableFunc(steps, func(a, b step) int { return cmp.Compare(a.at, b.at) })
-	for _, s := range steps {
-		st.runAt(s.at, func() { st.begin(s) })
-	}
-	// Let the last step finish, but stop before the provider's next webhook.
-	st.runUntil(steps[len(steps)-1].at + 4*st.p.PSPLatency + 4*st.p.Network + time.Second)
-}
-
 // runAt advances the simulation to t and calls run.
 func (st *stage) runAt(t time.Duration, run func()) {
 	st.runUntil(t)
@@ -257,65 +264,25 @@ func (st *stage) runAt(t time.Duration, run func()) {
 
 func (st *stage) now() Seconds { return Seconds(st.w.Now()) }
 
+// clockTime returns the time that an accurate clock shows.
+func (st *stage) clockTime() time.Time { return sim.Epoch.Add(st.w.Now()) }
+
+// declineCharge makes the payment provider decline the next charge.
+func (st *stage) declineCharge() {
+	st.declineNext = true
+	st.recordErr(st.w.Processor().AddFaults(emulator.Fault{
+		Operation: emulator.OperationCharge,
+		Do:        emulator.Decline,
+	}))
+}
+
 // setFinal adds a named outcome of the scenario to Result.Finals.
-func (st *stage) setFinal(name, value string) { st.finals = append(st.finals, Final{name, value}) }
+func (st *stage) setFinal(name string, value any) {
+	st.finals = append(st.finals, Final{name, fmt.Sprint(value)})
+}
 
 // runUntil advances the simulation to t.
 func (st *stage) runUntil(t time.Duration) {
 	st.w.Run(t)
 	st.collect()
-}
-
-// begin starts one scenario step: it sends a request, runs a node's background work, takes a
-// snapshot or calls s.run.
-func (st *stage) begin(s step) {
-	switch s.do {
-	case doSnapshot:
-		st.snaps[s.tag] = st.snapshot(s.shown)
-		return
-	case doRun:
-		s.run(st)
-		return
-	}
-
-	n := st.w.Node(s.node)
-	if s.isRequest() {
-		st.w.Script(s.faults...)
-		st.send(s, n)
-		return
-	}
-
-	st.w.Unscript(s.node) // drop faults that an earlier step did not trigger
-	st.w.Script(s.faults...)
-	if n.Process().Dead() {
-		st.w.Reboot(n)
-		what := "restarts"
-		if st.env.log != nil {
-			what += " with a new producer session"
-		}
-		st.addLine(n.Name, s.tag, "boot", what)
-	}
-
-	st.tags[n.Name] = s.tag
-	limit, once := 1, n.Step()
-	switch s.do {
-	case doDrain:
-		limit = 20
-	case doReconcile:
-		once = func(ctx context.Context) (int, error) { return st.reconcile(ctx, n) }
-	}
-
-	st.w.Go(n.Process(), 0, func() {
-		total, linesBefore := 0, len(st.lines)
-		for range limit {
-			done, err := once(background)
-			st.recordErr(err)
-			if total += done; done == 0 {
-				break
-			}
-		}
-		if total == 0 && len(st.lines) == linesBefore {
-			st.addLine(n.Name, s.tag, "nothing", "finds nothing to do")
-		}
-	})
 }

@@ -2,7 +2,6 @@ package story
 
 import (
 	"context"
-	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/store/memory"
 )
 
 // change is a record of the ledger's change stream: a payment has reached a final state.
@@ -85,10 +83,8 @@ func (st *stage) newTotals() {
 	}
 
 	for _, t := range st.totals {
-		mem := memory.NewFrom(sim.FixedRand{})
-		if t.db = mem; t.rule != "" {
-			now := func() time.Time { return sim.Epoch.Add(st.w.Now()) }
-			t.db = without(t.rule).Rows(now).Wrap(mem)
+		if t.db = newDB(); t.rule != "" {
+			t.db = without(t.rule).Rows(st.clockTime).Wrap(t.db)
 		}
 		if t.rule == "checkpointed-dedup" {
 			t.seen = map[string]bool{}
@@ -115,19 +111,17 @@ func (t *totals) start() {
 
 // addLine adds a timeline line for this stream job. If the scenario also runs a deliberately broken
 // job, only that job's lines are added.
-func (t *totals) addLine(where, op, what string) {
+func (t *totals) addLine(where, op, format string, args ...any) {
 	if t == t.st.totals[len(t.st.totals)-1] {
-		t.st.addLine(where, op, op, what)
+		t.st.addLine(where, op, op, format, args...)
 	}
 }
 
 func (t *totals) observed(what, id string) {
-	t.addLine("stream job", what,
-		"a duplicate of "+id+
-			map[string]string{
-				stream.ObservedDuplicate: " is detected and not counted",
-				stream.ObservedLate:      " is too late: its merchant is queued for a recount",
-			}[what])
+	t.addLine("stream job", what, "a duplicate of %s %s", id, map[string]string{
+		stream.ObservedDuplicate: "is detected and not counted",
+		stream.ObservedLate:      "is too late: its merchant is queued for a recount",
+	}[what])
 }
 
 // poll runs one iteration of the stream job and records its output totals in Result.Finals, under
@@ -138,7 +132,7 @@ func (t *totals) poll(tag string) {
 	now := t.shown()
 	if now != t.lastShown {
 		t.lastShown = now
-		t.addLine("sink", "sink", now)
+		t.addLine("sink", "sink", "%s", now)
 	}
 	if t.rule != "" {
 		tag += ", without " + t.rule
@@ -190,14 +184,13 @@ func (t *totals) Read(_ context.Context, _ int) ([]stream.Event[change], stream.
 	var out []stream.Event[change]
 	emit := func(c change) {
 		if t.seen[c.ID] {
-			t.addLine("stream job", "cache", "the cache already contains "+c.ID+": dropped")
+			t.addLine("stream job", "cache", "the cache already contains %s: dropped", c.ID)
 			return
 		}
 		if t.seen != nil {
 			t.seen[c.ID] = true
 		}
-		t.addLine("stream job", "read",
-			fmt.Sprintf("reads %s: %s, %s", c.ID, c.Merchant, amount(c.Amount)))
+		t.addLine("stream job", "read", "reads %s: %s, %s", c.ID, c.Merchant, amount(c.Amount))
 		out = append(out, stream.Event[change]{ID: c.ID, At: sim.Epoch.Add(c.At), Data: c})
 	}
 	for _, c := range t.copies {

@@ -13,7 +13,7 @@ import (
 // Text writes a human-readable report: the timeline, snapshots, responses, totals and
 // expectations.
 func (r *Result) Text(out io.Writer) {
-	w := &writer{out: out}
+	w := writer{out}
 	w.line("%s — %s", r.ID, r.Title)
 	w.line("%s", r.Lesson)
 	if changed := r.params.changed(); changed != "" {
@@ -29,29 +29,22 @@ func (r *Result) Text(out io.Writer) {
 	w.line("")
 	w.line("Expectations, computed from the parameters ([G]: prescribed by the reference scenario)")
 	for _, c := range r.Checks {
-		mark, kind := "✓", "   "
-		if c.Given {
-			kind = "[G]"
-		}
-		if c.OK {
-			w.line("  %s %s %s: %s", mark, kind, c.What, c.Got)
-		} else {
-			w.line("  ✗ %s %s: %s — expected %s", kind, c.What, c.Got, c.Want)
-		}
+		w.line("  %s %s %s: %s%s", choose(c.OK, "✓", "✗"), choose(c.Given, "[G]", "   "), c.What, c.Got,
+			choose(c.OK, "", " — expected "+c.Want))
 	}
 
 	w.line("")
 }
 
-type writer struct{ out io.Writer }
+type writer struct{ io.Writer }
 
-func (w *writer) line(format string, args ...any) {
-	_, _ = io.WriteString(w.out, strings.TrimRight(fmt.Sprintf(format, args...), " ")+"\n") // best effort
+func (w writer) line(format string, args ...any) {
+	fmt.Fprintln(w, strings.TrimRight(fmt.Sprintf(format, args...), " "))
 }
 
 // timeline writes the timeline with one column per actor. Each heading is on its own line, to keep
 // the columns narrow.
-func (r *Result) timeline(w *writer) {
+func (r *Result) timeline(w writer) {
 	if len(r.lines) == 0 {
 		return
 	}
@@ -68,78 +61,65 @@ func (r *Result) timeline(w *writer) {
 			n, last = fmt.Sprint(l.N), l.N
 		}
 
-		var b strings.Builder
+		columns := ""
 		for _, lane := range r.lanes {
-			if lane == l.Where {
-				b.WriteString("● ")
-			} else {
-				b.WriteString("│ ")
-			}
+			columns += choose(lane == l.Where, "● ", "│ ")
 		}
 
-		w.line("  %2s %9s  %s %-9s %s", n, l.At, b.String(), l.Where, l.What)
+		w.line("  %2s %9s  %s %-9s %s", n, l.At, columns, l.Where, l.What)
 	}
 }
 
 // snapshots writes a table with one column per snapshot.
-func (r *Result) snapshots(w *writer) {
+func (r *Result) snapshots(w writer) {
 	if len(r.Snapshots) == 0 {
 		return
 	}
 	names := slices.SortedFunc(maps.Keys(r.Snapshots), func(a, b string) int {
 		return cmp.Or(cmp.Compare(r.Snapshots[a].At, r.Snapshots[b].At), cmp.Compare(a, b))
 	})
-	rows := []struct {
-		name string
-		of   func(*Snapshot) string
-	}{
-		{"at", func(s *Snapshot) string { return s.At.String() }},
-		{"ledger", func(s *Snapshot) string { return s.Ledger }},
-		{"key record", func(s *Snapshot) string { return s.KeyRecord.State }},
-		{"  holds", func(s *Snapshot) string { return s.KeyRecord.Holds }},
-		{"  expires", func(s *Snapshot) string {
-			if expires := cmp.Or(s.KeyRecord.Until, s.KeyRecord.ExpiresAt); expires > 0 {
-				return expires.String()
-			}
-			return ""
-		}},
-		{
-			"charges",
-			func(s *Snapshot) string { return fmt.Sprintf("%d, %s", s.Charges, dollars(s.ChargedTotal)) },
-		},
-		{"PSP requests", func(s *Snapshot) string { return fmt.Sprint(s.PSPRequests) }},
-		{"outbox rows", func(s *Snapshot) string { return fmt.Sprint(s.OutboxRows) }},
-		{
-			"sends/messages",
-			func(s *Snapshot) string { return fmt.Sprintf("%d/%d", s.Queue.Sends, s.Queue.Stored) },
-		},
-		{"m1", func(s *Snapshot) string { return amount(s.Balances[merchant]) }},
-		{"notification", func(s *Snapshot) string { return s.Intent }},
-		{
-			"shown/alerts",
-			func(s *Snapshot) string {
-				return fmt.Sprintf("%d/%d", s.Notifications.Shown, s.Notifications.Alerts)
-			},
-		},
-		{"last response", func(s *Snapshot) string { return s.LastResponse }},
-	}
-	w.line("")
-	text := fmt.Sprintf("  %-15s", "Snapshots")
+
+	rows := mapSlice(new(Snapshot).column(""), func(c cell) string { return fmt.Sprintf("  %-15s", c.label) })
 	for _, name := range names {
-		text += fmt.Sprintf(" %-17s", name)
+		for i, c := range r.Snapshots[name].column(name) {
+			rows[i] += fmt.Sprintf(" %-17v", c.value)
+		}
 	}
 
-	w.line("%s", text)
+	w.line("")
 	for _, row := range rows {
-		text := fmt.Sprintf("  %-15s", row.name)
-		for _, name := range names {
-			text += fmt.Sprintf(" %-17s", row.of(r.Snapshots[name]))
-		}
-		w.line("%s", text)
+		w.line("%s", row)
 	}
 }
 
-func (r *Result) responseTable(w *writer) {
+// cell is a value in the table of snapshots, with the label of its row.
+type cell struct {
+	label string
+	value any
+}
+
+// column returns the snapshot's column in the table of snapshots, headed by name.
+func (s *Snapshot) column(name string) []cell {
+	expires := cmp.Or(s.KeyRecord.Until, s.KeyRecord.ExpiresAt)
+	return []cell{
+		{"Snapshots", name},
+		{"at", s.At},
+		{"ledger", s.Ledger},
+		{"key record", s.KeyRecord.State},
+		{"  holds", s.KeyRecord.Holds},
+		{"  expires", choose(expires > 0, expires.String(), "")},
+		{"charges", fmt.Sprintf("%d, %s", s.Charges, dollars(s.ChargedTotal))},
+		{"PSP requests", s.PSPRequests},
+		{"outbox rows", s.OutboxRows},
+		{"sends/messages", fmt.Sprintf("%d/%d", s.Queue.Sends, s.Queue.Stored)},
+		{"m1", amount(s.Balances[merchant])},
+		{"notification", s.Intent},
+		{"shown/alerts", fmt.Sprintf("%d/%d", s.Notifications.Shown, s.Notifications.Alerts)},
+		{"last response", s.LastResponse},
+	}
+}
+
+func (r *Result) responseTable(w writer) {
 	if len(r.Responses) == 0 {
 		return
 	}
@@ -162,7 +142,7 @@ func (r *Result) responseTable(w *writer) {
 	}
 }
 
-func (r *Result) count(w *writer) {
+func (r *Result) count(w writer) {
 	w.line("")
 	for i, e := range r.Finals {
 		if i == 0 {
@@ -175,17 +155,18 @@ func (r *Result) count(w *writer) {
 		return
 	}
 
-	credits, debits := int64(0), ""
+	credits, debits := 0, ""
 	for _, c := range r.Credits {
-		if credits++; c.Amount < 0 {
-			credits, debits = credits-1, ", 1 debit"
+		if c.Amount < 0 {
+			debits = ", 1 debit"
+		} else {
+			credits++
 		}
 	}
 
-	w.line("  Totals: %d %s, %s; %d %s%s; m1 %s; %d shown, %d %s; violation: %s", len(r.Charges),
-		plural(int64(len(r.Charges)), "charge"), dollars(r.ChargedTotal),
-		credits, plural(credits, "credit"), debits, amount(r.Balances[merchant]),
-		r.Notifications.Shown, r.Notifications.Alerts, plural(r.Notifications.Alerts, "alert"),
+	w.line("  Totals: %s, %s; %s%s; m1 %s; %d shown, %s; violation: %s",
+		plural(len(r.Charges), "charge"), dollars(r.ChargedTotal), plural(credits, "credit"), debits,
+		amount(r.Balances[merchant]), r.Notifications.Shown, plural(r.Notifications.Alerts, "alert"),
 		r.Violation)
 	w.line("    charges: %s", chargeList(r.Charges))
 	w.line("    credits: %s", creditList(r.Credits))
@@ -196,7 +177,7 @@ func (r *Result) count(w *writer) {
 }
 
 // idTable writes the real ID of each display name.
-func (r *Result) idTable(w *writer) {
+func (r *Result) idTable(w writer) {
 	if len(r.IDs) < 2 {
 		return
 	}
@@ -208,7 +189,7 @@ func (r *Result) idTable(w *writer) {
 }
 
 // variants writes the table that compares designs, if the scenario has one.
-func (r *Result) variants(w *writer) {
+func (r *Result) variants(w writer) {
 	if len(r.Variants) == 0 {
 		return
 	}
@@ -233,22 +214,17 @@ func (p Params) changed() string {
 
 // Summary writes one line per scenario result, followed by the number of expectations checked.
 func Summary(out io.Writer, results []Result) {
-	w := &writer{out: out}
+	w := writer{out}
 	w.line("%-16s %-4s %-7s %-9s %-8s %-7s %-7s %s", "branch", "ok", "charges", "charged", "m1",
 		"shown", "alerts", "scenario")
 	given, met, all := 0, 0, 0
 	for _, r := range results {
-		mark := "✓"
-		if !r.OK {
-			mark = "✗"
-		}
-
 		m1 := amount(r.Balances[merchant])
 		if len(r.Payments) == 0 && r.Balances[merchant] == 0 {
 			m1 = "–" // the branch has no merchant
 		}
 
-		w.line("%-16s %-4s %-7d %-9s %-8s %-7d %-7d %s", r.ID, mark, len(r.Charges),
+		w.line("%-16s %-4s %-7d %-9s %-8s %-7d %-7d %s", r.ID, choose(r.OK, "✓", "✗"), len(r.Charges),
 			dollars(r.ChargedTotal), m1, r.Notifications.Shown, r.Notifications.Alerts, r.Title)
 		for _, c := range r.Checks {
 			all++

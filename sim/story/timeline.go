@@ -2,6 +2,7 @@ package story
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -41,31 +42,31 @@ var lanes = []string{"phone", "network", "api-1", "api-2", "keys", "ledger", "PS
 	"relay R2", "queue R2", "w R2"}
 
 // addLine adds a timeline line at the current time.
-func (st *stage) addLine(where, tag, op, what string) {
-	st.addLineAt(st.w.Trace().Len(), where, tag, op, what)
+func (st *stage) addLine(where, tag, op, format string, args ...any) {
+	st.addLineAt(st.w.Trace().Len(), where, tag, op, format, args...)
 }
 
-func (st *stage) addLineAt(place int, where, tag, op, what string) {
+func (st *stage) addLineAt(place int, where, tag, op, format string, args ...any) {
 	st.lines = append(st.lines, Line{
 		At:    st.now(),
 		place: 2*place + 1,
 		Where: st.laneFor(where),
 		Tag:   tag,
 		Op:    op,
-		What:  what,
+		What:  fmt.Sprintf(format, args...),
 	})
 }
 
 // narrate adds the remaining trace events to the scenario's timeline, sorts its lines by time,
 // groups them into numbered events and stores them in r.
-func (st *stage) narrate(r *Result) {
+func (st *stage) narrate(r *Result, rules []eventRule) {
 	st.collect()
 	slices.SortStableFunc(st.lines, func(a, b Line) int {
 		return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.place, b.place))
 	})
-	st.number()
+	number(st.lines, rules)
 	r.lines = st.lines
-	r.Events = st.events()
+	r.Events = events(st.lines, rules)
 	for _, lane := range lanes {
 		if slices.ContainsFunc(st.lines, func(l Line) bool { return l.Where == lane }) {
 			r.lanes = append(r.lanes, lane)
@@ -149,10 +150,8 @@ func describeTimeout(e sim.Event) (op, what string) {
 func (st *stage) describeCharge(at time.Duration) (op, what string) {
 	for _, c := range st.charges() {
 		if c.At == Seconds(at) {
-			if c.Key == "" {
-				return "charge", "charges " + c.ID + ", " + amount(c.Amount) + ", without a key"
-			}
-			return "charge", "charges " + c.ID + ", " + amount(c.Amount) + ", key " + c.Key
+			key := choose(c.Key == "", "without a key", "key "+c.Key)
+			return "charge", fmt.Sprintf("charges %s, %s, %s", c.ID, amount(c.Amount), key)
 		}
 	}
 
@@ -168,41 +167,29 @@ func (st *stage) describeCharge(at time.Duration) (op, what string) {
 	return "replay", "duplicate key: replays its response, no new charge"
 }
 
-// number assigns event numbers to the timeline's lines according to scenario.numbers. A line that
-// matches no rule joins the preceding event. Without rules, every line is a separate event.
-func (st *stage) number() {
+// number assigns event numbers to the timeline's lines. A line that matches no rule joins the
+// preceding event. Without rules, every line is a separate event.
+func number(lines []Line, rules []eventRule) {
 	current := 1
-	for i, l := range st.lines {
-		if st.s.numbers == nil {
-			current = i + 1
-		}
-		for _, rule := range st.s.numbers {
-			if (rule.tag == "" || rule.tag == l.Tag) &&
-				(rule.ops == nil || slices.Contains(rule.ops, l.Op)) {
-				current = rule.n
-				break
-			}
-		}
-		st.lines[i].N = current
+	for i, l := range lines {
+		rule := first(rules, func(r eventRule) bool {
+			return (r.tag == "" || r.tag == l.Tag) && (r.op == "" || r.op == l.Op)
+		})
+		current = choose(rules == nil, i+1, cmp.Or(rule.n, current))
+		lines[i].N = current
 	}
 }
 
 // events returns the timeline's events, each made by merging the lines that share an event number.
-func (st *stage) events() []Event {
+func events(lines []Line, rules []eventRule) []Event {
 	out := []Event{}
-	for _, l := range st.lines {
-		i := slices.IndexFunc(out, func(e Event) bool { return e.N == l.N })
-		if i < 0 {
-			e := Event{N: l.N, At: l.At, Where: l.Where, What: l.text(l.Where)}
-			for _, rule := range st.s.numbers {
-				if rule.n == l.N && rule.where != "" {
-					e.Where, e.What = rule.where, l.text(rule.where)
-				}
-			}
-			out = append(out, e)
+	for _, l := range lines {
+		if i := slices.IndexFunc(out, func(e Event) bool { return e.N == l.N }); i >= 0 {
+			out[i].What += "; " + l.text(out[i].Where)
 			continue
 		}
-		out[i].What += "; " + l.text(out[i].Where)
+		where := cmp.Or(first(rules, func(r eventRule) bool { return r.n == l.N }).where, l.Where)
+		out = append(out, Event{N: l.N, At: l.At, Where: where, What: l.text(where)})
 	}
 
 	slices.SortStableFunc(out, func(a, b Event) int { return cmp.Compare(a.N, b.N) })
